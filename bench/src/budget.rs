@@ -14,17 +14,17 @@
 //! A layer's overhead is its latency minus that of the layers below. For percentiles this is approximate, since the
 //! slowest operations may differ between layers.
 
-mod depths;
+mod layers;
 
 use crate::error::BenchError;
 use crate::quick::temporary_directory;
 use crate::report::Aim;
 use crate::target::{AccessArguments, Address};
 use clap::Args;
-use depths::{Cost, Depths, Goal};
 use evenkeel_load::Kind;
 use evenkeel_local::{LocalCluster, LocalConfig};
 use evenkeel_units::duration;
+use layers::{Cost, Goal, Layers};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -106,7 +106,7 @@ fn measure(
     goals: Vec<Goal>,
     arguments: &BudgetArguments,
 ) -> Result<(Budget, Budget), BenchError> {
-    let mut depths = Depths::prepare(directory, goals, arguments.rate, arguments.duration)?;
+    let mut depths = Layers::prepare(directory, goals, arguments.rate, arguments.duration)?;
     let mut measure = |kind: Kind| {
         let disk = if kind == Kind::Put { depths.append()? } else { depths.read()? };
         let log = depths.engine(kind)?;

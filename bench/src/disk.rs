@@ -2,13 +2,13 @@
 //!
 //! Appends work as in a node's WAL. Reads use plain direct I/O.
 
+use crate::baseline;
 use crate::engine::{Blocks, Latencies};
 use crate::error::BenchError;
-use crate::floor;
 use crate::quick::{check_span, temporary_directory};
 use crate::report::figure;
 use crate::results;
-use crate::tally::Measured;
+use crate::tally::PhaseResult;
 use clap::Args;
 use serde::Serialize;
 use std::fmt;
@@ -71,11 +71,11 @@ struct Row {
 
 impl Row {
     /// A row for queue depth 1. Any failed operation invalidates the measurement and is an error.
-    fn of(name: &'static str, bytes: Option<usize>, measured: &Measured) -> Result<Row, BenchError> {
+    fn of(name: &'static str, bytes: Option<usize>, measured: &PhaseResult) -> Result<Row, BenchError> {
         if let Some(reason) = measured.faults().into_iter().next() {
             return Err(BenchError::Phase { phase: name, reason });
         }
-        let Measured { p50_us, p99_us, p999_us, max_us, per_second, .. } = *measured;
+        let PhaseResult { p50_us, p99_us, p999_us, max_us, per_second, .. } = *measured;
         Ok(Row { name, bytes, in_flight: 1, p50_us, p99_us, p999_us, max_us, per_second: Some(per_second) })
     }
 
@@ -102,9 +102,9 @@ struct Report {
 impl Report {
     fn measure(directory: &Path, lasts: Duration, read_from_bytes: u64) -> Result<Report, BenchError> {
         let log = || directory.join("log");
-        let (small, strategy) = floor::measure(log(), SMALL_BYTES, lasts, None)?;
-        let (large, _) = floor::measure(log(), LARGE_BYTES, lasts, Some(strategy))?;
-        let (write, flush) = floor::measure_parts(log(), lasts)?;
+        let (small, strategy) = baseline::measure(log(), SMALL_BYTES, lasts, None)?;
+        let (large, _) = baseline::measure(log(), LARGE_BYTES, lasts, Some(strategy))?;
+        let (write, flush) = baseline::measure_parts(log(), lasts)?;
         let blocks = Blocks::make(&directory.join("blocks"), read_from_bytes)?;
         Ok(Report {
             sync_strategy: format!("{strategy:?}"),

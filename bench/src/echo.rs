@@ -5,7 +5,7 @@
 use crate::error::BenchError;
 use crate::load;
 use crate::machine;
-use crate::tally::{Measured, Tally};
+use crate::tally::{PhaseResult, Tally};
 use crate::target::echo::Echoes;
 use bytes::Bytes;
 use evenkeel_client::tls;
@@ -14,7 +14,7 @@ use evenkeel_local::certificates::{self, IdentityFiles};
 use evenkeel_quic::{
     EchoHandler, Endpoint, EndpointConfig, EndpointLimits, SERVER_NAME, client_tls, server_tls,
 };
-use evenkeel_wire::{Cutter, HEADER_BYTES, Kind, frame};
+use evenkeel_wire::{FrameDecoder, HEADER_BYTES, Kind, frame};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{MtuDiscoveryConfig, RecvStream, SendStream, TransportConfig, VarInt};
 use std::collections::VecDeque;
@@ -97,7 +97,7 @@ impl Echo {
     ///
     /// # Errors
     /// The connection failed.
-    pub fn measure(&self, in_flight: u64, lasts: Duration) -> Result<Measured, BenchError> {
+    pub fn measure(&self, in_flight: u64, lasts: Duration) -> Result<PhaseResult, BenchError> {
         let fault = BenchError::in_phase(PHASE);
         let asked = async {
             let endpoint = quinn::Endpoint::client((Ipv4Addr::UNSPECIFIED, 0).into())
@@ -106,7 +106,7 @@ impl Echo {
             let connecting = connecting.map_err(|error| error.to_string())?;
             let connection = connecting.await.map_err(|error| error.to_string())?;
             let (send, receive) = connection.open_bi().await.map_err(|error| error.to_string())?;
-            let measured = Asker::new(send, receive, self.answer_bytes).run(in_flight, lasts).await;
+            let measured = Requester::new(send, receive, self.answer_bytes).run(in_flight, lasts).await;
             connection.close(VarInt::from_u32(0), b"");
             endpoint.wait_idle().await;
             Ok(measured)
@@ -170,7 +170,7 @@ async fn serve(
 }
 
 /// Sends requests on one stream and counts the responses, which arrive in order.
-struct Asker {
+struct Requester {
     send: SendStream,
     receive: RecvStream,
     answer_bytes: usize,
@@ -180,12 +180,12 @@ struct Asker {
     next_id: u64,
 }
 
-impl Asker {
-    fn new(send: SendStream, receive: RecvStream, answer_bytes: usize) -> Asker {
-        Asker { send, receive, answer_bytes, tally: Tally::default(), sent: VecDeque::new(), next_id: 1 }
+impl Requester {
+    fn new(send: SendStream, receive: RecvStream, answer_bytes: usize) -> Requester {
+        Requester { send, receive, answer_bytes, tally: Tally::default(), sent: VecDeque::new(), next_id: 1 }
     }
 
-    async fn run(mut self, in_flight: u64, lasts: Duration) -> Measured {
+    async fn run(mut self, in_flight: u64, lasts: Duration) -> PhaseResult {
         let before = machine::now();
         let start = Instant::now();
         if let Err(reason) = self.exchange(in_flight, start + lasts).await {
@@ -193,11 +193,11 @@ impl Asker {
                 self.tally.error(&reason);
             }
         }
-        self.tally.measure(start.elapsed(), before.and_then(machine::Moment::until_now))
+        self.tally.measure(start.elapsed(), before.and_then(machine::CpuSample::until_now))
     }
 
     async fn exchange(&mut self, in_flight: u64, until: Instant) -> Result<(), String> {
-        let mut cutter = Cutter::default();
+        let mut decoder = FrameDecoder::default();
         let mut chunks: [Bytes; CHUNKS_PER_READ] = std::array::from_fn(|_| Bytes::new());
         let mut frames = Vec::new();
         self.ask(in_flight).await?;
@@ -205,7 +205,7 @@ impl Asker {
             let read = self.receive.read_chunks(&mut chunks).await.map_err(|error| error.to_string())?;
             let count = read.ok_or("the stream ended")?;
             for chunk in chunks.iter_mut().take(count) {
-                let cut = cutter.push(std::mem::take(chunk), |frame| frames.push(frame));
+                let cut = decoder.push(std::mem::take(chunk), |frame| frames.push(frame));
                 cut.map_err(|error| error.to_string())?;
             }
             let answered = frames.len() as u64;

@@ -7,21 +7,21 @@
 //! All engines run a step before the next step begins, so that machine drift affects all alike. Each step has its own
 //! process ([`steps`]). Where permitted, a cgroup limits each peer engine's page cache.
 
+mod baselines;
 mod children;
+mod evenkeel_engine;
 mod figures;
-mod floors;
-mod own;
 
 use crate::arguments::{EngineArguments, StepArguments};
 use crate::error::BenchError;
 use crate::plot::{self, Scale, Series, Timeline};
 use crate::quick::{check_span, temporary_directory};
+use baselines::Baselines;
+pub(crate) use baselines::Blocks;
 use children::{Child, Settings};
 pub(crate) use children::{Child as EngineChild, Settings as EngineSettings};
 use evenkeel_load::steps;
 use figures::Report;
-pub(crate) use floors::Blocks;
-use floors::Floors;
 use std::path::Path;
 pub(crate) use steps::{Data, Latencies, Outcome, Step};
 
@@ -47,7 +47,7 @@ const QUICK_OVERWRITE_SECONDS: f64 = 3.0;
 
 /// All results of one engine.
 #[derive(Debug, Default, serde::Serialize)]
-struct Measured {
+struct EngineResults {
     load: Outcome,
     rounds: Vec<Round>,
     merge: Outcome,
@@ -74,7 +74,7 @@ pub(crate) fn step(arguments: &StepArguments) -> Result<(), BenchError> {
     let fault = BenchError::in_phase("step");
     let request: steps::Request = serde_json::from_str(&arguments.request).map_err(fault)?;
     steps::enter_group(&request).map_err(BenchError::in_phase("control group"))?;
-    let outcome = own::perform(request)?;
+    let outcome = evenkeel_engine::perform(request)?;
     println!("{}", serde_json::to_string(&outcome).map_err(BenchError::in_phase("step"))?);
     Ok(())
 }
@@ -89,7 +89,7 @@ pub(crate) fn run(arguments: &EngineArguments) -> Result<(), BenchError> {
     println!("measuring in {}", directory.path().display());
     let (mut children, missing) =
         children::start(&plan.engines, &arguments.peers, directory.path(), plan.settings)?;
-    let mut floors = Floors::new(directory.path().join("floors"), plan.settings)?;
+    let mut floors = Baselines::new(directory.path().join("floors"), plan.settings)?;
     let measured = measure(&plan, &mut children, &mut floors)?;
     let report = Report::new(&plan, &children, &floors, &measured);
     print!("{report}");
@@ -161,16 +161,21 @@ impl Plan {
     }
 }
 
-fn measure(plan: &Plan, children: &mut [Child], floors: &mut Floors) -> Result<Vec<Measured>, BenchError> {
-    let mut measured: Vec<Measured> = children.iter().map(|_| Measured::default()).collect();
-    let mut all = |name: &str, step: &dyn Fn(&Measured) -> Step, note: &dyn Fn(&mut Measured, Outcome)| {
-        eprintln!("{name}");
-        for (child, measured) in children.iter_mut().zip(&mut measured) {
-            let outcome = child.perform(step(measured))?;
-            note(measured, outcome);
-        }
-        Ok::<(), BenchError>(())
-    };
+fn measure(
+    plan: &Plan,
+    children: &mut [Child],
+    floors: &mut Baselines,
+) -> Result<Vec<EngineResults>, BenchError> {
+    let mut measured: Vec<EngineResults> = children.iter().map(|_| EngineResults::default()).collect();
+    let mut all =
+        |name: &str, step: &dyn Fn(&EngineResults) -> Step, note: &dyn Fn(&mut EngineResults, Outcome)| {
+            eprintln!("{name}");
+            for (child, measured) in children.iter_mut().zip(&mut measured) {
+                let outcome = child.perform(step(measured))?;
+                note(measured, outcome);
+            }
+            Ok::<(), BenchError>(())
+        };
     all("load", &|_| Step::Load, &|measured, outcome| measured.load = outcome)?;
     for _ in 0..plan.rounds {
         eprintln!("floors");
@@ -192,13 +197,18 @@ fn measure(plan: &Plan, children: &mut [Child], floors: &mut Floors) -> Result<V
     all("merge", &|_| Step::Merge { seconds: plan.seconds }, &|measured, outcome| measured.merge = outcome)?;
     let overwrite = Step::Put { writers: MANY, seconds: plan.overwrite_seconds };
     all("overwrite", &|_| overwrite.clone(), &|measured, outcome| measured.overwrite = outcome)?;
-    let restart = |measured: &Measured| Step::Restart { expected: measured.overwrite.witnesses.clone() };
+    let restart = |measured: &EngineResults| Step::Restart { expected: measured.overwrite.witnesses.clone() };
     all("restart", &restart, &|measured, outcome| measured.restart = outcome)?;
     Ok(measured)
 }
 
 /// Draws all figures, and the number of overwrites in each second.
-fn draw(file: &Path, report: &Report, children: &[Child], measured: &[Measured]) -> Result<(), BenchError> {
+fn draw(
+    file: &Path,
+    report: &Report,
+    children: &[Child],
+    measured: &[EngineResults],
+) -> Result<(), BenchError> {
     let series: Vec<Series> = children
         .iter()
         .zip(measured)

@@ -7,10 +7,10 @@
 use crate::arguments::{FailoverArguments, Signal};
 use crate::error::BenchError;
 use crate::items::{self, Versions};
-use crate::load::{self, Lasting, Outcome};
+use crate::load::{self, Outcome, RunLength};
 use crate::native;
 use crate::pace::{self, Gap, Success};
-use crate::plot::{self, Mark, Scale, Series, Span, Timeline};
+use crate::plot::{self, Marker, Scale, Series, Span, Timeline};
 use crate::quick::temporary_directory;
 use crate::replicated::{Leads, send, until_whole};
 use evenkeel_client::Client;
@@ -105,7 +105,7 @@ pub(crate) async fn write_through_failover(
         tokio::time::sleep_until((began + before).into()).await;
         send(signal, &cluster.pid_file(node.0))
     };
-    let writing = load::run((0..WRITERS).map(writer).collect(), Lasting::Time(before + after));
+    let writing = load::run((0..WRITERS).map(writer).collect(), RunLength::Time(before + after));
     tokio::join!(signalling, writing).0?;
     Ok(successes.take())
 }
@@ -115,7 +115,7 @@ fn draw(file: &Path, signal: Signal, successes: &[Success], gap: Gap) -> Result<
     let series = |name: &str, points| [Series { name: name.to_owned(), points }];
     let (rates, slowest) = (series("writes", steps.rates), series("slowest", steps.slowest));
     let marks =
-        [Mark { at_seconds: BEFORE.as_secs_f64(), label: format!("{} of the leader", signal.words()) }];
+        [Marker { at_seconds: BEFORE.as_secs_f64(), label: format!("{} of the leader", signal.words()) }];
     let spans = [Span {
         from_seconds: gap.from.as_secs_f64(),
         until_seconds: (gap.from + gap.lasted).as_secs_f64(),

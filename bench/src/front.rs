@@ -7,10 +7,10 @@
 use crate::arguments::FrontArguments;
 use crate::error::BenchError;
 use crate::items::{self, Versions};
-use crate::load::{self, Lasting};
+use crate::load::{self, RunLength};
 use crate::native::Access;
 use crate::quick::{check_span, temporary_directory};
-use crate::tally::Measured;
+use crate::tally::PhaseResult;
 use crate::{http, native};
 use bytes::Bytes;
 use evenkeel_http::{Connections, Endpoint};
@@ -29,16 +29,16 @@ const BATCH_ITEM_NUMBERS: u32 = 35_000;
 
 /// The background load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Beside {
+enum BackgroundLoad {
     Nothing,
     Scans,
     Batches,
 }
 
-const PHASES: [(&str, Beside); 3] = [
-    ("GetItem by itself", Beside::Nothing),
-    ("GetItem beside Scans of 1 MB, 10/s", Beside::Scans),
-    ("GetItem beside batches of 16 MB, 1/s", Beside::Batches),
+const PHASES: [(&str, BackgroundLoad); 3] = [
+    ("GetItem by itself", BackgroundLoad::Nothing),
+    ("GetItem beside Scans of 1 MB, 10/s", BackgroundLoad::Scans),
+    ("GetItem beside batches of 16 MB, 1/s", BackgroundLoad::Batches),
 ];
 
 /// Runs it and prints the report.
@@ -70,7 +70,7 @@ pub fn run(arguments: &FrontArguments) -> Result<(), BenchError> {
 
 /// One phase of one round.
 struct Round {
-    gets: Measured,
+    gets: PhaseResult,
     /// Large requests answered meanwhile.
     large: u32,
 }
@@ -78,7 +78,7 @@ struct Round {
 fn measure(cluster: &LocalCluster, arguments: &FrontArguments) -> Result<Vec<Vec<Round>>, BenchError> {
     let versions = Arc::new(Versions::new());
     native::prepare(&native::config(&cluster.client_file())?, &versions)?;
-    let lasting = Lasting::Time(Duration::from_secs_f64(arguments.seconds));
+    let lasting = RunLength::Time(Duration::from_secs_f64(arguments.seconds));
     let mut measured: Vec<Vec<Round>> = PHASES.iter().map(|_| Vec::new()).collect();
     for _ in 0..arguments.rounds {
         for ((_, beside), rounds) in PHASES.iter().zip(&mut measured) {
@@ -100,13 +100,13 @@ fn measure(cluster: &LocalCluster, arguments: &FrontArguments) -> Result<Vec<Vec
 }
 
 /// Sends large requests until `over` is set. Returns the number completed.
-fn keep_busy(address: SocketAddr, beside: Beside, over: &AtomicBool) -> Result<u32, BenchError> {
+fn keep_busy(address: SocketAddr, beside: BackgroundLoad, over: &AtomicBool) -> Result<u32, BenchError> {
     let (target, body, every) = match beside {
-        Beside::Nothing => return Ok(0),
-        Beside::Scans => {
+        BackgroundLoad::Nothing => return Ok(0),
+        BackgroundLoad::Scans => {
             ("Scan", format!("{{\"TableName\":\"{}\"}}", items::TABLE), Duration::from_millis(100))
         }
-        Beside::Batches => ("BatchWriteItem", batch(), Duration::from_secs(1)),
+        BackgroundLoad::Batches => ("BatchWriteItem", batch(), Duration::from_secs(1)),
     };
     let (body, router) = (Bytes::from(body), Connections::lazy(Endpoint::plain(address), 1));
     let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;

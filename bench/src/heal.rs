@@ -16,9 +16,9 @@ use crate::native;
 use crate::quick::temporary_directory;
 use crate::replicated::send;
 use evenkeel_client::NodeId;
-use evenkeel_load::{Arrivals, Starts};
+use evenkeel_load::{ArrivalTimes, Arrivals};
 use evenkeel_local::{LocalCluster, LocalConfig};
-use recovery::{Lost, Recovery};
+use recovery::{NodeLoss, Recovery};
 use report::Report;
 use serde::Serialize;
 use std::cell::RefCell;
@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 use tokio::task::{LocalSet, spawn_blocking};
 use tokio::time::timeout_at;
 use traffic::{ITEM_BYTES, Traffic};
-use watch::{Groups, Look, Looks};
+use watch::{Groups, Sample, Sampler};
 
 const PHASE: &str = "heal";
 const NODES: u16 = 6;
@@ -69,7 +69,7 @@ struct Plan {
     /// Measurement time before a node is killed.
     before: Duration,
     /// Timeout for all partitions to have three replicas.
-    patience: Duration,
+    max_wait: Duration,
 }
 
 /// The loss of a node.
@@ -86,12 +86,12 @@ struct Loss {
 }
 
 /// A run's observations, apart from client statistics.
-struct Seen {
+struct Observations {
     per_second: f64,
     /// When the cluster was first fully healthy.
     whole_seconds: f64,
     losses: Vec<Loss>,
-    looks: Vec<Look>,
+    looks: Vec<Sample>,
 }
 
 /// Runs the benchmark, prints the report, and writes the plot if requested.
@@ -130,7 +130,7 @@ pub fn run(arguments: &HealArguments) -> Result<(), BenchError> {
 
 impl Plan {
     fn new(arguments: &HealArguments) -> Result<Plan, BenchError> {
-        let (partitions, gigabytes, settling, before, patience) = match arguments.quick {
+        let (partitions, gigabytes, settling, before, max_wait) = match arguments.quick {
             true => (QUICK_PARTITIONS, QUICK_GIGABYTES, 1, 5, 60),
             false => (arguments.partitions, arguments.gigabytes, 20, 60, 600),
         };
@@ -156,7 +156,7 @@ impl Plan {
             lost: if arguments.one_loss { &LOST[..1] } else { &LOST },
             settling: Duration::from_secs(settling),
             before: Duration::from_secs(before),
-            patience: Duration::from_secs(patience),
+            max_wait: Duration::from_secs(max_wait),
         })
     }
 }
@@ -173,7 +173,7 @@ fn measure(cluster: &LocalCluster, plan: &Plan) -> Result<Report, BenchError> {
     let traffic = prepared.map_err(BenchError::in_phase("putting all items"))??;
     println!("{} items put in {:.0} s", plan.items, began.elapsed().as_secs_f64());
     let watched = |began| {
-        let looks = Looks::start(config.clone(), began).map_err(BenchError::in_phase(PHASE))?;
+        let looks = Sampler::start(config.clone(), began).map_err(BenchError::in_phase(PHASE))?;
         Ok::<_, BenchError>(Run { cluster, plan, began, ends, looks })
     };
     // A put needs only two replicas, so the third may lag. Its catch-up reduces throughput.
@@ -206,7 +206,7 @@ struct Run<'a> {
     plan: &'a Plan,
     began: Instant,
     ends: Instant,
-    looks: Looks,
+    looks: Sampler,
 }
 
 impl Run<'_> {
@@ -216,10 +216,10 @@ impl Run<'_> {
         traffic: &Rc<Traffic>,
         recording: &Rc<RefCell<Recording>>,
         per_second: f64,
-    ) -> Result<Seen, BenchError> {
+    ) -> Result<Observations, BenchError> {
         let is_over = Arc::new(AtomicBool::new(false));
         let told = Arc::clone(&is_over);
-        let starts = Starts::new(Arrivals::Poisson, SEED, per_second)
+        let starts = ArrivalTimes::new(Arrivals::Poisson, SEED, per_second)
             .take_while(move |_| !told.load(Ordering::Relaxed));
         let load = async {
             let ended = generator::run(starts, Rc::clone(traffic), Rc::clone(recording)).await;
@@ -231,7 +231,7 @@ impl Run<'_> {
             Ok::<_, BenchError>(losses)
         };
         let ((whole, losses), ()) = tokio::try_join!(losses, load)?;
-        Ok(Seen { per_second, whole_seconds: whole.as_secs_f64(), losses, looks: self.looks.taken })
+        Ok(Observations { per_second, whole_seconds: whole.as_secs_f64(), losses, looks: self.looks.taken })
     }
 
     /// Returns when the cluster was first healthy, and the losses that followed.
@@ -255,12 +255,12 @@ impl Run<'_> {
 
     /// Waits until every partition has three in-sync replicas. Returns the time of that observation.
     async fn until_whole(&mut self) -> Result<Duration, BenchError> {
-        let patience = self.plan.patience;
-        let Some(whole) = self.until(Duration::ZERO, patience, Groups::are_whole).await? else {
+        let max_wait = self.plan.max_wait;
+        let Some(whole) = self.until(Duration::ZERO, max_wait, Groups::are_whole).await? else {
             let Groups { all, with_three_copies, .. } =
                 self.looks.taken.last().map(|look| look.groups).unwrap_or_default();
             let reason = format!(
-                "only {with_three_copies} of {all} partitions have three in-sync replicas after {patience:?}"
+                "only {with_three_copies} of {all} partitions have three in-sync replicas after {max_wait:?}"
             );
             return Err(BenchError::Phase { phase: PHASE, reason });
         };
@@ -269,15 +269,15 @@ impl Run<'_> {
 
     /// Kills a node permanently and waits for the cluster to heal.
     async fn lose(&mut self, node: u32) -> Result<Loss, BenchError> {
-        let (at, patience) = (self.began.elapsed(), self.plan.patience);
+        let (at, max_wait) = (self.began.elapsed(), self.plan.max_wait);
         self.cluster.keep_away(node);
         let pid_file = self.cluster.pid_file(node);
         // On another thread, to avoid stalling the load.
         let killed = spawn_blocking(move || send("KILL", &pid_file).map_err(|error| error.to_string())).await;
         killed.map_err(BenchError::in_phase(PHASE))?.map_err(BenchError::in_phase(PHASE))?;
-        let (killed_at, until) = (self.began + at, self.moment(at + patience));
-        let recovery = self.looks.follow(Lost { node: NodeId(node), at: killed_at, until }).await?;
-        let copies = self.until(at, patience, Groups::are_whole).await?;
+        let (killed_at, until) = (self.began + at, self.moment(at + max_wait));
+        let recovery = self.looks.follow(NodeLoss { node: NodeId(node), at: killed_at, until }).await?;
+        let copies = self.until(at, max_wait, Groups::are_whole).await?;
         Ok(Loss {
             node,
             at_seconds: at.as_secs_f64(),
@@ -292,14 +292,14 @@ impl Run<'_> {
         (self.began + after).min(self.ends)
     }
 
-    /// Waits for a matching poll started at or after `since`. Returns its end time, or `None` after `patience`.
+    /// Waits for a matching poll started at or after `since`. Returns its end time, or `None` after `max_wait`.
     async fn until(
         &mut self,
         since: Duration,
-        patience: Duration,
+        max_wait: Duration,
         is_wanted: impl Fn(&Groups) -> bool,
     ) -> Result<Option<Duration>, BenchError> {
-        while let Some(look) = self.looks.next(self.moment(since + patience)).await? {
+        while let Some(look) = self.looks.next(self.moment(since + max_wait)).await? {
             if look.begun >= since && is_wanted(&look.groups) {
                 return Ok(Some(look.ended));
             }

@@ -5,9 +5,9 @@
 
 use crate::error::BenchError;
 use crate::items::{self, Numbers, Template, Versions};
-use crate::load::{self, Lasting, Outcome, Slot};
+use crate::load::{self, Outcome, RunLength, Slot};
 use crate::native::Access;
-use crate::tally::Measured;
+use crate::tally::PhaseResult;
 use serde_json::Value;
 use std::io;
 use std::net::SocketAddr;
@@ -29,9 +29,9 @@ pub fn measure(
     address: SocketAddr,
     operation: Access,
     connections: u32,
-    lasting: Lasting,
+    lasting: RunLength,
     versions: &Arc<Versions>,
-) -> Result<Measured, BenchError> {
+) -> Result<PhaseResult, BenchError> {
     load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
         let mut slots = Vec::new();
         for slot in 0..connections {

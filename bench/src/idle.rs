@@ -34,7 +34,7 @@ const MEMORY_MIB_MAX: f64 = 10.0;
 
 /// Resource usage, as counters or per-second rates.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Watched {
+struct IdleCounters {
     /// Mean CPU time per node, in seconds.
     processor_s: f64,
     /// Anonymous memory per node, in MiB; never a rate.
@@ -69,7 +69,10 @@ pub fn run(arguments: &IdleArguments) -> Result<(), BenchError> {
 }
 
 /// Returns the number of groups added, and the usage before and after.
-fn measure(cluster: &LocalCluster, arguments: &IdleArguments) -> Result<(u32, Watched, Watched), BenchError> {
+fn measure(
+    cluster: &LocalCluster,
+    arguments: &IdleArguments,
+) -> Result<(u32, IdleCounters, IdleCounters), BenchError> {
     let config = native::config(&cluster.client_file())?;
     let pids: Vec<PathBuf> = (1..=NODES).map(|node| cluster.pid_file(u32::from(node))).collect();
     load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(LocalSet::new().run_until(async {
@@ -86,12 +89,12 @@ fn measure(cluster: &LocalCluster, arguments: &IdleArguments) -> Result<(u32, Wa
 }
 
 /// Samples the cluster over `seconds` and returns per-second rates.
-async fn watch(pids: &[PathBuf], seconds: f64) -> Result<Watched, BenchError> {
+async fn watch(pids: &[PathBuf], seconds: f64) -> Result<IdleCounters, BenchError> {
     tokio::time::sleep(CALM).await;
     let (began, before) = (Instant::now(), look(pids)?);
     tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
     let (lasted, after) = (began.elapsed().as_secs_f64(), look(pids)?);
-    Ok(Watched {
+    Ok(IdleCounters {
         processor_s: (after.processor_s - before.processor_s) / lasted,
         memory_mib: after.memory_mib,
         datagrams: (after.datagrams - before.datagrams) / lasted,
@@ -99,7 +102,7 @@ async fn watch(pids: &[PathBuf], seconds: f64) -> Result<Watched, BenchError> {
     })
 }
 
-fn look(pids: &[PathBuf]) -> Result<Watched, BenchError> {
+fn look(pids: &[PathBuf]) -> Result<IdleCounters, BenchError> {
     let (mut processor_s, mut memory_mib) = (0.0, 0.0);
     for pid_file in pids {
         let process = Path::new("/proc").join(read(pid_file)?.trim());
@@ -108,7 +111,7 @@ fn look(pids: &[PathBuf]) -> Result<Watched, BenchError> {
         memory_mib += anonymous_mib(&read(&process.join("status"))?).ok_or_else(unknown)?;
     }
     let nodes = pids.len() as f64;
-    Ok(Watched {
+    Ok(IdleCounters {
         processor_s: processor_s / nodes,
         memory_mib: memory_mib / nodes,
         datagrams: datagrams(&read(Path::new("/proc/net/snmp"))?).ok_or_else(unknown)?,
@@ -144,7 +147,7 @@ fn loopback_bytes(dev: &str) -> Option<f64> {
     line.split_whitespace().next()?.parse().ok()
 }
 
-fn print(groups: u32, before: Watched, after: Watched) {
+fn print(groups: u32, before: IdleCounters, after: IdleCounters) {
     println!("{:<34} {:>12} {:>12} {:>12} {:>12}", "", "% of a core", "memory MiB", "messages/s", "KiB/s");
     for (name, seen) in [("per node, baseline", before), ("per node, with groups", after)] {
         let (percent, nodes) = (100.0 * seen.processor_s, f64::from(NODES));

@@ -2,9 +2,9 @@
 //!
 //! An acknowledged put determines exactly what a get must return, in either encoding.
 
-pub use crate::plain::{ITEMS, Numbers, Template};
+pub use crate::templates::{ITEMS, Numbers, Template};
 
-use crate::plain::{ITEM_BYTES, KEY_NAME, NUMBER_MARK, VALUE_NAME, value, value_of};
+use crate::templates::{ITEM_BYTES, KEY_NAME, NUMBER_MARK, VALUE_NAME, value, value_of};
 use evenkeel_client::StoredItem;
 use evenkeel_model::item::HEADER_BYTES;
 use evenkeel_model::{AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, encode_item};
@@ -112,7 +112,7 @@ impl Versions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plain::VERSION_MARK;
+    use crate::templates::VERSION_MARK;
     use evenkeel_model::ItemView;
 
     #[test]

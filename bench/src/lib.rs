@@ -17,13 +17,13 @@ macro_rules! eprintln {
 }
 
 mod arguments;
+mod baseline;
 mod budget;
 mod disk;
 mod echo;
 mod engine;
 mod error;
 mod failover;
-mod floor;
 mod front;
 mod heal;
 mod http;
@@ -52,7 +52,7 @@ pub use arguments::{
 };
 pub use error::BenchError;
 
-use evenkeel_load::{closed_loop as load, generator, machine, plain, random, tally};
+use evenkeel_load::{closed_loop as load, generator, machine, random, tally, templates};
 use evenkeel_report::{pace, plot};
 use std::fmt;
 use std::io::{self, Write};

@@ -8,8 +8,8 @@ mod counts;
 mod flush;
 mod gets;
 mod map;
-mod news;
-mod price;
+mod overhead;
+mod propagation;
 mod quic;
 mod report;
 mod world;
@@ -18,7 +18,7 @@ use crate::error::BenchError;
 use crate::quick::temporary_directory;
 use clap::Args;
 use evenkeel_local::{LocalCluster, LocalConfig};
-use report::{Measured, Report};
+use report::{Measurements, Report};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -63,8 +63,8 @@ pub fn run(arguments: &MetadataArguments) -> Result<(), BenchError> {
     let (quic, news) = beside_servers(&directory.path().join("servers"), *quick)?;
     let flush = flush::measure(&directory.path().join("flush"), *quick)?;
     let against = arguments.against.as_deref();
-    let price = against.map(|against| price::measure(against, data.as_deref())).transpose()?;
-    let report = Report::new(Measured { maps, quic, news, flush, price });
+    let price = against.map(|against| overhead::measure(against, data.as_deref())).transpose()?;
+    let report = Report::new(Measurements { maps, quic, news, flush, price });
     report.aims().iter().for_each(|aim| println!("{aim}"));
     if let Some(file) = &arguments.json {
         let json = serde_json::to_string_pretty(&report).map_err(BenchError::in_phase(PHASE))?;
@@ -81,7 +81,10 @@ pub fn run(arguments: &MetadataArguments) -> Result<(), BenchError> {
 }
 
 /// Measurements on a cluster with dedicated metadata server processes.
-fn beside_servers(data: &Path, is_quick: bool) -> Result<(quic::Figures, news::News), BenchError> {
+fn beside_servers(
+    data: &Path,
+    is_quick: bool,
+) -> Result<(quic::Figures, propagation::PropagationTimes), BenchError> {
     let cluster = LocalCluster::start(LocalConfig {
         metadata_servers: SERVERS,
         processes: true,
@@ -89,7 +92,8 @@ fn beside_servers(data: &Path, is_quick: bool) -> Result<(quic::Figures, news::N
         partition_units: Some(PARTITION_UNITS),
         ..LocalConfig::measured(data.to_owned())
     })?;
-    let measured = quic::measure(&cluster).and_then(|quic| Ok((quic, news::measure(&cluster, is_quick)?)));
+    let measured =
+        quic::measure(&cluster).and_then(|quic| Ok((quic, propagation::measure(&cluster, is_quick)?)));
     // Report the first error, not its consequences.
     let stopped = cluster.stop();
     let figures = measured?;
@@ -97,11 +101,11 @@ fn beside_servers(data: &Path, is_quick: bool) -> Result<(quic::Figures, news::N
     Ok(figures)
 }
 
-/// Waits for a condition. Returns the elapsed time, or `None` after `patience`.
-async fn until(patience: Duration, is_so: impl AsyncFn() -> bool) -> Option<Duration> {
+/// Waits for a condition. Returns the elapsed time, or `None` after `max_wait`.
+async fn until(max_wait: Duration, is_so: impl AsyncFn() -> bool) -> Option<Duration> {
     let began = Instant::now();
     while !is_so().await {
-        if began.elapsed() > patience {
+        if began.elapsed() > max_wait {
             return None;
         }
         sleep(LOOK_PAUSE).await;

@@ -2,13 +2,13 @@
 
 use crate::error::BenchError;
 use crate::items::{self, Numbers, Template, Versions};
-use crate::load::{self, Lasting, Outcome, Slot};
-use crate::tally::Measured;
+use crate::load::{self, Outcome, RunLength, Slot};
+use crate::tally::PhaseResult;
 use evenkeel_client::{
-    Client, ClientConfig, Consistency, CreateTable, DutiesChange, IndexChange, TableChange,
+    Client, ClientConfig, Consistency, CreateTable, FeaturesChange, IndexChange, TableChange,
 };
 use evenkeel_model::TableId;
-use evenkeel_model::catalogue::duties::{GlobalIndex, IndexStatus};
+use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus};
 use evenkeel_model::catalogue::{SettingsChange, TableRow, TableStatus};
 use evenkeel_model::index::{IndexKey, Projection};
 use std::path::Path;
@@ -56,7 +56,7 @@ pub fn prepare(config: &ClientConfig, versions: &Arc<Versions>) -> Result<(), Be
         Ok::<(), BenchError>(())
     })?;
     const SLOTS: u32 = 64;
-    let each = Lasting::Operations(items::ITEMS / SLOTS);
+    let each = RunLength::Operations(items::ITEMS / SLOTS);
     let filled = measure(config, Access::Put, SLOTS, each, versions)?;
     match filled.faults().into_iter().next() {
         None => Ok(()),
@@ -78,7 +78,7 @@ pub fn add_index(config: &ClientConfig) -> Result<(), BenchError> {
         projection: Projection::All,
     };
     let index = Some(IndexChange::Create(index.encode()));
-    let duties = DutiesChange { index, ..DutiesChange::default() };
+    let duties = FeaturesChange { index, ..FeaturesChange::default() };
     let (table, settings) = (TableChange::default(), SettingsChange::default());
     load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
         let client = connect(config).await?;
@@ -101,7 +101,7 @@ async fn connect(config: &ClientConfig) -> Result<Client, BenchError> {
 /// Waits until the table's row satisfies a predicate.
 async fn wait_until(
     client: &Client,
-    patience: Duration,
+    max_wait: Duration,
     is_ready: impl Fn(&TableRow) -> bool,
 ) -> Result<(), BenchError> {
     let start = Instant::now();
@@ -110,8 +110,8 @@ async fn wait_until(
         if is_ready(&row) {
             return Ok(());
         }
-        if start.elapsed() > patience {
-            let reason = format!("table {} is not ready after {patience:?}", items::TABLE);
+        if start.elapsed() > max_wait {
+            let reason = format!("table {} is not ready after {max_wait:?}", items::TABLE);
             return Err(BenchError::Phase { phase: PHASE, reason });
         }
         tokio::time::sleep(LOOK_AGAIN_AFTER).await;
@@ -126,9 +126,9 @@ pub fn measure(
     config: &ClientConfig,
     operation: Access,
     in_flight: u32,
-    lasting: Lasting,
+    lasting: RunLength,
     versions: &Arc<Versions>,
-) -> Result<Measured, BenchError> {
+) -> Result<PhaseResult, BenchError> {
     operate(config, operation, in_flight, Duration::ZERO, lasting, versions)
 }
 
@@ -139,9 +139,9 @@ pub fn measure(
 pub fn measure_lone_puts(
     config: &ClientConfig,
     pause: Duration,
-    lasting: Lasting,
+    lasting: RunLength,
     versions: &Arc<Versions>,
-) -> Result<Measured, BenchError> {
+) -> Result<PhaseResult, BenchError> {
     operate(config, Access::Put, 1, pause, lasting, versions)
 }
 
@@ -150,9 +150,9 @@ fn operate(
     operation: Access,
     in_flight: u32,
     pause: Duration,
-    lasting: Lasting,
+    lasting: RunLength,
     versions: &Arc<Versions>,
-) -> Result<Measured, BenchError> {
+) -> Result<PhaseResult, BenchError> {
     load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
         let client = connect(config).await?;
         let table = client.table(items::TABLE).await.map_err(BenchError::in_phase(PHASE))?;

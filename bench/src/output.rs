@@ -129,13 +129,13 @@ impl Output {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_load::{Kind, Pace, Stretch};
+    use evenkeel_load::{Kind, Pace, Stage};
     use std::time::Duration;
 
     const SECOND: Duration = Duration::from_secs(1);
 
     fn setup() -> Setup {
-        let stretch = |is_measured| Stretch { lasts: SECOND, pace: Pace::Closed, is_measured };
+        let stretch = |is_measured| Stage { lasts: SECOND, pace: Pace::Closed, is_measured };
         Setup { stretches: vec![stretch(false), stretch(true)], ..Setup::default() }
     }
 

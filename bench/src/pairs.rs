@@ -5,7 +5,7 @@
 use crate::error::BenchError;
 use crate::http;
 use crate::items::Versions;
-use crate::load::Lasting;
+use crate::load::RunLength;
 use crate::native::{self, Access};
 use crate::program::Cluster;
 use crate::quick::temporary_directory;
@@ -43,7 +43,7 @@ pub struct Sides {
 
 /// One side's results in a pair.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Done {
+pub struct SideResult {
     successes: u64,
     seconds: f64,
     /// Includes the other side's turns, so that deferred work is counted.
@@ -52,7 +52,7 @@ pub struct Done {
 
 /// A metric's median for both builds, and their ratio.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Compared {
+pub struct Comparison {
     /// The earlier build's median.
     pub before: f64,
     /// This build's median.
@@ -75,8 +75,8 @@ impl Side {
     }
 
     /// Runs one turn of closed-loop HTTP load.
-    fn take_turn(&self, access: Access, connections: u32, done: &mut Done) -> Result<(), BenchError> {
-        let (address, lasting) = (self.cluster.address, Lasting::Time(TURN));
+    fn take_turn(&self, access: Access, connections: u32, done: &mut SideResult) -> Result<(), BenchError> {
+        let (address, lasting) = (self.cluster.address, RunLength::Time(TURN));
         let measured = http::measure(address, access, connections, lasting, &self.versions)?;
         if let Some(reason) = measured.faults().into_iter().next() {
             return Err(BenchError::Phase { phase: PHASE, reason });
@@ -87,7 +87,7 @@ impl Side {
     }
 }
 
-impl Done {
+impl SideResult {
     /// Requests per second during this side's turns.
     pub fn per_second(self) -> f64 {
         self.successes as f64 / self.seconds
@@ -136,18 +136,18 @@ impl Sides {
         &self,
         access: Access,
         connections: u32,
-        figure: fn(Done) -> f64,
-    ) -> Result<Compared, BenchError> {
+        figure: fn(SideResult) -> f64,
+    ) -> Result<Comparison, BenchError> {
         let mut figures = Vec::new();
         for _ in 0..PAIRS {
             figures.push(self.pair(access, connections)?.map(figure).into());
         }
-        Ok(Compared::of(&figures))
+        Ok(Comparison::of(&figures))
     }
 
     /// Measures one pair: the earlier build, and this one.
-    fn pair(&self, access: Access, connections: u32) -> Result<[Done; 2], BenchError> {
-        let (sides, mut done) = ([&self.before, &self.now], [Done::default(); 2]);
+    fn pair(&self, access: Access, connections: u32) -> Result<[SideResult; 2], BenchError> {
+        let (sides, mut done) = ([&self.before, &self.now], [SideResult::default(); 2]);
         let taken = [self.before.cluster.processor_time()?, self.now.cluster.processor_time()?];
         for turn in 0..TURNS {
             // Alternate which side goes first.
@@ -162,15 +162,15 @@ impl Sides {
     }
 }
 
-impl Compared {
+impl Comparison {
     /// Sums up pairs, before and now. There are [`PAIRS`] of them.
-    pub fn of(figures: &[(f64, f64)]) -> Compared {
+    pub fn of(figures: &[(f64, f64)]) -> Comparison {
         let mut ratios: Vec<f64> = figures.iter().map(|(before, now)| now / before).collect();
         ratios.sort_by(f64::total_cmp);
         let (low, high) = (ratios[LEFT_OUT], ratios[ratios.len() - 1 - LEFT_OUT]);
         let middle = |figures: Vec<f64>| median(figures).unwrap_or_default();
         let (before, now): (Vec<f64>, Vec<f64>) = figures.iter().copied().unzip();
-        Compared { before: middle(before), now: middle(now), ratio: middle(ratios), low, high }
+        Comparison { before: middle(before), now: middle(now), ratio: middle(ratios), low, high }
     }
 }
 
@@ -182,7 +182,7 @@ mod tests {
     fn a_ratio_is_certain_but_for_three_pairs_at_either_end() {
         // Ratios from 0.93 to 1.07.
         let figures: Vec<(f64, f64)> = (0..PAIRS).map(|pair| (100.0, 93.0 + pair as f64)).collect();
-        let expected = Compared { before: 100.0, now: 100.0, ratio: 1.0, low: 0.96, high: 1.04 };
-        assert_eq!(Compared::of(&figures), expected);
+        let expected = Comparison { before: 100.0, now: 100.0, ratio: 1.0, low: 0.96, high: 1.04 };
+        assert_eq!(Comparison::of(&figures), expected);
     }
 }

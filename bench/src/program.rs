@@ -23,11 +23,11 @@ pub struct Cluster {
     /// Where the DynamoDB API listens.
     pub address: SocketAddr,
     data: PathBuf,
-    _running: Running,
+    _running: RunningProcess,
 }
 
 /// The process and its stdout, of which only the first line is read.
-struct Running(Child, BufReader<ChildStdout>);
+struct RunningProcess(Child, BufReader<ChildStdout>);
 
 impl Cluster {
     /// Runs `PROGRAM dev` with this data directory and extra arguments, and waits until it is ready. Sized so that two
@@ -50,7 +50,7 @@ impl Cluster {
             .spawn();
         let mut child = spawned.map_err(|source| BenchError::File { path: program.to_owned(), source })?;
         let output = BufReader::new(child.stdout.take().expect("it was asked for"));
-        let mut running = Running(child, output);
+        let mut running = RunningProcess(child, output);
         let mut line = String::new();
         // If reading fails, there is no such line.
         let _ = running.1.read_line(&mut line);
@@ -90,7 +90,7 @@ pub fn processor_time(pid_files: &[PathBuf]) -> Option<Duration> {
     (!ticks.is_empty()).then(|| Duration::from_secs_f64(all / TICKS_PER_SECOND))
 }
 
-impl Drop for Running {
+impl Drop for RunningProcess {
     fn drop(&mut self) {
         // It fails only if the process has ended already.
         let _ = Command::new("kill").arg(self.0.id().to_string()).stderr(Stdio::null()).status();

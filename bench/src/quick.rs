@@ -7,11 +7,11 @@ use crate::arguments::QuickArguments;
 use crate::echo::{ANSWER_BYTES, Echo};
 use crate::error::BenchError;
 use crate::items::Versions;
-use crate::load::Lasting;
+use crate::load::RunLength;
 use crate::native::Access;
-use crate::report::{Places, Report, Row, aims};
-use crate::tally::Measured;
-use crate::{floor, http, native, wake};
+use crate::report::{Report, Row, RowIndexes, aims};
+use crate::tally::PhaseResult;
+use crate::{baseline, http, native, wake};
 use evenkeel_client::ClientConfig;
 use evenkeel_driver::SyncStrategy;
 use evenkeel_local::{LocalCluster, LocalConfig};
@@ -69,7 +69,7 @@ const PHASES: [Phase; 15] = [
     phase("4 KiB frame after a pause", 1, Work::LoneFloor),
     phase("native put after a pause", 1, Work::LonePut),
 ];
-const PLACES: Places = Places {
+const PLACES: RowIndexes = RowIndexes {
     floor_small: 0,
     floor_large: 1,
     floor_lone: 13,
@@ -150,7 +150,7 @@ fn measure(
     directory: &Path,
     lasts: Duration,
     rounds: u32,
-) -> Result<(Vec<Vec<Measured>>, SyncStrategy), BenchError> {
+) -> Result<(Vec<Vec<PhaseResult>>, SyncStrategy), BenchError> {
     let cluster = LocalCluster::start(LocalConfig::measured(directory.join("cluster")))?;
     let measured = measure_with(&cluster, directory, lasts, rounds);
     // Report the first error, not its consequences.
@@ -165,7 +165,7 @@ fn measure_with(
     directory: &Path,
     lasts: Duration,
     rounds: u32,
-) -> Result<(Vec<Vec<Measured>>, SyncStrategy), BenchError> {
+) -> Result<(Vec<Vec<PhaseResult>>, SyncStrategy), BenchError> {
     let versions = Arc::new(Versions::new());
     let client = native::config(&cluster.client_file())?;
     native::prepare(&client, &versions)?;
@@ -179,7 +179,7 @@ fn measure_with(
         versions,
         lasts,
     };
-    let mut measured: Vec<Vec<Measured>> = PHASES.iter().map(|_| Vec::new()).collect();
+    let mut measured: Vec<Vec<PhaseResult>> = PHASES.iter().map(|_| Vec::new()).collect();
     for _ in 0..rounds {
         for (phase, rounds) in PHASES.iter().zip(&mut measured) {
             rounds.push(bench.measure(phase)?);
@@ -203,12 +203,12 @@ struct Bench {
 }
 
 impl Bench {
-    fn measure(&mut self, phase: &Phase) -> Result<Measured, BenchError> {
-        let (lasts, in_flight, versions) = (Lasting::Time(self.lasts), phase.in_flight, &self.versions);
+    fn measure(&mut self, phase: &Phase) -> Result<PhaseResult, BenchError> {
+        let (lasts, in_flight, versions) = (RunLength::Time(self.lasts), phase.in_flight, &self.versions);
         match phase.work {
             Work::WakeUp => wake::measure(self.lasts),
             Work::Floor { frame_bytes } => {
-                let measured = floor::measure(self.floor.clone(), frame_bytes, self.lasts, self.strategy);
+                let measured = baseline::measure(self.floor.clone(), frame_bytes, self.lasts, self.strategy);
                 measured.map(|(measured, strategy)| {
                     self.strategy = Some(strategy);
                     measured
@@ -216,7 +216,7 @@ impl Bench {
             }
             Work::LoneFloor => {
                 let per_second = 1.0 / PAUSE.as_secs_f64();
-                floor::measure_at(self.floor.clone(), FRAME_BYTES, per_second, self.lasts, self.strategy)
+                baseline::measure_at(self.floor.clone(), FRAME_BYTES, per_second, self.lasts, self.strategy)
             }
             Work::LonePut => native::measure_lone_puts(&self.client, PAUSE, lasts, versions),
             Work::Echo => self.echo.measure(u64::from(in_flight), self.lasts),
@@ -227,7 +227,7 @@ impl Bench {
 }
 
 /// Checks every phase's counts. Latencies are checked only for their order.
-fn check(measured: &[Vec<Measured>], is_quiet: bool) -> Result<(), BenchError> {
+fn check(measured: &[Vec<PhaseResult>], is_quiet: bool) -> Result<(), BenchError> {
     let mut faults = Vec::new();
     let mut operations = 0;
     for (phase, rounds) in PHASES.iter().zip(measured) {

@@ -11,12 +11,12 @@ use crate::arguments::ReplicatedArguments;
 use crate::error::BenchError;
 use crate::failover::write_through_failover;
 use crate::items::{self, Versions};
-use crate::load::{self, Lasting};
+use crate::load::{self, RunLength};
 use crate::native::{self, Access};
 use crate::pace;
 use crate::quick::{check_span, temporary_directory};
 use crate::report::{Aim, Row, median};
-use crate::tally::Measured;
+use crate::tally::PhaseResult;
 use evenkeel_client::{Client, ClientConfig, PartitionDescription};
 use evenkeel_load::exchange::{self, Load, System};
 use evenkeel_local::{LocalCluster, LocalConfig};
@@ -97,7 +97,7 @@ struct Ratio {
     name: &'static str,
     in_flight: u32,
     other: Work,
-    figure: fn(&Measured) -> f64,
+    figure: fn(&PhaseResult) -> f64,
     /// The goal's direction and bound.
     aim: fn(String, f64, f64) -> Aim,
     bound: f64,
@@ -172,7 +172,7 @@ const RATIOS: [Ratio; 8] = [
 
 impl Ratio {
     /// The median of the per-round ratios; `None` if the other configuration was not measured.
-    fn of(&self, measured: &[Vec<Measured>]) -> Option<f64> {
+    fn of(&self, measured: &[Vec<PhaseResult>]) -> Option<f64> {
         let rounds = |work| measured[place(work, self.in_flight)].iter().map(self.figure);
         median(rounds(THREE_PUT).zip(rounds(self.other)).map(|(ours, theirs)| ours / theirs).collect())
     }
@@ -225,7 +225,7 @@ fn let_others_through(directory: &Path) -> Result<(), BenchError> {
 /// What a run has measured.
 struct Figures {
     /// All rounds of each phase, in the order of [`PHASES`].
-    measured: Vec<Vec<Measured>>,
+    measured: Vec<Vec<PhaseResult>>,
     /// How each of the other systems was set up, or why it was not run.
     others: Vec<(System, Result<String, String>)>,
     gaps: Gaps,
@@ -247,7 +247,7 @@ fn measure(
     let clusters = [Cluster::prepare(one)?, Cluster::prepare(three)?];
     let mut peers = Peers::start(&arguments.peers, directory);
     let seconds = arguments.seconds;
-    let mut measured: Vec<Vec<Measured>> = PHASES.iter().map(|_| Vec::new()).collect();
+    let mut measured: Vec<Vec<PhaseResult>> = PHASES.iter().map(|_| Vec::new()).collect();
     for _ in 0..arguments.rounds {
         for (phase, rounds) in PHASES.iter().zip(&mut measured) {
             match phase.work {
@@ -289,10 +289,10 @@ impl Cluster {
         Ok(Cluster { config, versions })
     }
 
-    fn measure(&self, phase: &Phase, operation: Access, lasts: Duration) -> Result<Measured, BenchError> {
+    fn measure(&self, phase: &Phase, operation: Access, lasts: Duration) -> Result<PhaseResult, BenchError> {
         let zone = (operation == Access::GetAny).then(|| ZONE.to_owned());
         let config = ClientConfig { zone, ..self.config.clone() };
-        let lasting = Lasting::Time(lasts);
+        let lasting = RunLength::Time(lasts);
         let round = native::measure(&config, operation, phase.in_flight, lasting, &self.versions)?;
         match round.faults().into_iter().next() {
             None => Ok(round),
@@ -439,8 +439,8 @@ mod tests {
     #[test]
     fn a_ratio_is_the_median_of_the_rounds_ratios_or_nothing() {
         let round =
-            |p50_us: f64| Measured { p50_us, ..Tally::default().measure(Duration::from_secs(1), None) };
-        let mut measured: Vec<Vec<Measured>> = PHASES.iter().map(|_| Vec::new()).collect();
+            |p50_us: f64| PhaseResult { p50_us, ..Tally::default().measure(Duration::from_secs(1), None) };
+        let mut measured: Vec<Vec<PhaseResult>> = PHASES.iter().map(|_| Vec::new()).collect();
         measured[place(THREE_PUT, 1)] = [10.0, 90.0, 20.0].map(round).into();
         assert_eq!(RATIOS[1].of(&measured), None);
         measured[place(ETCD, 1)] = [20.0, 100.0, 100.0].map(round).into();

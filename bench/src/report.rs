@@ -1,6 +1,6 @@
 //! Results of all rounds as text and JSON: one row per phase, and ratios against goals.
 
-use crate::tally::Measured;
+use crate::tally::PhaseResult;
 pub(crate) use evenkeel_report::figure;
 use serde::Serialize;
 use std::fmt;
@@ -42,9 +42,9 @@ pub struct Row {
 
 impl Row {
     /// Sums up the rounds.
-    pub fn new(name: &'static str, in_flight: u32, rounds: &[Measured]) -> Row {
-        let of = |figure: fn(&Measured) -> f64| median(rounds.iter().map(figure).collect());
-        let percent = |figure: fn(&crate::machine::Busy) -> f64| {
+    pub fn new(name: &'static str, in_flight: u32, rounds: &[PhaseResult]) -> Row {
+        let of = |figure: fn(&PhaseResult) -> f64| median(rounds.iter().map(figure).collect());
+        let percent = |figure: fn(&crate::machine::CpuUsage) -> f64| {
             median(rounds.iter().filter_map(|round| round.busy.as_ref()).map(figure).collect())
         };
         Row {
@@ -120,7 +120,7 @@ pub struct Report {
 
 /// Indexes of the rows that goals refer to.
 #[derive(Clone, Copy, Debug)]
-pub struct Places {
+pub struct RowIndexes {
     /// WAL baseline, 4 KiB frames.
     pub floor_small: usize,
     /// WAL baseline, 64 KiB frames.
@@ -144,7 +144,7 @@ pub struct Places {
 }
 
 /// Evaluates the goals.
-pub fn aims(rows: &[Row], places: Places) -> Vec<Aim> {
+pub fn aims(rows: &[Row], places: RowIndexes) -> Vec<Aim> {
     let floors = |log: usize| rows[places.echo].p50_us + rows[log].p50_us;
     let (small, lone) = (floors(places.floor_small), floors(places.floor_lone));
     let to_echoes = |gets: usize| rows[gets].per_second / rows[places.echoes].per_second;
@@ -236,7 +236,7 @@ mod tests {
         assert_eq!(median(Vec::new()), None);
     }
 
-    const PLACES: Places = Places {
+    const PLACES: RowIndexes = RowIndexes {
         floor_small: 0,
         floor_large: 1,
         floor_lone: 2,

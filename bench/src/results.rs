@@ -7,9 +7,9 @@
 pub mod compare;
 mod environment;
 mod file;
+mod intervals;
 pub(crate) mod report;
 pub mod summary;
-mod turns;
 
 pub use file::write;
 pub(crate) use file::{check, write_json};
@@ -48,7 +48,7 @@ pub struct Results {
     /// The measured stages, in order.
     pub steps: Vec<Step>,
     /// The time series, including warm-up.
-    pub turns: Vec<Turn>,
+    pub turns: Vec<TimeSlice>,
 }
 
 /// The machine on which the load ran.
@@ -154,7 +154,7 @@ pub struct Curves {
 
 /// A time bucket: one second, or more in long runs.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Turn {
+pub struct TimeSlice {
     /// When it began, in seconds from the beginning of the load.
     pub at_seconds: f64,
     /// How long it was.
@@ -283,7 +283,7 @@ mod tests {
         let mut whole = Interval::new(0, Duration::ZERO);
         whole.until = Duration::from_secs(1);
         whole.end(Kind::Put, Duration::from_micros(90), Duration::from_micros(80), Ok(()));
-        let turn = Turn { at_seconds: 0.0, seconds: 1.0, step: Some(0), operations: figures(&whole) };
+        let turn = TimeSlice { at_seconds: 0.0, seconds: 1.0, step: Some(0), operations: figures(&whole) };
         let results = Results {
             version: VERSION,
             target: "quic://127.0.0.1:7101".to_owned(),

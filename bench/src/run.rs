@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_told_to_wait_for_what_no_time_mends() {
+    fn nobody_is_told_to_wait_for_what_no_time_repairs() {
         let told = |kind| not_put((&"code".to_owned(), &Faults { kind, count: 1, first: "why".to_owned() }));
         assert_eq!(told(FaultKind::Final), "cannot load the items: code: why");
         assert_eq!(told(FaultKind::Refused), format!("cannot load the items: code: why; {ADVICE}"));

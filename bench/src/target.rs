@@ -5,7 +5,7 @@ pub mod http;
 pub mod native;
 mod peer;
 #[cfg(test)]
-mod trial;
+mod smoke_tests;
 
 use self::http::Http;
 use self::native::Native;
@@ -14,7 +14,7 @@ use crate::load;
 use clap::Args;
 pub use evenkeel_http::{Address, Protocol};
 pub use evenkeel_load::items;
-use evenkeel_load::{Interval, LoadError, Plan, Share};
+use evenkeel_load::{Interval, LoadError, Plan, ThreadIndex};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -146,7 +146,7 @@ async fn listen(stop: Arc<AtomicBool>, mut interrupt: Signal, mut terminate: Sig
 }
 
 /// A thread's share of the connections; at least one.
-fn part_of(connections: u32, share: Share) -> u32 {
+fn part_of(connections: u32, share: ThreadIndex) -> u32 {
     let one_more = u32::from(share.thread < connections % share.threads);
     (connections / share.threads + one_more).max(1)
 }
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn threads_share_connections_and_each_has_one() {
         let parts = |connections| {
-            let share = |thread| Share { thread, threads: 3, in_flight_max: 100 };
+            let share = |thread| ThreadIndex { thread, threads: 3, in_flight_max: 100 };
             [0, 1, 2].map(|thread| part_of(connections, share(thread)))
         };
         assert_eq!([parts(1), parts(7), parts(9)], [[1, 1, 1], [3, 2, 2], [3, 3, 3]]);

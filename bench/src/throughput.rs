@@ -5,13 +5,13 @@
 //! meet a bound. The partition limit is low, so that partitions split before the machine saturates.
 
 mod answers;
+mod burst;
 mod clients;
 mod keys;
-mod price;
-mod refusing;
-mod savings;
+mod overhead;
+mod rejecting_port;
 mod skewed;
-mod splitting;
+mod splits;
 mod tenants;
 mod watch;
 
@@ -19,7 +19,7 @@ use crate::error::BenchError;
 use crate::items::{self};
 use crate::load;
 use crate::native;
-use crate::plot::{self, Mark, Scale, Series, Timeline};
+use crate::plot::{self, Marker, Scale, Series, Timeline};
 use crate::quick::temporary_directory;
 use crate::tables;
 use clap::Args;
@@ -81,7 +81,7 @@ fn letters(text: &str) -> Result<String, String> {
 }
 
 /// A scenario's result.
-struct Shown {
+struct ScenarioResult {
     /// The measured result, as text.
     found: String,
     /// The required bound.
@@ -95,7 +95,7 @@ struct Panel {
     title: String,
     unit: &'static str,
     series: Vec<Series>,
-    marks: Vec<Mark>,
+    marks: Vec<Marker>,
 }
 
 /// Runs the scenarios, prints a line for each, and writes the plot if requested. Alternatively, measures the overhead
@@ -105,7 +105,7 @@ struct Panel {
 /// See [`BenchError`]; [`BenchError::Check`] if a bound is not kept.
 pub fn run(arguments: &ThroughputArguments) -> Result<(), BenchError> {
     if let Some(against) = arguments.against.as_deref().filter(|_| arguments.price) {
-        return price::run(against, arguments.data.as_deref(), arguments.index);
+        return overhead::run(against, arguments.data.as_deref(), arguments.index);
     }
     let directory = temporary_directory(arguments.data.as_deref())?;
     println!("measuring in {}", directory.path().display());
@@ -130,7 +130,10 @@ pub fn run(arguments: &ThroughputArguments) -> Result<(), BenchError> {
 }
 
 /// Runs the selected scenarios in order.
-fn play(cluster: &LocalCluster, arguments: &ThroughputArguments) -> Result<Vec<(char, Shown)>, BenchError> {
+fn play(
+    cluster: &LocalCluster,
+    arguments: &ThroughputArguments,
+) -> Result<Vec<(char, ScenarioResult)>, BenchError> {
     let config = native::config(&cluster.client_file())?;
     load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
         let client = Client::connect(config).await.map_err(BenchError::in_phase(PHASE))?;
@@ -139,10 +142,10 @@ fn play(cluster: &LocalCluster, arguments: &ThroughputArguments) -> Result<Vec<(
         for letter in SCENARIOS.chars().filter(|letter| arguments.only.contains(*letter)) {
             let shown = match letter {
                 'a' => skewed::play(&stage).await?,
-                'b' => savings::play(&stage).await?,
+                'b' => burst::play(&stage).await?,
                 'c' => tenants::play(&stage, arguments.flooded_units).await?,
-                'd' => splitting::play_range(&stage).await?,
-                _ => splitting::play_key(&stage).await?,
+                'd' => splits::play_range(&stage).await?,
+                _ => splits::play_key(&stage).await?,
             };
             println!("{}", told(letter, &shown));
             all.push((letter, shown));
@@ -152,12 +155,12 @@ fn play(cluster: &LocalCluster, arguments: &ThroughputArguments) -> Result<Vec<(
     })
 }
 
-fn told(letter: char, shown: &Shown) -> String {
+fn told(letter: char, shown: &ScenarioResult) -> String {
     let verdict = if shown.is_kept { "kept" } else { "BROKEN" };
     format!("{letter}: {}. Bound: {} ({verdict})", shown.found, shown.bound)
 }
 
-fn draw(file: &Path, shown: &[(char, Shown)]) -> Result<(), BenchError> {
+fn draw(file: &Path, shown: &[(char, ScenarioResult)]) -> Result<(), BenchError> {
     let panels: Vec<Timeline<'_>> = shown.iter().map(|(_, shown)| shown.panel.timeline()).collect();
     plot::timelines(file, &panels, &[])?;
     println!("plot: {}", file.display());
@@ -177,8 +180,8 @@ fn level(name: &str, value: f64, end: Duration) -> Series {
 }
 
 /// The same mark at several moments.
-fn marks(label: &str, moments: &[Duration]) -> Vec<Mark> {
-    let mark = |moment: &Duration| Mark { at_seconds: moment.as_secs_f64(), label: label.to_owned() };
+fn marks(label: &str, moments: &[Duration]) -> Vec<Marker> {
+    let mark = |moment: &Duration| Marker { at_seconds: moment.as_secs_f64(), label: label.to_owned() };
     moments.iter().map(mark).collect()
 }
 
@@ -238,7 +241,7 @@ mod tests {
     fn the_picture_has_a_panel_for_each_scenario() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("throughput.svg");
-        let shown = |title: &str| Shown {
+        let shown = |title: &str| ScenarioResult {
             found: String::new(),
             bound: String::new(),
             is_kept: true,

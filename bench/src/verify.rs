@@ -4,7 +4,7 @@
 //! in which a plain map would give the same responses.
 
 mod clients;
-mod way;
+mod transport;
 
 use crate::error::BenchError;
 use crate::load;
@@ -13,7 +13,7 @@ use crate::target::http::Http;
 use crate::target::native::Native;
 use crate::target::{Protocol, TargetArguments, stop_on_signal};
 use clap::Args;
-use clients::{Plan, Seen};
+use clients::{Observations, Plan};
 use evenkeel_history::{History, Limits, Outcome, Verdict, check, lines, reads};
 use evenkeel_units::duration;
 use std::fs::File;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::task::LocalSet;
-use way::{ByQuic, OverHttp};
+use transport::{HttpTransport, QuicTransport};
 
 const PHASE: &str = "verify";
 /// How long one operation by the native client may take.
@@ -88,17 +88,17 @@ fn read(path: &Path) -> Result<History, BenchError> {
 }
 
 /// Runs the clients against the target.
-fn watch(arguments: &TargetArguments, plan: Plan, stop: Arc<AtomicBool>) -> Result<Seen, BenchError> {
+fn watch(arguments: &TargetArguments, plan: Plan, stop: Arc<AtomicBool>) -> Result<Observations, BenchError> {
     let TargetArguments { target, access } = arguments;
     let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;
     runtime.block_on(LocalSet::new().run_until(async {
         match target.protocol {
             Protocol::Quic => {
-                let way = ByQuic::connect(&Native::new(target, access, TIMEOUT)?).await;
+                let way = QuicTransport::connect(&Native::new(target, access, TIMEOUT)?).await;
                 Ok(clients::run(way.map_err(BenchError::of_target(PHASE))?, plan, stop).await)
             }
             Protocol::Http | Protocol::Https => {
-                let way = OverHttp::connect(&Http::new(target, access)?, plan.clients).await;
+                let way = HttpTransport::connect(&Http::new(target, access)?, plan.clients).await;
                 Ok(clients::run(way.map_err(BenchError::of_target(PHASE))?, plan, stop).await)
             }
             Protocol::Redis | Protocol::Etcd => Err(BenchError::Argument {
@@ -109,7 +109,7 @@ fn watch(arguments: &TargetArguments, plan: Plan, stop: Arc<AtomicBool>) -> Resu
     }))
 }
 
-fn summary(seen: &Seen) -> String {
+fn summary(seen: &Observations) -> String {
     let operations = seen.history.operations();
     let count = |outcome: Outcome| operations.iter().filter(|one| one.outcome() == outcome).count();
     format!(
@@ -154,7 +154,7 @@ fn judge(history: &History) -> Result<(), BenchError> {
 
 #[cfg(test)]
 mod tests {
-    use super::way::Way;
+    use super::transport::Transport;
     use super::*;
     use crate::quick::temporary_directory;
     use clap::Parser;
@@ -175,7 +175,7 @@ mod tests {
         stop: Arc<AtomicBool>,
     }
 
-    impl Way for Store {
+    impl Transport for Store {
         async fn ask(&self, key: &str, request: Request) -> Result<Outcome, String> {
             // Meanwhile other clients begin.
             yield_now().await;

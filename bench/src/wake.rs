@@ -2,7 +2,7 @@
 
 use crate::error::BenchError;
 use crate::machine;
-use crate::tally::{Measured, Tally};
+use crate::tally::{PhaseResult, Tally};
 use evenkeel_driver::{Core, CoreConfig, Placement, run_core};
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ const PHASE: &str = "wake-up";
 ///
 /// # Errors
 /// If the core could not be started.
-pub fn measure(lasts: Duration) -> Result<Measured, BenchError> {
+pub fn measure(lasts: Duration) -> Result<PhaseResult, BenchError> {
     let config = CoreConfig { name: "bench-wake".to_owned(), placement: Placement::Unbound };
     let run = move |core: Core| async move {
         let mut alarm = core.alarm().map_err(|error| error.to_string())?;
@@ -29,7 +29,7 @@ pub fn measure(lasts: Duration) -> Result<Measured, BenchError> {
                 }
             }
         }
-        Ok(tally.measure(start.elapsed(), before.and_then(machine::Moment::until_now)))
+        Ok(tally.measure(start.elapsed(), before.and_then(machine::CpuSample::until_now)))
     };
     let core = run_core(config, run).map_err(BenchError::in_phase(PHASE))?;
     core.join()

@@ -7,7 +7,7 @@
 //! DIR/MACHINE/node.pem    the node's certificate, and node.key; also metadata, router, client and http
 //! ```
 
-use crate::authority::{Authority, AuthorityError, Identity, Owner, Term};
+use crate::ca::{AuthorityError, CertificateAuthority, Identity, Owner, Validity};
 use crate::certificates::{AUTHORITY, IdentityFiles, files};
 use evenkeel_driver::{make_directory, write_file};
 use evenkeel_process::Certificate;
@@ -69,7 +69,7 @@ pub enum BundleError {
 /// A CA and the certificates it has issued to machines.
 pub struct Bundles {
     directory: PathBuf,
-    authority: Authority,
+    authority: CertificateAuthority,
 }
 
 impl Bundles {
@@ -77,13 +77,13 @@ impl Bundles {
     ///
     /// # Errors
     /// See [`BundleError`]; an existing CA is not overwritten.
-    pub fn make(directory: &Path, term: Term) -> Result<Bundles, BundleError> {
+    pub fn make(directory: &Path, term: Validity) -> Result<Bundles, BundleError> {
         let (certificates, key) = (directory.join(AUTHORITY), directory.join(AUTHORITY_KEY));
         refuse_present(&[&certificates, &key])?;
         make_directory(directory).map_err(file_error(directory))?;
         let owned = fs::Permissions::from_mode(0o700);
         fs::set_permissions(directory, owned).map_err(file_error(directory))?;
-        let authority = Authority::make(term).map_err(authority_error(directory))?;
+        let authority = CertificateAuthority::make(term).map_err(authority_error(directory))?;
         write(&key, &authority.key(), 0o600)?;
         write(&certificates, authority.certificates(), 0o644)?;
         Ok(Bundles { directory: directory.to_owned(), authority })
@@ -101,7 +101,7 @@ impl Bundles {
                 _ => BundleError::File { path, source },
             })
         };
-        let authority = Authority::open(read(AUTHORITY)?, &read(AUTHORITY_KEY)?);
+        let authority = CertificateAuthority::open(read(AUTHORITY)?, &read(AUTHORITY_KEY)?);
         let authority = authority.map_err(authority_error(directory))?;
         Ok(Bundles { directory: directory.to_owned(), authority })
     }
@@ -135,7 +135,7 @@ impl Bundles {
     ///
     /// # Errors
     /// See [`BundleError`]; existing files are not overwritten.
-    pub fn add(&self, machine: &str, owner: &Owner, term: Term) -> Result<IdentityFiles, BundleError> {
+    pub fn add(&self, machine: &str, owner: &Owner, term: Validity) -> Result<IdentityFiles, BundleError> {
         let bundle = self.bundle(machine)?;
         let made = files(&bundle, owner.file());
         refuse_present(&[&made.certificate, &made.key])?;
@@ -167,7 +167,7 @@ impl Bundles {
     ///
     /// # Errors
     /// See [`BundleError`].
-    pub fn renew(&self, machine: &str, term: Term) -> Result<Vec<PathBuf>, BundleError> {
+    pub fn renew(&self, machine: &str, term: Validity) -> Result<Vec<PathBuf>, BundleError> {
         let bundle = self.bundle(machine)?;
         let ca = bundle.join(AUTHORITY);
         let mut renewed = Vec::new();
@@ -276,20 +276,20 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().join("certs");
         assert!(matches!(Bundles::open(&directory), Err(BundleError::NoAuthority { .. })));
-        let made = Bundles::make(&directory, Term::Days(1000)).unwrap();
+        let made = Bundles::make(&directory, Validity::Days(1000)).unwrap();
         assert_eq!((mode(&directory), mode(&directory.join("ca.key"))), (0o700, 0o600));
-        assert!(matches!(Bundles::make(&directory, Term::Days(1000)), Err(BundleError::Exists { .. })));
+        assert!(matches!(Bundles::make(&directory, Validity::Days(1000)), Err(BundleError::Exists { .. })));
         let node = Owner::Node(NodeId(1));
-        let files = made.add("alpha", &node, Term::Days(10)).unwrap();
+        let files = made.add("alpha", &node, Validity::Days(10)).unwrap();
         assert_eq!((mode(&files.key), mode(&files.certificate)), (0o600, 0o644));
         assert_eq!(fs::read(&files.ca).unwrap(), fs::read(directory.join("ca.pem")).unwrap());
         let opened = Bundles::open(&directory).unwrap();
-        assert!(matches!(opened.add("alpha", &node, Term::Days(10)), Err(BundleError::Exists { .. })));
-        opened.add("alpha", &Owner::Router, Term::Days(10)).unwrap();
-        opened.add("beta", &Owner::Node(NodeId(2)), Term::Days(10)).unwrap();
+        assert!(matches!(opened.add("alpha", &node, Validity::Days(10)), Err(BundleError::Exists { .. })));
+        opened.add("alpha", &Owner::Router, Validity::Days(10)).unwrap();
+        opened.add("beta", &Owner::Node(NodeId(2)), Validity::Days(10)).unwrap();
         assert_eq!(opened.machines().unwrap(), ["alpha", "beta"]);
         for name in ["", ".", "..", "a/b", "/a", "alpha/"] {
-            let refused = opened.add(name, &node, Term::Days(10));
+            let refused = opened.add(name, &node, Validity::Days(10));
             assert!(matches!(refused, Err(BundleError::Machine { .. })), "{name:?}");
         }
     }
@@ -297,27 +297,27 @@ mod tests {
     #[test]
     fn renewing_needs_no_keys_and_leaves_others_alone() {
         let directory = tempfile::tempdir().unwrap();
-        let bundles = Bundles::make(directory.path().join("certs").as_path(), Term::Days(1000)).unwrap();
-        let node = bundles.add("alpha", &Owner::Node(NodeId(1)), Term::Days(10)).unwrap();
+        let bundles = Bundles::make(directory.path().join("certs").as_path(), Validity::Days(1000)).unwrap();
+        let node = bundles.add("alpha", &Owner::Node(NodeId(1)), Validity::Days(10)).unwrap();
         fs::remove_file(&node.key).unwrap();
         let bought = bundles.bundle("alpha").unwrap().join("http.pem");
         let of_others = rcgen::generate_simple_self_signed(vec!["db.example.com".to_owned()]).unwrap();
         fs::write(&bought, of_others.cert.pem()).unwrap();
         let former = says(&node.certificate);
-        let renewed = bundles.renew("alpha", Term::Days(20)).unwrap();
+        let renewed = bundles.renew("alpha", Validity::Days(20)).unwrap();
         assert_eq!(renewed, [node.ca.clone(), node.certificate.clone()]);
         assert!(says(&node.certificate).ends_s > former.ends_s);
         assert_eq!(says(&node.certificate).public_key, former.public_key);
         assert_eq!(fs::read_to_string(&bought).unwrap(), of_others.cert.pem());
-        assert!(matches!(bundles.renew("gamma", Term::Days(20)), Err(BundleError::File { .. })));
+        assert!(matches!(bundles.renew("gamma", Validity::Days(20)), Err(BundleError::File { .. })));
     }
 
     #[test]
     fn all_certificates_of_a_directory_are_found() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().join("certs");
-        let bundles = Bundles::make(&directory, Term::Always).unwrap();
-        bundles.add("alpha", &Owner::Client, Term::Days(10)).unwrap();
+        let bundles = Bundles::make(&directory, Validity::Always).unwrap();
+        bundles.add("alpha", &Owner::Client, Validity::Days(10)).unwrap();
         fs::write(directory.join("key.pem"), bundles.authority.key()).unwrap();
         let found = find(&directory).unwrap();
         let names: Vec<_> = found.iter().map(|(path, _)| path.strip_prefix(&directory).unwrap()).collect();

@@ -3,7 +3,7 @@
 //! The CA key is never stored, so it cannot sign later. All identities, including those of future nodes, are created
 //! with the cluster directory.
 
-use crate::authority::{Authority, AuthorityError, Identity, Owner, Term};
+use crate::ca::{AuthorityError, CertificateAuthority, Identity, Owner, Validity};
 use evenkeel_driver::{make_directory, write_file};
 use evenkeel_model::NodeId;
 use std::fs;
@@ -85,12 +85,12 @@ pub fn make(directory: &Path, nodes: u32) -> Result<(), CertificateError> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(fault(&of_authority)(error)),
         _ => {}
     }
-    let authority = Authority::make(Term::Always)?;
+    let authority = CertificateAuthority::make(Validity::Always)?;
     let roles = [Owner::Router, Owner::Metadata, Owner::Client, Owner::Admin];
     let roles = roles.map(|owner| (owner.file().to_owned(), owner));
     let nodes = (1..=nodes).map(|id| (node(id), Owner::Node(NodeId(id))));
     for (name, owner) in roles.into_iter().chain(nodes) {
-        let Identity { certificate, key } = authority.issue(&owner, Term::Always)?;
+        let Identity { certificate, key } = authority.issue(&owner, Validity::Always)?;
         let paths = files(directory, &name);
         write(&paths.certificate, &certificate, 0o644)?;
         write(&paths.key, &key, 0o600)?;

@@ -2,7 +2,7 @@
 //!
 //! They are kept apart from the type that parses them, which is compiled into applications.
 
-use evenkeel_process::keys::{Key, Section, Takes, tls};
+use evenkeel_process::keys::{Key, Section, ValueKind, tls};
 
 /// All keys, by section.
 pub const CLIENT_KEYS: &[Section] = &[
@@ -18,26 +18,26 @@ pub const CLIENT_KEYS: &[Section] = &[
 const TOP: &[Key] = &[
     Key::required(
         "seeds",
-        Takes::Texts,
+        ValueKind::Texts,
         "`host:port` of seed nodes (any shard). One reachable seed is enough; list several. A router's \
          admin endpoint also works: `http://host:port` or `http://name:password@host:port`.",
     ),
     Key::optional(
         "cluster",
-        Takes::Text,
+        ValueKind::Text,
         "\"0123456789abcdef0123456789abcdef\"",
         "Expected cluster id. By default any cluster is accepted.",
     ),
     Key::optional(
         "key_file",
-        Takes::Text,
+        ValueKind::Text,
         "\"users.key\"",
         "Key file that encrypts users' secrets, relative to this file. Required by `evenkeel user`, \
          `evenkeel rollout` and `evenkeel gameday`.",
     ),
     Key::optional(
         "tells_as",
-        Takes::Text,
+        ValueKind::Text,
         "\"orders\"",
         "Application name under which the client reports the availability it observes, for `evenkeel \
          availability`. By default nothing is reported.",

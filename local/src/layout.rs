@@ -5,11 +5,11 @@ use crate::client_keys::CLIENT_KEYS;
 use crate::routers::{self, Addresses};
 use crate::{LocalConfig, LocalError, metadata};
 use evenkeel_client::{ClientFile, TlsFiles};
-use evenkeel_driver::{Needs, make_directory, write_file};
+use evenkeel_driver::{Requirements, make_directory, write_file};
 use evenkeel_node::NodeConfig;
 use evenkeel_node::config::{
-    AdmissionSection, ArchiveSection, ClusterSection, LogFormat, NodeEntry, NodeSection, StorageSection,
-    TlsSection, When, replace_after_default,
+    AdmissionSection, ArchiveMode, ArchiveSection, ClusterSection, LogFormat, NodeEntry, NodeSection,
+    StorageSection, TlsSection, replace_after_default,
 };
 use evenkeel_process::documented;
 use evenkeel_process::keys::Section;
@@ -59,7 +59,7 @@ const ARCHIVED_EVERY_SECONDS: u32 = 5;
 /// The settings a directory was created with.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Made {
+pub struct StoredSettings {
     pub cluster: String,
     pub nodes: u16,
     /// `None` for one zone per node.
@@ -71,7 +71,7 @@ pub struct Made {
     pub formed: bool,
 }
 
-impl Made {
+impl StoredSettings {
     /// How many zones the nodes are in.
     pub fn zone_count(&self) -> u16 {
         self.zones.unwrap_or(self.nodes).min(self.nodes)
@@ -85,14 +85,14 @@ impl Made {
 
 impl LocalConfig {
     /// The cluster's resource requirements, unless its directory was created with non-default counts.
-    pub fn needs(&self) -> Needs {
+    pub fn needs(&self) -> Requirements {
         let nodes = self.nodes.unwrap_or(NODES_DEFAULT);
         let cores = usize::from(nodes) * usize::from(self.cores_per_node.unwrap_or(CORES_PER_NODE_DEFAULT))
             + usize::from(self.metadata_servers);
-        Needs {
+        Requirements {
             memory_bytes: u64::from(self.memory_mib) << 20,
             memory_settings: "--memory-mib",
-            ..Needs::of_cores(cores, WAL_BYTES_MAX / WAL_SEGMENT_BYTES)
+            ..Requirements::of_cores(cores, WAL_BYTES_MAX / WAL_SEGMENT_BYTES)
         }
     }
 }
@@ -158,7 +158,7 @@ pub fn lock(data: &Path) -> Result<fs::File, LocalError> {
 }
 
 /// Creates the directory, or checks the configuration against its creation settings.
-pub fn prepare(config: &LocalConfig) -> Result<Made, LocalError> {
+pub fn prepare(config: &LocalConfig) -> Result<StoredSettings, LocalError> {
     let certs = config.data.join(CERTIFICATES);
     if !certificates::are_made(&certs, config.metadata_servers > 0) {
         certificates::make(&certs, certificates::NODES)?;
@@ -167,7 +167,7 @@ pub fn prepare(config: &LocalConfig) -> Result<Made, LocalError> {
     if !file.exists() {
         return make(config);
     }
-    let made: Made = read_toml(&file)?;
+    let made: StoredSettings = read_toml(&file)?;
     for (flag, asked, made) in [
         ("--nodes", config.nodes, made.nodes),
         ("--zones", config.zones, made.zones.unwrap_or(made.nodes)),
@@ -180,8 +180,8 @@ pub fn prepare(config: &LocalConfig) -> Result<Made, LocalError> {
     Ok(made)
 }
 
-fn make(config: &LocalConfig) -> Result<Made, LocalError> {
-    let made = Made {
+fn make(config: &LocalConfig) -> Result<StoredSettings, LocalError> {
+    let made = StoredSettings {
         cluster: new_cluster_id(),
         nodes: config.nodes.unwrap_or(NODES_DEFAULT),
         zones: config.zones,
@@ -205,7 +205,7 @@ pub fn random_u64() -> u64 {
 /// Records that all nodes are ready, and disables bootstrap in their configurations.
 pub fn formed(
     config: &LocalConfig,
-    made: &mut Made,
+    made: &mut StoredSettings,
     entries: &[NodeEntry],
     storage: &StorageSection,
 ) -> Result<(), LocalError> {
@@ -218,7 +218,7 @@ pub fn formed(
 }
 
 /// The nodes' previous addresses, if those ports and the metadata server ports after them are free.
-pub fn former_entries(config: &LocalConfig, made: &Made) -> Option<Vec<NodeEntry>> {
+pub fn former_entries(config: &LocalConfig, made: &StoredSettings) -> Option<Vec<NodeEntry>> {
     let former: NodeConfig = read_toml(&node_file(&config.data, 1)).ok()?;
     let nodes = former.cluster.nodes;
     let is_free = |node: &NodeEntry| {
@@ -231,7 +231,7 @@ pub fn former_entries(config: &LocalConfig, made: &Made) -> Option<Vec<NodeEntry
 }
 
 /// Chooses free ports for the nodes, followed by free ports for the metadata servers.
-pub fn choose_entries(made: &Made, metadata_servers: u16) -> Result<Vec<NodeEntry>, LocalError> {
+pub fn choose_entries(made: &StoredSettings, metadata_servers: u16) -> Result<Vec<NodeEntry>, LocalError> {
     let ports = made.nodes * made.cores_per_node + metadata_servers;
     let span = PORTS.end - PORTS.start - ports;
     let free = |base: u16| (base..base + ports).all(|port| UdpSocket::bind((HOST, port)).is_ok());
@@ -259,7 +259,7 @@ pub fn node_file(data: &Path, id: u32) -> PathBuf {
 /// Writes the configuration of each node.
 pub fn write_nodes(
     config: &LocalConfig,
-    made: &Made,
+    made: &StoredSettings,
     entries: &[NodeEntry],
     storage: &StorageSection,
 ) -> Result<(), LocalError> {
@@ -283,7 +283,7 @@ pub fn catalogue_copies(entries: &[NodeEntry]) -> usize {
 
 fn node_config(
     config: &LocalConfig,
-    made: &Made,
+    made: &StoredSettings,
     entries: &[NodeEntry],
     id: u32,
     storage: &StorageSection,
@@ -305,7 +305,7 @@ fn node_config(
         // Most tutorials create tables with a few units per second.
         admission: AdmissionSection { throttle: false, ..AdmissionSection::default() },
         archive: config.archives.then(|| ArchiveSection {
-            when: When::Asked,
+            when: ArchiveMode::Asked,
             every_seconds: ARCHIVED_EVERY_SECONDS,
             ..ArchiveSection::new(directory_url(&config.data.join(ARCHIVE)))
         }),
@@ -321,7 +321,7 @@ fn directory_url(path: &Path) -> String {
 }
 
 /// The budgets of each shard.
-pub fn storage_section(memory_mib: u32, made: &Made) -> Result<StorageSection, LocalError> {
+pub fn storage_section(memory_mib: u32, made: &StoredSettings) -> Result<StorageSection, LocalError> {
     let shards = u64::from(made.nodes) * u64::from(made.cores_per_node);
     let of_shard = (u64::from(memory_mib) << 20) / shards;
     if of_shard < SHARD_MEMORY_BYTES_MIN {
@@ -360,7 +360,7 @@ pub fn router_file(data: &Path, number: u16) -> PathBuf {
 /// Writes the configurations of native clients and of the routers at these addresses. Returns the router files.
 pub fn write_clients(
     config: &LocalConfig,
-    made: &Made,
+    made: &StoredSettings,
     entries: &[NodeEntry],
     routers: &[Addresses],
 ) -> Result<Vec<PathBuf>, LocalError> {
@@ -384,7 +384,7 @@ pub fn write_clients(
     (1..).zip(routers).map(write_router).collect()
 }
 
-fn router_config(config: &LocalConfig, made: &Made, entries: &[NodeEntry]) -> RouterConfig {
+fn router_config(config: &LocalConfig, made: &StoredSettings, entries: &[NodeEntry]) -> RouterConfig {
     RouterConfig {
         log: LogFormat::Text,
         http: HttpSection {
@@ -463,7 +463,8 @@ mod tests {
     #[test]
     fn nodes_are_spread_over_the_zones_or_have_one_each() {
         let zones = |nodes, zones| {
-            let made = Made { cluster: String::new(), nodes, zones, cores_per_node: 1, formed: false };
+            let made =
+                StoredSettings { cluster: String::new(), nodes, zones, cores_per_node: 1, formed: false };
             (0..nodes).map(|index| made.zone_of(index)).collect::<String>()
         };
         assert_eq!(zones(6, Some(3)), "abcabc");
@@ -474,7 +475,8 @@ mod tests {
     #[test]
     fn no_two_nodes_of_one_zone_hold_the_catalogue() {
         let copies = |nodes, zones| {
-            let made = Made { cluster: String::new(), nodes, zones, cores_per_node: 1, formed: false };
+            let made =
+                StoredSettings { cluster: String::new(), nodes, zones, cores_per_node: 1, formed: false };
             catalogue_copies(&choose_entries(&made, 0).unwrap())
         };
         assert_eq!((copies(4, Some(2)), copies(2, None)), (1, 1));

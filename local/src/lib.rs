@@ -19,32 +19,33 @@
 //! DIR/node-1.pid, router.pid     process ids, when run as separate processes
 //! ```
 //!
-//! The CA also serves multi-machine clusters ([`authority`], [`bundles`]).
+//! The CA also serves multi-machine clusters ([`ca`], [`bundles`]).
 
-pub mod authority;
 pub mod bundles;
+pub mod ca;
 pub mod certificates;
 mod client_keys;
 mod layout;
 mod metadata;
 mod processes;
 mod routers;
+mod startup_notice;
 mod threads;
-mod waiting;
 
 pub use client_keys::CLIENT_KEYS;
 pub use layout::new_cluster_id;
 
 use certificates::CertificateError;
 use evenkeel_authentication::{KeyFileError, SealingKey};
-use evenkeel_driver::findings::{self, Finding};
+use evenkeel_driver::diagnostics::{self, Finding};
 use evenkeel_node::config::{NodeEntry, StorageSection};
 use evenkeel_node::{NodeError, memory_bytes};
 use evenkeel_process::MetricsRenderer;
 use evenkeel_router::config::AuthenticationMode;
-use layout::{CLIENT_FILE, HOST, KEY_FILE, Made, node_file, router_file};
-use processes::{Program, Watched};
+use layout::{CLIENT_FILE, HOST, KEY_FILE, StoredSettings, node_file, router_file};
+use processes::{Program, SupervisedProcess};
 use routers::Addresses;
+use startup_notice::{StartupNotice, await_catalogue};
 use std::fs;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -52,7 +53,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use threads::Threads;
-use waiting::{Waiting, await_catalogue};
 
 /// Configuration of a local cluster.
 #[derive(Clone)]
@@ -267,17 +267,17 @@ pub struct LocalCluster {
     node_count: usize,
     /// Where each router listens.
     routers: Vec<Addresses>,
-    parts: Parts,
+    parts: Components,
     /// Released when the process ends, however it ends.
     _lock: fs::File,
 }
 
 /// The components of a cluster.
-enum Parts {
+enum Components {
     /// Threads of this process.
     Threads(Threads),
     /// Supervised child processes. `others` are the metadata servers and routers, which depend on the nodes.
-    Processes { nodes: Vec<Watched>, others: Vec<Watched> },
+    Processes { nodes: Vec<SupervisedProcess>, others: Vec<SupervisedProcess> },
 }
 
 impl LocalCluster {
@@ -297,7 +297,7 @@ impl LocalCluster {
         }
         let storage = layout::storage_section(config.memory_mib, &made)?;
         let needs = config.needs();
-        let memory = |bytes| findings::memory(bytes, needs.memory_bytes, needs.memory_settings);
+        let memory = |bytes| diagnostics::memory(bytes, needs.memory_bytes, needs.memory_settings);
         if let Some(finding) = memory_bytes().map(memory).filter(Finding::is_fatal) {
             tell(finding);
         }
@@ -306,12 +306,12 @@ impl LocalCluster {
             true => start_processes(&config, made, &storage)?,
             false => {
                 let threads = Threads::start(&config, made, &storage)?;
-                (threads.addresses(), Parts::Threads(threads))
+                (threads.addresses(), Components::Threads(threads))
             }
         };
         let node_count = match &parts {
-            Parts::Threads(threads) => threads.node_count(),
-            Parts::Processes { nodes, .. } => nodes.len(),
+            Components::Threads(threads) => threads.node_count(),
+            Components::Processes { nodes, .. } => nodes.len(),
         };
         Ok(LocalCluster { data: config.data, node_count, routers, parts, _lock: lock })
     }
@@ -348,7 +348,7 @@ impl LocalCluster {
 
     /// Disables restarts of a node process, to simulate a lost machine.
     pub fn keep_away(&self, node: u32) {
-        if let Parts::Processes { nodes, .. } = &self.parts {
+        if let Components::Processes { nodes, .. } = &self.parts {
             processes::keep_away(nodes, &self.pid_file(node));
         }
     }
@@ -362,8 +362,8 @@ impl LocalCluster {
     /// cause. Nodes removed from the cluster do not count. Separate processes are restarted instead.
     pub async fn node_ended(&mut self) {
         match &mut self.parts {
-            Parts::Threads(threads) => threads.ended().await,
-            Parts::Processes { .. } => std::future::pending().await,
+            Components::Threads(threads) => threads.ended().await,
+            Components::Processes { .. } => std::future::pending().await,
         }
     }
 
@@ -373,8 +373,8 @@ impl LocalCluster {
     /// The first node or metadata server that had failed.
     pub fn stop(self) -> Result<(), LocalError> {
         match self.parts {
-            Parts::Threads(threads) => threads.stop()?,
-            Parts::Processes { nodes, others } => {
+            Components::Threads(threads) => threads.stop()?,
+            Components::Processes { nodes, others } => {
                 processes::stop(others);
                 processes::stop(nodes);
             }
@@ -386,15 +386,15 @@ impl LocalCluster {
 /// Starts everything as processes. Also returns the routers' addresses.
 fn start_processes(
     config: &LocalConfig,
-    mut made: Made,
+    mut made: StoredSettings,
     storage: &StorageSection,
-) -> Result<(Vec<Addresses>, Parts), LocalError> {
+) -> Result<(Vec<Addresses>, Components), LocalError> {
     let former = layout::former_entries(config, &made);
     let entries = former.map_or_else(|| layout::choose_entries(&made, config.metadata_servers), Ok)?;
     layout::write_nodes(config, &made, &entries, storage)?;
     let mut programs = programs(config, made.nodes);
     let others = programs.split_off(entries.len());
-    let waiting = Waiting::until("the nodes have replayed their WALs");
+    let waiting = StartupNotice::until("the nodes have replayed their WALs");
     let goes_on = |missing: &[usize]| made.formed && have_catalogue(&entries, missing);
     let nodes = processes::start(programs, goes_on, &config.given_up)?;
     drop(waiting);
@@ -407,7 +407,7 @@ fn start_processes(
         Ok((addresses, processes::start(others, |_| false, &config.given_up)?))
     });
     match starting {
-        Ok((addresses, others)) => Ok((addresses, Parts::Processes { nodes, others })),
+        Ok((addresses, others)) => Ok((addresses, Components::Processes { nodes, others })),
         Err(error) => {
             processes::stop(nodes);
             Err(error)

@@ -1,7 +1,7 @@
 //! Dedicated metadata servers: names, addresses and in-process startup.
 
-use crate::layout::{self, HOST, Made};
-use crate::waiting::Waiting;
+use crate::layout::{self, HOST, StoredSettings};
+use crate::startup_notice::StartupNotice;
 use crate::{LocalConfig, LocalError};
 use evenkeel_node::NodeError;
 use evenkeel_node::config::{LogFormat, NodeEntry};
@@ -40,7 +40,11 @@ pub fn have_ports(servers: u16, nodes: &[NodeEntry]) -> bool {
 ///
 /// # Errors
 /// A file cannot be written.
-pub fn write(config: &LocalConfig, made: &Made, nodes: &[NodeEntry]) -> Result<Vec<PathBuf>, LocalError> {
+pub fn write(
+    config: &LocalConfig,
+    made: &StoredSettings,
+    nodes: &[NodeEntry],
+) -> Result<Vec<PathBuf>, LocalError> {
     let write_one = |(number, listen): (u16, SocketAddr)| -> Result<PathBuf, LocalError> {
         let server = MetadataConfig {
             log: LogFormat::Text,
@@ -61,7 +65,8 @@ pub fn write(config: &LocalConfig, made: &Made, nodes: &[NodeEntry]) -> Result<V
 /// # Errors
 /// The first one that does not start; the others are stopped again.
 pub fn start(config: &LocalConfig, files: &[PathBuf]) -> Result<Vec<MetadataHandle>, LocalError> {
-    let _waiting = (!files.is_empty()).then(|| Waiting::until("the metadata servers have loaded all tables"));
+    let _waiting =
+        (!files.is_empty()).then(|| StartupNotice::until("the metadata servers have loaded all tables"));
     let mut servers = Vec::new();
     for file in files {
         match start_one(config, file) {

@@ -21,9 +21,9 @@ use std::time::{Duration, Instant};
 /// Delay before an exited process is restarted.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 /// Timeout for the processes of an earlier run to exit.
-const FORMER_PATIENCE: Duration = Duration::from_secs(15);
+const FORMER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a process may take to stop before a message says which one is being waited for.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Polling interval while a process ends.
 const STOP_LOOK_PAUSE: Duration = Duration::from_millis(5);
 
@@ -68,7 +68,7 @@ impl Program {
     pub fn await_former(&self) -> Result<(), LocalError> {
         let began = Instant::now();
         while let Some(pid) = self.former() {
-            if began.elapsed() > FORMER_PATIENCE {
+            if began.elapsed() > FORMER_TIMEOUT {
                 return Err(LocalError::Former { name: self.name.clone(), pid });
             }
             thread::sleep(STOP_LOOK_PAUSE);
@@ -86,7 +86,7 @@ impl Program {
 }
 
 /// A supervised process.
-pub struct Watched {
+pub struct SupervisedProcess {
     name: String,
     pid_file: PathBuf,
     input: Arc<Mutex<Input>>,
@@ -112,7 +112,7 @@ pub fn start(
     programs: Vec<Program>,
     goes_on: impl Fn(&[usize]) -> bool,
     given_up: &AtomicBool,
-) -> Result<Vec<Watched>, LocalError> {
+) -> Result<Vec<SupervisedProcess>, LocalError> {
     let mut watched = Vec::new();
     let mut waiting = Vec::new();
     for program in programs {
@@ -153,24 +153,24 @@ fn await_ready(
 }
 
 /// Disables restarts of the process with this pid file.
-pub fn keep_away(watched: &[Watched], pid_file: &Path) {
+pub fn keep_away(watched: &[SupervisedProcess], pid_file: &Path) {
     for process in watched.iter().filter(|process| process.pid_file == pid_file) {
         lock(&process.input).stopping = true;
     }
 }
 
 /// Stops processes gracefully and concurrently.
-pub fn stop(watched: Vec<Watched>) {
+pub fn stop(watched: Vec<SupervisedProcess>) {
     for process in &watched {
         let mut input = lock(&process.input);
         input.stopping = true;
         input.held = None;
     }
     for process in watched {
-        let Watched { name, pid_file, stop, thread, .. } = process;
+        let SupervisedProcess { name, pid_file, stop, thread, .. } = process;
         drop(stop);
         let began = Instant::now();
-        while !thread.is_finished() && began.elapsed() < STOP_PATIENCE {
+        while !thread.is_finished() && began.elapsed() < STOP_TIMEOUT {
             thread::sleep(STOP_LOOK_PAUSE);
         }
         if !thread.is_finished() {
@@ -184,7 +184,7 @@ pub fn stop(watched: Vec<Watched>) {
     }
 }
 
-fn watch(program: Program, ready: mpsc::Sender<Result<(), LocalError>>) -> Watched {
+fn watch(program: Program, ready: mpsc::Sender<Result<(), LocalError>>) -> SupervisedProcess {
     let (stop, stopped) = mpsc::channel();
     let input = Arc::new(Mutex::new(Input::default()));
     let (name, pid_file) = (program.name.clone(), program.pid_file.clone());
@@ -193,7 +193,7 @@ fn watch(program: Program, ready: mpsc::Sender<Result<(), LocalError>>) -> Watch
         run_until_stopped(&program, &shared, &stopped, ready);
         let _ = fs::remove_file(&program.pid_file);
     });
-    Watched { name, pid_file, input, stop, thread }
+    SupervisedProcess { name, pid_file, input, stop, thread }
 }
 
 fn run_until_stopped(

@@ -1,8 +1,8 @@
 //! A cluster whose nodes, metadata servers and routers are threads of this process.
 
-use crate::layout::{self, Made, node_file};
+use crate::layout::{self, StoredSettings, node_file};
 use crate::routers::{self, Addresses};
-use crate::waiting::{Waiting, await_catalogue};
+use crate::startup_notice::{StartupNotice, await_catalogue};
 use crate::{LocalConfig, LocalError, have_catalogue, metadata, say_missing};
 use evenkeel_node::config::{NodeEntry, StorageSection};
 use evenkeel_node::metadata::MetadataHandle;
@@ -29,7 +29,11 @@ impl Threads {
     ///
     /// # Errors
     /// See [`LocalError`]; what had been started is stopped again.
-    pub fn start(config: &LocalConfig, made: Made, storage: &StorageSection) -> Result<Threads, LocalError> {
+    pub fn start(
+        config: &LocalConfig,
+        made: StoredSettings,
+        storage: &StorageSection,
+    ) -> Result<Threads, LocalError> {
         let mut tries = 0;
         let mut former = layout::former_entries(config, &made);
         let (entries, nodes) = loop {
@@ -58,7 +62,7 @@ impl Threads {
     fn start_others(
         &mut self,
         config: &LocalConfig,
-        mut made: Made,
+        mut made: StoredSettings,
         entries: &[NodeEntry],
         storage: &StorageSection,
     ) -> Result<(), LocalError> {
@@ -151,7 +155,7 @@ fn start_nodes(
     formed: bool,
     given_up: &AtomicBool,
 ) -> Result<Vec<NodeHandle>, NodeError> {
-    let _waiting = Waiting::until("the nodes have replayed their WALs");
+    let _waiting = StartupNotice::until("the nodes have replayed their WALs");
     let files: Vec<PathBuf> = entries.iter().map(|entry| node_file(data, entry.id)).collect();
     let started: Vec<Result<NodeHandle, NodeError>> = std::thread::scope(|scope| {
         let start = |file| move || evenkeel_node::start(NodeConfig::load(file)?, given_up);

@@ -4,7 +4,7 @@
 
 use crate::generator::Workload;
 use crate::machine;
-use crate::tally::{Measured, Tally};
+use crate::tally::{PhaseResult, Tally};
 use std::cell::RefCell;
 use std::future::Future;
 use std::io;
@@ -59,7 +59,7 @@ impl<W: Workload> Slot for Rc<W> {
 
 /// How long the load lasts.
 #[derive(Clone, Copy, Debug)]
-pub enum Lasting {
+pub enum RunLength {
     /// No operation starts after this duration.
     Time(Duration),
     /// This many operations per slot.
@@ -77,7 +77,7 @@ pub fn runtime() -> io::Result<Runtime> {
 }
 
 /// Runs all slots and measures them.
-pub async fn run<S: Slot + 'static>(slots: Vec<S>, lasting: Lasting) -> Measured {
+pub async fn run<S: Slot + 'static>(slots: Vec<S>, lasting: RunLength) -> PhaseResult {
     let tally = Rc::new(RefCell::new(Tally::default()));
     let local = LocalSet::new();
     let before = machine::now();
@@ -87,18 +87,18 @@ pub async fn run<S: Slot + 'static>(slots: Vec<S>, lasting: Lasting) -> Measured
     }
     local.await;
     let took = start.elapsed();
-    let busy = before.and_then(machine::Moment::until_now);
+    let busy = before.and_then(machine::CpuSample::until_now);
     tally.replace(Tally::default()).measure(took, busy)
 }
 
-async fn run_slot<S: Slot>(mut slot: S, start: Instant, lasting: Lasting, tally: Rc<RefCell<Tally>>) {
+async fn run_slot<S: Slot>(mut slot: S, start: Instant, lasting: RunLength, tally: Rc<RefCell<Tally>>) {
     let mut done = 0;
     loop {
         slot.rest().await;
         let is_over = match lasting {
-            Lasting::Time(time) => start.elapsed() >= time,
-            Lasting::Operations(operations) => done == u64::from(operations),
-            Lasting::UntilFinished => false,
+            RunLength::Time(time) => start.elapsed() >= time,
+            RunLength::Operations(operations) => done == u64::from(operations),
+            RunLength::UntilFinished => false,
         };
         if is_over {
             return;
@@ -141,7 +141,7 @@ mod tests {
             Scripted(vec![Outcome::Right, Outcome::Broken("b".into()), Outcome::Right]),
         ];
         let runtime = runtime().unwrap();
-        let measured = runtime.block_on(run(slots, Lasting::Operations(5)));
+        let measured = runtime.block_on(run(slots, RunLength::Operations(5)));
         let counts = (measured.attempts, measured.successes, measured.errors, measured.wrong);
         assert_eq!(counts, (7, 4, 2, 1));
         assert_eq!(measured.faults().len(), 1, "{:?}", measured.faults());

@@ -1,7 +1,7 @@
 //! The JSON-lines protocol between the benchmark and the process that runs a peer system.
 //!
 //! The process takes the system's name and a directory. It sends [`Ready`] once the system is running and loaded, and
-//! responds to each [`Load`] with a [`Measured`](crate::tally::Measured). At EOF on stdin it stops the system and
+//! responds to each [`Load`] with a [`PhaseResult`](crate::tally::PhaseResult). At EOF on stdin it stops the system and
 //! exits.
 
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@
 //! Latency is therefore measured from the scheduled time. A closed loop (`closed_loop`) would record just one slow
 //! operation (coordinated omission).
 //!
-//! A load combines a schedule ([`Starts`](crate::Starts), or any iterator of non-decreasing times) with a [`Workload`].
+//! A load combines a schedule ([`ArrivalTimes`](crate::ArrivalTimes), or any iterator of non-decreasing times) with a [`Workload`].
 //! Results go to a [`Recording`], which the caller can read during the load and keeps if the load is cancelled.
 //!
 //! This serves benchmarks that verify responses while injecting faults. Other loads are plans, executed by
@@ -32,12 +32,12 @@ pub trait Workload {
     const KINDS: &'static [&'static str];
 
     /// Chooses and executes one operation.
-    fn operate(&self) -> impl Future<Output = Ended>;
+    fn operate(&self) -> impl Future<Output = Completion>;
 }
 
 /// The result of an operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Ended {
+pub struct Completion {
     /// Its kind, as an index of [`Workload::KINDS`].
     pub kind: usize,
     /// Whether it succeeded.
@@ -107,29 +107,29 @@ mod tests {
     use tokio::task::{LocalSet, yield_now};
 
     /// Operations that complete once all have started.
-    struct Together(Barrier);
+    struct BarrierWorkload(Barrier);
 
-    impl Workload for Together {
+    impl Workload for BarrierWorkload {
         const KINDS: &'static [&'static str] = &["together"];
 
-        async fn operate(&self) -> Ended {
+        async fn operate(&self) -> Completion {
             self.0.wait().await;
-            Ended { kind: 0, result: Ok(()) }
+            Completion { kind: 0, result: Ok(()) }
         }
     }
 
     /// Operations that fail as soon as another fault is recorded.
-    struct Stuck(Rc<RefCell<Recording>>);
+    struct StuckWorkload(Rc<RefCell<Recording>>);
 
-    impl Workload for Stuck {
+    impl Workload for StuckWorkload {
         const KINDS: &'static [&'static str] = &["stuck"];
 
-        async fn operate(&self) -> Ended {
+        async fn operate(&self) -> Completion {
             while self.0.borrow().faults().is_empty() {
                 yield_now().await;
             }
             let fault = Fault { code: "stuck", message: "nobody answers".to_owned() };
-            Ended { kind: 0, result: Err(fault) }
+            Completion { kind: 0, result: Err(fault) }
         }
     }
 
@@ -149,8 +149,8 @@ mod tests {
 
     #[test]
     fn an_operation_begins_when_it_is_due_and_not_when_others_have_ended() {
-        let recording = recording(Together::KINDS);
-        wait(run(at_once(50), Rc::new(Together(Barrier::new(50))), Rc::clone(&recording)));
+        let recording = recording(BarrierWorkload::KINDS);
+        wait(run(at_once(50), Rc::new(BarrierWorkload(Barrier::new(50))), Rc::clone(&recording)));
         let figures = recording.borrow().figures(0, Duration::ZERO..Duration::from_secs(1));
         assert_eq!((figures.successes, figures.failures), (50, 0));
         // They were scheduled a second ago, and the generator's lag counts as latency.
@@ -160,8 +160,8 @@ mod tests {
 
     #[test]
     fn what_is_due_while_too_many_are_in_flight_is_left_out_and_marks_the_load() {
-        let recording = recording(Stuck::KINDS);
-        let workload = Rc::new(Stuck(Rc::clone(&recording)));
+        let recording = recording(StuckWorkload::KINDS);
+        let workload = Rc::new(StuckWorkload(Rc::clone(&recording)));
         wait(run_within(2, at_once(3), workload, Rc::clone(&recording)));
         let recording = recording.borrow();
         let counts: Vec<_> = recording.faults().iter().map(|(code, faults)| (*code, faults.count)).collect();

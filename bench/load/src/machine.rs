@@ -12,7 +12,7 @@ pub const TICKS_PER_SECOND: f64 = 100.0;
 
 /// A sample of the CPU counters.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment {
+pub struct CpuSample {
     machine_busy: u64,
     machine_all: u64,
     own: u64,
@@ -20,7 +20,7 @@ pub struct Moment {
 
 /// CPU time between two samples, summed over all CPUs.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Spent {
+pub struct CpuTime {
     /// Time used by all processes.
     pub taken: Duration,
     /// Time available.
@@ -29,7 +29,7 @@ pub struct Spent {
 
 /// CPU utilization between two samples, in percent of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Busy {
+pub struct CpuUsage {
     /// What this process used.
     pub own_percent: f64,
     /// What everything else used.
@@ -37,34 +37,34 @@ pub struct Busy {
 }
 
 /// Samples the counters; `None` if they are unavailable.
-pub fn now() -> Option<Moment> {
+pub fn now() -> Option<CpuSample> {
     let (machine_busy, machine_all) = machine(&fs::read_to_string("/proc/stat").ok()?)?;
     let own = process_ticks(&fs::read_to_string("/proc/self/stat").ok()?)?;
-    Some(Moment { machine_busy, machine_all, own })
+    Some(CpuSample { machine_busy, machine_all, own })
 }
 
-impl Moment {
+impl CpuSample {
     /// Utilization since this sample; `None` if no tick has elapsed.
-    pub fn until_now(self) -> Option<Busy> {
+    pub fn until_now(self) -> Option<CpuUsage> {
         now().and_then(|end| self.until(end))
     }
 
     /// CPU time since an earlier sample.
-    pub fn since(self, earlier: Moment) -> Spent {
+    pub fn since(self, earlier: CpuSample) -> CpuTime {
         let time =
             |now: u64, then: u64| Duration::from_secs_f64(now.saturating_sub(then) as f64 / TICKS_PER_SECOND);
-        Spent {
+        CpuTime {
             taken: time(self.machine_busy, earlier.machine_busy),
             all: time(self.machine_all, earlier.machine_all),
         }
     }
 
-    fn until(self, end: Moment) -> Option<Busy> {
+    fn until(self, end: CpuSample) -> Option<CpuUsage> {
         let all = end.machine_all.checked_sub(self.machine_all).filter(|all| *all > 0)?;
         let own = end.own.saturating_sub(self.own);
         let others = end.machine_busy.saturating_sub(self.machine_busy).saturating_sub(own);
         let percent = |ticks: u64| (100.0 * ticks as f64 / all as f64).min(100.0);
-        Some(Busy { own_percent: percent(own), others_percent: percent(others) })
+        Some(CpuUsage { own_percent: percent(own), others_percent: percent(others) })
     }
 }
 
@@ -97,11 +97,11 @@ mod tests {
         assert_eq!(machine(stat), Some((165, 1015)));
         let own = "77 (a ) name) S 1 2 3 4 5 6 7 8 9 10 30 12 13 14 15";
         assert_eq!(process_ticks(own), Some(42));
-        let start = Moment { machine_busy: 100, machine_all: 1000, own: 10 };
-        let end = Moment { machine_busy: 180, machine_all: 1200, own: 50 };
-        assert_eq!(start.until(end), Some(Busy { own_percent: 20.0, others_percent: 20.0 }));
+        let start = CpuSample { machine_busy: 100, machine_all: 1000, own: 10 };
+        let end = CpuSample { machine_busy: 180, machine_all: 1200, own: 50 };
+        assert_eq!(start.until(end), Some(CpuUsage { own_percent: 20.0, others_percent: 20.0 }));
         assert_eq!(start.until(start), None);
-        let spent = Spent { taken: Duration::from_millis(800), all: Duration::from_secs(2) };
+        let spent = CpuTime { taken: Duration::from_millis(800), all: Duration::from_secs(2) };
         assert_eq!(end.since(start), spent);
     }
 

@@ -1,7 +1,7 @@
 //! A scriptable in-memory target and a plan, for this crate's tests.
 
-use crate::operation::{Dataset, Fault, FaultKind, Operation, Session, Share, Sizes, Target};
-use crate::plan::{Arrivals, Pace, Plan, Stretch};
+use crate::operation::{Dataset, Fault, FaultKind, Operation, Session, Sizes, Target, ThreadIndex};
+use crate::plan::{Arrivals, Pace, Plan, Stage};
 use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -13,7 +13,7 @@ pub fn plan(pace: Pace, lasts: Duration) -> Plan {
     Plan {
         dataset: Dataset { table: "t".to_owned(), items: 1_000, group: 1, bytes: Sizes::Fixed(100) },
         workload: "get=1".parse().expect("a workload"),
-        stretches: vec![Stretch { lasts, pace, is_measured: true }],
+        stretches: vec![Stage { lasts, pace, is_measured: true }],
         arrivals: Arrivals::Even,
         in_flight_max: 2_000,
         threads: 1,
@@ -33,24 +33,24 @@ pub enum Answer {
 
 /// What the target has received.
 #[derive(Default)]
-pub struct Seen {
+pub struct Observed {
     pub prepared: u32,
-    pub connected: Vec<Share>,
+    pub connected: Vec<ThreadIndex>,
     pub closed: u32,
     pub operations: Vec<Operation>,
     pub in_flight: u32,
     pub in_flight_max: u32,
 }
 
-type Choose = dyn Fn(usize) -> Answer + Send + Sync;
+type Responder = dyn Fn(usize) -> Answer + Send + Sync;
 
 #[derive(Clone)]
 pub struct Memory {
     /// Chooses the response to the n-th operation.
-    answer: Arc<Choose>,
+    answer: Arc<Responder>,
     /// Maximum number of connected threads.
     room: usize,
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<Observed>>,
 }
 
 impl Memory {
@@ -63,7 +63,7 @@ impl Memory {
         Memory { room, ..Memory::new(|_| Answer::Soon) }
     }
 
-    pub fn seen(&self) -> MutexGuard<'_, Seen> {
+    pub fn seen(&self) -> MutexGuard<'_, Observed> {
         self.seen.lock().expect("no test fails while it looks")
     }
 }
@@ -80,7 +80,7 @@ impl Target for Memory {
         Ok(())
     }
 
-    async fn connect(&self, _: &Dataset, share: Share) -> Result<Memory, Fault> {
+    async fn connect(&self, _: &Dataset, share: ThreadIndex) -> Result<Memory, Fault> {
         let mut seen = self.seen();
         if seen.connected.len() >= self.room {
             return Err(refusal(FaultKind::Refused, "full"));

@@ -213,7 +213,7 @@ pub enum Sizes {
 
 /// One thread's share of a load.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Share {
+pub struct ThreadIndex {
     /// The 0-based thread index.
     pub thread: u32,
     /// Total number of threads.
@@ -231,7 +231,11 @@ pub trait Target: Clone + Send + 'static {
     fn prepare(&self, dataset: &Dataset) -> impl Future<Output = Result<(), Fault>>;
 
     /// Connects. Each thread of a load does so on its own runtime.
-    fn connect(&self, dataset: &Dataset, share: Share) -> impl Future<Output = Result<Self::Session, Fault>>;
+    fn connect(
+        &self,
+        dataset: &Dataset,
+        share: ThreadIndex,
+    ) -> impl Future<Output = Result<Self::Session, Fault>>;
 }
 
 /// One thread's connections. Operations run concurrently as tasks of that thread.

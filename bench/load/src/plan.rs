@@ -30,7 +30,7 @@ pub struct Plan {
     /// The operations.
     pub workload: Workload,
     /// Stages, run in order on the same connections.
-    pub stretches: Vec<Stretch>,
+    pub stretches: Vec<Stage>,
     /// The arrival process of open-loop stages.
     pub arrivals: Arrivals,
     /// In-flight limit across all threads.
@@ -46,7 +46,7 @@ pub struct Plan {
 impl Plan {
     /// The preload plan, which puts each item once.
     pub fn filling(&self) -> Plan {
-        let once = Stretch { lasts: FILLED_WITHIN, pace: Pace::Closed, is_measured: false };
+        let once = Stage { lasts: FILLED_WITHIN, pace: Pace::Closed, is_measured: false };
         Plan {
             workload: Workload::Fill,
             stretches: vec![once],
@@ -85,14 +85,14 @@ impl Plan {
         if stretches.is_empty() {
             return Err("the plan has no steps".to_owned());
         }
-        stretches.iter().try_for_each(Stretch::check)?;
+        stretches.iter().try_for_each(Stage::check)?;
         self.workload.check()
     }
 }
 
 /// A stage of a load.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Stretch {
+pub struct Stage {
     /// How long new operations are started.
     pub lasts: Duration,
     /// The offered load.
@@ -101,7 +101,7 @@ pub struct Stretch {
     pub is_measured: bool,
 }
 
-impl Stretch {
+impl Stage {
     fn check(&self) -> Result<(), String> {
         if !(Duration::from_nanos(1)..=TIME_MAX).contains(&self.lasts) {
             return Err(format!("invalid step duration {:?}", self.lasts));
@@ -220,7 +220,7 @@ mod tests {
     use super::*;
     use crate::memory;
 
-    type Spoil = fn(&mut Plan);
+    type Corruption = fn(&mut Plan);
 
     fn plan() -> Plan {
         memory::plan(Pace::Closed, Duration::from_secs(1))
@@ -236,7 +236,7 @@ mod tests {
     #[test]
     fn a_plan_that_makes_no_sense_is_refused_with_its_reason() {
         let rate = |rate| Pace::Open { from_per_second: 1.0, to_per_second: rate };
-        let cases: [(Spoil, &str); 9] = [
+        let cases: [(Corruption, &str); 9] = [
             (|plan| plan.threads = 0, "0 threads"),
             (|plan| plan.in_flight_max = 0, "too few for 1 threads"),
             (|plan| plan.dataset.items = 0, "0 items"),
@@ -247,9 +247,9 @@ mod tests {
             (|plan| plan.workload = "get=1".parse().map(without_weights).unwrap(), "has a weight"),
             (|plan| plan.workload = "get=1".parse().map(without_keys).unwrap(), "invalid key distribution"),
         ];
-        for (spoil, reason) in cases {
+        for (corrupt, reason) in cases {
             let mut plan = plan();
-            spoil(&mut plan);
+            corrupt(&mut plan);
             let refused = plan.check().unwrap_err();
             assert!(refused.contains(reason), "{refused}");
         }

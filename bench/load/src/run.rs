@@ -1,9 +1,9 @@
 //! Plan execution.
 
 use crate::interval::Interval;
-use crate::operation::{Dataset, Fault, FaultKind, Session, Share, Target};
+use crate::operation::{Dataset, Fault, FaultKind, Session, Target, ThreadIndex};
 use crate::plan::{Plan, Workload};
-use crate::thread::{self, Part};
+use crate::thread::{self, ThreadContext};
 use crate::workload::Operations;
 use std::io;
 use std::panic::resume_unwind;
@@ -58,11 +58,14 @@ pub fn run<T: Target>(
         let (connected, are_connected) = mpsc::channel();
         let (mut asking, mut starts, mut told) = (Vec::new(), Vec::new(), Vec::new());
         for (thread, operations) in (0..).zip(Operations::of_threads(plan)) {
-            let share =
-                Share { thread, threads: plan.threads, in_flight_max: plan.in_flight_max / plan.threads };
+            let share = ThreadIndex {
+                thread,
+                threads: plan.threads,
+                in_flight_max: plan.in_flight_max / plan.threads,
+            };
             let (tell, hear) = mpsc::channel();
             let (start, started) = oneshot::channel();
-            let part = Part { plan, share, operations, stop, tell };
+            let part = ThreadContext { plan, share, operations, stop, tell };
             let (target, connected) = (target.clone(), connected.clone());
             let body = move || ask(&target, part, connected, started);
             let spawned = Builder::new().name(format!("load-{thread}")).spawn_scoped(scope, body);
@@ -101,7 +104,7 @@ fn gather(told: &[Receiver<Interval>], mut watch: impl FnMut(Interval)) {
 /// The body of a load thread. Reports when it is connected, then waits for the start time.
 fn ask<T: Target>(
     target: &T,
-    part: Part<'_>,
+    part: ThreadContext<'_>,
     connected: Sender<()>,
     started: oneshot::Receiver<Instant>,
 ) -> Result<(), LoadError> {
@@ -134,9 +137,9 @@ fn runtime() -> Result<LocalRuntime, LoadError> {
     runtime.map_err(LoadError::Thread)
 }
 
-async fn within<V>(patience: Duration, answer: impl Future<Output = Result<V, Fault>>) -> Result<V, Fault> {
-    timeout(patience, answer).await.unwrap_or_else(|_| {
-        let message = format!("no answer within {patience:?}");
+async fn within<V>(max_wait: Duration, answer: impl Future<Output = Result<V, Fault>>) -> Result<V, Fault> {
+    timeout(max_wait, answer).await.unwrap_or_else(|_| {
+        let message = format!("no answer within {max_wait:?}");
         Err(Fault { kind: FaultKind::Unanswered, code: "timeout".to_owned(), message })
     })
 }

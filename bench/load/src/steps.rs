@@ -253,12 +253,12 @@ pub fn bytes_on_disk(directory: &Path) -> io::Result<u64> {
 }
 
 /// The latency histogram of one operation kind.
-struct Recorded(Histogram<u64>);
+struct LatencyRecorder(Histogram<u64>);
 
-impl Recorded {
-    fn new() -> Recorded {
+impl LatencyRecorder {
+    fn new() -> LatencyRecorder {
         let made = Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3);
-        Recorded(made.expect("the bounds are in order and three digits are supported"))
+        LatencyRecorder(made.expect("the bounds are in order and three digits are supported"))
     }
 
     fn record(&mut self, began: Instant) {
@@ -280,8 +280,8 @@ impl Recorded {
 
 /// Statistics of one writer or reader.
 pub struct Tally {
-    puts: Recorded,
-    gets: Recorded,
+    puts: LatencyRecorder,
+    gets: LatencyRecorder,
     timeline: Vec<u64>,
     witnesses: Vec<(u64, u64)>,
     refused: u64,
@@ -299,8 +299,8 @@ impl Tally {
     /// Creates empty statistics.
     pub fn new() -> Tally {
         Tally {
-            puts: Recorded::new(),
-            gets: Recorded::new(),
+            puts: LatencyRecorder::new(),
+            gets: LatencyRecorder::new(),
             timeline: Vec::new(),
             witnesses: Vec::new(),
             refused: 0,

@@ -1,9 +1,9 @@
 //! Statistics of a phase: latencies of successes, and failure counts.
 //!
-//! Every attempt is counted up front and ends as exactly one success, error or incorrect response; [`Measured::faults`]
+//! Every attempt is counted up front and ends as exactly one success, error or incorrect response; [`PhaseResult::faults`]
 //! checks this.
 
-use crate::machine::Busy;
+use crate::machine::CpuUsage;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use std::fmt::Display;
@@ -65,9 +65,9 @@ impl Tally {
     }
 
     /// Summarizes the phase.
-    pub fn measure(self, took: Duration, busy: Option<Busy>) -> Measured {
+    pub fn measure(self, took: Duration, busy: Option<CpuUsage>) -> PhaseResult {
         let percentile = |quantile| self.latencies.value_at_quantile(quantile) as f64 / 1000.0;
-        Measured {
+        PhaseResult {
             p50_us: percentile(0.50),
             p99_us: percentile(0.99),
             p999_us: percentile(0.999),
@@ -85,7 +85,7 @@ impl Tally {
 
 /// Results of one phase of one round.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Measured {
+pub struct PhaseResult {
     /// Median latency in microseconds.
     pub p50_us: f64,
     /// 99th percentile of latency in microseconds.
@@ -108,10 +108,10 @@ pub struct Measured {
     /// The first failure or incorrect response.
     pub first_fault: Option<String>,
     /// CPU utilization during the phase.
-    pub busy: Option<Busy>,
+    pub busy: Option<CpuUsage>,
 }
 
-impl Measured {
+impl PhaseResult {
     /// Problems that invalidate the results.
     pub fn faults(&self) -> Vec<String> {
         let mut faults = Vec::new();
@@ -140,7 +140,7 @@ impl Measured {
 mod tests {
     use super::*;
 
-    fn measured(change: impl FnOnce(&mut Tally)) -> Measured {
+    fn measured(change: impl FnOnce(&mut Tally)) -> PhaseResult {
         let mut tally = Tally::default();
         for _ in 0..10 {
             tally.attempt();

@@ -2,13 +2,13 @@
 //!
 //! All threads use the same interval boundaries, so their intervals can be merged one to one.
 
+use crate::arrivals::ArrivalTimes;
 use crate::backlog::Backlog;
-use crate::flights::Flights;
+use crate::in_flight::InFlightOperations;
 use crate::interval::Interval;
-use crate::operation::{Fault, FaultKind, Session, Share};
+use crate::operation::{Fault, FaultKind, Session, ThreadIndex};
 use crate::pacer::Pacer;
 use crate::plan::{Pace, Plan, Workload};
-use crate::starts::Starts;
 use crate::workload::Operations;
 use rustix::time::{ClockId, clock_gettime};
 use std::io;
@@ -26,9 +26,9 @@ const LATE_MAX: Duration = Duration::from_millis(100);
 const STOPPED_WITHIN: Duration = Duration::from_secs(1);
 const LAST_LOOKS_EVERY: Duration = Duration::from_millis(1);
 /// What a thread needs besides its connections.
-pub struct Part<'a> {
+pub struct ThreadContext<'a> {
     pub plan: &'a Plan,
-    pub share: Share,
+    pub share: ThreadIndex,
     pub operations: Operations,
     /// Set to stop the load early.
     pub stop: &'a AtomicBool,
@@ -38,10 +38,10 @@ pub struct Part<'a> {
 /// A running load thread. Times are relative to the start of the load.
 struct Thread<'a, S> {
     plan: &'a Plan,
-    share: Share,
+    share: ThreadIndex,
     stop: &'a AtomicBool,
     tell: Sender<Interval>,
-    flights: Rc<Flights<S>>,
+    flights: Rc<InFlightOperations<S>>,
     pacer: Pacer,
     began: Instant,
     /// The last clock reading.
@@ -60,8 +60,8 @@ struct Thread<'a, S> {
 ///
 /// # Errors
 /// If the OS timer fails.
-pub async fn carry_out<S: Session>(part: Part<'_>, session: S, began: Instant) -> io::Result<()> {
-    let Part { plan, share, operations, stop, tell } = part;
+pub async fn carry_out<S: Session>(part: ThreadContext<'_>, session: S, began: Instant) -> io::Result<()> {
+    let ThreadContext { plan, share, operations, stop, tell } = part;
     let persistence = match plan.workload {
         // A starting or growing target may reject writes for a while. The rest of the timeout is left for the last
         // attempt.
@@ -73,7 +73,7 @@ pub async fn carry_out<S: Session>(part: Part<'_>, session: S, began: Instant) -
         share,
         stop,
         tell,
-        flights: Flights::new(session, operations, began, persistence),
+        flights: InFlightOperations::new(session, operations, began, persistence),
         pacer: Pacer::new()?,
         began,
         now: Duration::ZERO,
@@ -104,7 +104,7 @@ impl<S: Session> Thread<'_, S> {
                 Pace::Closed => self.closed_loop().await?,
                 Pace::Open { from_per_second, to_per_second } => {
                     let seed = plan.seed.wrapping_add(place as u64);
-                    let starts = Starts::new(plan.arrivals, seed, from_per_second)
+                    let starts = ArrivalTimes::new(plan.arrivals, seed, from_per_second)
                         .to(to_per_second, stretch.lasts)
                         .of_thread(self.share.thread, self.share.threads);
                     self.open_loop(starts.map(|due| from + due)).await?
@@ -212,8 +212,8 @@ impl<S: Session> Thread<'_, S> {
         let (from, ended) = (self.now, self.now.min(self.end));
         while self.flights.count() > 0 {
             let is_stopped = self.stop.load(Ordering::Relaxed);
-            let patience = if is_stopped { STOPPED_WITHIN } else { self.plan.timeout };
-            if self.now >= from + patience {
+            let max_wait = if is_stopped { STOPPED_WITHIN } else { self.plan.timeout };
+            if self.now >= from + max_wait {
                 break;
             }
             self.pacer.until(self.began + self.now + LAST_LOOKS_EVERY, None).await?;

@@ -2,7 +2,7 @@
 //!
 //! Each thread has its own generator. Only the counter for new items is shared.
 
-use crate::draw::{self, Zipfian};
+use crate::distributions::{self, Zipfian};
 use crate::operation::{Kind, Operation, Sizes};
 use crate::plan::{Keys, Plan, Workload};
 use crate::random::{Random, mix};
@@ -28,7 +28,7 @@ pub struct Operations {
 #[derive(Debug)]
 struct Mix {
     kinds: Vec<(Kind, u32)>,
-    keys: Chooser,
+    keys: KeyChooser,
     inserts_percent: u32,
     range_items_max: u32,
     batch_items: u32,
@@ -49,7 +49,7 @@ impl Operations {
                 Workload::Fill => None,
                 Workload::Mix { kinds, keys, inserts_percent, range_items_max, batch_items } => Some(Mix {
                     kinds: kinds.clone(),
-                    keys: Chooser::new(*keys, items, thread, plan.threads),
+                    keys: KeyChooser::new(*keys, items, thread, plan.threads),
                     inserts_percent: *inserts_percent,
                     range_items_max: *range_items_max,
                     batch_items: *batch_items,
@@ -71,7 +71,7 @@ impl Iterator for Operations {
             return (item < *items).then(|| Operation::Put { item, version: 0, bytes: size(bytes, random) });
         };
         // Random versions make writes distinct enough.
-        let (kind, version) = (draw::weighted(random, &mix.kinds), random.draw() as u32);
+        let (kind, version) = (distributions::weighted(random, &mix.kinds), random.draw() as u32);
         let there = next_item.load(Ordering::Relaxed);
         Some(match kind {
             Kind::Get | Kind::GetAny => {
@@ -127,13 +127,13 @@ fn size(sizes: &Sizes, random: &mut Random) -> u32 {
     match sizes {
         Sizes::Fixed(bytes) => *bytes,
         Sizes::Between(least, most) => least + random.below(u64::from(most - least) + 1) as u32,
-        Sizes::Weighted(sizes) => draw::weighted(random, sizes),
+        Sizes::Weighted(sizes) => distributions::weighted(random, sizes),
     }
 }
 
 /// Chooses among existing items.
 #[derive(Debug)]
-enum Chooser {
+enum KeyChooser {
     Uniform,
     /// Ranks are scattered over the items, identically on all threads.
     Zipfian {
@@ -152,36 +152,36 @@ enum Chooser {
     },
 }
 
-impl Chooser {
-    fn new(keys: Keys, items: u64, thread: u32, threads: u32) -> Chooser {
+impl KeyChooser {
+    fn new(keys: Keys, items: u64, thread: u32, threads: u32) -> KeyChooser {
         match keys {
-            Keys::Uniform => Chooser::Uniform,
-            Keys::Zipfian { exponent } => Chooser::Zipfian { ranks: Zipfian::new(items, exponent), items },
-            Keys::Latest { exponent } => Chooser::Latest(Zipfian::new(items, exponent)),
+            Keys::Uniform => KeyChooser::Uniform,
+            Keys::Zipfian { exponent } => KeyChooser::Zipfian { ranks: Zipfian::new(items, exponent), items },
+            Keys::Latest { exponent } => KeyChooser::Latest(Zipfian::new(items, exponent)),
             Keys::HotSpot { items_percent, operations_percent } => {
                 let hot_items = (items as f64 * items_percent / 100.0).round() as u64;
                 let hot_items = hot_items.clamp(1, items);
-                Chooser::HotSpot { hot_items, operations_share: operations_percent / 100.0 }
+                KeyChooser::HotSpot { hot_items, operations_share: operations_percent / 100.0 }
             }
-            Keys::Sequential => Chooser::Sequential { next: thread.into(), step: threads.into() },
+            Keys::Sequential => KeyChooser::Sequential { next: thread.into(), step: threads.into() },
         }
     }
 
     /// An item below `there`.
     fn choose(&mut self, random: &mut Random, there: u64) -> u64 {
         match self {
-            Chooser::Uniform => random.below(there),
+            KeyChooser::Uniform => random.below(there),
             // Ignores new items, or every insert would change which items are popular.
-            Chooser::Zipfian { ranks, items } => Random(ranks.draw(random)).below(*items),
-            Chooser::Latest(ranks) => {
+            KeyChooser::Zipfian { ranks, items } => Random(ranks.draw(random)).below(*items),
+            KeyChooser::Latest(ranks) => {
                 ranks.grow(there);
                 there - 1 - ranks.draw(random)
             }
-            Chooser::HotSpot { hot_items, operations_share } => {
-                let is_hot = draw::share(random) < *operations_share || *hot_items == there;
+            KeyChooser::HotSpot { hot_items, operations_share } => {
+                let is_hot = distributions::share(random) < *operations_share || *hot_items == there;
                 if is_hot { random.below(*hot_items) } else { *hot_items + random.below(there - *hot_items) }
             }
-            Chooser::Sequential { next, step } => {
+            KeyChooser::Sequential { next, step } => {
                 let item = *next % there;
                 *next = next.wrapping_add(*step);
                 item

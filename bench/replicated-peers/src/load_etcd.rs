@@ -2,7 +2,7 @@
 
 use crate::records::{self, Records};
 use etcd_client::{Client, Compare, CompareOp, Error, GetOptions, KvClient, Txn, TxnOp, TxnOpResponse};
-use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Share, Target};
+use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Target, ThreadIndex};
 
 #[derive(Clone)]
 pub struct Etcd {
@@ -30,7 +30,7 @@ impl Target for Etcd {
         Ok(())
     }
 
-    async fn connect(&self, dataset: &Dataset, _: Share) -> Result<EtcdSession, Fault> {
+    async fn connect(&self, dataset: &Dataset, _: ThreadIndex) -> Result<EtcdSession, Fault> {
         let mut client = Client::connect([&self.endpoint], None).await.map_err(|error| fault(&error))?;
         // Only a request shows whether the server is reachable.
         client.status().await.map_err(|error| fault(&error))?;
@@ -81,24 +81,24 @@ impl Session for EtcdSession {
 }
 
 /// A response, and the result of checking it for missing items.
-type Answered = Result<Result<(), Fault>, Error>;
+type Response = Result<Result<(), Fault>, Error>;
 
 impl EtcdSession {
-    async fn get(&self, item: u64, is_consistent: bool) -> Answered {
+    async fn get(&self, item: u64, is_consistent: bool) -> Response {
         // Any member can serve these from local state.
         let options = (!is_consistent).then(|| GetOptions::new().with_serializable());
         let found = self.client.clone().get(self.records.key(item), options).await?;
         Ok(if found.kvs().is_empty() { self.records.missing(item) } else { Ok(()) })
     }
 
-    async fn put(&self, item: u64, version: u32, bytes: u32) -> Answered {
+    async fn put(&self, item: u64, version: u32, bytes: u32) -> Response {
         let value = self.records.value(item, version, bytes);
         self.client.clone().put(self.records.key(item), value, None).await?;
         Ok(Ok(()))
     }
 
     /// Values cannot be patched, so this is a read and a compare-and-swap.
-    async fn update(&self, item: u64, version: u32) -> Answered {
+    async fn update(&self, item: u64, version: u32) -> Response {
         let (mut client, key) = (self.client.clone(), self.records.key(item));
         loop {
             let found = client.get(key.clone(), None).await?;
@@ -117,7 +117,7 @@ impl EtcdSession {
         Ok(self.client.clone().get(from, Some(options)).await?.kvs().len())
     }
 
-    async fn get_all(&self, items: &[u64]) -> Answered {
+    async fn get_all(&self, items: &[u64]) -> Response {
         let gets: Vec<TxnOp> = items.iter().map(|item| TxnOp::get(self.records.key(*item), None)).collect();
         let answers = self.client.clone().txn(Txn::new().and_then(gets)).await?.op_responses();
         let is_missing =

@@ -3,7 +3,7 @@
 //! Durability depends on the server's settings, which [`Redis::about`] reports.
 
 use crate::records::{self, Records};
-use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Share, Target};
+use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Target, ThreadIndex};
 use redis::aio::MultiplexedConnection;
 use redis::io::tcp::TcpSettings;
 use redis::{AsyncConnectionConfig, Client, Cmd, FromRedisValue, IntoConnectionInfo, RedisError, cmd};
@@ -53,7 +53,7 @@ impl Target for Redis {
         Ok(())
     }
 
-    async fn connect(&self, dataset: &Dataset, _: Share) -> Result<RedisSession, Fault> {
+    async fn connect(&self, dataset: &Dataset, _: ThreadIndex) -> Result<RedisSession, Fault> {
         let connection = self.connection().await.map_err(|error| fault(&error))?;
         Ok(RedisSession {
             redis: self.clone(),

@@ -17,9 +17,9 @@ mod puts;
 mod records;
 mod redis_system;
 
-use evenkeel_load::{closed_loop as load, exchange, items, plain, tally};
+use evenkeel_load::{closed_loop as load, exchange, items, tally, templates};
 use exchange::{Load, Ready, System};
-use load::Lasting;
+use load::RunLength;
 use load_etcd::Etcd;
 use load_redis::Redis;
 use serde::Serialize;
@@ -28,7 +28,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
-use tally::Measured;
+use tally::PhaseResult;
 
 /// A peer system's error.
 pub type Fault = Box<dyn Error + Send + Sync>;
@@ -109,23 +109,23 @@ fn tell(about: impl Future<Output = Result<Vec<String>, Fault>>) -> Result<(), F
 /// Runs a system until standard input ends.
 fn serve<P: Peer>(directory: &Path) -> Result<(), Fault> {
     let peer: P = load::runtime()?.block_on(P::start(directory))?;
-    let filled = measure(&peer, FILLERS, Lasting::Operations(plain::ITEMS / FILLERS))?;
+    let filled = measure(&peer, FILLERS, RunLength::Operations(templates::ITEMS / FILLERS))?;
     if let Some(fault) = filled.faults().into_iter().next() {
         return Err(format!("putting all items: {fault}").into());
     }
     say(&Ready { about: peer.about() })?;
     for line in std::io::stdin().lines() {
         let Load { in_flight, seconds } = serde_json::from_str(&line?)?;
-        say(&measure(&peer, in_flight, Lasting::Time(Duration::from_secs_f64(seconds)))?)?;
+        say(&measure(&peer, in_flight, RunLength::Time(Duration::from_secs_f64(seconds)))?)?;
     }
     Ok(())
 }
 
 /// Measures puts on a fresh runtime, so that no connection survives from an earlier phase.
-fn measure<P: Peer>(peer: &P, in_flight: u32, lasting: Lasting) -> Result<Measured, Fault> {
+fn measure<P: Peer>(peer: &P, in_flight: u32, lasting: RunLength) -> Result<PhaseResult, Fault> {
     let within = match lasting {
-        Lasting::Time(lasts) => lasts + STUCK_AFTER,
-        Lasting::Operations(_) => STUCK_AFTER,
+        RunLength::Time(lasts) => lasts + STUCK_AFTER,
+        RunLength::Operations(_) => STUCK_AFTER,
     };
     load::runtime()?.block_on(async {
         let measured = tokio::time::timeout(within, async {

@@ -2,7 +2,7 @@
 
 use crate::Put;
 use crate::load::{Outcome, Slot};
-use crate::plain::{self, Numbers, Template};
+use crate::templates::{self, Numbers, Template};
 
 /// A put worker.
 pub struct Puts<C> {
@@ -20,8 +20,8 @@ pub fn of<C: Put>(connections: Vec<C>) -> Vec<Puts<C>> {
         connection,
         numbers: Numbers::of(slot, slots),
         version: 0,
-        key: Template::new(plain::NUMBER_MARK.into()),
-        value: Template::new(plain::value().into()),
+        key: Template::new(templates::NUMBER_MARK.into()),
+        value: Template::new(templates::value().into()),
     };
     (0..slots).zip(connections).map(with).collect()
 }
@@ -42,7 +42,7 @@ impl<C: Put> Slot for Puts<C> {
 mod tests {
     use super::*;
     use crate::Fault;
-    use crate::load::{self, Lasting};
+    use crate::load::{self, RunLength};
     use std::cell::RefCell;
     use std::collections::HashMap;
     use std::rc::Rc;
@@ -50,9 +50,9 @@ mod tests {
     type Stored = Rc<RefCell<HashMap<Vec<u8>, Vec<u8>>>>;
 
     /// Stores a given number of items, then fails.
-    struct Remembers(Stored, u32);
+    struct BoundedStore(Stored, u32);
 
-    impl Put for Remembers {
+    impl Put for BoundedStore {
         async fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Fault> {
             self.1 = self.1.checked_sub(1).ok_or("full")?;
             self.0.borrow_mut().insert(key.to_owned(), value.to_owned());
@@ -63,16 +63,16 @@ mod tests {
     #[test]
     fn all_items_are_put_and_a_fault_ends_the_puts() {
         let stored = Stored::default();
-        let share = plain::ITEMS / 4;
-        let connections = (0..4).map(|_| Remembers(Rc::clone(&stored), share)).collect();
-        let each = Lasting::Operations(share + 2);
+        let share = templates::ITEMS / 4;
+        let connections = (0..4).map(|_| BoundedStore(Rc::clone(&stored), share)).collect();
+        let each = RunLength::Operations(share + 2);
         let measured = load::runtime().unwrap().block_on(load::run(of(connections), each));
-        assert_eq!((measured.successes, measured.errors), (u64::from(plain::ITEMS), 4));
+        assert_eq!((measured.successes, measured.errors), (u64::from(templates::ITEMS), 4));
         assert_eq!(measured.first_fault.as_deref(), Some("put: full"));
         let stored = stored.borrow();
-        assert_eq!(stored.len(), plain::ITEMS as usize);
+        assert_eq!(stored.len(), templates::ITEMS as usize);
         let (key, value) =
-            (b"0000000005".to_vec(), plain::value().replace(plain::VERSION_MARK, "0000000002"));
+            (b"0000000005".to_vec(), templates::value().replace(templates::VERSION_MARK, "0000000002"));
         assert_eq!(stored[&key], value.into_bytes());
     }
 }

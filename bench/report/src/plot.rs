@@ -98,7 +98,7 @@ impl Scale {
 
 /// An event marker on a timeline.
 #[derive(Clone, Debug)]
-pub struct Mark {
+pub struct Marker {
     /// When, in seconds.
     pub at_seconds: f64,
     /// The marker's label.
@@ -128,7 +128,7 @@ pub struct Timeline<'a> {
     /// The lines.
     pub series: &'a [Series],
     /// Events, drawn as vertical lines.
-    pub marks: &'a [Mark],
+    pub marks: &'a [Marker],
 }
 
 /// A group of bars.
@@ -142,7 +142,7 @@ pub struct Bars {
 
 /// The x-axis.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Across {
+enum XAxis {
     Seconds,
     /// Percentiles in nines (2 is p99), so that each further nine gets equal width.
     Nines,
@@ -153,7 +153,7 @@ enum Across {
 /// # Errors
 /// The file could not be written.
 pub fn timeline(file: &Path, timeline: &Timeline<'_>) -> Result<(), PlotError> {
-    write(file, &svg(TIMELINE_PIXELS, |area| draw_timeline(area, timeline, &[], Across::Seconds))?)
+    write(file, &svg(TIMELINE_PIXELS, |area| draw_timeline(area, timeline, &[], XAxis::Seconds))?)
 }
 
 /// Draws stacked timelines that share a period and spans into a file.
@@ -176,7 +176,7 @@ pub fn timelines_svg(timelines: &[Timeline<'_>], spans: &[Span]) -> Result<Strin
     svg(size, |area| {
         let (panels, legend) = area.split_vertically(panels_height);
         for (panel, timeline) in panels.split_evenly((timelines.len().max(1), 1)).iter().zip(timelines) {
-            draw_timeline(panel, timeline, spans, Across::Seconds)?;
+            draw_timeline(panel, timeline, spans, XAxis::Seconds)?;
         }
         draw_legend(&legend, &labels)
     })
@@ -196,7 +196,7 @@ pub fn distribution(title: &str, unit: &str, series: &[Series]) -> Result<String
         })
         .collect();
     let drawn = Timeline { title, unit, scale: Scale::Logarithmic, series: &series, marks: &[] };
-    svg(TIMELINE_PIXELS, |area| draw_timeline(area, &drawn, &[], Across::Nines))
+    svg(TIMELINE_PIXELS, |area| draw_timeline(area, &drawn, &[], XAxis::Nines))
 }
 
 /// Draws groups of bars into a file, and below them a timeline if there is one.
@@ -219,7 +219,7 @@ pub fn bars(
         for (cell, group) in upper.split_evenly((rows.max(1), GROUPS_IN_ROW)).iter().zip(groups) {
             draw_bars(cell, group)?;
         }
-        below.map_or(Ok(()), |timeline| draw_timeline(&lower, timeline, &[], Across::Seconds))
+        below.map_or(Ok(()), |timeline| draw_timeline(&lower, timeline, &[], XAxis::Seconds))
     })?;
     write(file, &drawn)
 }
@@ -245,14 +245,14 @@ fn draw_timeline(
     area: &Area<'_>,
     timeline: &Timeline<'_>,
     spans: &[Span],
-    across: Across,
+    across: XAxis,
 ) -> Result<(), PlotError> {
     let lines: Vec<_> = timeline.series.iter().map(|series| timeline.scale.place(&series.points)).collect();
     let ends = lines.iter().flatten().map(|point| point.0);
     let ends = ends.chain(timeline.marks.iter().map(|mark| mark.at_seconds));
     let end = greatest(ends.chain(spans.iter().map(|span| span.until_seconds)));
     // Labels are at whole nines; allow for rounding error.
-    let end = if across == Across::Nines { (end - 1e-6).ceil() } else { end };
+    let end = if across == XAxis::Nines { (end - 1e-6).ceil() } else { end };
     let Range { start: bottom, end: top } = timeline.scale.range(&lines);
     let power_of_ten = |height: &f64| 10f64.powf(height.round()).to_string();
     let mut chart = ChartBuilder::on(area)
@@ -265,8 +265,8 @@ fn draw_timeline(
     let mut mesh = chart.configure_mesh();
     mesh.y_desc(timeline.unit).light_line_style(WHITE);
     match across {
-        Across::Seconds => mesh.x_desc("seconds"),
-        Across::Nines => mesh.x_desc("percentile").x_label_formatter(&percentile).x_labels(end as usize + 1),
+        XAxis::Seconds => mesh.x_desc("seconds"),
+        XAxis::Nines => mesh.x_desc("percentile").x_label_formatter(&percentile).x_labels(end as usize + 1),
     };
     if timeline.scale == Scale::Logarithmic {
         mesh.y_label_formatter(&power_of_ten).y_labels((top - bottom) as usize + 1);
@@ -365,12 +365,12 @@ fn greatest(values: impl Iterator<Item = f64>) -> f64 {
 mod tests {
     use super::*;
 
-    fn example() -> (Vec<Series>, Vec<Mark>) {
+    fn example() -> (Vec<Series>, Vec<Marker>) {
         let series = Series { name: "puts".to_owned(), points: vec![(0.0, 10.0), (1.0, 0.0), (2.0, 12.0)] };
-        (vec![series.clone(), series], vec![Mark { at_seconds: 0.5, label: "leader <gone>".to_owned() }])
+        (vec![series.clone(), series], vec![Marker { at_seconds: 0.5, label: "leader <gone>".to_owned() }])
     }
 
-    fn writes((series, marks): &(Vec<Series>, Vec<Mark>)) -> Timeline<'_> {
+    fn writes((series, marks): &(Vec<Series>, Vec<Marker>)) -> Timeline<'_> {
         Timeline { title: "writes", unit: "puts a second", scale: Scale::Linear, series, marks }
     }
 

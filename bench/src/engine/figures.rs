@@ -1,9 +1,9 @@
 //! The results table (metrics by engine), ratios against performance goals, and sanity checks.
 
+use super::baselines::Baselines;
 use super::children::{Child, Settings};
-use super::floors::Floors;
 use super::steps::{KEY_BYTES, Latencies, Outcome};
-use super::{MANY, Measured, OWN, Plan, Round};
+use super::{EngineResults, MANY, OWN, Plan, Round};
 use crate::plot::Bars;
 use crate::report::{Aim, figure, median};
 use serde::Serialize;
@@ -55,16 +55,16 @@ pub(super) struct Report<'a> {
     rows: Vec<Row>,
     aims: Vec<Aim>,
     notes: Vec<String>,
-    measured: Vec<(&'a str, &'a Measured)>,
+    measured: Vec<(&'a str, &'a EngineResults)>,
 }
 
 /// Extracts a metric from an engine's results.
-type Take = fn(&Measured, &Settings) -> Option<f64>;
+type Extractor = fn(&EngineResults, &Settings) -> Option<f64>;
 
 /// Extracts a metric from the baselines.
-type TakeFloor = fn(&Floors) -> Option<f64>;
+type BaselineExtractor = fn(&Baselines) -> Option<f64>;
 
-fn rounds(measured: &Measured, take: impl Fn(&Round) -> Option<f64>) -> Option<f64> {
+fn rounds(measured: &EngineResults, take: impl Fn(&Round) -> Option<f64>) -> Option<f64> {
     median(measured.rounds.iter().filter_map(take).collect())
 }
 
@@ -76,7 +76,7 @@ fn gets(outcome: &Outcome, take: fn(&Latencies) -> f64) -> Option<f64> {
     outcome.gets.as_ref().map(take)
 }
 
-fn none(_: &Floors) -> Option<f64> {
+fn none(_: &Baselines) -> Option<f64> {
     None
 }
 
@@ -89,7 +89,7 @@ fn per_get(round: &Round, bytes_or_reads: f64) -> Option<f64> {
     gets(&round.cold_get, |gets| gets.count as f64).map(|count| bytes_or_reads / count)
 }
 
-const ROWS: [(&str, &str, Take, TakeFloor); 29] = [
+const ROWS: [(&str, &str, Extractor, BaselineExtractor); 29] = [
     (
         "durable put, 1 writer: p50",
         "us",
@@ -236,17 +236,20 @@ impl<'a> Report<'a> {
     pub(super) fn new(
         plan: &Plan,
         children: &'a [Child],
-        floors: &'a Floors,
-        measured: &'a [Measured],
+        floors: &'a Baselines,
+        measured: &'a [EngineResults],
     ) -> Report<'a> {
         let engines = children.iter().map(|child| child.engine.as_str());
-        let row = |(name, unit, take, take_floor): &(&'static str, &'static str, Take, TakeFloor)| Row {
-            name,
-            unit,
-            values: std::iter::once(take_floor(floors))
-                .chain(measured.iter().map(|measured| take(measured, &plan.settings)))
-                .collect(),
-        };
+        let row =
+            |(name, unit, take, take_floor): &(&'static str, &'static str, Extractor, BaselineExtractor)| {
+                Row {
+                    name,
+                    unit,
+                    values: std::iter::once(take_floor(floors))
+                        .chain(measured.iter().map(|measured| take(measured, &plan.settings)))
+                        .collect(),
+                }
+            };
         let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         let mut report = Report {
             processors: std::thread::available_parallelism().map_or(1, usize::from),
@@ -396,7 +399,7 @@ impl<'a> Report<'a> {
     }
 }
 
-impl Measured {
+impl EngineResults {
     fn outcomes(&self) -> impl Iterator<Item = (&'static str, &Outcome)> {
         let once = [
             ("load", &self.load),
@@ -422,8 +425,8 @@ impl Round {
 }
 
 /// How each engine was run.
-fn notes(children: &[Child], measured: &[Measured]) -> Vec<String> {
-    let note = |(child, measured): (&Child, &Measured)| {
+fn notes(children: &[Child], measured: &[EngineResults]) -> Vec<String> {
+    let note = |(child, measured): (&Child, &EngineResults)| {
         let said = measured.load.notes.join("; ");
         match (child.engine == OWN, child.is_bounded()) {
             (true, _) => {
@@ -476,7 +479,7 @@ mod tests {
 
     /// A report with only these values for the baseline, our engine and RocksDB.
     fn report(known: &[(&str, [f64; 3])]) -> Report<'static> {
-        let row = |&(name, unit, ..): &(&'static str, &'static str, Take, TakeFloor)| {
+        let row = |&(name, unit, ..): &(&'static str, &'static str, Extractor, BaselineExtractor)| {
             let values = known.iter().find(|(known, _)| *known == name).map(|(_, values)| values.map(Some));
             Row { name, unit, values: values.unwrap_or_default().into() }
         };

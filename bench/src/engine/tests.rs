@@ -120,8 +120,8 @@ fn rows_that_were_not_measured_are_faults_of_a_check() {
     let (children, _) =
         children::start(&plan.engines, &arguments().peers, directory.path(), plan.settings).unwrap();
     let settings = Settings::new(8 << 20, 1, 1024, 4096).unwrap();
-    let floors = Floors::new(directory.path().join("floors"), settings).unwrap();
-    let mut measured = Measured::default();
+    let floors = Baselines::new(directory.path().join("floors"), settings).unwrap();
+    let mut measured = EngineResults::default();
     measured.overwrite.witnesses.push((1, 1));
     let measured = [measured];
     let report = Report::new(&plan, &children, &floors, &measured);

@@ -4,9 +4,9 @@
 //! per second: first its surviving replicas, then only the leader once one is known. A group has three voters when its
 //! leader lists three members on other nodes, because a log replica joins only once it has the log tail.
 
-use super::watch::{Groups, Look};
+use super::watch::{Groups, Sample};
 use evenkeel_client::{Client, NodeId, PartitionDescription, PartitionId};
-use evenkeel_model::{Generation, Place, Seat};
+use evenkeel_model::{Generation, ReplicaDescriptor, ShardAddr};
 use serde::Serialize;
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ const VOTERS: usize = 3;
 
 /// The loss of a node.
 #[derive(Clone, Copy, Debug)]
-pub struct Lost {
+pub struct NodeLoss {
     /// The node.
     pub node: NodeId,
     /// When it was killed.
@@ -60,13 +60,13 @@ struct Group {
     partition: PartitionId,
     generation: Generation,
     /// Where its other replicas are.
-    others: Vec<Place>,
+    others: Vec<ShardAddr>,
     was_led: bool,
 }
 
 /// Time from the loss until a group completed each stage.
 #[derive(Clone, Copy, Debug, Default)]
-struct Passed {
+struct StepTimes {
     was_led: bool,
     missed: Option<Duration>,
     led: Option<Duration>,
@@ -78,9 +78,9 @@ struct Passed {
 pub async fn follow(
     client: &Client,
     known: &[PartitionDescription],
-    lost: Lost,
+    lost: NodeLoss,
     began: Instant,
-) -> (Recovery, Vec<Look>) {
+) -> (Recovery, Vec<Sample>) {
     let groups: Vec<Group> = known.iter().filter_map(|partition| Group::of(partition, lost.node)).collect();
     let (count, mut following) = (groups.len() as u32, JoinSet::new());
     for (group, turn) in groups.into_iter().zip(0..) {
@@ -101,13 +101,13 @@ impl Group {
         let (lost, others): (Vec<_>, Vec<_>) =
             partition.replicas.iter().partition(|replica| replica.node == node);
         let leads = lost.first()?.state.as_ref().is_ok_and(|report| report.leads);
-        let others = others.iter().map(|replica| Place { node: replica.node, shard: replica.shard });
+        let others = others.iter().map(|replica| ShardAddr { node: replica.node, shard: replica.shard });
         let (generation, others) = (partition.generation, others.collect());
         Some(Group { partition: partition.partition, generation, others, was_led: leads })
     }
 
-    async fn follow(self, client: &Client, lost: Lost) -> Passed {
-        let mut passed = Passed { was_led: self.was_led, ..Passed::default() };
+    async fn follow(self, client: &Client, lost: NodeLoss) -> StepTimes {
+        let mut passed = StepTimes { was_led: self.was_led, ..StepTimes::default() };
         let mut turns = self.others.iter().copied().cycle();
         let mut next = turns.next();
         while let Some(at) = next.filter(|_| Instant::now() < lost.until) {
@@ -141,12 +141,12 @@ impl Group {
 }
 
 /// Whether there are three voters, none of them on the lost node.
-fn vote_without(members: &[Seat], lost: NodeId) -> bool {
-    members.len() == VOTERS && members.iter().all(|seat| seat.place.node != lost)
+fn vote_without(members: &[ReplicaDescriptor], lost: NodeId) -> bool {
+    members.len() == VOTERS && members.iter().all(|descriptor| descriptor.place.node != lost)
 }
 
 /// Synthesizes polls of `all` partitions, from the loss until the last group had three voters.
-fn looks(passed: &[Passed], all: usize, lost_at: Duration) -> Vec<Look> {
+fn looks(passed: &[StepTimes], all: usize, lost_at: Duration) -> Vec<Sample> {
     let last = passed.iter().filter_map(|group| group.voted).max().unwrap_or_default();
     let turns = last.as_millis().div_ceil(ASKED_EVERY.as_millis()) as u32;
     let look = |after: Duration| {
@@ -157,14 +157,14 @@ fn looks(passed: &[Passed], all: usize, lost_at: Duration) -> Vec<Look> {
             with_three_copies: all - passed.len(),
             with_crowded_zone: 0,
         };
-        Look { begun: lost_at + after, ended: lost_at + after, groups }
+        Sample { begun: lost_at + after, ended: lost_at + after, groups }
     };
     (0..=turns).map(|turn| look(ASKED_EVERY * turn)).collect()
 }
 
 impl Recovery {
-    fn of(passed: &[Passed]) -> Recovery {
-        let of_led = |moment: fn(&Passed) -> Option<Duration>| {
+    fn of(passed: &[StepTimes]) -> Recovery {
+        let of_led = |moment: fn(&StepTimes) -> Option<Duration>| {
             Step::of(passed.iter().filter(|group| group.was_led).filter_map(moment))
         };
         Recovery {
@@ -216,10 +216,10 @@ mod tests {
 
     #[test]
     fn steps_are_told_of_the_groups_that_took_them() {
-        let led = Passed { was_led: true, missed: ms(1_000), led: ms(1_500), voted: ms(2_250) };
-        let slow = Passed { led: ms(1_750), voted: ms(2_500), ..led };
+        let led = StepTimes { was_led: true, missed: ms(1_000), led: ms(1_500), voted: ms(2_250) };
+        let slow = StepTimes { led: ms(1_750), voted: ms(2_500), ..led };
         // Its leader survives and is found immediately.
-        let other = Passed { led: ms(125), voted: ms(2_125), ..Passed::default() };
+        let other = StepTimes { led: ms(125), voted: ms(2_125), ..StepTimes::default() };
         let recovery = Recovery::of(&[slow, other, led]);
         let spans = [recovery.missed, recovery.led, recovery.voted].map(|step| {
             let step = step.unwrap();
@@ -228,14 +228,14 @@ mod tests {
         assert_eq!(spans, [(2, 1.0, 1.0, 1.0), (2, 1.5, 1.5, 1.75), (3, 2.125, 2.25, 2.5)]);
         assert_eq!(recovery.voters_after_seconds(), Some(2.5));
 
-        let never = Passed { voted: None, ..led };
+        let never = StepTimes { voted: None, ..led };
         assert_eq!(Recovery::of(&[never, other]).voters_after_seconds(), None);
         assert_eq!(Recovery::of(&[]).voters_after_seconds(), Some(0.0), "nothing was lost");
     }
 
     #[test]
     fn voters_come_back_in_the_looks_as_groups_get_theirs() {
-        let voted = |voted| Passed { voted, ..Passed::default() };
+        let voted = |voted| StepTimes { voted, ..StepTimes::default() };
         let looks = looks(&[voted(ms(250)), voted(ms(500)), voted(None)], 9, Duration::from_secs(60));
         let found: Vec<(u128, usize)> =
             looks.iter().map(|look| (look.begun.as_millis(), look.groups.with_three_voters)).collect();
@@ -245,13 +245,17 @@ mod tests {
 
     #[test]
     fn a_group_votes_again_once_it_counts_three_members_elsewhere() {
-        let seats = |nodes: &[u32]| -> Vec<Seat> {
-            let place = |node| Place { node: NodeId(node), shard: ShardId(0) };
-            let seat = |&node| Seat { member: MemberId(node), kind: MemberKind::Log, place: place(node) };
-            nodes.iter().map(seat).collect()
+        let descriptors = |nodes: &[u32]| -> Vec<ReplicaDescriptor> {
+            let place = |node| ShardAddr { node: NodeId(node), shard: ShardId(0) };
+            let descriptor = |&node| ReplicaDescriptor {
+                member: MemberId(node),
+                kind: MemberKind::Log,
+                place: place(node),
+            };
+            nodes.iter().map(descriptor).collect()
         };
         let counts =
-            [&[1, 2, 3][..], &[2, 3], &[2, 3, 4]].map(|nodes| vote_without(&seats(nodes), NodeId(1)));
+            [&[1, 2, 3][..], &[2, 3], &[2, 3, 4]].map(|nodes| vote_without(&descriptors(nodes), NodeId(1)));
         assert_eq!(counts, [false, false, true]);
     }
 }

@@ -1,10 +1,10 @@
 //! A run's results as text, JSON and a plot.
 
 use super::traffic::{GET, ITEM_BYTES, PUT, Traffic, WRONG};
-use super::{Groups, Loss, Plan, Seen};
+use super::{Groups, Loss, Observations, Plan};
 use crate::error::BenchError;
 use crate::generator::{Faults, Figures, Recording, Workload};
-use crate::plot::{self, Mark, Scale, Series, Span, Timeline};
+use crate::plot::{self, Marker, Scale, Series, Span, Timeline};
 use crate::report::Aim;
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -38,7 +38,7 @@ pub struct Report {
     rows: Vec<Row>,
     faults: BTreeMap<&'static str, Faults>,
     aims: Vec<Aim>,
-    clients: Vec<Turn>,
+    clients: Vec<TimeSlice>,
     groups: Vec<GroupsAt>,
 }
 
@@ -53,7 +53,7 @@ struct Row {
 
 /// Client statistics of one time bucket.
 #[derive(Debug, Serialize)]
-struct Turn {
+struct TimeSlice {
     at_seconds: f64,
     get: Figures,
     put: Figures,
@@ -68,7 +68,7 @@ struct GroupsAt {
 }
 
 impl Report {
-    pub(super) fn new(plan: &Plan, seen: &Seen, recording: &Recording) -> Report {
+    pub(super) fn new(plan: &Plan, seen: &Observations, recording: &Recording) -> Report {
         let clients = recording.over_time(GET).zip(recording.over_time(PUT));
         let mut looks = seen.looks.clone();
         looks.sort_by_key(|look| look.begun);
@@ -87,7 +87,7 @@ impl Report {
             faults: recording.faults().clone(),
             aims: aims(seen, recording),
             clients: clients
-                .map(|((at, get), (_, put))| Turn { at_seconds: at.as_secs_f64(), get, put })
+                .map(|((at, get), (_, put))| TimeSlice { at_seconds: at.as_secs_f64(), get, put })
                 .collect(),
             groups: groups.collect(),
         }
@@ -130,7 +130,7 @@ impl Report {
             Series { name: name.to_owned(), points }
         };
         let clients = |figure: fn(&Figures) -> f64| {
-            let series = |name: &str, figures: fn(&Turn) -> &Figures| {
+            let series = |name: &str, figures: fn(&TimeSlice) -> &Figures| {
                 let points = self.clients.iter().map(|turn| (turn.at_seconds, figure(figures(turn))));
                 Series { name: name.to_owned(), points: points.collect() }
             };
@@ -141,9 +141,11 @@ impl Report {
             groups("with three replicas", |groups| groups.with_three_copies),
         ];
         let (p50, p999) = (clients(|figures| figures.p50_ms), clients(|figures| figures.p999_ms));
-        let mark =
-            |loss: &Loss| Mark { at_seconds: loss.at_seconds, label: format!("node {} is lost", loss.node) };
-        let marks: Vec<Mark> = self.losses.iter().map(mark).collect();
+        let mark = |loss: &Loss| Marker {
+            at_seconds: loss.at_seconds,
+            label: format!("node {} is lost", loss.node),
+        };
+        let marks: Vec<Marker> = self.losses.iter().map(mark).collect();
         let span = |loss: &Loss| Span {
             from_seconds: loss.at_seconds,
             until_seconds: loss.copies_after_seconds.map_or(end, |after| loss.at_seconds + after),
@@ -169,7 +171,7 @@ impl Report {
 }
 
 /// Named periods in seconds. `turn` is the bucket width; the bucket that contains a loss starts before it.
-fn periods(seen: &Seen, turn: f64) -> Vec<(String, Range<f64>)> {
+fn periods(seen: &Observations, turn: f64) -> Vec<(String, Range<f64>)> {
     let begins = |loss: &Loss| loss.at_seconds - turn;
     let first = seen.losses.first().map_or(f64::INFINITY, begins);
     let mut periods = vec![("before".to_owned(), seen.whole_seconds..first)];
@@ -185,7 +187,7 @@ fn periods(seen: &Seen, turn: f64) -> Vec<(String, Range<f64>)> {
 }
 
 /// The start of re-replication in this period: the last poll with the fewest replicas.
-fn copying_begins(seen: &Seen, period: Range<f64>) -> f64 {
+fn copying_begins(seen: &Observations, period: Range<f64>) -> f64 {
     let looks = seen.looks.iter().filter(|look| period.contains(&look.begun.as_secs_f64()));
     let fewest = looks.min_by_key(|look| (look.groups.with_three_copies, Reverse(look.begun)));
     fewest.map_or(period.start, |look| look.begun.as_secs_f64())
@@ -196,7 +198,7 @@ fn figures(recording: &Recording, kind: usize, period: &Range<f64>) -> Figures {
     recording.figures(kind, moment(period.start)..moment(period.end))
 }
 
-fn rows(seen: &Seen, recording: &Recording) -> Vec<Row> {
+fn rows(seen: &Observations, recording: &Recording) -> Vec<Row> {
     let mut rows = Vec::new();
     for (name, period) in periods(seen, recording.turn().as_secs_f64()) {
         for kind in [GET, PUT] {
@@ -207,7 +209,7 @@ fn rows(seen: &Seen, recording: &Recording) -> Vec<Row> {
     rows
 }
 
-fn aims(seen: &Seen, recording: &Recording) -> Vec<Aim> {
+fn aims(seen: &Observations, recording: &Recording) -> Vec<Aim> {
     let turn = recording.turn().as_secs_f64();
     let mut aims = Vec::new();
     let mut aim = |name: String, measured: f64, bound: f64| aims.push(Aim::at_most(name, measured, bound));
@@ -277,15 +279,15 @@ impl fmt::Display for Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generator::{Ended, Fault};
-    use crate::heal::Look;
+    use crate::generator::{Completion, Fault};
+    use crate::heal::Sample;
     use crate::heal::recovery::{Recovery, Step};
     use std::time::Instant;
 
     const SECOND: Duration = Duration::from_secs(1);
 
     /// Losses at 30 and 80 seconds. Puts stall during both, and take twice as long during re-replication.
-    fn example() -> (Seen, Recording) {
+    fn example() -> (Observations, Recording) {
         let mut recording = Recording::new(Instant::now(), Traffic::KINDS, SECOND);
         for second in 0..120 {
             let put_ms = match second {
@@ -295,7 +297,7 @@ mod tests {
                 _ => 20,
             };
             for (kind, ms) in [(GET, 10), (PUT, put_ms)] {
-                let ended = Ended { kind, result: Ok(()) };
+                let ended = Completion { kind, result: Ok(()) };
                 recording.end(SECOND * second, Duration::from_millis(ms), ended);
             }
         }
@@ -309,15 +311,15 @@ mod tests {
             copies_after_seconds: Some(39.0),
         };
         let groups = Groups { all: 7, with_three_voters: 7, with_three_copies: 5, with_crowded_zone: 0 };
-        let look = |second: u32| Look { begun: SECOND * second, ended: SECOND * second, groups };
+        let look = |second: u32| Sample { begun: SECOND * second, ended: SECOND * second, groups };
         let looks = [3, 2, 90].map(look).to_vec();
         let losses = vec![loss(1, 30.4), loss(2, 80.2)];
-        (Seen { per_second: 2.0, whole_seconds: 2.0, losses, looks }, recording)
+        (Observations { per_second: 2.0, whole_seconds: 2.0, losses, looks }, recording)
     }
 
     fn plan() -> Plan {
-        let [settling, before, patience] = [SECOND; 3];
-        Plan { partitions: 6, items: 600, per_second: None, lost: &[1, 2], settling, before, patience }
+        let [settling, before, max_wait] = [SECOND; 3];
+        Plan { partitions: 6, items: 600, per_second: None, lost: &[1, 2], settling, before, max_wait }
     }
 
     #[test]
@@ -343,7 +345,7 @@ mod tests {
         let groups = seen.looks[0].groups;
         for (second, with_three_copies) in [(36, 3), (52, 4), (50, 3), (48, 3), (60, 6)] {
             let groups = Groups { with_three_copies, ..groups };
-            seen.looks.push(Look { begun: SECOND * second, ended: SECOND * second, groups });
+            seen.looks.push(Sample { begun: SECOND * second, ended: SECOND * second, groups });
         }
         let periods = periods(&seen, 1.0);
         assert_eq!((periods[2].1.end, periods[3].1.start), (50.0, 50.0));
@@ -356,7 +358,7 @@ mod tests {
         seen.losses[1].copies_after_seconds = None;
         seen.looks[0].groups.with_crowded_zone = 1;
         let fault = Fault { code: WRONG, message: "item 5 is gone".to_owned() };
-        recording.end(SECOND, SECOND, Ended { kind: GET, result: Err(fault) });
+        recording.end(SECOND, SECOND, Completion { kind: GET, result: Err(fault) });
         let failures = Report::new(&plan(), &seen, &recording).failures();
         let told = ["node 2 was lost", "1 wrong answers, first: item 5 is gone", "1 partitions had two"];
         assert_eq!(failures.len(), told.len(), "{failures:?}");

@@ -4,9 +4,9 @@
 //! with an unknown outcome, the item becomes read-only and either version is accepted.
 
 use crate::error::BenchError;
-use crate::generator::{Ended, Fault, Workload};
+use crate::generator::{Completion, Fault, Workload};
 use crate::items::{self, Template, Versions};
-use crate::load::{self, Lasting};
+use crate::load::{self, RunLength};
 use crate::random::Random;
 use crate::tables;
 use evenkeel_client::{Client, ClientConfig, Consistency, Error};
@@ -84,7 +84,7 @@ impl Traffic {
     /// If no operation succeeds.
     pub async fn saturate(self: &Rc<Traffic>, lasts: Duration) -> Result<f64, BenchError> {
         let slots = vec![Rc::clone(self); SATURATING];
-        let measured = load::run(slots, Lasting::Time(lasts)).await;
+        let measured = load::run(slots, RunLength::Time(lasts)).await;
         match measured.successes {
             0 => Err(BenchError::Phase { phase: PHASE, reason: measured.first_fault.unwrap_or_default() }),
             _ => Ok(measured.per_second),
@@ -177,15 +177,15 @@ impl Traffic {
 impl Workload for Traffic {
     const KINDS: &'static [&'static str] = &["get", "put"];
 
-    async fn operate(&self) -> Ended {
+    async fn operate(&self) -> Completion {
         let (number, writes) = {
             let mut random = self.random.borrow_mut();
             (random.below(u64::from(self.items)) as u32, random.below(2) == 1)
         };
         // A put requires a known version and no concurrent write.
         match self.versions.current(number).filter(|_| writes) {
-            Some(version) => Ended { kind: PUT, result: self.put(number, version).await.map_err(fault) },
-            None => Ended { kind: GET, result: self.get(number).await },
+            Some(version) => Completion { kind: PUT, result: self.put(number, version).await.map_err(fault) },
+            None => Completion { kind: GET, result: self.get(number).await },
         }
     }
 }

@@ -6,13 +6,13 @@
 //! Polling pauses while a lost node's groups are [followed](super::recovery) individually. Polls may overlap, because
 //! an unreachable replica delays them. They run on a separate thread to avoid stalling the load.
 
-use super::recovery::{Lost, Recovery, follow};
+use super::recovery::{NodeLoss, Recovery, follow};
 use crate::error::BenchError;
 use crate::load;
 use evenkeel_client::{
     Client, ClientConfig, NodeId, PartitionDescription, ReplicaDescription, ReplicaReport,
 };
-use evenkeel_model::{MemberKind, PartitionId, Place, Seat, Slot};
+use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor, ShardAddr, Slot};
 use serde::Serialize;
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -36,7 +36,7 @@ const LAG_MAX: u64 = 200;
 
 /// The result of one poll.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Look {
+pub struct Sample {
     /// When the poll started.
     pub begun: Duration,
     /// When the last replica responded or timed out.
@@ -62,22 +62,22 @@ pub struct Groups {
 type Zones = BTreeMap<NodeId, String>;
 
 /// A request to track a lost node's groups, and its reply channel.
-type Following = (Lost, oneshot::Sender<(Recovery, Vec<Look>)>);
+type TrackedLoss = (NodeLoss, oneshot::Sender<(Recovery, Vec<Sample>)>);
 
 /// The poller and its results. Dropping it stops polling.
-pub struct Looks {
-    coming: mpsc::Receiver<Result<Look, String>>,
-    losses: mpsc::Sender<Following>,
+pub struct Sampler {
+    coming: mpsc::Receiver<Result<Sample, String>>,
+    losses: mpsc::Sender<TrackedLoss>,
     /// Results received, in completion order.
-    pub taken: Vec<Look>,
+    pub taken: Vec<Sample>,
 }
 
-impl Looks {
+impl Sampler {
     /// Starts polling. Times are relative to `began`.
     ///
     /// # Errors
     /// If the thread cannot be spawned.
-    pub fn start(config: ClientConfig, began: Instant) -> io::Result<Looks> {
+    pub fn start(config: ClientConfig, began: Instant) -> io::Result<Sampler> {
         let (tell, coming) = mpsc::channel(LOOKS_WAITING_MAX);
         let (losses, lost) = mpsc::channel(1);
         let run = move || {
@@ -87,14 +87,14 @@ impl Looks {
             }
         };
         thread::Builder::new().name("bench-watch".to_owned()).spawn(run)?;
-        Ok(Looks { coming, losses, taken: Vec::new() })
+        Ok(Sampler { coming, losses, taken: Vec::new() })
     }
 
     /// Tracks a lost node's groups until each has three voters or the deadline passes.
     ///
     /// # Errors
     /// If the poller has exited.
-    pub async fn follow(&mut self, lost: Lost) -> Result<Recovery, BenchError> {
+    pub async fn follow(&mut self, lost: NodeLoss) -> Result<Recovery, BenchError> {
         let (answer, answered) = oneshot::channel();
         // If the poller has exited, awaiting the reply fails too.
         let _ = self.losses.send((lost, answer)).await;
@@ -107,7 +107,7 @@ impl Looks {
     ///
     /// # Errors
     /// If the poller has failed.
-    pub async fn next(&mut self, until: Instant) -> Result<Option<Look>, BenchError> {
+    pub async fn next(&mut self, until: Instant) -> Result<Option<Sample>, BenchError> {
         match timeout_at(until.into(), self.coming.recv()).await {
             Err(_) => Ok(None),
             Ok(Some(Ok(look))) => {
@@ -126,8 +126,8 @@ impl Looks {
 fn watch(
     config: ClientConfig,
     began: Instant,
-    tell: &mpsc::Sender<Result<Look, String>>,
-    mut losses: mpsc::Receiver<Following>,
+    tell: &mpsc::Sender<Result<Sample, String>>,
+    mut losses: mpsc::Receiver<TrackedLoss>,
 ) -> Result<(), String> {
     let runtime = load::runtime().map_err(|error| error.to_string())?;
     runtime.block_on(LocalSet::new().run_until(async {
@@ -164,14 +164,14 @@ async fn look(
     client: Client,
     began: Instant,
     known: Vec<PartitionDescription>,
-) -> Option<(Look, Vec<PartitionDescription>)> {
+) -> Option<(Sample, Vec<PartitionDescription>)> {
     let begun = began.elapsed();
     let earlier = newest(&known);
     let partitions = match known.is_empty() {
         true => client.partitions().await.ok()?,
         false => ask_in_turns(&client, known).await,
     };
-    Some((Look { begun, ended: began.elapsed(), groups: Groups::of(&partitions, &earlier) }, partitions))
+    Some((Sample { begun, ended: began.elapsed(), groups: Groups::of(&partitions, &earlier) }, partitions))
 }
 
 /// The last slot that any replica has applied, for each partition.
@@ -206,23 +206,24 @@ async fn ask_in_turns(client: &Client, known: Vec<PartitionDescription>) -> Vec<
 async fn ask(
     mut partition: PartitionDescription,
     zones: &Zones,
-    replica: impl AsyncFn(Place) -> Result<(ReplicaReport, Vec<Seat>), String>,
+    replica: impl AsyncFn(ShardAddr) -> Result<(ReplicaReport, Vec<ReplicaDescriptor>), String>,
 ) -> PartitionDescription {
-    let seat = |known: &ReplicaDescription| (Place { node: known.node, shard: known.shard }, known.kind);
-    let mut members: Vec<(Place, MemberKind)> = partition.replicas.iter().map(seat).collect();
-    let mut wanted: VecDeque<Place> = members.iter().map(|(at, _)| *at).collect();
+    let descriptor =
+        |known: &ReplicaDescription| (ShardAddr { node: known.node, shard: known.shard }, known.kind);
+    let mut members: Vec<(ShardAddr, MemberKind)> = partition.replicas.iter().map(descriptor).collect();
+    let mut wanted: VecDeque<ShardAddr> = members.iter().map(|(at, _)| *at).collect();
     let mut said = HashMap::new();
     while let Some(at) = wanted.pop_front() {
         let Entry::Vacant(unasked) = said.entry(at) else { continue };
         unasked.insert(replica(at).await.map(|(report, named)| {
-            wanted.extend(named.iter().map(|seat| seat.place).chain(report.leader));
+            wanted.extend(named.iter().map(|descriptor| descriptor.place).chain(report.leader));
             if !named.is_empty() {
-                members = named.iter().map(|seat| (seat.place, seat.kind)).collect();
+                members = named.iter().map(|descriptor| (descriptor.place, descriptor.kind)).collect();
             }
             report
         }));
     }
-    let describe = |(at, kind): (Place, MemberKind)| {
+    let describe = |(at, kind): (ShardAddr, MemberKind)| {
         let zone = zones.get(&at.node).cloned().unwrap_or_default();
         ReplicaDescription { node: at.node, shard: at.shard, zone, kind, state: said[&at].clone() }
     };
@@ -314,16 +315,22 @@ mod tests {
     async fn found(answers: &[(u32, u32, &[u32])]) -> (Vec<u32>, Groups) {
         let zones =
             [1, 2, 3, 4].map(NodeId).into_iter().zip(["a", "b", "c", "a"].map(String::from)).collect();
-        let at = |node| Place { node: NodeId(node), shard: ShardId(0) };
+        let at = |node| ShardAddr { node: NodeId(node), shard: ShardId(0) };
         let mut known = partition(&[("a", 900, 5), ("b", 900, 5), ("c", 900, 5)]);
         known.replicas.iter_mut().zip(1..).for_each(|(replica, node)| replica.node = NodeId(node));
         let report = known.replicas[0].state.clone().unwrap();
-        let replica = async |asked: Place| {
+        let replica = async |asked: ShardAddr| {
             let (_, leader, named) =
                 answers.iter().find(|(node, ..)| at(*node) == asked).ok_or("it is gone")?;
-            let seat =
-                |&node: &u32| Seat { member: MemberId(node), kind: MemberKind::Storage, place: at(node) };
-            Ok((ReplicaReport { leader: Some(at(*leader)), ..report }, named.iter().map(seat).collect()))
+            let descriptor = |&node: &u32| ReplicaDescriptor {
+                member: MemberId(node),
+                kind: MemberKind::Storage,
+                place: at(node),
+            };
+            Ok((
+                ReplicaReport { leader: Some(at(*leader)), ..report },
+                named.iter().map(descriptor).collect(),
+            ))
         };
         let found = ask(known, &zones, replica).await;
         (found.replicas.iter().map(|replica| replica.node.0).collect(), Groups::of(&[found], &HashMap::new()))

@@ -28,13 +28,13 @@ pub struct Count {
 
 /// The poller and its samples. Dropping it stops polling.
 pub struct Counts {
-    told: Told,
+    told: SharedCounts,
     thread: JoinHandle<Result<Vec<Count>, String>>,
 }
 
-struct Told(Arc<AtomicBool>);
+struct SharedCounts(Arc<AtomicBool>);
 
-impl Drop for Told {
+impl Drop for SharedCounts {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -50,7 +50,7 @@ impl Counts {
         let heard = Arc::clone(&is_over);
         let thread = thread::Builder::new().name("bench-counts".to_owned());
         let thread = thread.spawn(move || ask_until(&heard, config, began));
-        Ok(Counts { told: Told(is_over), thread: thread.map_err(BenchError::in_phase(PHASE))? })
+        Ok(Counts { told: SharedCounts(is_over), thread: thread.map_err(BenchError::in_phase(PHASE))? })
     }
 
     /// Stops polling and returns the samples in time order.
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn look_ups_are_held_against_the_requests_of_the_same_time() {
+    fn lookups_are_held_against_the_requests_of_the_same_time() {
         let count = |at, requests, lookups| Count { at: Duration::from_secs(at), requests, lookups };
         let counts = [count(0, 10, 0), count(1, 110, 100), count(2, 210, 300), count(3, 210, 300)];
         let within = |from, to| ratio(&counts, &(Duration::from_secs(from)..Duration::from_secs(to)));

@@ -13,7 +13,7 @@ use crate::native;
 use crate::replicated::send;
 use crate::tables;
 use evenkeel_client::{Client, ClientConfig};
-use evenkeel_load::{Arrivals, Starts};
+use evenkeel_load::{ArrivalTimes, Arrivals};
 use evenkeel_local::{LocalCluster, LocalConfig};
 use serde::Serialize;
 use std::cell::{Cell, RefCell};
@@ -47,7 +47,7 @@ pub const PHASES: [&str; 4] = ["cold", "warm", "flushed", "off"];
 
 /// Results of one phase.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct Seen {
+pub struct Observations {
     /// The cache state.
     pub phase: &'static str,
     /// When it began.
@@ -71,11 +71,11 @@ pub struct Second {
 
 /// Results of a run.
 #[derive(Debug, Serialize)]
-pub struct Shown {
+pub struct ScenarioResult {
     /// Offered requests per second.
     pub per_second: f64,
     /// By phase.
-    pub phases: Vec<Seen>,
+    pub phases: Vec<Observations>,
     /// By time.
     pub requests: Vec<Second>,
     /// Time in seconds, and lookups per request.
@@ -88,7 +88,7 @@ pub struct Shown {
 ///
 /// # Errors
 /// See [`BenchError`].
-pub fn measure(data: &Path, is_quick: bool) -> Result<Shown, BenchError> {
+pub fn measure(data: &Path, is_quick: bool) -> Result<ScenarioResult, BenchError> {
     let config = LocalConfig::measured(data.to_owned());
     let cluster = LocalCluster::start(LocalConfig { processes: true, ..config })?;
     let measured = measure_with(&cluster, data, is_quick);
@@ -96,7 +96,7 @@ pub fn measure(data: &Path, is_quick: bool) -> Result<Shown, BenchError> {
     let stopped = cluster.stop();
     let shown = measured?;
     stopped?;
-    for Seen { phase, lookups_per_request, figures, .. } in &shown.phases {
+    for Observations { phase, lookups_per_request, figures, .. } in &shown.phases {
         let Figures { p50_ms, p99_ms, p999_ms, successes, .. } = figures;
         println!(
             "{phase:>8}: {lookups_per_request:.3} lookups per request, p50 {p50_ms:.2} ms, p99 {p99_ms:.2} \
@@ -106,7 +106,7 @@ pub fn measure(data: &Path, is_quick: bool) -> Result<Shown, BenchError> {
     Ok(shown)
 }
 
-fn measure_with(cluster: &LocalCluster, data: &Path, is_quick: bool) -> Result<Shown, BenchError> {
+fn measure_with(cluster: &LocalCluster, data: &Path, is_quick: bool) -> Result<ScenarioResult, BenchError> {
     let (partitions, lasts) = match is_quick {
         true => (QUICK_PARTITIONS, QUICK_PHASE_LASTS),
         false => (PARTITIONS, PHASE_LASTS),
@@ -150,7 +150,7 @@ async fn under_load(
 ) -> Result<(), BenchError> {
     let (began, is_over) = (recording.borrow().began(), Rc::new(Cell::new(false)));
     let told = Rc::clone(&is_over);
-    let starts = Starts::new(Arrivals::Poisson, SEED, per_second).take_while(move |_| !told.get());
+    let starts = ArrivalTimes::new(Arrivals::Poisson, SEED, per_second).take_while(move |_| !told.get());
     let load = async {
         let ended = generator::run(starts, Rc::clone(gets), Rc::clone(recording)).await;
         ended.map_err(BenchError::in_phase(PHASE))
@@ -215,10 +215,10 @@ fn with_ways(text: &str, ways: &str) -> Option<(String, String)> {
     Some((text.replace(line, &format!("{CACHED}{ways}")), line[CACHED.len()..].to_owned()))
 }
 
-fn shown(recording: &Recording, counts: &[Count], lasts: Duration, per_second: f64) -> Shown {
+fn shown(recording: &Recording, counts: &[Count], lasts: Duration, per_second: f64) -> ScenarioResult {
     let seen = |(phase, number): (&'static str, u32)| {
         let period: Range<Duration> = lasts * number..lasts * (number + 1);
-        Seen {
+        Observations {
             phase,
             from_seconds: period.start.as_secs_f64(),
             lookups_per_request: counts::ratio(counts, &period).unwrap_or(f64::NAN),
@@ -229,7 +229,7 @@ fn shown(recording: &Recording, counts: &[Count], lasts: Duration, per_second: f
     let fault = |(code, faults): (&&str, &generator::Faults)| {
         format!("{} requests failed ({code}), the first one: {}", faults.count, faults.first)
     };
-    Shown {
+    ScenarioResult {
         per_second,
         phases: PHASES.into_iter().zip(0..).map(seen).collect(),
         requests: recording.over_time(0).map(second).collect(),
@@ -252,11 +252,11 @@ mod tests {
     }
 
     #[test]
-    fn each_phase_has_the_look_ups_and_the_latencies_of_its_time() {
+    fn each_phase_has_the_lookups_and_the_latencies_of_its_time() {
         let second = |at: u64| Duration::from_secs(at);
         let mut recording = Recording::new(Instant::now(), Gets::KINDS, TURN);
         for at in 0..8 {
-            let ended = generator::Ended { kind: 0, result: Ok(()) };
+            let ended = generator::Completion { kind: 0, result: Ok(()) };
             recording.end(second(at), Duration::from_millis(1 + at), ended);
         }
         // In the third phase each request causes two lookups.

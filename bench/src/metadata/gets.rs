@@ -4,13 +4,13 @@
 
 use super::PHASE;
 use crate::error::BenchError;
-use crate::generator::{Ended, Fault, Workload};
+use crate::generator::{Completion, Fault, Workload};
 use crate::http;
 use crate::items::Template;
-use crate::load::{self, Lasting};
-use crate::plain::{KEY_NAME, NUMBER_MARK};
+use crate::load::{self, RunLength};
 use crate::random::Random;
 use crate::tables;
+use crate::templates::{KEY_NAME, NUMBER_MARK};
 use std::cell::RefCell;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -98,7 +98,7 @@ impl Gets {
     /// If one of them fails.
     pub async fn saturate(self: &Rc<Gets>) -> Result<f64, BenchError> {
         let slots = vec![Rc::clone(self); SATURATING];
-        let measured = load::run(slots, Lasting::Time(SATURATED_FOR)).await;
+        let measured = load::run(slots, RunLength::Time(SATURATED_FOR)).await;
         match measured.faults().into_iter().next() {
             Some(reason) => Err(BenchError::Phase { phase: PHASE, reason }),
             None => Ok(measured.per_second),
@@ -120,7 +120,7 @@ fn was_ended(error: &io::Error) -> bool {
 impl Workload for Gets {
     const KINDS: &'static [&'static str] = &["get"];
 
-    async fn operate(&self) -> Ended {
-        Ended { kind: 0, result: self.get().await }
+    async fn operate(&self) -> Completion {
+        Completion { kind: 0, result: self.get().await }
     }
 }

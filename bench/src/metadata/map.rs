@@ -6,7 +6,7 @@ use crate::report::Aim;
 use bytes::Bytes;
 use evenkeel_metadata::{Comparison, Map};
 use evenkeel_model::Slot;
-use evenkeel_wire::message::{LookUp, LookUps, MapPart, Sought, Whereabouts};
+use evenkeel_wire::message::{LookUps, Lookup, LookupTarget, MapPart, PartitionLocation};
 use evenkeel_wire::{Frame, decode, encode, frame};
 use serde::Serialize;
 use std::fmt;
@@ -144,7 +144,7 @@ fn questions(world: World, random: &mut Random) -> Frame {
 
 /// Encodes a lookup request for these tables and keys.
 pub fn request<'a>(keys: impl Iterator<Item = (&'a str, &'a [u8])>, request_id: u64) -> Bytes {
-    let asked = keys.map(|(table, key)| LookUp { table, sought: Sought::Owner, key }).collect();
+    let asked = keys.map(|(table, key)| Lookup { table, sought: LookupTarget::Owner, key }).collect();
     encode(&LookUps { is_sure: false, asked }, request_id, 0)
 }
 
@@ -162,14 +162,14 @@ fn owner_ns(map: &Map, world: World) -> f64 {
 /// Times leader updates, as after elections in many groups.
 fn change_ns(map: &mut Map, world: World) -> f64 {
     let (all, changes) = (world.partitions(), CHANGES.min(world.partitions()));
-    let changed = |at: u64| -> Whereabouts {
+    let changed = |at: u64| -> PartitionLocation {
         let (table, lower) = world.partition(at * (all / changes));
         let mut told = map.owner(table, &lower).expect("each key has a partition");
         told.word.version += 1;
         told.copies.rotate_left(1);
         told
     };
-    let told: Vec<Whereabouts> = (0..changes).map(changed).collect();
+    let told: Vec<PartitionLocation> = (0..changes).map(changed).collect();
     let began = Instant::now();
     let news = told.iter().filter(|told| map.hear(told)).count();
     let took = began.elapsed();

@@ -42,7 +42,7 @@ const LOOKUPS_MIN: f64 = 600_000.0;
 
 /// A server's lookup throughput.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct Answered {
+pub struct ServerResult {
     /// Lookups per second.
     pub per_second: f64,
     /// Response bytes per lookup.
@@ -53,9 +53,9 @@ pub struct Answered {
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Figures {
     /// All lookups in a frame are for one table.
-    pub of_one_table: Answered,
+    pub of_one_table: ServerResult,
     /// Each lookup is for a different table.
-    pub of_many_tables: Answered,
+    pub of_many_tables: ServerResult,
 }
 
 /// Measures both at one of the cluster's metadata servers.
@@ -65,7 +65,7 @@ pub struct Figures {
 pub fn measure(cluster: &LocalCluster) -> Result<Figures, BenchError> {
     let figures = ask_both(cluster)?;
     for (what, answered) in [("one table", figures.of_one_table), ("16 tables", figures.of_many_tables)] {
-        let Answered { per_second, bytes_each } = answered;
+        let ServerResult { per_second, bytes_each } = answered;
         println!(
             "over QUIC, {BATCH} lookups of {what} per frame: {per_second:.0} lookups/s, {bytes_each:.0} bytes each"
         );
@@ -93,7 +93,7 @@ fn ask_both(cluster: &LocalCluster) -> Result<Figures, BenchError> {
         spin: Duration::ZERO,
         limits: EndpointLimits::default(),
     };
-    let of_tables = |tables: usize| -> Result<Answered, BenchError> {
+    let of_tables = |tables: usize| -> Result<ServerResult, BenchError> {
         let (config, frames) = (config.clone(), frames(tables));
         let core = CoreConfig { name: "bench-lookups".to_owned(), placement: Placement::Unbound };
         let core = run_core(core, move |core| ask(core, config, server, frames));
@@ -135,24 +135,24 @@ fn frames(tables: usize) -> Vec<Bytes> {
 
 /// Response counters.
 #[derive(Default)]
-struct Heard {
+struct Responses {
     frames: Cell<u64>,
     bytes: Cell<u64>,
     fault: RefCell<Option<String>>,
 }
 
 /// Sends the next frame on each response.
-struct Asker {
-    heard: Rc<Heard>,
+struct Requester {
+    heard: Rc<Responses>,
     frames: Vec<Bytes>,
 }
 
-impl Handler for Asker {
+impl Handler for Requester {
     fn frame(&self, lane: &Lane, frame: Frame) {
         let count = self.heard.frames.get();
         let first = match Kind::from_number(frame.header.kind) {
             Some(Kind::Welcome) => 0..IN_FLIGHT,
-            Some(Kind::LookedUp) => {
+            Some(Kind::LookupResponse) => {
                 self.heard.frames.set(count + 1);
                 self.heard.bytes.set(self.heard.bytes.get() + frame.body.len() as u64);
                 0..1
@@ -182,10 +182,10 @@ async fn ask(
     config: EndpointConfig,
     server: SocketAddr,
     frames: Vec<Bytes>,
-) -> Result<Answered, String> {
+) -> Result<ServerResult, String> {
     let endpoint = Endpoint::bind(&core, config).map_err(|error| error.to_string())?;
-    let heard = Rc::new(Heard::default());
-    core.spawn(endpoint.run(Asker { heard: heard.clone(), frames }));
+    let heard = Rc::new(Responses::default());
+    core.spawn(endpoint.run(Requester { heard: heard.clone(), frames }));
     let connection = endpoint.connect(server, Role::Metadata.name()).await;
     let lane =
         connection.map_err(|error| error.to_string())?.open_lane().map_err(|error| error.to_string())?;
@@ -203,7 +203,7 @@ async fn ask(
         None if answered == 0 => Err(format!("{server} answers no look-ups")),
         None => {
             let lookups = (answered * BATCH as u64) as f64;
-            Ok(Answered { per_second: lookups / took.as_secs_f64(), bytes_each: bytes as f64 / lookups })
+            Ok(ServerResult { per_second: lookups / took.as_secs_f64(), bytes_each: bytes as f64 / lookups })
         }
     }
 }

@@ -1,12 +1,12 @@
 //! A run's results as JSON, as a plot, and against the goals.
 
-use super::flush::{PHASES, Second, Seen, Shown};
+use super::flush::{Observations, PHASES, ScenarioResult, Second};
 use super::map::{self, Figures};
-use super::news::News;
-use super::{price, quic};
+use super::propagation::PropagationTimes;
+use super::{overhead, quic};
 use crate::error::BenchError;
-use crate::pairs::Compared;
-use crate::plot::{self, Mark, Scale, Series, Timeline};
+use crate::pairs::Comparison;
+use crate::plot::{self, Marker, Scale, Series, Timeline};
 use crate::report::Aim;
 use serde::Serialize;
 use std::path::Path;
@@ -27,13 +27,13 @@ pub struct Report {
     p99_ratio: f64,
     map: Vec<Figures>,
     quic_lookups_per_second: f64,
-    news_ms: News,
+    news_ms: PropagationTimes,
     /// Throughput relative to an earlier build.
     price: Option<f64>,
     aims: Vec<Aim>,
     /// Frames whose look-ups are about one table, and about many.
     quic: quic::Figures,
-    flush: Shown,
+    flush: ScenarioResult,
 }
 
 /// Lookups per request, by cache state.
@@ -47,23 +47,23 @@ struct LookupsPerRequest {
 
 /// The results of each measurement.
 #[derive(Debug)]
-pub struct Measured {
+pub struct Measurements {
     /// The maps in memory.
     pub maps: Vec<Figures>,
     /// A server over the network.
     pub quic: quic::Figures,
     /// Propagation delays.
-    pub news: News,
+    pub news: PropagationTimes,
     /// Requests through a router.
-    pub flush: Shown,
+    pub flush: ScenarioResult,
     /// Throughput against an earlier build, if given.
-    pub price: Option<Compared>,
+    pub price: Option<Comparison>,
 }
 
 impl Report {
     /// Assembles the report.
-    pub fn new(measured: Measured) -> Report {
-        let Measured { maps, quic, news, flush, price } = measured;
+    pub fn new(measured: Measurements) -> Report {
+        let Measurements { maps, quic, news, flush, price } = measured;
         let seen = |phase: &str| flush.phases.iter().find(|seen| seen.phase == phase);
         let lookups = |phase: &str| seen(phase).map_or(f64::NAN, |seen| seen.lookups_per_request);
         let p99 = |phase: &str| seen(phase).map_or(f64::NAN, |seen| seen.figures.p99_ms);
@@ -73,7 +73,7 @@ impl Report {
         aims.push(Aim::at_most(name.to_owned(), p99_ratio, P99_RATIO_MAX));
         aims.extend(map::aims(&maps));
         aims.push(quic::aim(quic));
-        aims.extend(price.map(price::aim));
+        aims.extend(price.map(overhead::aim));
         Report {
             processors: std::thread::available_parallelism().map_or(1, usize::from),
             lookups_per_request: LookupsPerRequest {
@@ -110,9 +110,11 @@ impl Report {
     /// # Errors
     /// The file cannot be written.
     pub fn draw(&self, file: &Path) -> Result<(), BenchError> {
-        let mark =
-            |seen: &Seen| Mark { at_seconds: seen.from_seconds, label: described(seen.phase).to_owned() };
-        let marks: Vec<Mark> = self.flush.phases.iter().map(mark).collect();
+        let mark = |seen: &Observations| Marker {
+            at_seconds: seen.from_seconds,
+            label: described(seen.phase).to_owned(),
+        };
+        let marks: Vec<Marker> = self.flush.phases.iter().map(mark).collect();
         let lookups = [Series { name: "lookups per request".to_owned(), points: self.flush.lookups.clone() }];
         let latency = |name: &str, figure: fn(&Second) -> f64| Series {
             name: name.to_owned(),
@@ -167,7 +169,7 @@ mod tests {
     use crate::generator;
 
     fn report(flushed: f64) -> Report {
-        let answered = quic::Answered { per_second: 700_000.0, bytes_each: 100.0 };
+        let answered = quic::ServerResult { per_second: 700_000.0, bytes_each: 100.0 };
         let figures = |p99_ms: f64| generator::Figures {
             successes: 1,
             failures: 0,
@@ -176,18 +178,18 @@ mod tests {
             p999_ms: 9.0,
             longest_ms: 9.0,
         };
-        let seen = |(at, phase): (usize, &&'static str)| Seen {
+        let seen = |(at, phase): (usize, &&'static str)| Observations {
             phase,
             from_seconds: at as f64,
             lookups_per_request: if *phase == FLUSHED { flushed } else { 1.0 },
             figures: figures(if *phase == FLUSHED { 2.1 } else { 2.0 }),
         };
         let second = |at: usize| Second { at_seconds: at as f64, figures: figures(2.0) };
-        Report::new(Measured {
+        Report::new(Measurements {
             maps: Vec::new(),
             quic: quic::Figures { of_one_table: answered, of_many_tables: answered },
-            news: News { table: 30.0, split: None, leader: 400.0 },
-            flush: Shown {
+            news: PropagationTimes { table: 30.0, split: None, leader: 400.0 },
+            flush: ScenarioResult {
                 per_second: 5_000.0,
                 phases: PHASES.iter().enumerate().map(seen).collect(),
                 requests: (0..4).map(second).collect(),

@@ -6,8 +6,8 @@ use crate::random::Random;
 use evenkeel_metadata::Map;
 use evenkeel_model::catalogue::{NodeRow, PartitionRow, TableRow, node_key, partition_key, table_key};
 use evenkeel_model::{
-    Attributes, MemberId, MemberKind, NodeId, NodeLife, PartitionId, Place, Seat, ShardId, TableId,
-    encode_item,
+    Attributes, MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId,
+    TableId, encode_item,
 };
 
 /// Partitions of each table.
@@ -84,19 +84,19 @@ fn lower(at: u64) -> Vec<u8> {
 
 fn partition(table: TableId, at: u64) -> PartitionRow {
     let id = table.0 + 1 + at;
-    let seat = |zone: u32| {
+    let descriptor = |zone: u32| {
         // Vary the node by partition and by zone.
         let turn = Random(id ^ u64::from(zone) << 60).draw();
         let node = NodeId(1 + zone * NODES_OF_ZONE + (turn % u64::from(NODES_OF_ZONE)) as u32);
-        let place = Place { node, shard: ShardId((turn >> 32) as u16 % SHARDS) };
-        Seat { member: MemberId(zone + 1), kind: MemberKind::Storage, place }
+        let place = ShardAddr { node, shard: ShardId((turn >> 32) as u16 % SHARDS) };
+        ReplicaDescriptor { member: MemberId(zone + 1), kind: MemberKind::Storage, place }
     };
     PartitionRow {
         table,
         lower: lower(at),
         upper: (at + 1 < OF_TABLE).then(|| lower(at + 1)),
         id: PartitionId(id),
-        ..PartitionRow::catalogue((0..ZONES).map(seat).collect())
+        ..PartitionRow::catalogue((0..ZONES).map(descriptor).collect())
     }
 }
 
@@ -109,7 +109,7 @@ fn node(id: u32) -> NodeRow {
         shards: SHARDS,
         store: 0,
         replaces: None,
-        life: NodeLife::Up,
+        life: NodeStatus::Up,
         since_ms: 0,
     }
 }

@@ -3,7 +3,7 @@
 use crate::error::BenchError;
 use crate::plot::{self, Scale, Series, Span, Timeline};
 use crate::results::report::{COLUMNS, pace, printable};
-use crate::results::{Figures, Results, Step, Turn};
+use crate::results::{Figures, Results, Step, TimeSlice};
 use evenkeel_load::Kind;
 use evenkeel_report::html::{document, escape};
 use evenkeel_units::date::date;
@@ -121,7 +121,7 @@ fn over_time(results: &Results) -> Result<String, BenchError> {
 
 /// Spans for the warm-up, and for the steps if there are several.
 fn spans(results: &Results) -> Vec<Span> {
-    let label = |turn: &Turn| match turn.step {
+    let label = |turn: &TimeSlice| match turn.step {
         None => Some("warm-up".to_owned()),
         Some(step) if results.steps.len() > 1 => Some(pace(results.steps.get(step)?.asked_per_second)),
         Some(_) => None,
@@ -142,7 +142,7 @@ fn spans(results: &Results) -> Vec<Span> {
 mod tests {
     use super::*;
     use crate::results::{Setup, Summary};
-    use evenkeel_load::{Fault, FaultKind, Interval, Pace, Stretch};
+    use evenkeel_load::{Fault, FaultKind, Interval, Pace, Stage};
     use std::time::Duration;
 
     /// A warm-up and `steps` steps of one second each. All text from the target is `said`.
@@ -151,7 +151,7 @@ mod tests {
         let stretch = |number: usize| {
             let per_second = 100.0 * number as f64;
             let pace = Pace::Open { from_per_second: per_second, to_per_second: per_second };
-            Stretch { lasts: second, pace, is_measured: number > 0 }
+            Stage { lasts: second, pace, is_measured: number > 0 }
         };
         let setup = Setup {
             target: said.to_owned(),

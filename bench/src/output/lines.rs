@@ -60,7 +60,7 @@ fn operation((kind, figures): (&Kind, &Figures)) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_load::{Fault, FaultKind, Pace, Stretch};
+    use evenkeel_load::{Fault, FaultKind, Pace, Stage};
 
     const SECOND: Duration = Duration::from_secs(1);
 
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn there_is_a_line_a_second_and_later_one_a_minute() {
-        let stretch = |is_measured| Stretch { lasts: SECOND * 100, pace: Pace::Closed, is_measured };
+        let stretch = |is_measured| Stage { lasts: SECOND * 100, pace: Pace::Closed, is_measured };
         let setup = Setup { stretches: vec![stretch(false), stretch(true)], ..Setup::default() };
         let mut lines = Lines::default();
         let mut next = |stretch, at| lines.next(&setup, &second(stretch, at));

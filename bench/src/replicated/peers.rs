@@ -5,7 +5,7 @@
 use super::exchange::{Load, Ready, System};
 use super::process::{MANIFEST, Process};
 use crate::error::BenchError;
-use crate::tally::Measured;
+use crate::tally::PhaseResult;
 use std::path::Path;
 use std::process::Command;
 
@@ -26,7 +26,7 @@ impl Peers {
     }
 
     /// Measures puts; `None` if the system is not running.
-    pub(super) fn measure(&mut self, system: System, load: Load) -> Option<Measured> {
+    pub(super) fn measure(&mut self, system: System, load: Load) -> Option<PhaseResult> {
         let (_, peer) = self.0.iter_mut().find(|(other, _)| *other == system)?;
         match peer.as_mut().ok()?.measure(load) {
             Ok(measured) => Some(measured),
@@ -59,9 +59,9 @@ impl Peer {
         Ok(Peer { about, process })
     }
 
-    fn measure(&mut self, load: Load) -> Result<Measured, String> {
+    fn measure(&mut self, load: Load) -> Result<PhaseResult, String> {
         self.process.say(&load)?;
-        let measured: Measured = self.process.hear()?;
+        let measured: PhaseResult = self.process.hear()?;
         match measured.faults().into_iter().next() {
             None => Ok(measured),
             Some(fault) => Err(fault),

@@ -200,7 +200,7 @@ fn facts(environment: &Environment) -> [(&'static str, String); 8] {
 mod tests {
     use super::*;
     use crate::random::Random;
-    use crate::results::{Percentiles, Setup, Step, Summary, Turn};
+    use crate::results::{Percentiles, Setup, Step, Summary, TimeSlice};
     use evenkeel_load::Interval;
     use std::time::Duration;
 
@@ -221,7 +221,7 @@ mod tests {
             let service = Percentiles::default();
             let figures = Figures { successes, throttled: 0, failed: 0, per_second, intended, service };
             let operations = [(Kind::Get, figures)].into();
-            Turn { at_seconds: f64::from(second), seconds: 1.0, step: Some(0), operations }
+            TimeSlice { at_seconds: f64::from(second), seconds: 1.0, step: Some(0), operations }
         };
         let turns = (0..60).map(turn).collect();
         let mut whole = Interval::new(0, Duration::ZERO);

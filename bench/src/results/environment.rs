@@ -1,7 +1,7 @@
 //! The load machine and its background load, from /proc and /sys. Unreadable values are left empty.
 
 use super::Environment;
-use crate::machine::{self, Moment};
+use crate::machine::{self, CpuSample};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -38,8 +38,8 @@ impl Environment {
 /// Samples background CPU usage.
 #[derive(Debug)]
 pub(super) struct Watch {
-    began: Option<Moment>,
-    last: Option<Moment>,
+    began: Option<CpuSample>,
+    last: Option<CpuSample>,
     /// Time of the last sample.
     looked: Instant,
     programs: BTreeMap<u32, Program>,

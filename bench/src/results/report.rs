@@ -159,13 +159,13 @@ pub(crate) fn printable(text: &str) -> String {
 mod tests {
     use super::*;
     use crate::results::{Setup, Summary};
-    use evenkeel_load::{Fault, Interval, Kind, Pace, Stretch};
+    use evenkeel_load::{Fault, Interval, Kind, Pace, Stage};
     use std::time::Duration;
 
     /// A second with gets that succeed and puts that fail.
     fn example(pace: Pace, is_overloaded: bool) -> Results {
         let ms = Duration::from_millis;
-        let stretches = vec![Stretch { lasts: ms(1_000), pace, is_measured: true }];
+        let stretches = vec![Stage { lasts: ms(1_000), pace, is_measured: true }];
         let settings = [("rate".to_owned(), "200".to_owned())].into();
         let setup = Setup { target: "http://h:80".to_owned(), stretches, settings, ..Setup::default() };
         let mut interval = Interval::new(0, ms(0));

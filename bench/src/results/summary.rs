@@ -3,10 +3,10 @@
 //! Memory is bounded: one total per stage, plus the time buckets.
 
 use super::environment::Watch;
+use super::intervals::TimeSlices;
 use super::report::{pace, short};
-use super::turns::Turns;
 use super::{Environment, Results, Step, VERSION};
-use evenkeel_load::{Interval, Pace, Stretch};
+use evenkeel_load::{Interval, Pace, Stage};
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -20,7 +20,7 @@ pub struct Setup {
     /// Every flag that determines the load, with its value.
     pub settings: BTreeMap<String, String>,
     /// The plan's stages, which intervals refer to by index.
-    pub stretches: Vec<Stretch>,
+    pub stretches: Vec<Stage>,
     /// The version of this program, with its commit.
     pub program: String,
 }
@@ -56,15 +56,15 @@ pub struct Summary {
     /// The load's start time, set by the first interval.
     began: Option<SystemTime>,
     /// Totals by stage.
-    wholes: BTreeMap<usize, Whole>,
-    turns: Turns,
+    wholes: BTreeMap<usize, StageTotals>,
+    turns: TimeSlices,
     environment: Environment,
     watch: Watch,
 }
 
 /// A stage's running total.
 #[derive(Debug)]
-struct Whole {
+struct StageTotals {
     seen: Interval,
     /// Machine-wide CPU time during the stage, if available.
     taken: Option<Duration>,
@@ -78,7 +78,7 @@ impl Summary {
             setup,
             began: None,
             wholes: BTreeMap::new(),
-            turns: Turns::new(),
+            turns: TimeSlices::new(),
             watch: Watch::new(),
         }
     }
@@ -88,7 +88,7 @@ impl Summary {
         let now = SystemTime::now();
         self.began.get_or_insert_with(|| now.checked_sub(interval.until).unwrap_or(UNIX_EPOCH));
         let taken = self.watch.taken(interval.until.saturating_sub(interval.from));
-        let whole = self.wholes.entry(interval.stretch).or_insert_with(|| Whole {
+        let whole = self.wholes.entry(interval.stretch).or_insert_with(|| StageTotals {
             seen: Interval::new(interval.stretch, interval.from),
             taken: Some(Duration::ZERO),
         });
@@ -141,7 +141,7 @@ impl Summary {
     }
 }
 
-impl Whole {
+impl StageTotals {
     fn step(&self, pace: Pace) -> Step {
         let others = self.taken.map(|taken| taken.saturating_sub(self.seen.processor_time));
         let each = self.seen.ended().max(1) as f64;
@@ -167,7 +167,7 @@ mod tests {
 
     /// A warm-up and two steps, of two seconds each.
     fn setup() -> Setup {
-        let stretch = |to_per_second, is_measured| Stretch {
+        let stretch = |to_per_second, is_measured| Stage {
             lasts: SECOND * 2,
             pace: Pace::Open { from_per_second: 10.0, to_per_second },
             is_measured,

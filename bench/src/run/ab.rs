@@ -73,7 +73,7 @@ pub fn run(arguments: &AbArguments, program: &str) -> Result<(), BenchError> {
     json.iter().try_for_each(|file| results::check(file))?;
     let stop = stop_on_signal()?;
     let directory = temporary_directory(None)?;
-    let start = |side, data| Running::start(side, access, &directory.path().join(data), &stop);
+    let start = |side, data| RunningTarget::start(side, access, &directory.path().join(data), &stop);
     let sides = [start(first, "a")?, start(second, "b")?];
     for side in &sides {
         if !side.subject.fill(load, &plan)? {
@@ -100,7 +100,7 @@ pub fn run(arguments: &AbArguments, program: &str) -> Result<(), BenchError> {
 
 /// Measures both sides in each round. Returns the number of complete rounds.
 fn measure(
-    sides: &[Running; 2],
+    sides: &[RunningTarget; 2],
     summaries: &mut [Summary; 2],
     plan: &Plan,
     rounds: u32,
@@ -130,20 +130,20 @@ fn measure(
 }
 
 /// A running target.
-struct Running {
+struct RunningTarget {
     name: String,
     subject: Subject,
     /// The cluster started for it, if any.
     _cluster: Option<Cluster>,
 }
 
-impl Running {
+impl RunningTarget {
     fn start(
         side: &Side,
         access: &AccessArguments,
         data: &Path,
         stop: &Arc<AtomicBool>,
-    ) -> Result<Running, BenchError> {
+    ) -> Result<RunningTarget, BenchError> {
         let of_cluster = |directory: &Path| {
             let address = Address { protocol: Protocol::Quic, authority: None };
             (address, AccessArguments { cluster: directory.to_owned(), ..access.clone() })
@@ -157,7 +157,7 @@ impl Running {
             }
         };
         let subject = Subject::new(address, access, Arc::clone(stop));
-        Ok(Running { name, subject, _cluster: cluster })
+        Ok(RunningTarget { name, subject, _cluster: cluster })
     }
 
     fn setup(&self, load: &LoadArguments, plan: &Plan, rounds: u32, program: &str) -> Setup {

@@ -52,7 +52,7 @@ pub fn run(arguments: &KneeArguments) -> Result<(), BenchError> {
     }
     println!("{:>12} {:>12} {:>9}", "per second", format!("p{percentile} us"), "failed");
     let found = loop {
-        let mut tried = Tried::default();
+        let mut tried = Trial::default();
         let plan = at_rate(&plan, search.rate);
         subject.measure(&plan, |interval| {
             if plan.stretches[interval.stretch].is_measured {
@@ -72,8 +72,8 @@ pub fn run(arguments: &KneeArguments) -> Result<(), BenchError> {
     };
     let held = format!("p{percentile} of each operation within {limit:?}");
     match found {
-        Found::Rate(rate) => println!("\n{rate:.0} operations per second keep the {held}"),
-        Found::Nothing => {
+        SearchResult::Rate(rate) => println!("\n{rate:.0} operations per second keep the {held}"),
+        SearchResult::Nothing => {
             return Err(BenchError::Check { faults: vec![format!("no rate keeps the {held}")] });
         }
     }
@@ -105,7 +105,7 @@ fn at_rate(plan: &Plan, rate: f64) -> Plan {
 
 /// The results at one rate.
 #[derive(Default)]
-struct Tried(Option<Interval>);
+struct Trial(Option<Interval>);
 
 /// Whether a rate passes.
 struct Verdict {
@@ -116,7 +116,7 @@ struct Verdict {
     fault: Option<String>,
 }
 
-impl Tried {
+impl Trial {
     fn take(&mut self, interval: &Interval) {
         match &mut self.0 {
             Some(whole) => whole.add(interval),
@@ -161,7 +161,7 @@ impl fmt::Display for Verdict {
 
 /// How the search has ended.
 #[derive(Clone, Copy, PartialEq, Debug)]
-enum Found {
+enum SearchResult {
     Rate(f64),
     Nothing,
 }
@@ -184,10 +184,10 @@ impl Search {
     }
 
     /// Records a trial. Returns the result once the search is complete.
-    fn note(&mut self, holds: bool) -> Option<Found> {
+    fn note(&mut self, holds: bool) -> Option<SearchResult> {
         let rate = self.rate;
         if holds && self.is_last {
-            return Some(Found::Rate(rate));
+            return Some(SearchResult::Rate(rate));
         }
         if holds {
             self.held.push(rate);
@@ -205,7 +205,7 @@ impl Search {
             }
             (None, _) => rate / 2.0,
         };
-        (self.rate < RATE_MIN).then_some(Found::Nothing)
+        (self.rate < RATE_MIN).then_some(SearchResult::Nothing)
     }
 }
 
@@ -215,7 +215,7 @@ mod tests {
     use evenkeel_load::{Fault, FaultKind, Kind};
 
     /// Searches with `holds` deciding by trial number and rate. Also returns the number of trials.
-    fn search(first: f64, holds: impl Fn(usize, f64) -> bool) -> (usize, Found) {
+    fn search(first: f64, holds: impl Fn(usize, f64) -> bool) -> (usize, SearchResult) {
         let mut search = Search::new(first);
         for number in 1..100 {
             let rate = search.rate;
@@ -231,18 +231,18 @@ mod tests {
     fn the_knee_is_found_from_below_and_from_above() {
         for knee in [2.0, 7.0, 999.0, 1_000.0, 64_321.0, 5e6] {
             let (tries, found) = search(1_000.0, |_, rate| rate <= knee);
-            let Found::Rate(rate) = found else { panic!("{knee}: {found:?}") };
+            let SearchResult::Rate(rate) = found else { panic!("{knee}: {found:?}") };
             assert!((knee * 0.95..=knee).contains(&rate) && tries < 30, "{knee}: {rate} in {tries} tries");
         }
-        assert_eq!(search(1_000.0, |_, _| false).1, Found::Nothing);
-        assert_eq!(search(1_000.0, |_, _| true).1, Found::Rate(RATE_MAX));
+        assert_eq!(search(1_000.0, |_, _| false).1, SearchResult::Nothing);
+        assert_eq!(search(1_000.0, |_, _| true).1, SearchResult::Rate(RATE_MAX));
     }
 
     #[test]
     fn a_rate_that_held_by_chance_is_not_the_result() {
         // The fourth trial, at 8,000, passes by chance.
         let (tries, found) = search(1_000.0, |number, rate| rate <= 5_000.0 || number == 4);
-        let Found::Rate(rate) = found else { panic!("{found:?}") };
+        let SearchResult::Rate(rate) = found else { panic!("{found:?}") };
         assert!((4_750.0..=5_000.0).contains(&rate) && tries < 20, "{rate} in {tries} tries");
     }
 
@@ -261,7 +261,7 @@ mod tests {
             whole
         };
         let at = |percentile: f64, whole: Interval| {
-            Tried(Some(whole)).verdict(percentile, Duration::from_millis(5)).fault
+            Trial(Some(whole)).verdict(percentile, Duration::from_millis(5)).fault
         };
         let fault = |whole: Interval| at(99.0, whole);
         assert_eq!(fault(tried(Kind::Put, 4, 10)), None);
@@ -272,6 +272,6 @@ mod tests {
             fault(Interval { is_overloaded: true, ..tried(Kind::Put, 4, 0) }),
             Some("OVERLOADED".to_owned())
         );
-        assert!(Tried::default().verdict(99.0, Duration::ZERO).fault.is_some());
+        assert!(Trial::default().verdict(99.0, Duration::ZERO).fault.is_some());
     }
 }

@@ -4,7 +4,7 @@ use crate::error::BenchError;
 use crate::target::items::ITEM_BYTES_MIN;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, value_parser};
-use evenkeel_load::{Arrivals, Dataset, Keys, Kind, Pace, Plan, Sizes, Stretch, Workload};
+use evenkeel_load::{Arrivals, Dataset, Keys, Kind, Pace, Plan, Sizes, Stage, Workload};
 use evenkeel_units::duration;
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -21,11 +21,11 @@ pub struct LoadArguments {
     /// consistent), put, update, read-modify-write, query, scan, batch-get, batch-put and transaction, where the target
     /// supports them.
     #[arg(long, value_name = "WORKLOAD", default_value = "ycsb-a")]
-    workload: Given<Workload>,
+    workload: RawArgument<Workload>,
     /// Open-loop operations per second: fixed (1000), steps (1000,2000,4000) or a ramp (1000..4000). `max` runs a
     /// closed loop.
     #[arg(long, value_name = "RATE", default_value = "1000")]
-    rate: Given<Rates>,
+    rate: RawArgument<Rates>,
     /// Arrival process: random, as from many independent clients, or evenly spaced.
     #[arg(long, value_name = "HOW", default_value = "poisson",
         value_parser = PossibleValuesParser::new(["poisson", "even"]).map(arrivals))]
@@ -58,14 +58,14 @@ pub struct LoadArguments {
     items: u64,
     /// Item size: fixed (1024), a range (100..4096) or weighted (100:90,4096:10).
     #[arg(long, value_name = "BYTES", default_value = "1024")]
-    item_bytes: Given<Sizes>,
+    item_bytes: RawArgument<Sizes>,
     /// Items per partition key [default: 100 if there are queries, else 1].
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u32).range(1..))]
     group: Option<u32>,
     /// Key distribution: uniform, zipfian, latest (mostly new ones), sequential, or hot:20:80 for 80 % of the
     /// operations on 20 % of the items [default: the workload's; uniform for a custom mix].
     #[arg(long, value_name = "KEYS")]
-    keys: Option<Given<Keys>>,
+    keys: Option<RawArgument<Keys>>,
     /// Skip loading the items, because they already exist.
     #[arg(long)]
     no_fill: bool,
@@ -73,16 +73,16 @@ pub struct LoadArguments {
 
 /// A parsed value with its original text.
 #[derive(Clone, Debug)]
-struct Given<T> {
+struct RawArgument<T> {
     text: String,
     value: T,
 }
 
-impl<T: FromStr> FromStr for Given<T> {
+impl<T: FromStr> FromStr for RawArgument<T> {
     type Err = T::Err;
 
-    fn from_str(text: &str) -> Result<Given<T>, T::Err> {
-        Ok(Given { text: text.to_owned(), value: text.parse()? })
+    fn from_str(text: &str) -> Result<RawArgument<T>, T::Err> {
+        Ok(RawArgument { text: text.to_owned(), value: text.parse()? })
     }
 }
 
@@ -126,8 +126,8 @@ impl LoadArguments {
     pub fn plan(&self, rounds: u32) -> Result<Plan, BenchError> {
         let paces = &self.rate.value.0;
         let lasts = self.duration / rounds / paces.len() as u32;
-        let measured = paces.iter().map(|pace| Stretch { lasts, pace: *pace, is_measured: true });
-        let warm_up = Stretch { lasts: self.warm_up, pace: at_first(paces[0]), is_measured: false };
+        let measured = paces.iter().map(|pace| Stage { lasts, pace: *pace, is_measured: true });
+        let warm_up = Stage { lasts: self.warm_up, pace: at_first(paces[0]), is_measured: false };
         let in_flight_max = self.concurrency.unwrap_or_else(|| {
             let is_closed = paces.contains(&Pace::Closed);
             self.threads.max(if is_closed { IN_FLIGHT_CLOSED } else { IN_FLIGHT_OPEN })

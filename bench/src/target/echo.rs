@@ -3,8 +3,8 @@
 use crate::echo::{ASKED_BYTES, CHUNKS_PER_READ};
 use bytes::Bytes;
 use evenkeel_client::tls::SERVER_NAME;
-use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Share, Target};
-use evenkeel_wire::{Cutter, HEADER_BYTES, Kind, frame};
+use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Target, ThreadIndex};
+use evenkeel_wire::{FrameDecoder, HEADER_BYTES, Kind, frame};
 use quinn::{Connection, Endpoint, RecvStream, SendStream, VarInt};
 use std::fmt::Display;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -29,7 +29,7 @@ impl Target for Echoes {
         Ok(())
     }
 
-    async fn connect(&self, _: &Dataset, _: Share) -> Result<EchoSession, Fault> {
+    async fn connect(&self, _: &Dataset, _: ThreadIndex) -> Result<EchoSession, Fault> {
         self.open(&endpoint()?).await
     }
 }
@@ -69,7 +69,7 @@ impl Target for EchoPairs {
         Ok(())
     }
 
-    async fn connect(&self, _: &Dataset, _: Share) -> Result<PairSession, Fault> {
+    async fn connect(&self, _: &Dataset, _: ThreadIndex) -> Result<PairSession, Fault> {
         // The client has one socket for all connections, too.
         let endpoint = endpoint()?;
         let (get, look_up) = (self.gets.open(&endpoint).await?, self.look_ups.open(&endpoint).await?);
@@ -94,7 +94,7 @@ struct Request {
 }
 
 /// A pending request's id and reply channel.
-type Sent = (u64, oneshot::Sender<()>);
+type PendingRequest = (u64, oneshot::Sender<()>);
 
 impl EchoSession {
     /// Sends a request with this body size. The returned receiver completes on the response.
@@ -141,7 +141,11 @@ impl Session for PairSession {
 }
 
 /// Sends queued requests in batches.
-async fn write(mut send: SendStream, mut asked: UnboundedReceiver<Request>, sent: UnboundedSender<Sent>) {
+async fn write(
+    mut send: SendStream,
+    mut asked: UnboundedReceiver<Request>,
+    sent: UnboundedSender<PendingRequest>,
+) {
     let mut next_id = 1;
     let mut frames = Vec::new();
     while let Some(first) = asked.recv().await {
@@ -164,13 +168,17 @@ async fn write(mut send: SendStream, mut asked: UnboundedReceiver<Request>, sent
 }
 
 /// Reads responses until one is invalid or the connection closes.
-async fn read(mut receive: RecvStream, answer_bytes: usize, mut unanswered: UnboundedReceiver<Sent>) {
-    let mut cutter = Cutter::default();
+async fn read(
+    mut receive: RecvStream,
+    answer_bytes: usize,
+    mut unanswered: UnboundedReceiver<PendingRequest>,
+) {
+    let mut decoder = FrameDecoder::default();
     let mut chunks: [Bytes; CHUNKS_PER_READ] = std::array::from_fn(|_| Bytes::new());
     let mut frames = Vec::new();
     while let Ok(Some(count)) = receive.read_chunks(&mut chunks).await {
         for chunk in chunks.iter_mut().take(count) {
-            if cutter.push(std::mem::take(chunk), |frame| frames.push(frame)).is_err() {
+            if decoder.push(std::mem::take(chunk), |frame| frames.push(frame)).is_err() {
                 return;
             }
         }
@@ -196,7 +204,7 @@ mod tests {
 
     async fn connect<T: Target>(target: &T) -> T::Session {
         let dataset = Dataset { table: String::new(), items: 1, group: 1, bytes: Sizes::Fixed(1) };
-        let share = Share { thread: 0, threads: 1, in_flight_max: 2 };
+        let share = ThreadIndex { thread: 0, threads: 1, in_flight_max: 2 };
         target.connect(&dataset, share).await.unwrap()
     }
 

@@ -4,7 +4,7 @@ use super::items::{self, Template, Templates};
 use super::{AccessArguments, Address, TABLE_MADE_WITHIN, part_of};
 use crate::error::BenchError;
 use evenkeel_http::{Connections, Endpoint};
-use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Share, Target};
+use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Target, ThreadIndex};
 use http::header::SERVER;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -85,7 +85,7 @@ impl Target for Http {
         }
     }
 
-    async fn connect(&self, dataset: &Dataset, share: Share) -> Result<HttpSession, Fault> {
+    async fn connect(&self, dataset: &Dataset, share: ThreadIndex) -> Result<HttpSession, Fault> {
         let most = self.connections.map_or(share.in_flight_max, |all| part_of(all, share));
         let connections = self.connections(most.max(1)).await?;
         Ok(HttpSession { connections, dataset: dataset.clone(), requests: Requests::new(&dataset.table) })
@@ -315,14 +315,14 @@ impl HttpSession {
 
 /// A batch's unprocessed items.
 #[derive(Deserialize)]
-struct Left {
+struct Unprocessed {
     #[serde(rename = "UnprocessedItems", alias = "UnprocessedKeys", default)]
     tables: BTreeMap<String, IgnoredAny>,
 }
 
 /// Counts unprocessed items as throttling, which is how DynamoDB reports a partly throttled batch.
 fn check_batch(answer: &[u8]) -> Result<(), Fault> {
-    let (kind, code, message) = match serde_json::from_slice::<Left>(answer) {
+    let (kind, code, message) = match serde_json::from_slice::<Unprocessed>(answer) {
         Ok(left) if left.tables.is_empty() => return Ok(()),
         Ok(_) => (FaultKind::Throttled, "unprocessed", "a batch returned unprocessed items".to_owned()),
         Err(error) => (FaultKind::Refused, "wrong answer", format!("the answer to a batch: {error}")),

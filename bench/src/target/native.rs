@@ -5,14 +5,14 @@ use super::{AccessArguments, Address, TABLE_MADE_WITHIN, part_of};
 use crate::error::BenchError;
 use evenkeel_client::{
     Blame, Change, Client, ClientConfig, Consistency, CreateTable, Error, Quota, RangeRequest, ReasonCode,
-    Terms, Transact, TransactKind, Transacted,
+    Transact, TransactKind, TransactOutcome, WriteOptions,
 };
 use evenkeel_expression::{Action, Condition, Path, SetOperand, Test, Update};
-use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Share, Target};
+use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Target, ThreadIndex};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::key::{collection_prefix, encode_key, successor};
 use evenkeel_model::limits::PAGE_BYTES_MAX;
-use evenkeel_model::{AttributeValue, Attributes, KeyType, KeyValue, NodeLife, encode_item};
+use evenkeel_model::{AttributeValue, Attributes, KeyType, KeyValue, NodeStatus, encode_item};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -65,7 +65,7 @@ impl Native {
         let (state, versions) = (client.cluster_state().await, client.node_versions().await);
         client.close().await;
         let (state, versions) = (state.map_err(fault)?, versions.map_err(fault)?);
-        let nodes = state.nodes.iter().filter(|node| node.life != NodeLife::Gone);
+        let nodes = state.nodes.iter().filter(|node| node.life != NodeStatus::Gone);
         let zones: BTreeSet<&str> = nodes.map(|node| &*node.address.zone).collect();
         let programs = versions.iter().filter_map(|node| node.versions.as_ref().ok());
         let programs: BTreeSet<&str> = programs.map(|versions| &*versions.program).collect();
@@ -90,7 +90,7 @@ impl Target for Native {
         made
     }
 
-    async fn connect(&self, dataset: &Dataset, share: Share) -> Result<NativeSession, Fault> {
+    async fn connect(&self, dataset: &Dataset, share: ThreadIndex) -> Result<NativeSession, Fault> {
         let mut clients = Vec::new();
         for _ in 0..self.clients.map_or(1, |all| part_of(all, share)) {
             clients.push(self.client().await?);
@@ -237,7 +237,7 @@ impl NativeSession {
         };
         let actions: Vec<Transact> = items.iter().map(put).collect();
         match self.client().transact(&actions, None).await.map_err(fault)? {
-            Transacted::Cancelled(reasons) => {
+            TransactOutcome::Cancelled(reasons) => {
                 let reason = reasons.into_iter().find(|reason| reason.code != ReasonCode::None);
                 let message = reason.map_or_else(String::new, |reason| reason.message);
                 Err(Fault { kind: FaultKind::Refused, code: "transaction cancelled".to_owned(), message })
@@ -250,7 +250,7 @@ impl NativeSession {
         let place = self.dataset.place(item);
         let (program, key_item) = (self.update.filled(place, version), self.key_item.filled(place, version));
         let change = Change::Update { program: &program, key_item: &key_item };
-        let terms = Terms { condition: Some(&self.exists), ..Terms::default() };
+        let terms = WriteOptions { condition: Some(&self.exists), ..WriteOptions::default() };
         match self.client().write_encoded(&self.table, &self.key(item), change, terms).await {
             Ok(_) => Ok(()),
             Err(Error::ConditionFailed { .. }) => items::missing(&self.dataset, item),
@@ -278,10 +278,10 @@ impl NativeSession {
 async fn side_by_side<F: Future<Output = Result<(), Fault>>>(
     operations: impl Iterator<Item = F>,
 ) -> Result<(), Fault> {
-    let mut under_way: Vec<Pin<Box<F>>> = operations.map(Box::pin).collect();
+    let mut in_flight: Vec<Pin<Box<F>>> = operations.map(Box::pin).collect();
     let mut result = Ok(());
     poll_fn(|context| {
-        under_way.retain_mut(|operation| match operation.as_mut().poll(context) {
+        in_flight.retain_mut(|operation| match operation.as_mut().poll(context) {
             Poll::Pending => true,
             Poll::Ready(ended) => {
                 if result.is_ok() {
@@ -290,7 +290,7 @@ async fn side_by_side<F: Future<Output = Result<(), Fault>>>(
                 false
             }
         });
-        if under_way.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+        if in_flight.is_empty() { Poll::Ready(()) } else { Poll::Pending }
     })
     .await;
     result
@@ -338,7 +338,7 @@ pub fn fault(error: Error) -> Fault {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::target::trial::access;
+    use crate::target::smoke_tests::access;
     use evenkeel_client::{ClientFile, TlsFiles};
     use evenkeel_local::certificates::{self, IdentityFiles};
 
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_repetition_mends_is_told_from_what_may_pass() {
+    fn what_no_repetition_repairs_is_told_from_what_may_pass() {
         let message = String::new;
         let cases = [
             (Error::Forbidden { message: message() }, FaultKind::Final),

@@ -7,10 +7,10 @@ use super::keys::Keys;
 use crate::error::BenchError;
 use crate::http;
 use crate::items::Template;
-use crate::load::{self, Lasting, Outcome, Slot};
+use crate::load::{self, Outcome, RunLength, Slot};
 use crate::pace::Success;
-use crate::plain::{KEY_NAME, NUMBER_MARK};
 use crate::random::Random;
+use crate::templates::{KEY_NAME, NUMBER_MARK};
 use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
@@ -53,7 +53,7 @@ pub enum Pace {
 
 /// The workload of a group of clients.
 #[derive(Clone, Debug)]
-pub struct Order {
+pub struct ClientPlan {
     /// The routers to use.
     pub routers: Vec<SocketAddr>,
     /// The table.
@@ -70,21 +70,21 @@ pub struct Order {
 
 /// Running clients, stopped on drop.
 pub struct Clients {
-    told: Told,
+    told: SharedControl,
     thread: JoinHandle<Answers>,
 }
 
 /// Control flags and counters shared with the clients.
-struct Told(Arc<Words>);
+struct SharedControl(Arc<ControlState>);
 
-struct Words {
+struct ControlState {
     is_over: AtomicBool,
     /// The only router to use, or [`ALL`].
     router: AtomicUsize,
     done: AtomicU64,
 }
 
-impl Drop for Told {
+impl Drop for SharedControl {
     fn drop(&mut self) {
         self.0.is_over.store(true, Ordering::Relaxed);
     }
@@ -95,14 +95,14 @@ impl Clients {
     ///
     /// # Errors
     /// If the thread cannot be spawned.
-    pub fn start(order: Order, began: Instant) -> Result<Clients, BenchError> {
+    pub fn start(order: ClientPlan, began: Instant) -> Result<Clients, BenchError> {
         let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;
         let (is_over, done) = Default::default();
-        let words = Arc::new(Words { is_over, router: AtomicUsize::new(ALL), done });
+        let words = Arc::new(ControlState { is_over, router: AtomicUsize::new(ALL), done });
         let heard = Arc::clone(&words);
         let run = move || runtime.block_on(work(order, heard, began));
         let thread = thread::Builder::new().name("bench-clients".to_owned()).spawn(run);
-        Ok(Clients { told: Told(words), thread: thread.map_err(BenchError::in_phase(PHASE))? })
+        Ok(Clients { told: SharedControl(words), thread: thread.map_err(BenchError::in_phase(PHASE))? })
     }
 
     /// Directs all clients to one router.
@@ -123,7 +123,7 @@ impl Clients {
     }
 }
 
-async fn work(order: Order, words: Arc<Words>, began: Instant) -> Answers {
+async fn work(order: ClientPlan, words: Arc<ControlState>, began: Instant) -> Answers {
     let (order, answers) = (Rc::new(order), Rc::new(RefCell::new(Answers::default())));
     let start = Instant::now();
     let client = |number| Client {
@@ -139,11 +139,11 @@ async fn work(order: Order, words: Arc<Words>, began: Instant) -> Answers {
         words: Arc::clone(&words),
         answers: Rc::clone(&answers),
     };
-    load::run((0..order.clients).map(client).collect(), Lasting::UntilFinished).await;
+    load::run((0..order.clients).map(client).collect(), RunLength::UntilFinished).await;
     answers.take()
 }
 
-impl Order {
+impl ClientPlan {
     /// The request, with a placeholder for the item number.
     fn request(&self) -> Template {
         let (operation, item) = match self.access {
@@ -176,8 +176,8 @@ struct Client {
     request: Template,
     answer: Vec<u8>,
     random: Random,
-    order: Rc<Order>,
-    words: Arc<Words>,
+    order: Rc<ClientPlan>,
+    words: Arc<ControlState>,
     answers: Rc<RefCell<Answers>>,
 }
 
@@ -268,20 +268,20 @@ fn is_throttle(body: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::refusing::RefusingPort;
+    use super::super::rejecting_port::RejectingPort;
     use super::*;
     use std::net::{Ipv4Addr, TcpListener};
 
     const CLIENTS: u32 = 4;
 
-    fn order(router: SocketAddr, pace: Pace) -> Order {
+    fn order(router: SocketAddr, pace: Pace) -> ClientPlan {
         let (access, keys) = (Access::Write, Keys::even(vec![7]));
-        Order { routers: vec![router], table: "t", access, keys, pace, clients: CLIENTS }
+        ClientPlan { routers: vec![router], table: "t", access, keys, pace, clients: CLIENTS }
     }
 
     #[test]
     fn refusals_because_of_a_quota_are_no_failures() {
-        let port = RefusingPort::open().unwrap();
+        let port = RejectingPort::open().unwrap();
         for pace in [Pace::AtOnce, Pace::PerSecond(100.0)] {
             let answers = Clients::start(order(port.address(), pace), Instant::now()).unwrap().end();
             assert_eq!(answers.failures(), "");
@@ -316,7 +316,7 @@ mod tests {
             (Access::Write, r#"{"TableName":"t","Item":{"pk":{"S":"0000000042"}}}"#),
             (Access::Read, r#"{"TableName":"t","Key":{"pk":{"S":"0000000042"}},"ConsistentRead":true}"#),
         ] {
-            let mut request = Order { access, ..order(router, Pace::AtOnce) }.request();
+            let mut request = ClientPlan { access, ..order(router, Pace::AtOnce) }.request();
             let request = String::from_utf8(request.fill(42, 0).to_vec()).unwrap();
             assert!(request.ends_with(expected), "{request}");
         }

@@ -5,12 +5,12 @@
 //! capacity.
 
 use super::answers::Answers;
-use super::clients::{Access, Clients, Order, Pace};
+use super::clients::{Access, ClientPlan, Clients, Pace};
 use super::keys::Keys;
 use super::watch::Watch;
-use super::{Panel, Shown, Stage, level, marks};
+use super::{Panel, ScenarioResult, Stage, level, marks};
 use crate::error::BenchError;
-use crate::plot::Mark;
+use crate::plot::Marker;
 use std::ops::{Range, RangeInclusive};
 use std::time::{Duration, Instant};
 
@@ -34,12 +34,12 @@ type Part = (&'static str, Range<Duration>);
 ///
 /// # Errors
 /// If a request to the cluster fails.
-pub(super) async fn play(stage: &Stage) -> Result<Shown, BenchError> {
+pub(super) async fn play(stage: &Stage) -> Result<ScenarioResult, BenchError> {
     stage.make(TABLE, Some(UNITS as u64)).await?;
     let (partitions, numbers) = stage.neighbours(TABLE, KEYS).await?;
     let began = Instant::now();
     let clients = Clients::start(
-        Order {
+        ClientPlan {
             routers: stage.routers.clone(),
             table: TABLE,
             access: Access::Write,
@@ -66,16 +66,16 @@ pub(super) async fn play(stage: &Stage) -> Result<Shown, BenchError> {
     Ok(judge(&clients.end(), &parts, watch.splits(), partitions))
 }
 
-fn judge(answers: &Answers, parts: &[Part], splits: &[Duration], partitions: usize) -> Shown {
+fn judge(answers: &Answers, parts: &[Part], splits: &[Duration], partitions: usize) -> ScenarioResult {
     let got: Vec<f64> = parts.iter().map(|(_, period)| answers.per_second(period) / UNITS).collect();
     let told = parts.iter().zip(&got).map(|((name, _), got)| format!("{:.1} % through {name}", got * 100.0));
     let end = parts.last().map_or(Duration::ZERO, |(_, period)| period.end);
     let through = parts
         .iter()
-        .map(|(name, period)| Mark { at_seconds: period.start.as_secs_f64(), label: (*name).to_owned() });
+        .map(|(name, period)| Marker { at_seconds: period.start.as_secs_f64(), label: (*name).to_owned() });
     let fixed = format!("a fixed share for each of {partitions} partitions");
     let fixed_units = UNITS / partitions as f64;
-    Shown {
+    ScenarioResult {
         found: format!(
             "a table of {UNITS} write units gets {}; {fixed} would give it {:.0} %{}",
             told.collect::<Vec<_>>().join(", "),

@@ -7,10 +7,10 @@
 //! sends only those to the cluster, to isolate their effect.
 
 use super::answers::Answers;
-use super::clients::{Access, Clients, Order, Pace};
+use super::clients::{Access, ClientPlan, Clients, Pace};
 use super::keys::Keys;
-use super::refusing::RefusingPort;
-use super::{Panel, Shown, Stage};
+use super::rejecting_port::RejectingPort;
+use super::{Panel, ScenarioResult, Stage};
 use crate::error::BenchError;
 use crate::plot::Series;
 use crate::report::median;
@@ -44,15 +44,15 @@ type Periods = [Vec<Range<Duration>>; PLACES.len()];
 ///
 /// # Errors
 /// If a request to the cluster fails, or the flood is not throttled.
-pub(super) async fn play(stage: &Stage, units: u32) -> Result<Shown, BenchError> {
+pub(super) async fn play(stage: &Stage, units: u32) -> Result<ScenarioResult, BenchError> {
     stage.make(FLOODED, Some(units.into())).await?;
     stage.make(CALM, None).await?;
     stage.fill(CALM, KEYS).await?;
-    let elsewhere = RefusingPort::open().map_err(BenchError::in_phase(PHASE))?;
+    let elsewhere = RejectingPort::open().map_err(BenchError::in_phase(PHASE))?;
     let keys = Keys::even((0..KEYS).collect());
     let began = Instant::now();
     let reads = Clients::start(
-        Order {
+        ClientPlan {
             routers: stage.routers.clone(),
             table: CALM,
             access: Access::Read,
@@ -67,7 +67,7 @@ pub(super) async fn play(stage: &Stage, units: u32) -> Result<Shown, BenchError>
     let flood = |routers, limits: f64| {
         let (table, access, pace) = (FLOODED, Access::Write, Pace::PerSecond(limits * f64::from(units)));
         let clients = (FLOODERS * limits / FLOOD).round() as u32;
-        Clients::start(Order { routers, table, access, keys: keys.clone(), pace, clients }, began)
+        Clients::start(ClientPlan { routers, table, access, keys: keys.clone(), pace, clients }, began)
     };
     let mut periods = Periods::default();
     for turn in 0..turns {
@@ -91,7 +91,7 @@ pub(super) async fn play(stage: &Stage, units: u32) -> Result<Shown, BenchError>
     judge(&reads.end(), &periods)
 }
 
-fn judge(reads: &Answers, periods: &Periods) -> Result<Shown, BenchError> {
+fn judge(reads: &Answers, periods: &Periods) -> Result<ScenarioResult, BenchError> {
     let series = |place: usize| {
         let turn = |period: &Range<Duration>| Some((period.end.as_secs_f64(), reads.p99_ms(period)?));
         Series { name: PLACES[place].0.to_owned(), points: periods[place].iter().filter_map(turn).collect() }
@@ -104,7 +104,7 @@ fn judge(reads: &Answers, periods: &Periods) -> Result<Shown, BenchError> {
     };
     let (flooded, elsewhere, entitled) = (p99_ms(0)?, p99_ms(1)?, p99_ms(2)?);
     let ratio = flooded / elsewhere;
-    Ok(Shown {
+    Ok(ScenarioResult {
         found: format!(
             "while a tenant sends ten times its limit, 99 % of another's reads take at most {flooded:.2} ms; \
              {entitled:.2} ms if only its limit goes to the cluster, which makes {:.2} times; {elsewhere:.2} ms if all \

@@ -1,7 +1,7 @@
 //! Monitors a table's splits and the machine's CPU utilization under load.
 
 use crate::error::BenchError;
-use crate::machine::{self, Moment};
+use crate::machine::{self, CpuSample};
 use evenkeel_client::Client;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -23,7 +23,7 @@ pub struct Watch<'a> {
     /// When each new partition appeared.
     splits: Vec<Duration>,
     /// The last CPU sample.
-    counted: (Instant, Option<Moment>),
+    counted: (Instant, Option<CpuSample>),
     /// CPU utilization in percent, sampled about once per second.
     busy: Vec<(Duration, f64)>,
 }
@@ -50,10 +50,10 @@ impl<'a> Watch<'a> {
         self.until(lasts, |_| false).await;
     }
 
-    /// Polls until a condition holds or `patience` elapses.
-    pub async fn until(&mut self, patience: Duration, is_so: impl Fn(&Watch<'a>) -> bool) {
+    /// Polls until a condition holds or `max_wait` elapses.
+    pub async fn until(&mut self, max_wait: Duration, is_so: impl Fn(&Watch<'a>) -> bool) {
         let since = Instant::now();
-        while since.elapsed() < patience && !is_so(self) {
+        while since.elapsed() < max_wait && !is_so(self) {
             sleep(LOOK_EVERY).await;
             self.count_partitions().await;
             self.count_time();
@@ -88,7 +88,7 @@ impl<'a> Watch<'a> {
         if since.elapsed() < SECOND {
             return;
         }
-        if let Some(busy) = moment.and_then(Moment::until_now) {
+        if let Some(busy) = moment.and_then(CpuSample::until_now) {
             self.busy.push((self.began.elapsed(), busy.own_percent + busy.others_percent));
         }
         self.counted = (Instant::now(), machine::now());

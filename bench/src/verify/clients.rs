@@ -3,7 +3,7 @@
 //! Keys rotate every second, so that each key's history stays short enough for an exhaustive search on any target. Runs
 //! never share keys, because a history must start from an absent item.
 
-use super::way::{Way, unheard};
+use super::transport::{Transport, unheard};
 use crate::random::Random;
 use evenkeel_history::{Consistency, History, Image, Outcome, Request, final_state::FINAL_CLIENT};
 use std::cell::{Cell, RefCell};
@@ -39,7 +39,7 @@ pub struct Plan {
 
 /// The clients' observations.
 #[derive(Debug)]
-pub struct Seen {
+pub struct Observations {
     /// Every operation, and how it ended.
     pub history: History,
     /// Invalid responses, which no failure explains.
@@ -62,7 +62,7 @@ struct Run<W> {
 
 /// Runs the clients until the time is up, `stop` is set or the history is full. Then reads every key to detect lost
 /// writes, and deletes the items. Must run in a [`LocalSet`](tokio::task::LocalSet).
-pub async fn run<W: Way>(way: W, plan: Plan, stop: Arc<AtomicBool>) -> Seen {
+pub async fn run<W: Transport>(way: W, plan: Plan, stop: Arc<AtomicBool>) -> Observations {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let run = Rc::new(Run {
         way,
@@ -83,10 +83,10 @@ pub async fn run<W: Way>(way: W, plan: Plan, stop: Arc<AtomicBool>) -> Seen {
     }
     let took = run.began.elapsed();
     run.end().await;
-    Seen { history: run.history.take(), wrong: run.wrong.take(), took }
+    Observations { history: run.history.take(), wrong: run.wrong.take(), took }
 }
 
-impl<W: Way> Run<W> {
+impl<W: Transport> Run<W> {
     async fn client(self: Rc<Self>, number: u64) {
         let mut random = Random(number);
         // The last observed value, so that conditions sometimes succeed.

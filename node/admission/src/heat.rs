@@ -4,7 +4,7 @@
 //! are thus proportional to its load, regardless of the number of keys. The sampling interval is randomized because
 //! clients may access keys periodically.
 
-use crate::allotment::per_second;
+use crate::allocation::per_second;
 use evenkeel_model::Units;
 use evenkeel_wire::message::{HotKey, Remedy};
 
@@ -37,12 +37,12 @@ pub struct Heat {
     began_us: u64,
     /// Whether the load was high at the last analysis.
     was_high: bool,
-    dice: Dice,
+    dice: Rng,
 }
 
 /// The result of analysing the samples.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct HeatAnalysis {
     /// The recommended action.
     pub remedy: Remedy,
     /// The first key of the right child, if the partition should split.
@@ -61,9 +61,9 @@ struct Sample {
 }
 
 /// A fast, low-quality PRNG (xorshift, Marsaglia 2003).
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn roll(&mut self) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -101,7 +101,7 @@ impl Heat {
             load: Units::ZERO,
             began_us: now_us,
             was_high: false,
-            dice: Dice(now_us | 1),
+            dice: Rng(now_us | 1),
         }
     }
 
@@ -146,7 +146,7 @@ impl Heat {
     }
 
     /// Analyses the load since the last call. `cap` is the partition's limit per second. Call every ten seconds.
-    pub fn look(&mut self, cap: Units, now_us: u64) -> Found {
+    pub fn look(&mut self, cap: Units, now_us: u64) -> HeatAnalysis {
         let load = per_second(self.load, now_us.saturating_sub(self.began_us));
         let is_high = load.0.saturating_mul(100) >= cap.0.saturating_mul(HIGH_PERCENT);
         let (remedy, key) = match (is_high, self.was_high) {
@@ -159,7 +159,7 @@ impl Heat {
         self.until = self.step;
         (self.load, self.began_us, self.was_high) = (Units::ZERO, now_us, is_high);
         self.samples.clear();
-        Found { remedy, key, keys }
+        HeatAnalysis { remedy, key, keys }
     }
 
     fn remedy(&self) -> (Remedy, Option<Vec<u8>>) {
@@ -245,7 +245,7 @@ mod tests {
     const CAP: Units = Units(1_000_000_000);
 
     /// Runs a ten-second window at `rate` requests per second, with keys and loads from `ask`.
-    fn window(heat: &mut Heat, number: u64, rate: u64, ask: impl Fn(u64) -> (Vec<u8>, u64)) -> Found {
+    fn window(heat: &mut Heat, number: u64, rate: u64, ask: impl Fn(u64) -> (Vec<u8>, u64)) -> HeatAnalysis {
         for turn in number * rate * 10..(number + 1) * rate * 10 {
             let (key, load) = ask(turn);
             heat.note(&key, Units::whole(load));
@@ -254,7 +254,7 @@ mod tests {
     }
 
     /// The result of the second consecutive window.
-    fn second(rate: u64, ask: impl Fn(u64) -> (Vec<u8>, u64)) -> Found {
+    fn second(rate: u64, ask: impl Fn(u64) -> (Vec<u8>, u64)) -> HeatAnalysis {
         let mut heat = Heat::new(0);
         window(&mut heat, 0, rate, &ask);
         window(&mut heat, 1, rate, &ask)
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn the_split_halves_the_load_and_not_the_range() {
+    fn the_split_bisects_the_load_and_not_the_range() {
         let found = second(900, |turn| (scattered(turn), 1));
         assert!((0x60..0xA0).contains(&found.key.unwrap()[0]), "it is even");
         let uneven = |turn: u64| match turn % 4 {

@@ -3,16 +3,16 @@
 //! Pure state machines that take the time as an argument and run in routers and nodes. This crate does no IO, reads no
 //! clock and knows nothing of items. Amounts are [capacity units](evenkeel_model::units).
 
-mod allotment;
+mod allocation;
 mod bucket;
+mod global_admission;
+mod headroom;
 mod heat;
-mod purse;
-mod room;
-mod treasury;
+mod local_buckets;
 
-pub use allotment::{Allotment, Verdict};
+pub use allocation::{Allocation, Verdict};
 pub use bucket::Bucket;
-pub use heat::{Found, Heat};
-pub use purse::{Purse, Way};
-pub use room::{Lateness, Room};
-pub use treasury::Treasury;
+pub use global_admission::GlobalAdmission;
+pub use headroom::{Headroom, TimerLag};
+pub use heat::{Heat, HeatAnalysis};
+pub use local_buckets::{AccessKind, LocalBuckets};

@@ -1,7 +1,7 @@
 //! Local token buckets and global admission control over a network that drops and delays responses. Together they must
 //! admit a table's limit, however the load is distributed.
 
-use evenkeel_admission::{Purse, Treasury, Way};
+use evenkeel_admission::{AccessKind, GlobalAdmission, LocalBuckets};
 use evenkeel_model::catalogue::{PartitionSettings, Throughput};
 use evenkeel_model::{TableId, Units};
 use evenkeel_wire::message::Shares;
@@ -18,9 +18,9 @@ const ASK_EVERY_US: u64 = SECOND_US / 2;
 const PROMISED: RangeInclusive<f64> = 0.97..=1.03;
 
 struct World {
-    purses: Vec<Purse>,
+    all_buckets: Vec<LocalBuckets>,
     /// While this is `None`, requests get no response.
-    treasury: Option<Treasury>,
+    global_admission: Option<GlobalAdmission>,
     /// Outstanding demand per requester, in thousandths of a write.
     due: Vec<u64>,
     /// The arrival time and recipient of each response.
@@ -37,11 +37,11 @@ struct World {
 }
 
 impl World {
-    fn new(purses: usize) -> World {
+    fn new(all_buckets: usize) -> World {
         World {
-            purses: (0..purses as u64).map(Purse::new).collect(),
-            treasury: Some(Treasury::new(0)),
-            due: vec![0; purses],
+            all_buckets: (0..all_buckets as u64).map(LocalBuckets::new).collect(),
+            global_admission: Some(GlobalAdmission::new(0)),
+            due: vec![0; all_buckets],
             answers: Vec::new(),
             lost_permille: 0,
             late_us_max: 20_000,
@@ -72,17 +72,23 @@ impl World {
                 self.due[at] += load;
                 while self.due[at] >= 1000 {
                     self.due[at] -= 1000;
-                    match self.purses[at].take(TABLE, &settings, Way::Write, Units::ONE, self.now_us) {
+                    match self.all_buckets[at].take(
+                        TABLE,
+                        &settings,
+                        AccessKind::Write,
+                        Units::ONE,
+                        self.now_us,
+                    ) {
                         Ok(()) => given += 1,
-                        Err(_) => self.purses[at].refuse(TABLE, Way::Write, Units::ONE),
+                        Err(_) => self.all_buckets[at].refuse(TABLE, AccessKind::Write, Units::ONE),
                     }
                 }
             }
-            let (arrived, under_way): (Vec<_>, Vec<_>) =
+            let (arrived, in_flight): (Vec<_>, Vec<_>) =
                 mem::take(&mut self.answers).into_iter().partition(|(at_us, ..)| *at_us <= self.now_us);
-            self.answers = under_way;
+            self.answers = in_flight;
             for (_, at, shares) in arrived {
-                self.purses[at].receive(&shares, self.now_us);
+                self.all_buckets[at].receive(&shares, self.now_us);
             }
             self.now_us += STEP_US;
         }
@@ -91,13 +97,13 @@ impl World {
 
     /// Sends a requester's share request if it is due. Requests are staggered.
     fn ask(&mut self, at: usize) {
-        let turn_us = at as u64 * ASK_EVERY_US / self.purses.len() as u64 / STEP_US * STEP_US;
+        let turn_us = at as u64 * ASK_EVERY_US / self.all_buckets.len() as u64 / STEP_US * STEP_US;
         if self.now_us % ASK_EVERY_US != turn_us {
             return;
         }
-        let asked = self.purses[at].ask(self.now_us);
-        let Some(treasury) = &mut self.treasury else { return };
-        let shares = treasury.give(&asked, |_| self.now_us - self.made_us, self.now_us);
+        let asked = self.all_buckets[at].ask(self.now_us);
+        let Some(global_admission) = &mut self.global_admission else { return };
+        let shares = global_admission.give(&asked, |_| self.now_us - self.made_us, self.now_us);
         let (is_lost, late_us) = (self.draw(1000) < self.lost_permille, self.draw(self.late_us_max));
         if !is_lost {
             self.answers.push((self.now_us + late_us, at, shares));
@@ -183,13 +189,13 @@ fn what_is_left_unused_can_be_used_later_but_only_five_minutes_of_it() {
 }
 
 #[test]
-fn a_lost_treasury_costs_a_burst_and_no_promise() {
+fn a_lost_global_admission_costs_a_burst_and_no_promise() {
     let (mut world, load) = (World::new(3), [2000, 800, 200]);
     world.run(10, &load);
-    world.treasury = None;
+    world.global_admission = None;
     let alone = world.run(10, &load);
     assert!(PROMISED.contains(&alone), "{alone} of the limit with the last shares");
-    world.treasury = Some(Treasury::new(world.now_us));
+    world.global_admission = Some(GlobalAdmission::new(world.now_us));
     let seconds = 10;
     let beyond_s = (world.run(seconds, &load) - 1.0) * seconds as f64;
     assert!((-0.3..=2.0).contains(&beyond_s), "{beyond_s} seconds of the limit beyond it");

@@ -1,11 +1,11 @@
 //! Checks that content can be restored: quickly from names and manifests, or by reading it as a restore does.
 
-use crate::form::{Base, FormFault};
+use crate::format::{FormatError, SnapshotManifest};
 use crate::limits::REBUILD_BYTES_MAX;
-use crate::names::{BaseName, Folder};
+use crate::names::{Folder, SnapshotName};
 use crate::plan::{Archive, plan};
 use crate::rebuild::{cause, rebuild};
-use crate::wanted::{RebuildError, Rebuilt, Wanted};
+use crate::request::{RebuildError, RebuildRequest, RebuildSummary};
 use evenkeel_host::{ObjectError, Objects};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -14,8 +14,8 @@ use std::ops::ControlFlow;
 ///
 /// # Errors
 /// What is missing, or why the store cannot be read.
-pub async fn check_chain(store: &impl Objects, wanted: &Wanted) -> Result<(), RebuildError> {
-    let attempt = async |wanted: &Wanted| match plan(store, wanted).await?.base {
+pub async fn check_chain(store: &impl Objects, wanted: &RebuildRequest) -> Result<(), RebuildError> {
+    let attempt = async |wanted: &RebuildRequest| match plan(store, wanted).await?.base {
         Some((folder, base)) => check_base(store, folder, &base).await,
         None => Ok(()),
     };
@@ -29,9 +29,9 @@ pub async fn check_chain(store: &impl Objects, wanted: &Wanted) -> Result<(), Re
 pub async fn check_content(
     store: &impl Objects,
     scratch: &impl Objects,
-    wanted: &Wanted,
-) -> Result<Rebuilt, RebuildError> {
-    let attempt = async |wanted: &Wanted| {
+    wanted: &RebuildRequest,
+) -> Result<RebuildSummary, RebuildError> {
+    let attempt = async |wanted: &RebuildRequest| {
         rebuild(store, scratch, wanted, REBUILD_BYTES_MAX, async |_| ControlFlow::Continue(())).await
     };
     avoiding_corrupt(wanted.clone(), attempt).await
@@ -39,8 +39,8 @@ pub async fn check_content(
 
 /// Repeats an attempt without each object that turns out corrupt. If no other object replaces it, it is the error.
 async fn avoiding_corrupt<T>(
-    mut wanted: Wanted,
-    attempt: impl AsyncFn(&Wanted) -> Result<T, RebuildError>,
+    mut wanted: RebuildRequest,
+    attempt: impl AsyncFn(&RebuildRequest) -> Result<T, RebuildError>,
 ) -> Result<T, RebuildError> {
     let mut corrupt = None;
     loop {
@@ -49,21 +49,23 @@ async fn avoiding_corrupt<T>(
             Err(error) => error,
         };
         match &error {
-            RebuildError::Spoilt { name, .. } if wanted.without.insert(name.clone()) => corrupt = Some(error),
+            RebuildError::Corrupt { name, .. } if wanted.without.insert(name.clone()) => {
+                corrupt = Some(error)
+            }
             _ => return Err(cause(error, corrupt)),
         }
     }
 }
 
-async fn check_base(store: &impl Objects, folder: Folder, name: &BaseName) -> Result<(), RebuildError> {
-    let corrupt = |reason: String| RebuildError::Spoilt { name: name.in_folder(folder), reason };
+async fn check_base(store: &impl Objects, folder: Folder, name: &SnapshotName) -> Result<(), RebuildError> {
+    let corrupt = |reason: String| RebuildError::Corrupt { name: name.in_folder(folder), reason };
     let manifest = match store.get(&name.in_folder(folder)).await {
         Err(error @ ObjectError::Absent(_)) => return Err(corrupt(error.to_string())),
         manifest => manifest?,
     };
-    let base = Base::open(name, folder, &manifest).map_err(|fault| match fault {
-        FormFault::Later { .. } => RebuildError::Later(fault),
-        FormFault::Spoilt(reason) => corrupt(reason.to_owned()),
+    let base = SnapshotManifest::open(name, folder, &manifest).map_err(|fault| match fault {
+        FormatError::Later { .. } => RebuildError::Later(fault),
+        FormatError::Corrupt(reason) => corrupt(reason.to_owned()),
     })?;
     let parts = folder.parts();
     let listed = Archive::of(store).list(&parts, &format!("{parts}{:016x}", name.slot.0)).await?;

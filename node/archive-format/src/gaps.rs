@@ -1,7 +1,7 @@
 //! Gaps: time ranges to which a table cannot be restored.
 
 use crate::names::{GapName, gaps};
-use evenkeel_host::{Listed, ObjectError};
+use evenkeel_host::{ObjectError, ObjectListing};
 use evenkeel_model::time::time_text;
 use evenkeel_model::{ClusterId, TableId};
 use std::fmt;
@@ -59,7 +59,7 @@ impl fmt::Display for Gap {
 /// See [`ObjectError`].
 pub async fn lacking(
     (cluster, table): (ClusterId, TableId),
-    list: impl AsyncFn(String, String) -> Result<Listed, ObjectError>,
+    list: impl AsyncFn(String, String) -> Result<ObjectListing, ObjectError>,
 ) -> Result<Vec<Span>, ObjectError> {
     let (folder, mut after) = (gaps(cluster, table), String::new());
     let mut lacking = Vec::new();

@@ -1,32 +1,32 @@
 //! The archive's format and its readers, without the storage engine.
 //!
-//! [`names`] and [`form`] define the objects. [`plan()`] finds those that hold a partition's content at a point in time,
-//! or reports what is missing, and [`rebuild()`] reads them. [`tidy()`] deletes expired objects.
+//! [`names`] and [`format`] define the objects. [`plan()`] finds those that hold a partition's content at a point in time,
+//! or reports what is missing, and [`rebuild()`] reads them. [`collect_garbage()`] deletes expired objects.
 
 mod check;
-mod cut;
-pub mod form;
+mod descendants;
+pub mod format;
 pub mod gaps;
-mod heirs;
+pub mod gc;
 pub mod limits;
-pub mod mistakes;
+pub mod mutants;
 pub mod names;
-pub mod patient;
 pub mod plan;
 pub mod rebuild;
+pub mod request;
+mod restore_point;
+pub mod retry;
 mod runs;
-pub mod tidy;
 mod unresolved;
 mod walk;
-pub mod wanted;
 
 pub use check::{check_chain, check_content};
-pub use form::Item;
-pub use heirs::heirs;
-pub use patient::{CourierLimits, Patient};
+pub use descendants::children;
+pub use format::Item;
+pub use gc::{GcCounts, Retention, Window, collect_garbage};
 pub use plan::{Plan, cover, plan};
 pub use rebuild::rebuild;
-pub use tidy::{Retention, Tidied, Window, tidy};
+pub use request::{MissingData, RebuildError, RebuildLimit, RebuildRequest, RebuildSummary};
+pub use retry::{RetryStore, StoreLimits};
 pub use unresolved::oldest_unresolved;
 pub use walk::{Group, Walk};
-pub use wanted::{Lacking, RebuildError, Rebuilt, Until, Wanted};

@@ -22,7 +22,7 @@ pub const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Memory per rebuild for the newest images. The rest spills to disk.
 pub const REBUILD_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// List requests per second during GC.
-pub const TIDY_LISTS_PER_SECOND: u64 = 10;
+pub const GC_LISTS_PER_SECOND: u64 = 10;
 /// How long an object store request is retried.
 pub const TRIED_FOR: Duration = Duration::from_secs(30);
 
@@ -39,15 +39,15 @@ pub const FRESH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Partitions that a core processes concurrently.
 pub const PARTITIONS_AT_ONCE: usize = 64;
 /// How long an archive command blocks before it returns its progress instead.
-pub const ORDER_PATIENCE: Duration = Duration::from_millis(1500);
+pub const ORDER_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a comparison waits for its entries to be archived.
-pub const SENT_PATIENCE: Duration = Duration::from_secs(120);
+pub const SENT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a restore retries when objects are missing or corrupt.
 pub const BROKEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it retries when the store denies access.
 pub const REFUSED_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long it waits for the outcome of an open transaction to be archived, or for the local shard.
-pub const LACKING_PATIENCE: Duration = Duration::from_secs(15 * 60);
+pub const LACKING_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Delay before such a restore is retried.
 pub const LOAD_AGAIN_AFTER: Duration = Duration::from_secs(2);
 /// How long it keeps retrying without the command being repeated.
@@ -81,4 +81,4 @@ pub const REPLACED_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 const _: () = assert!(LOG_BYTES_MAX < BODY_BYTES_MAX && PART_BYTES < BODY_BYTES_MAX);
 const _: () = assert!(LOG_BYTES_MAX < KEPT_BYTES_MAX, "an object can be full before records are dropped");
-const _: () = assert!(ORDER_PATIENCE.as_millis() < 2000, "a call between cores has two seconds");
+const _: () = assert!(ORDER_TIMEOUT.as_millis() < 2000, "a call between cores has two seconds");

@@ -53,7 +53,7 @@ pub struct LogName {
 
 /// The name of a snapshot manifest. A snapshot has all items of a partition as of one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct BaseName {
+pub struct SnapshotName {
     /// The slot.
     pub slot: Slot,
     /// The greatest timestamp up to there.
@@ -242,16 +242,16 @@ impl LogName {
     }
 }
 
-impl BaseName {
+impl SnapshotName {
     /// The full name.
     pub fn in_folder(&self, folder: Folder) -> String {
-        let BaseName { slot, time, checksum, writer, is_sure } = self;
+        let SnapshotName { slot, time, checksum, writer, is_sure } = self;
         let kind = if *is_sure { "sure" } else { "live" };
         format!("{}{:016x}-{:016x}-{checksum:032x}-{writer:016x}-{kind}", folder.bases(), slot.0, time.0)
     }
 
     /// Parses the last component of a name.
-    pub fn parse(name: &str) -> Option<BaseName> {
+    pub fn parse(name: &str) -> Option<SnapshotName> {
         let mut fields = Fields::of(name);
         let (slot, time) = (Slot(fields.short()?), Timestamp(fields.short()?));
         let (checksum, writer) = (fields.long()?, fields.short()?);
@@ -260,7 +260,7 @@ impl BaseName {
             "live" => false,
             _ => return None,
         };
-        fields.end().map(|()| BaseName { slot, time, checksum, writer, is_sure })
+        fields.end().map(|()| SnapshotName { slot, time, checksum, writer, is_sure })
     }
 }
 
@@ -342,8 +342,13 @@ mod tests {
         after: 0x6f << 120,
         is_end: false,
     };
-    const BASE: BaseName =
-        BaseName { slot: Slot(0x20), time: Timestamp(0x4f), checksum: 0x5f, writer: 0x7f, is_sure: false };
+    const BASE: SnapshotName = SnapshotName {
+        slot: Slot(0x20),
+        time: Timestamp(0x4f),
+        checksum: 0x5f,
+        writer: 0x7f,
+        is_sure: false,
+    };
 
     #[test]
     fn names_are_frozen_and_say_what_they_were_made_of() {
@@ -353,14 +358,14 @@ mod tests {
         let after = format!("6f{}", "0".repeat(30));
         let log = format!("0000000000000020-0000000000000010-000000000000004f-{}-{after}", long(0x5f));
         let base = format!("0000000000000020-000000000000004f-{}-000000000000007f", long(0x5f));
-        let (end, sure) = (LogName { is_end: true, ..LOG }, BaseName { is_sure: true, ..BASE });
+        let (end, sure) = (LogName { is_end: true, ..LOG }, SnapshotName { is_sure: true, ..BASE });
         for (name, text) in [(LOG, log.clone()), (end, format!("{log}-e"))] {
             assert_eq!(name.in_folder(FOLDER), format!("{folder}log/{text}"));
             assert_eq!(LogName::parse(&name.in_folder(FOLDER)), Some(name));
         }
         for (name, kind) in [(BASE, "live"), (sure, "sure")] {
             assert_eq!(name.in_folder(FOLDER), format!("{folder}base/{base}-{kind}"));
-            assert_eq!(BaseName::parse(&name.in_folder(FOLDER)), Some(name));
+            assert_eq!(SnapshotName::parse(&name.in_folder(FOLDER)), Some(name));
         }
         let part = PartName { slot: Slot(0x20), writer: 0x7f, number: 0x8f };
         assert_eq!(
@@ -416,6 +421,9 @@ mod tests {
         ] {
             assert_eq!(LogName::parse(name), None, "{name}");
         }
-        assert_eq!((BaseName::parse(&log), PartName::parse(&log), GapName::parse(&log)), (None, None, None));
+        assert_eq!(
+            (SnapshotName::parse(&log), PartName::parse(&log), GapName::parse(&log)),
+            (None, None, None)
+        );
     }
 }

@@ -7,24 +7,24 @@
 
 mod chain;
 
-use crate::mistakes;
-use crate::names::{BaseName, Folder, LogName, parent_in};
-use crate::wanted::{Lacking, RebuildError, Until, Wanted};
+use crate::mutants;
+use crate::names::{Folder, LogName, SnapshotName, parent_in};
+use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest};
 use chain::Names;
-use evenkeel_host::{Mistake, ObjectError, Objects, Stored};
+use evenkeel_host::{Mutant, ObjectError, ObjectInfo, Objects};
 use evenkeel_model::{Slot, Timestamp};
 use evenkeel_record::Position;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 
-pub use chain::Joint;
+pub use chain::Junction;
 
 /// The snapshot and logs that lead to a restore target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// The initial snapshot; `None` to start at the beginning of the root partition.
-    pub base: Option<(Folder, BaseName)>,
+    pub base: Option<(Folder, SnapshotName)>,
     /// The logs after it, in order. Parents precede their children.
     pub legs: Vec<(Folder, LogName)>,
     /// Total size of these logs.
@@ -41,7 +41,7 @@ pub struct Plan {
 ///
 /// # Errors
 /// What is missing, or why names cannot be listed.
-pub async fn plan(store: &impl Objects, wanted: &Wanted) -> Result<Plan, RebuildError> {
+pub async fn plan(store: &impl Objects, wanted: &RebuildRequest) -> Result<Plan, RebuildError> {
     Archive::of(store).plan(wanted, &BTreeSet::new()).await
 }
 
@@ -64,21 +64,25 @@ pub struct Archive<'a, O> {
     /// The store that holds it.
     pub store: &'a O,
     /// The enabled mutants.
-    pub errs: &'a dyn Fn(Mistake) -> bool,
+    pub mutant_enabled: &'a dyn Fn(Mutant) -> bool,
 }
 
-fn never(_: Mistake) -> bool {
+fn never(_: Mutant) -> bool {
     false
 }
 
 impl<'a, O: Objects> Archive<'a, O> {
     /// The archive in this store, without mutants.
     pub fn of(store: &'a O) -> Archive<'a, O> {
-        Archive { store, errs: &never }
+        Archive { store, mutant_enabled: &never }
     }
 
     /// Like [`plan()`], but avoids the overlaps in `apart`, which are known to diverge.
-    pub async fn plan(&self, wanted: &Wanted, apart: &BTreeSet<Joint>) -> Result<Plan, RebuildError> {
+    pub async fn plan(
+        &self,
+        wanted: &RebuildRequest,
+        apart: &BTreeSet<Junction>,
+    ) -> Result<Plan, RebuildError> {
         let search = Search { archive: self, wanted, apart };
         Ok(search.lead(wanted.folder, false).await?.0)
     }
@@ -87,17 +91,17 @@ impl<'a, O: Objects> Archive<'a, O> {
     pub async fn next_logs(
         &self,
         (folder, at): (Folder, Position),
-        wanted: &Wanted,
-        apart: &BTreeSet<Joint>,
+        wanted: &RebuildRequest,
+        apart: &BTreeSet<Junction>,
     ) -> Result<Vec<(Folder, LogName)>, RebuildError> {
-        let wanted = &Wanted { until: Until::Slot(at.slot.next()), ..wanted.clone() };
+        let wanted = &RebuildRequest { until: RebuildLimit::Slot(at.slot.next()), ..wanted.clone() };
         let search = Search { archive: self, wanted, apart };
         let (way, _) = search.follow(folder, Plan::begin(at), &[], false).await?;
         Ok(way.legs)
     }
 
     /// Lists all objects in a folder after a name.
-    pub async fn list(&self, folder: &str, after: &str) -> Result<Vec<Stored>, ObjectError> {
+    pub async fn list(&self, folder: &str, after: &str) -> Result<Vec<ObjectInfo>, ObjectError> {
         let (mut objects, mut after) = (Vec::new(), after.to_owned());
         loop {
             let page = self.store.list(folder, &after).await?;
@@ -113,9 +117,9 @@ impl<'a, O: Objects> Archive<'a, O> {
     }
 
     /// A partition's snapshots.
-    pub async fn bases(&self, folder: Folder) -> Result<Vec<BaseName>, ObjectError> {
+    pub async fn bases(&self, folder: Folder) -> Result<Vec<SnapshotName>, ObjectError> {
         let objects = self.list(&folder.bases(), "").await?;
-        Ok(objects.iter().filter_map(|object| BaseName::parse(&object.name)).collect())
+        Ok(objects.iter().filter_map(|object| SnapshotName::parse(&object.name)).collect())
     }
 }
 
@@ -125,20 +129,20 @@ impl Plan {
         Plan { base: None, legs: Vec::new(), leg_bytes: 0, end: at, time: Timestamp(0), is_sure: true }
     }
 
-    fn from_base(folder: Folder, base: BaseName) -> Plan {
+    fn from_base(folder: Folder, base: SnapshotName) -> Plan {
         let begin = Plan::begin(Position { slot: base.slot, checksum: base.checksum });
         Plan { base: Some((folder, base)), time: base.time, is_sure: base.is_sure, ..begin }
     }
 }
 
 /// A plan and whether it reaches the target. If not, the partition was split earlier and the plan ends at the split.
-type Led = (Plan, bool);
+type SearchResult = (Plan, bool);
 
 /// The state of one plan search.
 struct Search<'a, O> {
     archive: &'a Archive<'a, O>,
-    wanted: &'a Wanted,
-    apart: &'a BTreeSet<Joint>,
+    wanted: &'a RebuildRequest,
+    apart: &'a BTreeSet<Junction>,
 }
 
 impl<O: Objects> Search<'_, O> {
@@ -147,14 +151,14 @@ impl<O: Objects> Search<'_, O> {
         &self,
         folder: Folder,
         whole: bool,
-    ) -> Pin<Box<dyn Future<Output = Result<Led, RebuildError>> + '_>> {
+    ) -> Pin<Box<dyn Future<Output = Result<SearchResult, RebuildError>> + '_>> {
         Box::pin(async move {
             let bases = self.archive.bases(folder).await?;
             let mut hole = None;
             for base in self.usable(folder, &bases) {
                 match self.follow(folder, Plan::from_base(folder, base), &bases, whole).await {
                     // Logs after an earlier snapshot may hold the missing entries.
-                    Err(RebuildError::Lacking(lacking @ Lacking::Entries { .. })) => {
+                    Err(RebuildError::Lacking(lacking @ MissingData::Entries { .. })) => {
                         hole = hole.or(Some(lacking));
                     }
                     led => return led,
@@ -168,14 +172,14 @@ impl<O: Objects> Search<'_, O> {
     }
 
     /// The usable snapshots, best first.
-    fn usable(&self, folder: Folder, bases: &[BaseName]) -> Vec<BaseName> {
-        let is_early = |base: &BaseName| match self.wanted.until {
-            Until::End => true,
-            Until::Slot(slot) => base.slot <= slot,
-            Until::Time(time) => base.time <= time,
+    fn usable(&self, folder: Folder, bases: &[SnapshotName]) -> Vec<SnapshotName> {
+        let is_early = |base: &SnapshotName| match self.wanted.until {
+            RebuildLimit::End => true,
+            RebuildLimit::Slot(slot) => base.slot <= slot,
+            RebuildLimit::Time(time) => base.time <= time,
         };
-        let is_whole = |base: &BaseName| !self.wanted.without.contains(&base.in_folder(folder));
-        let mut usable: Vec<BaseName> =
+        let is_whole = |base: &SnapshotName| !self.wanted.without.contains(&base.in_folder(folder));
+        let mut usable: Vec<SnapshotName> =
             bases.iter().copied().filter(|base| is_early(base) && is_whole(base)).collect();
         usable.sort_by_key(|base| Reverse((base.slot, base.is_sure)));
         usable
@@ -184,15 +188,17 @@ impl<O: Objects> Search<'_, O> {
     async fn lead_without_base(
         &self,
         folder: Folder,
-        bases: &[BaseName],
+        bases: &[SnapshotName],
         whole: bool,
-    ) -> Result<Led, RebuildError> {
+    ) -> Result<SearchResult, RebuildError> {
         let begin = match self.parent(folder).await? {
             None => Plan::begin(Position::default()),
-            Some(_) if (self.archive.errs)(mistakes::PARENT_FORGOTTEN) => self.first_log(folder).await?,
+            Some(_) if (self.archive.mutant_enabled)(mutants::PARENT_FORGOTTEN) => {
+                self.first_log(folder).await?
+            }
             Some(parent) => match self.lead(parent, true).await {
                 Ok((way, false)) => way,
-                Err(RebuildError::Lacking(Lacking::Earlier { .. })) if !bases.is_empty() => {
+                Err(RebuildError::Lacking(MissingData::Earlier { .. })) if !bases.is_empty() => {
                     return Err(begins_later(folder, bases).into());
                 }
                 led => return led,
@@ -223,9 +229,9 @@ impl<O: Objects> Search<'_, O> {
         &self,
         folder: Folder,
         way: Plan,
-        bases: &[BaseName],
+        bases: &[SnapshotName],
         whole: bool,
-    ) -> Result<Led, RebuildError> {
+    ) -> Result<SearchResult, RebuildError> {
         let until = self.wanted.until;
         let mut names = Names::default();
         // A log that ends where the plan does may still show a split there.
@@ -236,7 +242,7 @@ impl<O: Objects> Search<'_, O> {
                 names.add(object, !self.wanted.without.contains(&object.name));
             }
             let more = page.objects.last().filter(|_| page.more);
-            if more.is_none() || until != Until::End {
+            if more.is_none() || until != RebuildLimit::End {
                 let chains = names.chains(&way, until, self.apart);
                 if let Some((end, is_there)) = chains.goal(whole) {
                     return Ok((chains.way(way, folder, end), is_there));
@@ -246,9 +252,11 @@ impl<O: Objects> Search<'_, O> {
                     let partition = folder.partition;
                     return match chains.missing(end, bases) {
                         _ if end.0 == Slot(0) => Err(begins_later(folder, bases).into()),
-                        Some((from, to)) => Err(Lacking::Entries { partition, from, to }.into()),
-                        None if until == Until::End && !whole => Ok((chains.way(way, folder, end), true)),
-                        None => Err(Lacking::NotYet { partition, upto: end.0 }.into()),
+                        Some((from, to)) => Err(MissingData::Entries { partition, from, to }.into()),
+                        None if until == RebuildLimit::End && !whole => {
+                            Ok((chains.way(way, folder, end), true))
+                        }
+                        None => Err(MissingData::NotYet { partition, upto: end.0 }.into()),
                     };
                 }
             }
@@ -259,6 +267,6 @@ impl<O: Objects> Search<'_, O> {
     }
 }
 
-fn begins_later(folder: Folder, bases: &[BaseName]) -> Lacking {
-    Lacking::Earlier { partition: folder.partition, from: bases.iter().map(|base| base.time).min() }
+fn begins_later(folder: Folder, bases: &[SnapshotName]) -> MissingData {
+    MissingData::Earlier { partition: folder.partition, from: bases.iter().map(|base| base.time).min() }
 }

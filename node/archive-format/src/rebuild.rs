@@ -6,21 +6,21 @@
 //!   └─────────────────────┘ excluded
 //! ```
 
-mod reading;
+mod replay;
 
-use crate::form::{Base, FormFault, Item, take_item};
+use crate::format::{FormatError, Item, SnapshotManifest, take_item};
 use crate::limits::PAGE_BYTES;
 use crate::names::{Folder, LogName};
-use crate::plan::{Archive, Joint, Plan};
-use crate::runs::{BaseParts, MergeFault, Newest};
-use crate::wanted::{RebuildError, Rebuilt, Until, Wanted};
+use crate::plan::{Archive, Junction, Plan};
+use crate::request::{RebuildError, RebuildLimit, RebuildRequest, RebuildSummary};
+use crate::runs::{LatestImages, MergeError, SnapshotParts};
 use bytes::Bytes;
-use evenkeel_host::together::at_most;
+use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, Objects};
-use evenkeel_model::aside::kind_of;
 use evenkeel_model::item::stored_item_bytes;
+use evenkeel_model::system_rows::kind_of;
 use evenkeel_record::item_hash;
-use reading::Reading;
+use replay::Replay;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
@@ -36,44 +36,44 @@ const LOGS_AT_ONCE: usize = 4;
 pub async fn rebuild(
     store: &impl Objects,
     scratch: &impl Objects,
-    wanted: &Wanted,
+    wanted: &RebuildRequest,
     memory_bytes: usize,
     take: impl AsyncFnMut(Vec<Item>) -> ControlFlow<()>,
-) -> Result<Rebuilt, RebuildError> {
+) -> Result<RebuildSummary, RebuildError> {
     Archive::of(store).rebuild(scratch, wanted, memory_bytes, take).await
 }
 
 /// Why one attempt has failed.
 #[derive(Debug)]
-enum Fault {
+enum AttemptError {
     /// An object is lost or damaged: its name, and why.
-    Spoilt(String, String),
+    Corrupt(String, String),
     /// A log diverges at the point where it should continue.
-    Apart(Joint),
+    Apart(Junction),
     Other(RebuildError),
 }
 
-impl Fault {
-    fn of(name: String, fault: FormFault) -> Fault {
+impl AttemptError {
+    fn of(name: String, fault: FormatError) -> AttemptError {
         match fault {
-            FormFault::Later { .. } => Fault::Other(RebuildError::Later(fault)),
-            FormFault::Spoilt(reason) => Fault::Spoilt(name, reason.to_owned()),
+            FormatError::Later { .. } => AttemptError::Other(RebuildError::Later(fault)),
+            FormatError::Corrupt(reason) => AttemptError::Corrupt(name, reason.to_owned()),
         }
     }
 }
 
-impl From<RebuildError> for Fault {
-    fn from(error: RebuildError) -> Fault {
-        Fault::Other(error)
+impl From<RebuildError> for AttemptError {
+    fn from(error: RebuildError) -> AttemptError {
+        AttemptError::Other(error)
     }
 }
 
-impl From<MergeFault> for Fault {
-    fn from(fault: MergeFault) -> Fault {
+impl From<MergeError> for AttemptError {
+    fn from(fault: MergeError) -> AttemptError {
         match fault {
-            MergeFault::Base(name, reason) => Fault::Spoilt(name, reason),
-            MergeFault::Store(error) => Fault::Other(error.into()),
-            MergeFault::Later(fault) => Fault::Other(RebuildError::Later(fault)),
+            MergeError::Base(name, reason) => AttemptError::Corrupt(name, reason),
+            MergeError::Store(error) => AttemptError::Other(error.into()),
+            MergeError::Later(fault) => AttemptError::Other(RebuildError::Later(fault)),
         }
     }
 }
@@ -84,13 +84,13 @@ pub fn cause(error: RebuildError, corrupt: Option<RebuildError>) -> RebuildError
 }
 
 /// The output of a rebuild.
-struct Pages<T> {
+struct PageSink<T> {
     take: T,
     /// Whether a page has been emitted.
     is_begun: bool,
 }
 
-impl<T: AsyncFnMut(Vec<Item>) -> ControlFlow<()>> Pages<T> {
+impl<T: AsyncFnMut(Vec<Item>) -> ControlFlow<()>> PageSink<T> {
     async fn give(&mut self, page: Vec<Item>) -> ControlFlow<()> {
         self.is_begun = true;
         (self.take)(page).await
@@ -102,16 +102,16 @@ impl<O: Objects> Archive<'_, O> {
     pub async fn rebuild(
         &self,
         scratch: &impl Objects,
-        wanted: &Wanted,
+        wanted: &RebuildRequest,
         memory_bytes: usize,
         take: impl AsyncFnMut(Vec<Item>) -> ControlFlow<()>,
-    ) -> Result<Rebuilt, RebuildError> {
+    ) -> Result<RebuildSummary, RebuildError> {
         let (mut wanted, mut apart) = (wanted.clone(), BTreeSet::new());
-        let mut pages = Pages { take, is_begun: false };
+        let mut pages = PageSink { take, is_begun: false };
         let mut corrupt = None;
         loop {
             let plan = self.plan(&wanted, &apart).await.map_err(|error| cause(error, corrupt.clone()))?;
-            let mut reading = Reading::begin(&wanted, &plan, Newest::new(scratch, memory_bytes));
+            let mut reading = Replay::begin(&wanted, &plan, LatestImages::new(scratch, memory_bytes));
             let done = match self.read(&wanted, &apart, &plan, &mut reading).await {
                 Ok(base) => self.give_out(&plan, base, &mut reading, &mut pages).await,
                 Err(fault) => Err(fault),
@@ -119,16 +119,16 @@ impl<O: Objects> Archive<'_, O> {
             reading.newest.clear().await;
             match done {
                 Ok(rebuilt) => return Ok(rebuilt),
-                Err(Fault::Other(error)) => return Err(cause(error, corrupt)),
-                Err(Fault::Spoilt(name, reason)) if pages.is_begun => {
-                    return Err(RebuildError::Spoilt { name, reason });
+                Err(AttemptError::Other(error)) => return Err(cause(error, corrupt)),
+                Err(AttemptError::Corrupt(name, reason)) if pages.is_begun => {
+                    return Err(RebuildError::Corrupt { name, reason });
                 }
-                Err(Fault::Spoilt(name, reason)) => {
+                Err(AttemptError::Corrupt(name, reason)) => {
                     tracing::warn!(name, reason, "an object of the archive cannot be used");
                     wanted.without.insert(name.clone());
-                    corrupt = Some(RebuildError::Spoilt { name, reason });
+                    corrupt = Some(RebuildError::Corrupt { name, reason });
                 }
-                Err(Fault::Apart(joint)) => {
+                Err(AttemptError::Apart(joint)) => {
                     apart.insert(joint);
                 }
             }
@@ -138,18 +138,19 @@ impl<O: Objects> Archive<'_, O> {
     /// Reads the plan's logs, and later ones that resolve open transactions. Returns the snapshot.
     async fn read<S: Objects>(
         &self,
-        wanted: &Wanted,
-        apart: &BTreeSet<Joint>,
+        wanted: &RebuildRequest,
+        apart: &BTreeSet<Junction>,
         plan: &Plan,
-        reading: &mut Reading<'_, S>,
-    ) -> Result<Option<Base>, Fault> {
+        reading: &mut Replay<'_, S>,
+    ) -> Result<Option<SnapshotManifest>, AttemptError> {
         let mut base = None;
         if let Some((folder, name)) = &plan.base {
             let whole_name = name.in_folder(*folder);
             let manifest = self.fetch(&whole_name).await?;
-            let found = Base::open(name, *folder, &manifest).map_err(|fault| Fault::of(whole_name, fault))?;
-            if matches!(wanted.until, Until::Time(_)) {
-                self.read_margin(BaseParts::new(*folder, name, &found, &[], None), reading).await?;
+            let found = SnapshotManifest::open(name, *folder, &manifest)
+                .map_err(|fault| AttemptError::of(whole_name, fault))?;
+            if matches!(wanted.until, RebuildLimit::Time(_)) {
+                self.read_margin(SnapshotParts::new(*folder, name, &found, &[], None), reading).await?;
             }
             base = Some(found);
         }
@@ -166,14 +167,14 @@ impl<O: Objects> Archive<'_, O> {
     /// Finds the rows of open transactions in a snapshot. At most one item sorts before them.
     async fn read_margin<S: Objects>(
         &self,
-        mut parts: BaseParts,
-        reading: &mut Reading<'_, S>,
-    ) -> Result<(), Fault> {
+        mut parts: SnapshotParts,
+        reading: &mut Replay<'_, S>,
+    ) -> Result<(), AttemptError> {
         let mut items = 0;
         while let Some(part) = parts.next(self.store).await? {
             let mut rest = &part[..];
             while !rest.is_empty() {
-                let (key, _) = take_item(&mut rest).map_err(|fault| parts.spoilt(fault))?;
+                let (key, _) = take_item(&mut rest).map_err(|fault| parts.corrupt(fault))?;
                 reading.cut.add_row(key);
                 items += u32::from(kind_of(key).is_none());
                 if items > 1 {
@@ -188,8 +189,8 @@ impl<O: Objects> Archive<'_, O> {
         &self,
         logs: &[(Folder, LogName)],
         wanted: Folder,
-        reading: &mut Reading<'_, S>,
-    ) -> Result<(), Fault> {
+        reading: &mut Replay<'_, S>,
+    ) -> Result<(), AttemptError> {
         let mut next = logs.iter().skip(1).map(|(folder, _)| (*folder, false)).chain([(wanted, true)]);
         for some in logs.chunks(LOGS_AT_ONCE) {
             let names: Vec<String> = some.iter().map(|(folder, name)| name.in_folder(*folder)).collect();
@@ -201,10 +202,12 @@ impl<O: Objects> Archive<'_, O> {
         Ok(())
     }
 
-    async fn fetch(&self, name: &str) -> Result<Bytes, Fault> {
+    async fn fetch(&self, name: &str) -> Result<Bytes, AttemptError> {
         match self.store.get(name).await {
-            Err(error @ ObjectError::Absent(_)) => Err(Fault::Spoilt(name.to_owned(), error.to_string())),
-            object => object.map_err(|error| Fault::Other(error.into())),
+            Err(error @ ObjectError::Absent(_)) => {
+                Err(AttemptError::Corrupt(name.to_owned(), error.to_string()))
+            }
+            object => object.map_err(|error| AttemptError::Other(error.into())),
         }
     }
 
@@ -212,16 +215,16 @@ impl<O: Objects> Archive<'_, O> {
     async fn give_out<S: Objects, T: AsyncFnMut(Vec<Item>) -> ControlFlow<()>>(
         &self,
         plan: &Plan,
-        base: Option<Base>,
-        reading: &mut Reading<'_, S>,
-        pages: &mut Pages<T>,
-    ) -> Result<Rebuilt, Fault> {
-        let Reading { cut, range, newest, .. } = reading;
+        base: Option<SnapshotManifest>,
+        reading: &mut Replay<'_, S>,
+        pages: &mut PageSink<T>,
+    ) -> Result<RebuildSummary, AttemptError> {
+        let Replay { cut, range, newest, .. } = reading;
         let (lower, upper) = (&range.lower[..], range.upper.as_deref());
         let named = plan.base.as_ref().zip(base.as_ref());
-        let parts = named.map(|((folder, name), base)| BaseParts::new(*folder, name, base, lower, upper));
+        let parts = named.map(|((folder, name), base)| SnapshotParts::new(*folder, name, base, lower, upper));
         let mut merge = newest.merged(self.store, parts).await?;
-        let mut rebuilt = Rebuilt {
+        let mut rebuilt = RebuildSummary {
             at: cut.at,
             time: cut.time,
             hash: 0,

@@ -9,13 +9,13 @@
 
 mod merge;
 
-use crate::form::add_item;
+use crate::format::add_item;
 use bytes::Bytes;
 use evenkeel_host::{ObjectError, Objects};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_128;
 
-pub(crate) use merge::{BaseParts, Merge, MergeFault};
+pub(crate) use merge::{Merge, MergeError, SnapshotParts};
 
 /// At this many, runs are merged into one. Reading a run holds one chunk in memory.
 const RUNS_MAX: usize = 32;
@@ -29,7 +29,7 @@ const CHECKSUM_BYTES: usize = 16;
 type Images = BTreeMap<Box<[u8]>, Option<Box<[u8]>>>;
 
 /// The newest images of keys.
-pub(crate) struct Newest<'a, S> {
+pub(crate) struct LatestImages<'a, S> {
     scratch: &'a S,
     memory: Images,
     memory_bytes: usize,
@@ -39,9 +39,9 @@ pub(crate) struct Newest<'a, S> {
     runs_begun: u32,
 }
 
-impl<'a, S: Objects> Newest<'a, S> {
-    pub fn new(scratch: &'a S, memory_bytes_max: usize) -> Newest<'a, S> {
-        Newest {
+impl<'a, S: Objects> LatestImages<'a, S> {
+    pub fn new(scratch: &'a S, memory_bytes_max: usize) -> LatestImages<'a, S> {
+        LatestImages {
             scratch,
             memory: BTreeMap::new(),
             memory_bytes: 0,
@@ -66,7 +66,7 @@ impl<'a, S: Objects> Newest<'a, S> {
     ///
     /// # Errors
     /// If the scratch store fails.
-    pub async fn make_room(&mut self) -> Result<(), MergeFault> {
+    pub async fn make_room(&mut self) -> Result<(), MergeError> {
         if self.memory.is_empty() || self.memory_bytes < self.memory_bytes_max {
             return Ok(());
         }
@@ -83,8 +83,8 @@ impl<'a, S: Objects> Newest<'a, S> {
     pub async fn merged<'b, O: Objects>(
         &mut self,
         store: &'b O,
-        base: Option<BaseParts>,
-    ) -> Result<Merge<'b, O, S>, MergeFault>
+        base: Option<SnapshotParts>,
+    ) -> Result<Merge<'b, O, S>, MergeError>
     where
         'a: 'b,
     {
@@ -114,7 +114,7 @@ impl<'a, S: Objects> Newest<'a, S> {
     }
 
     /// Merges all runs into one.
-    async fn unite(&mut self) -> Result<(), MergeFault> {
+    async fn unite(&mut self) -> Result<(), MergeError> {
         let (scratch, former) = (self.scratch, self.pieces());
         self.begin_run();
         let mut merge = Merge::begin(scratch, scratch, None, former.clone(), Images::new()).await?;

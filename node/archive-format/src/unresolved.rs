@@ -1,18 +1,18 @@
 //! Finds transactions whose outcome the archive lacks. A partition cannot be restored to a time at which one was prepared.
 
-use crate::form::{Base, FormFault, Log, take_item};
-use crate::names::{BaseName, Folder};
+use crate::format::{FormatError, Log, SnapshotManifest, take_item};
+use crate::names::{Folder, SnapshotName};
 use crate::plan::Plan;
-use crate::runs::{BaseParts, MergeFault};
-use crate::wanted::RebuildError;
+use crate::request::RebuildError;
+use crate::runs::{MergeError, SnapshotParts};
 use evenkeel_host::Objects;
-use evenkeel_model::aside::{Aside, kind_of};
+use evenkeel_model::system_rows::{SystemRow, kind_of};
 use evenkeel_model::{StoredHeader, Timestamp};
 use evenkeel_record::PayloadView;
 use std::collections::BTreeMap;
 
 /// When each prepared row was written, by key.
-type Prepared = BTreeMap<Vec<u8>, Timestamp>;
+type PrepareTimes = BTreeMap<Vec<u8>, Timestamp>;
 
 /// When the oldest transaction was prepared that is still open at the end of a plan. Those prepared up to `resolved_until`
 /// are known to have ended, so only newer objects are read.
@@ -26,7 +26,7 @@ pub async fn oldest_unresolved(
 ) -> Result<Option<Timestamp>, RebuildError> {
     let mut prepared = match plan.base.filter(|(_, base)| base.time > resolved_until) {
         Some((folder, base)) => read_base(store, folder, &base).await?,
-        None => Prepared::new(),
+        None => PrepareTimes::new(),
     };
     for (folder, log) in plan.legs.iter().filter(|(_, log)| log.time > resolved_until) {
         let name = log.in_folder(*folder);
@@ -37,11 +37,11 @@ pub async fn oldest_unresolved(
     Ok(prepared.into_values().min())
 }
 
-fn replay(log: &Log, prepared: &mut Prepared) -> Result<(), FormFault> {
+fn replay(log: &Log, prepared: &mut PrepareTimes) -> Result<(), FormatError> {
     for record in log.records() {
         let record = record?;
         let payload = PayloadView::read(record.payload)?;
-        for (key, image) in payload.changes().filter(|(key, _)| kind_of(key) == Some(Aside::Prepared)) {
+        for (key, image) in payload.changes().filter(|(key, _)| kind_of(key) == Some(SystemRow::Prepared)) {
             match image {
                 Some(_) => prepared.insert(key.to_vec(), record.header.timestamp),
                 None => prepared.remove(key),
@@ -52,26 +52,30 @@ fn replay(log: &Log, prepared: &mut Prepared) -> Result<(), FormFault> {
 }
 
 /// At most one item of a snapshot sorts before the prepare rows.
-async fn read_base(store: &impl Objects, folder: Folder, base: &BaseName) -> Result<Prepared, RebuildError> {
+async fn read_base(
+    store: &impl Objects,
+    folder: Folder,
+    base: &SnapshotName,
+) -> Result<PrepareTimes, RebuildError> {
     let name = base.in_folder(folder);
-    let manifest =
-        Base::open(base, folder, &store.get(&name).await?).map_err(|fault| corrupt(&name, fault))?;
-    let mut parts = BaseParts::new(folder, base, &manifest, &[], None);
+    let manifest = SnapshotManifest::open(base, folder, &store.get(&name).await?)
+        .map_err(|fault| corrupt(&name, fault))?;
+    let mut parts = SnapshotParts::new(folder, base, &manifest, &[], None);
     let unreadable = |fault| match fault {
-        MergeFault::Base(name, reason) => RebuildError::Spoilt { name, reason },
-        MergeFault::Store(error) => error.into(),
-        MergeFault::Later(fault) => RebuildError::Later(fault),
+        MergeError::Base(name, reason) => RebuildError::Corrupt { name, reason },
+        MergeError::Store(error) => error.into(),
+        MergeError::Later(fault) => RebuildError::Later(fault),
     };
-    let (mut prepared, mut items) = (Prepared::new(), 0);
+    let (mut prepared, mut items) = (PrepareTimes::new(), 0);
     while items < 2
         && let Some(part) = parts.next(store).await.map_err(unreadable)?
     {
         let mut rest = &part[..];
         while items < 2 && !rest.is_empty() {
-            let (key, image) = take_item(&mut rest).map_err(|fault| unreadable(parts.spoilt(fault)))?;
+            let (key, image) = take_item(&mut rest).map_err(|fault| unreadable(parts.corrupt(fault)))?;
             items += u32::from(kind_of(key).is_none());
-            if let (Some(Aside::Prepared), Some(image)) = (kind_of(key), image) {
-                let malformed = |_| unreadable(parts.spoilt(FormFault::Spoilt("a row has no header")));
+            if let (Some(SystemRow::Prepared), Some(image)) = (kind_of(key), image) {
+                let malformed = |_| unreadable(parts.corrupt(FormatError::Corrupt("a row has no header")));
                 prepared.insert(key.to_vec(), StoredHeader::read(image).map_err(malformed)?.timestamp);
             }
         }
@@ -79,11 +83,11 @@ async fn read_base(store: &impl Objects, folder: Folder, base: &BaseName) -> Res
     Ok(prepared)
 }
 
-fn corrupt(name: &str, fault: FormFault) -> RebuildError {
+fn corrupt(name: &str, fault: FormatError) -> RebuildError {
     match fault {
-        FormFault::Later { .. } => RebuildError::Later(fault),
-        FormFault::Spoilt(reason) => {
-            RebuildError::Spoilt { name: name.to_owned(), reason: reason.to_owned() }
+        FormatError::Later { .. } => RebuildError::Later(fault),
+        FormatError::Corrupt(reason) => {
+            RebuildError::Corrupt { name: name.to_owned(), reason: reason.to_owned() }
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Iterates over the objects of tables, one partition at a time.
 
 use crate::names::{Folder, table_in};
-use evenkeel_host::{ObjectError, Objects, Stored};
+use evenkeel_host::{ObjectError, ObjectInfo, Objects};
 use evenkeel_model::TableId;
 use std::vec;
 
@@ -13,7 +13,7 @@ pub struct Group {
     /// Their partition; `None` for table-level objects.
     pub folder: Option<Folder>,
     /// The objects, in the order of their names.
-    pub objects: Vec<Stored>,
+    pub objects: Vec<ObjectInfo>,
 }
 
 /// A listing of tables.
@@ -21,11 +21,11 @@ pub struct Group {
 pub struct Walk<'a, O> {
     store: &'a O,
     folder: String,
-    page: vec::IntoIter<Stored>,
+    page: vec::IntoIter<ObjectInfo>,
     /// The page's last name, if more pages follow.
     more_behind: Option<String>,
     /// The first object of the next group.
-    next: Option<Stored>,
+    next: Option<ObjectInfo>,
 }
 
 impl<'a, O: Objects> Walk<'a, O> {
@@ -62,7 +62,7 @@ impl<'a, O: Objects> Walk<'a, O> {
         Ok(group)
     }
 
-    async fn next_object(&mut self) -> Result<Option<Stored>, ObjectError> {
+    async fn next_object(&mut self) -> Result<Option<ObjectInfo>, ObjectError> {
         if let Some(object) = self.next.take() {
             return Ok(Some(object));
         }

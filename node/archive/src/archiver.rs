@@ -11,22 +11,22 @@
 //! The WAL is the queue. Writes never wait for archiving, and restarts, leader changes, splits and store outages are
 //! all handled alike. Everything a core knows about the archive can be read from it again.
 
-use crate::breath::Breath;
-use crate::closing::Closing;
-use crate::collector::{About, Collector, Keeps};
-use crate::comparing::References;
+use crate::buffer_pool::BufferPool;
+use crate::collector::{Buffering, Collector, PartitionInfo};
 use crate::counts::{Counts, add};
-use crate::courier::Courier;
 use crate::limits::{LOOK_EVERY, OBJECT_ROOM_BYTES_MAX};
-use crate::live::Bases;
 use crate::names::Folder;
-use crate::restoring::Loads;
-use crate::rooms::Rooms;
-use crate::settling::Reader;
-use crate::wanted::{Until, Wanted};
-use crate::wishes::Wishes;
+use crate::pacer::Pacer;
+use crate::request::{RebuildLimit, RebuildRequest};
+use crate::restore::Loads;
+use crate::shutdown::Shutdown;
+use crate::snapshots::Snapshots;
+use crate::store_proxy::StoreProxy;
+use crate::upload::Reader;
+use crate::verification::Verifications;
+use crate::waiters::Waiters;
 use bytes::Bytes;
-use evenkeel_host::together::unless;
+use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{ClusterId, Generation, MemberKind, PartitionId, TableId};
@@ -49,7 +49,7 @@ pub struct Settings {
 
 /// Why an archive command did not complete.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum Unfinished {
+pub enum ArchiverError {
     /// The partition is not on this shard.
     #[error("the partition is not on this shard")]
     NotHere,
@@ -58,7 +58,7 @@ pub enum Unfinished {
     NotLeader(Box<Redirect>),
     /// In progress. The command may be repeated.
     #[error("{0}")]
-    UnderWay(String),
+    InProgress(String),
     /// It failed permanently.
     #[error("{0}")]
     Failed(String),
@@ -70,20 +70,20 @@ pub struct Archiver<D: Disk, R: Runtime> {
     pub(crate) shard: Rc<Shard<D, R>>,
     pub(crate) engine: Engine<D, R>,
     pub(crate) runtime: R,
-    pub(crate) courier: Courier,
+    pub(crate) store_proxy: StoreProxy,
     pub(crate) settings: Settings,
     pub(crate) counts: Counts,
     /// WAL entries that may not be archived yet.
     pub(crate) log: RefCell<Collector<R>>,
     pub(crate) reader: Reader,
     /// Reusable object buffers.
-    pub(crate) object_rooms: RefCell<Rooms>,
-    pub(crate) wishes: Wishes,
-    pub(crate) bases: Bases,
-    pub(crate) references: References,
+    pub(crate) object_rooms: RefCell<BufferPool>,
+    pub(crate) wishes: Waiters,
+    pub(crate) bases: Snapshots,
+    pub(crate) references: Verifications,
     pub(crate) loads: Loads,
-    pub(crate) breath: Breath<R>,
-    pub(crate) closing: Closing,
+    pub(crate) pacer: Pacer<R>,
+    pub(crate) closing: Shutdown,
 }
 
 impl<D: Disk, R: Runtime> Archiver<D, R> {
@@ -93,7 +93,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         shard: Rc<Shard<D, R>>,
         engine: Engine<D, R>,
         runtime: R,
-        courier: Courier,
+        store_proxy: StoreProxy,
         settings: Settings,
     ) -> Rc<Archiver<D, R>> {
         let reader = Reader::new(engine.statistics().wal_bytes_max);
@@ -101,17 +101,17 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             cluster,
             shard,
             engine,
-            courier,
+            store_proxy,
             counts: Counts::default(),
             log: RefCell::new(Collector::new(runtime.clone(), settings.every)),
             reader,
-            object_rooms: RefCell::new(Rooms::new(OBJECT_ROOM_BYTES_MAX)),
-            wishes: Wishes::default(),
-            bases: Bases::default(),
-            references: References::default(),
+            object_rooms: RefCell::new(BufferPool::new(OBJECT_ROOM_BYTES_MAX)),
+            wishes: Waiters::default(),
+            bases: Snapshots::default(),
+            references: Verifications::default(),
             loads: Loads::default(),
-            breath: Breath::new(runtime.clone()),
-            closing: Closing::default(),
+            pacer: Pacer::new(runtime.clone()),
+            closing: Shutdown::default(),
             runtime,
             settings,
         })
@@ -168,7 +168,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             unsent_bytes: self.unsent_bytes(),
             gaps: self.counts.gaps.get(),
             differences: self.counts.differences.get(),
-            failure: self.courier.failing().map(|(_, words)| words),
+            failure: self.store_proxy.failing().map(|(_, words)| words),
         }
     }
 
@@ -188,21 +188,21 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     }
 
     /// The collector's information on a partition with new WAL records.
-    pub(crate) fn about(&self, id: PartitionId, generation: Generation) -> About {
+    pub(crate) fn about(&self, id: PartitionId, generation: Generation) -> PartitionInfo {
         let Some(partition) = self.shard.serving(id, generation) else {
-            return About { keeps: Keeps::Places, table: None };
+            return PartitionInfo { keeps: Buffering::Places, table: None };
         };
         let keeps = match partition.kind() {
-            MemberKind::Log => Keeps::Nothing,
-            MemberKind::Storage if partition.reign().is_some() => Keeps::Records,
-            MemberKind::Storage => Keeps::Places,
+            MemberKind::Log => Buffering::Nothing,
+            MemberKind::Storage if partition.term().is_some() => Buffering::Records,
+            MemberKind::Storage => Buffering::Places,
         };
-        About { keeps, table: Some(partition.row().table) }
+        PartitionInfo { keeps, table: Some(partition.row().table) }
     }
 
     /// A partition, if it is led here.
     pub(crate) fn led(&self, id: PartitionId, generation: Generation) -> Option<Rc<Partition<D, R>>> {
-        self.shard.serving(id, generation).filter(|partition| partition.reign().is_some())
+        self.shard.serving(id, generation).filter(|partition| partition.term().is_some())
     }
 
     pub(crate) fn folder(&self, table: TableId, partition: PartitionId) -> Folder {
@@ -210,15 +210,15 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     }
 
     /// The restore target for a partition's key range. Child partitions may share objects with others.
-    pub(crate) fn wanted(&self, row: &PartitionRow, until: Until) -> Wanted {
+    pub(crate) fn wanted(&self, row: &PartitionRow, until: RebuildLimit) -> RebuildRequest {
         let (lower, upper) = (row.lower.clone(), row.upper.clone());
-        Wanted { lower, upper, ..Wanted::all(self.folder(row.table, row.id), until) }
+        RebuildRequest { lower, upper, ..RebuildRequest::all(self.folder(row.table, row.id), until) }
     }
 
     /// Stores an object, and counts it.
     pub(crate) async fn put(&self, name: String, object: Bytes) -> Result<(), ObjectError> {
         let bytes = object.len() as u64;
-        self.courier.put(name, object).await?;
+        self.store_proxy.put(name, object).await?;
         self.succeeded();
         add(&self.counts.objects, 1);
         add(&self.counts.sent_bytes, bytes);

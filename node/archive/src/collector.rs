@@ -12,10 +12,10 @@
 //! | taken over | discards entries not known to be chosen |
 //! | created, dropped, begin | closes the run; other members have the entries not known to be chosen |
 
+use crate::buffer_pool::BufferPool;
 use crate::limits::KEPT_BYTES_MAX;
-use crate::mistakes;
-use crate::rooms::Rooms;
-use crate::stretch::{Stretch, continues};
+use crate::log_run::{LogRun, continues};
+use crate::mutants;
 use evenkeel_host::Runtime;
 use evenkeel_model::{Generation, PartitionId, Slot, TableId};
 use evenkeel_partition::row_of;
@@ -29,7 +29,7 @@ const OVER_NS: u64 = 30_000_000_000;
 
 /// What a core buffers for a partition that receives writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Keeps {
+pub enum Buffering {
     /// The records: it is the leader and will upload them.
     Records,
     /// Positions only: another replica uploads the entries unless it fails.
@@ -40,9 +40,9 @@ pub enum Keeps {
 
 /// Information on a partition with new WAL records.
 #[derive(Clone, Copy, Debug)]
-pub struct About {
+pub struct PartitionInfo {
     /// What the collector keeps of it.
-    pub keeps: Keeps,
+    pub keeps: Buffering,
     /// Its table, if known.
     pub table: Option<TableId>,
 }
@@ -52,12 +52,12 @@ pub struct Collector<R> {
     runtime: R,
     /// How long a partition's entries may wait.
     every_ns: u64,
-    open: BTreeMap<PartitionId, Stretch>,
-    over: Vec<Stretch>,
+    open: BTreeMap<PartitionId, LogRun>,
+    over: Vec<LogRun>,
     /// For each partition, the position up to which it is known to be fully archived.
     known: HashMap<PartitionId, Position>,
     /// Reusable record buffers.
-    rooms: Rooms,
+    rooms: BufferPool,
 }
 
 impl<R: Runtime> Collector<R> {
@@ -65,7 +65,7 @@ impl<R: Runtime> Collector<R> {
     pub fn new(runtime: R, every: Duration) -> Collector<R> {
         let every_ns = every.as_nanos() as u64;
         let (open, over, known) = Default::default();
-        Collector { runtime, every_ns, open, over, known, rooms: Rooms::new(KEPT_BYTES_MAX) }
+        Collector { runtime, every_ns, open, over, known, rooms: BufferPool::new(KEPT_BYTES_MAX) }
     }
 
     /// The position up to which a partition is known to be archived.
@@ -91,7 +91,7 @@ impl<R: Runtime> Collector<R> {
         &mut self,
         frame: u64,
         record: &RecordView<'_>,
-        about: impl Fn(PartitionId, Generation) -> About,
+        about: impl Fn(PartitionId, Generation) -> PartitionInfo,
     ) {
         let header = &record.header;
         let of = (header.partition, header.generation);
@@ -116,17 +116,18 @@ impl<R: Runtime> Collector<R> {
         }
     }
 
-    fn take_entry(&mut self, frame: u64, record: &RecordView<'_>, about: About) {
+    fn take_entry(&mut self, frame: u64, record: &RecordView<'_>, about: PartitionInfo) {
         let header = &record.header;
-        let (id, keeps) = (header.partition, about.keeps == Keeps::Records);
-        if about.keeps == Keeps::Nothing {
+        let (id, keeps) = (header.partition, about.keeps == Buffering::Records);
+        if about.keeps == Buffering::Nothing {
             return;
         }
         if let Some(stretch) =
             self.open.get_mut(&id).filter(|stretch| stretch.generation == header.generation)
         {
             let is_rival = |at: Position| at.checksum != record.checksum;
-            if self.runtime.errs(mistakes::RIVAL_KEPT) && stretch.position(header.slot).is_some_and(is_rival)
+            if self.runtime.mutant_enabled(mutants::RIVAL_KEPT)
+                && stretch.position(header.slot).is_some_and(is_rival)
             {
                 return;
             }
@@ -145,7 +146,7 @@ impl<R: Runtime> Collector<R> {
         }
         // Nothing is before the first slot of a partition that begins empty.
         let before = known.into_iter().chain([Position::default()]).find(|at| continues(*at, record));
-        let mut stretch = Stretch::new((id, header.generation), about.table, before, header.slot, frame);
+        let mut stretch = LogRun::new((id, header.generation), about.table, before, header.slot, frame);
         stretch.push(frame, record, keeps);
         self.open.insert(id, stretch);
         self.choose_upto(id, header.chosen);
@@ -181,7 +182,7 @@ impl<R: Runtime> Collector<R> {
         self.end(id);
         for half in halves {
             let of = (half.id, half.generation);
-            let mut stretch = Stretch::new(of, Some(half.table), Some(end), end.slot.next(), frame);
+            let mut stretch = LogRun::new(of, Some(half.table), Some(end), end.slot.next(), frame);
             stretch.parent = Some(id);
             (stretch.since_ns, stretch.due_ns) = (now_ns, now_ns + self.every_ns);
             self.open.insert(half.id, stretch);
@@ -220,7 +221,7 @@ impl<R: Runtime> Collector<R> {
         let waiting = self.open.values().filter(|stretch| stretch.is_waiting());
         let waiting: Vec<_> = waiting.map(|stretch| (stretch.partition, stretch.generation)).collect();
         for of in waiting {
-            if self.runtime.errs(mistakes::UNCHOSEN_SENT) {
+            if self.runtime.mutant_enabled(mutants::UNCHOSEN_SENT) {
                 self.choose_upto(of.0, Slot(u64::MAX));
             } else if let Some(applied) = applied(of.0, of.1) {
                 self.choose(of, applied, applied.slot);
@@ -230,7 +231,7 @@ impl<R: Runtime> Collector<R> {
 
     /// Starts an empty run, due immediately, after a position that is not in the WAL.
     pub fn begin(&mut self, of: (PartitionId, Generation), table: TableId, place: Position) {
-        let mut stretch = Stretch::new(of, Some(table), Some(place), place.slot.next(), 0);
+        let mut stretch = LogRun::new(of, Some(table), Some(place), place.slot.next(), 0);
         stretch.due_ns = self.runtime.now_ns();
         self.open.insert(of.0, stretch);
     }
@@ -241,12 +242,12 @@ impl<R: Runtime> Collector<R> {
     }
 
     /// All runs.
-    pub fn stretches(&self) -> impl Iterator<Item = &Stretch> {
+    pub fn stretches(&self) -> impl Iterator<Item = &LogRun> {
         self.over.iter().chain(self.open.values())
     }
 
     /// Takes out the due runs: the closed ones if `is_over`, otherwise the open ones.
-    pub fn take_due(&mut self, is_over: bool, is_due: impl Fn(&Stretch) -> bool) -> Vec<Stretch> {
+    pub fn take_due(&mut self, is_over: bool, is_due: impl Fn(&LogRun) -> bool) -> Vec<LogRun> {
         if is_over {
             let (due, others) = std::mem::take(&mut self.over).into_iter().partition(is_due);
             self.over = others;
@@ -258,7 +259,7 @@ impl<R: Runtime> Collector<R> {
     }
 
     /// Puts back a run that was taken out.
-    pub fn give_back(&mut self, stretch: Stretch) {
+    pub fn give_back(&mut self, stretch: LogRun) {
         if stretch.is_over {
             self.over.push(stretch);
         } else {
@@ -267,7 +268,7 @@ impl<R: Runtime> Collector<R> {
     }
 
     /// Puts back a run that needs no further upload from this core.
-    pub fn pass(&mut self, mut stretch: Stretch) {
+    pub fn pass(&mut self, mut stretch: LogRun) {
         stretch.pass(&mut self.rooms);
         if stretch.is_waiting() {
             self.give_back(stretch);
@@ -284,13 +285,13 @@ impl<R: Runtime> Collector<R> {
 
     /// Memory of all records.
     pub fn record_bytes(&self) -> usize {
-        self.stretches().map(Stretch::record_bytes).sum()
+        self.stretches().map(LogRun::record_bytes).sum()
     }
 
     /// The partitions with the largest buffers, such that the rest use at most `bytes_max`.
     pub fn longest(&self, bytes_max: usize) -> BTreeSet<PartitionId> {
         let mut bytes = self.record_bytes();
-        let mut stretches: Vec<&Stretch> = self.stretches().collect();
+        let mut stretches: Vec<&LogRun> = self.stretches().collect();
         stretches.sort_by_key(|stretch| stretch.record_bytes());
         let mut longest = BTreeSet::new();
         while bytes > bytes_max
@@ -306,11 +307,11 @@ impl<R: Runtime> Collector<R> {
     pub fn shed(&mut self, bytes_max: usize) {
         let longest = self.longest(bytes_max);
         let all = self.over.iter_mut().chain(self.open.values_mut());
-        all.filter(|stretch| longest.contains(&stretch.partition)).for_each(Stretch::forget);
+        all.filter(|stretch| longest.contains(&stretch.partition)).for_each(LogRun::forget);
     }
 
     /// The run of entries to which a partition's next record is added.
-    pub fn current(&self, id: PartitionId) -> Option<&Stretch> {
+    pub fn current(&self, id: PartitionId) -> Option<&LogRun> {
         self.open.get(&id)
     }
 }

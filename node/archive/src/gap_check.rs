@@ -1,6 +1,6 @@
 //! Rejects restore points that fall in a gap.
 
-use crate::archiver::{Archiver, Unfinished};
+use crate::archiver::{Archiver, ArchiverError};
 use crate::gaps::{Gap, lacking};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::time::time_text;
@@ -13,18 +13,23 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     /// archive starts, it covers all later times.
     ///
     /// # Errors
-    /// See [`Unfinished`].
-    pub async fn refuse_gap(&self, table: TableId, time: Timestamp, is_now: bool) -> Result<(), Unfinished> {
-        let list = async |folder: String, after: String| self.courier.list(folder, after).await;
+    /// See [`ArchiverError`].
+    pub async fn refuse_gap(
+        &self,
+        table: TableId,
+        time: Timestamp,
+        is_now: bool,
+    ) -> Result<(), ArchiverError> {
+        let list = async |folder: String, after: String| self.store_proxy.list(folder, after).await;
         let gaps = lacking((self.cluster, table), list).await;
-        let gaps = gaps.map_err(|error| Unfinished::UnderWay(error.to_string()))?;
+        let gaps = gaps.map_err(|error| ArchiverError::InProgress(error.to_string()))?;
         let at_ms = time.0 / NS_PER_MS;
         let Some(gap) = Gap::at(&gaps, at_ms) else { return Ok(()) };
         if is_now {
             let text = "archiving has just restarted for part of the table";
-            return Err(Unfinished::UnderWay(text.to_owned()));
+            return Err(ArchiverError::InProgress(text.to_owned()));
         }
         let at = time_text(at_ms);
-        Err(Unfinished::Failed(format!("'{at}' is in a gap of the table's archive, which {gap}")))
+        Err(ArchiverError::Failed(format!("'{at}' is in a gap of the table's archive, which {gap}")))
     }
 }

@@ -1,8 +1,8 @@
 //! The archive: partition logs and snapshots in an object store.
 //!
 //! - [`evenkeel_archive_format`], re-exported here, has the format, its readers and retention.
-//! - An [`Archiver`] archives one core's WAL. It reaches the store through a [`Courier`], whose [`Runner`] has its own
-//!   thread. [`Patient`] adds retries for direct users of a store.
+//! - An [`Archiver`] archives one core's WAL. It reaches the store through a [`StoreProxy`], whose [`StoreWorker`] has its own
+//!   thread. [`RetryStore`] adds retries for direct users of a store.
 //!
 //! The store is the only record of what is archived. Objects are immutable and named by their content, so duplicates
 //! are harmless and no coordination is needed. Only [`Watermarks`] are overwritten.
@@ -10,36 +10,36 @@
 //! This crate has no sockets or clock of its own, and is independent of the kind of store.
 
 mod archiver;
-mod base;
-mod breath;
-mod catching_up;
-mod closing;
+mod buffer_pool;
+mod catch_up;
 mod collector;
-mod comparing;
 mod counts;
-mod courier;
 mod gap_check;
-mod live;
-mod referee;
-mod restoring;
-mod rooms;
-mod runner;
-mod settling;
-mod stretch;
+mod log_run;
+mod pacer;
+mod restore;
+mod shutdown;
+mod snapshot_writer;
+mod snapshots;
+mod store_proxy;
+mod store_worker;
+mod upload;
+mod verification;
+mod verifier;
+mod waiters;
 mod watermark;
-mod wishes;
 
-pub use archiver::{Archiver, Settings, Unfinished};
+pub use archiver::{Archiver, ArchiverError, Settings};
 pub use counts::Counts;
-pub use courier::{Courier, Rebuilding, courier};
 pub use evenkeel_archive_format::*;
-pub use referee::ArchiveReferee;
-pub use runner::Runner;
+pub use store_proxy::{RebuildStream, StoreProxy, store_proxy};
+pub use store_worker::StoreWorker;
+pub use verifier::ArchiveVerifier;
 pub use watermark::{Watermark, Watermarks};
 
 /// Internals that `tests/node` checks against a real engine.
 #[doc(hidden)]
 pub mod testing {
-    pub use crate::collector::{About, Collector, Keeps};
-    pub use crate::stretch::{Behind, Stretch};
+    pub use crate::collector::{Buffering, Collector, PartitionInfo};
+    pub use crate::log_run::{LogRun, Suffix};
 }

@@ -8,11 +8,11 @@ mod publisher;
 
 use crate::limits::GETS_MAX;
 use crate::plan::{Archive, Plan};
-use crate::wanted::RebuildError;
+use crate::request::RebuildError;
 use bytes::{Buf, BufMut, Bytes};
 use evenkeel_host::Objects;
-use evenkeel_host::together::at_most;
-use evenkeel_model::{ClusterId, PartitionId, Place, Slot, Timestamp};
+use evenkeel_host::join::at_most;
+use evenkeel_model::{ClusterId, PartitionId, ShardAddr, Slot, Timestamp};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -51,7 +51,7 @@ fn folder(cluster: ClusterId) -> String {
     format!("{cluster}/watermark/")
 }
 
-fn object_name(cluster: ClusterId, place: Place) -> String {
+fn object_name(cluster: ClusterId, place: ShardAddr) -> String {
     format!("{}{:016x}-{:016x}", folder(cluster), place.node.0, place.shard.0)
 }
 
@@ -73,7 +73,7 @@ impl Watermarks {
         let contents = at_most(GETS_MAX, objects.iter().map(|object| store.get(&object.name))).await;
         let mut all = Watermarks { since: Timestamp(u64::MAX), partitions: BTreeMap::new() };
         for (object, content) in objects.iter().zip(contents) {
-            let shard = Watermarks::decode(&content?).map_err(|reason| RebuildError::Spoilt {
+            let shard = Watermarks::decode(&content?).map_err(|reason| RebuildError::Corrupt {
                 name: object.name.clone(),
                 reason: reason.to_owned(),
             })?;

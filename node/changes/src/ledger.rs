@@ -9,16 +9,16 @@
 //! | absent | cancelled, or all have finished | discard anything still prepared |
 
 use crate::routes::Routes;
-use crate::{Asked, Counts, Named, Told, Way, mistakes};
+use crate::{Counts, TableRef, Transport, WorkerReply, WorkerRequest, mutants};
 use evenkeel_expression::{Condition, Update as Program};
-use evenkeel_host::together::at_most;
+use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::catalogue::duties::LEDGER;
-use evenkeel_model::catalogue::duties::ledger::{self, LedgerRow, State, decided_in};
-use evenkeel_model::item::Wanted;
+use evenkeel_model::catalogue::features::LEDGER;
+use evenkeel_model::catalogue::features::ledger::{self, LedgerRow, State, decided_in};
+use evenkeel_model::item::ReturnContent;
 use evenkeel_model::{ItemView, Timestamp, encode_item};
 use evenkeel_partition::{Job, Partition};
-use evenkeel_wire::message::{Delete, Finish, Terms, Update, Whereabouts};
+use evenkeel_wire::message::{Delete, Finish, PartitionLocation, Update, WriteOptions};
 use std::time::Duration;
 
 /// A prepared participant consults the ledger after this timeout, which is longer than a coordinator needs.
@@ -29,12 +29,12 @@ const AT_ONCE_MAX: usize = 16;
 /// participants time out together and one is enough.
 const PAUSE_MS: u64 = 250;
 
-const TABLE: Named<'static> = Named { name: LEDGER, id: None };
+const TABLE: TableRef<'static> = TableRef { name: LEDGER, id: None };
 
 /// Why a transaction is not resolved yet. It is retried.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot resolve transaction {transaction:032x}: {reason}")]
-pub struct Unsettled {
+pub struct ResolveError {
     /// The transaction id.
     pub transaction: u128,
     /// What was unreachable or missing.
@@ -42,9 +42,9 @@ pub struct Unsettled {
 }
 
 /// Resolves a partition's abandoned transactions until the leader term ends.
-pub async fn recover<D: Disk, R: Runtime, W: Way>(
+pub async fn recover<D: Disk, R: Runtime, W: Transport>(
     partition: &Partition<D, R>,
-    reign: u64,
+    term: u64,
     routes: &Routes<W>,
     runtime: &R,
     counts: &Counts,
@@ -54,7 +54,7 @@ pub async fn recover<D: Disk, R: Runtime, W: Way>(
         let open = partition.transactions().open_transactions().into_iter();
         open.filter(|(_, known_ns)| u128::from(*known_ns) >= ABANDONED_AFTER.as_nanos())
     };
-    while partition.reign() == Some(reign) {
+    while partition.term() == Some(term) {
         let read = partition.transactions().until_abandoned(ABANDONED_AFTER).await;
         partition.health().record(Job::Transaction, partition.row().id, &read);
         runtime.sleep(Duration::from_millis(PAUSE_MS + runtime.random() % PAUSE_MS)).await;
@@ -68,7 +68,7 @@ pub async fn recover<D: Disk, R: Runtime, W: Way>(
     }
 }
 
-async fn settle_here<D: Disk, R: Runtime, W: Way>(
+async fn settle_here<D: Disk, R: Runtime, W: Transport>(
     partition: &Partition<D, R>,
     transaction: u128,
     routes: &Routes<W>,
@@ -90,16 +90,16 @@ async fn settle_here<D: Disk, R: Runtime, W: Way>(
 /// row is deleted once all have finished.
 ///
 /// # Errors
-/// See [`Unsettled`].
-pub async fn settle<W: Way>(
+/// See [`ResolveError`].
+pub async fn settle<W: Transport>(
     routes: &Routes<W>,
     transaction: u128,
     runtime: &impl Runtime,
-) -> Result<bool, Unsettled> {
-    if runtime.errs(mistakes::CANCELLED_WITHOUT_LEDGER) {
+) -> Result<bool, ResolveError> {
+    if runtime.mutant_enabled(mutants::CANCELLED_WITHOUT_LEDGER) {
         return Ok(false);
     }
-    let unsettled = |reason: String| Unsettled { transaction, reason };
+    let unsettled = |reason: String| ResolveError { transaction, reason };
     let Some((row, decided)) = decide(routes, transaction).await.map_err(unsettled)? else {
         return Ok(false);
     };
@@ -111,27 +111,30 @@ pub async fn settle<W: Way>(
         return Err(unsettled(reason));
     }
     // Keep the row of a cancelled transaction: its coordinator would read a missing row as a commit.
-    if commits || runtime.errs(mistakes::CANCELLED_ROW_DELETED) {
+    if commits || runtime.mutant_enabled(mutants::CANCELLED_ROW_DELETED) {
         forget(routes, transaction).await;
     }
     Ok(commits)
 }
 
 /// Ensures that the ledger row holds an outcome. Returns the row and its commit time, or `None` if there is no row.
-async fn decide<W: Way>(routes: &Routes<W>, transaction: u128) -> Result<Option<(LedgerRow, u64)>, String> {
+async fn decide<W: Transport>(
+    routes: &Routes<W>,
+    transaction: u128,
+) -> Result<Option<(LedgerRow, u64)>, String> {
     let key = ledger::key(transaction);
     let key_item = encode_item(&ledger::key_attributes(transaction));
     let is_pending = Condition::equals(ledger::STATE, State::Pending.value()).encode();
     let program = Program::set(ledger::STATE, State::Cancelled.value()).encode();
-    let terms = Terms {
-        return_old: Wanted::Item,
+    let terms = WriteOptions {
+        return_old: ReturnContent::Item,
         return_old_on_failure: true,
         condition: Some(&is_pending),
-        ..Terms::default()
+        ..WriteOptions::default()
     };
-    let cancel = |at: &Whereabouts| {
+    let cancel = |at: &PartitionLocation| {
         let (partition, generation) = (at.word.partition, at.word.generation);
-        Asked::Update(Update {
+        WorkerRequest::Update(Update {
             partition,
             generation,
             terms,
@@ -141,9 +144,9 @@ async fn decide<W: Way>(routes: &Routes<W>, transaction: u128) -> Result<Option<
         })
     };
     let (old, is_cancelled) = match routes.ask(TABLE, &key, cancel).await {
-        Told::Written { old } => (old, true),
-        Told::ConditionFailed { old } => (old, false),
-        Told::NoTable => (None, false),
+        WorkerReply::Written { old } => (old, true),
+        WorkerReply::ConditionFailed { old } => (old, false),
+        WorkerReply::NoTable => (None, false),
         told => return Err(format!("the ledger {}", told.failure())),
     };
     let Some(old) = old else { return Ok(None) };
@@ -156,7 +159,7 @@ async fn decide<W: Way>(routes: &Routes<W>, transaction: u128) -> Result<Option<
 }
 
 /// Sends the decision to the partition that owns a key.
-async fn finish<W: Way>(
+async fn finish<W: Transport>(
     routes: &Routes<W>,
     table: &str,
     transaction: u128,
@@ -164,23 +167,23 @@ async fn finish<W: Way>(
     decided: u64,
     key: &[u8],
 ) -> Result<(), String> {
-    let ask = |at: &Whereabouts| {
+    let ask = |at: &PartitionLocation| {
         let (partition, generation) = (at.word.partition, at.word.generation);
-        Asked::Finish(Finish { partition, generation, transaction, commits, decided, key })
+        WorkerRequest::Finish(Finish { partition, generation, transaction, commits, decided, key })
     };
     // Deleting a table also deletes its prepared writes.
-    match routes.ask(Named { name: table, id: None }, key, ask).await {
-        Told::Done | Told::NoTable => Ok(()),
+    match routes.ask(TableRef { name: table, id: None }, key, ask).await {
+        WorkerReply::Done | WorkerReply::NoTable => Ok(()),
         told => Err(format!("a partition of table {table} {}", told.failure())),
     }
 }
 
 /// Deletes the row of a transaction. If that fails, it expires.
-async fn forget<W: Way>(routes: &Routes<W>, transaction: u128) {
+async fn forget<W: Transport>(routes: &Routes<W>, transaction: u128) {
     let key = ledger::key(transaction);
-    let delete = |at: &Whereabouts| {
+    let delete = |at: &PartitionLocation| {
         let (partition, generation) = (at.word.partition, at.word.generation);
-        Asked::Delete(Delete { partition, generation, terms: Terms::default(), key: &key })
+        WorkerRequest::Delete(Delete { partition, generation, terms: WriteOptions::default(), key: &key })
     };
     routes.ask(TABLE, &key, delete).await;
 }
@@ -192,10 +195,10 @@ mod tests {
     use evenkeel_expression::{ConditionView, UpdateView};
     use evenkeel_host::memory::TestRuntime;
     use evenkeel_model::{
-        Attribute, AttributeValue, Attributes, Ballot, Generation, NodeId, PartitionId, Place, ShardId,
+        Attribute, AttributeValue, Attributes, Ballot, Generation, NodeId, PartitionId, ShardAddr, ShardId,
         TableId,
     };
-    use evenkeel_wire::message::Word;
+    use evenkeel_wire::message::RouteVersion;
     use std::cell::{Cell, RefCell};
     use std::pin::pin;
     use std::rc::Rc;
@@ -214,30 +217,32 @@ mod tests {
         finished: RefCell<Vec<(u8, bool, u64)>>,
     }
 
-    impl Way for Cluster {
-        fn find<'a>(&'a self, table: Named<'a>, _key: &'a [u8]) -> Reply<'a, Owner> {
-            let word = Word {
+    impl Transport for Cluster {
+        fn find<'a>(&'a self, table: TableRef<'a>, _key: &'a [u8]) -> Reply<'a, Owner> {
+            let word = RouteVersion {
                 partition: PartitionId(7),
                 generation: Generation(1),
                 version: 0,
                 ballot: Ballot::default(),
             };
-            let place = Place { node: NodeId(1), shard: ShardId(0) };
+            let place = ShardAddr { node: NodeId(1), shard: ShardId(0) };
             let (lower, upper, copies, logs) = (Vec::new(), None, vec![place], Vec::new());
-            let at = Whereabouts { table: TableId(3), lower, upper, word, copies, logs };
+            let at = PartitionLocation { table: TableId(3), lower, upper, word, copies, logs };
             let is_gone = table.name == "gone";
             Box::pin(async move { if is_gone { Owner::NoTable } else { Owner::At(Rc::new(at)) } })
         }
 
-        fn ask<'a>(&'a self, _at: Place, asked: Asked<'a>) -> Reply<'a, Told> {
+        fn ask<'a>(&'a self, _at: ShardAddr, asked: WorkerRequest<'a>) -> Reply<'a, WorkerReply> {
             let told = match asked {
-                Asked::Finish(Finish { key, .. }) if self.silent.get() == Some(key[0]) => Told::Silent,
-                Asked::Finish(asked) => {
-                    self.finished.borrow_mut().push((asked.key[0], asked.commits, asked.decided));
-                    Told::Done
+                WorkerRequest::Finish(Finish { key, .. }) if self.silent.get() == Some(key[0]) => {
+                    WorkerReply::Silent
                 }
-                Asked::Update(asked) => self.update(&asked),
-                Asked::Delete(_) => Told::Written { old: self.row.take() },
+                WorkerRequest::Finish(asked) => {
+                    self.finished.borrow_mut().push((asked.key[0], asked.commits, asked.decided));
+                    WorkerReply::Done
+                }
+                WorkerRequest::Update(asked) => self.update(&asked),
+                WorkerRequest::Delete(_) => WorkerReply::Written { old: self.row.take() },
                 asked => panic!("nobody asks this: {asked:?}"),
             };
             Box::pin(async move { told })
@@ -259,16 +264,16 @@ mod tests {
         }
 
         /// Evaluates an update as a partition would.
-        fn update(&self, asked: &Update<'_>) -> Told {
+        fn update(&self, asked: &Update<'_>) -> WorkerReply {
             let old = self.row.borrow().clone();
             let item = old.as_deref().map(|old| ItemView::check(old).unwrap());
             if !ConditionView::check(asked.terms.condition.unwrap()).unwrap().holds(item.as_ref()) {
-                return Told::ConditionFailed { old };
+                return WorkerReply::ConditionFailed { old };
             }
             let key = ItemView::check(asked.key_item).unwrap();
             let new = UpdateView::check(asked.program).unwrap().apply(item.as_ref(), &key).unwrap();
             self.row.replace(new.map(|new| encode_item(&new)));
-            Told::Written { old }
+            WorkerReply::Written { old }
         }
 
         fn state(&self) -> Option<State> {
@@ -282,7 +287,7 @@ mod tests {
     type Finished = Vec<(u8, bool, u64)>;
 
     /// Resolves the transaction. Returns the result and the decisions sent.
-    fn settled(cluster: &Rc<Cluster>) -> (Result<bool, Unsettled>, Finished) {
+    fn settled(cluster: &Rc<Cluster>) -> (Result<bool, ResolveError>, Finished) {
         let (routes, runtime) = (Routes::new(Rc::clone(cluster)), TestRuntime::new(1));
         let settling = pin!(settle(&routes, NUMBER, &runtime));
         let Poll::Ready(settled) = settling.poll(&mut Context::from_waker(Waker::noop())) else {

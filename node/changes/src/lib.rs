@@ -1,58 +1,60 @@
 //! Background workers for locally led partitions: global index propagation, backfill, TTL and recovery of abandoned
 //! transactions.
 //!
-//! - [`tend`] runs the workers of each partition that needs them, while it is led here.
-//! - [`orders`] and [`transacting`] handle requests from other cores.
+//! - [`run_workers`] runs the workers of each partition that needs them, while it is led here.
+//! - [`handlers`] and [`transactions`] handle requests from other cores.
 //! - [`routes`] sends requests to partitions of other tables.
 //!
 //! Only the clock monitor is periodic: other tasks wait for changes or for a known deadline.
 //!
-//! Remote calls go through the [`Way`] trait. This crate knows nothing of sockets, glommio or serialization.
+//! Remote calls go through the [`Transport`] trait. This crate knows nothing of sockets, glommio or serialization.
 
-mod behind;
-mod filling;
-mod followers;
+mod backfill;
+mod feed_trim;
+pub mod handlers;
+mod index_lag;
+mod index_propagation;
 pub mod ledger;
-pub mod mistakes;
-pub mod orders;
-mod pacing;
+pub mod mutants;
 mod progress;
+mod rate_limit;
 pub mod routes;
-mod seeing;
-mod sweeping;
-pub mod transacting;
-mod trimming;
+mod supervisor;
+pub mod transactions;
+mod ttl;
 mod ttl_backfill;
 
-use evenkeel_host::together::unless;
+use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{Place, Slot, TableId};
+use evenkeel_model::{ShardAddr, Slot, TableId};
 use evenkeel_partition::Shard;
 use evenkeel_wire::RefusalCode;
-use evenkeel_wire::message::{AskFeed, Delete, FeedState, Finish, Get, TakeChanges, Update, Whereabouts};
+use evenkeel_wire::message::{
+    AskFeed, Delete, FeedState, Finish, Get, PartitionLocation, TakeChanges, Update,
+};
 use routes::Routes;
-use seeing::{Shared, see_to};
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
+use supervisor::{Shared, see_to};
 
 /// The future of a response.
 pub type Reply<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// The transport to partitions on any core, including this one.
-pub trait Way: 'static {
+pub trait Transport: 'static {
     /// Locates the partition of a table that owns an encoded key.
-    fn find<'a>(&'a self, table: Named<'a>, key: &'a [u8]) -> Reply<'a, Owner>;
+    fn find<'a>(&'a self, table: TableRef<'a>, key: &'a [u8]) -> Reply<'a, Owner>;
 
-    /// Sends a request to a core. Returns [`Told::Silent`] after 2 s without a response.
-    fn ask<'a>(&'a self, at: Place, asked: Asked<'a>) -> Reply<'a, Told>;
+    /// Sends a request to a core. Returns [`WorkerReply::Silent`] after 2 s without a response.
+    fn ask<'a>(&'a self, at: ShardAddr, asked: WorkerRequest<'a>) -> Reply<'a, WorkerReply>;
 }
 
 /// A table reference. With an id, it does not match a later table of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Named<'a> {
+pub struct TableRef<'a> {
     /// Its name.
     pub name: &'a str,
     /// Its id, if that is known.
@@ -63,7 +65,7 @@ pub struct Named<'a> {
 #[derive(Clone, Debug)]
 pub enum Owner {
     /// The partition's location.
-    At(Rc<Whereabouts>),
+    At(Rc<PartitionLocation>),
     /// The table definitely does not exist.
     NoTable,
     /// The owner cannot be determined now.
@@ -72,7 +74,7 @@ pub enum Owner {
 
 /// A worker's request to a core.
 #[derive(Clone, Debug)]
-pub enum Asked<'a> {
+pub enum WorkerRequest<'a> {
     /// Apply index rows.
     Take(TakeChanges<'a>),
     /// Return the state of a feed.
@@ -91,7 +93,7 @@ pub enum Asked<'a> {
 
 /// A core's response.
 #[derive(Clone, Debug)]
-pub enum Told {
+pub enum WorkerReply {
     /// The index's cursor in the feed.
     Taken(Slot),
     /// The state of a feed.
@@ -113,7 +115,7 @@ pub enum Told {
     /// Its wall clock, in nanoseconds since the Unix epoch.
     Clock(u64),
     /// Redirect to another core, with its location if known.
-    Elsewhere(Option<Box<Whereabouts>>),
+    Elsewhere(Option<Box<PartitionLocation>>),
     /// The table definitely does not exist.
     NoTable,
     /// The request was rejected.
@@ -122,20 +124,20 @@ pub enum Told {
     Silent,
 }
 
-impl Told {
+impl WorkerReply {
     /// Describes a response that the caller cannot use, as the predicate of a sentence. Never includes item data.
     fn failure(&self) -> String {
         match self {
-            Told::Refused(code) => format!("rejects the request ({code:?})"),
-            Told::Elsewhere(_) => "has no reachable leader".to_owned(),
-            Told::Silent => "does not answer".to_owned(),
+            WorkerReply::Refused(code) => format!("rejects the request ({code:?})"),
+            WorkerReply::Elsewhere(_) => "has no reachable leader".to_owned(),
+            WorkerReply::Silent => "does not answer".to_owned(),
             _ => "gives an unexpected answer".to_owned(),
         }
     }
 }
 
 /// Rate limits. Read on each use, because they can change.
-pub struct Pace {
+pub struct RateLimits {
     /// Item bytes per second that this core reads for index backfills.
     pub refill_bytes_per_second: Box<dyn Fn() -> u64>,
     /// Items per second that this core expires.
@@ -162,32 +164,32 @@ pub struct Counts {
 }
 
 /// Runs the workers of all locally led partitions that need them, for as long as it is polled.
-pub async fn tend<D: Disk, R: Runtime, W: Way>(
+pub async fn run_workers<D: Disk, R: Runtime, W: Transport>(
     shard: Rc<Shard<D, R>>,
     way: Rc<W>,
     runtime: R,
-    pace: Rc<Pace>,
+    pace: Rc<RateLimits>,
     counts: Rc<Counts>,
 ) {
     let shared = Shared::new(Routes::new(way), runtime.clone(), pace, counts);
-    let (shared, under_way) = (Rc::new(shared), Rc::new(RefCell::new(HashSet::new())));
+    let (shared, in_flight) = (Rc::new(shared), Rc::new(RefCell::new(HashSet::new())));
     let mut clock = std::pin::pin!(async {
         shard.monitor_clock(async |peer| shared.routes.clock(peer).await).await;
         std::future::pending().await
     });
     loop {
-        let Some(partition) = unless(&mut clock, shard.next_errand()).await else { return };
-        let Some(reign) = partition.reign() else { continue };
+        let Some(partition) = unless(&mut clock, shard.next_work_item()).await else { return };
+        let Some(term) = partition.term() else { continue };
         let version = partition.table().map_or(0, |task| task.table.version);
         // A partition may be queued twice, and its replica may have been replaced by another member.
-        let errand = (Rc::as_ptr(&partition), reign, version);
-        if !under_way.borrow_mut().insert(errand) {
+        let errand = (Rc::as_ptr(&partition), term, version);
+        if !in_flight.borrow_mut().insert(errand) {
             continue;
         }
-        let (shared, under_way) = (Rc::clone(&shared), Rc::clone(&under_way));
+        let (shared, in_flight) = (Rc::clone(&shared), Rc::clone(&in_flight));
         runtime.spawn(evenkeel_partition::attributed(partition.row().id, async move {
-            see_to(&partition, reign, version, &shared).await;
-            let was_running = under_way.borrow_mut().remove(&errand);
+            see_to(&partition, term, version, &shared).await;
+            let was_running = in_flight.borrow_mut().remove(&errand);
             assert!(was_running, "one worker runs per leader term and table version");
         }));
     }

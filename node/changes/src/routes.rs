@@ -1,9 +1,9 @@
 //! Routes requests to the leader of the partition that owns a key. Routes are cached until a response invalidates them.
 
-use crate::{Asked, Named, Owner, Told, Way};
-use evenkeel_model::Place;
+use crate::{Owner, TableRef, Transport, WorkerReply, WorkerRequest};
+use evenkeel_model::ShardAddr;
 use evenkeel_wire::RefusalCode;
-use evenkeel_wire::message::Whereabouts;
+use evenkeel_wire::message::PartitionLocation;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -19,15 +19,15 @@ type Start = (String, Vec<u8>);
 /// A routing client for the partitions of all tables.
 pub struct Routes<W> {
     way: Rc<W>,
-    known: RefCell<BTreeMap<Start, Rc<Whereabouts>>>,
+    known: RefCell<BTreeMap<Start, Rc<PartitionLocation>>>,
 }
 
 /// Whether a partition owns an encoded key.
-pub(crate) fn owns(at: &Whereabouts, key: &[u8]) -> bool {
+pub(crate) fn owns(at: &PartitionLocation, key: &[u8]) -> bool {
     at.lower.as_slice() <= key && at.upper.as_deref().is_none_or(|upper| key < upper)
 }
 
-impl<W: Way> Routes<W> {
+impl<W: Transport> Routes<W> {
     /// Creates a client on this transport.
     pub fn new(way: Rc<W>) -> Routes<W> {
         Routes { way, known: RefCell::default() }
@@ -36,19 +36,20 @@ impl<W: Way> Routes<W> {
     /// Sends a request to the leader of the partition that owns a key. `asked` builds the request for that partition.
     pub async fn ask<'a>(
         &self,
-        table: Named<'_>,
+        table: TableRef<'_>,
         key: &[u8],
-        asked: impl Fn(&Whereabouts) -> Asked<'a>,
-    ) -> Told {
-        let mut told = Told::Silent;
+        asked: impl Fn(&PartitionLocation) -> WorkerRequest<'a>,
+    ) -> WorkerReply {
+        let mut told = WorkerReply::Silent;
         for _ in 0..TURNS_MAX {
             let at = match self.owner(table, key).await {
                 Owner::At(at) => at,
-                Owner::NoTable => return Told::NoTable,
-                Owner::Unknown => return Told::Silent,
+                Owner::NoTable => return WorkerReply::NoTable,
+                Owner::Unknown => return WorkerReply::Silent,
             };
             told = self.ask_at(table, &at, asked(&at)).await;
-            if !matches!(told, Told::Elsewhere(_) | Told::Refused(RefusalCode::WrongPartition)) {
+            if !matches!(told, WorkerReply::Elsewhere(_) | WorkerReply::Refused(RefusalCode::WrongPartition))
+            {
                 break;
             }
         }
@@ -56,20 +57,27 @@ impl<W: Way> Routes<W> {
     }
 
     /// Sends a request to a partition's leader, once. A redirect is cached for the next request.
-    pub async fn ask_at(&self, table: Named<'_>, at: &Whereabouts, asked: Asked<'_>) -> Told {
+    pub async fn ask_at(
+        &self,
+        table: TableRef<'_>,
+        at: &PartitionLocation,
+        asked: WorkerRequest<'_>,
+    ) -> WorkerReply {
         let told = match at.copies.first() {
             Some(&leader) => self.way.ask(leader, asked).await,
-            None => Told::Silent,
+            None => WorkerReply::Silent,
         };
         match &told {
-            Told::Elsewhere(Some(next)) => self.learn(table, Rc::new((**next).clone())),
-            Told::Elsewhere(None) => {
+            WorkerReply::Elsewhere(Some(next)) => self.learn(table, Rc::new((**next).clone())),
+            WorkerReply::Elsewhere(None) => {
                 // Another replica may know the leader.
                 let mut next = at.clone();
                 next.copies.rotate_left(1);
                 self.learn(table, Rc::new(next));
             }
-            Told::Silent | Told::NoTable | Told::Refused(RefusalCode::WrongPartition) => {
+            WorkerReply::Silent
+            | WorkerReply::NoTable
+            | WorkerReply::Refused(RefusalCode::WrongPartition) => {
                 self.known.borrow_mut().remove(&(table.name.to_owned(), at.lower.clone()));
             }
             _ => {}
@@ -78,7 +86,7 @@ impl<W: Way> Routes<W> {
     }
 
     /// Looks up the partition that owns a key.
-    pub async fn owner(&self, table: Named<'_>, key: &[u8]) -> Owner {
+    pub async fn owner(&self, table: TableRef<'_>, key: &[u8]) -> Owner {
         if let Some(at) = self.remembered(table, key) {
             return Owner::At(at);
         }
@@ -90,21 +98,21 @@ impl<W: Way> Routes<W> {
     }
 
     /// The wall clock of a core, in nanoseconds since the Unix epoch, if it answers.
-    pub async fn clock(&self, at: Place) -> Option<u64> {
-        match self.way.ask(at, Asked::Clock).await {
-            Told::Clock(wall_ns) => Some(wall_ns),
+    pub async fn clock(&self, at: ShardAddr) -> Option<u64> {
+        match self.way.ask(at, WorkerRequest::Clock).await {
+            WorkerReply::Clock(wall_ns) => Some(wall_ns),
             _ => None,
         }
     }
 
-    fn remembered(&self, table: Named<'_>, key: &[u8]) -> Option<Rc<Whereabouts>> {
+    fn remembered(&self, table: TableRef<'_>, key: &[u8]) -> Option<Rc<PartitionLocation>> {
         let known = self.known.borrow();
         let ((name, _), at) = known.range(..=(table.name.to_owned(), key.to_vec())).next_back()?;
         let is_meant = name == table.name && table.id.is_none_or(|id| id == at.table);
         (is_meant && owns(at, key)).then(|| at.clone())
     }
 
-    fn learn(&self, table: Named<'_>, at: Rc<Whereabouts>) {
+    fn learn(&self, table: TableRef<'_>, at: Rc<PartitionLocation>) {
         let mut known = self.known.borrow_mut();
         if known.len() >= ROUTES_MAX {
             known.clear();
@@ -119,39 +127,39 @@ mod tests {
     use crate::Reply;
     use evenkeel_host::memory::{MemoryDisk, TestRuntime};
     use evenkeel_model::{NodeId, PartitionId, ShardId, TableId};
-    use evenkeel_wire::message::Word;
+    use evenkeel_wire::message::RouteVersion;
 
     /// Scripted responses, and the requests received.
     #[derive(Default)]
     struct Script {
-        answers: RefCell<Vec<Told>>,
+        answers: RefCell<Vec<WorkerReply>>,
         asked: RefCell<Vec<u32>>,
         found: RefCell<Vec<Vec<u8>>>,
     }
 
-    fn place(node: u32) -> Place {
-        Place { node: NodeId(node), shard: ShardId(0) }
+    fn place(node: u32) -> ShardAddr {
+        ShardAddr { node: NodeId(node), shard: ShardId(0) }
     }
 
     /// A partition of the keys from `lower` on up to the next ten, led by a node.
-    fn partition(lower: u8, node: u32) -> Whereabouts {
-        Whereabouts {
+    fn partition(lower: u8, node: u32) -> PartitionLocation {
+        PartitionLocation {
             table: TableId(3),
             lower: vec![lower],
             upper: Some(vec![lower + 10]),
-            word: Word { partition: PartitionId(lower.into()), ..Word::default() },
+            word: RouteVersion { partition: PartitionId(lower.into()), ..RouteVersion::default() },
             copies: vec![place(node), place(node + 1)],
             logs: Vec::new(),
         }
     }
 
-    impl Way for Script {
-        fn find<'a>(&'a self, _table: Named<'a>, key: &'a [u8]) -> Reply<'a, Owner> {
+    impl Transport for Script {
+        fn find<'a>(&'a self, _table: TableRef<'a>, key: &'a [u8]) -> Reply<'a, Owner> {
             self.found.borrow_mut().push(key.to_vec());
             Box::pin(async move { Owner::At(Rc::new(partition(key[0] / 10 * 10, 1))) })
         }
 
-        fn ask<'a>(&'a self, at: Place, _asked: Asked<'a>) -> Reply<'a, Told> {
+        fn ask<'a>(&'a self, at: ShardAddr, _asked: WorkerRequest<'a>) -> Reply<'a, WorkerReply> {
             self.asked.borrow_mut().push(at.node.0);
             let told = self.answers.borrow_mut().remove(0);
             Box::pin(async move { told })
@@ -160,13 +168,13 @@ mod tests {
 
     /// Requests these keys against scripted responses. Returns the last response, the nodes contacted and the keys
     /// looked up.
-    fn ask(keys: &[u8], answers: Vec<Told>) -> (Told, Vec<u32>, Vec<Vec<u8>>) {
+    fn ask(keys: &[u8], answers: Vec<WorkerReply>) -> (WorkerReply, Vec<u32>, Vec<Vec<u8>>) {
         let way = Rc::new(Script { answers: RefCell::new(answers), ..Script::default() });
         let (routes, runtime) = (Routes::new(way.clone()), TestRuntime::new(1));
-        let table = Named { name: "t", id: Some(TableId(3)) };
-        let mut told = Told::Silent;
+        let table = TableRef { name: "t", id: Some(TableId(3)) };
+        let mut told = WorkerReply::Silent;
         for key in keys {
-            let asking = routes.ask(table, std::slice::from_ref(key), |_| Asked::Clock);
+            let asking = routes.ask(table, std::slice::from_ref(key), |_| WorkerRequest::Clock);
             told = runtime.block_on(&MemoryDisk::automatic(), asking);
         }
         (told, way.asked.take(), way.found.take())
@@ -174,24 +182,25 @@ mod tests {
 
     #[test]
     fn a_way_is_looked_for_once_and_followed_to_whoever_leads() {
-        let elsewhere = Told::Elsewhere(Some(Box::new(partition(10, 7))));
-        let (told, asked, found) = ask(&[11, 12, 25], vec![elsewhere, Told::Done, Told::Done, Told::Done]);
-        assert!(matches!(told, Told::Done));
+        let elsewhere = WorkerReply::Elsewhere(Some(Box::new(partition(10, 7))));
+        let (told, asked, found) =
+            ask(&[11, 12, 25], vec![elsewhere, WorkerReply::Done, WorkerReply::Done, WorkerReply::Done]);
+        assert!(matches!(told, WorkerReply::Done));
         assert_eq!((asked, found), (vec![1, 7, 7, 1], vec![vec![11], vec![25]]));
     }
 
     #[test]
     fn while_nobody_is_known_to_lead_all_copies_are_asked_in_turn() {
-        let nobody = || Told::Elsewhere(None);
+        let nobody = || WorkerReply::Elsewhere(None);
         let (told, asked, _) = ask(&[11], vec![nobody(), nobody(), nobody(), nobody()]);
-        assert!(matches!(told, Told::Elsewhere(None)));
+        assert!(matches!(told, WorkerReply::Elsewhere(None)));
         assert_eq!(asked, [1, 2, 1, 2], "and then it is up to whoever asks");
     }
 
     #[test]
     fn a_partition_that_does_not_answer_or_is_not_there_is_looked_for_again() {
-        let moved = Told::Refused(RefusalCode::WrongPartition);
-        let (_, asked, found) = ask(&[11, 11], vec![moved, Told::Silent, Told::Done]);
+        let moved = WorkerReply::Refused(RefusalCode::WrongPartition);
+        let (_, asked, found) = ask(&[11, 11], vec![moved, WorkerReply::Silent, WorkerReply::Done]);
         assert_eq!((asked.len(), found.len()), (3, 3));
     }
 
@@ -200,7 +209,7 @@ mod tests {
         let way = Rc::new(Script::default());
         let (routes, runtime) = (Routes::new(way.clone()), TestRuntime::new(1));
         for id in [Some(TableId(3)), None, Some(TableId(4))] {
-            let finding = routes.owner(Named { name: "t", id }, &[11]);
+            let finding = routes.owner(TableRef { name: "t", id }, &[11]);
             runtime.block_on(&MemoryDisk::automatic(), finding);
         }
         assert_eq!(way.found.borrow().len(), 2);

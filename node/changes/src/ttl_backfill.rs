@@ -1,7 +1,7 @@
 //! Runs the scan for stored items whose TTL has a fraction, within the core's rate limit for index backfills.
 
-use crate::pacing::Pause;
-use crate::seeing::Shared;
+use crate::rate_limit::Backoff;
+use crate::supervisor::Shared;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::changes::Head;
 use evenkeel_partition::{Job, Partition, WriteError};
@@ -14,33 +14,33 @@ const SAVE_INTERVAL_BYTES: u64 = 16 * 1024 * 1024;
 /// Completes the scan of a partition, if it needs one.
 pub(crate) async fn backfill_ttl<D: Disk, R: Runtime, W>(
     partition: &Partition<D, R>,
-    reign: u64,
+    term: u64,
     head: &Head,
     shared: &Shared<R, W>,
 ) {
-    let mut pause = Pause::new(partition, Job::Backfill);
-    while let Err(error) = scan(partition, reign, head, shared, &mut pause).await {
+    let mut pause = Backoff::new(partition, Job::Backfill);
+    while let Err(error) = scan(partition, term, head, shared, &mut pause).await {
         pause.wait(&shared.runtime, error).await;
     }
 }
 
 async fn scan<D: Disk, R: Runtime, W>(
     partition: &Partition<D, R>,
-    reign: u64,
+    term: u64,
     head: &Head,
     shared: &Shared<R, W>,
-    pause: &mut Pause,
+    pause: &mut Backoff,
 ) -> Result<(), WriteError> {
-    let mut next = partition.ttl().resume_ttl_backfill(reign, head).await?;
+    let mut next = partition.ttl().resume_ttl_backfill(term, head).await?;
     let mut unsaved_bytes = 0;
     while let Some(from) = next {
-        let page = partition.ttl().backfill_ttl(reign, &from, PAGE_ROWS).await?;
+        let page = partition.ttl().backfill_ttl(term, &from, PAGE_ROWS).await?;
         next = page.next;
         unsaved_bytes += page.bytes;
         // A retry then repeats no writes, so it advances even if many of them are rejected.
         let has_written = page.slot.0 > 0;
         if has_written || next.is_none() || unsaved_bytes >= SAVE_INTERVAL_BYTES {
-            partition.ttl().save_ttl_backfill(reign, next.as_deref()).await?;
+            partition.ttl().save_ttl_backfill(term, next.as_deref()).await?;
             unsaved_bytes = 0;
             pause.end();
         }

@@ -2,7 +2,9 @@
 //! the most demanding cases. Run with `cargo bench -p evenkeel-control`.
 
 use evenkeel_control::placement::{GroupView, NodeView, PlacementLimits, ShardLoad, View, plan};
-use evenkeel_model::{MemberId, MemberKind, NodeId, NodeLife, PartitionId, Place, Seat, ShardId};
+use evenkeel_model::{
+    MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId,
+};
 use std::time::Instant;
 
 const NODES: u32 = 1000;
@@ -18,23 +20,23 @@ fn view() -> View {
         id: NodeId(id),
         zone: (id % ZONES).to_string(),
         shards: vec![load; SHARDS.into()],
-        life: NodeLife::Up,
+        life: NodeStatus::Up,
         since_ms: 0,
     };
     let group = |id: u64| {
-        let seat = |zone: u32| {
+        let descriptor = |zone: u32| {
             // A number that is spread evenly, and differently in each zone.
             let turn = (id.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (8 * zone)) as u32;
-            let place = Place {
+            let place = ShardAddr {
                 node: NodeId(turn % (NODES - zone).div_ceil(ZONES) * ZONES + zone),
                 shard: ShardId((turn >> 16) as u16 % SHARDS),
             };
-            Seat { member: MemberId(zone + 1), kind: MemberKind::Storage, place }
+            ReplicaDescriptor { member: MemberId(zone + 1), kind: MemberKind::Storage, place }
         };
         GroupView {
             id: PartitionId(id),
             bytes: PARTITION_BYTES,
-            seats: (0..ZONES).map(seat).collect(),
+            descriptors: (0..ZONES).map(descriptor).collect(),
             leader: Some(MemberId(id as u32 % ZONES + 1)),
             traffic: 100,
             ..GroupView::default()
@@ -44,7 +46,7 @@ fn view() -> View {
         nodes: (0..NODES).map(node).collect(),
         groups: (1..=PARTITIONS).map(group).collect(),
         is_partial: false,
-        under_way: Vec::new(),
+        in_flight: Vec::new(),
         now_ms: 1 << 40,
     }
 }
@@ -61,16 +63,16 @@ fn main() {
     let mut view = view();
     println!("{NODES} nodes, {PARTITIONS} partitions");
     measure("all is well", &view);
-    view.nodes[0].life = NodeLife::Gone;
+    view.nodes[0].life = NodeStatus::Gone;
     measure("a node is lost", &view);
-    view.nodes[0].life = NodeLife::Draining;
+    view.nodes[0].life = NodeStatus::Draining;
     measure("a node is drained", &view);
     for node in view.nodes.iter_mut().filter(|node| node.id.0 % ZONES == 0) {
-        node.life = if node.id.0 % 2 == 0 { NodeLife::Gone } else { NodeLife::Up };
+        node.life = if node.id.0 % 2 == 0 { NodeStatus::Gone } else { NodeStatus::Up };
     }
     measure("half a zone is lost", &view);
     for node in view.nodes.iter_mut().filter(|node| node.id.0 % ZONES == 0) {
-        node.life = NodeLife::Gone;
+        node.life = NodeStatus::Gone;
     }
     measure("a zone is lost", &view);
 }

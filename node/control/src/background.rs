@@ -3,9 +3,9 @@
 //! Requests for identical work, such as creating replicas whose nodes were down, are coalesced into one task. Otherwise
 //! deleting a hundred tables while a node is down would start a hundred catalogue scans.
 
-use crate::catalogue::Reign;
+use crate::catalogue::Term;
 use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_A_PARTITION};
-use crate::{Control, Finished, StepError};
+use crate::{Completion, Control, StepError};
 use evenkeel_host::Runtime;
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -16,23 +16,23 @@ use tokio::sync::oneshot;
 
 /// Coalesced background work: one task at a time serves all requests.
 #[derive(Default)]
-pub(super) struct Chore {
+pub(super) struct BackgroundTask {
     /// The leader term of the running task.
-    of: Cell<Option<Reign>>,
+    of: Cell<Option<Term>>,
     /// The number of requests.
     asked: Cell<u64>,
 }
 
-impl Chore {
+impl BackgroundTask {
     /// Records a request. Returns whether a task must be spawned.
-    fn ask(&self, reign: Reign) -> bool {
+    fn ask(&self, term: Term) -> bool {
         self.asked.set(self.asked.get() + 1);
-        self.of.replace(Some(reign)) != Some(reign)
+        self.of.replace(Some(term)) != Some(term)
     }
 
     /// Records that this term's task has ended.
-    fn end(&self, reign: Reign) {
-        if self.of.get() == Some(reign) {
+    fn end(&self, term: Term) {
+        if self.of.get() == Some(term) {
             self.of.set(None);
         }
     }
@@ -43,17 +43,17 @@ impl Control {
     /// success.
     pub(crate) fn in_background<Work, Run>(
         self: &Rc<Self>,
-        reign: Reign,
+        term: Term,
         what: String,
         work: Work,
-    ) -> Finished
+    ) -> Completion
     where
         Work: Fn(Rc<Control>) -> Run + 'static,
         Run: Future<Output = Result<(), StepError>>,
     {
         let (control, (tell, finished)) = (Rc::clone(self), oneshot::channel());
         self.runtime.spawn(async move {
-            if control.until_done(reign, &what, work).await {
+            if control.until_done(term, &what, work).await {
                 // There is usually no receiver.
                 let _ = tell.send(());
             }
@@ -62,26 +62,26 @@ impl Control {
     }
 
     /// The same for coalesced work, which runs once more after the last request.
-    pub(crate) fn chore<Work, Run>(
+    pub(crate) fn background_task<Work, Run>(
         self: &Rc<Self>,
-        reign: Reign,
-        chore: fn(&Rc<Control>) -> &Chore,
+        term: Term,
+        background_task: fn(&Rc<Control>) -> &BackgroundTask,
         what: &'static str,
         work: Work,
     ) where
         Work: Fn(Rc<Control>) -> Run + 'static,
         Run: Future<Output = Result<(), StepError>>,
     {
-        if !chore(self).ask(reign) {
+        if !background_task(self).ask(term) {
             return;
         }
         let control = Rc::clone(self);
         self.runtime.spawn(async move {
             loop {
-                let asked = chore(&control).asked.get();
-                let is_done = control.until_done(reign, what, &work).await;
-                if !is_done || chore(&control).asked.get() == asked {
-                    return chore(&control).end(reign);
+                let asked = background_task(&control).asked.get();
+                let is_done = control.until_done(term, what, &work).await;
+                if !is_done || background_task(&control).asked.get() == asked {
+                    return background_task(&control).end(term);
                 }
             }
         });
@@ -101,7 +101,7 @@ impl Control {
     }
 
     /// Retries the work until it succeeds. Returns whether it did.
-    pub(crate) async fn until_done<Work, Run>(self: &Rc<Self>, reign: Reign, what: &str, work: Work) -> bool
+    pub(crate) async fn until_done<Work, Run>(self: &Rc<Self>, term: Term, what: &str, work: Work) -> bool
     where
         Work: Fn(Rc<Control>) -> Run,
         Run: Future<Output = Result<(), StepError>>,
@@ -109,7 +109,7 @@ impl Control {
         let _end = self.begin_work();
         let (retry, mut is_logged) = (self.retry(), false);
         while let Err(error) = work(Rc::clone(self)).await {
-            if self.is_closing() || self.catalogue.check(reign).is_err() {
+            if self.is_closing() || self.catalogue.check(term).is_err() {
                 return false;
             }
             retry.failed(format_args!("{what}: {error}"));
@@ -143,7 +143,7 @@ fn pause_after(partitions: usize) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Chore, Duration, Reign, Runtime, pause_after, timed};
+    use super::{BackgroundTask, Duration, Runtime, Term, pause_after, timed};
     use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 
     #[test]
@@ -161,15 +161,15 @@ mod tests {
     }
 
     #[test]
-    fn one_task_a_reign_does_what_many_ask_for() {
-        let chore = Chore::default();
-        assert!(chore.ask(Reign(1)));
-        assert!(!chore.ask(Reign(1)), "the task looks once more, for this one");
-        assert_eq!(chore.asked.get(), 2);
-        assert!(chore.ask(Reign(2)), "the task of the reign before does nothing any more");
-        chore.end(Reign(1));
-        assert!(!chore.ask(Reign(2)), "that one's end is not the end of this one");
-        chore.end(Reign(2));
-        assert!(chore.ask(Reign(2)));
+    fn one_task_a_term_does_what_many_ask_for() {
+        let background_task = BackgroundTask::default();
+        assert!(background_task.ask(Term(1)));
+        assert!(!background_task.ask(Term(1)), "the task looks once more, for this one");
+        assert_eq!(background_task.asked.get(), 2);
+        assert!(background_task.ask(Term(2)), "the task of the reign before does nothing any more");
+        background_task.end(Term(1));
+        assert!(!background_task.ask(Term(2)), "that one's end is not the end of this one");
+        background_task.end(Term(2));
+        assert!(background_task.ask(Term(2)));
     }
 }

@@ -6,7 +6,7 @@
 pub(crate) mod restore_points;
 
 use crate::DropGuard;
-use crate::catalogue::Reign;
+use crate::catalogue::Term;
 use crate::control::controller;
 use crate::limits::{
     ARCHIVE_ASKED_EVERY, ARCHIVED_WITHIN, GROUPS_AT_ONCE, RECOVERY_DAYS_MAX, RESTORABLE_BEFORE, RETRY_PAUSE,
@@ -15,9 +15,9 @@ use crate::members::CallError;
 use crate::tables::validation::table_name;
 use crate::{ControlError, StepError};
 use evenkeel_host::Runtime;
-use evenkeel_host::together::{all, at_most};
+use evenkeel_host::join::{all, at_most};
 use evenkeel_model::catalogue::{RecoveryRow, TableRow, TableStatus, recovery_key};
-use evenkeel_model::{NodeLife, Place, ShardId, TableId, Timestamp};
+use evenkeel_model::{NodeStatus, ShardAddr, ShardId, TableId, Timestamp};
 use evenkeel_wire::message::{ArchiveState, Recovery, RecoveryChange};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 #[derive(Default)]
 pub(crate) struct Recoveries {
     /// Tables being archived for the first time, each with the leader term of its task.
-    beginning: RefCell<BTreeSet<(Reign, TableId)>>,
+    beginning: RefCell<BTreeSet<(Term, TableId)>>,
     /// When the nodes were last polled, and since when the object store has been failing, if it is, in milliseconds
     /// since the Unix epoch.
     asked: Cell<Option<(u64, Option<u64>)>>,
@@ -52,7 +52,7 @@ impl BackupController<'_> {
         self,
         table: &str,
         change: Option<RecoveryChange>,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Result<Recovery, ControlError> {
         let (name, began_ns) = (table_name(table)?, self.runtime.now_ns());
         let table = match change {
@@ -65,7 +65,7 @@ impl BackupController<'_> {
         loop {
             let row = self.catalogue.recovery(table).await?;
             let begins = change.is_some() && row.is_some_and(|row| row.since_ms.is_none());
-            let is_late = self.runtime.now_ns() - began_ns >= patience.as_nanos() as u64;
+            let is_late = self.runtime.now_ns() - began_ns >= max_wait.as_nanos() as u64;
             if !begins || is_late {
                 return Ok(self.described(table, row).await);
             }
@@ -87,16 +87,16 @@ impl BackupController<'_> {
         let known = self.catalogue.recovery(table.id).await?;
         match change {
             RecoveryChange::Off if known.is_none() => {}
-            RecoveryChange::Off => self.catalogue.delete(turn.reign, recovery_key(table.id)).await?,
+            RecoveryChange::Off => self.catalogue.delete(turn.term, recovery_key(table.id)).await?,
             RecoveryChange::On(days) => {
                 let days = days.or(known.map(|known| known.days)).unwrap_or(RECOVERY_DAYS_MAX);
                 let since_ms = known.and_then(|known| known.since_ms);
                 let row = RecoveryRow { table: table.id, days, since_ms };
                 if known != Some(row) {
-                    self.catalogue.put_recovery(turn.reign, row).await?;
+                    self.catalogue.put_recovery(turn.term, row).await?;
                 }
                 if since_ms.is_none() {
-                    self.begin_recovery_in_background(turn.reign, &table);
+                    self.begin_recovery_in_background(turn.term, &table);
                 }
             }
         }
@@ -135,13 +135,13 @@ impl BackupController<'_> {
     }
 
     /// The archive state of every core on the nodes that are up.
-    pub(crate) async fn archive_states(self) -> Vec<(Place, Result<ArchiveState, CallError>)> {
+    pub(crate) async fn archive_states(self) -> Vec<(ShardAddr, Result<ArchiveState, CallError>)> {
         let nodes = self.reports.nodes(self.runtime.now_ns());
-        let up = nodes.into_iter().filter(|node| node.life == NodeLife::Up);
+        let up = nodes.into_iter().filter(|node| node.life == NodeStatus::Up);
         let cores = up.flat_map(|node| {
-            (0..node.row.shards).map(move |shard| Place { node: node.row.id, shard: ShardId(shard) })
+            (0..node.row.shards).map(move |shard| ShardAddr { node: node.row.id, shard: ShardId(shard) })
         });
-        let ask = |core: Place| async move { (core, self.control.members.ask_archive(core).await) };
+        let ask = |core: ShardAddr| async move { (core, self.control.members.ask_archive(core).await) };
         at_most(GROUPS_AT_ONCE, cores.map(ask)).await
     }
 
@@ -155,44 +155,36 @@ impl BackupController<'_> {
 
     /// Resumes the work of previous leaders and removes the state of deleted tables. The caller holds the catalogue
     /// lock.
-    pub(crate) async fn resume_recoveries(
-        self,
-        reign: Reign,
-        tables: &[TableRow],
-    ) -> Result<(), ControlError> {
+    pub(crate) async fn resume_recoveries(self, term: Term, tables: &[TableRow]) -> Result<(), ControlError> {
         let mut gone = Vec::new();
         for row in self.catalogue.recoveries().await? {
             match tables.iter().find(|table| table.id == row.table) {
                 None => gone.push(recovery_key(row.table)),
-                Some(table) if row.since_ms.is_none() => self.begin_recovery_in_background(reign, table),
+                Some(table) if row.since_ms.is_none() => self.begin_recovery_in_background(term, table),
                 Some(_) => {}
             }
         }
-        all(gone.into_iter().map(|key| self.catalogue.delete(reign, key))).await.into_iter().collect()
+        all(gone.into_iter().map(|key| self.catalogue.delete(term, key))).await.into_iter().collect()
     }
 
     /// Archives all partitions of a table, which starts its restorable window. One task per table.
-    fn begin_recovery_in_background(self, reign: Reign, table: &TableRow) {
+    fn begin_recovery_in_background(self, term: Term, table: &TableRow) {
         let id = table.id;
-        if !self.recoveries.beginning.borrow_mut().insert((reign, id)) {
+        if !self.recoveries.beginning.borrow_mut().insert((term, id)) {
             return;
         }
         let control = Rc::clone(self.control);
         let end = DropGuard(move || {
-            control.backups().recoveries.beginning.borrow_mut().remove(&(reign, id));
+            control.backups().recoveries.beginning.borrow_mut().remove(&(term, id));
         });
         let name = Rc::<str>::from(table.name.as_str());
-        self.control.in_background(
-            reign,
-            format!("point-in-time recovery of table {name}"),
-            move |control| {
-                let (name, _until_done) = (Rc::clone(&name), &end);
-                async move { control.backups().begin_recovery(reign, id, &name).await }
-            },
-        );
+        self.control.in_background(term, format!("point-in-time recovery of table {name}"), move |control| {
+            let (name, _until_done) = (Rc::clone(&name), &end);
+            async move { control.backups().begin_recovery(term, id, &name).await }
+        });
     }
 
-    async fn begin_recovery(self, reign: Reign, id: TableId, name: &str) -> Result<(), StepError> {
+    async fn begin_recovery(self, term: Term, id: TableId, name: &str) -> Result<(), StepError> {
         let begins = |row: &RecoveryRow| row.since_ms.is_none();
         let is_open = |table: &TableRow| table.id == id && table.status == TableStatus::Active;
         let Some(table) = self.catalogue.table(name).await?.filter(is_open) else { return Ok(()) };
@@ -204,7 +196,7 @@ impl BackupController<'_> {
         let _turn = self.catalogue.turn_of(name).await?;
         if let Some(row) = self.catalogue.recovery(id).await?.filter(begins) {
             let since_ms = Some(since.0.div_ceil(1_000_000));
-            self.catalogue.put_recovery(reign, RecoveryRow { since_ms, ..row }).await?;
+            self.catalogue.put_recovery(term, RecoveryRow { since_ms, ..row }).await?;
         }
         Ok(())
     }

@@ -10,13 +10,13 @@ use crate::host::{CatalogueReplica, DynRuntime, LocalShard};
 use crate::limits::{ROWS_AT_ONCE, TURN_PAUSE};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{
-    self, NodeRow, OriginRow, PartitionRow, RecoveryRow, RowError, SequenceRow, TableRow, ToldRow, UserRow,
-    node_key, nodes_prefix, origin_key, origins_prefix, partition_key, partitions_prefix, recoveries_prefix,
-    recovery_key, sequence_key, table_key, tables_prefix, told_key, told_prefix, user_key,
+    self, NodeRow, OriginRow, PartitionRow, RecoveryRow, RowError, SequenceRow, SettingsAckRow, TableRow,
+    UserRow, node_key, nodes_prefix, origin_key, origins_prefix, partition_key, partitions_prefix,
+    recoveries_prefix, recovery_key, sequence_key, table_key, tables_prefix, told_key, told_prefix, user_key,
 };
 use evenkeel_model::limits::PAGE_BYTES_MAX;
 use evenkeel_model::{Attributes, ItemView, NodeId, PartitionId, TableId, encode_item, key};
-use evenkeel_partition::{Change, RangeRequest, ReadError, Terms};
+use evenkeel_partition::{Change, RangeRequest, ReadError, WriteOptions};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -26,14 +26,14 @@ const PARTITIONS_READ_AT_ONCE: usize = 8;
 
 /// A leader term: a period of uninterrupted leadership of partition 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reign(pub u64);
+pub struct Term(pub u64);
 
 /// Partition 0, as rows.
 pub struct Catalogue {
     partition: Rc<dyn CatalogueReplica>,
     shard: Rc<dyn LocalShard>,
     runtime: DynRuntime,
-    turns: locks::Turns,
+    turns: locks::CatalogueLocks,
     /// The partition count at the last full scan.
     partition_count: Cell<usize>,
 }
@@ -57,9 +57,9 @@ impl Catalogue {
     ///
     /// # Errors
     /// This member does not lead.
-    pub fn reign(&self) -> Result<Reign, ControlError> {
-        match self.partition.reign() {
-            Some(reign) => Ok(Reign(reign)),
+    pub fn term(&self) -> Result<Term, ControlError> {
+        match self.partition.term() {
+            Some(term) => Ok(Term(term)),
             None => Err(ReadError::NotLeader(Box::new(self.partition.redirect())).into()),
         }
     }
@@ -68,8 +68,8 @@ impl Catalogue {
     ///
     /// # Errors
     /// Another member leads, or has led since.
-    pub fn check(&self, reign: Reign) -> Result<(), ControlError> {
-        match self.reign()? == reign {
+    pub fn check(&self, term: Term) -> Result<(), ControlError> {
+        match self.term()? == term {
             true => Ok(()),
             false => Err(ReadError::NotLeader(Box::new(self.partition.redirect())).into()),
         }
@@ -121,57 +121,57 @@ impl Catalogue {
     }
 
     /// Writes a table row and returns it as a stored item.
-    pub async fn put_table(&self, reign: Reign, row: &TableRow) -> Result<Vec<u8>, ControlError> {
-        self.put(reign, &table_key(&row.name), &row.to_attributes()).await
+    pub async fn put_table(&self, term: Term, row: &TableRow) -> Result<Vec<u8>, ControlError> {
+        self.put(term, &table_key(&row.name), &row.to_attributes()).await
     }
 
     /// Writes the rows of related tables atomically.
-    pub async fn put_tables(&self, reign: Reign, rows: &[TableRow]) -> Result<(), ControlError> {
+    pub async fn put_tables(&self, term: Term, rows: &[TableRow]) -> Result<(), ControlError> {
         if let [row] = rows {
-            return self.put_table(reign, row).await.map(drop);
+            return self.put_table(term, row).await.map(drop);
         }
         let put = |row: &TableRow| (table_key(&row.name), Some(encode_item(&row.to_attributes())));
         let changes: Vec<_> = rows.iter().map(put).collect();
-        self.partition.write_all(&changes, reign.0).await?;
+        self.partition.write_all(&changes, term.0).await?;
         Ok(())
     }
 
     /// Writes the row of a partition.
-    pub async fn put_partition(&self, reign: Reign, row: &PartitionRow) -> Result<(), ControlError> {
-        self.put(reign, &partition_key(row.id), &row.to_attributes()).await.map(drop)
+    pub async fn put_partition(&self, term: Term, row: &PartitionRow) -> Result<(), ControlError> {
+        self.put(term, &partition_key(row.id), &row.to_attributes()).await.map(drop)
     }
 
     /// Atomically replaces a parent partition's row with those of its two children.
     pub async fn part(
         &self,
-        reign: Reign,
+        term: Term,
         whole: PartitionId,
         halves: &[PartitionRow; 2],
     ) -> Result<(), ControlError> {
         let put = |half: &PartitionRow| (partition_key(half.id), Some(encode_item(&half.to_attributes())));
         let changes = [put(&halves[0]), put(&halves[1]), (partition_key(whole), None)];
-        self.partition.write_all(&changes, reign.0).await?;
+        self.partition.write_all(&changes, term.0).await?;
         Ok(())
     }
 
     /// Writes the highest id allocated so far.
-    pub async fn put_sequence(&self, reign: Reign, row: SequenceRow) -> Result<(), ControlError> {
-        self.put(reign, &sequence_key(), &row.to_attributes()).await.map(drop)
+    pub async fn put_sequence(&self, term: Term, row: SequenceRow) -> Result<(), ControlError> {
+        self.put(term, &sequence_key(), &row.to_attributes()).await.map(drop)
     }
 
     /// The settings version acknowledged by the partitions of each table.
-    pub async fn told(&self) -> Result<Vec<ToldRow>, ControlError> {
-        self.rows(told_prefix(), ToldRow::from_attributes).await
+    pub async fn told(&self) -> Result<Vec<SettingsAckRow>, ControlError> {
+        self.rows(told_prefix(), SettingsAckRow::from_attributes).await
     }
 
     /// The settings version acknowledged by the partitions of one table.
-    pub async fn told_of(&self, table: TableId) -> Result<Option<ToldRow>, ControlError> {
-        self.row(&told_key(table), ToldRow::from_attributes).await
+    pub async fn told_of(&self, table: TableId) -> Result<Option<SettingsAckRow>, ControlError> {
+        self.row(&told_key(table), SettingsAckRow::from_attributes).await
     }
 
     /// Writes the settings version that all partitions of a table have acknowledged.
-    pub async fn put_told(&self, reign: Reign, row: ToldRow) -> Result<(), ControlError> {
-        self.put(reign, &told_key(row.table), &row.to_attributes()).await.map(drop)
+    pub async fn put_told(&self, term: Term, row: SettingsAckRow) -> Result<(), ControlError> {
+        self.put(term, &told_key(row.table), &row.to_attributes()).await.map(drop)
     }
 
     /// A table's point-in-time recovery row, if enabled.
@@ -185,8 +185,8 @@ impl Catalogue {
     }
 
     /// Writes a table's point-in-time recovery row.
-    pub async fn put_recovery(&self, reign: Reign, row: RecoveryRow) -> Result<(), ControlError> {
-        self.put(reign, &recovery_key(row.table), &row.to_attributes()).await.map(drop)
+    pub async fn put_recovery(&self, term: Term, row: RecoveryRow) -> Result<(), ControlError> {
+        self.put(term, &recovery_key(row.table), &row.to_attributes()).await.map(drop)
     }
 
     /// The restore sources of partitions whose groups are still incomplete.
@@ -198,7 +198,7 @@ impl Catalogue {
     /// initial member, whose row is detached from the table.
     pub async fn put_with_origin(
         &self,
-        reign: Reign,
+        term: Term,
         row: &PartitionRow,
         origin: OriginRow,
         lost: Option<(&TableRow, PartitionRow)>,
@@ -209,14 +209,14 @@ impl Catalogue {
             changes.extend([put(&lost), (origin_key(lost.id), None)]);
             changes.push((table_key(&table.name), Some(encode_item(&table.to_attributes()))));
         }
-        self.partition.write_all(&changes, reign.0).await?;
+        self.partition.write_all(&changes, term.0).await?;
         Ok(())
     }
 
     /// Atomically writes the row of a restored partition and deletes its origin row.
-    pub async fn put_begun(&self, reign: Reign, row: &PartitionRow) -> Result<(), ControlError> {
+    pub async fn put_begun(&self, term: Term, row: &PartitionRow) -> Result<(), ControlError> {
         let put = (partition_key(row.id), Some(encode_item(&row.to_attributes())));
-        self.partition.write_all(&[put, (origin_key(row.id), None)], reign.0).await?;
+        self.partition.write_all(&[put, (origin_key(row.id), None)], term.0).await?;
         Ok(())
     }
 
@@ -236,8 +236,8 @@ impl Catalogue {
     }
 
     /// Writes the row of a node.
-    pub async fn put_node(&self, reign: Reign, row: &NodeRow) -> Result<(), ControlError> {
-        self.put(reign, &node_key(row.id), &row.to_attributes()).await.map(drop)
+    pub async fn put_node(&self, term: Term, row: &NodeRow) -> Result<(), ControlError> {
+        self.put(term, &node_key(row.id), &row.to_attributes()).await.map(drop)
     }
 
     /// The row of a user.
@@ -246,28 +246,28 @@ impl Catalogue {
     }
 
     /// Writes the row of a user.
-    pub async fn put_user(&self, reign: Reign, row: &UserRow) -> Result<(), ControlError> {
-        self.put(reign, &user_key(&row.name), &row.to_attributes()).await.map(drop)
+    pub async fn put_user(&self, term: Term, row: &UserRow) -> Result<(), ControlError> {
+        self.put(term, &user_key(&row.name), &row.to_attributes()).await.map(drop)
     }
 
     /// Deletes the row of a user.
-    pub async fn delete_user(&self, reign: Reign, name: &str) -> Result<(), ControlError> {
-        self.delete(reign, user_key(name)).await
+    pub async fn delete_user(&self, term: Term, name: &str) -> Result<(), ControlError> {
+        self.delete(term, user_key(name)).await
     }
 
-    async fn put(&self, reign: Reign, key: &[u8], attributes: &Attributes) -> Result<Vec<u8>, ControlError> {
+    async fn put(&self, term: Term, key: &[u8], attributes: &Attributes) -> Result<Vec<u8>, ControlError> {
         let stored = encode_item(attributes);
-        self.write(reign, key, Change::Put(&stored)).await?;
+        self.write(term, key, Change::Put(&stored)).await?;
         Ok(stored)
     }
 
     /// Deletes a row.
-    pub async fn delete(&self, reign: Reign, key: Vec<u8>) -> Result<(), ControlError> {
-        self.write(reign, &key, Change::Delete).await
+    pub async fn delete(&self, term: Term, key: Vec<u8>) -> Result<(), ControlError> {
+        self.write(term, &key, Change::Delete).await
     }
 
-    async fn write(&self, reign: Reign, key: &[u8], change: Change<'_>) -> Result<(), ControlError> {
-        let terms = Terms { reign: Some(reign.0), ..Terms::default() };
+    async fn write(&self, term: Term, key: &[u8], change: Change<'_>) -> Result<(), ControlError> {
+        let terms = WriteOptions { term: Some(term.0), ..WriteOptions::default() };
         self.partition.write(key, change, terms).await?;
         Ok(())
     }

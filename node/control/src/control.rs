@@ -2,17 +2,17 @@
 
 mod api;
 
-use crate::background::Chore;
+use crate::background::BackgroundTask;
 use crate::backups::{BackupController, Recoveries};
-use crate::catalogue::{Catalogue, Reign};
+use crate::catalogue::{Catalogue, Term};
 use crate::groups::GroupController;
 use crate::groups::reconfiguration::Changes;
-use crate::health::census::Counted;
-use crate::health::{HealthController, Reported};
+use crate::health::census::CachedCensus;
+use crate::health::{HealthController, HealthReports};
 use crate::host::{DynRuntime, Local, LocalShard};
 use crate::limits::{MEMBERS_AT_ONCE, TABLES_AT_ONCE};
 use crate::registry::NodeController;
-use crate::registry::rejoin::{RejoinController, Rejoining};
+use crate::registry::rejoin::{RejoinController, RejoinProgress};
 use crate::repair::RepairController;
 use crate::repair::survey::Survey;
 use crate::restores::{RestoreController, Restores};
@@ -21,9 +21,9 @@ use crate::tables::TableController;
 use crate::tables::deletion::CleanupController;
 use crate::tables::indexes::IndexController;
 use crate::users::UserController;
-use crate::{DropGuard, Members, Nodes, Reports, Succession};
+use crate::{DropGuard, Members, Nodes, Reconfigurator, Reports};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{ClusterId, NodeId, PartitionId, Place, TableId};
+use evenkeel_model::{ClusterId, NodeId, PartitionId, ShardAddr, TableId};
 use evenkeel_partition::{Job, Partition, Retry, Shard};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashMap};
@@ -40,11 +40,11 @@ pub struct ControlParts<D: Disk, R: Runtime> {
     /// The RPC client for replicas on other shards.
     pub members: Rc<dyn Members>,
     /// Runs membership changes for the groups that this shard leads.
-    pub succession: Rc<Succession<D, R>>,
+    pub reconfigurator: Rc<Reconfigurator<D, R>>,
     /// Node addresses.
     pub nodes: Rc<Nodes>,
     /// This shard.
-    pub own: Place,
+    pub own: ShardAddr,
     /// The cluster.
     pub cluster: ClusterId,
     /// How long a node may be down before its replicas are rebuilt elsewhere. Read on each use, because it can change.
@@ -57,7 +57,7 @@ pub struct Control {
     pub(crate) shard: Rc<dyn LocalShard>,
     pub(crate) members: Rc<dyn Members>,
     pub(crate) nodes: Rc<Nodes>,
-    pub(crate) own: Place,
+    pub(crate) own: ShardAddr,
     pub(crate) cluster: ClusterId,
     pub(crate) replace_after: Box<dyn Fn() -> Duration>,
     pub(crate) catalogue: Catalogue,
@@ -69,28 +69,29 @@ pub struct Control {
     /// The number of running background tasks.
     working: Cell<usize>,
     /// Creates the replicas that are still missing.
-    completing: Chore,
+    completing: BackgroundTask,
     /// Drops the members of deleted tables.
-    sweeping: Chore,
+    sweeping: BackgroundTask,
     pub(crate) changes: Changes,
     pub(crate) splits: Splits,
     /// Tables whose indexes are being created, backfilled or deleted, each with the leader term of its task.
-    indexing: RefCell<BTreeSet<(Reign, TableId)>>,
+    indexing: RefCell<BTreeSet<(Term, TableId)>>,
     recoveries: Recoveries,
     pub(crate) restores: Restores,
     /// Shards that have lost records.
-    rejoining: RefCell<HashMap<Place, Rejoining>>,
+    rejoining: RefCell<HashMap<ShardAddr, RejoinProgress>>,
     pub(crate) reports: Reports,
-    pub(crate) health: Reported,
-    counted: Counted,
+    pub(crate) health: HealthReports,
+    counted: CachedCensus,
     pub(crate) survey: Survey,
 }
 
 impl Control {
     /// Creates the control plane for this replica of partition 0; [`Control::run`] starts it.
     pub fn new<D: Disk, R: Runtime>(parts: ControlParts<D, R>, partition: Rc<Partition<D, R>>) -> Control {
-        let ControlParts { runtime, shard, members, succession, nodes, own, cluster, replace_after } = parts;
-        let (runtime, shard) = (DynRuntime::new(runtime), Rc::new(Local { shard, succession }));
+        let ControlParts { runtime, shard, members, reconfigurator, nodes, own, cluster, replace_after } =
+            parts;
+        let (runtime, shard) = (DynRuntime::new(runtime), Rc::new(Local { shard, reconfigurator }));
         Control {
             catalogue: Catalogue::new(partition, shard.clone(), runtime.clone()),
             runtime,
@@ -104,8 +105,8 @@ impl Control {
             members_at_once: Semaphore::new(MEMBERS_AT_ONCE),
             closing: Cell::new(false),
             working: Cell::new(0),
-            completing: Chore::default(),
-            sweeping: Chore::default(),
+            completing: BackgroundTask::default(),
+            sweeping: BackgroundTask::default(),
             changes: Changes::default(),
             splits: Splits::default(),
             indexing: RefCell::default(),
@@ -113,8 +114,8 @@ impl Control {
             restores: Restores::default(),
             rejoining: RefCell::default(),
             reports: Reports::default(),
-            health: Reported::default(),
-            counted: Counted::default(),
+            health: HealthReports::default(),
+            counted: CachedCensus::default(),
             survey: Survey::default(),
         }
     }

@@ -3,8 +3,8 @@
 pub(crate) mod reconfiguration;
 pub(crate) mod row_sync;
 
-use crate::background::Chore;
-use crate::catalogue::Reign;
+use crate::background::BackgroundTask;
+use crate::catalogue::Term;
 use crate::control::controller;
 use crate::groups::reconfiguration::waiting;
 use crate::groups::row_sync::is_newer;
@@ -12,9 +12,9 @@ use crate::limits::{AWAY_LOOK_PAUSE, GROUPS_AT_ONCE};
 use crate::members::MemberState;
 use crate::{Control, ControlError, StepError};
 use evenkeel_host::Runtime;
-use evenkeel_host::together::at_most;
+use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{Generation, MemberId, PartitionId, Place, Seat, encode_item};
+use evenkeel_model::{Generation, MemberId, PartitionId, ReplicaDescriptor, ShardAddr, encode_item};
 use evenkeel_wire::message::{CreatePartition, DropPartition, PartitionState};
 use reconfiguration::Changes;
 use std::collections::BTreeMap;
@@ -25,11 +25,11 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 const ANY_GENERATION: Generation = Generation(0);
 
 /// The members for which an operation failed, with the errors.
-pub(super) type Left = BTreeMap<PartitionId, Vec<(MemberId, StepError)>>;
+pub(super) type FailedMembers = BTreeMap<PartitionId, Vec<(MemberId, StepError)>>;
 
 controller! {
     /// Creates, drops and replaces the replicas of partitions.
-    struct GroupController { changes: Changes, members_at_once: Semaphore, completing: Chore }
+    struct GroupController { changes: Changes, members_at_once: Semaphore, completing: BackgroundTask }
 }
 
 impl<'a> GroupController<'a> {
@@ -37,13 +37,13 @@ impl<'a> GroupController<'a> {
     /// their missing members. Fails if a group lacks a majority, with [`StepError::Lost`] if it can never have one.
     pub(crate) async fn make_groups(
         self,
-        reign: Reign,
+        term: Term,
         rows: &[Rc<PartitionRow>],
     ) -> Result<Vec<PartitionRow>, StepError> {
-        let make = move |control: Rc<Control>, row: Rc<PartitionRow>, seat| async move {
-            control.groups().make_member(reign, &row, &seat).await
+        let make = move |control: Rc<Control>, row: Rc<PartitionRow>, descriptor| async move {
+            control.groups().make_member(term, &row, &descriptor).await
         };
-        let is_first = |row: &PartitionRow, one: &Seat| row.replicas.first() == Some(one);
+        let is_first = |row: &PartitionRow, one: &ReplicaDescriptor| row.replicas.first() == Some(one);
         let others = rows.iter().flat_map(founders_of).filter(|(row, one)| !is_first(row, one));
         let mut left = self.for_members(others, make).await;
         let firsts = rows.iter().flat_map(founders_of).filter(|(row, one)| is_first(row, one));
@@ -67,26 +67,26 @@ impl<'a> GroupController<'a> {
     /// for members on unreachable nodes, but operations already started for them continue.
     pub(crate) async fn for_members<Work, Run>(
         self,
-        members: impl Iterator<Item = (Rc<PartitionRow>, Seat)>,
+        members: impl Iterator<Item = (Rc<PartitionRow>, ReplicaDescriptor)>,
         work: Work,
-    ) -> Left
+    ) -> FailedMembers
     where
-        Work: Fn(Rc<Control>, Rc<PartitionRow>, Seat) -> Run,
+        Work: Fn(Rc<Control>, Rc<PartitionRow>, ReplicaDescriptor) -> Run,
         Run: Future<Output = Result<(), StepError>> + 'static,
     {
         let (tell, mut told) = mpsc::unbounded_channel();
-        let (mut left, mut waiting) = (Left::new(), BTreeMap::new());
+        let (mut left, mut waiting) = (FailedMembers::new(), BTreeMap::new());
         let mut leave = |(id, member), error| left.entry(id).or_default().push((member, error));
-        for (row, seat) in members {
-            let member = (row.id, seat.member);
-            let node = seat.place.node;
+        for (row, descriptor) in members {
+            let member = (row.id, descriptor.member);
+            let node = descriptor.place.node;
             if self.control.is_away(node) {
                 leave(member, StepError::Away(node));
                 continue;
             }
             waiting.insert(member, node);
             let (tell, control) = (tell.clone(), Rc::clone(self.control));
-            let run = work(Rc::clone(self.control), row, seat);
+            let run = work(Rc::clone(self.control), row, descriptor);
             self.runtime.spawn(async move {
                 let _end = control.begin_work();
                 let _one = control.groups().permit().await;
@@ -118,42 +118,47 @@ impl<'a> GroupController<'a> {
     }
 
     /// Creates the replicas that could not be created with their tables.
-    pub(crate) fn complete_in_background(self, reign: Reign) {
+    pub(crate) fn complete_in_background(self, term: Term) {
         let work = move |control: Rc<Control>| async move {
-            control.at_leisure(control.groups().complete(reign)).await
+            control.at_leisure(control.groups().complete(term)).await
         };
-        self.control.chore(reign, |control| control.groups().completing, "creating pending replicas", work);
+        self.control.background_task(
+            term,
+            |control| control.groups().completing,
+            "creating pending replicas",
+            work,
+        );
     }
 
-    async fn complete(self, reign: Reign) -> Result<(), StepError> {
+    async fn complete(self, term: Term) -> Result<(), StepError> {
         let mut rows = self.catalogue.partitions().await?;
         rows.retain(|row| !row.unmade.is_empty());
-        let groups = rows.iter().map(|row| self.complete_group(reign, row));
+        let groups = rows.iter().map(|row| self.complete_group(term, row));
         // One blocked group delays no other.
         at_most(GROUPS_AT_ONCE, groups).await.into_iter().find(Result::is_err).unwrap_or(Ok(()))
     }
 
     /// Creates a group's missing replicas. The group cannot be removed meanwhile: recreating a just-dropped replica
     /// under the same id would lose its Paxos promises.
-    pub(crate) async fn complete_group(self, reign: Reign, row: &PartitionRow) -> Result<(), StepError> {
+    pub(crate) async fn complete_group(self, term: Term, row: &PartitionRow) -> Result<(), StepError> {
         let hold = self.hold(row.id, None);
         let hold = Rc::new(hold.ok_or_else(|| waiting(row, "its membership is changing"))?);
         // Until now members may have been replaced, or the group removed.
         let Some(row) = self.catalogue.partition_row(row.id).await?.map(Rc::new) else { return Ok(()) };
         let unmade = founders_of(&row).filter(|(row, one)| row.unmade.contains(&one.member));
-        let make_held = |control: Rc<Control>, row: Rc<PartitionRow>, seat| {
+        let make_held = |control: Rc<Control>, row: Rc<PartitionRow>, descriptor| {
             // An operation on a node that becomes unreachable outlives its caller.
             let hold = Rc::clone(&hold);
             async move {
                 let _hold = hold;
-                control.groups().make_member(reign, &row, &seat).await
+                control.groups().make_member(term, &row, &descriptor).await
             }
         };
         let mut left = self.for_members(unmade, make_held).await.remove(&row.id).unwrap_or_default();
         let mut made = row.unmade.clone();
         made.retain(|member| !left.iter().any(|(other, _)| other == member));
         if !made.is_empty() {
-            self.strike_unmade(reign, row.id, &made).await?;
+            self.strike_unmade(term, row.id, &made).await?;
         }
         left.pop().map_or(Ok(()), |(_, error)| Err(error))
     }
@@ -162,39 +167,44 @@ impl<'a> GroupController<'a> {
     /// row is not resurrected.
     pub(crate) async fn strike_unmade(
         self,
-        reign: Reign,
+        term: Term,
         id: PartitionId,
         members: &[MemberId],
     ) -> Result<(), ControlError> {
         let _turn = self.catalogue.turn().await?;
         if let Some(mut row) = self.catalogue.partition_row(id).await? {
             row.unmade.retain(|member| !members.contains(member));
-            self.catalogue.put_partition(reign, &row).await?;
+            self.catalogue.put_partition(term, &row).await?;
         }
         Ok(())
     }
 
     /// Creates one replica of a partition, unless the catalogue's leader term has ended.
-    async fn make_member(self, reign: Reign, row: &PartitionRow, seat: &Seat) -> Result<(), StepError> {
+    async fn make_member(
+        self,
+        term: Term,
+        row: &PartitionRow,
+        descriptor: &ReplicaDescriptor,
+    ) -> Result<(), StepError> {
         let row_now = PartitionRow { unmade: Vec::new(), ..row.clone() };
         let stored = encode_item(&row_now.to_attributes());
         // Only the catalogue leader can perform this read. A later term may have dropped the replica, and recreating it
         // under the same id would lose its Paxos promises.
-        let known = self.catalogue.node(seat.place.node).await?;
-        self.catalogue.check(reign)?;
-        if seat.place == self.control.own {
-            return Ok(self.control.shard.make_member(row.id, &stored, (*seat).into()).await?);
+        let known = self.catalogue.node(descriptor.place.node).await?;
+        self.catalogue.check(term)?;
+        if descriptor.place == self.control.own {
+            return Ok(self.control.shard.make_member(row.id, &stored, (*descriptor).into()).await?);
         }
-        let store = known.ok_or(StepError::Unregistered(seat.place.node))?.store;
+        let store = known.ok_or(StepError::Unregistered(descriptor.place.node))?.store;
         let order = CreatePartition {
             partition: row.id,
             generation: row.generation,
-            member: seat.member,
-            kind: seat.kind,
+            member: descriptor.member,
+            kind: descriptor.kind,
             store,
             row: &stored,
         };
-        Ok(self.control.members.make_member(seat.place, &order).await?)
+        Ok(self.control.members.make_member(descriptor.place, &order).await?)
     }
 
     /// Drops whichever replica of a partition is on a shard, and any children split from it. If it knows a newer
@@ -202,27 +212,28 @@ impl<'a> GroupController<'a> {
     /// might have no leader to report that membership.
     pub(crate) async fn drop_member(
         self,
-        reign: Reign,
+        term: Term,
         row: &PartitionRow,
-        seat: &Seat,
+        descriptor: &ReplicaDescriptor,
     ) -> Result<(), StepError> {
-        let state = self.state_at(seat.place, row).await?;
-        let known: Vec<Seat> = state.iter().flat_map(|state| state.members.seats()).collect();
+        let state = self.state_at(descriptor.place, row).await?;
+        let known: Vec<ReplicaDescriptor> =
+            state.iter().flat_map(|state| state.members.descriptors()).collect();
         if is_newer(&known, &row.replicas) {
-            self.follow(reign, row, known).await?;
+            self.follow(term, row, known).await?;
             return Err(waiting(row, "its membership has changed"));
         }
-        self.drop_at(seat.place, row.id, row.generation).await?;
+        self.drop_at(descriptor.place, row.id, row.generation).await?;
         // With the parent dropped, no further split can happen there.
         for half in row.split.iter().flat_map(|split| [split.left, split.right]) {
-            self.drop_at(seat.place, half, ANY_GENERATION).await?;
+            self.drop_at(descriptor.place, half, ANY_GENERATION).await?;
         }
         Ok(())
     }
 
     async fn drop_at(
         self,
-        at: Place,
+        at: ShardAddr,
         partition: PartitionId,
         generation: Generation,
     ) -> Result<(), StepError> {
@@ -236,7 +247,7 @@ impl<'a> GroupController<'a> {
     /// The state of a partition's replica on a shard, if an intact one exists.
     pub(crate) async fn state_at(
         self,
-        at: Place,
+        at: ShardAddr,
         row: &PartitionRow,
     ) -> Result<Option<MemberState>, StepError> {
         if at == self.control.own {
@@ -253,14 +264,18 @@ impl<'a> GroupController<'a> {
 }
 
 /// The members of a group, each with its row.
-pub(super) fn members_of(row: &Rc<PartitionRow>) -> impl Iterator<Item = (Rc<PartitionRow>, Seat)> + use<> {
+pub(super) fn members_of(
+    row: &Rc<PartitionRow>,
+) -> impl Iterator<Item = (Rc<PartitionRow>, ReplicaDescriptor)> + use<> {
     let row = Rc::clone(row);
-    row.replicas.clone().into_iter().map(move |seat| (Rc::clone(&row), seat))
+    row.replicas.clone().into_iter().map(move |descriptor| (Rc::clone(&row), descriptor))
 }
 
 /// The group's remaining initial members. The control plane creates only these; the group's leader creates each later
 /// member exactly once ([`reconfiguration`](crate::agent::reconfiguration)). Recreating a lost one under the same id
 /// would lose its Paxos promises while the group might still count its vote.
-fn founders_of(row: &Rc<PartitionRow>) -> impl Iterator<Item = (Rc<PartitionRow>, Seat)> + use<> {
+fn founders_of(
+    row: &Rc<PartitionRow>,
+) -> impl Iterator<Item = (Rc<PartitionRow>, ReplicaDescriptor)> + use<> {
     members_of(row).filter(|(row, one)| row.founders.contains(one))
 }

@@ -6,33 +6,33 @@
 pub(crate) mod census;
 mod lag;
 mod monitor;
-mod reported;
+mod reports;
 
 pub use monitor::{Monitor, Sample};
-pub(crate) use reported::{ReplicaIndex, Reported};
+pub(crate) use reports::{HealthReports, ReplicaIndex};
 
 use crate::ControlError;
 use crate::control::controller;
 use crate::limits::{NODE_SUSPECT_AFTER, REPORT_SOON};
-use census::Counted;
+use census::CachedCensus;
 use evenkeel_host::Runtime;
-use evenkeel_model::{NodeLife, PartitionId};
-use evenkeel_wire::message::{ClusterHealth, HealthHeard, HealthReport};
+use evenkeel_model::{NodeStatus, PartitionId};
+use evenkeel_wire::message::{ClusterHealth, HealthReport, HealthReportAck};
 use std::collections::BTreeSet;
 
 controller! {
     /// Counts replicas and reports the cluster's health.
-    struct HealthController { health: Reported, counted: Counted }
+    struct HealthController { health: HealthReports, counted: CachedCensus }
 }
 
 impl HealthController<'_> {
     /// See [`crate::Control::hear_health`].
-    pub(crate) async fn hear_health(self, message: &HealthReport) -> Result<HealthHeard, ControlError> {
+    pub(crate) async fn hear_health(self, message: &HealthReport) -> Result<HealthReportAck, ControlError> {
         let HealthReport { report, health } = message;
         let heard = self.control.registry().take_report(report, Some(health)).await?;
         let is_behind =
             health.is_catching_up && (self.awaits_reports() || self.health.is_behind(report.place));
-        Ok(HealthHeard { heard, is_behind })
+        Ok(HealthReportAck { heard, is_behind })
     }
 
     /// See [`crate::Control::describe_health`].
@@ -55,7 +55,7 @@ impl HealthController<'_> {
     /// Whether this leader is so new that a running node has not reported yet. A census would miss lagging replicas.
     fn awaits_reports(self) -> bool {
         self.reports.nodes(self.runtime.now_ns()).iter().any(|node| {
-            matches!(node.life, NodeLife::Up | NodeLife::Draining)
+            matches!(node.life, NodeStatus::Up | NodeStatus::Draining)
                 && u128::from(node.silent_ns) < NODE_SUSPECT_AFTER.as_nanos()
                 && !self.reports.is_heard(node.row.id, node.row.shards)
         })

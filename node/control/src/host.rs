@@ -3,18 +3,18 @@
 //! The control plane is off the request path, so it pays for dynamic dispatch and boxed futures. In return it is compiled
 //! once, here, and not for each disk and runtime. The methods are those of the types behind the traits.
 
-use crate::groups::reconfiguration::Order;
-use crate::limits::LEADER_PATIENCE;
-use crate::{MemberState, Succession, Unfinished, orders};
-use evenkeel_host::{Disk, Mistake, Runtime};
+use crate::groups::reconfiguration::Command;
+use crate::limits::LEADER_TIMEOUT;
+use crate::{MemberState, Reconfigurator, ReconfigureError, commands};
+use evenkeel_host::{Disk, Mutant, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Generation, NodeId, PartitionId, Slot};
 use evenkeel_partition::{
-    Change, CreateError, Health, Outcome, Page, Partition, RangeRequest, ReadError, Redirect, Shard, Terms,
-    WriteError,
+    Change, CreateError, Health, Outcome, Page, Partition, RangeRequest, ReadError, Redirect, Shard,
+    WriteError, WriteOptions,
 };
 use evenkeel_paxos::Member;
-use evenkeel_wire::message::{AskFeed, FeedState, Parted, RenewDuties, RenewSettings, SplitPartition};
+use evenkeel_wire::message::{AskFeed, FeedState, RenewDuties, RenewSettings, SplitPartition, SplitResponse};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -25,16 +25,21 @@ type Fallible<'a, T, E = WriteError> = BoxFuture<'a, Result<T, E>>;
 /// The local replica of the catalogue.
 pub(crate) trait CatalogueReplica {
     fn row(&self) -> &PartitionRow;
-    fn reign(&self) -> Option<u64>;
+    fn term(&self) -> Option<u64>;
     fn redirect(&self) -> Redirect;
     fn applied(&self) -> Slot;
-    fn reads_duties(&self) -> bool;
+    fn reads_features(&self) -> bool;
     fn reads_splits(&self) -> bool;
     fn until_leading(&self, leads: bool) -> BoxFuture<'_, bool>;
     fn get<'a>(&'a self, key: &'a [u8]) -> Fallible<'a, Option<Rc<[u8]>>, ReadError>;
     fn range<'a>(&'a self, request: RangeRequest<'a>) -> Fallible<'a, Page, ReadError>;
-    fn write<'a>(&'a self, key: &'a [u8], change: Change<'a>, terms: Terms<'a>) -> Fallible<'a, Outcome>;
-    fn write_all<'a>(&'a self, changes: &'a [(Vec<u8>, Option<Vec<u8>>)], reign: u64) -> Fallible<'a, ()>;
+    fn write<'a>(
+        &'a self,
+        key: &'a [u8],
+        change: Change<'a>,
+        terms: WriteOptions<'a>,
+    ) -> Fallible<'a, Outcome>;
+    fn write_all<'a>(&'a self, changes: &'a [(Vec<u8>, Option<Vec<u8>>)], term: u64) -> Fallible<'a, ()>;
 }
 
 /// The local shard.
@@ -53,9 +58,12 @@ pub(crate) trait LocalShard {
     ) -> Fallible<'a, (), CreateError>;
     fn drop_partition(&self, id: PartitionId, generation: Generation) -> Fallible<'_, (), CreateError>;
     fn renew_settings<'a>(&'a self, order: &'a RenewSettings) -> Fallible<'a, ()>;
-    fn renew_duties<'a>(&'a self, order: &'a RenewDuties<'a>) -> Fallible<'a, ()>;
-    fn split_partition<'a>(&'a self, order: &'a SplitPartition) -> Fallible<'a, Parted, Unfinished>;
-    fn reconfigure(&self, order: &Order) -> Result<(), Unfinished>;
+    fn renew_features<'a>(&'a self, order: &'a RenewDuties<'a>) -> Fallible<'a, ()>;
+    fn split_partition<'a>(
+        &'a self,
+        order: &'a SplitPartition,
+    ) -> Fallible<'a, SplitResponse, ReconfigureError>;
+    fn reconfigure(&self, order: &Command) -> Result<(), ReconfigureError>;
 }
 
 trait Executor {
@@ -64,7 +72,7 @@ trait Executor {
     fn now_ns(&self) -> u64;
     fn wall_ns(&self) -> u64;
     fn random(&self) -> u64;
-    fn errs(&self, mutant: Mistake) -> bool;
+    fn mutant_enabled(&self, mutant: Mutant) -> bool;
 }
 
 impl<D: Disk, R: Runtime> CatalogueReplica for Partition<D, R> {
@@ -72,8 +80,8 @@ impl<D: Disk, R: Runtime> CatalogueReplica for Partition<D, R> {
         self.row()
     }
 
-    fn reign(&self) -> Option<u64> {
-        self.reign()
+    fn term(&self) -> Option<u64> {
+        self.term()
     }
 
     fn redirect(&self) -> Redirect {
@@ -84,8 +92,8 @@ impl<D: Disk, R: Runtime> CatalogueReplica for Partition<D, R> {
         self.applied()
     }
 
-    fn reads_duties(&self) -> bool {
-        self.changelog().reads_duties()
+    fn reads_features(&self) -> bool {
+        self.changelog().reads_features()
     }
 
     fn reads_splits(&self) -> bool {
@@ -104,18 +112,23 @@ impl<D: Disk, R: Runtime> CatalogueReplica for Partition<D, R> {
         Box::pin(self.range(request))
     }
 
-    fn write<'a>(&'a self, key: &'a [u8], change: Change<'a>, terms: Terms<'a>) -> Fallible<'a, Outcome> {
+    fn write<'a>(
+        &'a self,
+        key: &'a [u8],
+        change: Change<'a>,
+        terms: WriteOptions<'a>,
+    ) -> Fallible<'a, Outcome> {
         Box::pin(self.write(key, change, terms))
     }
 
-    fn write_all<'a>(&'a self, changes: &'a [(Vec<u8>, Option<Vec<u8>>)], reign: u64) -> Fallible<'a, ()> {
-        Box::pin(self.write_all(changes, reign))
+    fn write_all<'a>(&'a self, changes: &'a [(Vec<u8>, Option<Vec<u8>>)], term: u64) -> Fallible<'a, ()> {
+        Box::pin(self.write_all(changes, term))
     }
 }
 
 pub(crate) struct Local<D: Disk, R: Runtime> {
     pub shard: Rc<Shard<D, R>>,
-    pub succession: Rc<Succession<D, R>>,
+    pub reconfigurator: Rc<Reconfigurator<D, R>>,
 }
 
 impl<D: Disk, R: Runtime> LocalShard for Local<D, R> {
@@ -136,11 +149,11 @@ impl<D: Disk, R: Runtime> LocalShard for Local<D, R> {
     }
 
     fn member_state(&self, id: PartitionId, generation: Generation) -> Option<MemberState> {
-        orders::member_state(&self.shard, id, generation)
+        commands::member_state(&self.shard, id, generation)
     }
 
     fn feed_state(&self, request: &AskFeed) -> Result<FeedState, ReadError> {
-        orders::feed_state(&self.shard, request)
+        commands::feed_state(&self.shard, request)
     }
 
     fn make_member<'a>(
@@ -149,7 +162,7 @@ impl<D: Disk, R: Runtime> LocalShard for Local<D, R> {
         row: &'a [u8],
         new: Member,
     ) -> Fallible<'a, (), CreateError> {
-        Box::pin(orders::make_member(&self.shard, id, row, new))
+        Box::pin(commands::make_member(&self.shard, id, row, new))
     }
 
     fn drop_partition(&self, id: PartitionId, generation: Generation) -> Fallible<'_, (), CreateError> {
@@ -157,22 +170,25 @@ impl<D: Disk, R: Runtime> LocalShard for Local<D, R> {
     }
 
     fn renew_settings<'a>(&'a self, order: &'a RenewSettings) -> Fallible<'a, ()> {
-        Box::pin(orders::renew_settings(&self.shard, order, LEADER_PATIENCE))
+        Box::pin(commands::renew_settings(&self.shard, order, LEADER_TIMEOUT))
     }
 
-    fn renew_duties<'a>(&'a self, order: &'a RenewDuties<'a>) -> Fallible<'a, ()> {
-        Box::pin(orders::renew_duties(&self.shard, order, LEADER_PATIENCE))
+    fn renew_features<'a>(&'a self, order: &'a RenewDuties<'a>) -> Fallible<'a, ()> {
+        Box::pin(commands::renew_features(&self.shard, order, LEADER_TIMEOUT))
     }
 
-    fn split_partition<'a>(&'a self, order: &'a SplitPartition) -> Fallible<'a, Parted, Unfinished> {
-        Box::pin(orders::split_partition(&self.shard, order, LEADER_PATIENCE))
+    fn split_partition<'a>(
+        &'a self,
+        order: &'a SplitPartition,
+    ) -> Fallible<'a, SplitResponse, ReconfigureError> {
+        Box::pin(commands::split_partition(&self.shard, order, LEADER_TIMEOUT))
     }
 
-    fn reconfigure(&self, order: &Order) -> Result<(), Unfinished> {
+    fn reconfigure(&self, order: &Command) -> Result<(), ReconfigureError> {
         match order {
-            Order::Replace(order) => self.succession.replace(order),
-            Order::Grow(order) => self.succession.grow(order),
-            Order::Lead(order) => self.succession.pass_lead(order),
+            Command::Replace(order) => self.reconfigurator.replace(order),
+            Command::Grow(order) => self.reconfigurator.grow(order),
+            Command::Lead(order) => self.reconfigurator.pass_lead(order),
         }
     }
 }
@@ -200,8 +216,8 @@ impl<R: Runtime> Executor for Erased<R> {
         self.0.random()
     }
 
-    fn errs(&self, mutant: Mistake) -> bool {
-        self.0.errs(mutant)
+    fn mutant_enabled(&self, mutant: Mutant) -> bool {
+        self.0.mutant_enabled(mutant)
     }
 }
 
@@ -236,7 +252,7 @@ impl Runtime for DynRuntime {
         self.0.random()
     }
 
-    fn errs(&self, mutant: Mistake) -> bool {
-        self.0.errs(mutant)
+    fn mutant_enabled(&self, mutant: Mutant) -> bool {
+        self.0.mutant_enabled(mutant)
     }
 }

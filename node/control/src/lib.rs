@@ -22,28 +22,28 @@
 //! shards. Reads and writes continue while the control plane is down.
 //!
 //! This crate uses no sockets. It reaches remote replicas through the [`Members`] trait and local ones through
-//! [`orders`], and gets time and randomness from the `Runtime`.
+//! [`commands`], and gets time and randomness from the `Runtime`.
 
 mod agent;
 mod background;
 mod backups;
 mod catalogue;
+pub mod commands;
 mod control;
 mod drop_guard;
 mod groups;
 mod health;
+pub mod heartbeat;
 mod host;
-pub mod joining;
 mod limits;
 mod members;
 pub mod metadata;
-pub mod mistakes;
+pub mod mutants;
 mod nodes;
-pub mod orders;
 pub mod placement;
+pub mod registration;
 mod registry;
 mod repair;
-pub mod reporting;
 mod restores;
 mod resume;
 mod splits;
@@ -51,8 +51,8 @@ mod tables;
 mod users;
 
 pub use agent::log_replicas::stand_in_for_failed;
-pub use agent::orphans::see_to_strangers;
-pub use agent::reconfiguration::{Succession, Unfinished};
+pub use agent::orphans::clean_up_orphans;
+pub use agent::reconfiguration::{Reconfigurator, ReconfigureError};
 pub use backups::earliest_ms;
 pub use control::{Control, ControlParts};
 pub use drop_guard::DropGuard;
@@ -90,7 +90,7 @@ pub enum ControlError {
     },
     /// One of the table's global indexes is being created or deleted.
     #[error("an index of table {0} is being created or deleted; wait for that to finish")]
-    IndexUnderWay(String),
+    IndexInProgress(String),
     /// The user already exists.
     #[error("user {0} already exists")]
     UserExists(String),
@@ -123,19 +123,19 @@ pub enum ControlError {
     )]
     Removed(NodeId),
     /// An attempt to reuse a replaced node.
-    #[error("node {node} was permanently replaced by node {heir}")]
+    #[error("node {node} was permanently replaced by node {successor}")]
     Replaced {
         /// The node.
         node: NodeId,
         /// Its replacement.
-        heir: NodeId,
+        successor: NodeId,
     },
     /// The cluster does not support the operation.
     #[error("{0}")]
     Unsupported(String),
     /// The operation outlasted the caller's timeout. A retry resumes it.
     #[error("{0}")]
-    UnderWay(String),
+    InProgress(String),
     /// A catalogue row cannot be decoded.
     #[error("the catalogue's row {key} cannot be read: {reason}")]
     Malformed {
@@ -182,4 +182,4 @@ pub(crate) enum StepError {
 }
 
 /// Resolves when a background task completes, or with an error if another leader must finish it.
-type Finished = oneshot::Receiver<()>;
+type Completion = oneshot::Receiver<()>;

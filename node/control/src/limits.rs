@@ -17,7 +17,7 @@ pub const GROUPS_AT_ONCE: usize = 64;
 /// Maximum initial partitions of a table.
 pub const PARTITIONS_AT_CREATION_MAX: usize = 64;
 /// How long to wait for a group to have a leader; longer than an election.
-pub const LEADER_PATIENCE: Duration = Duration::from_secs(1);
+pub const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval of node liveness checks while waiting for replicas.
 pub const AWAY_LOOK_PAUSE: Duration = Duration::from_millis(100);
 /// How often a shard checks the groups it leads while another core has failed.
@@ -47,9 +47,9 @@ pub const FULL_SHARD_AVOIDED_FOR: Duration = Duration::from_secs(300);
 /// rejects it, and then the rebuild must be able to finish. An hour suffices for the largest partition.
 pub const OVERTAKES_AGAIN_AFTER: Duration = Duration::from_secs(3600);
 /// How often orphaned replicas poll their leaders.
-pub const STRANGERS_ASK_EVERY: Duration = Duration::from_secs(1);
+pub const ORPHANS_ASK_EVERY: Duration = Duration::from_secs(1);
 /// Maximum concurrent orphan polls.
-pub const STRANGERS_AT_ONCE: usize = 32;
+pub const ORPHANS_AT_ONCE: usize = 32;
 /// Other replicas that verify their membership in each round.
 pub const MEMBERS_IN_TURN: usize = 4;
 /// Timeout of a membership check. It is retried in a later round.
@@ -59,9 +59,9 @@ pub const COPY_RETURNS_WITHIN: Duration = Duration::from_secs(5);
 /// If that expires, a log replica replaces the orphan and does not wait for it again for this long.
 pub const COPY_SPARED_AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// Rounds between scans for replicas that may have missed their removal.
-pub const FORLORN_ROUNDS: u64 = 5;
+pub const ORPHAN_CANDIDATE_ROUNDS: u64 = 5;
 /// A replica that has been an orphan candidate for this long starts polling too.
-pub const FORLORN_AFTER: Duration = Duration::from_secs(30);
+pub const ORPHAN_CANDIDATE_AFTER: Duration = Duration::from_secs(30);
 /// A log replica not admitted within this time is abandoned. It may be waiting for a member that only another change
 /// can restore.
 pub const STAND_IN_JOINS_WITHIN: Duration = Duration::from_secs(30);
@@ -110,7 +110,7 @@ pub const STEPS_AT_ONCE: usize = 256;
 /// Delay before a node retries its registration.
 pub const REGISTER_PAUSE: Duration = Duration::from_millis(200);
 /// How long a node waits for registration before reporting which nodes it is waiting for.
-pub const REGISTER_PATIENCE: Duration = Duration::from_secs(3);
+pub const REGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval at which it repeats that message.
 pub const REGISTER_REMINDER: Duration = Duration::from_secs(60);
 /// Delay before a shard repeats its request to replace lost replicas.
@@ -128,7 +128,7 @@ pub const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// The heartbeat interval until the first acknowledgement.
 pub const REPORT_SOON: Duration = Duration::from_millis(100);
 /// Heartbeat timeout, after which a shard tries the next catalogue replica.
-pub const REPORT_PATIENCE: Duration = Duration::from_secs(1);
+pub const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Requests are averaged over about this long, so that short peaks move no data.
 pub const TRAFFIC_AVERAGED_OVER: Duration = Duration::from_secs(120);
 /// Maximum groups with changed membership per report.
@@ -170,6 +170,6 @@ const _: () = assert!(NODE_SUSPECT_AFTER.as_nanos() < NODE_DOWN_AFTER.as_nanos()
 const _: () =
     assert!(GROUPS_AT_ONCE * MEMBERS_MAX <= MEMBERS_AT_ONCE, "one piece of work leaves room for others");
 const _: () = assert!(COPY_RETURNS_WITHIN.as_nanos() < COPY_SPARED_AGAIN_AFTER.as_nanos());
-const _: () = assert!(MEMBER_ANSWERS_WITHIN.as_nanos() < STRANGERS_ASK_EVERY.as_nanos());
+const _: () = assert!(MEMBER_ANSWERS_WITHIN.as_nanos() < ORPHANS_ASK_EVERY.as_nanos());
 const _: () = assert!(MEMBERS_LOOKED_AT_EVERY.as_nanos() < MEMBER_LOST_AFTER.as_nanos());
 const _: () = assert!(PARTITIONS_AT_CREATION_MAX <= GROUPS_AT_ONCE, "so does a new table");

@@ -1,14 +1,14 @@
 //! The control plane's RPC interface to replicas on other shards.
 //!
-//! A node sends requests over its connections, and the receiver executes them through [`orders`](crate::orders).
+//! A node sends requests over its connections, and the receiver executes them through [`commands`](crate::commands).
 
-use evenkeel_model::{PartitionId, Place};
+use evenkeel_model::{PartitionId, ShardAddr};
 use evenkeel_partition::Membership;
 use evenkeel_paxos::MemberId;
 use evenkeel_wire::message::{
     ArchiveState, ArchiveUpTo, AskFeed, BeginWithContent, CreatePartition, DropPartition, FeedState,
-    GrowGroup, Parted, PartitionState, PassLead, RenewDuties, RenewSettings, ReplaceMember, SplitPartition,
-    TakeBack,
+    GrowGroup, PartitionState, PassLead, RenewDuties, RenewSettings, ReplaceMember, SplitPartition,
+    SplitResponse, TakeBack,
 };
 use std::future::ready;
 use std::pin::Pin;
@@ -20,21 +20,21 @@ pub enum CallError {
     #[error("{place} is not known to be part of the cluster")]
     Unknown {
         /// The shard.
-        place: Place,
+        place: ShardAddr,
     },
     /// The connection failed, or was lost before the response.
     #[error("{place} cannot be reached: {reason}")]
     Unreachable {
         /// The shard.
-        place: Place,
+        place: ShardAddr,
         /// What happened.
         reason: String,
     },
     /// The shard is executing the command, or cannot start it yet.
     #[error("{place} is not done yet: {message}")]
-    UnderWay {
+    InProgress {
         /// The shard.
-        place: Place,
+        place: ShardAddr,
         /// Its progress, or why it cannot start.
         message: String,
     },
@@ -42,7 +42,7 @@ pub enum CallError {
     #[error("{place} refused: {message}")]
     Refused {
         /// The shard.
-        place: Place,
+        place: ShardAddr,
         /// Its error message.
         message: String,
     },
@@ -70,60 +70,64 @@ pub type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<T, CallError>> + 'a>>
 /// continues in the background and returns an error until it completes.
 pub trait Members {
     /// Creates a replica; durable on response.
-    fn make_member<'a>(&'a self, at: Place, order: &'a CreatePartition<'a>) -> Reply<'a, ()>;
+    fn make_member<'a>(&'a self, at: ShardAddr, order: &'a CreatePartition<'a>) -> Reply<'a, ()>;
 
     /// Drops a replica and its data; durable on response.
-    fn drop_member<'a>(&'a self, at: Place, order: &'a DropPartition) -> Reply<'a, ()>;
+    fn drop_member<'a>(&'a self, at: ShardAddr, order: &'a DropPartition) -> Reply<'a, ()>;
 
     /// Requests that a group's leader replace a member. Fails until complete.
-    fn replace_member<'a>(&'a self, at: Place, order: &'a ReplaceMember) -> Reply<'a, ()>;
+    fn replace_member<'a>(&'a self, at: ShardAddr, order: &'a ReplaceMember) -> Reply<'a, ()>;
 
     /// Requests that a single-member group add two members. Fails until complete.
-    fn grow_group<'a>(&'a self, at: Place, order: &'a GrowGroup) -> Reply<'a, ()>;
+    fn grow_group<'a>(&'a self, at: ShardAddr, order: &'a GrowGroup) -> Reply<'a, ()>;
 
     /// Requests that a group's leader transfer leadership.
-    fn pass_lead<'a>(&'a self, at: Place, order: &'a PassLead) -> Reply<'a, ()>;
+    fn pass_lead<'a>(&'a self, at: ShardAddr, order: &'a PassLead) -> Reply<'a, ()>;
 
     /// Requests that a leader split its partition. Returns the children's rows, and fails until they exist.
-    fn split_partition<'a>(&'a self, at: Place, order: &'a SplitPartition) -> Reply<'a, Parted>;
+    fn split_partition<'a>(&'a self, at: ShardAddr, order: &'a SplitPartition) -> Reply<'a, SplitResponse>;
 
     /// Polls a group's leader on behalf of an orphaned replica. Fails until the group no longer needs it.
-    fn take_back<'a>(&'a self, at: Place, asked: &'a TakeBack) -> Reply<'a, ()>;
+    fn take_back<'a>(&'a self, at: ShardAddr, asked: &'a TakeBack) -> Reply<'a, ()>;
 
     /// Sends table settings to a group's leader, which responds once they are chosen.
-    fn renew_settings<'a>(&'a self, at: Place, order: &'a RenewSettings) -> Reply<'a, ()>;
+    fn renew_settings<'a>(&'a self, at: ShardAddr, order: &'a RenewSettings) -> Reply<'a, ()>;
 
     /// Sends table features to a group's leader, which responds once they are chosen.
-    fn renew_duties<'a>(&'a self, at: Place, order: &'a RenewDuties<'a>) -> Reply<'a, ()>;
+    fn renew_features<'a>(&'a self, at: ShardAddr, order: &'a RenewDuties<'a>) -> Reply<'a, ()>;
 
     /// Queries a group's leader for its feed state.
-    fn ask_feed<'a>(&'a self, at: Place, asked: &'a AskFeed) -> Reply<'a, FeedState>;
+    fn ask_feed<'a>(&'a self, at: ShardAddr, asked: &'a AskFeed) -> Reply<'a, FeedState>;
 
     /// Queries a replica's state. `None` if the shard has no intact replica of the partition.
-    fn ask_member<'a>(&'a self, at: Place, question: &'a PartitionState) -> Reply<'a, Option<MemberState>>;
+    fn ask_member<'a>(
+        &'a self,
+        at: ShardAddr,
+        question: &'a PartitionState,
+    ) -> Reply<'a, Option<MemberState>>;
 
     /// A partition's current catalogue row as a stored item, if any.
     fn partition_row(&self, id: PartitionId) -> Reply<'_, Option<Vec<u8>>>;
 
     /// Requests that a group's leader close a time and archive everything up to it. Fails until complete.
-    fn archive_up_to<'a>(&'a self, at: Place, order: &'a ArchiveUpTo) -> Reply<'a, ()> {
+    fn archive_up_to<'a>(&'a self, at: ShardAddr, order: &'a ArchiveUpTo) -> Reply<'a, ()> {
         let _ = order;
         no_archive(at)
     }
 
     /// Creates an initial member of a new group from archived data. Fails until it exists.
-    fn begin_with_content<'a>(&'a self, at: Place, order: &'a BeginWithContent<'a>) -> Reply<'a, ()> {
+    fn begin_with_content<'a>(&'a self, at: ShardAddr, order: &'a BeginWithContent<'a>) -> Reply<'a, ()> {
         let _ = order;
         no_archive(at)
     }
 
     /// Queries how much of a shard's WAL is archived.
-    fn ask_archive(&self, at: Place) -> Reply<'_, ArchiveState> {
+    fn ask_archive(&self, at: ShardAddr) -> Reply<'_, ArchiveState> {
         no_archive(at)
     }
 }
 
 /// The response of a shard without an archive.
-fn no_archive<'a, T: 'a>(place: Place) -> Reply<'a, T> {
+fn no_archive<'a, T: 'a>(place: ShardAddr) -> Reply<'a, T> {
     Box::pin(ready(Err(CallError::Refused { place, message: "archiving is disabled there".to_owned() })))
 }

@@ -2,42 +2,44 @@
 //!
 //! | data | source | mechanism |
 //! |---|---|---|
-//! | tables, partitions, nodes and users | the catalogue | the local replica (`copy.rs`), or else remote ones (`holders.rs`) |
-//! | a partition's members and leader | its leader | each node is polled (`words.rs`) for the groups its cores lead (`led.rs`) |
-//! | missed route updates | other maps | hash comparison (`words.rs`) |
+//! | tables, partitions, nodes and users | the catalogue | the local replica (`local_catalogue.rs`), or else remote ones (`remote_catalogue.rs`) |
+//! | a partition's members and leader | its leader | each node is polled (`route_updates.rs`) for the groups its cores lead (`led_groups.rs`) |
+//! | missed route updates | other maps | hash comparison (`route_updates.rs`) |
 //!
 //! All of this runs at a constant rate, whether or not anything changes. See `docs/internals/metadata.md`.
 
-mod copy;
-mod holders;
-mod led;
-mod words;
+mod led_groups;
+mod local_catalogue;
+mod remote_catalogue;
+mod route_updates;
 
-pub use led::LedGroups;
+pub use led_groups::LedGroups;
 
 use crate::members::{CallError, Reply};
 use crate::nodes::Nodes;
-use evenkeel_host::together::{all, unless};
+use evenkeel_host::join::{all, unless};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_metadata::Map;
-use evenkeel_model::{NodeId, Place, Slot};
+use evenkeel_model::{NodeId, ShardAddr, Slot};
 use evenkeel_partition::Partition;
-use evenkeel_wire::message::{AskLed, CompareMaps, Led, MapPart, MapsCompared, NodeAddress, Whereabouts};
+use evenkeel_wire::message::{
+    AskLed, CompareMaps, LedResponse, MapPart, MapsCompared, NodeAddress, PartitionLocation,
+};
+use route_updates::NodeCursor;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
-use words::Heard;
 
 /// The RPC client for the maps and groups of other cores. Each call resolves or fails within a bounded time.
 pub trait Sources {
     /// Requests the differences from a core's map. Fails if `at` is this core.
-    fn compare<'a>(&'a self, at: Place, question: &'a CompareMaps) -> Reply<'a, MapsCompared>;
+    fn compare<'a>(&'a self, at: ShardAddr, question: &'a CompareMaps) -> Reply<'a, MapsCompared>;
 
     /// Polls a node for the groups it leads.
-    fn led(&self, at: Place, question: AskLed) -> Reply<'_, Led>;
+    fn led(&self, at: ShardAddr, question: AskLed) -> Reply<'_, LedResponse>;
 
     /// The catalogue leader's applied slot, from a strong one-row `Range` on partition 0. An implementation that had to
     /// search for the leader passes its address to [`Nodes::hear_of_holder`].
@@ -46,15 +48,15 @@ pub trait Sources {
 
 /// Map updates since startup, excluding catalogue rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct KeeperCounts {
+pub struct MapUpdateCounts {
     /// Membership and leader changes reported by leaders.
     pub words: u64,
     /// Entries repaired by comparison with other maps.
-    pub mended: u64,
+    pub repaired: u64,
 }
 
 /// Owns a map and keeps it current.
-pub struct Keeper<R: Runtime> {
+pub struct MapUpdater<R: Runtime> {
     runtime: R,
     sources: Rc<dyn Sources>,
     nodes: Rc<Nodes>,
@@ -71,17 +73,17 @@ pub struct Keeper<R: Runtime> {
     /// The last response, with its sequence number.
     latest: Mutex<(u64, Result<Slot, CallError>)>,
     /// The catalogue's location, as reported by its leader.
-    catalogue: RefCell<Option<Whereabouts>>,
+    catalogue: RefCell<Option<PartitionLocation>>,
     /// Node addresses from the map's rows.
     addresses: RefCell<Vec<NodeAddress>>,
-    heard: RefCell<HashMap<NodeId, Heard>>,
-    counts: Cell<KeeperCounts>,
+    heard: RefCell<HashMap<NodeId, NodeCursor>>,
+    counts: Cell<MapUpdateCounts>,
 }
 
-impl<R: Runtime> Keeper<R> {
-    /// Starts with an empty map; [`Keeper::run`] fills it.
-    pub fn new(runtime: R, sources: Rc<dyn Sources>, nodes: Rc<Nodes>) -> Keeper<R> {
-        Keeper {
+impl<R: Runtime> MapUpdater<R> {
+    /// Starts with an empty map; [`MapUpdater::run`] fills it.
+    pub fn new(runtime: R, sources: Rc<dyn Sources>, nodes: Rc<Nodes>) -> MapUpdater<R> {
+        MapUpdater {
             runtime,
             sources,
             nodes,
@@ -99,7 +101,7 @@ impl<R: Runtime> Keeper<R> {
         }
     }
 
-    /// Updates the map until [`Keeper::close`]. `copy` returns this core's current replica of partition 0, if any.
+    /// Updates the map until [`MapUpdater::close`]. `copy` returns this core's current replica of partition 0, if any.
     pub async fn run<D: Disk>(&self, copy: impl Fn() -> Option<Rc<Partition<D, R>>>) {
         let work: [Pin<Box<dyn Future<Output = ()> + '_>>; 3] =
             [Box::pin(self.follow(&copy)), Box::pin(self.hear_leaders()), Box::pin(self.compare_words())];
@@ -155,7 +157,7 @@ impl<R: Runtime> Keeper<R> {
 
     /// Serves another updater's comparison within its timeout. A long poll returns on the first difference or after
     /// half the timeout. While this map is incomplete, the slot is 0 and the response must be ignored.
-    pub async fn compare(&self, question: &CompareMaps, patience: Duration) -> MapsCompared {
+    pub async fn compare(&self, question: &CompareMaps, max_wait: Duration) -> MapsCompared {
         let answer = || self.map.borrow().compare(question, self.slot());
         let differing = async {
             loop {
@@ -168,11 +170,11 @@ impl<R: Runtime> Keeper<R> {
                 changed.await;
             }
         };
-        self.runtime.within(patience / 2, differing).await.unwrap_or_else(answer)
+        self.runtime.within(max_wait / 2, differing).await.unwrap_or_else(answer)
     }
 
     /// The update counts since startup.
-    pub fn counts(&self) -> KeeperCounts {
+    pub fn counts(&self) -> MapUpdateCounts {
         self.counts.get()
     }
 

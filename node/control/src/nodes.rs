@@ -1,7 +1,7 @@
 //! This shard's view of node addresses and states, from its configuration, authenticated peers and the catalogue
 //! leader.
 
-use evenkeel_model::{NodeId, NodeLife, Place};
+use evenkeel_model::{NodeId, NodeStatus, ShardAddr};
 use evenkeel_wire::message::{ClusterMap, MapNode, NodeAddress};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -9,13 +9,13 @@ use std::rc::Rc;
 /// The nodes known so far.
 pub struct Nodes {
     known: RefCell<Vec<NodeAddress>>,
-    holders: RefCell<Vec<Place>>,
+    holders: RefCell<Vec<ShardAddr>>,
     map: RefCell<Rc<ClusterMap>>,
 }
 
 impl Nodes {
     /// Starts with the configured nodes and catalogue hosts.
-    pub fn new(known: Vec<NodeAddress>, holders: Vec<Place>) -> Nodes {
+    pub fn new(known: Vec<NodeAddress>, holders: Vec<ShardAddr>) -> Nodes {
         Nodes { known: RefCell::new(known), holders: RefCell::new(holders), map: RefCell::default() }
     }
 
@@ -41,17 +41,17 @@ impl Nodes {
 
     /// Whether a node is known to be permanently gone.
     pub fn is_gone(&self, node: NodeId) -> bool {
-        let gone = |known: &MapNode| known.address.id == node && known.life == NodeLife::Gone;
+        let gone = |known: &MapNode| known.address.id == node && known.life == NodeStatus::Gone;
         self.map.borrow().nodes.iter().any(gone)
     }
 
     /// The shards that host or hosted the catalogue. One of them knows every node.
-    pub fn holders(&self) -> Vec<Place> {
+    pub fn holders(&self) -> Vec<ShardAddr> {
         self.holders.borrow().clone()
     }
 
     /// Records a shard reported to host the catalogue.
-    pub fn hear_of_holder(&self, holder: Place) {
+    pub fn hear_of_holder(&self, holder: ShardAddr) {
         let mut holders = self.holders.borrow_mut();
         if !holders.contains(&holder) {
             holders.push(holder);
@@ -87,7 +87,7 @@ impl Nodes {
     }
 
     /// Host and port of a core, if its node is known and has it. The host may be a name.
-    pub fn address(&self, place: Place) -> Option<(String, u16)> {
+    pub fn address(&self, place: ShardAddr) -> Option<(String, u16)> {
         let known = self.known.borrow();
         let node = known.iter().find(|node| node.id == place.node)?;
         let port = node.port_base.checked_add(place.shard.0).filter(|_| place.shard.0 < node.shards)?;
@@ -109,7 +109,7 @@ mod tests {
     fn the_newest_word_of_where_a_node_is_holds() {
         let nodes = Nodes::new(vec![node(1, 7000)], Vec::new());
         let address = |id, shard| {
-            let place = Place { node: NodeId(id), shard: ShardId(shard) };
+            let place = ShardAddr { node: NodeId(id), shard: ShardId(shard) };
             nodes.address(place).map(|(_, port)| port)
         };
         assert_eq!((address(1, 1), address(1, 2), address(2, 0)), (Some(7001), None, None));
@@ -121,11 +121,11 @@ mod tests {
 
     #[test]
     fn a_map_adds_nodes_and_moves_those_that_it_once_had_elsewhere() {
-        let (first, second) = (Place::default(), Place { node: NodeId(2), shard: ShardId(0) });
+        let (first, second) = (ShardAddr::default(), ShardAddr { node: NodeId(2), shard: ShardId(0) });
         let nodes = Nodes::new(vec![node(1, 9000)], vec![first]);
         let map = |port_base| {
             let known =
-                |id, port_base| MapNode { address: node(id, port_base), store: 1, life: NodeLife::Up };
+                |id, port_base| MapNode { address: node(id, port_base), store: 1, life: NodeStatus::Up };
             let nodes = vec![known(1, port_base), known(2, 8000)];
             ClusterMap { version: port_base.into(), nodes, catalogue: vec![second] }
         };

@@ -12,25 +12,25 @@
 //! A plan is a pure function of its view. Planning converges if only its steps change the cluster. New tables
 //! ([`place`]) and log replicas ([`stand_in()`]) follow the same rules.
 
-mod even;
-mod founding;
-mod leads;
-mod ledger;
+mod accounting;
+mod balance;
+mod initial;
+mod leaders;
+mod load_model;
+mod log_replica;
 mod needs;
 mod repair;
-mod scales;
-mod stand_in;
 #[cfg(test)]
 mod tests;
 mod view;
 
-pub use founding::{place, place_content, shard_count};
-pub(crate) use ledger::is_full;
-pub use stand_in::stand_in;
-pub use view::{GroupView, NodeView, PlacementLimits, Plan, ShardLoad, Step, View, Waiting};
+pub(crate) use accounting::is_full;
+pub use initial::{place, place_content, shard_count};
+pub use log_replica::stand_in;
+pub use view::{BlockedPartitions, GroupView, NodeView, PlacementLimits, Plan, ShardLoad, Step, View};
 
+use accounting::Accounting;
 use evenkeel_model::PartitionId;
-use ledger::Ledger;
 use needs::Reason;
 use std::collections::{BTreeMap, HashMap};
 
@@ -38,13 +38,13 @@ use std::collections::{BTreeMap, HashMap};
 const COPIES: usize = 3;
 
 /// Each group's step in progress.
-type UnderWay<'a> = HashMap<PartitionId, &'a Step>;
+type ActiveSteps<'a> = HashMap<PartitionId, &'a Step>;
 
 /// A plan under construction.
 struct Planner<'a> {
     view: &'a View,
     limits: &'a PlacementLimits,
-    ledger: Ledger<'a>,
+    ledger: Accounting<'a>,
     /// The groups that have a step already, in the order of the view.
     is_taken: Vec<bool>,
     /// The groups that are blocked, in the same order.
@@ -56,12 +56,12 @@ struct Planner<'a> {
 
 /// Plans the next steps.
 pub fn plan(view: &View, limits: &PlacementLimits) -> Plan {
-    let under_way: UnderWay<'_> = view.under_way.iter().map(|step| (step.partition(), step)).collect();
-    let is_taken = |group: &GroupView| group.is_busy || under_way.contains_key(&group.id);
+    let in_flight: ActiveSteps<'_> = view.in_flight.iter().map(|step| (step.partition(), step)).collect();
+    let is_taken = |group: &GroupView| group.is_busy || in_flight.contains_key(&group.id);
     let mut planner = Planner {
         view,
         limits,
-        ledger: Ledger::new(view, limits, &under_way),
+        ledger: Accounting::new(view, limits, &in_flight),
         is_taken: view.groups.iter().map(is_taken).collect(),
         is_stuck: vec![false; view.groups.len()],
         steps: Vec::new(),
@@ -71,7 +71,7 @@ pub fn plan(view: &View, limits: &PlacementLimits) -> Plan {
     planner.relieve();
     planner.even_out();
     planner.spread_leads();
-    let waiting = |(reason, (partitions, example)): (Reason, (u64, PartitionId))| Waiting {
+    let waiting = |(reason, (partitions, example)): (Reason, (u64, PartitionId))| BlockedPartitions {
         reason: reason.words(&planner.ledger.zones),
         partitions,
         example,

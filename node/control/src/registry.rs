@@ -4,16 +4,16 @@ pub(crate) mod lifecycle;
 pub(crate) mod rejoin;
 pub(crate) mod reports;
 
-use crate::catalogue::Reign;
+use crate::catalogue::Term;
 use crate::control::controller;
 use crate::limits::GROUPS_AT_ONCE;
 use crate::placement::{NodeView, ShardLoad};
 use crate::registry::reports::address_of;
 use crate::{ControlError, StepError};
 use evenkeel_host::Runtime;
-use evenkeel_host::together::at_most;
+use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::{NodeRow, PartitionRow};
-use evenkeel_model::{NodeId, NodeLife, PartitionId, Place, ShardId};
+use evenkeel_model::{NodeId, NodeStatus, PartitionId, ShardAddr, ShardId};
 use evenkeel_wire::message::{ArchivedRegisterNode, NodeAddress};
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -30,11 +30,11 @@ impl NodeController<'_> {
         let (store, replaces) = (u128::from(asked.store), asked.replaces.as_ref().map(NodeId::from));
         let turn = self.catalogue.turn().await?;
         let rows = self.catalogue.nodes().await?;
-        if let Some(heir) = rows.iter().find(|heir| heir.replaces == Some(id)) {
-            return Err(ControlError::Replaced { node: id, heir: heir.id });
+        if let Some(successor) = rows.iter().find(|successor| successor.replaces == Some(id)) {
+            return Err(ControlError::Replaced { node: id, successor: successor.id });
         }
         let present = rows.iter().find(|present| present.id == id);
-        if present.is_some_and(|present| present.life == NodeLife::Gone) {
+        if present.is_some_and(|present| present.life == NodeStatus::Gone) {
             return Err(ControlError::Removed(id));
         }
         if present.is_some_and(|present| present.store != store) {
@@ -42,15 +42,15 @@ impl NodeController<'_> {
         }
         let (life, since_ms) = match present {
             Some(present) => (present.life, present.since_ms),
-            None if self.reports.is_heard(id, shards) => (NodeLife::Up, self.control.now_ms()),
-            None => (NodeLife::Joining, self.control.now_ms()),
+            None if self.reports.is_heard(id, shards) => (NodeStatus::Up, self.control.now_ms()),
+            None => (NodeStatus::Joining, self.control.now_ms()),
         };
         let row = NodeRow { id, zone, host, port_base, shards, store, replaces, life, since_ms };
         if present != Some(&row) {
-            self.put_node(turn.reign, row.clone()).await?;
+            self.put_node(turn.term, row.clone()).await?;
             self.control.nodes.learn(address_of(&row));
             if row.replaces.is_some() {
-                self.take_over_in_background(turn.reign, row);
+                self.take_over_in_background(turn.term, row);
             }
         }
         Ok(())
@@ -64,14 +64,14 @@ impl NodeController<'_> {
                 return self.control.repair().node_view(known);
             }
             // No heartbeat has arrived yet, or the configuration lists an unregistered node.
-            let is_replaced = rows.iter().any(|heir| heir.replaces == Some(node.id));
+            let is_replaced = rows.iter().any(|successor| successor.replaces == Some(node.id));
             let row = rows.iter().find(|row| row.id == node.id).filter(|_| !is_replaced);
-            let life = row.map_or(NodeLife::Joining, |row| row.life);
+            let life = row.map_or(NodeStatus::Joining, |row| row.life);
             NodeView {
                 id: node.id,
                 zone: node.zone,
                 shards: vec![ShardLoad::default(); node.shards.into()],
-                life: if is_replaced { NodeLife::Gone } else { life },
+                life: if is_replaced { NodeStatus::Gone } else { life },
                 since_ms: 0,
             }
         };
@@ -79,22 +79,22 @@ impl NodeController<'_> {
     }
 
     /// Swaps a node in for its predecessor in every group.
-    pub(crate) fn take_over_in_background(self, reign: Reign, node: NodeRow) {
+    pub(crate) fn take_over_in_background(self, term: Term, node: NodeRow) {
         let Some(old) = node.replaces else { return };
         let node = Rc::new(node);
-        self.control.in_background(reign, format!("node {} replaces node {old}", node.id), move |control| {
+        self.control.in_background(term, format!("node {} replaces node {old}", node.id), move |control| {
             let node = Rc::clone(&node);
-            async move { control.at_leisure(control.registry().take_over(reign, old, &node)).await }
+            async move { control.at_leisure(control.registry().take_over(term, old, &node)).await }
         });
     }
 
-    async fn take_over(self, reign: Reign, old: NodeId, node: &NodeRow) -> Result<(), StepError> {
+    async fn take_over(self, term: Term, old: NodeId, node: &NodeRow) -> Result<(), StepError> {
         let orphans: HashSet<PartitionId> =
             self.control.cleanup().orphans().await?.iter().map(|row| row.id).collect();
         // Partitions without a table need no new member: the lost disk has taken theirs with it.
         let mut rows = self.catalogue.partitions().await?;
         rows.retain(|row| !orphans.contains(&row.id));
-        let groups = rows.iter().map(|row| self.take_seat(reign, row, old, node));
+        let groups = rows.iter().map(|row| self.take_seat(term, row, old, node));
         let mut waits = Ok(());
         for taken in at_most(GROUPS_AT_ONCE, groups).await {
             match taken {
@@ -110,15 +110,15 @@ impl NodeController<'_> {
     /// Swaps a node in for its predecessor in one group, if that has a member there.
     async fn take_seat(
         self,
-        reign: Reign,
+        term: Term,
         row: &PartitionRow,
         old: NodeId,
         node: &NodeRow,
     ) -> Result<(), StepError> {
-        let lost = row.replicas.iter().copied().find(|seat| seat.place.node == old);
+        let lost = row.replicas.iter().copied().find(|descriptor| descriptor.place.node == old);
         let Some(lost) = lost else { return Ok(()) };
-        self.catalogue.check(reign)?;
-        let to = Place { node: node.id, shard: ShardId(lost.place.shard.0 % node.shards.max(1)) };
-        self.control.groups().replace(reign, row, lost, to).await
+        self.catalogue.check(term)?;
+        let to = ShardAddr { node: node.id, shard: ShardId(lost.place.shard.0 % node.shards.max(1)) };
+        self.control.groups().replace(term, row, lost, to).await
     }
 }

@@ -14,14 +14,14 @@ pub(crate) mod flapping;
 pub(crate) mod survey;
 
 use crate::background::timed;
-use crate::catalogue::Reign;
+use crate::catalogue::Term;
 use crate::control::controller;
-use crate::groups::reconfiguration::{Hold, Order};
+use crate::groups::reconfiguration::{Command, GroupGuard};
 use crate::limits::{HEAL_EVERY, PART_TO_PLAN, STEPS_AT_ONCE};
 use crate::placement::{NodeView, PlacementLimits, Step, View, plan};
 use crate::{ControlError, StepError};
 use evenkeel_host::Runtime;
-use evenkeel_model::{MemberKind, NodeId, NodeLife, Seat};
+use evenkeel_model::{MemberKind, NodeId, NodeStatus, ReplicaDescriptor};
 use evenkeel_partition::Job;
 use evenkeel_paxos::MEMBERS_MAX;
 use evenkeel_wire::message::{GrowGroup, PassLead, ReplaceMember};
@@ -37,14 +37,14 @@ controller! {
 
 impl RepairController<'_> {
     /// Runs the repair loop until the term ends.
-    pub(crate) fn heal_in_background(self, reign: Reign) {
+    pub(crate) fn heal_in_background(self, term: Term) {
         let control = Rc::clone(self.control);
         self.runtime.spawn(async move {
             let _end = control.begin_work();
             let retry = control.retry();
-            while !control.is_closing() && control.catalogue.check(reign).is_ok() {
+            while !control.is_closing() && control.catalogue.check(term).is_ok() {
                 let took =
-                    control.repair().heal(reign).await.map_err(|error| format!("planning repairs: {error}"));
+                    control.repair().heal(term).await.map_err(|error| format!("planning repairs: {error}"));
                 retry.record(&took);
                 let pause = HEAL_EVERY.max(took.unwrap_or_default() * PART_TO_PLAN);
                 if control.catalogue.sleep_while_leading(pause).await {
@@ -55,8 +55,8 @@ impl RepairController<'_> {
     }
 
     /// Plans one round and starts its steps. Returns the CPU time spent planning.
-    async fn heal(self, reign: Reign) -> Result<Duration, ControlError> {
-        self.control.groups().follow_reports(reign).await?;
+    async fn heal(self, term: Term) -> Result<Duration, ControlError> {
+        self.control.groups().follow_reports(term).await?;
         let basis = (self.catalogue.partition().applied(), self.reports.map().version);
         let began_ns = self.runtime.now_ns();
         if self.survey.is_at_rest(basis, began_ns, |id| self.reports.group(id).is_some()) {
@@ -64,7 +64,7 @@ impl RepairController<'_> {
         }
         let planning = async {
             let view = self.view().await?;
-            self.catalogue.check(reign)?;
+            self.catalogue.check(term)?;
             let replace_after_ms = (self.control.replace_after)().as_millis() as u64;
             let plan = plan(&view, &PlacementLimits { replace_after_ms, ..PlacementLimits::default() });
             Ok::<_, ControlError>((view, plan))
@@ -75,13 +75,13 @@ impl RepairController<'_> {
             self.survey.rest(basis, began_ns, &view.groups);
         }
         self.reports.explain(plan.waiting.iter().map(ToString::to_string).collect());
-        let most = STEPS_AT_ONCE.saturating_sub(view.under_way.len());
+        let most = STEPS_AT_ONCE.saturating_sub(view.in_flight.len());
         for step in plan.steps.into_iter().take(most) {
             let Some(hold) = self.control.groups().hold(step.partition(), Some(step)) else { continue };
             let control = Rc::clone(self.control);
             self.runtime.spawn(async move {
                 let _end = control.begin_work();
-                let taken = control.repair().take_step(reign, step, &hold).await;
+                let taken = control.repair().take_step(term, step, &hold).await;
                 // A leadership transfer is optional, and may be rejected while the partition is busy.
                 if !matches!(step, Step::Lead { .. }) {
                     control.shard.health().record(Job::Membership, step.partition(), &taken);
@@ -96,18 +96,20 @@ impl RepairController<'_> {
         Ok(took)
     }
 
-    async fn take_step(self, reign: Reign, step: Step, hold: &Hold) -> Result<(), StepError> {
+    async fn take_step(self, term: Term, step: Step, hold: &GroupGuard) -> Result<(), StepError> {
         let Some(row) = self.catalogue.partition_row(step.partition()).await? else { return Ok(()) };
         let (partition, generation) = (row.id, row.generation);
         let order = match step {
             Step::Replace { lost, to, kind, .. } => {
                 // Let operators distinguish repairs from moves.
-                let is_log = |seat: &Seat| seat.member == lost && seat.kind == MemberKind::Log;
+                let is_log = |descriptor: &ReplicaDescriptor| {
+                    descriptor.member == lost && descriptor.kind == MemberKind::Log
+                };
                 let was = if row.replicas.iter().any(is_log) { "log replica" } else { "storage replica" };
                 tracing::debug!(
                     "partition {partition} gets a new replica on {to}, replacing member {lost} ({was})"
                 );
-                Order::Replace(ReplaceMember { partition, generation, lost, to, kind })
+                Command::Replace(ReplaceMember { partition, generation, lost, to, kind })
             }
             Step::Grow { to, .. } => {
                 tracing::debug!(
@@ -115,59 +117,63 @@ impl RepairController<'_> {
                     to[0],
                     to[1]
                 );
-                Order::Grow(GrowGroup { partition, generation, to })
+                Command::Grow(GrowGroup { partition, generation, to })
             }
-            Step::Lead { member, .. } => Order::Lead(PassLead { partition, generation, to: member }),
+            Step::Lead { member, .. } => Command::Lead(PassLead { partition, generation, to: member }),
         };
-        self.control.groups().carry_out(reign, &row, &order, hold).await
+        self.control.groups().carry_out(term, &row, &order, hold).await
     }
 }
 
 /// Whether no step is in progress and none will become due through time alone. Nodes without replicas are ignored,
 /// because removed nodes stay registered forever.
 fn is_whole(view: &View) -> bool {
-    let is_up = |node: &&NodeView| node.life == NodeLife::Up;
+    let is_up = |node: &&NodeView| node.life == NodeStatus::Up;
     let up: HashSet<NodeId> = view.nodes.iter().filter(is_up).map(|node| node.id).collect();
-    let mut seats = view.groups.iter().flat_map(|group| &group.seats);
-    view.under_way.is_empty()
+    let mut descriptors = view.groups.iter().flat_map(|group| &group.descriptors);
+    view.in_flight.is_empty()
         // A smaller group may have to grow as soon as its leader reports.
-        && view.groups.iter().all(|group| group.leader.is_some() || group.seats.len() == MEMBERS_MAX)
-        && seats.all(|seat| seat.kind == MemberKind::Storage && up.contains(&seat.place.node))
+        && view.groups.iter().all(|group| group.leader.is_some() || group.descriptors.len() == MEMBERS_MAX)
+        && descriptors.all(|descriptor| descriptor.kind == MemberKind::Storage && up.contains(&descriptor.place.node))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::placement::GroupView;
-    use evenkeel_model::{MemberId, Place, ShardId};
+    use evenkeel_model::{MemberId, ShardAddr, ShardId};
 
-    fn node(id: u32, life: NodeLife) -> NodeView {
+    fn node(id: u32, life: NodeStatus) -> NodeView {
         NodeView { id: NodeId(id), zone: "a".to_owned(), shards: Vec::new(), life, since_ms: 0 }
     }
 
-    fn seat(id: u32) -> Seat {
-        let place = Place { node: NodeId(id), shard: ShardId(0) };
-        Seat { member: MemberId(id), kind: MemberKind::Storage, place }
+    fn descriptor(id: u32) -> ReplicaDescriptor {
+        let place = ShardAddr { node: NodeId(id), shard: ShardId(0) };
+        ReplicaDescriptor { member: MemberId(id), kind: MemberKind::Storage, place }
     }
 
     #[test]
     fn a_cluster_is_at_rest_whatever_became_of_nodes_that_hold_nothing() {
-        let group = GroupView { seats: vec![seat(1)], leader: Some(MemberId(1)), ..GroupView::default() };
+        let group =
+            GroupView { descriptors: vec![descriptor(1)], leader: Some(MemberId(1)), ..GroupView::default() };
         let is_whole = |own, other| {
             let nodes = vec![node(1, own), node(2, other)];
             is_whole(&View { nodes, groups: vec![group.clone()], ..View::default() })
         };
-        for life in NodeLife::ALL {
-            assert!(is_whole(NodeLife::Up, life), "{life}");
-            assert_eq!(is_whole(life, NodeLife::Up), life == NodeLife::Up, "{life}");
+        for life in NodeStatus::ALL {
+            assert!(is_whole(NodeStatus::Up, life), "{life}");
+            assert_eq!(is_whole(life, NodeStatus::Up), life == NodeStatus::Up, "{life}");
         }
     }
 
     #[test]
     fn only_a_group_that_may_have_to_grow_is_waited_for() {
         let is_whole = |members| {
-            let groups = vec![GroupView { seats: (1..=members).map(seat).collect(), ..GroupView::default() }];
-            let nodes = (1..=members).map(|id| node(id, NodeLife::Up)).collect();
+            let groups = vec![GroupView {
+                descriptors: (1..=members).map(descriptor).collect(),
+                ..GroupView::default()
+            }];
+            let nodes = (1..=members).map(|id| node(id, NodeStatus::Up)).collect();
             is_whole(&View { nodes, groups, ..View::default() })
         };
         assert_eq!((is_whole(1), is_whole(3)), (false, true));

@@ -16,22 +16,24 @@
 //! Each new catalogue leader resumes from the rows. If the archive cannot supply the data, the table is deleted.
 
 use crate::backups::restore_points::tile;
-use crate::catalogue::Reign;
+use crate::catalogue::Term;
 use crate::control::controller;
 use crate::health::census::copies_wanted;
 use crate::limits::{GROUPS_AT_ONCE, RESTORE_LOOKED_AT_EVERY, RESTORES_FAILED_MAX, RETRY_PAUSE};
 use crate::members::CallError;
 use crate::placement::{NodeView, place_content};
 use crate::registry::reports::KnownNode;
-use crate::tables::features::{Throughputs, malformed, restored_duties};
-use crate::tables::validation::{check_duties, table_name};
+use crate::tables::features::{Throughputs, malformed, restored_features};
+use crate::tables::validation::{check_features, table_name};
 use crate::{ControlError, StepError};
 use evenkeel_host::Runtime;
-use evenkeel_host::together::{all, at_most};
+use evenkeel_host::join::{all, at_most};
 use evenkeel_model::catalogue::{
-    Duties, OriginRow, PartitionRow, TableRow, TableStatus, loaders, origin_key,
+    OriginRow, PartitionRow, TableFeatures, TableRow, TableStatus, loaders, origin_key,
 };
-use evenkeel_model::{NodeId, NodeLife, Part, PartitionId, Place, Seat, Source, TableId, encode_item};
+use evenkeel_model::{
+    NodeId, NodeStatus, Part, PartitionId, ReplicaDescriptor, ShardAddr, Source, TableId, encode_item,
+};
 use evenkeel_wire::message::{ArchivedRestoreTable, BeginWithContent, Restoring};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
@@ -49,7 +51,7 @@ pub(crate) struct Content {
 #[derive(Default)]
 pub(crate) struct Restores {
     /// The progress of each table.
-    under_way: RefCell<BTreeMap<String, Restoring>>,
+    in_flight: RefCell<BTreeMap<String, Restoring>>,
     /// Failed restores with their reasons, oldest first.
     failed: RefCell<VecDeque<(String, String)>>,
     /// Partitions with an initial member missing from a core that has lost records.
@@ -67,7 +69,7 @@ enum Stage {
 }
 
 /// The context of one poll of a table restore.
-struct Look<'a> {
+struct RestorePoll<'a> {
     table: TableRow,
     /// Replicas per partition.
     copies: usize,
@@ -80,12 +82,12 @@ struct Look<'a> {
 impl Restores {
     /// Starts a new term. Other leaders may have made progress meanwhile.
     pub(crate) fn begin(&self) {
-        self.under_way.borrow_mut().clear();
+        self.in_flight.borrow_mut().clear();
         self.forgotten.borrow_mut().clear();
     }
 
     fn fail(&self, table: &str, reason: String) {
-        self.under_way.borrow_mut().remove(table);
+        self.in_flight.borrow_mut().remove(table);
         let mut failed = self.failed.borrow_mut();
         failed.retain(|(other, _)| other != table);
         failed.push_back((table.to_owned(), reason));
@@ -96,7 +98,7 @@ impl Restores {
 
     /// Running and failed restores, for the cluster status.
     pub(crate) fn lines(&self) -> Vec<String> {
-        let under_way = self.under_way.borrow();
+        let in_flight = self.in_flight.borrow();
         let line = |(table, state): (&String, &Restoring)| {
             let Restoring { partitions, loaded, whole, .. } = state;
             let waits = state.waits.first().map_or(String::new(), |waits| format!("; {waits}"));
@@ -108,7 +110,7 @@ impl Restores {
         let failed = self.failed.borrow();
         let not_restored =
             |(table, reason): &(String, String)| format!("table {table} was not restored: {reason}");
-        under_way.iter().map(line).chain(failed.iter().map(not_restored)).collect()
+        in_flight.iter().map(line).chain(failed.iter().map(not_restored)).collect()
     }
 }
 
@@ -142,7 +144,7 @@ fn has_grown(row: &PartitionRow) -> bool {
 
 /// How many zones have a node that is up.
 fn zones_up(nodes: &[KnownNode]) -> usize {
-    let up = nodes.iter().filter(|node| node.life == NodeLife::Up);
+    let up = nodes.iter().filter(|node| node.life == NodeStatus::Up);
     up.map(|node| node.row.zone.as_str()).collect::<BTreeSet<_>>().len()
 }
 
@@ -156,15 +158,15 @@ impl RestoreController<'_> {
     pub(crate) async fn restore_table(
         self,
         asked: &ArchivedRestoreTable,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let began_ns = self.runtime.now_ns();
         let mut table = self.control.tables().asked_table(&asked.table, (&asked.settings).into())?;
         table.settings.restored = Some((&asked.restored).into());
         if !asked.duties.is_empty() {
             table.duties =
-                restored_duties(Duties::decode(&asked.duties).map_err(malformed)?, table.created_ms);
-            check_duties(&table)?;
+                restored_features(TableFeatures::decode(&asked.duties).map_err(malformed)?, table.created_ms);
+            check_features(&table)?;
         }
         let parts: Vec<Part> = asked.parts.iter().map(Part::from).collect();
         if !tile(&parts) {
@@ -172,19 +174,19 @@ impl RestoreController<'_> {
             return Err(ControlError::Invalid(text.to_owned()));
         }
         if !table.duties.is_none() {
-            self.control.tables().until_duties_are_read(patience).await?;
+            self.control.tables().until_features_are_read(max_wait).await?;
         }
-        let content = Content { parts, hosts: self.archivists(patience).await? };
+        let content = Content { parts, hosts: self.archivists(max_wait).await? };
         let waited = Duration::from_nanos(self.runtime.now_ns() - began_ns);
-        let patience = patience.saturating_sub(waited);
-        self.control.tables().make_table(table, &Throughputs::new(), Some(&content), patience).await
+        let max_wait = max_wait.saturating_sub(waited);
+        self.control.tables().make_table(table, &Throughputs::new(), Some(&content), max_wait).await
     }
 
     /// See [`crate::Control::ask_restore`].
     pub(crate) async fn ask_restore(self, table: &str) -> Result<Restoring, ControlError> {
         let name = table_name(table)?;
         let found = self.catalogue.table(&name).await?;
-        self.catalogue.reign()?;
+        self.catalogue.term()?;
         let Some(row) = found else {
             let failed = self.restores.failed.borrow();
             let reason = failed.iter().find(|(failed, _)| *failed == name).map(|(_, reason)| reason.clone());
@@ -194,7 +196,7 @@ impl RestoreController<'_> {
                 ..Restoring::default()
             });
         };
-        let known = self.restores.under_way.borrow().get(&name).cloned();
+        let known = self.restores.in_flight.borrow().get(&name).cloned();
         if let Some(known) = known.filter(|_| row.status == TableStatus::Creating) {
             return Ok(known);
         }
@@ -205,7 +207,7 @@ impl RestoreController<'_> {
 
     /// The nodes that can restore data because all their cores have an archive, plus unreachable ones. Every possible
     /// catalogue leader must have one too: an older release would create such partitions empty.
-    async fn archivists(self, patience: Duration) -> Result<Vec<NodeView>, ControlError> {
+    async fn archivists(self, max_wait: Duration) -> Result<Vec<NodeView>, ControlError> {
         let began_ns = self.runtime.now_ns();
         loop {
             let states = self.control.backups().archive_states().await;
@@ -215,17 +217,17 @@ impl RestoreController<'_> {
             };
             let mut hosts = self.control.registry().nodes_to_place_on().await?;
             hosts.retain(|node| match node.life {
-                NodeLife::Up => keeps(node.id),
-                life => life != NodeLife::Joining,
+                NodeStatus::Up => keeps(node.id),
+                life => life != NodeStatus::Joining,
             });
-            let is_any_up = hosts.iter().any(|node| node.life == NodeLife::Up);
+            let is_any_up = hosts.iter().any(|node| node.life == NodeStatus::Up);
             let mut members = self.catalogue.partition().redirect().members.places;
             members.retain(|member| !self.control.is_away(member.node));
             if is_any_up && members.iter().all(|member| keeps(member.node)) {
                 return Ok(hosts);
             }
-            self.catalogue.reign()?;
-            if self.runtime.now_ns() - began_ns >= patience.as_nanos() as u64 {
+            self.catalogue.term()?;
+            if self.runtime.now_ns() - began_ns >= max_wait.as_nanos() as u64 {
                 let text = "restoring requires all nodes to run this version with the same [archive] section";
                 return Err(ControlError::Unsupported(text.to_owned()));
             }
@@ -236,24 +238,24 @@ impl RestoreController<'_> {
     /// Allocates a fresh id for a restored table and writes its partition rows, like `TableController::lay_out`.
     pub(crate) async fn lay_out_content(
         self,
-        reign: Reign,
+        term: Term,
         table: TableRow,
         content: &Content,
     ) -> Result<(TableRow, Vec<PartitionRow>), ControlError> {
-        let first = self.catalogue.take_ids(reign, content.parts.len() as u64 + 1).await?;
+        let first = self.catalogue.take_ids(term, content.parts.len() as u64 + 1).await?;
         let table = TableRow { id: TableId(first), ..table };
         let ranges = content.parts.iter().map(|part| (part.lower.clone(), part.upper.clone()));
         let partitions = place_content(&content.hosts, table.id, first + 1, ranges);
         let written = partitions.iter().zip(&content.parts).map(|(row, part)| {
             let origin = OriginRow { partition: row.id, source: part.source };
-            self.catalogue.put_with_origin(reign, row, origin, None)
+            self.catalogue.put_with_origin(term, row, origin, None)
         });
         at_most(GROUPS_AT_ONCE, written).await.into_iter().collect::<Result<(), _>>()?;
         Ok((table, partitions))
     }
 
     /// Loads all partitions of a table and waits until their groups are complete. Returns the table's current row.
-    pub(crate) async fn load(self, reign: Reign, table: &TableRow) -> Result<TableRow, StepError> {
+    pub(crate) async fn load(self, term: Term, table: &TableRow) -> Result<TableRow, StepError> {
         let loaded = RefCell::default();
         loop {
             let is_same = |now: &TableRow| now.id == table.id && now.status == TableStatus::Creating;
@@ -263,32 +265,33 @@ impl RestoreController<'_> {
             })?;
             let nodes = self.reports.nodes(self.runtime.now_ns());
             let copies = copies_wanted(&nodes);
-            let look = Look { table: now, copies, lost: self.control.cleanup().given_up(), loaded: &loaded };
-            let mut state = self.load_groups(reign, &look).await?;
+            let look =
+                RestorePoll { table: now, copies, lost: self.control.cleanup().given_up(), loaded: &loaded };
+            let mut state = self.load_groups(term, &look).await?;
             if state.whole < state.loaded && zones_up(&nodes) < copies {
                 // A group adds its second and third members together.
                 state.waits.push(format!("replication requires running nodes in {copies} zones"));
             }
             if state.whole == state.partitions {
-                self.restores.under_way.borrow_mut().remove(&look.table.name);
+                self.restores.in_flight.borrow_mut().remove(&look.table.name);
                 return Ok(look.table);
             }
-            self.restores.under_way.borrow_mut().insert(look.table.name, state);
+            self.restores.in_flight.borrow_mut().insert(look.table.name, state);
             if self.control.is_closing() {
                 return Err(StepError::Waiting("the next catalogue leader resumes the restore".to_owned()));
             }
-            self.catalogue.check(reign)?;
+            self.catalogue.check(term)?;
             self.catalogue.sleep_while_leading(RESTORE_LOOKED_AT_EVERY).await;
         }
     }
 
     /// Advances the restore of each partition of a table and returns the overall progress.
-    async fn load_groups(self, reign: Reign, look: &Look<'_>) -> Result<Restoring, StepError> {
+    async fn load_groups(self, term: Term, look: &RestorePoll<'_>) -> Result<Restoring, StepError> {
         let rows = self.catalogue.partitions_of(&look.table).await?;
         let origins = self.catalogue.origins().await?;
         let origins: BTreeMap<_, _> = origins.iter().map(|row| (row.partition, row.source)).collect();
         let left = rows.iter().filter_map(|row| Some((row, *origins.get(&row.id)?)));
-        let steps = left.map(|(row, source)| self.load_group(reign, look, row, source));
+        let steps = left.map(|(row, source)| self.load_group(term, look, row, source));
         let stages = at_most(GROUPS_AT_ONCE, steps).await;
         let whole = (rows.len() - stages.len()) as u64;
         let mut state =
@@ -302,27 +305,27 @@ impl RestoreController<'_> {
     /// Advances the restore of one partition and returns its stage.
     async fn load_group(
         self,
-        reign: Reign,
-        look: &Look<'_>,
+        term: Term,
+        look: &RestorePoll<'_>,
         row: &PartitionRow,
         source: Source,
     ) -> Result<Stage, StepError> {
         let is_alone = row.founders.len() == 1;
         if !is_alone && self.control.groups().leader_of(row).await.is_ok() {
-            self.begin_without_third(reign, &look.table, row.id).await?;
+            self.begin_without_third(term, &look.table, row.id).await?;
             return Ok(Stage::Whole);
         }
         let is_forgotten = self.restores.forgotten.borrow().contains(&row.id);
-        let is_lost = |founder: &&Seat| is_forgotten || look.lost.contains(&founder.place.node);
+        let is_lost = |founder: &&ReplicaDescriptor| is_forgotten || look.lost.contains(&founder.place.node);
         if let Some(lost) = loaders(&row.founders).iter().find(is_lost).filter(|_| !has_grown(row)) {
-            self.begin_elsewhere(reign, &look.table, row, source).await?;
+            self.begin_elsewhere(term, &look.table, row, source).await?;
             let node = lost.place.node;
             return Ok(Stage::Begins(format!(
                 "restarting the restore of partitions that were on node {node}"
             )));
         }
         if !self.has_content(row, look) {
-            let orders = loaders(&row.founders).iter().map(|one| self.take_in(reign, row, one.place, source));
+            let orders = loaders(&row.founders).iter().map(|one| self.take_in(term, row, one.place, source));
             let said = all(orders).await.into_iter().collect::<Result<Vec<_>, _>>()?;
             if let Some(says) = said.into_iter().flatten().next() {
                 return Ok(Stage::Begins(says));
@@ -335,28 +338,28 @@ impl RestoreController<'_> {
         if row.replicas.len() < look.copies {
             return Ok(Stage::Loaded);
         }
-        self.catalogue.delete(reign, origin_key(row.id)).await?;
+        self.catalogue.delete(term, origin_key(row.id)).await?;
         Ok(Stage::Whole)
     }
 
     /// Requests that an initial member load its data. Returns its status message until it has finished.
     async fn take_in(
         self,
-        reign: Reign,
+        term: Term,
         row: &PartitionRow,
-        at: Place,
+        at: ShardAddr,
         source: Source,
     ) -> Result<Option<String>, StepError> {
         let stored = encode_item(&row.to_attributes());
         let store = self.catalogue.node(at.node).await?.map(|known| known.store);
         let store = store.ok_or(StepError::Unregistered(at.node))?;
         // Only the catalogue leader can perform this read. A later term may have dropped the partition.
-        self.catalogue.check(reign)?;
+        self.catalogue.check(term)?;
         let order = BeginWithContent { partition: row.id, store, row: &stored, source };
         let _one = self.control.groups().permit().await;
         match self.control.members.begin_with_content(at, &order).await {
             Ok(()) => Ok(None),
-            Err(CallError::UnderWay { message, .. }) => Ok(Some(message)),
+            Err(CallError::InProgress { message, .. }) => Ok(Some(message)),
             // The shard has already waited for data that might be only temporarily missing.
             Err(CallError::Refused { message, .. }) => Err(StepError::NoContent(message)),
             Err(error) => Ok(Some(error.to_string())),
@@ -370,7 +373,7 @@ impl RestoreController<'_> {
     /// a majority with the shorter one and lose the rest. Once there is a leader, both have everything.
     async fn begin_without_third(
         self,
-        reign: Reign,
+        term: Term,
         table: &TableRow,
         id: PartitionId,
     ) -> Result<(), StepError> {
@@ -378,16 +381,16 @@ impl RestoreController<'_> {
         let Some(mut row) = self.catalogue.partition_row(id).await? else { return Ok(()) };
         let third = row.founders.iter().skip(loaders(&row.founders).len());
         // It may have been replaced.
-        let left = third.filter(|seat| row.replicas.contains(seat));
-        row.unmade = left.map(|seat| seat.member).collect();
-        self.catalogue.put_begun(reign, &row).await?;
-        self.control.groups().complete_in_background(reign);
+        let left = third.filter(|descriptor| row.replicas.contains(descriptor));
+        row.unmade = left.map(|descriptor| descriptor.member).collect();
+        self.catalogue.put_begun(term, &row).await?;
+        self.control.groups().complete_in_background(term);
         Ok(())
     }
 
     /// Whether the initial members that load a partition's data exist. They must not be created twice: the group may
     /// have changed since its row was written.
-    fn has_content(self, row: &PartitionRow, look: &Look<'_>) -> bool {
+    fn has_content(self, row: &PartitionRow, look: &RestorePoll<'_>) -> bool {
         let is_led = || self.reports.group(row.id).is_some_and(|known| known.generation == row.generation);
         has_grown(row) || look.loaded.borrow().contains(&row.id) || is_led()
     }
@@ -409,16 +412,16 @@ impl RestoreController<'_> {
     /// replica. Surviving replicas are dropped like those of deleted tables.
     async fn begin_elsewhere(
         self,
-        reign: Reign,
+        term: Term,
         table: &TableRow,
         lost: &PartitionRow,
         source: Source,
     ) -> Result<(), StepError> {
         let hosts = self.archivists(Duration::ZERO).await?;
         let turn = self.catalogue.turn_of(&table.name).await?;
-        self.catalogue.check(reign)?;
+        self.catalogue.check(term)?;
         // One for the partition, and one that no table will ever have.
-        let first = self.catalogue.take_ids(reign, 2).await?;
+        let first = self.catalogue.take_ids(term, 2).await?;
         let (former, range) = (lost.id, (lost.lower.clone(), lost.upper.clone()));
         // Each id selects a different core.
         let row =
@@ -428,17 +431,17 @@ impl RestoreController<'_> {
         // Its partition ids are no longer consecutive.
         let table = TableRow { is_split: true, ..table.clone() };
         let origin = OriginRow { partition: row.id, source };
-        self.catalogue.put_with_origin(reign, &row, origin, Some((&table, lost))).await?;
+        self.catalogue.put_with_origin(term, &row, origin, Some((&table, lost))).await?;
         drop(turn);
         self.restores.forgotten.borrow_mut().remove(&former);
-        self.control.cleanup().sweep_in_background(reign);
+        self.control.cleanup().sweep_in_background(term);
         Ok(())
     }
 
     /// Deletes a table whose restore failed because the archive lacks the data.
     pub(crate) async fn give_up_restore(
         self,
-        reign: Reign,
+        term: Term,
         table: &TableRow,
         reason: String,
     ) -> Result<(), ControlError> {
@@ -447,22 +450,22 @@ impl RestoreController<'_> {
         let Some(now) = self.catalogue.table(&table.name).await?.filter(is_same) else { return Ok(()) };
         tracing::error!("restore of table {} failed: {reason}", now.name);
         self.restores.fail(&now.name, reason);
-        let now = self.control.tables().give_up(reign, now).await?;
+        let now = self.control.tables().give_up(term, now).await?;
         drop(turn);
-        self.control.tables().finish_in_background(reign, now, Vec::new());
-        self.forget_origins_in_background(reign);
+        self.control.tables().finish_in_background(term, now, Vec::new());
+        self.forget_origins_in_background(term);
         Ok(())
     }
 
     /// Deletes the origin rows of tables that are no longer being created.
-    pub(crate) fn forget_origins_in_background(self, reign: Reign) {
+    pub(crate) fn forget_origins_in_background(self, term: Term) {
         let what = "deleting records of finished restores".to_owned();
-        self.control.in_background(reign, what, move |control| async move {
-            control.restores().forget_origins(reign).await
+        self.control.in_background(term, what, move |control| async move {
+            control.restores().forget_origins(term).await
         });
     }
 
-    async fn forget_origins(self, reign: Reign) -> Result<(), StepError> {
+    async fn forget_origins(self, term: Term) -> Result<(), StepError> {
         let needless = {
             // A table being created has partition rows before its own row.
             let _turn = self.catalogue.turn().await?;
@@ -479,8 +482,7 @@ impl RestoreController<'_> {
             origins.retain(|origin| !begins.contains(&origin.partition));
             origins
         };
-        let deleted =
-            needless.iter().map(|origin| self.catalogue.delete(reign, origin_key(origin.partition)));
+        let deleted = needless.iter().map(|origin| self.catalogue.delete(term, origin_key(origin.partition)));
         all(deleted).await.into_iter().collect::<Result<(), _>>()?;
         Ok(())
     }
@@ -512,7 +514,7 @@ mod tests {
     #[test]
     fn the_newest_failures_are_remembered_once_for_each_table() {
         let restores = Restores::default();
-        restores.under_way.borrow_mut().insert("t0".to_owned(), Restoring::default());
+        restores.in_flight.borrow_mut().insert("t0".to_owned(), Restoring::default());
         for number in [0, 0].into_iter().chain(1..=RESTORES_FAILED_MAX) {
             restores.fail(&format!("t{number}"), format!("reason {number}"));
         }

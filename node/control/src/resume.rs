@@ -2,10 +2,10 @@
 
 use crate::limits::RETRY_PAUSE;
 use crate::registry::reports::address_of;
-use crate::tables::indexes::has_index_under_way;
+use crate::tables::indexes::has_index_in_flight;
 use crate::{Control, ControlError};
 use evenkeel_host::Runtime;
-use evenkeel_model::catalogue::duties::Role;
+use evenkeel_model::catalogue::features::Role;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
 use evenkeel_model::{Generation, TableId};
 use std::collections::HashSet;
@@ -15,23 +15,23 @@ impl Control {
     /// Resumes work left unfinished by previous leaders or runs.
     async fn resume(self: &Rc<Self>) -> Result<(), ControlError> {
         let turn = self.catalogue.turn().await?;
-        let reign = turn.reign;
+        let term = turn.term;
         let tables = self.catalogue.tables().await?;
         let partitions = self.catalogue.partitions().await?;
         let own = self.catalogue.partition().row();
         if !partitions.iter().any(|partition| partition.id == own.id) {
-            self.catalogue.put_partition(reign, own).await?;
+            self.catalogue.put_partition(term, own).await?;
         }
         let nodes = self.catalogue.nodes().await?;
         self.restores.begin();
         self.survey.begin(self.now_ms());
         if self.backups().need_archive().await.is_ok() {
-            self.backups().resume_recoveries(reign, &tables).await?;
+            self.backups().resume_recoveries(term, &tables).await?;
         }
         let begins_with_content = |row: &PartitionRow| row.generation == Generation::WITH_CONTENT;
         let has_origins = partitions.iter().any(begins_with_content);
         // Do this before accepting heartbeats, which may list child partitions without rows.
-        self.splits().resume_splits(reign, &tables, &partitions);
+        self.splits().resume_splits(term, &tables, &partitions);
         let indexes = tables.iter().flat_map(|table| &table.duties.global);
         let indexes: HashSet<TableId> = indexes.map(|index| index.table).collect();
         // A table's task also handles its indexes.
@@ -39,30 +39,30 @@ impl Control {
             if table.duties.role == Role::Index && table.status != TableStatus::Deleting {
                 // A release without index support has deleted its base table.
                 table.status = TableStatus::Deleting;
-                self.catalogue.put_table(reign, &table).await?;
+                self.catalogue.put_table(term, &table).await?;
             }
             if table.status != TableStatus::Active {
                 let own = partitions.iter().filter(|partition| partition.table == table.id);
                 let own = own.cloned().collect();
-                self.tables().finish_in_background(reign, table, own);
-            } else if has_index_under_way(&table) {
-                self.indexes().see_to_indexes_in_background(reign, &table);
+                self.tables().finish_in_background(term, table, own);
+            } else if has_index_in_flight(&table) {
+                self.indexes().see_to_indexes_in_background(term, &table);
             }
         }
-        self.registry().begin_reports(reign, nodes.clone());
+        self.registry().begin_reports(term, nodes.clone());
         for node in nodes {
             self.nodes.hear_of(address_of(&node));
             if node.replaces.is_some() {
-                self.registry().take_over_in_background(reign, node);
+                self.registry().take_over_in_background(term, node);
             }
         }
-        self.groups().complete_in_background(reign);
-        self.cleanup().sweep_in_background(reign);
-        self.repair().heal_in_background(reign);
+        self.groups().complete_in_background(term);
+        self.cleanup().sweep_in_background(term);
+        self.repair().heal_in_background(term);
         if has_origins {
-            self.restores().forget_origins_in_background(reign);
+            self.restores().forget_origins_in_background(term);
         }
-        self.tables().tell_all_settings_in_background(reign);
+        self.tables().tell_all_settings_in_background(term);
         Ok(())
     }
 
@@ -74,7 +74,7 @@ impl Control {
             if let Err(error) = self.resume().await {
                 retry.failed(format_args!("starting the control plane: {error}"));
                 self.runtime.sleep(RETRY_PAUSE).await;
-                if self.catalogue.reign().is_ok() {
+                if self.catalogue.term().is_ok() {
                     continue;
                 }
             }

@@ -13,33 +13,33 @@
 pub(crate) mod requests;
 
 use crate::DropGuard;
-use crate::catalogue::Reign;
+use crate::catalogue::Term;
+use crate::commands;
 use crate::control::controller;
-use crate::groups::reconfiguration::{Hold, Order, waiting};
+use crate::groups::reconfiguration::{Command, GroupGuard, waiting};
 use crate::limits::{ORDER_AGAIN_AFTER, ORDER_AGAIN_AFTER_MAX, SPLIT_WAITS_AFTER};
 use crate::members::CallError;
-use crate::orders;
 use crate::{ControlError, StepError};
 use evenkeel_host::Runtime;
-use evenkeel_host::together::all;
-use evenkeel_model::aside::split_key;
+use evenkeel_host::join::all;
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableRow, TableStatus};
-use evenkeel_model::{NodeLife, PartitionId, Seat};
+use evenkeel_model::system_rows::split_key;
+use evenkeel_model::{NodeStatus, PartitionId, ReplicaDescriptor};
 use evenkeel_partition::{CreateError, Job};
-use evenkeel_wire::message::{Parted, PassLead, SplitPartition};
+use evenkeel_wire::message::{PassLead, SplitPartition, SplitResponse};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 /// The splits in progress.
 #[derive(Default)]
 pub(crate) struct Splits {
-    under_way: RefCell<Vec<UnderWay>>,
+    in_flight: RefCell<Vec<ActiveSplit>>,
     /// Whether split requests are being evaluated.
     is_choosing: Cell<bool>,
 }
 
 /// A split in progress.
-struct UnderWay {
+struct ActiveSplit {
     halves: [PartitionId; 2],
     /// Whether it is blocked.
     waits: bool,
@@ -48,29 +48,29 @@ struct UnderWay {
 impl Splits {
     /// The number of splits that are not blocked.
     pub(crate) fn count(&self) -> usize {
-        self.under_way.borrow().iter().filter(|split| !split.waits).count()
+        self.in_flight.borrow().iter().filter(|split| !split.waits).count()
     }
 
     /// Whether a partition may exist although it has no row yet.
     pub(crate) fn is_awaited(&self, id: PartitionId) -> bool {
-        self.under_way.borrow().iter().any(|split| split.halves.contains(&id))
+        self.in_flight.borrow().iter().any(|split| split.halves.contains(&id))
     }
 
     fn begin(&self, halves: [PartitionId; 2]) {
-        self.under_way.borrow_mut().push(UnderWay { halves, waits: false });
+        self.in_flight.borrow_mut().push(ActiveSplit { halves, waits: false });
     }
 
     fn wait(&self, halves: [PartitionId; 2]) {
-        let mut under_way = self.under_way.borrow_mut();
-        under_way.iter_mut().filter(|split| split.halves == halves).for_each(|split| split.waits = true);
+        let mut in_flight = self.in_flight.borrow_mut();
+        in_flight.iter_mut().filter(|split| split.halves == halves).for_each(|split| split.waits = true);
     }
 
     /// Removes one registration of a split. There can be several if this member regained leadership before noticing its
     /// loss.
     fn end(&self, halves: [PartitionId; 2]) {
-        let mut under_way = self.under_way.borrow_mut();
-        let at = under_way.iter().position(|split| split.halves == halves);
-        under_way.swap_remove(at.expect("it has started"));
+        let mut in_flight = self.in_flight.borrow_mut();
+        let at = in_flight.iter().position(|split| split.halves == halves);
+        in_flight.swap_remove(at.expect("it has started"));
     }
 }
 
@@ -81,13 +81,13 @@ controller! {
 
 impl SplitController<'_> {
     /// Resumes all planned splits.
-    pub(crate) fn resume_splits(self, reign: Reign, tables: &[TableRow], partitions: &[PartitionRow]) {
+    pub(crate) fn resume_splits(self, term: Term, tables: &[TableRow], partitions: &[PartitionRow]) {
         for row in partitions {
             let Some(split) = &row.split else { continue };
             // Deleting a table also drops the children.
             let is_open = |table: &&TableRow| table.id == row.table && table.status == TableStatus::Active;
             if let Some(table) = tables.iter().find(is_open) {
-                self.split_in_background(reign, &table.name, row.id, split, None);
+                self.split_in_background(term, &table.name, row.id, split, None);
             }
         }
     }
@@ -95,33 +95,33 @@ impl SplitController<'_> {
     /// Starts a planned split. The caller may already hold the group lock.
     fn split_in_background(
         self,
-        reign: Reign,
+        term: Term,
         table: &str,
         id: PartitionId,
         split: &PlannedSplit,
-        hold: Option<Hold>,
+        hold: Option<GroupGuard>,
     ) {
         let (control, table, halves) = (Rc::clone(self.control), table.to_owned(), [split.left, split.right]);
         self.splits.begin(halves);
         self.runtime.spawn(async move {
             let _end = (control.begin_work(), DropGuard(|| control.splits.end(halves)));
-            control.splits().see_through(reign, &table, id, halves, hold).await;
+            control.splits().see_through(term, &table, id, halves, hold).await;
         });
     }
 
     /// Retries a planned split until it completes, or a new catalogue leader takes it over.
     async fn see_through(
         self,
-        reign: Reign,
+        term: Term,
         table: &str,
         id: PartitionId,
         halves: [PartitionId; 2],
-        mut hold: Option<Hold>,
+        mut hold: Option<GroupGuard>,
     ) {
         let (mut failures, mut pause) = (0, ORDER_AGAIN_AFTER);
         let retry = self.control.shard.health().retry(Job::Split, id);
-        while let Err(error) = self.try_split(reign, table, id, hold.take()).await {
-            if self.control.is_closing() || self.catalogue.check(reign).is_err() {
+        while let Err(error) = self.try_split(term, table, id, hold.take()).await {
+            if self.control.is_closing() || self.catalogue.check(term).is_err() {
                 return;
             }
             retry.failed(&error);
@@ -138,10 +138,10 @@ impl SplitController<'_> {
     /// Sends the split command once. If the children exist, writes their rows.
     async fn try_split(
         self,
-        reign: Reign,
+        term: Term,
         table: &str,
         id: PartitionId,
-        hold: Option<Hold>,
+        hold: Option<GroupGuard>,
     ) -> Result<(), StepError> {
         let Some((row, split)) = self.still_to_be_split(table, id).await? else { return Ok(()) };
         // Block membership changes meanwhile.
@@ -149,14 +149,14 @@ impl SplitController<'_> {
         let _hold = hold.ok_or_else(|| waiting(&row, "its membership is changing"))?;
         let halves = self.order_split(&row, &split).await?;
         let turn = self.catalogue.turn_of(table).await?;
-        self.catalogue.check(reign)?;
+        self.catalogue.check(term)?;
         if self.still_to_be_split(table, id).await?.is_none() {
             return Ok(());
         }
-        self.catalogue.part(reign, id, &halves).await?;
+        self.catalogue.part(term, id, &halves).await?;
         drop(turn);
         tracing::info!("partition {id} is split into {} and {}", split.left, split.right);
-        self.settle_halves_in_background(reign, halves);
+        self.settle_children_in_background(term, halves);
         Ok(())
     }
 
@@ -196,11 +196,11 @@ impl SplitController<'_> {
                 self.control.members.split_partition(at, &order).await
             };
             match parted {
-                Ok(Parted { rows: [one, other] }) => {
+                Ok(SplitResponse { rows: [one, other] }) => {
                     return Ok([read_half(row, left, &one)?, read_half(row, right, &other)?]);
                 }
                 // The leader has received the command.
-                Err(error @ CallError::UnderWay { .. }) => return Err(error.into()),
+                Err(error @ CallError::InProgress { .. }) => return Err(error.into()),
                 Err(error) => last = error.into(),
             }
         }
@@ -208,15 +208,15 @@ impl SplitController<'_> {
     }
 
     /// Ensures that each core has its replicas of both children, then separates their leaders.
-    fn settle_halves_in_background(self, reign: Reign, halves: [PartitionRow; 2]) {
+    fn settle_children_in_background(self, term: Term, halves: [PartitionRow; 2]) {
         let control = Rc::clone(self.control);
         self.runtime.spawn(async move {
             let _end = control.begin_work();
-            let completed = all(halves.iter().map(|half| control.groups().complete_group(reign, half))).await;
+            let completed = all(halves.iter().map(|half| control.groups().complete_group(term, half))).await;
             if completed.iter().any(Result::is_err) {
-                control.groups().complete_in_background(reign);
+                control.groups().complete_in_background(term);
             }
-            if let Err(error) = control.splits().lead_elsewhere(reign, &halves[1]).await {
+            if let Err(error) = control.splits().lead_elsewhere(term, &halves[1]).await {
                 // Placement eventually balances leaders.
                 tracing::debug!(%error, "both child partitions are led by the same core");
             }
@@ -225,29 +225,29 @@ impl SplitController<'_> {
 
     /// Transfers a new child's leadership to the member on the least loaded core. Until then both children are led
     /// where the parent was.
-    async fn lead_elsewhere(self, reign: Reign, half: &PartitionRow) -> Result<(), StepError> {
+    async fn lead_elsewhere(self, term: Term, half: &PartitionRow) -> Result<(), StepError> {
         let now_ns = self.runtime.now_ns();
-        let traffic = |seat: &Seat| {
-            let node = self.reports.node(seat.place.node, now_ns)?;
-            let shard = node.shards.get(usize::from(seat.place.shard.0))?;
-            (node.life == NodeLife::Up).then_some(shard.traffic)
+        let traffic = |descriptor: &ReplicaDescriptor| {
+            let node = self.reports.node(descriptor.place.node, now_ns)?;
+            let shard = node.shards.get(usize::from(descriptor.place.shard.0))?;
+            (node.life == NodeStatus::Up).then_some(shard.traffic)
         };
         let Some((first, others)) = half.replicas.split_first() else { return Ok(()) };
-        let heirs = others.iter().filter_map(|seat| Some((traffic(seat)?, seat.member)));
-        let Some((least, to)) = heirs.min() else { return Ok(()) };
+        let children = others.iter().filter_map(|descriptor| Some((traffic(descriptor)?, descriptor.member)));
+        let Some((least, to)) = children.min() else { return Ok(()) };
         if traffic(first).is_some_and(|own| own < least) {
             return Ok(());
         }
         let hold = self.control.groups().hold(half.id, None);
         let hold = hold.ok_or_else(|| waiting(half, "its membership is changing"))?;
-        let order = Order::Lead(PassLead { partition: half.id, generation: half.generation, to });
-        self.control.groups().carry_out(reign, half, &order, &hold).await
+        let order = Command::Lead(PassLead { partition: half.id, generation: half.generation, to });
+        self.control.groups().carry_out(term, half, &order, &hold).await
     }
 }
 
 /// Decodes a child's row as returned by its group.
 fn read_half(whole: &PartitionRow, id: PartitionId, stored: &[u8]) -> Result<PartitionRow, StepError> {
-    let row = orders::partition_row(id, stored)?;
+    let row = commands::partition_row(id, stored)?;
     if row.id == id && row.parent == Some(whole.id) {
         return Ok(row);
     }

@@ -11,19 +11,19 @@ pub(crate) mod ledger;
 pub(crate) mod settings;
 pub(crate) mod validation;
 
-use crate::catalogue::Reign;
+use crate::catalogue::Term;
 use crate::control::controller;
 use crate::restores::Content;
 use crate::tables::features::Throughputs;
-use crate::tables::indexes::has_index_under_way;
+use crate::tables::indexes::has_index_in_flight;
 use crate::tables::validation::{check_tags, read_schema, table_name, throughput};
-use crate::{Control, ControlError, Finished, StepError};
+use crate::{Completion, Control, ControlError, StepError};
 use evenkeel_host::Runtime;
-use evenkeel_host::together::all;
-use evenkeel_model::catalogue::duties::{IndexStatus, index_table};
+use evenkeel_host::join::all;
+use evenkeel_model::catalogue::features::{IndexStatus, index_table};
 use evenkeel_model::catalogue::{
-    Duties, FIRST_VERSION, PartitionRow, SettingsChange, TableRow, TableSettings, TableStatus, Throughput,
-    ToldRow,
+    FIRST_VERSION, PartitionRow, SettingsAckRow, SettingsChange, TableFeatures, TableRow, TableSettings,
+    TableStatus, Throughput,
 };
 use evenkeel_model::{Generation, KeySchema, TableId, encode_item};
 use evenkeel_wire::message::{ArchivedCreateTable, ArchivedUpdateFullTable, ArchivedUpdateTable};
@@ -44,10 +44,10 @@ impl TableController<'_> {
         self,
         asked: &ArchivedCreateTable,
         settings: SettingsChange,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let table = self.asked_table(asked, settings)?;
-        self.make_table(table, &Throughputs::new(), None, patience).await
+        self.make_table(table, &Throughputs::new(), None, max_wait).await
     }
 
     /// The row of a requested table, without an id yet.
@@ -72,11 +72,11 @@ impl TableController<'_> {
         mut table: TableRow,
         throughputs: &Throughputs,
         content: Option<&Content>,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let began_ns = self.runtime.now_ns();
         let turn = self.catalogue.turn_of(&table.name).await?;
-        let reign = turn.reign;
+        let term = turn.term;
         match self.catalogue.table(&table.name).await? {
             None => {}
             Some(TableRow { status: TableStatus::Active, .. }) => {
@@ -85,27 +85,27 @@ impl TableController<'_> {
             Some(row) => return Err(ControlError::InUse { name: row.name, status: row.status }),
         }
         let writes = async {
-            let mut rows = self.control.indexes().lay_out_indexes(reign, &mut table, throughputs).await?;
+            let mut rows = self.control.indexes().lay_out_indexes(term, &mut table, throughputs).await?;
             let (table, partitions) = match content {
-                Some(content) => self.control.restores().lay_out_content(reign, table, content).await?,
-                None => self.lay_out(reign, table).await?,
+                Some(content) => self.control.restores().lay_out_content(term, table, content).await?,
+                None => self.lay_out(term, table).await?,
             };
             rows.push(table.clone());
-            self.catalogue.put_tables(reign, &rows).await?;
+            self.catalogue.put_tables(term, &rows).await?;
             Ok((table, partitions))
         };
-        let (table, partitions) = self.or_sweep(reign, writes).await?;
+        let (table, partitions) = self.or_sweep(term, writes).await?;
         drop(turn);
-        let finished = self.finish_in_background(reign, table.clone(), partitions);
-        let is_made = self.is_finished(finished, began_ns, patience).await;
+        let finished = self.finish_in_background(term, table.clone(), partitions);
+        let is_made = self.is_finished(finished, began_ns, max_wait).await;
         let table = if is_made { opened(table) } else { table };
         Ok(encode_item(&table.to_attributes()))
     }
 
-    /// Whether work in the background ends before `patience` has passed since `began_ns`.
-    async fn is_finished(self, finished: Finished, began_ns: u64, patience: Duration) -> bool {
+    /// Whether work in the background ends before `max_wait` has passed since `began_ns`.
+    async fn is_finished(self, finished: Completion, began_ns: u64, max_wait: Duration) -> bool {
         let waited = Duration::from_nanos(self.runtime.now_ns() - began_ns);
-        let done = self.runtime.within(patience.saturating_sub(waited), finished).await;
+        let done = self.runtime.within(max_wait.saturating_sub(waited), finished).await;
         done.is_some_and(|done| done.is_ok())
     }
 
@@ -126,10 +126,10 @@ impl TableController<'_> {
         asked: &ArchivedUpdateTable,
         settings: SettingsChange,
         full: Option<&ArchivedUpdateFullTable>,
-    ) -> Result<(TableRow, Option<Finished>), ControlError> {
+    ) -> Result<(TableRow, Option<Completion>), ControlError> {
         let name = table_name(&asked.name)?;
         let turn = self.catalogue.turn_of(&name).await?;
-        let reign = turn.reign;
+        let term = turn.term;
         let mut table = self.active_table(name).await?;
         let (before, were, now_ms) = (table.for_partitions(), table.duties.clone(), self.control.now_ms());
         if let Some(billing) = asked.billing.as_ref() {
@@ -144,22 +144,22 @@ impl TableController<'_> {
         }
         table.tags.extend(asked.tags_set());
         check_tags(&table.tags)?;
-        let mut rows = self.change_duties(reign, &mut table, full).await?;
+        let mut rows = self.change_features(term, &mut table, full).await?;
         let is_news = table.count_change(before, &were, now_ms);
         if let Some(stream) = table.duties.stream.as_mut().filter(|stream| stream.since == 0) {
             stream.since = table.version;
         }
         rows.push(table.clone());
-        self.or_sweep(reign, self.catalogue.put_tables(reign, &rows)).await?;
+        self.or_sweep(term, self.catalogue.put_tables(term, &rows)).await?;
         let is_told = |row: &&TableRow| row.id != table.id && row.status == TableStatus::Active;
         for index in rows.iter().filter(is_told) {
-            self.tell_settings_in_background(reign, index);
+            self.tell_settings_in_background(term, index);
         }
         if full.is_some_and(|full| full.index.is_some()) {
-            self.control.indexes().see_to_indexes_in_background(reign, &table);
+            self.control.indexes().see_to_indexes_in_background(term, &table);
             return Ok((table, None));
         }
-        let told = is_news.then(|| self.tell_settings_in_background(reign, &table));
+        let told = is_news.then(|| self.tell_settings_in_background(term, &table));
         Ok((table, told))
     }
 
@@ -173,7 +173,7 @@ impl TableController<'_> {
     }
 
     /// See [`crate::Control::delete_table`].
-    pub(crate) async fn delete_table(self, name: &str, patience: Duration) -> Result<Vec<u8>, ControlError> {
+    pub(crate) async fn delete_table(self, name: &str, max_wait: Duration) -> Result<Vec<u8>, ControlError> {
         let name = table_name(name)?;
         let began_ns = self.runtime.now_ns();
         let turn = self.catalogue.turn_of(&name).await?;
@@ -181,53 +181,53 @@ impl TableController<'_> {
         if table.deletion_protection {
             return Err(ControlError::Protected(table.name));
         }
-        if has_index_under_way(&table) {
-            return Err(ControlError::IndexUnderWay(table.name));
+        if has_index_in_flight(&table) {
+            return Err(ControlError::IndexInProgress(table.name));
         }
-        let table = self.give_up(turn.reign, table).await?;
+        let table = self.give_up(turn.term, table).await?;
         let stored = encode_item(&table.to_attributes());
-        let finished = self.finish_in_background(turn.reign, table, Vec::new());
+        let finished = self.finish_in_background(turn.term, table, Vec::new());
         drop(turn);
-        self.is_finished(finished, began_ns, patience).await;
+        self.is_finished(finished, began_ns, max_wait).await;
         Ok(stored)
     }
 
     /// Marks a table and its indexes for deletion and returns its row. The caller holds the table lock and then starts
     /// the deletion.
-    pub(crate) async fn give_up(self, reign: Reign, table: TableRow) -> Result<TableRow, ControlError> {
+    pub(crate) async fn give_up(self, term: Term, table: TableRow) -> Result<TableRow, ControlError> {
         let table = TableRow { status: TableStatus::Deleting, ..table };
         let mut rows = self.control.indexes().indexes_of(&table).await?;
         rows.iter_mut().for_each(|index| index.status = TableStatus::Deleting);
         rows.push(table.clone());
-        self.catalogue.put_tables(reign, &rows).await?;
+        self.catalogue.put_tables(term, &rows).await?;
         Ok(table)
     }
 
     /// Reconciles the shards with a table's row, then updates the row. The returned receiver signals completion.
     pub(crate) fn finish_in_background(
         self,
-        reign: Reign,
+        term: Term,
         table: TableRow,
         partitions: Vec<PartitionRow>,
-    ) -> Finished {
+    ) -> Completion {
         let (tell, finished) = oneshot::channel();
         let what = format!("table {}, {}", table.name, table.status.name());
         let partitions: Vec<_> = partitions.into_iter().map(Rc::new).collect();
         let work = Rc::new((table, partitions, Cell::new(Some(tell))));
-        self.control.in_background(reign, what, move |control| {
+        self.control.in_background(term, what, move |control| {
             let work = Rc::clone(&work);
             async move {
-                match control.tables().finish(reign, &work.0, &work.1).await {
+                match control.tables().finish(term, &work.0, &work.1).await {
                     Err(StepError::Lost(_)) => {
                         if let Some((table, partitions)) =
-                            control.tables().lay_out_again(reign, &work.0).await?
+                            control.tables().lay_out_again(term, &work.0).await?
                         {
-                            control.tables().finish_in_background(reign, table, partitions);
+                            control.tables().finish_in_background(term, table, partitions);
                         }
                         return Ok(());
                     }
                     Err(StepError::NoContent(reason)) => {
-                        return Ok(control.restores().give_up_restore(reign, &work.0, reason).await?);
+                        return Ok(control.restores().give_up_restore(term, &work.0, reason).await?);
                     }
                     finished => finished?,
                 }
@@ -242,20 +242,20 @@ impl TableController<'_> {
     /// Creates or deletes a table according to its row, after its indexes.
     async fn finish(
         self,
-        reign: Reign,
+        term: Term,
         table: &TableRow,
         partitions: &[Rc<PartitionRow>],
     ) -> Result<(), StepError> {
         let indexes = table.duties.global.iter().map(|index| index_table(&table.name, &index.name));
-        let finished = all(indexes.map(|index| self.control.indexes().finish_index(reign, index))).await;
+        let finished = all(indexes.map(|index| self.control.indexes().finish_index(term, index))).await;
         finished.into_iter().collect::<Result<(), StepError>>()?;
-        self.finish_alone(reign, table, partitions).await
+        self.finish_alone(term, table, partitions).await
     }
 
     /// The same for one table without its indexes.
     async fn finish_alone(
         self,
-        reign: Reign,
+        term: Term,
         table: &TableRow,
         partitions: &[Rc<PartitionRow>],
     ) -> Result<(), StepError> {
@@ -268,47 +268,47 @@ impl TableController<'_> {
                 let (table, incomplete) = if partitions.iter().any(has_content) {
                     // Do not block other tables during the restore.
                     drop(one.take());
-                    loaded = self.control.restores().load(reign, table).await?;
+                    loaded = self.control.restores().load(term, table).await?;
                     (&loaded, Vec::new())
                 } else {
-                    (table, self.control.groups().make_groups(reign, partitions).await?)
+                    (table, self.control.groups().make_groups(term, partitions).await?)
                 };
-                let written = incomplete.iter().map(|row| self.catalogue.put_partition(reign, row));
+                let written = incomplete.iter().map(|row| self.catalogue.put_partition(term, row));
                 all(written).await.into_iter().collect::<Result<(), _>>()?;
                 if table.duties.is_none() {
                     let active = opened(table.clone());
-                    self.catalogue.put_table(reign, &active).await?;
-                    self.tell_settings_in_background(reign, &active);
+                    self.catalogue.put_table(term, &active).await?;
+                    self.tell_settings_in_background(term, &active);
                 }
                 if !incomplete.is_empty() {
-                    self.control.groups().complete_in_background(reign);
+                    self.control.groups().complete_in_background(term);
                 }
                 if !table.duties.is_none() {
                     // Do not block other tables while the groups elect leaders.
                     drop(one.take());
-                    self.open_when_told(reign, table).await?;
+                    self.open_when_told(term, table).await?;
                 }
             }
-            TableStatus::Deleting => self.control.cleanup().remove_table(reign, table).await?,
+            TableStatus::Deleting => self.control.cleanup().remove_table(term, table).await?,
         }
         Ok(())
     }
 
     /// Activates a table once all its partitions have its features, so that no write misses its derived rows.
-    async fn open_when_told(self, reign: Reign, table: &TableRow) -> Result<(), StepError> {
+    async fn open_when_told(self, term: Term, table: &TableRow) -> Result<(), StepError> {
         let (id, name) = (table.id, Rc::<str>::from(table.name.as_str()));
         let what = format!("index, stream and TTL settings of table {name}");
         let open = move |control: Rc<Control>| {
             let name = Rc::clone(&name);
-            async move { control.tables().tell_and_open(reign, id, &name).await }
+            async move { control.tables().tell_and_open(term, id, &name).await }
         };
-        match self.control.until_done(reign, &what, open).await {
+        match self.control.until_done(term, &what, open).await {
             true => Ok(()),
             false => Err(StepError::Waiting(format!("{what}: left to the next catalogue leader"))),
         }
     }
 
-    async fn tell_and_open(self, reign: Reign, id: TableId, name: &str) -> Result<(), StepError> {
+    async fn tell_and_open(self, term: Term, id: TableId, name: &str) -> Result<(), StepError> {
         let is_made = |table: &TableRow| table.id == id && table.status == TableStatus::Creating;
         let Some(table) = self.catalogue.table(name).await?.filter(is_made) else { return Ok(()) };
         let active = opened(table.clone());
@@ -317,10 +317,10 @@ impl TableController<'_> {
         if self.catalogue.table(name).await? != Some(table) {
             return Err(StepError::Waiting(format!("table {name} was modified concurrently")));
         }
-        self.catalogue.put_table(reign, &active).await?;
-        self.catalogue.put_told(reign, ToldRow { table: id, version: active.version }).await?;
-        if has_index_under_way(&active) {
-            self.control.indexes().see_to_indexes_in_background(reign, &active);
+        self.catalogue.put_table(term, &active).await?;
+        self.catalogue.put_told(term, SettingsAckRow { table: id, version: active.version }).await?;
+        if has_index_in_flight(&active) {
+            self.control.indexes().see_to_indexes_in_background(term, &active);
         }
         Ok(())
     }
@@ -346,7 +346,7 @@ pub(super) fn new_table(
         tags: BTreeMap::new(),
         settings: TableSettings::default(),
         is_split: false,
-        duties: Duties::default(),
+        duties: TableFeatures::default(),
     }
 }
 

@@ -5,7 +5,7 @@
 use crate::ControlError;
 use crate::control::controller;
 use evenkeel_model::catalogue::{
-    ACCESS_KEY_ID_BYTES_MAX, ACCESS_KEYS_MAX, AccessKeyRow, Rights, SEALED_SECRET_BYTES_MAX, UserRow,
+    ACCESS_KEY_ID_BYTES_MAX, ACCESS_KEYS_MAX, AccessKeyRow, Permissions, SEALED_SECRET_BYTES_MAX, UserRow,
     is_user_name,
 };
 use evenkeel_wire::message::{ArchivedChangeUser, ArchivedNewAccessKey, ArchivedSetUser, ArchivedUserAction};
@@ -27,21 +27,21 @@ impl UserController<'_> {
                 if present.is_some() {
                     return Err(ControlError::UserExists(name.to_owned()));
                 }
-                self.catalogue.put_user(turn.reign, &UserRow::new(name, access_key(key, now_ms)?)).await
+                self.catalogue.put_user(turn.term, &UserRow::new(name, access_key(key, now_ms)?)).await
             }
             ArchivedUserAction::Rotate(key) => {
                 let mut user = present.ok_or_else(|| ControlError::UserNotFound(name.to_owned()))?;
                 user.keys.insert(0, access_key(key, now_ms)?);
                 user.keys.truncate(ACCESS_KEYS_MAX);
-                self.catalogue.put_user(turn.reign, &user).await
+                self.catalogue.put_user(turn.term, &user).await
             }
             ArchivedUserAction::Replace(key) => {
                 let mut user = present.ok_or_else(|| ControlError::UserNotFound(name.to_owned()))?;
                 user.keys = vec![access_key(key, now_ms)?];
-                self.catalogue.put_user(turn.reign, &user).await
+                self.catalogue.put_user(turn.term, &user).await
             }
             ArchivedUserAction::Delete => match present {
-                Some(_) => self.catalogue.delete_user(turn.reign, name).await,
+                Some(_) => self.catalogue.delete_user(turn.term, name).await,
                 None => Err(ControlError::UserNotFound(name.to_owned())),
             },
         }
@@ -50,7 +50,8 @@ impl UserController<'_> {
     /// See [`crate::Control::set_user`].
     pub(crate) async fn set_user(self, asked: &ArchivedSetUser) -> Result<(), ControlError> {
         let name = user_name(&asked.name)?;
-        let rights = asked.rights.as_ref().map(|words| Rights::parse(words.iter().map(|word| word.as_str())));
+        let rights =
+            asked.rights.as_ref().map(|words| Permissions::parse(words.iter().map(|word| word.as_str())));
         let rights = rights.transpose().map_err(|error| ControlError::Invalid(error.to_string()))?;
         let now_ms = self.control.now_ms();
         let turn = self.catalogue.turn().await?;
@@ -66,7 +67,7 @@ impl UserController<'_> {
         if let Some(pass) = asked.pass.as_ref() {
             user.pass = Some(*pass);
         }
-        self.catalogue.put_user(turn.reign, &user).await
+        self.catalogue.put_user(turn.term, &user).await
     }
 }
 

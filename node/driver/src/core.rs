@@ -5,15 +5,15 @@
 //! system setting prevents startup, the error names it.
 
 use crate::{
+    diagnostics::{self, Restrictions},
     disk::{DiskConfig, OpenError, UringDisk},
-    findings::{self, Guards},
     limits::{EXECUTOR_MEMORY_BYTES, EXECUTOR_RING_ENTRIES, MEMLOCK_BYTES_MIN},
     machine,
     mailbox::Mailbox,
     ring::Ring,
     runtime::GlommioRuntime,
     system::{self, Limits},
-    tasks::{self, Counted},
+    tasks::{self, TrackedFuture},
     timer,
     udp::UdpSocket,
     wake::Alarm,
@@ -61,17 +61,17 @@ pub struct CoreConfig {
 #[derive(Debug, thiserror::Error)]
 pub enum CoreError {
     /// Ring creation failed: io_uring is disabled or blocked, or a limit was reached.
-    #[error("{}", findings::io_uring(Some(source), *guards, *limits))]
+    #[error("{}", diagnostics::io_uring(Some(source), *guards, *limits))]
     Ring {
         /// Settings that may block io_uring.
-        guards: Guards,
+        guards: Restrictions,
         /// The limits of this process.
         limits: Limits,
         /// The OS error.
         source: io::Error,
     },
     /// The limit for locked memory is too low.
-    #[error("{}", findings::locked_memory(*soft_bytes, false, 1))]
+    #[error("{}", diagnostics::locked_memory(*soft_bytes, false, 1))]
     Memlock {
         /// The soft limit.
         soft_bytes: u64,
@@ -226,7 +226,7 @@ where
             let idle = glommio::spawn_local_into(Rc::clone(&ring).idle(), least);
             let idle = idle.expect("its task queue was just made");
             core.spawn(wake_for_others(mailbox, ring));
-            let result = Counted::new(make(core)).await.expect("tasks are ended only below");
+            let result = TrackedFuture::new(make(core)).await.expect("tasks are ended only below");
             tasks::end();
             idle.await;
             result

@@ -5,9 +5,9 @@
 //! unwritten data after a failed fsync.
 
 use crate::{
+    blocking_thread::BlockingThread,
     buffer::{BufferPool, RingBuffer},
-    files, findings,
-    helper::Helper,
+    diagnostics, files,
     limits::{ZERO_SLICE_BYTES, ZERO_SLICES_IN_FLIGHT},
     ring::{Ring, RingFile, WriteMode},
     runtime::GlommioRuntime,
@@ -47,7 +47,7 @@ pub struct DiskConfig {
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The directory could not be created, read or written.
-    #[error("{}", findings::unusable_directory(directory, source))]
+    #[error("{}", diagnostics::unusable_directory(directory, source))]
     Directory {
         /// The directory.
         directory: PathBuf,
@@ -63,7 +63,7 @@ pub enum OpenError {
         process: Option<u32>,
     },
     /// The file system cannot do direct IO.
-    #[error("{}", findings::no_direct_io(directory, source))]
+    #[error("{}", diagnostics::no_direct_io(directory, source))]
     DirectIo {
         /// The directory.
         directory: PathBuf,
@@ -97,7 +97,7 @@ struct Inner {
     pool: Rc<BufferPool>,
     slabs: Rc<Slabs>,
     background: GlommioRuntime,
-    helper: Helper,
+    helper: BlockingThread,
     files: RefCell<HashMap<FileId, Rc<RingFile>>>,
     /// The last file whose creation a caller was blocked on.
     hurried: Cell<Option<FileId>>,
@@ -115,8 +115,8 @@ impl UringDisk {
         config: DiskConfig,
     ) -> Result<UringDisk, OpenError> {
         let owned = directory.to_owned();
-        let helper =
-            Helper::start().map_err(|source| OpenError::Directory { directory: owned.clone(), source })?;
+        let helper = BlockingThread::start()
+            .map_err(|source| OpenError::Directory { directory: owned.clone(), source })?;
         let opened = helper.call(move || {
             let lock = files::open_directory(&owned)?;
             let path = files::wal(&owned).join("self-test.tmp");

@@ -14,9 +14,10 @@
 //! All functions block; none is on the request path.
 
 use crate::{
+    diagnostics,
     disk::OpenError,
     durable::{make_directory, sync_directory},
-    findings, system,
+    system,
 };
 use evenkeel_host::FileId;
 use std::{
@@ -72,7 +73,7 @@ pub fn open_directory(directory: &Path) -> Result<File, OpenError> {
         sync_directory(parent).map_err(failed)?;
     }
     if system::is_memory_backed(directory) {
-        tracing::warn!("{}", findings::data_directory(directory, true));
+        tracing::warn!("{}", diagnostics::data_directory(directory, true));
     }
     Ok(lock)
 }

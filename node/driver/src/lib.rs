@@ -10,18 +10,19 @@
 //!
 //! This crate does not interpret the data it stores or sends.
 
-mod awake;
+mod blocking_thread;
 mod buffer;
+mod busy_poll;
 mod core;
+pub mod diagnostics;
 mod disk;
 mod durable;
 mod files;
-pub mod findings;
-mod helper;
 pub mod limits;
 mod machine;
 mod mailbox;
 mod memory;
+mod probe;
 mod ring;
 mod runtime;
 mod self_test;
@@ -30,7 +31,6 @@ mod slots;
 mod system;
 mod tasks;
 mod timer;
-mod trial;
 mod udp;
 mod wake;
 
@@ -38,14 +38,14 @@ pub use buffer::RingBuffer;
 pub use core::{Core, CoreConfig, CoreError, CoreHandle, Placement, run_core};
 pub use disk::{DiskConfig, OpenError, SyncStrategy, UringDisk};
 pub use durable::{make_directory, write_file};
-pub use machine::{Needs, examine};
+pub use machine::{Requirements, examine};
 pub use memory::memory_bytes;
+pub use probe::try_core;
 pub use quinn_udp::{EcnCodepoint, Transmit};
 pub use runtime::GlommioRuntime;
 pub use self_test::SelfTest;
 pub use system::{Limits, free_bytes, is_memory_backed, kernel_release, processors, raise_limits};
 pub use tasks::is_core_thread;
 pub use timer::Timer;
-pub use trial::try_core;
 pub use udp::{Readiness, ReceiveBatch, Received, UdpSocket};
 pub use wake::Alarm;

@@ -1,9 +1,9 @@
 //! Reads host properties and compares them with a process's requirements.
 //!
-//! The checks themselves are in [`findings`].
+//! The checks themselves are in [`diagnostics`].
 
 use crate::{
-    findings::{self, Finding, Guards},
+    diagnostics::{self, Finding, Restrictions},
     limits::{CORE_FILES, PROCESS_FILES},
     memory::memory_bytes,
     ring::Ring,
@@ -28,7 +28,7 @@ const FILTERED: u64 = 2;
 
 /// A process's resource requirements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Needs {
+pub struct Requirements {
     /// Threads with a ring, a socket and a WAL: a node's shards; 0 for a router.
     pub cores: usize,
     /// Shards that need a CPU each.
@@ -43,11 +43,11 @@ pub struct Needs {
     pub memory_settings: &'static str,
 }
 
-impl Needs {
+impl Requirements {
     /// Requirements of cores with up to `log_files` WAL segments each.
-    pub fn of_cores(cores: usize, log_files: u64) -> Needs {
+    pub fn of_cores(cores: usize, log_files: u64) -> Requirements {
         let files = (log_files + CORE_FILES).saturating_mul(cores as u64).saturating_add(PROCESS_FILES);
-        Needs { cores, files_min: files, files, ..Needs::default() }
+        Requirements { cores, files_min: files, files, ..Requirements::default() }
     }
 }
 
@@ -55,7 +55,7 @@ impl Needs {
 /// current limits, so call [`raise_limits`] first, as a node does.
 ///
 /// [`raise_limits`]: crate::raise_limits
-pub fn examine(needs: &Needs) -> Vec<Finding> {
+pub fn examine(needs: &Requirements) -> Vec<Finding> {
     Machine::read(needs.cores > 0).findings(needs)
 }
 
@@ -65,7 +65,7 @@ struct Machine {
     kernel: String,
     /// The ring creation error, if any.
     ring: Option<io::Error>,
-    guards: Guards,
+    guards: Restrictions,
     limits: Limits,
     may_lock: bool,
     /// Receive and send buffer sizes in bytes.
@@ -105,28 +105,30 @@ impl Machine {
         }
     }
 
-    fn findings(&self, needs: &Needs) -> Vec<Finding> {
+    fn findings(&self, needs: &Requirements) -> Vec<Finding> {
         let mut found = Vec::new();
         if needs.cores > 0 {
-            found.push(findings::kernel(&self.kernel));
-            found.push(findings::io_uring(self.ring.as_ref(), self.guards, self.limits));
-            found.push(findings::locked_memory(self.limits.memlock_bytes, self.may_lock, needs.cores));
-            found.extend(self.socket_buffers.map(|(receive, send)| findings::socket_buffers(receive, send)));
-            found.push(findings::processors(self.processors, self.granted, needs.processors));
+            found.push(diagnostics::kernel(&self.kernel));
+            found.push(diagnostics::io_uring(self.ring.as_ref(), self.guards, self.limits));
+            found.push(diagnostics::locked_memory(self.limits.memlock_bytes, self.may_lock, needs.cores));
+            found.extend(
+                self.socket_buffers.map(|(receive, send)| diagnostics::socket_buffers(receive, send)),
+            );
+            found.push(diagnostics::processors(self.processors, self.granted, needs.processors));
         }
-        found.push(findings::open_files(self.limits.files, needs.files_min, needs.files));
-        let memory = |bytes| findings::memory(bytes, needs.memory_bytes, needs.memory_settings);
+        found.push(diagnostics::open_files(self.limits.files, needs.files_min, needs.files));
+        let memory = |bytes| diagnostics::memory(bytes, needs.memory_bytes, needs.memory_settings);
         found.extend(self.memory_bytes.filter(|_| needs.memory_bytes > 0).map(memory));
         let (source, sources) = (&self.clock_source, &self.clock_sources);
-        found.push(findings::clock_source(source, sources, self.clock_reading_ns));
-        found.push(findings::time_service(self.is_synchronised));
+        found.push(diagnostics::clock_source(source, sources, self.clock_reading_ns));
+        found.push(diagnostics::time_service(self.is_synchronised));
         found
     }
 }
 
 /// Settings that may block io_uring for this process.
-pub fn guards() -> Guards {
-    Guards { disabled: system::io_uring_disabled(), is_filtered: status("Seccomp") == Some(FILTERED) }
+pub fn guards() -> Restrictions {
+    Restrictions { disabled: system::io_uring_disabled(), is_filtered: status("Seccomp") == Some(FILTERED) }
 }
 
 /// A numeric field of the process status.
@@ -155,14 +157,14 @@ fn clock_reading_ns() -> u64 {
 mod tests {
     use super::*;
 
-    fn subjects(needs: &Needs) -> Vec<&'static str> {
+    fn subjects(needs: &Requirements) -> Vec<&'static str> {
         examine(needs).iter().map(|finding| finding.subject).collect()
     }
 
     #[test]
     fn a_router_is_not_told_of_what_only_nodes_need() {
-        let node = subjects(&Needs::of_cores(1, 64));
-        let router = subjects(&Needs::default());
+        let node = subjects(&Requirements::of_cores(1, 64));
+        let router = subjects(&Requirements::default());
         for subject in ["io_uring", "locked memory", "processors"] {
             assert!(node.contains(&subject) && !router.contains(&subject), "{node:?} {router:?}");
         }
@@ -173,7 +175,7 @@ mod tests {
     fn planted_values_are_found() {
         let planted = Machine {
             ring: Some(io::Error::from_raw_os_error(libc::EPERM)),
-            guards: Guards { disabled: Some(2), is_filtered: false },
+            guards: Restrictions { disabled: Some(2), is_filtered: false },
             limits: Limits { memlock_bytes: 64 << 10, files: 64 },
             socket_buffers: Some((212_992, 212_992)),
             processors: 4,
@@ -185,7 +187,7 @@ mod tests {
             kernel: "5.4.0".to_owned(),
             ..Machine::read(true)
         };
-        let needs = Needs { processors: 3, memory_bytes: 2 << 30, ..Needs::of_cores(3, 64) };
+        let needs = Requirements { processors: 3, memory_bytes: 2 << 30, ..Requirements::of_cores(3, 64) };
         let found = planted.findings(&needs);
         assert!(found.iter().all(|finding| finding.fault.is_some()), "{found:?}");
         let fatal: Vec<_> =

@@ -7,17 +7,17 @@
 //! - nothing is retried: the kernel's results are returned as they are;
 //! - in steady state only vectored reads allocate.
 //!
-//! File operations are in `operations.rs`, the idle loop in `waiting.rs`.
+//! File operations are in `operations.rs`, the idle loop in `idle.rs`.
 #![expect(unsafe_code, reason = "io_uring's submission queue takes raw memory")]
 
+mod idle;
 mod operations;
-mod waiting;
 
 pub use operations::{RingFile, WriteMode};
 
 use crate::{
-    awake::Reads,
     buffer::BufferPool,
+    busy_poll::Reads,
     limits::{RING_COMPLETIONS, RING_ENTRIES, RING_FILES_MAX},
     slots::Slots,
 };
@@ -69,9 +69,9 @@ pub struct Ring {
 
 /// Batching guard: submits the queued operations on drop.
 #[derive(Debug)]
-pub struct Held<'a>(&'a Ring);
+pub struct SubmitGuard<'a>(&'a Ring);
 
-impl Drop for Held<'_> {
+impl Drop for SubmitGuard<'_> {
     fn drop(&mut self) {
         self.0.is_held.set(false);
         if !self.0.uring.borrow_mut().submission().is_empty() {
@@ -143,14 +143,14 @@ impl Ring {
 
     /// Batches operations until the guard is dropped. Submitting a batch to the device costs about as much as
     /// submitting one operation.
-    pub fn hold(&self) -> Held<'_> {
+    pub fn hold(&self) -> SubmitGuard<'_> {
         self.is_held.set(true);
-        Held(self)
+        SubmitGuard(self)
     }
 
     /// Submits all queued operations.
     pub fn pass_on(&self) {
-        drop(Held(self));
+        drop(SubmitGuard(self));
     }
 
     /// Submits operations immediately, unless they are [held](Self::hold).

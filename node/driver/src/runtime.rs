@@ -1,6 +1,6 @@
 //! The executor of a core, with the interface that the storage engine uses.
 
-use crate::{system, tasks::Counted, timer};
+use crate::{system, tasks::TrackedFuture, timer};
 use evenkeel_host::Runtime;
 use glommio::TaskQueueHandle;
 use std::{
@@ -30,7 +30,7 @@ impl GlommioRuntime {
 
 impl Runtime for GlommioRuntime {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        let task = glommio::spawn_local_into(Counted::new(task), self.queue);
+        let task = glommio::spawn_local_into(TrackedFuture::new(task), self.queue);
         // The queue is created with the core and never removed.
         drop(task.expect("the core's task queue exists as long as its executor").detach());
     }

@@ -1,6 +1,6 @@
 //! Tracks ready tasks, so that the core knows when it may sleep.
 //!
-//! glommio does not expose whether any task is ready. Each task is therefore wrapped in [`Counted`], whose waker counts
+//! glommio does not expose whether any task is ready. Each task is therefore wrapped in [`TrackedFuture`], whose waker counts
 //! it as ready and then wakes it in glommio. The waker is just a core id and a task id, free to clone and drop on any
 //! thread. One that outlives its task may wake a later task spuriously.
 //!
@@ -107,23 +107,23 @@ fn waker(core: u32, number: u32) -> Waker {
 }
 
 /// Wraps a task's future. Counts as ready until first polled, and resolves to `None` if the core stops first.
-pub struct Counted<F> {
+pub struct TrackedFuture<F> {
     number: u32,
     future: F,
 }
 
-impl<F> Counted<F> {
+impl<F> TrackedFuture<F> {
     /// Counts a new task of the calling core.
     pub fn new(future: F) -> Self {
         let number = with_tasks(|tasks| {
             tasks.ready += 1;
             tasks.slots.insert(Task { waker: None, is_ready: true })
         });
-        Counted { number, future }
+        TrackedFuture { number, future }
     }
 }
 
-impl<F: Future> Future for Counted<F> {
+impl<F: Future> Future for TrackedFuture<F> {
     type Output = Option<F::Output>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -141,7 +141,7 @@ impl<F: Future> Future for Counted<F> {
     }
 }
 
-impl<F> Drop for Counted<F> {
+impl<F> Drop for TrackedFuture<F> {
     fn drop(&mut self) {
         // After a panic the thread may be ending already.
         let task = TASKS.try_with(|tasks| {

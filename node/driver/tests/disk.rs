@@ -151,7 +151,7 @@ fn reads_at_the_same_time_are_all_done() {
 }
 
 #[test]
-fn appends_are_under_way_before_anyone_waits_and_when_nobody_does() {
+fn appends_are_in_flight_before_anyone_waits_and_when_nobody_does() {
     let directory = directory();
     let path = directory.path().to_owned();
     on_a_core(move |core| async move {
@@ -185,7 +185,7 @@ fn appends_are_under_way_before_anyone_waits_and_when_nobody_does() {
 }
 
 #[test]
-fn an_executor_may_end_with_appends_under_way() {
+fn an_executor_may_end_with_appends_in_flight() {
     let directory = directory();
     let path = directory.path().to_owned();
     on_a_core(move |core| async move {

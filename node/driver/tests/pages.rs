@@ -4,7 +4,7 @@
 use evenkeel_driver::{Core, CoreConfig, DiskConfig, Placement, SyncStrategy, run_core};
 use evenkeel_host::BLOCK_BYTES;
 use evenkeel_model::{ClusterId, NodeId, ShardId};
-use evenkeel_storage::space::{Inventory, PageKind, PageReference, Pages, PagesConfig};
+use evenkeel_storage::space::{Manifest, PageKind, PageReference, Pages, PagesConfig};
 use std::{path::PathBuf, time::Instant};
 
 const PAGES: usize = 400;
@@ -25,7 +25,7 @@ fn bytes(number: usize) -> Vec<u8> {
     (0..2 * BLOCK_BYTES).map(|at| (at * 31 + number) as u8).collect()
 }
 
-async fn write_and_flip(core: Core, path: PathBuf) -> Vec<PageReference> {
+async fn write_and_checkpoint(core: Core, path: PathBuf) -> Vec<PageReference> {
     let disk = core.open_disk(&path, DiskConfig { strategy: Some(SyncStrategy::Linked) }).await.unwrap();
     let (pages, opened) = Pages::open(disk, core.runtime(), config()).await.unwrap();
     assert_eq!(opened.sequence, 0);
@@ -38,7 +38,7 @@ async fn write_and_flip(core: Core, path: PathBuf) -> Vec<PageReference> {
     let mut finished = vec![batch.finish().await.unwrap()];
     let written = start.elapsed();
     let start = Instant::now();
-    assert_eq!(pages.flip(&Inventory::default(), &mut finished).await, Ok(1));
+    assert_eq!(pages.commit_checkpoint(&Manifest::default(), &mut finished).await, Ok(1));
     println!(
         "{PAGES} pages written in {written:?}, flip in {:?}: {:?}",
         start.elapsed(),
@@ -53,7 +53,7 @@ async fn read_back(core: Core, path: PathBuf, references: Vec<PageReference>) {
     let disk = core.open_disk(&path, DiskConfig { strategy: Some(SyncStrategy::Linked) }).await.unwrap();
     let (pages, opened) = Pages::open(disk, core.runtime(), config()).await.unwrap();
     assert_eq!((opened.sequence, opened.copies_healed), (1, 0));
-    assert_eq!(pages.used().used_blocks, 2 * PAGES as u64 + pages.inventory_blocks());
+    assert_eq!(pages.used().used_blocks, 2 * PAGES as u64 + pages.manifest_blocks());
     let start = Instant::now();
     for (number, reference) in references.iter().enumerate() {
         let page = pages.read(*reference, PageKind::Leaf).await.unwrap();
@@ -68,12 +68,12 @@ async fn read_back(core: Core, path: PathBuf, references: Vec<PageReference>) {
 }
 
 #[test]
-fn pages_that_a_flip_refers_to_are_read_after_opening_again() {
+fn pages_that_a_checkpoint_refers_to_are_read_after_opening_again() {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = directory.path().join("shard");
     let core = || CoreConfig { name: "test".to_owned(), placement: Placement::Unbound };
     let of_first = path.clone();
-    let written = run_core(core(), move |core| write_and_flip(core, of_first)).unwrap();
+    let written = run_core(core(), move |core| write_and_checkpoint(core, of_first)).unwrap();
     let references = written.join().unwrap();
     run_core(core(), move |core| read_back(core, path, references)).unwrap().join().unwrap();
 }

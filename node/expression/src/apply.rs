@@ -95,7 +95,7 @@ impl UpdateView<'_> {
         let mut attributes = before.to_attributes().into_vec();
         writes.sort_by(|(a, _), (b, _)| a.cmp(b));
         for (path, write) in writes {
-            if carry_out(&mut attributes, &path, write)? == Left::Nothing {
+            if carry_out(&mut attributes, &path, write)? == WrittenValue::Nothing {
                 removed.push(path);
             }
         }
@@ -200,13 +200,13 @@ fn check_delete(found: Option<&AttributeValue>, value: &AttributeValue) -> Resul
 
 /// The value that a write leaves at its path.
 #[derive(PartialEq)]
-enum Left {
+enum WrittenValue {
     Something,
     /// An emptied set, which no longer exists.
     Nothing,
 }
 
-fn carry_out(root: &mut Vec<Attribute>, path: &Path, write: Write) -> Result<Left, UpdateError> {
+fn carry_out(root: &mut Vec<Attribute>, path: &Path, write: Write) -> Result<WrittenValue, UpdateError> {
     let (container, last) = container(root, path).ok_or(UpdateError::Path)?;
     match write {
         Write::Set(value) => put(container, last, value)?,
@@ -220,7 +220,7 @@ fn carry_out(root: &mut Vec<Attribute>, path: &Path, write: Write) -> Result<Lef
             }
         }
     }
-    Ok(Left::Something)
+    Ok(WrittenValue::Something)
 }
 
 /// The map or list that a path ends in, and its last step.
@@ -302,10 +302,10 @@ fn add(found: &mut AttributeValue, value: AttributeValue) -> Result<(), UpdateEr
     Ok(())
 }
 
-fn delete(found: &mut AttributeValue, value: &AttributeValue) -> Result<Left, UpdateError> {
-    fn without<T: Ord>(found: &mut Vec<T>, taken: &[T]) -> Left {
+fn delete(found: &mut AttributeValue, value: &AttributeValue) -> Result<WrittenValue, UpdateError> {
+    fn without<T: Ord>(found: &mut Vec<T>, taken: &[T]) -> WrittenValue {
         found.retain(|member| taken.binary_search(member).is_err());
-        if found.is_empty() { Left::Nothing } else { Left::Something }
+        if found.is_empty() { WrittenValue::Nothing } else { WrittenValue::Something }
     }
     match (found, value) {
         (AttributeValue::Ss(found), AttributeValue::Ss(value)) => Ok(without(found, value)),

@@ -139,48 +139,48 @@ impl Condition {
 }
 
 /// An operand resolved against an item.
-enum Found<'a> {
+enum ResolvedOperand<'a> {
     Value(&'a ArchivedAttributeValue),
     Size(Number),
 }
 
-impl Found<'_> {
-    fn equals(&self, other: &Found<'_>) -> bool {
+impl ResolvedOperand<'_> {
+    fn equals(&self, other: &ResolvedOperand<'_>) -> bool {
         match (self, other) {
-            (Found::Value(a), Found::Value(b)) => value::equal(a, b),
+            (ResolvedOperand::Value(a), ResolvedOperand::Value(b)) => value::equal(a, b),
             _ => self.order(other) == Some(Ordering::Equal),
         }
     }
 
-    fn order(&self, other: &Found<'_>) -> Option<Ordering> {
+    fn order(&self, other: &ResolvedOperand<'_>) -> Option<Ordering> {
         match (self, other) {
-            (Found::Value(a), Found::Value(b)) => value::order(a, b),
+            (ResolvedOperand::Value(a), ResolvedOperand::Value(b)) => value::order(a, b),
             _ => Some(self.number()?.cmp(&other.number()?)),
         }
     }
 
     fn number(&self) -> Option<Number> {
         match self {
-            Found::Size(size) => Some(*size),
-            Found::Value(ArchivedAttributeValue::N(number)) => Some(value::number(number)),
-            Found::Value(_) => None,
+            ResolvedOperand::Size(size) => Some(*size),
+            ResolvedOperand::Value(ArchivedAttributeValue::N(number)) => Some(value::number(number)),
+            ResolvedOperand::Value(_) => None,
         }
     }
 
     fn value(&self) -> Option<&ArchivedAttributeValue> {
         match self {
-            Found::Value(value) => Some(value),
-            Found::Size(_) => None,
+            ResolvedOperand::Value(value) => Some(value),
+            ResolvedOperand::Size(_) => None,
         }
     }
 }
 
 impl ArchivedOperand {
-    fn find<'a>(&'a self, item: Option<&ItemView<'a>>) -> Option<Found<'a>> {
+    fn find<'a>(&'a self, item: Option<&ItemView<'a>>) -> Option<ResolvedOperand<'a>> {
         match self {
-            ArchivedOperand::Path(path) => path.find(item).map(Found::Value),
-            ArchivedOperand::Value(value) => Some(Found::Value(value)),
-            ArchivedOperand::Size(path) => value::size(path.find(item)?).map(Found::Size),
+            ArchivedOperand::Path(path) => path.find(item).map(ResolvedOperand::Value),
+            ArchivedOperand::Value(value) => Some(ResolvedOperand::Value(value)),
+            ArchivedOperand::Size(path) => value::size(path.find(item)?).map(ResolvedOperand::Size),
         }
     }
 
@@ -226,7 +226,7 @@ impl ArchivedTest {
             ArchivedTest::Exists(path) => exists(path),
             ArchivedTest::NotExists(path) => !exists(path),
             ArchivedTest::Type(path, name) => match (path.find(item), name.find(item)) {
-                (Some(value), Some(Found::Value(ArchivedAttributeValue::S(name)))) => {
+                (Some(value), Some(ResolvedOperand::Value(ArchivedAttributeValue::S(name)))) => {
                     value::type_name(value) == name.as_str()
                 }
                 _ => false,
@@ -248,7 +248,7 @@ fn both(
 }
 
 impl ArchivedComparator {
-    fn holds(&self, a: &Found<'_>, b: &Found<'_>) -> bool {
+    fn holds(&self, a: &ResolvedOperand<'_>, b: &ResolvedOperand<'_>) -> bool {
         let order = |test: fn(Ordering) -> bool| a.order(b).is_some_and(test);
         match self {
             ArchivedComparator::Equal => a.equals(b),

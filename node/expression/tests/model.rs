@@ -12,12 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Held {
+enum ModelValue {
     Integer(i64),
     Strings(BTreeSet<String>),
 }
 
-type Model = BTreeMap<&'static str, Held>;
+type Model = BTreeMap<&'static str, ModelValue>;
 
 /// What is done to one attribute.
 #[derive(Clone, Debug)]
@@ -52,10 +52,10 @@ fn strings(set: &BTreeSet<String>) -> AttributeValue {
     AttributeValue::Ss(set.iter().cloned().collect())
 }
 
-fn value(held: &Held) -> AttributeValue {
+fn value(held: &ModelValue) -> AttributeValue {
     match held {
-        Held::Integer(integer) => number(*integer),
-        Held::Strings(set) => strings(set),
+        ModelValue::Integer(integer) => number(*integer),
+        ModelValue::Strings(set) => strings(set),
     }
 }
 
@@ -78,17 +78,17 @@ fn in_order(attributes: &Attributes) -> Attributes {
 
 impl Source {
     /// The value, if there is one and it has the expected type.
-    fn eval(&self, model: &Model) -> Option<Held> {
+    fn eval(&self, model: &Model) -> Option<ModelValue> {
         let integer = |source: &Source| match source.eval(model)? {
-            Held::Integer(integer) => Some(integer),
-            Held::Strings(_) => None,
+            ModelValue::Integer(integer) => Some(integer),
+            ModelValue::Strings(_) => None,
         };
         Some(match self {
-            Source::Constant(constant) => Held::Integer(*constant),
+            Source::Constant(constant) => ModelValue::Integer(*constant),
             Source::Attribute(name) => model.get(name)?.clone(),
-            Source::Or(name, constant) => model.get(name).cloned().unwrap_or(Held::Integer(*constant)),
-            Source::Sum(a, b) => Held::Integer(integer(a)? + integer(b)?),
-            Source::Difference(a, b) => Held::Integer(integer(a)? - integer(b)?),
+            Source::Or(name, constant) => model.get(name).cloned().unwrap_or(ModelValue::Integer(*constant)),
+            Source::Sum(a, b) => ModelValue::Integer(integer(a)? + integer(b)?),
+            Source::Difference(a, b) => ModelValue::Integer(integer(a)? - integer(b)?),
         })
     }
 
@@ -120,16 +120,22 @@ fn changed(before: &Model, changes: &BTreeMap<&'static str, Change>) -> Option<M
         let new = match (change, there) {
             (Change::Set(source), _) => Some(source.eval(before)?),
             (Change::Remove, _) => None,
-            (Change::AddNumber(more), None) => Some(Held::Integer(*more)),
-            (Change::AddNumber(more), Some(Held::Integer(integer))) => Some(Held::Integer(integer + more)),
-            (Change::AddStrings(more), None) => Some(Held::Strings(more.clone())),
-            (Change::AddStrings(more), Some(Held::Strings(set))) => Some(Held::Strings(set | more)),
-            (Change::DeleteStrings(_), None) => None,
-            (Change::DeleteStrings(less), Some(Held::Strings(set))) => {
-                Some(set - less).filter(|left| !left.is_empty()).map(Held::Strings)
+            (Change::AddNumber(more), None) => Some(ModelValue::Integer(*more)),
+            (Change::AddNumber(more), Some(ModelValue::Integer(integer))) => {
+                Some(ModelValue::Integer(integer + more))
             }
-            (Change::AddNumber(_), Some(Held::Strings(_)))
-            | (Change::AddStrings(_) | Change::DeleteStrings(_), Some(Held::Integer(_))) => return None,
+            (Change::AddStrings(more), None) => Some(ModelValue::Strings(more.clone())),
+            (Change::AddStrings(more), Some(ModelValue::Strings(set))) => {
+                Some(ModelValue::Strings(set | more))
+            }
+            (Change::DeleteStrings(_), None) => None,
+            (Change::DeleteStrings(less), Some(ModelValue::Strings(set))) => {
+                Some(set - less).filter(|left| !left.is_empty()).map(ModelValue::Strings)
+            }
+            (Change::AddNumber(_), Some(ModelValue::Strings(_)))
+            | (Change::AddStrings(_) | Change::DeleteStrings(_), Some(ModelValue::Integer(_))) => {
+                return None;
+            }
         };
         match new {
             Some(held) => after.insert(name, held),
@@ -171,7 +177,7 @@ fn names() -> impl Strategy<Value = &'static str> {
 }
 
 fn models() -> impl Strategy<Value = Model> {
-    let held = prop_oneof![integers().prop_map(Held::Integer), sets().prop_map(Held::Strings)];
+    let held = prop_oneof![integers().prop_map(ModelValue::Integer), sets().prop_map(ModelValue::Strings)];
     prop::collection::btree_map(names(), held, 0..5)
 }
 
@@ -237,7 +243,7 @@ proptest! {
             let path = Path::attribute(*name);
             let constant = Operand::Value(number(*bound));
             let integer = match item.get(name) {
-                Some(Held::Integer(integer)) => Some(*integer),
+                Some(ModelValue::Integer(integer)) => Some(*integer),
                 _ => None,
             };
             let (test, holds) = match kind {

@@ -1,5 +1,5 @@
 //! A shard's host interfaces: a disk ([`Disk`]), tasks, clocks and random numbers ([`Runtime`]), and an object store
-//! ([`Objects`]). [`together`] runs several futures concurrently in one task.
+//! ([`Objects`]). [`join`] runs several futures concurrently in one task.
 //!
 //! `node/driver` and `node/objects` implement them on Linux. The in-memory versions (feature `memory`) tear, lose and
 //! corrupt writes and run on virtual time, so everything above this crate can be tested deterministically from a seed.
@@ -7,12 +7,12 @@
 //! This crate does not interpret stored data.
 
 pub mod disk;
+pub mod join;
 #[cfg(feature = "memory")]
 pub mod memory;
 pub mod objects;
 pub mod runtime;
-pub mod together;
 
 pub use disk::{BLOCK_BYTES, BURST_BYTES, Disk, DiskError, FileId, SystemError};
-pub use objects::{Listed, ObjectError, Objects, Stored};
-pub use runtime::{Mistake, Runtime};
+pub use objects::{ObjectError, ObjectInfo, ObjectListing, Objects};
+pub use runtime::{Mutant, Runtime};

@@ -21,7 +21,7 @@ pub enum ObjectError {
 
 /// Object metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stored {
+pub struct ObjectInfo {
     /// Its name.
     pub name: String,
     /// Size in bytes.
@@ -32,9 +32,9 @@ pub struct Stored {
 
 /// One page of a listing, ordered by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Listed {
+pub struct ObjectListing {
     /// At most [`NAMES_MAX`] of them.
-    pub objects: Vec<Stored>,
+    pub objects: Vec<ObjectInfo>,
     /// Whether more objects follow.
     pub more: bool,
 }
@@ -51,7 +51,7 @@ pub trait Objects: Clone + 'static {
     /// Recursively lists the objects under `folder` (empty or ending in `/`) whose names sort after `after`, in order.
     /// `after` is a full name that need not exist, or empty to start at the beginning. A listing reflects every `put`
     /// and `delete` acknowledged before it started.
-    fn list(&self, folder: &str, after: &str) -> impl Future<Output = Result<Listed, ObjectError>>;
+    fn list(&self, folder: &str, after: &str) -> impl Future<Output = Result<ObjectListing, ObjectError>>;
 
     /// Deletes an object, if there is one.
     fn delete(&self, name: &str) -> impl Future<Output = Result<(), ObjectError>>;

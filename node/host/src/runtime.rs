@@ -39,9 +39,9 @@ pub trait Runtime: Clone + 'static {
     }
 
     /// Returns the future's result, or `None` on timeout.
-    fn within<F: Future>(&self, patience: Duration, future: F) -> impl Future<Output = Option<F::Output>> {
+    fn within<F: Future>(&self, max_wait: Duration, future: F) -> impl Future<Output = Option<F::Output>> {
         async move {
-            let (mut future, mut sleep) = (pin!(future), pin!(self.sleep(patience)));
+            let (mut future, mut sleep) = (pin!(future), pin!(self.sleep(max_wait)));
             poll_fn(|context| match future.as_mut().poll(context) {
                 Poll::Ready(output) => Poll::Ready(Some(output)),
                 Poll::Pending => sleep.as_mut().poll(context).map(|()| None),
@@ -56,12 +56,12 @@ pub trait Runtime: Clone + 'static {
     /// Whether this mutant is enabled. Production keeps the default, so mutant code is compiled out. Tests enable one
     /// mutant at a time to verify that they catch it.
     #[inline]
-    fn errs(&self, mistake: Mistake) -> bool {
-        let _ = mistake;
+    fn mutant_enabled(&self, mutant: Mutant) -> bool {
+        let _ = mutant;
         false
     }
 }
 
 /// A mutant: a deliberate bug known from similar systems, declared by the crate that it affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Mistake(pub &'static str);
+pub struct Mutant(pub &'static str);

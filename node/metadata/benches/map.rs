@@ -7,10 +7,12 @@ use evenkeel_metadata::{Comparison, Map};
 use evenkeel_model::catalogue::{TableRow, table_key};
 use evenkeel_model::key::even_bound;
 use evenkeel_model::{
-    Ballot, Generation, KeyAttribute, KeySchema, KeyType, NodeId, PartitionId, Place, ShardId, Slot, TableId,
-    encode_item,
+    Ballot, Generation, KeyAttribute, KeySchema, KeyType, NodeId, PartitionId, ShardAddr, ShardId, Slot,
+    TableId, encode_item,
 };
-use evenkeel_wire::message::{LookUp, LookUps, MapPart, MapsCompared, Sought, ToldRange, Whereabouts, Word};
+use evenkeel_wire::message::{
+    LookUps, Lookup, LookupTarget, MapPart, MapRange, MapsCompared, PartitionLocation, RouteVersion,
+};
 use evenkeel_wire::{Frame, decode, encode, frame};
 use std::hint::black_box;
 use std::time::Instant;
@@ -40,16 +42,16 @@ fn table_name(table: u64) -> String {
 }
 
 /// A partition at this route version.
-fn partition(number: u64, version: u32) -> Whereabouts {
+fn partition(number: u64, version: u32) -> PartitionLocation {
     let place = |zone: u64| {
         let core = spread(3 * number + zone);
-        Place { node: NodeId((core % NODES) as u32), shard: ShardId((core >> 32) as u16 % SHARDS as u16) }
+        ShardAddr { node: NodeId((core % NODES) as u32), shard: ShardId((core >> 32) as u16 % SHARDS as u16) }
     };
-    Whereabouts {
+    PartitionLocation {
         table: TableId(table_of(number)),
         lower: even_bound(number % PARTITIONS_A_TABLE, PARTITIONS_A_TABLE),
         upper: None,
-        word: Word {
+        word: RouteVersion {
             partition: PartitionId(number + 1),
             generation: Generation(1),
             version,
@@ -71,10 +73,10 @@ fn put_tables(map: &mut Map, count: u64) {
 fn put_partitions(map: &mut Map, count: u64) {
     let mut comparison = Comparison::new(MapPart::Routes);
     for first in (0..count).step_by(PUT_AT_ONCE) {
-        let routes: Vec<Whereabouts> =
+        let routes: Vec<PartitionLocation> =
             (first..count.min(first + PUT_AT_ONCE as u64)).map(|number| partition(number, 1)).collect();
         let lower = [routes[0].table.0.to_be_bytes().as_slice(), &routes[0].lower].concat();
-        let told = ToldRange { lower, routes, ..ToldRange::default() };
+        let told = MapRange { lower, routes, ..MapRange::default() };
         comparison.take(map, &MapsCompared { told: vec![told], ..MapsCompared::default() });
     }
 }
@@ -104,7 +106,8 @@ fn look_ups(count: u64) -> Vec<Frame> {
             (table_name(table_of(random % count)), spread(random).to_be_bytes())
         });
         let asked: Vec<(String, [u8; 8])> = asked.collect();
-        let asked = asked.iter().map(|(table, key)| LookUp { table, sought: Sought::Owner, key }).collect();
+        let asked =
+            asked.iter().map(|(table, key)| Lookup { table, sought: LookupTarget::Owner, key }).collect();
         frame::open(encode(&LookUps { is_sure: false, asked }, 1, 0)).expect("it was sealed just now")
     };
     (0..1 << 12).map(message).collect()

@@ -10,7 +10,7 @@ use evenkeel_model::Slot;
 use evenkeel_model::limits::{ENCODED_KEY_BYTES_MAX, STORED_ITEM_BYTES_MAX};
 use evenkeel_wire::BODY_BYTES_MAX;
 use evenkeel_wire::message::{
-    CompareMaps, HashedRange, KeptRow, MapPart, MapsCompared, ToldRange, Whereabouts,
+    CompareMaps, HashedRange, MapPart, MapRange, MapRow, MapsCompared, PartitionLocation,
 };
 use std::collections::HashSet;
 
@@ -78,18 +78,18 @@ impl Comparison {
 }
 
 /// The digest of a range of entries.
-struct Hashed {
+struct RangeDigest {
     entries: usize,
     hash: u64,
 }
 
 /// The remaining size budget of a response.
-struct Room {
+struct ResponseBudget {
     entries: usize,
     bytes: usize,
 }
 
-impl Room {
+impl ResponseBudget {
     /// Whether one more entry fits. The first always does.
     fn take(&mut self, bytes: usize) -> bool {
         let is_left = self.entries > 0 && self.bytes > 0;
@@ -103,7 +103,7 @@ impl Map {
     /// The differences between this map and the requester's. `slot` is the catalogue slot that this map reflects.
     pub fn compare(&self, asked: &CompareMaps, slot: Slot) -> MapsCompared {
         let mut answer = MapsCompared { slot, ..MapsCompared::default() };
-        let mut room = Room { entries: TOLD_MAX, bytes: TOLD_BYTES_MAX };
+        let mut room = ResponseBudget { entries: TOLD_MAX, bytes: TOLD_BYTES_MAX };
         for range in asked.ranges.iter().take(ASKED_MAX) {
             let sum = self.sum(asked.part, &range.lower, range.upper.as_deref());
             if sum.hash == range.hash {
@@ -139,9 +139,9 @@ impl Map {
     }
 
     /// The first entries of a range, up to the budget.
-    fn tell(&self, part: MapPart, range: &HashedRange, room: &mut Room) -> ToldRange {
+    fn tell(&self, part: MapPart, range: &HashedRange, room: &mut ResponseBudget) -> MapRange {
         let HashedRange { lower, upper, .. } = range.clone();
-        let mut told = ToldRange { lower, upper, ..ToldRange::default() };
+        let mut told = MapRange { lower, upper, ..MapRange::default() };
         let (tree, _) = self.tree(part);
         let mut entries = tree.from(tree.rank(&range.lower)).peekable();
         while let Some(entry) = entries.next() {
@@ -150,13 +150,14 @@ impl Map {
                 break;
             }
             let row = (part == MapPart::Rows).then(|| &self.rows[&key]);
-            let bytes = row.map_or(2 * key.len() + size_of::<Whereabouts>(), |row| key.len() + row.len());
+            let bytes =
+                row.map_or(2 * key.len() + size_of::<PartitionLocation>(), |row| key.len() + row.len());
             if !room.take(bytes) {
                 told.upper = Some(key);
                 break;
             }
             match row {
-                Some(row) => told.rows.push(KeptRow { key, row: row.to_vec() }),
+                Some(row) => told.rows.push(MapRow { key, row: row.to_vec() }),
                 None => told.routes.push(whereabouts(entry, entries.peek().copied())),
             }
         }
@@ -170,10 +171,10 @@ impl Map {
     }
 
     /// How many entries there are in a range, and the sum of their hashes.
-    fn sum(&self, part: MapPart, lower: &[u8], upper: Option<&[u8]>) -> Hashed {
+    fn sum(&self, part: MapPart, lower: &[u8], upper: Option<&[u8]>) -> RangeDigest {
         let (tree, which) = self.tree(part);
         let sum = tree.sum(lower, upper);
-        Hashed { entries: sum.entries, hash: sum.hashes[which] }
+        RangeDigest { entries: sum.entries, hash: sum.hashes[which] }
     }
 
     /// The tree that holds a part's hashes, and which hash to use.
@@ -187,12 +188,12 @@ impl Map {
 
     /// Overwrites a range with the remote entries, taking membership only if newer. Returns the number of entries
     /// changed.
-    fn take_over(&mut self, part: MapPart, told: &ToldRange) -> usize {
+    fn take_over(&mut self, part: MapPart, told: &MapRange) -> usize {
         match part {
             MapPart::Rows => {
                 let gone = self.missing(part, told, told.rows.iter().map(|row| row.key.clone()).collect());
                 gone.iter().for_each(|key| self.remove(key));
-                let is_news = |KeptRow { key, row }: &&KeptRow| {
+                let is_news = |MapRow { key, row }: &&MapRow| {
                     let is_news = self.rows.get(key).is_none_or(|known| **known != **row);
                     if is_news {
                         // Keep a row that only newer releases can read: other maps can use it, and it need not be
@@ -204,10 +205,10 @@ impl Map {
                 gone.len() + told.rows.iter().filter(is_news).count()
             }
             MapPart::Routes => {
-                let key = |route: &Whereabouts| route_key(route.table, &route.lower);
+                let key = |route: &PartitionLocation| route_key(route.table, &route.lower);
                 let gone = self.missing(part, told, told.routes.iter().map(key).collect());
                 gone.iter().for_each(|key| self.routes.remove(key));
-                let is_news = |route: &&Whereabouts| {
+                let is_news = |route: &&PartitionLocation| {
                     let known = self.routes.get(&key(route)).map(route::word);
                     let is_news = known.is_none_or(|known| !is_same(known, route.word));
                     if is_news {
@@ -222,7 +223,7 @@ impl Map {
     }
 
     /// The local entries that are absent from the remote range.
-    fn missing(&self, part: MapPart, told: &ToldRange, there: HashSet<Vec<u8>>) -> Vec<Vec<u8>> {
+    fn missing(&self, part: MapPart, told: &MapRange, there: HashSet<Vec<u8>>) -> Vec<Vec<u8>> {
         let (tree, _) = self.tree(part);
         let own = tree.from(tree.rank(&told.lower)).map(|entry| entry.key_behind(0));
         let own = own.take_while(|key| told.upper.as_ref().is_none_or(|upper| key < upper));

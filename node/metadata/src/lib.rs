@@ -6,7 +6,7 @@
 //! | source | data | authoritative |
 //! |---|---|---|
 //! | the catalogue | which tables and partitions exist | always |
-//! | a partition's leader | its members and leader | if its [`Word`](evenkeel_wire::message::Word) is the highest |
+//! | a partition's leader | its members and leader | if its [`RouteVersion`](evenkeel_wire::message::RouteVersion) is the highest |
 //!
 //! Nothing here does IO or reads a clock, so metadata servers, nodes and the simulator run the same map.
 
@@ -15,10 +15,10 @@ mod map;
 mod page;
 mod route;
 mod tree;
-mod variable;
+mod varint;
 
 pub use comparison::Comparison;
-pub use map::{Map, Unreadable};
+pub use map::{InvalidRow, Map};
 
 #[cfg(test)]
 mod tests;

@@ -2,18 +2,18 @@
 
 use crate::page::Entry;
 use crate::route;
-use crate::tree::{Found, Tree};
+use crate::tree::{SearchResult, Tree};
 use evenkeel_model::catalogue::{
     NodeRow, PartitionRow, RowError, TableRow, nodes_prefix, partitions_prefix, tables_prefix, users_prefix,
 };
 use evenkeel_model::key::{collection_prefix, decode_key, encode_item_key};
 use evenkeel_model::{
-    Attributes, Ballot, ItemError, ItemView, KeySchema, KeyValue, MemberKind, NodeId, Place, TableId,
+    Attributes, Ballot, ItemError, ItemView, KeySchema, KeyValue, MemberKind, NodeId, ShardAddr, TableId,
     encode_item,
 };
 use evenkeel_wire::message::{
-    ArchivedLookUp, ArchivedLookUps, ArchivedSought, LookUpAnswer, LookedUp, NodeAddress, Table, Whereabouts,
-    Word,
+    ArchivedLookUps, ArchivedLookup, ArchivedLookupTarget, LookupResponse, LookupResult, NodeAddress,
+    PartitionLocation, RouteVersion, Table,
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -50,7 +50,7 @@ pub struct Map {
 
 /// Why a catalogue row is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unreadable {
+pub enum InvalidRow {
     /// It is not a stored item.
     #[error(transparent)]
     Item(#[from] ItemError),
@@ -82,7 +82,7 @@ pub(crate) fn route_key(table: TableId, key: &[u8]) -> Vec<u8> {
 }
 
 /// Whether two route versions refer to the same partition and generation.
-pub(crate) fn is_same(one: Word, other: Word) -> bool {
+pub(crate) fn is_same(one: RouteVersion, other: RouteVersion) -> bool {
     (one.partition, one.generation) == (other.partition, other.generation)
 }
 
@@ -119,7 +119,7 @@ impl Map {
     /// # Errors
     /// The row is invalid; lookups are unaffected. If it is a valid stored item, it is still passed to other maps,
     /// because newer releases may be able to read it.
-    pub fn put(&mut self, key: &[u8], item: &[u8]) -> Result<(), Unreadable> {
+    pub fn put(&mut self, key: &[u8], item: &[u8]) -> Result<(), InvalidRow> {
         let Some(kind) = self.kind_of(key) else { return Ok(()) };
         let attributes = ItemView::parse(item)?.to_attributes();
         if let Kind::Partition = kind {
@@ -138,7 +138,7 @@ impl Map {
     }
 
     /// Stores a table, node or user row in the form exchanged between maps.
-    pub(crate) fn keep(&mut self, key: &[u8], row: &[u8]) -> Result<(), Unreadable> {
+    pub(crate) fn keep(&mut self, key: &[u8], row: &[u8]) -> Result<(), InvalidRow> {
         let kind = match self.kind_of(key) {
             Some(Kind::Partition) | None => return Ok(()),
             Some(kind) => kind,
@@ -210,9 +210,9 @@ impl Map {
     }
 
     /// Sets a partition's location from the catalogue, unless its leader has reported a newer one.
-    pub(crate) fn place(&mut self, told: &Whereabouts) {
+    pub(crate) fn place(&mut self, told: &PartitionLocation) {
         let key = route_key(told.table, &told.lower);
-        let is_newer = |known: Word| is_same(known, told.word) && known > told.word;
+        let is_newer = |known: RouteVersion| is_same(known, told.word) && known > told.word;
         if !self.routes.get(&key).map(route::word).is_some_and(is_newer) {
             self.routes.put(&key, &route::write(told));
         }
@@ -220,9 +220,9 @@ impl Map {
 
     /// Applies a leader's route update, direct or relayed. Returns whether it changed the map. Only the catalogue can
     /// add partitions.
-    pub fn hear(&mut self, told: &Whereabouts) -> bool {
+    pub fn hear(&mut self, told: &PartitionLocation) -> bool {
         let key = route_key(told.table, &told.lower);
-        let is_older = |known: Word| is_same(known, told.word) && known < told.word;
+        let is_older = |known: RouteVersion| is_same(known, told.word) && known < told.word;
         let is_news = self.routes.get(&key).map(route::word).is_some_and(is_older);
         if is_news {
             self.routes.put(&key, &route::write(told));
@@ -231,36 +231,36 @@ impl Map {
     }
 
     /// The partition that owns an encoded key: the last one that begins at the key, or below it.
-    pub fn owner(&self, table: TableId, key: &[u8]) -> Option<Whereabouts> {
+    pub fn owner(&self, table: TableId, key: &[u8]) -> Option<PartitionLocation> {
         // Appending a 0 gives a key's immediate successor.
         self.last_before(table, &[table.0.to_be_bytes().as_slice(), key, &[0]].concat())
     }
 
     /// The partition that owns the greatest keys below an encoded key, or the last one if there is no bound.
-    pub fn below(&self, table: TableId, upper: Option<&[u8]>) -> Option<Whereabouts> {
+    pub fn below(&self, table: TableId, upper: Option<&[u8]>) -> Option<PartitionLocation> {
         let next = TableId(table.0.saturating_add(1));
         self.last_before(table, &upper.map_or_else(|| route_key(next, b""), |upper| route_key(table, upper)))
     }
 
     /// The partition that begins at this encoded key.
-    pub fn get(&self, table: TableId, lower: &[u8]) -> Option<Whereabouts> {
+    pub fn get(&self, table: TableId, lower: &[u8]) -> Option<PartitionLocation> {
         self.ceiling(table, lower).filter(|found| found.lower == lower)
     }
 
     /// The first partition that begins at an encoded key, or above it.
-    pub fn ceiling(&self, table: TableId, key: &[u8]) -> Option<Whereabouts> {
+    pub fn ceiling(&self, table: TableId, key: &[u8]) -> Option<PartitionLocation> {
         let mut routes = self.routes.from(self.routes.rank(&route_key(table, key)));
         let route = routes.next()?;
         route.begins_with(&table.0.to_be_bytes()).then(|| whereabouts(route, routes.next()))
     }
 
     /// The first partition that begins above an encoded key.
-    pub fn above(&self, table: TableId, key: &[u8]) -> Option<Whereabouts> {
+    pub fn above(&self, table: TableId, key: &[u8]) -> Option<PartitionLocation> {
         self.ceiling(table, &[key, &[0]].concat())
     }
 
     /// The partitions of a table that own keys with this prefix, in order.
-    pub fn with_prefix(&self, table: TableId, prefix: &[u8]) -> impl Iterator<Item = Whereabouts> {
+    pub fn with_prefix(&self, table: TableId, prefix: &[u8]) -> impl Iterator<Item = PartitionLocation> {
         let all = self.between(table, prefix, None);
         all.take_while(move |told| told.lower.as_slice() <= prefix || told.lower.starts_with(prefix))
     }
@@ -271,7 +271,7 @@ impl Map {
         table: TableId,
         lower: &[u8],
         upper: Option<&[u8]>,
-    ) -> impl Iterator<Item = Whereabouts> {
+    ) -> impl Iterator<Item = PartitionLocation> {
         let first = self.owner(table, lower).map_or_else(Vec::new, |owner| owner.lower);
         let mut routes = self.routes.from(self.routes.rank(&route_key(table, &first))).peekable();
         std::iter::from_fn(move || {
@@ -282,17 +282,17 @@ impl Map {
         })
     }
 
-    fn last_before(&self, table: TableId, end: &[u8]) -> Option<Whereabouts> {
+    fn last_before(&self, table: TableId, end: &[u8]) -> Option<PartitionLocation> {
         whereabouts_in(table, self.routes.last_before(end)?)
     }
 
     /// Serves a batch of lookups. Each step runs for all of them before the next, which overlaps memory fetches with
     /// work.
-    pub fn look_up(&self, asked: &ArchivedLookUps<'_>) -> LookedUp<'_> {
+    pub fn look_up(&self, asked: &ArchivedLookUps<'_>) -> LookupResponse<'_> {
         let known = asked.asked.iter().map(|question| self.tables.get(&*question.table));
         let known: Vec<Option<&KnownTable>> = known.collect();
         let mut ends = Vec::new();
-        let end = |(table, question): (&Option<&KnownTable>, &ArchivedLookUp<'_>)| {
+        let end = |(table, question): (&Option<&KnownTable>, &ArchivedLookup<'_>)| {
             let begin = ends.len();
             write_end(&mut ends, (*table)?, question).map(|()| begin..ends.len())
         };
@@ -301,7 +301,7 @@ impl Map {
 
         let (mut told, mut tables, mut nodes) = (Vec::new(), Vec::new(), Vec::new());
         let answers = known.into_iter().zip(found).map(|(table, found)| {
-            let Some(table) = table else { return LookUpAnswer::default() };
+            let Some(table) = table else { return LookupResult::default() };
             let at = told.iter().position(|&told| told == table.id).unwrap_or_else(|| {
                 told.push(table.id);
                 tables.push(Table { row: &table.row });
@@ -310,13 +310,13 @@ impl Map {
             let route = found.and_then(|found| whereabouts_in(table.id, found));
             let places = route.iter().flat_map(|route| route.copies.iter().chain(&route.logs));
             nodes.extend(places.map(|place| place.node));
-            LookUpAnswer { table: u32::try_from(at).ok(), route }
+            LookupResult { table: u32::try_from(at).ok(), route }
         });
         let answers = answers.collect();
         nodes.sort_unstable();
         nodes.dedup();
         let nodes = nodes.iter().filter_map(|id| self.addresses.get(id).map(Cow::Borrowed)).collect();
-        LookedUp { tables, nodes, answers }
+        LookupResponse { tables, nodes, answers }
     }
 
     /// All nodes, by id.
@@ -365,15 +365,15 @@ fn name_in(key: &[u8]) -> Option<String> {
 }
 
 /// Writes the exclusive upper bound for the start of the partition that a lookup seeks, if it seeks one.
-fn write_end(to: &mut Vec<u8>, table: &KnownTable, question: &ArchivedLookUp<'_>) -> Option<()> {
+fn write_end(to: &mut Vec<u8>, table: &KnownTable, question: &ArchivedLookup<'_>) -> Option<()> {
     let TableId(id) = table.id;
     // Appending a 0 gives a key's immediate successor.
     let (id, key, behind): (u64, &[u8], &[u8]) = match question.sought {
-        ArchivedSought::Nothing => return None,
-        ArchivedSought::Last => (id.saturating_add(1), &[], &[]),
-        ArchivedSought::Below => (id, &question.key, &[]),
-        ArchivedSought::Owner => (id, &question.key, &[0]),
-        ArchivedSought::Item => (id, &key_in(&table.schema, &question.key)?, &[0]),
+        ArchivedLookupTarget::Nothing => return None,
+        ArchivedLookupTarget::Last => (id.saturating_add(1), &[], &[]),
+        ArchivedLookupTarget::Below => (id, &question.key, &[]),
+        ArchivedLookupTarget::Owner => (id, &question.key, &[0]),
+        ArchivedLookupTarget::Item => (id, &key_in(&table.schema, &question.key)?, &[0]),
     };
     to.extend_from_slice(&id.to_be_bytes());
     to.extend_from_slice(key);
@@ -382,16 +382,16 @@ fn write_end(to: &mut Vec<u8>, table: &KnownTable, question: &ArchivedLookUp<'_>
 }
 
 /// A partition that was found, if it is one of this table.
-fn whereabouts_in(table: TableId, (route, next): Found<'_>) -> Option<Whereabouts> {
+fn whereabouts_in(table: TableId, (route, next): SearchResult<'_>) -> Option<PartitionLocation> {
     (route.beginning() == table.0.to_be_bytes()).then(|| whereabouts(route, next))
 }
 
 /// Builds a partition's location from its entry and the next one.
-pub(crate) fn whereabouts(route: Entry<'_>, next: Option<Entry<'_>>) -> Whereabouts {
+pub(crate) fn whereabouts(route: Entry<'_>, next: Option<Entry<'_>>) -> PartitionLocation {
     let table: [u8; TABLE_BYTES] = route.beginning();
     let next = next.filter(|next| next.beginning() == table);
     let (word, copies, logs) = route::read(route.value);
-    Whereabouts {
+    PartitionLocation {
         table: TableId(u64::from_be_bytes(table)),
         lower: route.key_behind(TABLE_BYTES),
         upper: next.map(|next| next.key_behind(TABLE_BYTES)),
@@ -402,15 +402,24 @@ pub(crate) fn whereabouts(route: Entry<'_>, next: Option<Entry<'_>>) -> Whereabo
 }
 
 /// A partition's location according to the catalogue.
-fn whereabouts_of(row: &PartitionRow) -> Whereabouts {
-    let that_keep = |kind: MemberKind| -> Vec<Place> {
-        row.replicas.iter().filter(|seat| seat.kind == kind).map(|seat| seat.place).collect()
+fn whereabouts_of(row: &PartitionRow) -> PartitionLocation {
+    let that_keep = |kind: MemberKind| -> Vec<ShardAddr> {
+        row.replicas
+            .iter()
+            .filter(|descriptor| descriptor.kind == kind)
+            .map(|descriptor| descriptor.place)
+            .collect()
     };
-    Whereabouts {
+    PartitionLocation {
         table: row.table,
         lower: row.lower.clone(),
         upper: row.upper.clone(),
-        word: Word { partition: row.id, generation: row.generation, version: 0, ballot: Ballot::default() },
+        word: RouteVersion {
+            partition: row.id,
+            generation: row.generation,
+            version: 0,
+            ballot: Ballot::default(),
+        },
         copies: that_keep(MemberKind::Storage),
         logs: that_keep(MemberKind::Log),
     }

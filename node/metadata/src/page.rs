@@ -9,7 +9,7 @@
 //! entry   suffix length, key suffix, value
 //! ```
 
-use crate::variable;
+use crate::varint;
 use std::cmp::Ordering;
 use std::hint::black_box;
 use std::ops::{Add, Range, Sub};
@@ -145,7 +145,7 @@ impl Page {
         for (at, entry) in slots.step_by(size_of::<Slot>()).zip(entries) {
             let begin = bytes.len() as u32;
             let rest = entry.pieces_behind(shared);
-            variable::write(&mut bytes, (rest[0].len() + rest[1].len()) as u64);
+            varint::write(&mut bytes, (rest[0].len() + rest[1].len()) as u64);
             let key = bytes.len();
             rest.iter().for_each(|piece| bytes.extend_from_slice(piece));
             let slot: Slot = [begin.to_le_bytes(), head(&bytes[key..]).to_le_bytes()];
@@ -185,7 +185,7 @@ impl Page {
     /// The entry at an index.
     pub fn entry(&self, at: usize) -> Option<Entry<'_>> {
         let mut entry = &self.bytes[self.range(at)?];
-        let key_bytes = variable::read(&mut entry) as usize;
+        let key_bytes = varint::read(&mut entry) as usize;
         let (rest, value) = entry.split_at(key_bytes);
         Some(Entry { key: [self.shared(), rest], value })
     }

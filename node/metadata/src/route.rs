@@ -8,9 +8,9 @@
 //! All fields are varints. The key range is omitted, because it is the map's key. Map comparison hashes these bytes, so
 //! all releases must encode them identically.
 
-use crate::variable;
-use evenkeel_model::{Ballot, Generation, NodeId, PartitionId, Place, ShardId};
-use evenkeel_wire::message::{Whereabouts, Word};
+use crate::varint;
+use evenkeel_model::{Ballot, Generation, NodeId, PartitionId, ShardAddr, ShardId};
+use evenkeel_wire::message::{PartitionLocation, RouteVersion};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The index in [`hashes`] of the partition identity hash.
@@ -18,43 +18,43 @@ pub(crate) const PARTITION_HASH: usize = 0;
 /// The index of the full route hash.
 pub(crate) const WORD_HASH: usize = 1;
 
-pub(crate) fn write(told: &Whereabouts) -> Vec<u8> {
-    let Word { partition, generation, version, ballot } = told.word;
+pub(crate) fn write(told: &PartitionLocation) -> Vec<u8> {
+    let RouteVersion { partition, generation, version, ballot } = told.word;
     let places = told.copies.iter().chain(&told.logs);
     let mut to = Vec::with_capacity(32);
     let numbers = [partition.0, generation.0.into(), version.into(), ballot.round, ballot.replica.into()];
-    numbers.into_iter().for_each(|number| variable::write(&mut to, number));
-    variable::write(&mut to, told.copies.len() as u64);
+    numbers.into_iter().for_each(|number| varint::write(&mut to, number));
+    varint::write(&mut to, told.copies.len() as u64);
     for place in places {
-        variable::write(&mut to, place.node.0.into());
-        variable::write(&mut to, place.shard.0.into());
+        varint::write(&mut to, place.node.0.into());
+        varint::write(&mut to, place.shard.0.into());
     }
     to
 }
 
 /// Decodes the route version from the front of a route.
-fn read_word(from: &mut &[u8]) -> Word {
-    Word {
-        partition: PartitionId(variable::read(from)),
-        generation: Generation(variable::read(from) as u32),
-        version: variable::read(from) as u32,
-        ballot: Ballot { round: variable::read(from), replica: variable::read(from) as u32 },
+fn read_word(from: &mut &[u8]) -> RouteVersion {
+    RouteVersion {
+        partition: PartitionId(varint::read(from)),
+        generation: Generation(varint::read(from) as u32),
+        version: varint::read(from) as u32,
+        ballot: Ballot { round: varint::read(from), replica: varint::read(from) as u32 },
     }
 }
 
 /// A route's version.
-pub(crate) fn word(mut route: &[u8]) -> Word {
+pub(crate) fn word(mut route: &[u8]) -> RouteVersion {
     read_word(&mut route)
 }
 
 /// Decodes a route's version, storage replicas and log replicas.
-pub(crate) fn read(mut route: &[u8]) -> (Word, Vec<Place>, Vec<Place>) {
+pub(crate) fn read(mut route: &[u8]) -> (RouteVersion, Vec<ShardAddr>, Vec<ShardAddr>) {
     let word = read_word(&mut route);
-    let copy_count = variable::read(&mut route) as usize;
+    let copy_count = varint::read(&mut route) as usize;
     let mut copies = Vec::with_capacity(3);
     while !route.is_empty() {
-        let (node, shard) = (variable::read(&mut route) as u32, variable::read(&mut route) as u16);
-        copies.push(Place { node: NodeId(node), shard: ShardId(shard) });
+        let (node, shard) = (varint::read(&mut route) as u32, varint::read(&mut route) as u16);
+        copies.push(ShardAddr { node: NodeId(node), shard: ShardId(shard) });
     }
     let logs = copies.split_off(copy_count);
     (word, copies, logs)
@@ -64,7 +64,7 @@ pub(crate) fn read(mut route: &[u8]) -> (Word, Vec<Place>, Vec<Place>) {
 pub(crate) fn hashes(key: &[u8], route: &[u8]) -> [u64; 2] {
     let mut behind = route;
     for _id_and_generation in 0..2 {
-        variable::read(&mut behind);
+        varint::read(&mut behind);
     }
     let partition = xxh3_64_with_seed(&route[..route.len() - behind.len()], xxh3_64(key));
     [partition, xxh3_64_with_seed(behind, partition)]
@@ -77,12 +77,12 @@ mod tests {
 
     #[test]
     fn a_route_comes_back_from_its_bytes_which_stay_as_they_are() {
-        let place = |node, shard| Place { node: NodeId(node), shard: ShardId(shard) };
-        let told = Whereabouts {
+        let place = |node, shard| ShardAddr { node: NodeId(node), shard: ShardId(shard) };
+        let told = PartitionLocation {
             table: TableId(1),
             lower: Vec::new(),
             upper: None,
-            word: Word {
+            word: RouteVersion {
                 partition: PartitionId(300),
                 generation: Generation(1),
                 version: 2,
@@ -100,9 +100,9 @@ mod tests {
     #[test]
     fn another_leader_changes_one_hash_and_another_partition_both() {
         let hashed = |partition, version| {
-            let word = Word { partition: PartitionId(partition), version, ..Word::default() };
+            let word = RouteVersion { partition: PartitionId(partition), version, ..RouteVersion::default() };
             let (table, lower, upper, copies, logs) = Default::default();
-            hashes(b"key", &write(&Whereabouts { table, lower, upper, word, copies, logs }))
+            hashes(b"key", &write(&PartitionLocation { table, lower, upper, word, copies, logs }))
         };
         let (one, other) = (hashed(7, 1), hashed(7, 2));
         assert!(one[PARTITION_HASH] == other[PARTITION_HASH] && one[WORD_HASH] != other[WORD_HASH]);

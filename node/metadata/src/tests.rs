@@ -9,15 +9,16 @@ use evenkeel_model::catalogue::{
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{
     AttributeValue, Attributes, Ballot, ItemView, KeyAttribute, KeySchema, KeyType, KeyValue, MemberId,
-    MemberKind, NodeId, NodeLife, Number, PartitionId, Place, Seat, ShardId, Slot, TableId, encode_item,
+    MemberKind, NodeId, NodeStatus, Number, PartitionId, ReplicaDescriptor, ShardAddr, ShardId, Slot,
+    TableId, encode_item,
 };
-use evenkeel_wire::message::{LookUp, LookUps, MapPart, Sought, Whereabouts, Word};
+use evenkeel_wire::message::{LookUps, Lookup, LookupTarget, MapPart, PartitionLocation, RouteVersion};
 use evenkeel_wire::{decode, encode, frame};
 
 const PARTS: [MapPart; 3] = [MapPart::Rows, MapPart::Routes, MapPart::Words];
 
-fn place(node: u32) -> Place {
-    Place { node: NodeId(node), shard: ShardId(0) }
+fn place(node: u32) -> ShardAddr {
+    ShardAddr { node: NodeId(node), shard: ShardId(0) }
 }
 
 fn put_table(map: &mut Map, id: u64, name: &str) {
@@ -30,15 +31,15 @@ fn put_table(map: &mut Map, id: u64, name: &str) {
 }
 
 fn put_partition(map: &mut Map, table: u64, id: u64, lower: &[u8]) {
-    let seat = |member: u32| {
+    let descriptor = |member: u32| {
         let kind = if member == 3 { MemberKind::Log } else { MemberKind::Storage };
-        Seat { member: MemberId(member), kind, place: place(member) }
+        ReplicaDescriptor { member: MemberId(member), kind, place: place(member) }
     };
     let row = PartitionRow {
         table: TableId(table),
         lower: lower.to_vec(),
         id: PartitionId(id),
-        ..PartitionRow::catalogue(vec![seat(1), seat(2), seat(3)])
+        ..PartitionRow::catalogue(vec![descriptor(1), descriptor(2), descriptor(3)])
     };
     map.put(&partition_key(PartitionId(id)), &encode_item(&row.to_attributes())).unwrap();
 }
@@ -52,7 +53,7 @@ fn put_node(map: &mut Map, id: u32) {
         shards: 1,
         store: 0,
         replaces: None,
-        life: NodeLife::Up,
+        life: NodeStatus::Up,
         since_ms: 0,
     };
     map.put(&node_key(NodeId(id)), &encode_item(&row.to_attributes())).unwrap();
@@ -72,10 +73,10 @@ fn owner(map: &Map, table: u64, key: &[u8]) -> Option<u64> {
     map.owner(TableId(table), key).map(|found| found.word.partition.0)
 }
 
-fn word_of(map: &Map, key: &[u8], version: u32, leader: u32) -> Whereabouts {
+fn word_of(map: &Map, key: &[u8], version: u32, leader: u32) -> PartitionLocation {
     let known = map.owner(TableId(5), key).unwrap();
-    let word = Word { version, ballot: Ballot { round: 1, replica: leader }, ..known.word };
-    Whereabouts { word, copies: vec![place(leader)], ..known }
+    let word = RouteVersion { version, ballot: Ballot { round: 1, replica: leader }, ..known.word };
+    PartitionLocation { word, copies: vec![place(leader)], ..known }
 }
 
 #[test]
@@ -98,7 +99,7 @@ fn a_key_leads_to_its_partition_whatever_was_written_first() {
 }
 
 #[test]
-fn the_halves_take_the_place_of_a_partition_and_a_deleted_table_leaves_nothing() {
+fn the_children_take_the_place_of_a_partition_and_a_deleted_table_leaves_nothing() {
     let mut map = berths();
     put_partition(&mut map, 5, 8, b"m");
     put_partition(&mut map, 5, 9, b"r");
@@ -124,13 +125,13 @@ fn the_newest_word_on_a_partition_counts_and_only_the_catalogue_makes_one() {
     assert!(map.hear(&newer) && !map.hear(&older) && !map.hear(&newer));
     put_partition(&mut map, 5, 6, b"");
     assert_eq!(map.owner(TableId(5), b"a"), Some(newer.clone()), "its row is older");
-    let strange = Whereabouts { lower: b"c".to_vec(), ..newer.clone() };
-    let split = Whereabouts { word: Word { partition: PartitionId(8), ..newer.word }, ..newer };
+    let strange = PartitionLocation { lower: b"c".to_vec(), ..newer.clone() };
+    let split = PartitionLocation { word: RouteVersion { partition: PartitionId(8), ..newer.word }, ..newer };
     assert!(!map.hear(&strange) && !map.hear(&split));
 }
 
 #[test]
-fn look_ups_are_answered_in_order_and_name_each_table_and_node_once() {
+fn lookups_are_answered_in_order_and_name_each_table_and_node_once() {
     let map = berths();
     let text = |text: &str| AttributeValue::S(text.to_owned());
     let number = AttributeValue::N(Number::from(7));
@@ -140,19 +141,19 @@ fn look_ups_are_answered_in_order_and_name_each_table_and_node_once() {
     let stranger = encode_item(&Attributes::from_iter([("harbour", text("Hull"))]));
     let key = encode_key(&KeyValue::S("Hull".to_owned()), Some(&KeyValue::N(Number::from(7))));
     /// A table, a lookup target, a key, and the expected partition if the table exists.
-    type Question<'a> = (&'static str, Sought, &'a [u8], Option<Option<u64>>);
+    type Question<'a> = (&'static str, LookupTarget, &'a [u8], Option<Option<u64>>);
     let questions: [Question<'_>; 9] = [
-        ("berths", Sought::Owner, b"a", Some(Some(6))),
-        ("berths", Sought::Below, b"m", Some(Some(6))),
-        ("berths", Sought::Last, b"", Some(Some(7))),
-        ("absent", Sought::Owner, b"a", None),
-        ("berths", Sought::Nothing, b"", Some(None)),
-        ("berths", Sought::Item, &whole, Some(owner(&map, 5, &key))),
-        ("berths", Sought::Item, &part, Some(owner(&map, 5, &key))),
-        ("berths", Sought::Item, &stranger, Some(None)),
-        ("berths", Sought::Item, b"no item", Some(None)),
+        ("berths", LookupTarget::Owner, b"a", Some(Some(6))),
+        ("berths", LookupTarget::Below, b"m", Some(Some(6))),
+        ("berths", LookupTarget::Last, b"", Some(Some(7))),
+        ("absent", LookupTarget::Owner, b"a", None),
+        ("berths", LookupTarget::Nothing, b"", Some(None)),
+        ("berths", LookupTarget::Item, &whole, Some(owner(&map, 5, &key))),
+        ("berths", LookupTarget::Item, &part, Some(owner(&map, 5, &key))),
+        ("berths", LookupTarget::Item, &stranger, Some(None)),
+        ("berths", LookupTarget::Item, b"no item", Some(None)),
     ];
-    let asked = questions.iter().map(|&(table, sought, key, _)| LookUp { table, sought, key }).collect();
+    let asked = questions.iter().map(|&(table, sought, key, _)| Lookup { table, sought, key }).collect();
     let frame = frame::open(encode(&LookUps { is_sure: false, asked }, 1, 0)).unwrap();
     let answer = map.look_up(decode::<LookUps>(&frame).unwrap());
     let found = answer.answers.iter().map(|found| {

@@ -23,7 +23,7 @@ pub(crate) struct Tree {
 #[derive(Debug)]
 enum Node {
     Page(Page),
-    Fork(Box<Fork>),
+    Fork(Box<Branch>),
 }
 
 /// The totals of a subtree.
@@ -36,7 +36,7 @@ struct Total {
 }
 
 #[derive(Debug)]
-struct Fork {
+struct Branch {
     /// The lower bound of each child but the first, without values.
     bounds: Page,
     nodes: Vec<Node>,
@@ -45,7 +45,7 @@ struct Fork {
 }
 
 /// The state of one key's descent.
-struct Way<'a, 'k> {
+struct Descent<'a, 'k> {
     key: &'k [u8],
     node: &'a Node,
     /// The neighbours of the current node.
@@ -56,7 +56,7 @@ struct Way<'a, 'k> {
 }
 
 /// An entry and its successor.
-pub(crate) type Found<'a> = (Entry<'a>, Option<Entry<'a>>);
+pub(crate) type SearchResult<'a> = (Entry<'a>, Option<Entry<'a>>);
 
 /// An in-order iterator over entries.
 pub(crate) struct Walk<'a> {
@@ -108,7 +108,7 @@ impl Node {
     }
 }
 
-impl<'a> Way<'a, '_> {
+impl<'a> Descent<'a, '_> {
     /// Descends one level, or finds the key's index in a page. Returns whether another step follows.
     fn descend(&mut self) -> bool {
         match self.node {
@@ -128,7 +128,7 @@ impl<'a> Way<'a, '_> {
     }
 
     /// The last entry before the key, and its successor.
-    fn last_before(&self) -> Option<Found<'a>> {
+    fn last_before(&self) -> Option<SearchResult<'a>> {
         let page = self.node.keys();
         let last = match self.place.checked_sub(1) {
             Some(last) => page.entry(last),
@@ -139,7 +139,7 @@ impl<'a> Way<'a, '_> {
     }
 }
 
-impl Fork {
+impl Branch {
     /// The index of the child that covers a key.
     fn place(&self, key: &[u8]) -> usize {
         self.bounds.seek(key).map_or_else(|before| before, |bound| bound + 1)
@@ -205,12 +205,12 @@ impl Tree {
     }
 
     /// Starts a key's descent at the root.
-    fn way<'k>(&self, key: &'k [u8]) -> Way<'_, 'k> {
-        Way { key, node: &self.root, before: None, behind: None, place: 0 }
+    fn way<'k>(&self, key: &'k [u8]) -> Descent<'_, 'k> {
+        Descent { key, node: &self.root, before: None, behind: None, place: 0 }
     }
 
     /// The last entry before a key, and its successor.
-    pub fn last_before(&self, key: &[u8]) -> Option<Found<'_>> {
+    pub fn last_before(&self, key: &[u8]) -> Option<SearchResult<'_>> {
         let mut way = self.way(key);
         while way.descend() {
             way.node.fetch();
@@ -223,8 +223,8 @@ impl Tree {
     pub fn last_before_each<'k>(
         &self,
         keys: impl Iterator<Item = Option<&'k [u8]>>,
-    ) -> Vec<Option<Found<'_>>> {
-        let mut ways: Vec<Option<Way<'_, 'k>>> = keys.map(|key| key.map(|key| self.way(key))).collect();
+    ) -> Vec<Option<SearchResult<'_>>> {
+        let mut ways: Vec<Option<Descent<'_, 'k>>> = keys.map(|key| key.map(|key| self.way(key))).collect();
         let mut goes_on = true;
         while goes_on {
             ways.iter().flatten().for_each(|way| way.node.keys().fetch_slots());

@@ -8,7 +8,7 @@
 //! | `partition` | partition id, 20 digits | [`PartitionRow`] |
 //! | `node` | node id, 10 digits | [`NodeRow`] |
 //! | `sequence` | `id` | the highest allocated id, [`SequenceRow`] |
-//! | `told` | table id, 20 digits | the settings version that all its partitions have, [`ToldRow`] |
+//! | `told` | table id, 20 digits | the settings version that all its partitions have, [`SettingsAckRow`] |
 //! | `user` | user name | [`UserRow`] |
 //! | `recovery` | table id, 20 digits | point-in-time recovery settings, [`RecoveryRow`] |
 //! | `origin` | partition id, 20 digits | the source of a partition being restored, [`OriginRow`] |
@@ -16,40 +16,47 @@
 //! This module only converts rows to and from attributes; the control plane writes them. A partition's own log is
 //! authoritative for its membership. Its row lists the members at the time of writing, which callers try first.
 
-use crate::aside::Margin;
 use crate::ids::{Generation, MemberId, NodeId, PartitionId, ShardId, TableId};
 use crate::key::{KeyAttribute, KeySchema, KeyType, KeyValue, collection_prefix, encode_key};
-use crate::place::{MemberKind, Place, Seat};
+use crate::place::{MemberKind, ReplicaDescriptor, ShardAddr};
+use crate::system_rows::SystemRange;
 use crate::value::{Attribute, AttributeValue, Attributes, sorted_by_name};
 use rkyv::{Archive, Serialize};
 use std::collections::BTreeMap;
 
-pub mod duties;
+pub mod features;
 mod nodes;
 mod partition_settings;
+mod permissions;
 mod reader;
 mod recovery;
-mod rights;
 mod settings;
 mod splits;
 mod users;
 
-pub use duties::{Duties, is_hidden};
+pub use features::{TableFeatures, is_hidden};
 pub use nodes::*;
 pub use partition_settings::*;
+pub use permissions::*;
 pub use recovery::*;
-pub use rights::*;
 pub use settings::*;
 pub use splits::*;
 pub use users::*;
 
 pub(crate) use reader::{Reader, integer, integer_in, map, text};
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    PasswordHash as PassHash, Permission as Right, Permissions as Rights, PermissionsError as RightsError,
+    SettingsAckRow as ToldRow, TableFeatures as Duties, features as duties,
+};
+
 const TABLE: &str = "table";
 const PARTITION: &str = "partition";
 const SEQUENCE: &str = "sequence";
 const USER: &str = "user";
-const DUTIES: &str = "duties";
+const FEATURES: &str = "duties";
 
 /// The key schema of the catalogue itself.
 pub fn schema() -> KeySchema {
@@ -165,7 +172,7 @@ pub struct TableRow {
     /// Whether one of its partitions was ever split. Only then the ids of its partitions are not consecutive.
     pub is_split: bool,
     /// Its table features: indexes, stream, TTL.
-    pub duties: Duties,
+    pub duties: TableFeatures,
 }
 
 /// A partition: a contiguous range of one table's encoded keys, and the location of its replicas.
@@ -182,9 +189,9 @@ pub struct PartitionRow {
     /// Counts changes of range or owner.
     pub generation: Generation,
     /// Its group's initial members.
-    pub founders: Vec<Seat>,
+    pub founders: Vec<ReplicaDescriptor>,
     /// Its members; the first one should lead.
-    pub replicas: Vec<Seat>,
+    pub replicas: Vec<ReplicaDescriptor>,
     /// Members not yet known to have been created.
     pub unmade: Vec<MemberId>,
     /// The planned split. Recorded before the group is asked to split, and kept until the children have rows.
@@ -216,7 +223,7 @@ impl TableRow {
             tags: BTreeMap::new(),
             settings: TableSettings::default(),
             is_split: false,
-            duties: Duties::default(),
+            duties: TableFeatures::default(),
         }
     }
 
@@ -237,7 +244,7 @@ impl TableRow {
             pairs.push(("is_split", AttributeValue::Bool(true)));
         }
         if !self.duties.is_none() {
-            pairs.push((DUTIES, AttributeValue::M(self.duties.to_attributes().into_vec())));
+            pairs.push((FEATURES, AttributeValue::M(self.duties.to_attributes().into_vec())));
         }
         if let Some(sort) = &self.schema.sort {
             pairs.push(("sort_key", text(&sort.name)));
@@ -287,15 +294,15 @@ impl TableRow {
             settings: TableSettings::from_row(&row)?,
             is_split: row.has("is_split") && row.flag("is_split")?,
             duties: row
-                .map(DUTIES)?
-                .map_or(Ok(Duties::default()), |duties| Duties::from_attributes(&duties))?,
+                .map(FEATURES)?
+                .map_or(Ok(TableFeatures::default()), |duties| TableFeatures::from_attributes(&duties))?,
         })
     }
 }
 
 impl PartitionRow {
     /// The catalogue's own partition, which owns every key of the catalogue.
-    pub fn catalogue(replicas: Vec<Seat>) -> PartitionRow {
+    pub fn catalogue(replicas: Vec<ReplicaDescriptor>) -> PartitionRow {
         PartitionRow {
             table: TableId::CATALOGUE,
             lower: Vec::new(),
@@ -318,7 +325,7 @@ impl PartitionRow {
     /// Whether a split at this key leaves both children key space for system rows, and the existing ones in the left
     /// child.
     pub fn may_part_at(&self, key: &[u8]) -> bool {
-        let (own, right) = (Margin::of(&self.lower), Margin::of(key));
+        let (own, right) = (SystemRange::of(&self.lower), SystemRange::of(key));
         let has_room = self.upper.as_deref().is_none_or(|upper| right.end() <= upper);
         own.end() <= key && self.owns(key) && has_room
     }
@@ -332,15 +339,15 @@ impl PartitionRow {
             ("table", integer(self.table.0)),
             ("lower", AttributeValue::B(self.lower.clone())),
             ("generation", integer(self.generation.0.into())),
-            ("founders", seats(&self.founders)),
-            ("replicas", seats(&self.replicas)),
+            ("founders", descriptors(&self.founders)),
+            ("replicas", descriptors(&self.replicas)),
         ];
         if let Some(upper) = &self.upper {
             pairs.push(("upper", AttributeValue::B(upper.clone())));
         }
         // In a list of their own, so that clients of earlier builds can read the members.
-        let logs = self.replicas.iter().filter(|seat| seat.kind == MemberKind::Log);
-        let logs: Vec<MemberId> = logs.map(|seat| seat.member).collect();
+        let logs = self.replicas.iter().filter(|descriptor| descriptor.kind == MemberKind::Log);
+        let logs: Vec<MemberId> = logs.map(|descriptor| descriptor.member).collect();
         for (name, members) in [("logs", &logs), ("unmade", &self.unmade)] {
             if !members.is_empty() {
                 let members = members.iter().map(|member| integer(member.0.into()));
@@ -362,10 +369,10 @@ impl PartitionRow {
     /// The first attribute that is absent or malformed.
     pub fn from_attributes(attributes: &Attributes) -> Result<PartitionRow, RowError> {
         let row = Reader(attributes);
-        let mut replicas = row.list("replicas", seat)?;
+        let mut replicas = row.list("replicas", descriptor)?;
         let logs = row.members_if_any("logs")?;
-        for seat in replicas.iter_mut().filter(|seat| logs.contains(&seat.member)) {
-            seat.kind = MemberKind::Log;
+        for descriptor in replicas.iter_mut().filter(|descriptor| logs.contains(&descriptor.member)) {
+            descriptor.kind = MemberKind::Log;
         }
         Ok(PartitionRow {
             table: TableId(row.integer("table")?),
@@ -373,7 +380,7 @@ impl PartitionRow {
             upper: row.has("upper").then(|| row.binary("upper")).transpose()?,
             id: PartitionId(row.integer("id")?),
             generation: Generation(row.integer("generation")?),
-            founders: row.list("founders", seat)?,
+            founders: row.list("founders", descriptor)?,
             replicas,
             unmade: row.members_if_any("unmade")?,
             split: PlannedSplit::from_row(&row)?,
@@ -384,24 +391,24 @@ impl PartitionRow {
 
 /// The initial members that load restored content: the only one, or the first two of three. So every majority includes
 /// one with the full content.
-pub fn loaders(founders: &[Seat]) -> &[Seat] {
+pub fn loaders(founders: &[ReplicaDescriptor]) -> &[ReplicaDescriptor] {
     &founders[..founders.len().min(2)]
 }
 
 /// Encodes members as a list of number triples, without their kind.
-fn seats(seats: &[Seat]) -> AttributeValue {
-    let one = |seat: &Seat| {
-        let numbers = [seat.member.0, seat.place.node.0, seat.place.shard.0.into()];
+fn descriptors(descriptors: &[ReplicaDescriptor]) -> AttributeValue {
+    let one = |descriptor: &ReplicaDescriptor| {
+        let numbers = [descriptor.member.0, descriptor.place.node.0, descriptor.place.shard.0.into()];
         AttributeValue::L(numbers.into_iter().map(|number| integer(number.into())).collect())
     };
-    AttributeValue::L(seats.iter().map(one).collect())
+    AttributeValue::L(descriptors.iter().map(one).collect())
 }
 
-fn seat(value: &AttributeValue) -> Option<Seat> {
+fn descriptor(value: &AttributeValue) -> Option<ReplicaDescriptor> {
     let AttributeValue::L(numbers) = value else { return None };
     let [member, node, shard] = numbers.as_slice() else { return None };
-    let place = Place { node: NodeId(integer_in(node)?), shard: ShardId(integer_in(shard)?) };
-    Some(Seat { member: MemberId(integer_in(member)?), kind: MemberKind::Storage, place })
+    let place = ShardAddr { node: NodeId(integer_in(node)?), shard: ShardId(integer_in(shard)?) };
+    Some(ReplicaDescriptor { member: MemberId(integer_in(member)?), kind: MemberKind::Storage, place })
 }
 
 impl SequenceRow {
@@ -456,21 +463,24 @@ mod tests {
                 restored: Some(Restored { source: TableId(5), at_ms: 4 }),
             },
             is_split: true,
-            duties: duties::tests::all(),
+            duties: features::tests::all(),
             ..table()
         };
-        assert!(table().to_attributes().get(DUTIES).is_none(), "earlier programs had none");
+        assert!(table().to_attributes().get(FEATURES).is_none(), "earlier programs had none");
         for row in [table(), on_demand, set] {
             assert_eq!(TableRow::from_attributes(&row.to_attributes()), Ok(row));
         }
-        let seat = |member, kind, node| {
-            let place = Place { node: NodeId(node), shard: ShardId(2) };
-            Seat { member: MemberId(member), kind, place }
+        let descriptor = |member, kind, node| {
+            let place = ShardAddr { node: NodeId(node), shard: ShardId(2) };
+            ReplicaDescriptor { member: MemberId(member), kind, place }
         };
         let storage = MemberKind::Storage;
-        let last =
-            PartitionRow::catalogue(vec![seat(1, storage, 1), seat(2, storage, 2), seat(3, storage, 3)]);
-        let replicas = vec![seat(4, MemberKind::Log, 7), seat(2, storage, 2)];
+        let last = PartitionRow::catalogue(vec![
+            descriptor(1, storage, 1),
+            descriptor(2, storage, 2),
+            descriptor(3, storage, 3),
+        ]);
+        let replicas = vec![descriptor(4, MemberKind::Log, 7), descriptor(2, storage, 2)];
         let first = PartitionRow {
             id: PartitionId(9),
             upper: Some(vec![8]),
@@ -487,17 +497,17 @@ mod tests {
 
     #[test]
     fn members_stand_in_a_row_as_they_always_did() {
-        let place = Place { node: NodeId(7), shard: ShardId(2) };
+        let place = ShardAddr { node: NodeId(7), shard: ShardId(2) };
         let numbers = AttributeValue::L([4u64, 7, 2].map(integer).to_vec());
         for kind in [MemberKind::Storage, MemberKind::Log] {
-            let row = PartitionRow::catalogue(vec![Seat { member: MemberId(4), kind, place }]);
+            let row = PartitionRow::catalogue(vec![ReplicaDescriptor { member: MemberId(4), kind, place }]);
             let replicas = AttributeValue::L(vec![numbers.clone()]);
             assert_eq!(row.to_attributes().get("replicas"), Some(&replicas), "{kind:?}");
         }
     }
 
     #[test]
-    fn a_partition_is_parted_only_where_both_halves_have_room_for_rows_of_their_own() {
+    fn a_partition_is_parted_only_where_both_children_have_room_for_rows_of_their_own() {
         let bound = |hash: u64, rest: &[u8]| [&hash.to_be_bytes()[..], rest].concat();
         let (lower, upper) = (bound(7, b""), Some(bound(9, b"S")));
         let row = PartitionRow { lower, upper, ..PartitionRow::catalogue(Vec::new()) };

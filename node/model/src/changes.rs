@@ -1,6 +1,6 @@
 //! Change records for global indexes and streams, and the head of a partition's feed.
 //!
-//! A change is a system row in the margin ([`crate::aside`]), written in the same log entry as its item. These fields
+//! A change is a system row in the margin ([`crate::system_rows`]), written in the same log entry as its item. These fields
 //! follow the image header, little-endian:
 //!
 //! | bytes | field |
@@ -17,9 +17,16 @@
 
 use crate::catalogue::{Reader, RowError, integer, map};
 use crate::ids::{PartitionId, Slot, TableId};
-use crate::item::{HEADER_BYTES, ItemView, StoredHeader, aside_image, encode_item};
+use crate::item::{HEADER_BYTES, ItemView, StoredHeader, encode_item, system_row_image};
 use crate::value::{AttributeValue, Attributes};
 use rkyv::{Archive, Serialize};
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ArchivedFeedPosition as ArchivedTurn, Backfill as Walk, FeedPosition as Turn,
+    FeedPositionResolver as TurnResolver, IndexCursor as Sent,
+};
 
 /// Bytes between the header and the key.
 const FIELDS_BYTES: usize = 24;
@@ -82,7 +89,7 @@ impl<'a> Change<'a> {
         for bytes in [self.key, old, new] {
             body.extend_from_slice(bytes);
         }
-        aside_image(&body)
+        system_row_image(&body)
     }
 
     /// Parses a stored image into its header and change; `None` if it is not a change.
@@ -113,17 +120,17 @@ impl<'a> Change<'a> {
 
 /// A change's position in its feed.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Turn {
+pub struct FeedPosition {
     /// The slot of the entry that has it.
     pub slot: Slot,
     /// Its number among the changes of that entry, from 0.
     pub ordinal: u16,
 }
 
-impl Turn {
+impl FeedPosition {
     /// The first one of an entry.
-    pub fn first_of(slot: Slot) -> Turn {
-        Turn { slot, ordinal: 0 }
+    pub fn first_of(slot: Slot) -> FeedPosition {
+        FeedPosition { slot, ordinal: 0 }
     }
 
     /// The order-preserving key suffix of its row.
@@ -135,18 +142,18 @@ impl Turn {
     }
 
     /// Parses such a key suffix.
-    pub fn from_bytes(bytes: &[u8]) -> Option<Turn> {
+    pub fn from_bytes(bytes: &[u8]) -> Option<FeedPosition> {
         let (slot, ordinal) = bytes.split_first_chunk()?;
-        Some(Turn {
+        Some(FeedPosition {
             slot: Slot(u64::from_be_bytes(*slot)),
             ordinal: u16::from_be_bytes(ordinal.try_into().ok()?),
         })
     }
 }
 
-impl From<&ArchivedTurn> for Turn {
-    fn from(archived: &ArchivedTurn) -> Turn {
-        Turn { slot: (&archived.slot).into(), ordinal: archived.ordinal.into() }
+impl From<&ArchivedFeedPosition> for FeedPosition {
+    fn from(archived: &ArchivedFeedPosition) -> FeedPosition {
+        FeedPosition { slot: (&archived.slot).into(), ordinal: archived.ordinal.into() }
     }
 }
 
@@ -162,9 +169,9 @@ pub struct Head {
     /// The stream's shards, oldest first, without fully trimmed ones.
     pub shards: Vec<StreamShard>,
     /// The progress of each global index.
-    pub sent: Vec<Sent>,
+    pub sent: Vec<IndexCursor>,
     /// Unfinished backfill scans.
-    pub walks: Vec<Walk>,
+    pub walks: Vec<Backfill>,
 }
 
 /// A parent feed.
@@ -193,7 +200,7 @@ pub struct StreamShard {
 
 /// A global index's progress in a feed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sent {
+pub struct IndexCursor {
     /// The index: its hidden table.
     pub index: TableId,
     /// Changes before this slot are of no interest to it.
@@ -206,7 +213,7 @@ pub struct Sent {
 
 /// A backfill scan over a partition's items.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Walk {
+pub struct Backfill {
     /// The target index; 0 backfills TTL rows.
     pub index: TableId,
     /// The key at which the scan resumes.
@@ -244,7 +251,7 @@ impl StreamShard {
     }
 }
 
-impl Sent {
+impl IndexCursor {
     fn to_value(self) -> AttributeValue {
         map([
             ("index", integer(self.index.0)),
@@ -254,8 +261,8 @@ impl Sent {
         ])
     }
 
-    fn from_row(row: Reader<'_>) -> Result<Sent, RowError> {
-        Ok(Sent {
+    fn from_row(row: Reader<'_>) -> Result<IndexCursor, RowError> {
+        Ok(IndexCursor {
             index: TableId(row.integer("index")?),
             since: Slot(row.integer("since")?),
             upto: Slot(row.integer("upto")?),
@@ -267,7 +274,7 @@ impl Sent {
 impl Head {
     /// The image of its row, to be stamped like an item.
     pub fn encode(&self) -> Vec<u8> {
-        aside_image(&encode_item(&self.to_attributes())[HEADER_BYTES..])
+        system_row_image(&encode_item(&self.to_attributes())[HEADER_BYTES..])
     }
 
     /// The head in a stored image.
@@ -281,7 +288,7 @@ impl Head {
 
     /// The head as attributes.
     pub fn to_attributes(&self) -> Attributes {
-        let walk = |walk: &Walk| map([("index", integer(walk.index.0)), ("from", binary(&walk.from))]);
+        let walk = |walk: &Backfill| map([("index", integer(walk.index.0)), ("from", binary(&walk.from))]);
         let mut pairs = vec![
             ("feed", integer(self.feed)),
             ("begins", integer(self.begins.0)),
@@ -310,9 +317,9 @@ impl Head {
             begins: Slot(row.integer("begins")?),
             parent: row.map("parent")?.map(origin).transpose()?,
             shards: row.maps("shards", StreamShard::from_row)?,
-            sent: row.maps("sent", Sent::from_row)?,
+            sent: row.maps("sent", IndexCursor::from_row)?,
             walks: row.maps("walks", |walk| {
-                Ok(Walk { index: TableId(walk.integer("index")?), from: walk.binary("from")? })
+                Ok(Backfill { index: TableId(walk.integer("index")?), from: walk.binary("from")? })
             })?,
         })
     }
@@ -322,7 +329,7 @@ impl Head {
 mod tests {
     use super::*;
     use crate::hex::Hex;
-    use crate::item::{is_aside, stamp_item};
+    use crate::item::{is_system_row, stamp_item};
     use crate::time::Timestamp;
 
     fn change() -> Change<'static> {
@@ -343,7 +350,7 @@ mod tests {
         let mut image = change().encode();
         let header = StoredHeader { item_bytes: 0, timestamp: Timestamp(2), slot: Slot(3) };
         stamp_item(&mut image, header);
-        assert!(is_aside(&image));
+        assert!(is_system_row(&image));
         assert_eq!(
             Hex(&image).to_string(),
             concat!(
@@ -368,13 +375,13 @@ mod tests {
 
     #[test]
     fn turns_sort_like_the_keys_of_their_rows() {
-        let turn = |slot, ordinal| Turn { slot: Slot(slot), ordinal };
+        let turn = |slot, ordinal| FeedPosition { slot: Slot(slot), ordinal };
         let turns = [turn(0, 1), turn(1, 0), turn(1, 0x0100), turn(0x0100, 0)];
-        assert!(turns.is_sorted() && turns.map(Turn::to_bytes).is_sorted());
+        assert!(turns.is_sorted() && turns.map(FeedPosition::to_bytes).is_sorted());
         for one in turns {
-            assert_eq!(Turn::from_bytes(&one.to_bytes()), Some(one));
+            assert_eq!(FeedPosition::from_bytes(&one.to_bytes()), Some(one));
         }
-        assert_eq!(Turn::from_bytes(&[0; 9]), None);
+        assert_eq!(FeedPosition::from_bytes(&[0; 9]), None);
     }
 
     #[test]
@@ -391,12 +398,12 @@ mod tests {
             begins: Slot(3),
             parent: Some(Origin { feed: 6, lower: vec![1, 0] }),
             shards: vec![shard, StreamShard { parent: Some(PartitionId(7)), ends: None, ..shard }],
-            sent: vec![Sent { index: TableId(8), since: Slot(1), upto: Slot(2), filled: Slot(3) }],
-            walks: vec![Walk { index: TableId(0), from: vec![9] }],
+            sent: vec![IndexCursor { index: TableId(8), since: Slot(1), upto: Slot(2), filled: Slot(3) }],
+            walks: vec![Backfill { index: TableId(0), from: vec![9] }],
         };
         for head in [head, Head::default()] {
             let image = head.encode();
-            assert!(is_aside(&image));
+            assert!(is_system_row(&image));
             assert_eq!(Head::decode(&image), Ok(head));
         }
         assert_eq!(Head::decode(b"x"), Err(RowError { attribute: "feed" }));

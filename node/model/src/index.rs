@@ -8,11 +8,11 @@
 //! Values are encoded as in [`crate::key`]. Partitions, routers and the simulator share these functions, so they agree
 //! on keys.
 
-use crate::aside::collection_of;
 use crate::item::{ItemView, encode_item};
 use crate::key::{INDEX_TABLE, KeyAttribute, KeyType, KeyValue, skip_value};
 use crate::limits::{LOCAL_INDEXES_MAX, PARTITION_KEY_BYTES_MAX, SORT_KEY_BYTES_MAX};
 use crate::number::Number;
+use crate::system_rows::collection_of;
 use crate::value::{ArchivedAttributeValue, Attributes};
 use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64;

@@ -13,7 +13,7 @@
 //! All integers are little-endian. The client encodes the item once and leaves timestamp and slot zero; the partition
 //! that orders the write stamps them. The bytes never change after that.
 //!
-//! System rows ([`crate::aside`]) have the same header and their own body format.
+//! System rows ([`crate::system_rows`]) have the same header and their own body format.
 
 use crate::ids::Slot;
 use crate::limits;
@@ -26,11 +26,18 @@ use rkyv::validation::shared::SharedValidator;
 use rkyv::vec::ArchivedVec;
 use rkyv::{Archive, Serialize};
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ArchivedReturnContent as ArchivedWanted, ReturnContent as Wanted,
+    ReturnContentResolver as WantedResolver, is_system_row as is_aside, system_row_image as aside_image,
+};
+
 /// Bytes of the header of a stored item.
 pub const HEADER_BYTES: usize = 32;
 const VERSION: u16 = 1;
 /// Flag for rows that are not table items.
-const FLAG_ASIDE: u8 = 1;
+const FLAG_SYSTEM_ROW: u8 = 1;
 /// Encoding overhead reserved per non-nested attribute.
 const ATTRIBUTE_ROOM_BYTES: usize = 40;
 
@@ -117,7 +124,7 @@ pub fn stored_item_bytes(stored: &[u8]) -> u64 {
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[rkyv(derive(Clone, Copy, Debug, PartialEq, Eq))]
 #[repr(u8)]
-pub enum Wanted {
+pub enum ReturnContent {
     /// Nothing.
     #[default]
     Nothing = 0,
@@ -127,19 +134,19 @@ pub enum Wanted {
     Size = 2,
 }
 
-impl From<bool> for Wanted {
+impl From<bool> for ReturnContent {
     /// The item, or nothing.
-    fn from(item: bool) -> Wanted {
-        if item { Wanted::Item } else { Wanted::Nothing }
+    fn from(item: bool) -> ReturnContent {
+        if item { ReturnContent::Item } else { ReturnContent::Nothing }
     }
 }
 
-impl From<ArchivedWanted> for Wanted {
-    fn from(wanted: ArchivedWanted) -> Wanted {
+impl From<ArchivedReturnContent> for ReturnContent {
+    fn from(wanted: ArchivedReturnContent) -> ReturnContent {
         match wanted {
-            ArchivedWanted::Nothing => Wanted::Nothing,
-            ArchivedWanted::Item => Wanted::Item,
-            ArchivedWanted::Size => Wanted::Size,
+            ArchivedReturnContent::Nothing => ReturnContent::Nothing,
+            ArchivedReturnContent::Item => ReturnContent::Item,
+            ArchivedReturnContent::Size => ReturnContent::Size,
         }
     }
 }
@@ -154,17 +161,17 @@ pub fn outline(item_bytes: u32) -> [u8; HEADER_BYTES] {
 
 /// Flags an encoded row as not being a table item.
 pub fn set_aside(image: &mut [u8]) {
-    image[2] |= FLAG_ASIDE;
+    image[2] |= FLAG_SYSTEM_ROW;
 }
 
 /// Whether a stored image is such a row.
-pub fn is_aside(image: &[u8]) -> bool {
+pub fn is_system_row(image: &[u8]) -> bool {
     let version = VERSION.to_le_bytes();
-    image.len() >= HEADER_BYTES && image[..2] == version && image[2] & FLAG_ASIDE != 0
+    image.len() >= HEADER_BYTES && image[..2] == version && image[2] & FLAG_SYSTEM_ROW != 0
 }
 
 /// The image of a system row, which does not count as data.
-pub fn aside_image(body: &[u8]) -> Vec<u8> {
+pub fn system_row_image(body: &[u8]) -> Vec<u8> {
     let mut image = [&outline(0)[..], body].concat();
     set_aside(&mut image);
     image
@@ -296,14 +303,14 @@ mod tests {
     #[test]
     fn what_is_set_aside_has_a_flag_and_may_be_read_like_an_item() {
         let mut bytes = encode_item(&everything());
-        assert!(!is_aside(&bytes) && !is_aside(b"\x01\0\x01") && !is_aside(&[1; 40]));
+        assert!(!is_system_row(&bytes) && !is_system_row(b"\x01\0\x01") && !is_system_row(&[1; 40]));
         set_aside(&mut bytes);
-        assert!(is_aside(&bytes) && bytes[..4] == [1, 0, 1, 0]);
+        assert!(is_system_row(&bytes) && bytes[..4] == [1, 0, 1, 0]);
         assert_eq!(ItemView::check(&bytes).unwrap().to_attributes(), everything());
-        let mut row = aside_image(b"row");
+        let mut row = system_row_image(b"row");
         let header = StoredHeader { item_bytes: 0, timestamp: Timestamp(2), slot: Slot(3) };
         stamp_item(&mut row, header);
-        assert!(is_aside(&row) && stored_item_bytes(&row) == 0);
+        assert!(is_system_row(&row) && stored_item_bytes(&row) == 0);
         assert_eq!((StoredHeader::read(&row), &row[HEADER_BYTES..]), (Ok(header), &b"row"[..]));
     }
 

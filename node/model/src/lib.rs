@@ -1,12 +1,11 @@
 //! The vocabulary of Evenkeel: ids, keys, attribute values, items, numbers, time and limits.
 //!
 //! Every other crate speaks in these types, so they are defined once, below everything, and do no
-//! IO. What is persisted or sent is an encoding defined here ([`key`], [`number`], [`item`], [`aside`], [`changes`],
+//! IO. What is persisted or sent is an encoding defined here ([`key`], [`number`], [`item`], [`system_rows`], [`changes`],
 //! [`index`]) and is frozen by golden-bytes tests: changing one is a format change and needs a new version.
 //!
 //! This crate knows nothing of logs, replication, sockets or JSON.
 
-pub mod aside;
 pub mod catalogue;
 pub mod changes;
 pub mod hex;
@@ -17,6 +16,7 @@ pub mod key;
 pub mod limits;
 pub mod number;
 pub mod place;
+pub mod system_rows;
 pub mod time;
 pub mod units;
 pub mod value;
@@ -28,7 +28,11 @@ pub use ids::{Ballot, ClusterId, Generation, MemberId, NodeId, PartitionId, Shar
 pub use item::{ItemError, ItemView, StoredHeader, encode_item, stamp_item};
 pub use key::{KeyAttribute, KeyFault, KeySchema, KeyType, KeyValue};
 pub use number::{Number, NumberError};
-pub use place::{MemberKind, NodeLife, Place, Seat};
+pub use place::{MemberKind, NodeStatus, ReplicaDescriptor, ShardAddr};
 pub use time::{HybridClock, LogTime, Timestamp};
 pub use units::Units;
 pub use value::{ArchivedAttribute, ArchivedAttributeValue, Attribute, AttributeValue, Attributes};
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{NodeStatus as NodeLife, ReplicaDescriptor as Seat, ShardAddr as Place, system_rows as aside};

@@ -3,6 +3,10 @@
 //! Source: "Quotas and limits in Amazon DynamoDB" in its developer guide. The log, the wire and the front have limits
 //! of their own, in `limits.rs` of their crates. Where those depend on these, assertions say so.
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::FEATURES_BYTES_MAX as DUTIES_BYTES_MAX;
+
 /// Largest item: names and values by DynamoDB's size rules.
 pub const ITEM_BYTES_MAX: usize = 400 * 1024;
 /// Largest partition key value.
@@ -67,7 +71,7 @@ pub const STREAM_KEPT_MS: u64 = 24 * 3600 * 1000;
 /// Retention of a transaction's idempotency token, in milliseconds.
 pub const TOKENS_KEPT_MS: u64 = 10 * 60 * 1000;
 /// Maximum encoded size of a table's features.
-pub const DUTIES_BYTES_MAX: usize = 128 * 1024;
+pub const FEATURES_BYTES_MAX: usize = 128 * 1024;
 
 /// Largest encoded key of an item: hash, two type tags, every byte of both keys escaped, two terminators, index id.
 pub const ITEM_KEY_BYTES_MAX: usize =

@@ -4,24 +4,33 @@ use crate::ids::{MemberId, NodeId, ShardId};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::fmt;
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ArchivedNodeStatus as ArchivedNodeLife, ArchivedReplicaDescriptor as ArchivedSeat,
+    ArchivedShardAddr as ArchivedPlace, NodeStatus as NodeLife, NodeStatusResolver as NodeLifeResolver,
+    ReplicaDescriptor as Seat, ReplicaDescriptorResolver as SeatResolver, ShardAddr as Place,
+    ShardAddrResolver as PlaceResolver,
+};
+
 /// A shard address: one core of the cluster.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place {
+pub struct ShardAddr {
     /// The node.
     pub node: NodeId,
     /// Its shard.
     pub shard: ShardId,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for ShardAddr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "shard {} of node {}", self.shard, self.node)
     }
 }
 
-impl From<&ArchivedPlace> for Place {
-    fn from(archived: &ArchivedPlace) -> Self {
-        Place { node: (&archived.node).into(), shard: (&archived.shard).into() }
+impl From<&ArchivedShardAddr> for ShardAddr {
+    fn from(archived: &ArchivedShardAddr) -> Self {
+        ShardAddr { node: (&archived.node).into(), shard: (&archived.shard).into() }
     }
 }
 
@@ -45,18 +54,18 @@ impl From<&ArchivedMemberKind> for MemberKind {
 
 /// A replica descriptor: a group member, its kind and its shard.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Seat {
+pub struct ReplicaDescriptor {
     /// Which member.
     pub member: MemberId,
     /// Its kind.
     pub kind: MemberKind,
     /// Its shard.
-    pub place: Place,
+    pub place: ShardAddr,
 }
 
-impl From<&ArchivedSeat> for Seat {
-    fn from(archived: &ArchivedSeat) -> Self {
-        Seat {
+impl From<&ArchivedReplicaDescriptor> for ReplicaDescriptor {
+    fn from(archived: &ArchivedReplicaDescriptor) -> Self {
+        ReplicaDescriptor {
             member: (&archived.member).into(),
             kind: (&archived.kind).into(),
             place: (&archived.place).into(),
@@ -66,7 +75,7 @@ impl From<&ArchivedSeat> for Seat {
 
 /// A node's lifecycle state.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum NodeLife {
+pub enum NodeStatus {
     /// Registered, but has not reported yet. Receives no replicas.
     Joining,
     /// Reporting and accepting replicas.
@@ -82,50 +91,50 @@ pub enum NodeLife {
     Gone,
 }
 
-impl NodeLife {
+impl NodeStatus {
     /// All states, in order.
-    pub const ALL: [NodeLife; 6] = [
-        NodeLife::Joining,
-        NodeLife::Up,
-        NodeLife::Suspect,
-        NodeLife::Down,
-        NodeLife::Draining,
-        NodeLife::Gone,
+    pub const ALL: [NodeStatus; 6] = [
+        NodeStatus::Joining,
+        NodeStatus::Up,
+        NodeStatus::Suspect,
+        NodeStatus::Down,
+        NodeStatus::Draining,
+        NodeStatus::Gone,
     ];
 
     /// Its name in the catalogue and in output.
     pub fn name(self) -> &'static str {
         match self {
-            NodeLife::Joining => "joining",
-            NodeLife::Up => "up",
-            NodeLife::Suspect => "suspect",
-            NodeLife::Down => "down",
-            NodeLife::Draining => "draining",
-            NodeLife::Gone => "gone",
+            NodeStatus::Joining => "joining",
+            NodeStatus::Up => "up",
+            NodeStatus::Suspect => "suspect",
+            NodeStatus::Down => "down",
+            NodeStatus::Draining => "draining",
+            NodeStatus::Gone => "gone",
         }
     }
 
     /// Parses a state name.
-    pub fn from_name(name: &str) -> Option<NodeLife> {
-        NodeLife::ALL.into_iter().find(|life| life.name() == name)
+    pub fn from_name(name: &str) -> Option<NodeStatus> {
+        NodeStatus::ALL.into_iter().find(|life| life.name() == name)
     }
 }
 
-impl fmt::Display for NodeLife {
+impl fmt::Display for NodeStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.name())
     }
 }
 
-impl From<&ArchivedNodeLife> for NodeLife {
-    fn from(archived: &ArchivedNodeLife) -> Self {
+impl From<&ArchivedNodeStatus> for NodeStatus {
+    fn from(archived: &ArchivedNodeStatus) -> Self {
         match archived {
-            ArchivedNodeLife::Joining => NodeLife::Joining,
-            ArchivedNodeLife::Up => NodeLife::Up,
-            ArchivedNodeLife::Suspect => NodeLife::Suspect,
-            ArchivedNodeLife::Down => NodeLife::Down,
-            ArchivedNodeLife::Draining => NodeLife::Draining,
-            ArchivedNodeLife::Gone => NodeLife::Gone,
+            ArchivedNodeStatus::Joining => NodeStatus::Joining,
+            ArchivedNodeStatus::Up => NodeStatus::Up,
+            ArchivedNodeStatus::Suspect => NodeStatus::Suspect,
+            ArchivedNodeStatus::Down => NodeStatus::Down,
+            ArchivedNodeStatus::Draining => NodeStatus::Draining,
+            ArchivedNodeStatus::Gone => NodeStatus::Gone,
         }
     }
 }
@@ -136,9 +145,9 @@ mod tests {
 
     #[test]
     fn every_life_is_found_by_its_name() {
-        for life in NodeLife::ALL {
-            assert_eq!(NodeLife::from_name(life.name()), Some(life));
+        for life in NodeStatus::ALL {
+            assert_eq!(NodeStatus::from_name(life.name()), Some(life));
         }
-        assert_eq!(NodeLife::from_name("asleep"), None);
+        assert_eq!(NodeStatus::from_name("asleep"), None);
     }
 }

@@ -4,7 +4,7 @@ mod listing;
 
 use crate::failure::Failure;
 use bytes::Bytes;
-use evenkeel_host::{Listed, ObjectError};
+use evenkeel_host::{ObjectError, ObjectListing};
 use listing::Lister;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as StorePath;
@@ -71,7 +71,11 @@ impl Directory {
         read.await.map_err(|error| Failure::from(error).reading(path.as_ref()))
     }
 
-    pub async fn list(self: &Arc<Self>, folder: &StorePath, after: &str) -> Result<Listed, ObjectError> {
+    pub async fn list(
+        self: &Arc<Self>,
+        folder: &StorePath,
+        after: &str,
+    ) -> Result<ObjectListing, ObjectError> {
         let folder = if folder.as_ref().is_empty() { String::new() } else { format!("{folder}/") };
         let after = after.to_owned();
         self.blocking(move |this| this.lister.page(&this.root, &folder, &after)).await

@@ -5,16 +5,16 @@
 //!
 //! This crate does not know what is stored.
 
-mod apart;
 mod directory;
 mod failure;
 mod marker;
 mod remote;
+mod runtime;
 mod section;
 mod settings;
 mod store;
 
-pub use apart::{TokioRuntime, apart};
 pub use marker::Marker;
+pub use runtime::{TokioRuntime, apart};
 pub use section::StoreSection;
 pub use store::{Store, StoreError};

@@ -5,10 +5,10 @@ mod tests;
 
 use crate::StoreSection;
 use crate::failure::Failure;
-use crate::settings::{AZURE, GOOGLE, S3, Unsettled, is_on, settings, value};
+use crate::settings::{AZURE, GOOGLE, S3, SettingsError, is_on, settings, value};
 use bytes::{Bytes, BytesMut};
 use evenkeel_host::objects::NAMES_MAX;
-use evenkeel_host::{Listed, Stored};
+use evenkeel_host::{ObjectInfo, ObjectListing};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::MicrosoftAzureBuilder;
@@ -38,18 +38,18 @@ pub struct Remote {
 }
 
 /// Takes the timeout away from the HTTP client, which would apply it to whole transfers of any size.
-fn take_timeout<Key: AsRef<str>>(settings: &mut [(Key, String)]) -> Result<Duration, Unsettled> {
+fn take_timeout<Key: AsRef<str>>(settings: &mut [(Key, String)]) -> Result<Duration, SettingsError> {
     let timeout = humantime::parse_duration(value(settings, "timeout").unwrap_or_default());
     for (_, value) in settings.iter_mut().filter(|(key, _)| key.as_ref() == "timeout") {
         "1 day".clone_into(value);
     }
-    timeout.map_err(|error| Unsettled::Option(format!("option timeout: {error}")))
+    timeout.map_err(|error| SettingsError::Option(format!("option timeout: {error}")))
 }
 
-fn boxed(built: Result<impl Client, Error>) -> Result<Box<dyn Client>, Unsettled> {
+fn boxed(built: Result<impl Client, Error>) -> Result<Box<dyn Client>, SettingsError> {
     match built {
         Ok(client) => Ok(Box::new(client)),
-        Err(error) => Err(Unsettled::Option(Failure::from(error).text)),
+        Err(error) => Err(SettingsError::Option(Failure::from(error).text)),
     }
 }
 
@@ -64,17 +64,17 @@ impl Remote {
         section: &StoreSection,
         environment: impl Fn(&str) -> Option<String>,
         retry: RetryConfig,
-    ) -> Result<Remote, Unsettled> {
+    ) -> Result<Remote, SettingsError> {
         // The client panics without a provider. One may be installed already.
         let _ = rustls::crypto::ring::default_provider().install_default();
         match scheme {
             "s3" | "az" | "gs" if bucket.is_empty() => {
-                Err(Unsettled::Option("it must name a bucket".to_owned()))
+                Err(SettingsError::Option("it must name a bucket".to_owned()))
             }
             "s3" => {
                 let mut settings = settings(&S3, section, environment)?;
                 if is_on(&settings, "aws_s3_express") {
-                    return Err(Unsettled::Option(
+                    return Err(SettingsError::Option(
                         "this bucket type is not supported: it does not list objects in order".to_owned(),
                     ));
                 }
@@ -109,7 +109,7 @@ impl Remote {
                     .fold(builder, |builder, (key, value)| builder.with_config(key, value));
                 Ok(Remote { client: boxed(builder.with_bucket_name(bucket).build())?, bulk: None, timeout })
             }
-            _ => Err(Unsettled::Option("it must begin with s3://, az://, gs:// or file:///".to_owned())),
+            _ => Err(SettingsError::Option("it must begin with s3://, az://, gs:// or file:///".to_owned())),
         }
     }
 
@@ -132,7 +132,7 @@ impl Remote {
     }
 
     /// One page of names. They, `folder` and `after` are relative to `prefix`.
-    pub async fn list(&self, prefix: &str, folder: &str, after: &str) -> Result<Listed, Failure> {
+    pub async fn list(&self, prefix: &str, folder: &str, after: &str) -> Result<ObjectListing, Failure> {
         let folder = format!("{prefix}{folder}");
         let mut options = PaginatedListOptions {
             offset: (!after.is_empty()).then(|| format!("{prefix}{after}")),
@@ -142,16 +142,16 @@ impl Remote {
         let stored = |object: ObjectMeta| {
             let name = object.location.as_ref().strip_prefix(prefix)?;
             let modified_ms = u64::try_from(object.last_modified.timestamp_millis()).unwrap_or_default();
-            (name > after).then(|| Stored { name: name.to_owned(), bytes: object.size, modified_ms })
+            (name > after).then(|| ObjectInfo { name: name.to_owned(), bytes: object.size, modified_ms })
         };
         loop {
             let folder = Some(folder.as_str()).filter(|folder| !folder.is_empty());
             let page = within(self.timeout, self.client.list_paginated(folder, options.clone())).await?;
-            let mut objects: Vec<Stored> = page.result.objects.into_iter().filter_map(stored).collect();
+            let mut objects: Vec<ObjectInfo> = page.result.objects.into_iter().filter_map(stored).collect();
             objects.sort_unstable_by(|one, other| one.name.cmp(&other.name));
             // Some stores include the offset itself, and some ignore it.
             if !objects.is_empty() || page.page_token.is_none() {
-                return Ok(Listed { objects, more: page.page_token.is_some() });
+                return Ok(ObjectListing { objects, more: page.page_token.is_some() });
             }
             options.page_token = page.page_token;
         }

@@ -94,7 +94,7 @@ const CREDENTIAL_TYPE: &str = "azure_credential_type";
 
 /// Why a client cannot be created.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unsettled {
+pub enum SettingsError {
     /// No credentials were given.
     NoCredentials,
     /// An option is invalid.
@@ -105,12 +105,12 @@ pub enum Unsettled {
 /// credentials, so credentials from the two never mix.
 ///
 /// # Errors
-/// See [`Unsettled`].
+/// See [`SettingsError`].
 pub fn settings<Key: FromStr + AsRef<str>>(
     cloud: &Cloud,
     section: &StoreSection,
     environment: impl Fn(&str) -> Option<String>,
-) -> Result<Vec<(Key, String)>, Unsettled> {
+) -> Result<Vec<(Key, String)>, SettingsError> {
     let options = section.options.iter().map(|option| setting(option)).collect::<Result<Vec<_>, _>>()?;
     let mut settings: Vec<(Key, String)> = Vec::new();
     for always in TIMES.iter().chain(cloud.always) {
@@ -126,7 +126,7 @@ pub fn settings<Key: FromStr + AsRef<str>>(
     }
     settings.extend(options);
     if !say_who_asks(cloud, &settings) && !section.instance_credentials {
-        return Err(Unsettled::NoCredentials);
+        return Err(SettingsError::NoCredentials);
     }
     if value(&settings, cloud.endpoint).is_some_and(|endpoint| endpoint.starts_with("http://")) {
         // Otherwise client creation fails on a machine without CA certificates.
@@ -136,12 +136,13 @@ pub fn settings<Key: FromStr + AsRef<str>>(
     Ok(settings)
 }
 
-fn setting<Key: FromStr>(option: &str) -> Result<(Key, String), Unsettled> {
+fn setting<Key: FromStr>(option: &str) -> Result<(Key, String), SettingsError> {
     // Options may hold secrets, so only the name is repeated.
     let pair = option.split_once('=');
-    let (name, value) = pair.ok_or_else(|| Unsettled::Option("each option must be name=value".to_owned()))?;
+    let (name, value) =
+        pair.ok_or_else(|| SettingsError::Option("each option must be name=value".to_owned()))?;
     let key = name.trim().to_ascii_lowercase().parse();
-    let key = key.map_err(|_| Unsettled::Option(format!("unknown option {}", name.trim())))?;
+    let key = key.map_err(|_| SettingsError::Option(format!("unknown option {}", name.trim())))?;
     Ok((key, value.trim().to_owned()))
 }
 
@@ -189,7 +190,7 @@ mod tests {
             "az" => settings::<AzureConfigKey>(&AZURE, &section, environment).map(drop),
             _ => settings::<GoogleConfigKey>(&GOOGLE, &section, environment).map(drop),
         };
-        assert!(matches!(settled, Ok(()) | Err(Unsettled::NoCredentials)), "{settled:?}");
+        assert!(matches!(settled, Ok(()) | Err(SettingsError::NoCredentials)), "{settled:?}");
         settled.is_ok()
     }
 
@@ -240,7 +241,7 @@ mod tests {
     fn a_wrong_option_is_named_without_its_value() {
         let refused =
             |option: &str| settings::<AmazonS3ConfigKey>(&S3, &section(&[option]), |_| None).unwrap_err();
-        assert_eq!(refused("colour=secret"), Unsettled::Option("unknown option colour".to_owned()));
-        assert_eq!(refused("secret"), Unsettled::Option("each option must be name=value".to_owned()));
+        assert_eq!(refused("colour=secret"), SettingsError::Option("unknown option colour".to_owned()));
+        assert_eq!(refused("secret"), SettingsError::Option("each option must be name=value".to_owned()));
     }
 }

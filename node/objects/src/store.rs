@@ -2,10 +2,10 @@
 
 use crate::directory::Directory;
 use crate::remote::Remote;
-use crate::settings::Unsettled;
+use crate::settings::SettingsError;
 use crate::{Marker, StoreSection};
 use bytes::Bytes;
-use evenkeel_host::{Listed, ObjectError, Objects};
+use evenkeel_host::{ObjectError, ObjectListing, Objects};
 use object_store::path::Path as StorePath;
 use object_store::{BackoffConfig, RetryConfig};
 use std::fmt;
@@ -114,8 +114,8 @@ impl Store {
         let prefix = StorePath::parse(prefix).map_err(|error| invalid(error.to_string()))?;
         let remote = Remote::open((scheme, bucket), section, environment, retry);
         let remote = remote.map_err(|unsettled| match unsettled {
-            Unsettled::NoCredentials => StoreError::NoCredentials { url: url() },
-            Unsettled::Option(reason) => invalid(reason),
+            SettingsError::NoCredentials => StoreError::NoCredentials { url: url() },
+            SettingsError::Option(reason) => invalid(reason),
         })?;
         let prefix = if prefix.as_ref().is_empty() { String::new() } else { format!("{prefix}/") };
         Ok(Store { client: Client::Remote(Arc::new(remote)), prefix: prefix.into(), marker: None })
@@ -190,7 +190,7 @@ impl Objects for Store {
         self.checked(Box::pin(self.read(name, None))).await
     }
 
-    async fn list(&self, folder: &str, after: &str) -> Result<Listed, ObjectError> {
+    async fn list(&self, folder: &str, after: &str) -> Result<ObjectListing, ObjectError> {
         self.checked(Box::pin(async {
             match &self.client {
                 Client::Remote(remote) => Ok(remote.list(&self.prefix, folder, after).await?),
@@ -237,7 +237,7 @@ mod tests {
         thread.unwrap().join().unwrap()
     }
 
-    fn names(listed: Listed) -> (Vec<String>, bool) {
+    fn names(listed: ObjectListing) -> (Vec<String>, bool) {
         (listed.objects.into_iter().map(|object| object.name).collect(), listed.more)
     }
 

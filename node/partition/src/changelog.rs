@@ -12,30 +12,30 @@ pub(crate) mod lag;
 pub(crate) mod workers;
 
 use crate::error::{ReadError, WriteError};
-use crate::format::features::{Kept, KnownTable};
-use crate::format::note::Note;
-use crate::mistakes;
+use crate::format::entry_metadata::EntryMetadata;
+use crate::format::features::{FeatureState, KnownTable};
+use crate::mutants;
 use crate::partition::latch::Latch;
-use crate::partition::multi_write::Beside;
+use crate::partition::multi_write::ExtraRows;
 use crate::partition::write::Proposal;
 use crate::partition::{Image, component};
 use derived_rows::put_aside;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::aside::{Aside, Margin};
-use evenkeel_model::catalogue::duties::Role;
-use evenkeel_model::catalogue::{Duties, PlannedSplit};
-use evenkeel_model::changes::{Head, StreamShard, Turn};
-use evenkeel_model::{ItemError, Place, Slot, TableId, Timestamp};
-use evenkeel_storage::{DUTIES_FROM, Entry, Operation, RangeQuery, Refused};
-use features::{Task, Work};
-use head::{Made, parted, renewed};
+use evenkeel_model::catalogue::features::Role;
+use evenkeel_model::catalogue::{PlannedSplit, TableFeatures};
+use evenkeel_model::changes::{FeedPosition, Head, StreamShard};
+use evenkeel_model::system_rows::{SystemRange, SystemRow};
+use evenkeel_model::{ItemError, ShardAddr, Slot, TableId, Timestamp};
+use evenkeel_storage::{Entry, FEATURES_FROM, Operation, RangeQuery, Refused};
+use features::{ActiveFeatures, Task};
+use head::{EntryStamp, parted, renewed};
 use std::rc::Rc;
 
 /// Changes in order.
 #[derive(Clone, Debug, Default)]
 pub struct ChangePage {
     /// Their feed positions and images.
-    pub rows: Vec<(Turn, Image)>,
+    pub rows: Vec<(FeedPosition, Image)>,
     /// The page is complete up to this slot: its last change or, at the end of the feed, the applied slot.
     pub applied: Slot,
 }
@@ -55,7 +55,7 @@ pub struct FeedReport {
 
 /// The head of the feed, while a split is proposed.
 #[derive(Default)]
-pub(crate) struct Parting<'a> {
+pub(crate) struct SplitFeedHead<'a> {
     /// Blocks other updates of the head.
     _latch: Option<Latch<'a>>,
     head: Option<Head>,
@@ -65,7 +65,7 @@ pub(crate) struct Parting<'a> {
 
 component! {
     /// The change log that feeds global indexes and streams.
-    pub struct ChangeLog { work: Work }
+    pub struct ChangeLog { work: ActiveFeatures }
 }
 
 impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
@@ -78,60 +78,60 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     pub async fn renew_table(self, row: &[u8]) -> Result<(), WriteError> {
         let known = KnownTable::parse(row).map_err(|fault| ItemError::Malformed(fault.0))?;
         self.partition.lead().await?;
-        let reign = self.partition.leader_term()?;
+        let term = self.partition.leader_term()?;
         let latch = self.partition.latches.hold(&self.head_key()).await;
         let head = match known.row.duties.role {
             Role::Index => None,
-            Role::Table | Role::Ledger => self.head(reign).await.map_err(WriteError::from_read)?,
+            Role::Table | Role::Ledger => self.head(term).await.map_err(WriteError::from_read)?,
         };
         let task = self.work.newest().filter(|task| task.table.version >= known.row.version);
         let slot = match task {
             Some(task) => task.slot,
-            None => self.propose_table(Rc::new(known), head, reign)?,
+            None => self.propose_table(Rc::new(known), head, term)?,
         };
         drop(latch);
-        self.partition.life.chosen(Proposal { slot, reign }).await
+        self.partition.life.chosen(Proposal { slot, term }).await
     }
 
-    fn propose_table(
-        self,
-        known: Rc<KnownTable>,
-        head: Option<Head>,
-        reign: u64,
-    ) -> Result<Slot, WriteError> {
+    fn propose_table(self, known: Rc<KnownTable>, head: Option<Head>, term: u64) -> Result<Slot, WriteError> {
         self.partition.check_open()?;
-        self.partition.check_term(reign)?;
-        if !self.reads_duties() || self.partition.locks.are_features_pinned() {
+        self.partition.check_term(term)?;
+        if !self.reads_features() || self.partition.locks.are_features_pinned() {
             return Err(Refused::Busy.into());
         }
-        let (task, nothing) = (self.work.newest(), Duties::default());
+        let (task, nothing) = (self.work.newest(), TableFeatures::default());
         let before = task.as_ref().map_or(&nothing, |task| &task.table.duties);
         assert!(task.as_ref().is_none_or(|task| task.table.version < known.row.version), "versions rise");
         let (key, mut next) = (self.head_key(), None);
         let proposed =
             self.partition.propose_next(&mut self.partition.group.borrow_mut(), |slot, timestamp| {
-                next =
-                    renewed(head, &self.partition.row, before, &known.row.duties, Made { slot, timestamp });
+                next = renewed(
+                    head,
+                    &self.partition.row,
+                    before,
+                    &known.row.duties,
+                    EntryStamp { slot, timestamp },
+                );
                 let row = next.as_ref().map(|head| put_aside(key.to_vec(), &head.encode(), slot, timestamp));
                 let operations = row.into_iter().collect();
-                Entry { slot, timestamp, operations, ..Note::Table(known.clone()).entry() }
+                Entry { slot, timestamp, operations, ..EntryMetadata::Table(known.clone()).entry() }
             });
         let slot = proposed.map_err(|refused| self.partition.not_proposed(refused))?;
         let task = Task::new(known.row.clone(), slot);
         if !task.is_of_index() {
             self.work.set_head(next);
-            self.hub().errands.add(self.id());
+            self.hub().work_queue.add(self.id());
         }
         self.work.set(task);
         Ok(slot)
     }
 
     /// Whether all members' cores are known to support table features.
-    pub fn reads_duties(self) -> bool {
+    pub fn reads_features(self) -> bool {
         let (own, outbox) = (self.hub().config.place, &self.hub().config.outbox);
-        let reads = |&place: &Place| match place == own {
-            true => self.engine().log_version() >= DUTIES_FROM,
-            false => outbox.reads_duties(place),
+        let reads = |&place: &ShardAddr| match place == own {
+            true => self.engine().log_version() >= FEATURES_FROM,
+            false => outbox.reads_features(place),
         };
         self.partition.redirect().members.places.iter().all(reads)
     }
@@ -143,7 +143,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
 
     /// The key of the feed's head, which is also that of its latch.
     fn head_key(self) -> Rc<[u8]> {
-        Rc::from(self.partition.margin.key(Aside::Head, &[]))
+        Rc::from(self.partition.margin.key(SystemRow::Head, &[]))
     }
 
     /// The head as last proposed, or `None` without a feed. The first call in a term waits until all adopted entries
@@ -151,17 +151,17 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub async fn head(self, reign: u64) -> Result<Option<Head>, ReadError> {
-        self.partition.check_term(reign)?;
+    pub async fn head(self, term: u64) -> Result<Option<Head>, ReadError> {
+        self.partition.check_term(term)?;
         if let Some(head) = self.work.head() {
             return Ok(head);
         }
         let slot = self.engine().end(self.id()).slot;
-        if self.partition.life.chosen(Proposal { slot, reign }).await.is_err() {
+        if self.partition.life.chosen(Proposal { slot, term }).await.is_err() {
             return Err(self.partition.redirect().into());
         }
         let image = self.partition.newest(&self.head_key()).await?.image;
-        self.partition.check_term(reign)?;
+        self.partition.check_term(term)?;
         // Another task may have read and changed it meanwhile.
         if let Some(head) = self.work.head() {
             return Ok(head);
@@ -176,14 +176,14 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     ///
     /// # Errors
     /// See [`WriteError`].
-    pub async fn change_head(self, reign: u64, change: impl FnOnce(&mut Head)) -> Result<(), WriteError> {
+    pub async fn change_head(self, term: u64, change: impl FnOnce(&mut Head)) -> Result<(), WriteError> {
         let key = self.head_key();
         let latch = self.partition.latches.hold(&key).await;
-        let head = self.head(reign).await.map_err(WriteError::from_read)?;
+        let head = self.head(term).await.map_err(WriteError::from_read)?;
         let mut head = head.unwrap_or_else(|| Head { feed: self.id().0, ..Head::default() });
         change(&mut head);
-        let beside = Beside { put: vec![(key.to_vec(), head.encode())], ..Beside::default() };
-        let proposal = self.partition.propose_many(&[], beside, reign)?;
+        let beside = ExtraRows { put: vec![(key.to_vec(), head.encode())], ..ExtraRows::default() };
+        let proposal = self.partition.propose_many(&[], beside, term)?;
         drop(latch);
         self.partition.life.chosen(proposal).await
     }
@@ -192,13 +192,14 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     ///
     /// # Errors
     /// See [`WriteError`].
-    pub async fn trim(self, reign: u64, gone: Vec<Turn>) -> Result<(), WriteError> {
+    pub async fn trim(self, term: u64, gone: Vec<FeedPosition>) -> Result<(), WriteError> {
         if gone.is_empty() {
             return Ok(());
         }
-        let delete = gone.into_iter().map(|turn| self.partition.margin.key(Aside::Change, &turn.to_bytes()));
-        let beside = Beside { delete: delete.collect(), ..Beside::default() };
-        let proposal = self.partition.propose_many(&[], beside, reign)?;
+        let delete =
+            gone.into_iter().map(|turn| self.partition.margin.key(SystemRow::Change, &turn.to_bytes()));
+        let beside = ExtraRows { delete: delete.collect(), ..ExtraRows::default() };
+        let proposal = self.partition.propose_many(&[], beside, term)?;
         self.partition.life.chosen(proposal).await
     }
 
@@ -209,14 +210,14 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     /// See [`ReadError`].
     pub async fn changes(
         self,
-        from: Turn,
+        from: FeedPosition,
         rows_max: usize,
         bytes_max: usize,
     ) -> Result<ChangePage, ReadError> {
         self.partition.has_content()?;
         let mut page = ChangePage { rows: Vec::new(), applied: self.partition.applied() };
-        let upper = self.partition.margin.rows(Aside::Change).1;
-        let (mut lower, mut bytes) = (self.partition.margin.key(Aside::Change, &from.to_bytes()), 0);
+        let upper = self.partition.margin.rows(SystemRow::Change).1;
+        let (mut lower, mut bytes) = (self.partition.margin.key(SystemRow::Change, &from.to_bytes()), 0);
         loop {
             // One extra row shows whether the last slot is complete.
             let items_max = rows_max.saturating_add(1);
@@ -241,14 +242,14 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
             let Some(end) = end.filter(|_| read.more) else { break };
             lower = [&end[..], &[0]].concat();
         }
-        if self.errs(mistakes::UNCHOSEN_CHANGE_READ) {
+        if self.mutant_enabled(mutants::UNCHOSEN_CHANGE_READ) {
             self.add_unchosen(&mut page)?;
         }
         Ok(page)
     }
 
-    fn turn_of(self, key: &[u8]) -> Result<Turn, ReadError> {
-        let turn = self.partition.margin.parse(key).and_then(|(_, rest)| Turn::from_bytes(rest));
+    fn turn_of(self, key: &[u8]) -> Result<FeedPosition, ReadError> {
+        let turn = self.partition.margin.parse(key).and_then(|(_, rest)| FeedPosition::from_bytes(rest));
         Ok(turn.ok_or_else(|| ItemError::Malformed("invalid change record key".to_owned()))?)
     }
 
@@ -260,7 +261,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
             };
             for operation in entry.operations {
                 if let Operation::Put { key, image } = operation
-                    && let Some((Aside::Change, _)) = self.partition.margin.parse(&key)
+                    && let Some((SystemRow::Change, _)) = self.partition.margin.parse(&key)
                 {
                     page.rows.push((self.turn_of(&key)?, image));
                 }
@@ -290,11 +291,11 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     }
 
     /// The feature state as of the last log entry.
-    fn kept_in_log(self) -> Kept {
+    fn kept_in_log(self) -> FeatureState {
         let (id, mut kept) = (self.id(), self.partition.group.borrow().meta.kept.clone());
         for slot in self.partition.applied().next().0..=self.engine().end(id).slot.0 {
             let entry = self.engine().entry(id, Slot(slot));
-            if let Some(Ok(Some(note))) = entry.as_ref().map(|(entry, _)| Note::of(entry)) {
+            if let Some(Ok(Some(note))) = entry.as_ref().map(|(entry, _)| EntryMetadata::of(entry)) {
                 kept.pass(&note);
             }
         }
@@ -305,37 +306,37 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     ///
     /// # Errors
     /// See [`WriteError`].
-    pub(crate) async fn ready_to_part(self) -> Result<Parting<'a>, WriteError> {
+    pub(crate) async fn ready_to_part(self) -> Result<SplitFeedHead<'a>, WriteError> {
         if !self.work.is_any() && self.kept_in_log().is_none() {
-            return Ok(Parting::default());
+            return Ok(SplitFeedHead::default());
         }
         let latch = self.partition.latches.hold(&self.head_key()).await;
-        let reign = self.partition.leader_term()?;
-        let head = self.head(reign).await.map_err(WriteError::from_read)?;
+        let term = self.partition.leader_term()?;
+        let head = self.head(term).await.map_err(WriteError::from_read)?;
         let task = self.work.newest();
         if task.as_ref().is_some_and(|task| task.is_of_index()) {
             self.partition.index_writer().know_cursors().await?;
         }
         let expires = task.is_some_and(|task| task.table.duties.expiry.is_some());
         let has_due = expires || self.kept_in_log().standing.has_tokens;
-        Ok(Parting { _latch: Some(latch), head, has_due })
+        Ok(SplitFeedHead { _latch: Some(latch), head, has_due })
     }
 
     /// The rows of the split entry, which go into each child's system range. The group is mutably borrowed meanwhile,
     /// so this must not access it.
     pub(crate) fn last_rows(
         self,
-        parting: &Parting<'_>,
+        parting: &SplitFeedHead<'_>,
         split: &PlannedSplit,
         slot: Slot,
         timestamp: Timestamp,
     ) -> Vec<Operation> {
-        let right = Margin::of(&split.key);
-        let made = Made { slot, timestamp };
+        let right = SystemRange::of(&split.key);
+        let made = EntryStamp { slot, timestamp };
         let heads = parted(parting.head.clone(), &self.partition.row, split, parting.has_due, made);
         let heads = heads.into_iter().zip([&self.partition.margin, &right]);
-        let row = |(head, margin): (Option<Head>, &Margin)| {
-            Some(put_aside(margin.key(Aside::Head, &[]), &head?.encode(), slot, timestamp))
+        let row = |(head, margin): (Option<Head>, &SystemRange)| {
+            Some(put_aside(margin.key(SystemRow::Head, &[]), &head?.encode(), slot, timestamp))
         };
         let mut rows: Vec<Operation> = heads.filter_map(row).collect();
         rows.extend(self.partition.index_writer().cursor_rows(&right, slot, timestamp));

@@ -5,7 +5,7 @@ use evenkeel_expression::UpdateError;
 use evenkeel_model::catalogue::RowError;
 use evenkeel_model::index::IndexFault;
 use evenkeel_model::limits::{COLLECTION_BYTES_MAX, TRANSACTION_BYTES_MAX};
-use evenkeel_model::{Generation, ItemError, NodeId, PartitionId, Place};
+use evenkeel_model::{Generation, ItemError, NodeId, PartitionId, ShardAddr};
 use evenkeel_paxos::MemberId;
 use evenkeel_storage as storage;
 use std::fmt;
@@ -47,7 +47,7 @@ pub enum Stopped {
         /// The node.
         node: NodeId,
         /// The core that has seen the lost writes.
-        known_to: Place,
+        known_to: ShardAddr,
     },
     /// A record required by consensus could not be persisted.
     #[error(
@@ -300,30 +300,30 @@ pub enum OpenError {
     },
 }
 
-impl From<(PartitionId, RowFault)> for CreateError {
-    fn from((partition, fault): (PartitionId, RowFault)) -> Self {
+impl From<(PartitionId, InvalidRow)> for CreateError {
+    fn from((partition, fault): (PartitionId, InvalidRow)) -> Self {
         CreateError::Row { partition, reason: fault.0 }
     }
 }
 
-impl From<(PartitionId, RowFault)> for OpenError {
-    fn from((partition, fault): (PartitionId, RowFault)) -> Self {
+impl From<(PartitionId, InvalidRow)> for OpenError {
+    fn from((partition, fault): (PartitionId, InvalidRow)) -> Self {
         OpenError::Row { partition, reason: fault.0 }
     }
 }
 
 /// Why a partition's row is invalid.
 #[derive(Debug)]
-pub struct RowFault(pub String);
+pub struct InvalidRow(pub String);
 
-impl From<ItemError> for RowFault {
+impl From<ItemError> for InvalidRow {
     fn from(error: ItemError) -> Self {
-        RowFault(error.to_string())
+        InvalidRow(error.to_string())
     }
 }
 
-impl From<RowError> for RowFault {
+impl From<RowError> for InvalidRow {
     fn from(error: RowError) -> Self {
-        RowFault(error.to_string())
+        InvalidRow(error.to_string())
     }
 }

@@ -2,32 +2,32 @@
 //!
 //! It knows groups only by id.
 
-pub(crate) mod alarms;
 pub(crate) mod clocks;
 pub(crate) mod elections;
 pub(crate) mod failure_detector;
 mod peers;
-pub(crate) mod roster;
+pub(crate) mod registry;
 pub(crate) mod suspects;
+pub(crate) mod timer_queue;
 mod timers;
 pub(crate) mod witness;
 pub(crate) mod work_queue;
 
 use crate::health::Health;
-use crate::hub::roster::{Roster, common};
+use crate::hub::registry::{GroupRegistry, common};
 use crate::hub::witness::Witness;
-use crate::hub::work_queue::Errands;
+use crate::hub::work_queue::WorkQueue;
 use crate::message::{CoreMessage, Outbox};
-use crate::replication::Turns;
+use crate::replication::ReadQueue;
 use crate::replication::parking::ParkedBytes;
 use crate::scrub::ScrubResults;
-use crate::scrub::referee::Referee;
+use crate::scrub::verifier::Verifier;
 use crate::sessions::OUTCOMES_BYTES_MAX;
-use crate::snapshot::limits::{Pace, Transfers};
-use crate::split::lineage::Families;
+use crate::snapshot::limits::{TransferPacer, Transfers};
+use crate::split::lineage::Lineage;
 use crate::transactions::absent_keys::AbsentKeys;
 use evenkeel_host::Runtime;
-use evenkeel_model::{PartitionId, Place};
+use evenkeel_model::{PartitionId, ShardAddr};
 use evenkeel_paxos::{Settings, SupportSettings, Time};
 use peers::Peers;
 use std::cell::{Cell, RefCell};
@@ -39,7 +39,7 @@ use timers::Timers;
 #[derive(Clone)]
 pub struct CoreConfig {
     /// Its address.
-    pub place: Place,
+    pub place: ShardAddr,
     /// The settings of all its groups.
     pub settings: Settings,
     /// Lease support timing.
@@ -63,19 +63,19 @@ pub struct CoreConfig {
     /// The transport to other cores.
     pub outbox: Rc<dyn Outbox>,
     /// An optional independent verifier of replica contents.
-    pub referee: Option<Rc<dyn Referee>>,
+    pub verifier: Option<Rc<dyn Verifier>>,
 }
 
 /// The outbox of a core without peers, whose groups have one member each.
-struct Nowhere;
+struct NullOutbox;
 
-impl Outbox for Nowhere {
-    fn send(&self, _to: Place, _message: CoreMessage) {}
+impl Outbox for NullOutbox {
+    fn send(&self, _to: ShardAddr, _message: CoreMessage) {}
 }
 
 impl CoreConfig {
     /// The settings that production uses.
-    pub fn new(place: Place, outbox: Rc<dyn Outbox>) -> CoreConfig {
+    pub fn new(place: ShardAddr, outbox: Rc<dyn Outbox>) -> CoreConfig {
         CoreConfig {
             place,
             settings: Settings::default(),
@@ -87,13 +87,13 @@ impl CoreConfig {
             mark_interval_ns: 3_600_000_000_000,
             piece_bytes: 128 * 1024,
             outbox,
-            referee: None,
+            verifier: None,
         }
     }
 
     /// The settings for a core with only single-member groups.
-    pub fn alone(place: Place) -> CoreConfig {
-        CoreConfig::new(place, Rc::new(Nowhere))
+    pub fn alone(place: ShardAddr) -> CoreConfig {
+        CoreConfig::new(place, Rc::new(NullOutbox))
     }
 }
 
@@ -102,7 +102,7 @@ pub(crate) struct Hub<R> {
     pub runtime: R,
     pub config: CoreConfig,
     /// The core's groups, indexed by status.
-    pub roster: Rc<RefCell<Roster>>,
+    pub registry: Rc<RefCell<GroupRegistry>>,
     pub peers: Peers<R>,
     pub timers: Rc<Timers>,
     pub parked: ParkedBytes,
@@ -110,16 +110,16 @@ pub(crate) struct Hub<R> {
     pub transfers: Transfers,
     /// Groups with a chosen slot that followers may not know yet. Idle groups cost nothing.
     pub announcing: RefCell<BTreeSet<PartitionId>>,
-    pub families: RefCell<Families>,
+    pub families: RefCell<Lineage>,
     /// Locally led groups with background work.
-    pub errands: Errands,
+    pub work_queue: WorkQueue,
     pub absent_keys: RefCell<AbsentKeys>,
     /// The number of item requests to all partitions.
     pub requests: Cell<u64>,
     /// The rate limit of snapshot transfers.
-    pub pace: Pace,
+    pub pace: TransferPacer,
     /// The queue of WAL reads for lagging members.
-    pub turns: Turns,
+    pub turns: ReadQueue,
     /// Problems that operators must see.
     pub health: Rc<Health>,
     pub clock: crate::ClusterClock,
@@ -128,24 +128,24 @@ pub(crate) struct Hub<R> {
 impl<R: Runtime> Hub<R> {
     /// `life` counts the core's starts from 1; `unclean` if it may have granted a lease before.
     pub fn new(runtime: R, config: CoreConfig, life: u32, unclean: bool, witness: Witness) -> Hub<R> {
-        let (timers, roster) = (Rc::new(Timers::new()), Rc::default());
-        let shared = (timers.clone(), Rc::clone(&roster));
+        let (timers, registry) = (Rc::new(Timers::new()), Rc::default());
+        let shared = (timers.clone(), Rc::clone(&registry));
         Hub {
             peers: Peers::new(runtime.clone(), config.clone(), shared, (life, unclean), witness),
             timers,
             parked: ParkedBytes::default(),
             transfers: Transfers::default(),
             scrub: ScrubResults::default(),
-            pace: Pace::default(),
-            turns: Turns::default(),
+            pace: TransferPacer::default(),
+            turns: ReadQueue::default(),
             health: Health::new(runtime.clone()),
             clock: Default::default(),
             runtime,
             config,
-            roster,
+            registry,
             announcing: RefCell::default(),
             families: RefCell::default(),
-            errands: Errands::default(),
+            work_queue: WorkQueue::default(),
             absent_keys: RefCell::default(),
             requests: Cell::new(0),
         }
@@ -177,6 +177,6 @@ impl<R: Runtime> Hub<R> {
 
     /// Those that may have something to announce to another core.
     pub fn announcing_to(&self, core: usize) -> Vec<PartitionId> {
-        common(&self.announcing.borrow(), self.roster.borrow().shared(core)).collect()
+        common(&self.announcing.borrow(), self.registry.borrow().shared(core)).collect()
     }
 }

@@ -24,7 +24,7 @@ mod format;
 mod health;
 mod hub;
 mod message;
-pub mod mistakes;
+pub mod mutants;
 mod partition;
 mod replication;
 mod scrub;
@@ -36,32 +36,36 @@ mod split;
 mod transactions;
 mod ttl;
 
-pub use changelog::backfill::Walked;
+pub use changelog::backfill::BackfillProgress;
 pub use changelog::cursors::{Batch, IndexWriter};
 pub use changelog::features::Task;
 pub use changelog::{ChangeLog, ChangePage, FeedReport};
 pub use cluster_clock::{ClusterClock, FUTURE_AFTER_NS};
 pub use error::{CreateError, OpenError, ReadError, RecoverError, Redirect, Stopped, WriteError};
 pub use evenkeel_storage::attributed;
-pub use evenkeel_storage::note::{decided_in, halves_of};
+pub use evenkeel_storage::entry_metadata::{children_of, decided_in};
 pub use format::membership::Membership;
 pub use health::{FollowerProgress, Health, Job, JobFailure, ReplicaHealth, Retry};
 pub use hub::CoreConfig;
-pub use hub::roster::LedNews;
-pub use hub::witness::LogWord;
-pub use message::{Body, CoreMessage, GroupMessage, Marked, Outbox, Piece, SnapshotEnd};
-pub use partition::{Change, Counts, Outcome, Page, Partition, RangeRequest, Sizes, State, Terms, Written};
+pub use hub::registry::LeadershipWatch;
+pub use hub::witness::WalReport;
+pub use message::{Body, ConsistencyDigest, CoreMessage, GroupMessage, Outbox, SnapshotEnd, SnapshotPiece};
+pub use partition::{
+    Change, Counts, Outcome, Page, Partition, RangeRequest, Sizes, State, WriteOptions, Written,
+};
 pub use replication::membership::Reconfiguration;
 pub use replication::progress::Progress;
-pub use scrub::referee::{Agreed, Answer, Referee};
+pub use scrub::verifier::{Agreement, Answer, Verifier};
 pub use scrub::{Comparison, Difference, Scrub};
 pub use sessions::{OUTCOMES_BYTES_MAX, OUTCOMES_KEPT_NS, RequestToken};
 pub use shard::Shard;
-pub use shard::broken::BrokenCopy;
-pub use shard::failures::Failing;
+pub use shard::broken::BrokenReplica;
+pub use shard::failures::FailingMember;
 pub use shard::load::DiskUse;
 pub use split::parent::Splitter;
 pub use split::row_of;
-pub use transactions::prepared_row::{Fate, PreparedItem};
-pub use transactions::{Action, FaultKind, Finding, Preparation, PreparedAs, Together, Transactions};
-pub use ttl::{Due, Swept, Ttl};
+pub use transactions::prepared_row::{CommitAction, PreparedItem};
+pub use transactions::{
+    Action, ActionResult, FaultKind, Preparation, PrepareOutcome, TransactionalRead, Transactions,
+};
+pub use ttl::{ExpiredRow, SweepResult, Ttl};

@@ -4,31 +4,31 @@
 //! them.
 
 use crate::format::membership::Membership;
-use crate::hub::witness::LogWord;
-use evenkeel_model::{Generation, PartitionId, Place, Slot, Timestamp};
+use crate::hub::witness::WalReport;
+use evenkeel_model::{Generation, PartitionId, ShardAddr, Slot, Timestamp};
 use evenkeel_paxos::{Anchor, MemberId, Message, Support, Vote};
 use evenkeel_storage::space::{PageKind, PageReference, RootReference};
-use evenkeel_storage::{Entry, Mark, Operation};
+use evenkeel_storage::{ConsistencyPoint, Entry, Operation};
 use std::rc::Rc;
 
 /// A core's outgoing transport.
 pub trait Outbox {
     /// Queues a message for another core. Must not call back before returning.
-    fn send(&self, to: Place, message: CoreMessage);
+    fn send(&self, to: ShardAddr, message: CoreMessage);
 
     /// Reuses the entries last sent to another core, if the messages differ only in their recipient. Returns whether it
     /// did. `outline` is the message without its entries, which its anchor and `end` identify.
-    fn repeat(&self, _to: Place, _outline: &GroupMessage) -> bool {
+    fn repeat(&self, _to: ShardAddr, _outline: &GroupMessage) -> bool {
         false
     }
 
     /// Whether a core's WAL version is known to support split entries.
-    fn reads_splits(&self, _to: Place) -> bool {
+    fn reads_splits(&self, _to: ShardAddr) -> bool {
         true
     }
 
     /// Whether a core is known to support table feature and transaction metadata. The previous release does not.
-    fn reads_duties(&self, _to: Place) -> bool {
+    fn reads_features(&self, _to: ShardAddr) -> bool {
         true
     }
 }
@@ -46,7 +46,7 @@ pub enum CoreMessage {
     /// About one group.
     Group(GroupMessage),
     /// A message of the stale-disk check.
-    Log(LogWord),
+    Log(WalReport),
 }
 
 /// A message from one member of a group to another.
@@ -76,13 +76,13 @@ pub enum Body {
         /// The entries to be appended, which follow the message's anchor.
         entries: Vec<Entry>,
         /// The chained checksum of the last entry. When resetting a log replica whose state comes in an empty
-        /// [`Piece`], the checksum of the entry before its new start.
+        /// [`SnapshotPiece`], the checksum of the entry before its new start.
         end: u128,
         /// The addresses for a configuration in the message.
         members: Option<Membership>,
     },
     /// Requests the next piece of a snapshot.
-    PieceWanted {
+    PieceRequest {
         /// The snapshot's last slot; `None` requests a new snapshot. `u64::MAX` instead announces that the sender may
         /// have `number` bytes of pieces in flight.
         base: Option<Slot>,
@@ -92,7 +92,7 @@ pub enum Body {
         after: Option<Rc<[u8]>>,
     },
     /// A piece of a snapshot.
-    Piece(Piece),
+    Piece(SnapshotPiece),
     /// The sender's content is damaged. Repeated as long as that is so.
     Damaged,
     /// Requests the receiver's digest at its last consistency point, and sets whether it retains the trees of later
@@ -102,7 +102,7 @@ pub enum Body {
         keep: bool,
     },
     /// The sender's digest at its last consistency point.
-    Marked(Marked),
+    Marked(ConsistencyDigest),
     /// Requests a page of a retained tree.
     PageWanted {
         /// The page.
@@ -132,9 +132,9 @@ pub enum Body {
 
 /// A replica's digest at a consistency point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Marked {
+pub struct ConsistencyDigest {
     /// The consistency point and content hash.
-    pub mark: Mark,
+    pub mark: ConsistencyPoint,
     /// Its tree, if that is kept and not empty.
     pub root: Option<RootReference>,
     /// No other consistency point up to this slot can become its latest.
@@ -143,7 +143,7 @@ pub struct Marked {
 
 /// A piece of a snapshot.
 #[derive(Clone, Debug)]
-pub struct Piece {
+pub struct SnapshotPiece {
     /// The last entry in the snapshot.
     pub base: Anchor,
     /// The number of the piece, from 0.

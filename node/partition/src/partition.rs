@@ -19,31 +19,31 @@ pub(crate) mod write;
 pub(crate) use components::component;
 pub use read::{Counts, Page, RangeRequest};
 pub(crate) use write::Proposal;
-pub use write::{Change, Outcome, Sizes, Terms, Written};
+pub use write::{Change, Outcome, Sizes, WriteOptions, Written};
 
 use crate::changelog::cursors::Cursors;
-use crate::changelog::features::{Task, Work};
+use crate::changelog::features::{ActiveFeatures, Task};
 use crate::error::{Redirect, Stopped, WriteError};
-use crate::format::note::Note;
+use crate::format::entry_metadata::EntryMetadata;
 use crate::health::Health;
 use crate::hub::Hub;
-use crate::hub::roster::Stand;
-use crate::mistakes;
+use crate::hub::registry::GroupStatus;
+use crate::mutants;
 use crate::partition::latch::Latches;
 use crate::replication::journal::Journal;
-use crate::replication::{Backlogs, Group, Places, Surroundings};
-use crate::scrub::Comparing;
+use crate::replication::{Backlogs, Group, MemberAddresses, ReplicaEnvironment};
+use crate::scrub::ScrubState;
 use crate::snapshot::receiver::Fetch;
 use crate::snapshot::sender::Pins;
 use crate::transactions::locks::Locks;
-use evenkeel_host::{Disk, Mistake, Runtime};
-use evenkeel_model::aside::Margin;
+use evenkeel_host::{Disk, Mutant, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::system_rows::SystemRange;
 use evenkeel_model::{Ballot, Generation, HybridClock, PartitionId, Slot, Timestamp};
-use evenkeel_paxos::{Facts, Input, MemberId, MemberKind, Replica, Standing, Time, Token};
-use evenkeel_storage::{self as storage, Engine, Mark};
-use key_watch::Noted;
-use lifecycle::Life;
+use evenkeel_paxos::{Environment, Input, MemberId, MemberKind, Replica, ReplicaRole, Time, Token};
+use evenkeel_storage::{self as storage, ConsistencyPoint, Engine};
+use key_watch::KeyWatch;
+use lifecycle::Lifecycle;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::{Rc, Weak};
@@ -71,7 +71,7 @@ pub struct State {
     /// The greatest timestamp in its log.
     pub timestamp: Timestamp,
     /// The last consistency point at which a flush has ended here since startup.
-    pub mark: Option<Mark>,
+    pub mark: Option<ConsistencyPoint>,
 }
 
 /// One replica of a partition. Its methods may run concurrently on one core.
@@ -85,23 +85,23 @@ pub struct Partition<D: Disk, R: Runtime> {
     this: Weak<Partition<D, R>>,
     pub(crate) group: RefCell<Group>,
     /// The group's status in the core's registry; `None` if it is not registered.
-    pub(crate) stand: Cell<Option<Stand>>,
+    pub(crate) stand: Cell<Option<GroupStatus>>,
     clock: Cell<HybridClock>,
-    pub(crate) life: Life,
+    pub(crate) life: Lifecycle,
     pub(crate) latches: Latches,
     /// The key range of its system rows.
-    pub(crate) margin: Margin,
+    pub(crate) margin: SystemRange,
     /// The active table features, while it leads.
-    pub(crate) work: Work,
+    pub(crate) work: ActiveFeatures,
     /// Its feed cursors, while it leads.
     pub(crate) cursors: Cursors,
     /// Transaction locks, while it leads.
     pub(crate) locks: Locks,
     fetching: RefCell<Option<Fetch>>,
-    comparing: RefCell<Comparing>,
+    comparing: RefCell<ScrubState>,
     pins: Pins<D, R>,
     backlogs: Backlogs<D, R>,
-    pub(crate) noted: Noted,
+    pub(crate) noted: KeyWatch,
     /// Requests for items, since it was opened.
     requests: Cell<u64>,
 }
@@ -124,7 +124,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if !sole && !group.is_log_replica() {
             engine.keep(row.id, hub.config.tail_bytes_max);
         }
-        let margin = Margin::of(&row.lower);
+        let margin = SystemRange::of(&row.lower);
         let partition = Rc::new_cyclic(|this| Partition {
             row,
             engine,
@@ -135,17 +135,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             group: RefCell::new(group),
             stand: Cell::default(),
             clock: Cell::new(HybridClock::after(last_timestamp)),
-            life: Life::new(applied),
+            life: Lifecycle::new(applied),
             latches: Latches::default(),
             margin,
-            work: Work::default(),
+            work: ActiveFeatures::default(),
             cursors: Cursors::default(),
             locks: Locks::default(),
             fetching: RefCell::default(),
             comparing: RefCell::default(),
             pins: Pins::default(),
             backlogs: Backlogs::default(),
-            noted: Noted::default(),
+            noted: KeyWatch::default(),
             requests: Cell::default(),
         });
         // A group with one member elects itself at once.
@@ -163,13 +163,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The key range of its system rows.
-    pub fn margin(&self) -> &Margin {
+    pub fn margin(&self) -> &SystemRange {
         &self.margin
     }
 
     /// Stops all writes, because the WAL is completely full or the partition was dropped.
     pub(crate) fn halt(&self, refused: &storage::Refused) {
-        self.hub.roster.borrow_mut().halted.insert(self.row.id);
+        self.hub.registry.borrow_mut().halted.insert(self.row.id);
         self.life.halt_with(WriteError::Refused(refused.clone()));
     }
 
@@ -190,7 +190,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.life.set_leading(leads);
         if self.stand.get().is_some() {
             // The ballot has changed, even if this member was already the leader.
-            self.hub.roster.borrow_mut().tell(self.row.id);
+            self.hub.registry.borrow_mut().tell(self.row.id);
         }
     }
 
@@ -202,7 +202,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// This member's current role.
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> ReplicaRole {
         self.group.borrow().replica.standing()
     }
 
@@ -218,12 +218,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// The encoded non-item state as of the last applied entry.
     pub(crate) fn state(&self) -> Rc<[u8]> {
-        self.group.borrow().state(!self.errs(mistakes::TOKENS_LOST_IN_CHECKPOINT))
+        self.group.borrow().state(!self.mutant_enabled(mutants::TOKENS_LOST_IN_CHECKPOINT))
     }
 
     /// Whether this mutant is enabled.
-    pub(crate) fn errs(&self, mistake: Mistake) -> bool {
-        self.hub.runtime.errs(mistake)
+    pub(crate) fn mutant_enabled(&self, mutant: Mutant) -> bool {
+        self.hub.runtime.mutant_enabled(mutant)
     }
 
     /// Hands leadership over, if this member has it.
@@ -235,7 +235,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     pub fn hand_over(&self) -> bool {
         let to = {
             let group = self.group.borrow();
-            group.replica.heir(self.hub.now(), &self.surroundings(&group.places))
+            group.replica.successor(self.hub.now(), &self.environment(&group.places))
         };
         if to.is_some() {
             self.transfer(to);
@@ -257,7 +257,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     pub fn pass_lead(&self, to: MemberId) -> bool {
         let may_lead = !self.catch_up().is_transferring() && {
             let group = self.group.borrow();
-            group.replica.is_heir(to, self.hub.now(), &self.surroundings(&group.places))
+            group.replica.is_successor(to, self.hub.now(), &self.environment(&group.places))
         };
         if may_lead {
             self.transfer(Some(to));
@@ -283,14 +283,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// The known leader and the membership.
     pub fn redirect(&self) -> Redirect {
         let group = self.group.borrow();
-        let facts = self.surroundings(&group.places);
+        let facts = self.environment(&group.places);
         let leader = match group.replica.standing() {
             // Its children serve its keys now.
             _ if self.life.is_split() => None,
             // A leader without a heartbeat for a lease duration is probably gone.
-            Standing::Follower(leader) => leader.filter(|&id| facts.given(id).live(self.hub.now())),
-            Standing::Candidate => None,
-            Standing::Leader => Some(group.replica.member().id),
+            ReplicaRole::Follower(leader) => leader.filter(|&id| facts.given(id).live(self.hub.now())),
+            ReplicaRole::Candidate => None,
+            ReplicaRole::Leader => Some(group.replica.member().id),
         };
         Redirect { leader, members: group.places.membership(group.replica.configuration()) }
     }
@@ -301,7 +301,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The current leader term, if this member leads.
-    pub fn reign(&self) -> Option<u64> {
+    pub fn term(&self) -> Option<u64> {
         self.life.leads().then(|| self.life.term())
     }
 
@@ -311,8 +311,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         !self.is_closed()
     }
 
-    /// Waits up to `patience` until this member leads or knows the leader.
-    pub async fn until_led(&self, patience: Duration) -> Redirect {
+    /// Waits up to `max_wait` until this member leads or knows the leader.
+    pub async fn until_led(&self, max_wait: Duration) -> Redirect {
         let led = poll_fn(|context| {
             let redirect = self.redirect();
             // A replaced member never learns the leader.
@@ -326,7 +326,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             self.life.await_leader(context.waker());
             Poll::Pending
         });
-        self.hub.runtime.within(patience, led).await.unwrap_or_else(|| self.redirect())
+        self.hub.runtime.within(max_wait, led).await.unwrap_or_else(|| self.redirect())
     }
 
     /// This replica's role and progress.
@@ -390,17 +390,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// The current leader term, or a redirect if this replica does not lead.
     pub(crate) fn leader_term(&self) -> Result<u64, Redirect> {
-        self.reign().ok_or_else(|| self.redirect())
+        self.term().ok_or_else(|| self.redirect())
     }
 
     /// Fails with a redirect unless this replica still leads in `term`.
     pub(crate) fn check_term(&self, term: u64) -> Result<(), Redirect> {
-        if self.reign() == Some(term) { Ok(()) } else { Err(self.redirect()) }
+        if self.term() == Some(term) { Ok(()) } else { Err(self.redirect()) }
     }
 
-    pub(crate) fn surroundings<'a>(&'a self, places: &'a Places) -> Surroundings<'a, R> {
+    pub(crate) fn environment<'a>(&'a self, places: &'a MemberAddresses) -> ReplicaEnvironment<'a, R> {
         let row = self.row();
-        Surroundings { hub: &self.hub, places, id: row.id, generation: row.generation }
+        ReplicaEnvironment { hub: &self.hub, places, id: row.id, generation: row.generation }
     }
 
     /// The time, if this group needs it: a single-member group has no lease.
@@ -436,7 +436,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// The active table features, while this member leads.
     pub fn table(&self) -> Option<Rc<Task>> {
-        self.reign()?;
+        self.term()?;
         self.work.newest()
     }
 
@@ -446,13 +446,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The children in a split entry at the end of its log, chosen or not.
-    pub fn halves_in_log(&self) -> Option<[(PartitionId, Generation); 2]> {
+    pub fn children_in_log(&self) -> Option<[(PartitionId, Generation); 2]> {
         if let Some(split) = &self.group.borrow().split {
             return Some(split.ids());
         }
         let id = self.row.id;
         let (entry, _) = self.engine.entry(id, self.engine.end(id).slot)?;
-        Note::split(&entry).filter(|split| split.ends(id)).map(|split| split.ids())
+        EntryMetadata::split(&entry).filter(|split| split.ends(id)).map(|split| split.ids())
     }
 
     /// Whether only one storage replica is up and the log replica is running out of space. Such a group is repaired

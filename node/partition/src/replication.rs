@@ -18,28 +18,28 @@ pub(crate) mod retention;
 pub(crate) mod status;
 pub(crate) mod takeover;
 
-pub(crate) use addresses::{Places, Surroundings};
+pub(crate) use addresses::{MemberAddresses, ReplicaEnvironment};
 pub(crate) use catch_up::Backlogs;
-pub(crate) use commit_notices::Notices;
-pub(crate) use log_reader::Turns;
+pub(crate) use commit_notices::CommitNotices;
+pub(crate) use log_reader::ReadQueue;
 pub(crate) use messages::payload_bytes;
-pub(crate) use retention::Retained;
+pub(crate) use retention::RetainedLog;
 
+use crate::format::entry_metadata::EntryMetadata;
 use crate::format::metadata::Metadata;
-use crate::format::note::Note;
-use crate::hub::elections::Seeker;
+use crate::hub::elections::Candidate;
 use crate::message::SnapshotEnd;
-use crate::mistakes;
+use crate::mutants;
 use crate::partition::{Partition, component};
 use crate::replication::journal::Writes;
-use crate::scrub::marks::Marks;
+use crate::scrub::consistency_points::ConsistencySchedule;
 use crate::sessions::RequestToken;
 use crate::split::Split;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
 use evenkeel_paxos::{
-    Action, Anchor, EntryKind, Facts, Input, MemberId, Message, Output, Record, Replica, Standing, Time,
-    Token, Vote,
+    Action, Anchor, EntryKind, Environment, Input, MemberId, Message, Output, Record, Replica, ReplicaRole,
+    Time, Token, Vote,
 };
 use evenkeel_storage::{Durable, Entry, Operation, Position, Refused, WalFailed};
 use std::cell::{Cell, RefCell};
@@ -61,7 +61,7 @@ pub(crate) struct Group {
     incoming_from: Slot,
     /// A reusable buffer for the votes of incoming entries.
     votes: Vec<Vote>,
-    reading: log_reader::Reading,
+    reading: log_reader::LogReadState,
     /// Messages that wait for space in the engine. Their retry task owns them.
     parked: Weak<RefCell<VecDeque<parking::Append>>>,
     /// Something has been proposed and not sent.
@@ -69,12 +69,12 @@ pub(crate) struct Group {
     /// Messages that wait for a write.
     held: VecDeque<(Token, MemberId, Message, Vec<Vote>)>,
     durable: Token,
-    pub places: Places,
+    pub places: MemberAddresses,
     pub meta: Metadata,
-    pub marks: Marks,
+    pub marks: ConsistencySchedule,
     /// The split entry that ends the log, once applied.
     pub split: Option<Box<Split>>,
-    retained: Retained,
+    retained: RetainedLog,
     /// Writes with a token that are not applied yet.
     pub pending_tokens: HashMap<(u128, u64), Slot>,
     /// A snapshot is being installed. Consensus gets no input until it is durable.
@@ -91,7 +91,13 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    pub fn new(replica: Replica, places: Places, meta: Metadata, marks: Marks, retained: Retained) -> Group {
+    pub fn new(
+        replica: Replica,
+        places: MemberAddresses,
+        meta: Metadata,
+        marks: ConsistencySchedule,
+        retained: RetainedLog,
+    ) -> Group {
         Group {
             replica,
             out: Output::default(),
@@ -99,7 +105,7 @@ impl Group {
             incoming: Vec::new(),
             incoming_from: Slot(0),
             votes: Vec::new(),
-            reading: log_reader::Reading::default(),
+            reading: log_reader::LogReadState::default(),
             parked: Weak::new(),
             is_unsent: false,
             held: VecDeque::new(),
@@ -157,7 +163,7 @@ impl Group {
     }
 
     pub fn leads(&self) -> bool {
-        self.replica.standing() == Standing::Leader
+        self.replica.standing() == ReplicaRole::Leader
     }
 
     /// The non-item state as of the last applied entry, encoded as for a snapshot. Only log replicas and mutants omit
@@ -191,9 +197,9 @@ impl Group {
 
 /// An entry's consensus kind; `None` if no replica can have produced it.
 pub(crate) fn kind_of(entry: &Entry) -> Option<EntryKind> {
-    match Note::of(entry).ok()? {
-        Some(Note::Members(members)) => Some(EntryKind::Swap(members.configuration)),
-        Some(Note::Split(split)) => Some(EntryKind::Swap(split.members.configuration)),
+    match EntryMetadata::of(entry).ok()? {
+        Some(EntryMetadata::Members(members)) => Some(EntryKind::Swap(members.configuration)),
+        Some(EntryMetadata::Split(split)) => Some(EntryKind::Swap(split.members.configuration)),
         None if entry.operations.is_empty() => Some(EntryKind::Noop),
         _ => Some(EntryKind::Command),
     }
@@ -231,14 +237,14 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         group: &mut Group,
         entry: Entry,
         checksum: u128,
-    ) -> Result<(), evenkeel_paxos::Refused> {
+    ) -> Result<(), evenkeel_paxos::ProposeError> {
         let slot = entry.slot;
-        let last = entry.lasting.then(|| Note::split(&entry)).flatten();
+        let last = entry.lasting.then(|| EntryMetadata::split(&entry)).flatten();
         group.incoming.clear();
         group.incoming.push(Some(entry));
         group.incoming_from = slot;
         let now = self.partition.now(&group.replica);
-        let facts = self.partition.surroundings(&group.places);
+        let facts = self.partition.environment(&group.places);
         let (replica, out) = (&mut group.replica, &mut group.out);
         let proposed = match last {
             Some(split) => replica.end_with(now, split.members.configuration, checksum, &facts, out),
@@ -292,7 +298,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             Action::Send { to, message, entries, after } => {
                 let votes = out.span(entries);
                 group.places.note_told(*to, commit_notices::told_by(message, votes.len()));
-                if *after <= group.durable || self.errs(mistakes::SENT_BEFORE_DURABLE) {
+                if *after <= group.durable || self.mutant_enabled(mutants::SENT_BEFORE_DURABLE) {
                     self.send(group, *to, message, votes);
                 } else {
                     group.held.push_back((*after, *to, *message, votes.to_vec()));
@@ -411,29 +417,31 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             marks.pass(entry);
             self.partition.noted.pass(entry);
             self.hub().absent_keys.borrow_mut().invalidate(self.id(), entry);
-            let note = Note::of(entry).expect("it was read when it came");
+            let note = EntryMetadata::of(entry).expect("it was read when it came");
             match &note {
-                Some(Note::Token(note)) => {
+                Some(EntryMetadata::Token(note)) => {
                     pending_tokens.remove(&(note.token.session, note.token.sequence));
                     sessions.record(note, entry.slot, entry.timestamp, first_image(entry));
                 }
-                Some(Note::Settings(next)) => {
+                Some(EntryMetadata::Settings(next)) => {
                     settings.renew(*next);
                     sessions.pass(entry.timestamp);
                 }
-                Some(Note::Split(last)) => {
+                Some(EntryMetadata::Split(last)) => {
                     *split = Some(last.clone());
                     sessions.pass(entry.timestamp);
                 }
-                Some(next @ (Note::Table(_) | Note::Standing(_))) => {
+                Some(next @ (EntryMetadata::Table(_) | EntryMetadata::Standing(_))) => {
                     if kept.pass(next) && leads {
-                        self.hub().errands.add(self.id());
+                        self.hub().work_queue.add(self.id());
                     }
                     sessions.pass(entry.timestamp);
                 }
-                Some(Note::Members(_) | Note::Mark) | None => sessions.pass(entry.timestamp),
+                Some(EntryMetadata::Members(_) | EntryMetadata::Mark) | None => {
+                    sessions.pass(entry.timestamp)
+                }
             }
-            mark = (note == Some(Note::Mark)).then_some(entry.slot);
+            mark = (note == Some(EntryMetadata::Mark)).then_some(entry.slot);
             if mark.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         sessions.shrink(self.hub().config.outcomes_bytes_max);
@@ -475,16 +483,16 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     }
 
     /// This group's priority in the election queue; `None` if this member leads.
-    pub(crate) fn seeker(self) -> Option<Seeker> {
+    pub(crate) fn seeker(self) -> Option<Candidate> {
         let group = self.group.borrow();
         if group.leads() {
             return None;
         }
-        let (facts, now) = (self.partition.surroundings(&group.places), self.hub().now());
+        let (facts, now) = (self.partition.environment(&group.places), self.hub().now());
         let (own, configuration) = (group.replica.member().id, group.replica.configuration());
         let is_heard = |id: MemberId| id == own || facts.given(id).live(now);
         let place = configuration.ids().iter().position(|&id| id == own).unwrap_or(usize::MAX);
-        Some(Seeker { is_hopeless: !group.replica.may_elect(is_heard), place, id: self.id() })
+        Some(Candidate { is_hopeless: !group.replica.may_elect(is_heard), place, id: self.id() })
     }
 
     /// Handles this group's deadline.
@@ -532,7 +540,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
 
     /// Passes an input to consensus. The caller then performs the resulting actions.
     fn step(self, group: &mut Group, input: Input<'_>) {
-        let (now, facts) = (self.partition.now(&group.replica), self.partition.surroundings(&group.places));
+        let (now, facts) = (self.partition.now(&group.replica), self.partition.environment(&group.places));
         group.replica.step(now, input, &facts, &mut group.out);
     }
 }
@@ -546,7 +554,7 @@ impl<D: Disk, R: Runtime> Writes for Partition<D, R> {
             return;
         }
         let now = self.now(&group.replica);
-        let facts = self.surroundings(&group.places);
+        let facts = self.environment(&group.places);
         group.replica.send_proposed(now, &facts, &mut group.out);
         self.replication().perform(group);
     }

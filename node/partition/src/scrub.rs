@@ -13,21 +13,21 @@
 //!
 //! Unreachable and known-damaged members are skipped.
 
-pub(crate) mod marks;
-pub(crate) mod referee;
+pub(crate) mod consistency_points;
 pub(crate) mod repair;
+pub(crate) mod verifier;
 
-use crate::message::{Body, Marked};
+use crate::message::{Body, ConsistencyDigest};
 use crate::partition::{Partition, component};
 use crate::replication::Group;
-use crate::scrub::referee::{Agreed, REFEREE_PATIENCE};
+use crate::scrub::verifier::{Agreement, VERIFIER_TIMEOUT};
 use crate::shard::Shard;
 use evenkeel_host::{Disk, DiskError, FileId, Runtime};
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::MemberId;
 use evenkeel_storage::space::{self, PageKind, PageReference};
 use evenkeel_storage::tree::compare::{KeyRange, PageSource, Side, differences};
-use evenkeel_storage::{Mark, MarkedTree, TreeError};
+use evenkeel_storage::{ConsistencyPoint, ConsistencyTree, TreeError};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::{Rc, Weak};
@@ -40,11 +40,11 @@ const PAGE_LOOK_EVERY: Duration = Duration::from_millis(2);
 /// Retry interval of a page request.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 /// Timeout for a member's flush at a consistency point, after which a new point is written.
-const MARK_PATIENCE: Duration = Duration::from_secs(60);
+const MARK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum consistency points per comparison. A member still flushing at an earlier point skips the next.
 const MARKS_MAX: u32 = 5;
 /// Timeout of a page fetch.
-const PAGE_PATIENCE: Duration = Duration::from_secs(5);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long trees are retained without contact from the leader.
 const KEPT_NS: u64 = 90_000_000_000;
 /// Maximum unreported differences kept.
@@ -91,20 +91,20 @@ pub(crate) struct ScrubResults {
     compared: Cell<(u64, u64)>,
     /// Differences that have not been reported yet.
     differences: RefCell<Vec<Difference>>,
-    agreed: referee::Agreements,
-    mended: Cell<u64>,
+    agreed: verifier::Agreements,
+    repaired: Cell<u64>,
 }
 
 impl ScrubResults {
     pub fn record_repair(&self) {
-        self.mended.update(|count| count + 1);
+        self.repaired.update(|count| count + 1);
     }
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
     /// Damaged replicas rebuilt since startup.
-    pub fn mended_count(&self) -> u64 {
-        self.core.hub.scrub.mended.get()
+    pub fn repaired_count(&self) -> u64 {
+        self.core.hub.scrub.repaired.get()
     }
 
     /// How often members led from here were compared with the others, and how many were found to differ.
@@ -120,11 +120,11 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
 /// A replica's consistency check state.
 #[derive(Default)]
-pub(crate) struct Comparing {
+pub(crate) struct ScrubState {
     last: Comparison,
-    is_under_way: bool,
+    is_in_flight: bool,
     /// Digests received since this was last read.
-    marked: Vec<(MemberId, Marked)>,
+    marked: Vec<(MemberId, ConsistencyDigest)>,
     /// The page of another member's tree that arrived last.
     page: Option<Rc<[u8]>>,
     /// Until when trees are kept for a leader; 0 if none are.
@@ -135,7 +135,7 @@ pub(crate) struct Comparing {
 
 component! {
     /// Compares the content of the replicas.
-    pub struct Scrub { comparing: RefCell<Comparing> }
+    pub struct Scrub { comparing: RefCell<ScrubState> }
 }
 
 impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
@@ -155,14 +155,14 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
 
     /// Compares hashes at a consistency point that the leader has reached and will flush at.
     fn compare_at(self, group: &Group, mark: Slot) {
-        if self.compared_members(group).len() > 1 || self.hub().config.referee.is_some() {
+        if self.compared_members(group).len() > 1 || self.hub().config.verifier.is_some() {
             self.begin_comparing(Some(mark));
         }
     }
 
     fn begin_comparing(self, mark: Option<Slot>) {
         let mut comparing = self.comparing.borrow_mut();
-        if !std::mem::replace(&mut comparing.is_under_way, true) {
+        if !std::mem::replace(&mut comparing.is_in_flight, true) {
             comparing.last = Comparison { number: comparing.last.number + 1, ..Comparison::default() };
             let comparer = Comparer { partition: self.partition.weak(), runtime: self.hub().runtime.clone() };
             self.partition.spawn(async move { comparer.run(mark).await });
@@ -177,12 +177,12 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     }
 
     /// This member's digest at its last consistency point, with the tree if retained.
-    fn last_marked(self) -> Marked {
+    fn last_marked(self) -> ConsistencyDigest {
         let id = self.id();
         let mark = self.engine().last_mark(id).unwrap_or_default();
         let kept = self.engine().marked_tree(id).filter(|tree| tree.mark == mark);
         let passed = if self.engine().may_reach_mark(id) { mark.slot } else { self.partition.applied() };
-        Marked { mark, root: kept.and_then(|tree| tree.root), passed }
+        ConsistencyDigest { mark, root: kept.and_then(|tree| tree.root), passed }
     }
 
     /// Sends that digest to the comparing leader.
@@ -200,9 +200,9 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     }
 
     /// Handles a member's digest.
-    pub(crate) fn hear_of_mark(self, from: MemberId, marked: Marked) {
+    pub(crate) fn hear_of_mark(self, from: MemberId, marked: ConsistencyDigest) {
         let mut comparing = self.comparing.borrow_mut();
-        if comparing.is_under_way {
+        if comparing.is_in_flight {
             comparing.marked.retain(|(member, _)| *member != from);
             comparing.marked.push((from, marked));
         }
@@ -211,7 +211,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     /// Handles a page of another member's tree.
     pub(crate) fn take_page(self, bytes: Rc<[u8]>) {
         let mut comparing = self.comparing.borrow_mut();
-        if comparing.is_under_way {
+        if comparing.is_in_flight {
             comparing.page = Some(bytes);
         }
     }
@@ -269,7 +269,7 @@ async fn let_go_in_time<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, r
 }
 
 /// Why a comparison could not be finished.
-type Unfinished = String;
+type ScrubError = String;
 
 /// One comparison, made by the leader.
 struct Comparer<D: Disk, R: Runtime> {
@@ -284,8 +284,8 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         let compared = self.compare(mark).await;
         let Some(this) = self.partition.upgrade() else { return };
         let mut comparing = this.scrub().comparing.borrow_mut();
-        assert!(comparing.is_under_way, "one comparison runs at a time");
-        (comparing.is_under_way, comparing.last.is_over) = (false, true);
+        assert!(comparing.is_in_flight, "one comparison runs at a time");
+        (comparing.is_in_flight, comparing.last.is_over) = (false, true);
         (comparing.marked, comparing.page) = (Vec::new(), None);
         if compared.is_ok() {
             let found = comparing.last.differences.len() as u64;
@@ -295,7 +295,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         comparing.last.failure = compared.err();
     }
 
-    async fn compare(&self, mark: Option<Slot>) -> Result<(), Unfinished> {
+    async fn compare(&self, mark: Option<Slot>) -> Result<(), ScrubError> {
         if let Some(mark) = mark {
             let sums = self.sums_at(mark).await?;
             if self.agree(&sums.ok_or("not all replicas have flushed at the consistency point")?) {
@@ -306,14 +306,14 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     }
 
     /// The partition, as long as this member leads.
-    fn led(&self) -> Result<Rc<Partition<D, R>>, Unfinished> {
+    fn led(&self) -> Result<Rc<Partition<D, R>>, ScrubError> {
         let this = self.partition.upgrade().filter(|this| !this.life.is_over());
         let this = this.ok_or("the partition has been closed")?;
         let leads = this.group.borrow().leads() && !this.is_damaged();
         if leads { Ok(this) } else { Err("leadership is being transferred; retry shortly".to_owned()) }
     }
 
-    async fn find_differences(&self) -> Result<(), Unfinished> {
+    async fn find_differences(&self) -> Result<(), ScrubError> {
         let found = self.find_differences_in_kept_trees().await;
         if let Some(this) = self.partition.upgrade() {
             let group = this.group.borrow();
@@ -328,7 +328,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         found
     }
 
-    async fn find_differences_in_kept_trees(&self) -> Result<(), Unfinished> {
+    async fn find_differences_in_kept_trees(&self) -> Result<(), ScrubError> {
         for _ in 0..MARKS_MAX {
             self.have_marks_kept().await?;
             let Some(mark) = self.led()?.scrub().mark_now() else {
@@ -343,7 +343,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     }
 
     /// Requests that all members retain trees, and waits until they must have received the request.
-    async fn have_marks_kept(&self) -> Result<(), Unfinished> {
+    async fn have_marks_kept(&self) -> Result<(), ScrubError> {
         let this = self.led()?;
         this.scrub().keep_marks();
         {
@@ -359,9 +359,9 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     }
 
     /// All members' digests at a consistency point. `None` if one skipped it or timed out.
-    async fn sums_at(&self, mark: Slot) -> Result<Option<Vec<(MemberId, Marked)>>, Unfinished> {
-        let end_ns = self.runtime.now_ns() + MARK_PATIENCE.as_nanos() as u64;
-        let (mut sums, mut ask_at_ns): (Vec<(MemberId, Marked)>, u64) = (Vec::new(), 0);
+    async fn sums_at(&self, mark: Slot) -> Result<Option<Vec<(MemberId, ConsistencyDigest)>>, ScrubError> {
+        let end_ns = self.runtime.now_ns() + MARK_TIMEOUT.as_nanos() as u64;
+        let (mut sums, mut ask_at_ns): (Vec<(MemberId, ConsistencyDigest)>, u64) = (Vec::new(), 0);
         while self.runtime.now_ns() < end_ns {
             let this = self.led()?;
             let own = this.member();
@@ -401,7 +401,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     }
 
     /// Finds the ranges in which members differ from the leader, and triggers a rebuild of those that are wrong.
-    async fn narrow(&self, mark: Slot, sums: &[(MemberId, Marked)]) -> Result<(), Unfinished> {
+    async fn narrow(&self, mark: Slot, sums: &[(MemberId, ConsistencyDigest)]) -> Result<(), ScrubError> {
         let this = self.led()?;
         let (own, partition) = (this.member(), this.row.id);
         let tree = this.engine.marked_tree(partition).filter(|tree| tree.mark.slot == mark);
@@ -439,32 +439,32 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     }
 
     /// The members' digest that the verifier confirms, if any.
-    async fn judged(&self, mark: Slot, sums: &[(MemberId, Marked)]) -> Option<Mark> {
-        let (referee, row) = {
+    async fn judged(&self, mark: Slot, sums: &[(MemberId, ConsistencyDigest)]) -> Option<ConsistencyPoint> {
+        let (verifier, row) = {
             let this = self.partition.upgrade()?;
-            (this.hub.config.referee.clone()?, this.row.clone())
+            (this.hub.config.verifier.clone()?, this.row.clone())
         };
-        let known = self.runtime.within(REFEREE_PATIENCE, referee.hash_at(&row, mark)).await.flatten()?;
+        let known = self.runtime.within(VERIFIER_TIMEOUT, verifier.hash_at(&row, mark)).await.flatten()?;
         sums.iter().map(|(_, marked)| marked.mark).find(|mark| mark.content_hash == known)
     }
 
     /// The digest shared by a majority of all members, counting those not compared.
-    fn held_by_most(&self, sums: &[(MemberId, Marked)]) -> Result<Mark, Unfinished> {
+    fn held_by_most(&self, sums: &[(MemberId, ConsistencyDigest)]) -> Result<ConsistencyPoint, ScrubError> {
         let total = self.led()?.group.borrow().replica.configuration().ids().len();
-        let count = |mark: &Mark| sums.iter().filter(|(_, marked)| marked.mark == *mark).count();
+        let count = |mark: &ConsistencyPoint| sums.iter().filter(|(_, marked)| marked.mark == *mark).count();
         let most = sums.iter().map(|(_, marked)| marked.mark).find(|mark| count(mark) > total / 2);
         Ok(most.ok_or("no majority of replicas agrees on the data: automatic repair skipped")?)
     }
 
     /// Whether all digests are equal. Records an agreement for the verifier.
-    fn agree(&self, sums: &[(MemberId, Marked)]) -> bool {
+    fn agree(&self, sums: &[(MemberId, ConsistencyDigest)]) -> bool {
         let is_one = sums.windows(2).all(|pair| pair[0].1.mark == pair[1].1.mark);
         if is_one
             && let (Some(this), Some((_, marked))) = (self.partition.upgrade(), sums.first())
-            && this.hub.config.referee.is_some()
+            && this.hub.config.verifier.is_some()
         {
             let (partition, generation) = (this.row.id, this.row.generation);
-            this.hub.scrub.agreed.add(Agreed {
+            this.hub.scrub.agreed.add(Agreement {
                 partition,
                 generation,
                 mark: marked.mark,
@@ -476,30 +476,30 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
 
     async fn ranges(
         &self,
-        tree: &MarkedTree<D, R>,
+        tree: &ConsistencyTree<D, R>,
         member: MemberId,
-        marked: &Marked,
-    ) -> Result<Vec<KeyRange>, Unfinished> {
+        marked: &ConsistencyDigest,
+    ) -> Result<Vec<KeyRange>, ScrubError> {
         if marked.root.is_none() && marked.mark.content_hash != 0 {
             return Err(format!("replica {member} no longer has its snapshot"));
         }
-        let other = Side { pages: &PagesOf { comparer: self, member }, root: marked.root };
+        let other = Side { pages: &RemotePages { comparer: self, member }, root: marked.root };
         differences(&tree.side(), &other).await.map_err(|error| error.to_string())
     }
 }
 
 /// The pages of the tree that another member keeps.
-struct PagesOf<'a, D: Disk, R: Runtime> {
+struct RemotePages<'a, D: Disk, R: Runtime> {
     comparer: &'a Comparer<D, R>,
     member: MemberId,
 }
 
-impl<D: Disk, R: Runtime> PageSource for PagesOf<'_, D, R> {
+impl<D: Disk, R: Runtime> PageSource for RemotePages<'_, D, R> {
     type Page = Rc<[u8]>;
 
     async fn page(&self, page: PageReference, kind: PageKind) -> Result<Rc<[u8]>, TreeError> {
         let Comparer { partition, runtime } = self.comparer;
-        let end_ns = runtime.now_ns() + PAGE_PATIENCE.as_nanos() as u64;
+        let end_ns = runtime.now_ns() + PAGE_TIMEOUT.as_nanos() as u64;
         let mut ask_at_ns = 0;
         while let Some(this) = partition.upgrade().filter(|_| runtime.now_ns() < end_ns) {
             // A late answer may belong to another page.

@@ -9,12 +9,12 @@
 //! themselves are evicted early, an unknown retry may be one of them. In both cases the response is that the outcome is
 //! forgotten, and nothing is written again.
 
-mod aged;
 mod format;
+mod outcome_queue;
 
-use aged::{Aged, Brief, Kept, OUTCOME_BYTES};
-use evenkeel_model::item::{HEADER_BYTES, Wanted, outline, stored_item_bytes};
+use evenkeel_model::item::{HEADER_BYTES, ReturnContent, outline, stored_item_bytes};
 use evenkeel_model::{LogTime, Slot, Timestamp};
+use outcome_queue::{CompactOutcome, ItemSummary, OUTCOME_BYTES, OutcomeQueue};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -43,7 +43,7 @@ pub struct RequestToken {
 
 /// The outcome of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Recorded {
+pub(crate) struct RecordedOutcome {
     pub slot: Slot,
     pub old: Option<Rc<[u8]>>,
     pub new: Option<Rc<[u8]>>,
@@ -51,11 +51,11 @@ pub(crate) struct Recorded {
 
 /// The status of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Known {
+pub(crate) enum TokenStatus {
     /// The write is new.
     Fresh,
     /// Its entry is applied.
-    Done(Recorded),
+    Done(RecordedOutcome),
     /// It may have been applied, but its outcome was evicted.
     Forgotten,
     /// The client already has the response.
@@ -64,9 +64,9 @@ pub(crate) enum Known {
 
 /// The entry metadata of a write with a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TokenNote<'a> {
+pub(crate) struct TokenMetadata<'a> {
     pub token: RequestToken,
-    pub new: Wanted,
+    pub new: ReturnContent,
     /// The part of the old item that the response contains.
     pub old: Option<&'a [u8]>,
 }
@@ -88,9 +88,9 @@ struct Writer {
 /// The outcomes of a partition.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sessions {
-    recent: Aged,
+    recent: OutcomeQueue,
     /// Outcomes that are still needed after many later ones.
-    older: Aged,
+    older: OutcomeQueue,
     writers: BTreeMap<u128, Writer>,
     images: BTreeMap<Slot, Images>,
     images_bytes: usize,
@@ -101,23 +101,27 @@ pub(crate) struct Sessions {
 
 impl Sessions {
     /// The status of a token. `is_repeated` if an earlier attempt may have arrived.
-    pub fn known(&self, token: RequestToken, is_repeated: bool) -> Known {
+    pub fn known(&self, token: RequestToken, is_repeated: bool) -> TokenStatus {
         if self.writers.get(&token.session).is_some_and(|writer| token.sequence < writer.lowest) {
-            return Known::Stale;
+            return TokenStatus::Stale;
         }
         if let Some(kept) = self.recent.find(token).or_else(|| self.older.find(token)) {
-            return self.recorded(kept).map_or(Known::Forgotten, Known::Done);
+            return self.recorded(kept).map_or(TokenStatus::Forgotten, TokenStatus::Done);
         }
         let since = |made_ns: u64| made_ns.saturating_add(OUTCOMES_KEPT_NS) >= self.time.elapsed_ns;
-        if is_repeated && self.forgotten_ns.is_some_and(since) { Known::Forgotten } else { Known::Fresh }
+        if is_repeated && self.forgotten_ns.is_some_and(since) {
+            TokenStatus::Forgotten
+        } else {
+            TokenStatus::Fresh
+        }
     }
 
     /// An outcome with its items, if they are there.
-    fn recorded(&self, kept: &Kept) -> Option<Recorded> {
+    fn recorded(&self, kept: &CompactOutcome) -> Option<RecordedOutcome> {
         let images = self.images.get(&kept.slot);
         let old = kept.old.told(images.and_then(|images| images.old.as_ref()))?;
         let new = kept.new.told(images.and_then(|images| images.new.as_ref()))?;
-        Some(Recorded { slot: kept.slot, old, new })
+        Some(RecordedOutcome { slot: kept.slot, old, new })
     }
 
     /// Its memory usage.
@@ -143,10 +147,16 @@ impl Sessions {
     }
 
     /// Records the outcome of an entry that is applied now.
-    pub fn record(&mut self, note: &TokenNote<'_>, slot: Slot, timestamp: Timestamp, new: Option<&Rc<[u8]>>) {
+    pub fn record(
+        &mut self,
+        note: &TokenMetadata<'_>,
+        slot: Slot,
+        timestamp: Timestamp,
+        new: Option<&Rc<[u8]>>,
+    ) {
         let made_ns = self.time.advance(timestamp);
         self.keep_noted(note, slot, made_ns, new);
-        let is_old = |kept: &Kept| kept.made_ns.saturating_add(OUTCOMES_KEPT_NS) < made_ns;
+        let is_old = |kept: &CompactOutcome| kept.made_ns.saturating_add(OUTCOMES_KEPT_NS) < made_ns;
         while self.older.oldest().is_some_and(|kept| is_old(kept) || !self.is_of_use(kept)) {
             let kept = self.older.pop().expect("looked at on the line above");
             self.forget(&kept);
@@ -167,21 +177,23 @@ impl Sessions {
         self.time.last
     }
 
-    fn keep_noted(&mut self, note: &TokenNote<'_>, slot: Slot, made_ns: u64, new: Option<&Rc<[u8]>>) {
+    fn keep_noted(&mut self, note: &TokenMetadata<'_>, slot: Slot, made_ns: u64, new: Option<&Rc<[u8]>>) {
         let RequestToken { session, sequence, lowest } = note.token;
         if lowest > 0 {
             let writer = self.writers.entry(session).or_default();
             writer.lowest = writer.lowest.max(lowest);
         }
-        let old = Brief::of(note.old);
+        let old = ItemSummary::of(note.old);
         let (new, whole) = match note.new {
-            Wanted::Nothing => (Brief::of(None), None),
-            Wanted::Item => (Brief::of(new.map(|new| &new[..])), new.cloned()),
-            Wanted::Size => (Brief::of(new.map(|new| size_only(new)).as_ref().map(|new| &new[..])), None),
+            ReturnContent::Nothing => (ItemSummary::of(None), None),
+            ReturnContent::Item => (ItemSummary::of(new.map(|new| &new[..])), new.cloned()),
+            ReturnContent::Size => {
+                (ItemSummary::of(new.map(|new| size_only(new)).as_ref().map(|new| &new[..])), None)
+            }
         };
-        let images = Images { old: note.old.filter(|_| old == Brief::WHOLE).map(Rc::from), new: whole };
+        let images = Images { old: note.old.filter(|_| old == ItemSummary::WHOLE).map(Rc::from), new: whole };
         self.keep_images(slot, images);
-        self.keep(Kept { session, sequence, slot, made_ns, old, new });
+        self.keep(CompactOutcome { session, sequence, slot, made_ns, old, new });
     }
 
     fn keep_images(&mut self, slot: Slot, images: Images) {
@@ -192,7 +204,7 @@ impl Sessions {
         }
     }
 
-    fn keep(&mut self, kept: Kept) {
+    fn keep(&mut self, kept: CompactOutcome) {
         if let Some(writer) = self.writers.get_mut(&kept.session) {
             writer.outcomes += 1;
         }
@@ -204,12 +216,12 @@ impl Sessions {
     }
 
     /// Whether the write may still be retried.
-    fn is_of_use(&self, kept: &Kept) -> bool {
+    fn is_of_use(&self, kept: &CompactOutcome) -> bool {
         self.writers.get(&kept.session).is_none_or(|writer| kept.sequence >= writer.lowest)
     }
 
     /// Releases the state of a removed outcome.
-    fn forget(&mut self, kept: &Kept) {
+    fn forget(&mut self, kept: &CompactOutcome) {
         if let Some(images) = self.images.remove(&kept.slot) {
             self.images_bytes -= images.bytes();
         }
@@ -245,14 +257,15 @@ mod tests {
     }
 
     pub fn record(sessions: &mut Sessions, sequence: u64, lowest: u64, timestamp: u64) {
-        let note = TokenNote { token: token(sequence, lowest), new: Wanted::Item, old: Some(&[1; 1000]) };
+        let note =
+            TokenMetadata { token: token(sequence, lowest), new: ReturnContent::Item, old: Some(&[1; 1000]) };
         sessions.record(&note, Slot(sequence), Timestamp(timestamp), Some(&Rc::from([2; 1000])));
     }
 
     fn slot(sessions: &Sessions, sequence: u64) -> Option<u64> {
         match sessions.known(token(sequence, 0), false) {
-            Known::Done(recorded) => Some(recorded.slot.0),
-            Known::Fresh | Known::Forgotten | Known::Stale => None,
+            TokenStatus::Done(recorded) => Some(recorded.slot.0),
+            TokenStatus::Fresh | TokenStatus::Forgotten | TokenStatus::Stale => None,
         }
     }
 
@@ -263,8 +276,8 @@ mod tests {
         assert_eq!(slot(&sessions, 1), Some(1));
         record(&mut sessions, 4, 3, 4);
         assert_eq!((slot(&sessions, 2), slot(&sessions, 3)), (None, Some(3)));
-        assert_eq!(sessions.known(token(2, 0), false), Known::Stale, "a late duplicate is not new");
-        assert_eq!(sessions.known(token(5, 0), true), Known::Fresh);
+        assert_eq!(sessions.known(token(2, 0), false), TokenStatus::Stale, "a late duplicate is not new");
+        assert_eq!(sessions.known(token(5, 0), true), TokenStatus::Fresh);
         // They take no memory for long.
         (5..5_000).for_each(|sequence| record(&mut sessions, sequence, sequence, sequence));
         assert_eq!((sessions.recent.len(), sessions.older.len(), sessions.images.len()), (1024, 0, 1024));
@@ -278,7 +291,11 @@ mod tests {
         sessions.pass(Timestamp(91 * SECOND + 1));
         record(&mut sessions, 92, 0, 91 * SECOND + 2);
         assert_eq!((slot(&sessions, 1), slot(&sessions, 2)), (None, Some(2)));
-        assert_eq!(sessions.known(token(1, 0), true), Known::Fresh, "nobody repeats a write for so long");
+        assert_eq!(
+            sessions.known(token(1, 0), true),
+            TokenStatus::Fresh,
+            "nobody repeats a write for so long"
+        );
     }
 
     #[test]
@@ -297,31 +314,33 @@ mod tests {
         assert!(sessions.bytes() <= 10_000);
         assert_eq!((slot(&sessions, 1), slot(&sessions, 20)), (None, Some(20)));
         for is_repeated in [false, true] {
-            assert_eq!(sessions.known(token(1, 0), is_repeated), Known::Forgotten);
-            assert_eq!(sessions.known(token(21, 0), is_repeated), Known::Fresh);
+            assert_eq!(sessions.known(token(1, 0), is_repeated), TokenStatus::Forgotten);
+            assert_eq!(sessions.known(token(21, 0), is_repeated), TokenStatus::Fresh);
         }
     }
 
     #[test]
     fn what_may_have_been_forgotten_too_early_is_new_only_if_it_comes_first() {
         let mut sessions = Sessions::default();
-        let note = |sequence| TokenNote { token: token(sequence, 0), new: Wanted::Size, old: None };
+        let note =
+            |sequence| TokenMetadata { token: token(sequence, 0), new: ReturnContent::Size, old: None };
         let item: Rc<[u8]> = Rc::from([outline(77).as_slice(), &[0; 900]].concat());
         let mut put = |sequence: u64| {
             sessions.record(&note(sequence), Slot(sequence), Timestamp(sequence * SECOND), Some(&item));
             sessions.shrink(10 * OUTCOME_BYTES);
         };
         (1..=12).for_each(&mut put);
-        let Known::Done(Recorded { old: None, new: Some(new), .. }) = sessions.known(token(3, 0), true)
+        let TokenStatus::Done(RecordedOutcome { old: None, new: Some(new), .. }) =
+            sessions.known(token(3, 0), true)
         else {
             panic!("the last ten are known");
         };
         assert_eq!((new.len(), stored_item_bytes(&new)), (outline(0).len(), 77), "a size takes no item");
         for sequence in [2, 13] {
-            assert_eq!(sessions.known(token(sequence, 0), false), Known::Fresh);
-            assert_eq!(sessions.known(token(sequence, 0), true), Known::Forgotten);
+            assert_eq!(sessions.known(token(sequence, 0), false), TokenStatus::Fresh);
+            assert_eq!(sessions.known(token(sequence, 0), true), TokenStatus::Forgotten);
         }
         (3..=100).for_each(|at| sessions.pass(Timestamp(at * SECOND)));
-        assert_eq!(sessions.known(token(13, 0), true), Known::Fresh, "all that was forgotten is old");
+        assert_eq!(sessions.known(token(13, 0), true), TokenStatus::Fresh, "all that was forgotten is old");
     }
 }

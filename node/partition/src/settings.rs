@@ -13,7 +13,7 @@
 
 use crate::error::WriteError;
 use crate::format::bytes::{Reader, Writer};
-use crate::format::note::Note;
+use crate::format::entry_metadata::EntryMetadata;
 use crate::partition::{Partition, Proposal};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
@@ -67,18 +67,19 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let pending = self.pending_settings().find(|(_, pending)| pending.version >= settings.version);
         let Some((slot, _)) = pending else { return self.write_settings(settings) };
         self.check_open()?;
-        let reign = self.leader_term()?;
-        Ok(Proposal { slot, reign })
+        let term = self.leader_term()?;
+        Ok(Proposal { slot, term })
     }
 
     /// Proposes an entry that brings these settings. They must not be older than any in the log.
     pub(crate) fn write_settings(&self, settings: PartitionSettings) -> Result<Proposal, WriteError> {
         self.check_open()?;
-        let reign = self.leader_term()?;
-        let note_at = |slot, timestamp| Entry { slot, timestamp, ..Note::Settings(settings).entry() };
+        let term = self.leader_term()?;
+        let note_at =
+            |slot, timestamp| Entry { slot, timestamp, ..EntryMetadata::Settings(settings).entry() };
         let proposed = self.propose_next(&mut self.group.borrow_mut(), note_at);
         let slot = proposed.map_err(|refused| self.not_proposed(refused))?;
-        Ok(Proposal { slot, reign })
+        Ok(Proposal { slot, term })
     }
 
     /// The newest settings in the log, applied or not.
@@ -91,7 +92,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let id = self.row.id;
         (self.applied().0 + 1..=self.engine.end(id).slot.0).map(Slot).filter_map(move |slot| {
             let (entry, _) = self.engine.entry(id, slot).filter(|(entry, _)| entry.lasting)?;
-            Some((slot, Note::settings(&entry)?))
+            Some((slot, EntryMetadata::settings(&entry)?))
         })
     }
 }
@@ -99,10 +100,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::features::{Kept, Standing};
+    use crate::format::features::{FeatureState, TransactionState};
     use crate::format::membership::Membership;
     use crate::format::metadata::Metadata;
-    use evenkeel_model::{MemberId, MemberKind, Place, Seat};
+    use evenkeel_model::{MemberId, MemberKind, ReplicaDescriptor, ShardAddr};
 
     #[test]
     fn settings_survive_being_written_down_and_are_read_whole_or_not_at_all() {
@@ -124,8 +125,9 @@ mod tests {
 
     #[test]
     fn the_state_of_an_earlier_program_has_no_settings() {
-        let seat = Seat { member: MemberId(1), kind: MemberKind::Storage, place: Place::default() };
-        let founders = Membership::first(&[seat]);
+        let descriptor =
+            ReplicaDescriptor { member: MemberId(1), kind: MemberKind::Storage, place: ShardAddr::default() };
+        let founders = Membership::first(&[descriptor]);
         let settings = PartitionSettings { version: 7, ..PartitionSettings::default() };
         let state = Metadata { settings, ..Metadata::default() }.encode(&founders);
         assert_eq!(Metadata::decode(&state).unwrap().1.settings, settings);
@@ -139,8 +141,8 @@ mod tests {
         assert!(nothing.is_none());
         assert!((earlier + 1..state.len()).all(|end| Metadata::decode(&state[..end]).is_none()));
 
-        let standing = Standing { prepared: 5, has_tokens: true, ..Standing::default() };
-        let kept = Kept { table: None, standing };
+        let standing = TransactionState { prepared: 5, has_tokens: true, ..TransactionState::default() };
+        let kept = FeatureState { table: None, standing };
         let longer = Metadata { settings, kept: kept.clone(), ..Metadata::default() }.encode(&founders);
         assert_eq!(longer[..state.len()], state[..], "programs that know no duties read the same settings");
         assert_eq!(longer[state.len()..], [1, 5, 0, 0, 0, 1, 0, 0, 0, 0]);

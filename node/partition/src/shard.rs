@@ -9,24 +9,24 @@ pub(crate) mod replacement;
 pub(crate) mod restore;
 
 use crate::error::{CreateError, OpenError, Stopped};
-use crate::format::membership::{Charter, Membership};
+use crate::format::membership::{BootstrapRecord, Membership};
 use crate::health::Job;
-use crate::hub::witness::{LogWord, Witness};
+use crate::hub::witness::{WalReport, Witness};
 use crate::hub::{CoreConfig, Hub};
 use crate::message::{CoreMessage, GroupMessage};
-use crate::mistakes;
+use crate::mutants;
 use crate::partition::Partition;
 use crate::replication::journal::Journal;
 use crate::scrub::repair::keep_whole;
-use crate::shard::broken::Broken;
+use crate::shard::broken::BrokenState;
 use crate::shard::recovery::parse_row;
-use crate::shard::restore::Foundings;
+use crate::shard::restore::Restores;
 use crate::split::children::cut;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{Generation, NodeId, PartitionId, Place, Seat};
+use evenkeel_model::{Generation, NodeId, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_paxos::{Member, MemberId, MemberKind, Time};
 use evenkeel_storage::{
-    AdoptError, Attribution, CheckpointError, Engine, EngineStatistics, MergeCounts, PartitionError,
+    AdoptError, Attribution, CheckpointError, Engine, EngineStatistics, FlushCounts, PartitionError,
     RecoveredPartition, Recovery, ScrubCounts,
 };
 use std::cell::{Cell, RefCell};
@@ -57,13 +57,13 @@ pub(crate) struct Inner<D: Disk, R: Runtime> {
     pub journal: Rc<Journal<Partition<D, R>>>,
     pub partitions: RefCell<HashMap<PartitionId, Rc<Partition<D, R>>>>,
     /// Replicas that do not participate in their groups.
-    pub broken: RefCell<HashMap<PartitionId, Broken>>,
+    pub broken: RefCell<HashMap<PartitionId, BrokenState>>,
     /// Partitions whose local replicas have rejected a new member, and may have missed their own replacement.
     pub doubted: RefCell<BTreeSet<PartitionId>>,
     /// Recently dropped partitions, whose create commands may still be in flight.
     pub dropped: RefCell<BTreeSet<(PartitionId, Generation)>>,
     /// Restores in progress.
-    pub foundings: Foundings,
+    pub foundings: Restores,
     /// The last frame that became durable, and when this was first noticed.
     progress: Cell<(u64, Time)>,
 }
@@ -104,8 +104,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
                 shard.core.isolate(found);
                 continue;
             }
-            if found.missing.is_some() && !runtime.errs(mistakes::LOST_RECORDS_IGNORED) {
-                let broken = Broken::new(found.clone(), shard.core.describe(found));
+            if found.missing.is_some() && !runtime.mutant_enabled(mutants::LOST_RECORDS_IGNORED) {
+                let broken = BrokenState::new(found.clone(), shard.core.describe(found));
                 shard.core.broken.borrow_mut().insert(found.id, broken);
                 continue;
             }
@@ -165,8 +165,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     /// Flush and checkpoint counters.
-    pub fn checkpoints(&self) -> MergeCounts {
-        self.core.engine.merge_counts()
+    pub fn checkpoints(&self) -> FlushCounts {
+        self.core.engine.flush_counts()
     }
 
     /// Scrub counters.
@@ -185,7 +185,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     /// Handles a message from another core.
-    pub fn receive(&self, from: Place, message: CoreMessage) {
+    pub fn receive(&self, from: ShardAddr, message: CoreMessage) {
         self.core.receive(from, message);
     }
 
@@ -196,8 +196,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     /// See [`CreateError`].
     pub async fn create(&self, id: PartitionId, stored_row: &[u8]) -> Result<(), CreateError> {
         let Member { id: member, kind } = SOLE_MEMBER;
-        let seat = Seat { member, kind, place: self.core.hub.config.place };
-        self.create_member(id, stored_row, &[seat], SOLE_MEMBER).await
+        let descriptor = ReplicaDescriptor { member, kind, place: self.core.hub.config.place };
+        self.create_member(id, stored_row, &[descriptor], SOLE_MEMBER).await
     }
 
     /// Creates a replica: an initial member, or one that a later swap will admit. Durable on return. Does nothing if it
@@ -210,7 +210,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         &self,
         id: PartitionId,
         stored_row: &[u8],
-        founders: &[Seat],
+        founders: &[ReplicaDescriptor],
         member: Member,
     ) -> Result<(), CreateError> {
         let row = parse_row(stored_row).map_err(|fault| CreateError::from((id, fault)))?;
@@ -229,8 +229,9 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         if self.core.needs_content(&row, founders, member) {
             return Err(CreateError::NeedsContent { partition: id });
         }
-        let charter = Charter { member, founders: Membership::first(founders), row: stored_row.to_vec() };
-        let (generation, meta) = (row.generation, charter.encode());
+        let bootstrap_record =
+            BootstrapRecord { member, founders: Membership::first(founders), row: stored_row.to_vec() };
+        let (generation, meta) = (row.generation, bootstrap_record.encode());
         if let Some(left) = self.core.left_behind(&row, member) {
             return self.core.take_over(&left, meta).await;
         }
@@ -263,8 +264,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         generation: Generation,
         member: Option<MemberId>,
     ) -> Result<(), CreateError> {
-        let errs = self.core.hub.runtime.errs(mistakes::LATE_DROP_OBEYED);
-        let is_meant = |here: Option<MemberId>| member.is_none() || member == here || errs;
+        let mutant_enabled = self.core.hub.runtime.mutant_enabled(mutants::LATE_DROP_OBEYED);
+        let is_meant = |here: Option<MemberId>| member.is_none() || member == here || mutant_enabled;
         if [Generation(0), Generation::WITH_CONTENT].contains(&generation) {
             self.core.give_up_founding(id, is_meant).await;
         }
@@ -322,7 +323,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
             let known_to = self.core.hub.peers.witness.borrow().outdone_by()?;
             Some(Stopped::OldCopy { node: self.core.hub.config.place.node, known_to })
         };
-        let refused = || self.core.listed(|roster| &roster.halted).iter().find_map(|one| one.refused());
+        let refused = || self.core.listed(|registry| &registry.halted).iter().find_map(|one| one.refused());
         log.or_else(pages).or_else(old_copy).or_else(refused)
     }
 }
@@ -345,7 +346,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         all
     }
 
-    fn receive(&self, from: Place, message: CoreMessage) {
+    fn receive(&self, from: ShardAddr, message: CoreMessage) {
         match message {
             CoreMessage::Group(message) => self.deliver(from, message),
             CoreMessage::Log(word) => self.hear_of_log(from, word),
@@ -359,20 +360,20 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// Support with a core began or lapsed.
     fn liveness_changed(&self, core: usize) {
-        self.listed(|roster| roster.shared(core))
+        self.listed(|registry| registry.shared(core))
             .iter()
             .for_each(|partition| partition.replication().on_liveness());
     }
 
-    fn hear_of_log(&self, from: Place, word: LogWord) {
-        let errs = self.hub.runtime.errs(mistakes::OLD_COPY_TAKEN_IN);
-        self.hub.peers.hear_of_log(from, word, |known| errs || self.engine.has_come_to(known));
+    fn hear_of_log(&self, from: ShardAddr, word: WalReport) {
+        let mutant_enabled = self.hub.runtime.mutant_enabled(mutants::OLD_COPY_TAKEN_IN);
+        self.hub.peers.hear_of_log(from, word, |known| mutant_enabled || self.engine.has_come_to(known));
         if self.hub.peers.witness.borrow().outdone_by().is_some() {
             self.all().iter().for_each(|partition| partition.life.close());
         }
     }
 
-    fn deliver(&self, place: Place, message: GroupMessage) {
+    fn deliver(&self, place: ShardAddr, message: GroupMessage) {
         let GroupMessage { partition, generation, from, to, body } = message;
         let _attribution = Attribution::enter(partition);
         if let Some(partition) = self.partition(partition, generation) {
@@ -415,7 +416,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             },
         );
         if sent {
-            self.take_pulses();
+            self.check_peers();
             self.announced();
             self.hub.peers.compare_logs(self.engine.log_end());
             let memo = self.hub.peers.witness.borrow_mut().memo(self.hub.now());
@@ -506,11 +507,11 @@ async fn keep_room<D: Disk, R: Runtime>(
             drop(core);
             let flushed = checkpoint.await;
             failed |= flushed.is_err();
-            if !matches!(flushed, Err(CheckpointError::Gone { .. } | CheckpointError::UnderWay { .. })) {
+            if !matches!(flushed, Err(CheckpointError::Gone { .. } | CheckpointError::InProgress { .. })) {
                 health.record(Job::Flush, id, &flushed);
             }
         }
-        let committed = engine.flip().await;
+        let committed = engine.commit_checkpoint().await;
         health.record(Job::Checkpoint, None, &committed);
         failed |= committed.is_err();
         if failed {

@@ -17,7 +17,7 @@ pub(crate) mod lineage;
 pub(crate) mod parent;
 
 use crate::format::bytes::{Reader, Writer};
-use crate::format::membership::{Charter, Membership};
+use crate::format::membership::{BootstrapRecord, Membership};
 use crate::shard::recovery::parse_row;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Generation, MemberId, PartitionId, encode_item};
@@ -28,12 +28,12 @@ pub(crate) struct Split {
     /// The final membership.
     pub members: Membership,
     /// The left and right child.
-    pub halves: [Half; 2],
+    pub halves: [ChildPartition; 2],
 }
 
 /// A child partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Half {
+pub(crate) struct ChildPartition {
     pub row: PartitionRow,
     /// The row as it is stored.
     pub stored: Vec<u8>,
@@ -41,12 +41,12 @@ pub(crate) struct Half {
 
 /// Decodes a partition's row from its bootstrap record; `None` if that is unreadable.
 pub fn row_of(meta: &[u8]) -> Option<PartitionRow> {
-    parse_row(&Charter::decode(meta)?.row).ok()
+    parse_row(&BootstrapRecord::decode(meta)?.row).ok()
 }
 
-impl From<PartitionRow> for Half {
-    fn from(row: PartitionRow) -> Half {
-        Half { stored: encode_item(&row.to_attributes()), row }
+impl From<PartitionRow> for ChildPartition {
+    fn from(row: PartitionRow) -> ChildPartition {
+        ChildPartition { stored: encode_item(&row.to_attributes()), row }
     }
 }
 
@@ -70,12 +70,13 @@ impl Split {
         let members = Membership::read(from).filter(|members| members.configuration.is_last())?;
         let mut half = || {
             let stored = from.counted()?.to_vec();
-            Some(Half { row: parse_row(&stored).ok()?, stored })
+            Some(ChildPartition { row: parse_row(&stored).ok()?, stored })
         };
         let halves = [half()?, half()?];
         // Their initial members are the same, renumbered from 1.
         let numbers = || (1..).take(members.places.len()).map(MemberId);
-        let is_founded = |half: &Half| half.row.founders.iter().map(|founder| founder.member).eq(numbers());
+        let is_founded =
+            |half: &ChildPartition| half.row.founders.iter().map(|founder| founder.member).eq(numbers());
         halves.iter().all(is_founded).then_some(Split { members, halves })
     }
 }

@@ -12,15 +12,15 @@ pub(crate) mod prepare;
 pub(crate) mod prepared_row;
 
 use crate::error::{ReadError, WriteError};
-use crate::mistakes;
+use crate::mutants;
 use crate::partition::{Change, Image, component};
-use crate::ttl::Due;
+use crate::ttl::ExpiredRow;
 use evenkeel_expression::ConditionView;
-use evenkeel_host::together::at_most;
+use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::aside::{Aside, behind_item};
-use evenkeel_model::item::aside_image;
+use evenkeel_model::item::system_row_image;
 use evenkeel_model::limits::{TOKENS_KEPT_MS, TRANSACTION_BYTES_MAX};
+use evenkeel_model::system_rows::{SystemRow, behind_item};
 use evenkeel_model::{Ballot, StoredHeader, Timestamp};
 use locks::Locks;
 use std::cell::Cell;
@@ -61,11 +61,11 @@ pub struct Action<'a> {
 
 /// The outcome of a prepare.
 #[derive(Clone, Debug)]
-pub enum PreparedAs {
+pub enum PrepareOutcome {
     /// Prepared. Has one result per action, in order, or none for a duplicate prepare.
-    Ready(Vec<Finding>),
+    Ready(Vec<ActionResult>),
     /// Committed, with the same results.
-    Done(Vec<Finding>),
+    Done(Vec<ActionResult>),
     /// The request was already committed.
     Before,
     /// The token was already used with different actions.
@@ -73,7 +73,7 @@ pub enum PreparedAs {
     /// The request is in progress.
     InProgress,
     /// Rejected, with one result per action, in order.
-    Refused(Vec<Finding>),
+    Refused(Vec<ActionResult>),
     /// The timestamp is rejected; retry slightly above this one.
     OtherTime(Timestamp),
     /// Not all keys are here any more, or one entry cannot hold it all.
@@ -82,7 +82,7 @@ pub enum PreparedAs {
 
 /// The result of an action.
 #[derive(Clone, Debug)]
-pub struct Finding {
+pub struct ActionResult {
     /// What is wrong with it, if anything is.
     pub kind: FaultKind,
     /// The old item, if requested by `Action::return_old_on_failure` and present. The last ones are omitted if the
@@ -111,7 +111,7 @@ pub enum FaultKind {
 
 /// The result of a transactional read.
 #[derive(Clone, Debug, Default)]
-pub struct Together {
+pub struct TransactionalRead {
     /// Whether nothing was applied between the first read and the last.
     pub is_steady: bool,
     /// In the order of the keys: a version that changes with every write of the key, and the item.
@@ -130,24 +130,24 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// # Errors
     /// [`ReadError::Conflict`] if a transaction has locked one of them, [`ReadError::TooMuch`], or as for
     /// [`crate::Partition::get`].
-    pub async fn get_together(self, keys: &[&[u8]]) -> Result<Together, ReadError> {
+    pub async fn get_together(self, keys: &[&[u8]]) -> Result<TransactionalRead, ReadError> {
         self.partition.count_request();
-        let reign = self.partition.readable().await?;
-        let term = self.partition.ballot();
+        let term = self.partition.readable().await?;
+        let ballot = self.partition.ballot();
         self.know_locks().await?;
         let (before, shown_bytes) = (self.partition.applied(), Cell::new(0));
-        let reading = keys.iter().map(|key| self.get_versioned(key, term, &shown_bytes));
+        let reading = keys.iter().map(|key| self.get_versioned(key, ballot, &shown_bytes));
         let items = at_most(READS_AT_ONCE_MAX, reading).await.into_iter().collect::<Result<_, _>>()?;
         let is_steady = self.partition.applied() == before;
-        self.partition.still_readable(reign).await?;
-        Ok(Together { is_steady, items })
+        self.partition.still_readable(term).await?;
+        Ok(TransactionalRead { is_steady, items })
     }
 
     /// A key's version and its item, if any. `shown_bytes` is the running size of the transactional read.
     async fn get_versioned(
         self,
         key: &[u8],
-        term: Ballot,
+        ballot: Ballot,
         shown_bytes: &Cell<usize>,
     ) -> Result<(u64, Option<Image>), ReadError> {
         let applied = self.partition.applied();
@@ -160,7 +160,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         // An unapplied delete must not be taken as the cause of the item's absence.
         let last_delete = self.locks.last_delete().min(applied);
         // Cached before the read, so that a delete applied during the read evicts it.
-        let absent_since = self.hub().absent_keys.borrow_mut().version(self.id(), term, key, last_delete);
+        let absent_since = self.hub().absent_keys.borrow_mut().version(self.id(), ballot, key, last_delete);
         let image = self
             .engine()
             .get(self.id(), key)
@@ -177,9 +177,9 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
 
     /// Waits until all proposals of this term are chosen and the lease is held. Required before any response that
     /// asserts absence.
-    async fn all_settled(self, reign: u64) -> Result<(), WriteError> {
+    async fn all_settled(self, term: u64) -> Result<(), WriteError> {
         let end = self.partition.group.borrow().replica.end().slot;
-        self.partition.settled(Some(end), reign).await
+        self.partition.settled(Some(end), term).await
     }
 
     /// The rows that deduplicate a request for a while: its token, stored after the first action's item, and the
@@ -187,15 +187,15 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     fn name_rows(self, first: &[u8], (token, hash): (u128, u64)) -> Vec<(Vec<u8>, Vec<u8>)> {
         let name = self.name_key(first, token);
         let at_ms = self.hub().wall_ns() / 1_000_000 + TOKENS_KEPT_MS;
-        let due = Due { at_ms, key: name.clone() }.row(&self.partition.margin);
-        vec![(name, aside_image(&hash.to_le_bytes())), (due, aside_image(&[]))]
+        let due = ExpiredRow { at_ms, key: name.clone() }.row(&self.partition.margin);
+        vec![(name, system_row_image(&hash.to_le_bytes())), (due, system_row_image(&[]))]
     }
 
     /// The key of a request's token row.
     fn name_key(self, first: &[u8], token: u128) -> Vec<u8> {
-        match self.errs(mistakes::TOKEN_LEFT_BEHIND) {
-            true => self.partition.margin.key(Aside::Token, &token.to_be_bytes()),
-            false => behind_item(first, Aside::Token, &token.to_be_bytes()),
+        match self.mutant_enabled(mutants::TOKEN_LEFT_BEHIND) {
+            true => self.partition.margin.key(SystemRow::Token, &token.to_be_bytes()),
+            false => behind_item(first, SystemRow::Token, &token.to_be_bytes()),
         }
     }
 }

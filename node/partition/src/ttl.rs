@@ -5,17 +5,17 @@
 
 pub(crate) mod backfill;
 
-use crate::changelog::features::Work;
+use crate::changelog::features::ActiveFeatures;
 use crate::error::{ReadError, WriteError};
-use crate::format::features::Standing;
-use crate::mistakes;
-use crate::partition::multi_write::{Beside, Write};
+use crate::format::features::TransactionState;
+use crate::mutants;
+use crate::partition::multi_write::{ExtraRows, Write};
 use crate::partition::{Image, component};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::aside::{Aside, Margin, is_item};
-use evenkeel_model::catalogue::duties::{Role, ledger};
+use evenkeel_model::catalogue::features::{Role, ledger};
 use evenkeel_model::changes::Cause;
 use evenkeel_model::limits::TOKENS_KEPT_MS;
+use evenkeel_model::system_rows::{SystemRange, SystemRow, is_item};
 use evenkeel_model::{ArchivedAttributeValue, ItemView, Number, Slot, StoredHeader, TableId};
 use evenkeel_storage::RangeQuery;
 use std::rc::Rc;
@@ -27,7 +27,7 @@ const ENTRY_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// A row scheduled for deletion, ordered by time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Due {
+pub struct ExpiredRow {
     /// When, in milliseconds since the Unix epoch.
     pub at_ms: u64,
     /// Its encoded key.
@@ -36,11 +36,11 @@ pub struct Due {
 
 /// The result of a sweep.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Swept {
+pub struct SweepResult {
     /// How many items have expired.
     pub expired: usize,
     /// The next scheduled row, expired or not.
-    pub next: Option<Due>,
+    pub next: Option<ExpiredRow>,
     /// Keys of expired ledger rows, whose transactions must be finished first.
     pub ledger: Vec<Vec<u8>>,
     /// Whether an expired row could not be deleted yet.
@@ -48,7 +48,7 @@ pub struct Swept {
 }
 
 /// The sweep action for a scheduled row.
-enum Fate {
+enum SweepAction {
     /// It is absent or has not expired.
     Gone,
     /// It cannot be deleted now.
@@ -61,22 +61,22 @@ enum Fate {
     Forgotten,
 }
 
-impl Due {
+impl ExpiredRow {
     /// The key of its TTL row.
-    pub(crate) fn row(&self, margin: &Margin) -> Vec<u8> {
+    pub(crate) fn row(&self, margin: &SystemRange) -> Vec<u8> {
         due_key(margin, self.at_ms, &self.key)
     }
 
-    fn parse(margin: &Margin, key: &[u8]) -> Option<Due> {
-        let (_, rest) = margin.parse(key).filter(|(kind, _)| *kind == Aside::Due)?;
+    fn parse(margin: &SystemRange, key: &[u8]) -> Option<ExpiredRow> {
+        let (_, rest) = margin.parse(key).filter(|(kind, _)| *kind == SystemRow::Due)?;
         let (at_ms, key) = rest.split_first_chunk()?;
-        Some(Due { at_ms: u64::from_be_bytes(*at_ms), key: key.to_vec() })
+        Some(ExpiredRow { at_ms: u64::from_be_bytes(*at_ms), key: key.to_vec() })
     }
 }
 
 /// The key of a TTL row, for a time in milliseconds since the Unix epoch.
-pub(crate) fn due_key(margin: &Margin, at_ms: u64, key: &[u8]) -> Vec<u8> {
-    margin.key(Aside::Due, &[&at_ms.to_be_bytes()[..], key].concat())
+pub(crate) fn due_key(margin: &SystemRange, at_ms: u64, key: &[u8]) -> Vec<u8> {
+    margin.key(SystemRow::Due, &[&at_ms.to_be_bytes()[..], key].concat())
 }
 
 /// When an item expires, in milliseconds since the Unix epoch, if it does. The attribute holds seconds. A fraction is
@@ -113,7 +113,7 @@ pub(crate) fn kept_until_ms(token: StoredHeader) -> u64 {
 
 component! {
     /// Deletes expired items and transaction tokens.
-    pub struct Ttl { work: Work }
+    pub struct Ttl { work: ActiveFeatures }
 }
 
 impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
@@ -128,30 +128,36 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
     ///
     /// # Errors
     /// See [`WriteError`].
-    pub async fn sweep(self, reign: u64, from: &Due, now_ms: u64, most: usize) -> Result<Swept, WriteError> {
+    pub async fn sweep(
+        self,
+        term: u64,
+        from: &ExpiredRow,
+        now_ms: u64,
+        most: usize,
+    ) -> Result<SweepResult, WriteError> {
         self.partition.catch_up().delay_write().await;
         let applied = self.partition.applied();
         let mut rows = self.due_from(from, most + 1).await.map_err(WriteError::from_read)?;
         let due = rows.iter().take(most).take_while(|due| due.at_ms <= now_ms).count();
-        let mut swept = Swept { next: rows.get(due).cloned(), ..Swept::default() };
-        if rows.is_empty() && *from == Due::default() {
-            swept.is_left = self.forget_tokens(reign, applied).await?;
+        let mut swept = SweepResult { next: rows.get(due).cloned(), ..SweepResult::default() };
+        if rows.is_empty() && *from == ExpiredRow::default() {
+            swept.is_left = self.forget_tokens(term, applied).await?;
         }
         rows.truncate(due);
         let keys: Vec<Rc<[u8]>> = rows.iter().map(|due| Rc::from(&due.key[..])).collect();
         let latches = self.partition.latches.hold_all(&keys).await;
-        let (mut writes, mut beside, mut bytes) = (Vec::new(), Beside::default(), 0);
+        let (mut writes, mut beside, mut bytes) = (Vec::new(), ExtraRows::default(), 0);
         for (due, key) in rows.into_iter().zip(keys) {
             match self.fate(&due, &key, now_ms).await? {
-                Fate::Gone => beside.delete.push(due.row(&self.partition.margin)),
-                Fate::Stays => swept.is_left = true,
-                Fate::Settles => swept.ledger.push(due.key),
-                Fate::Forgotten => beside.delete.extend([due.row(&self.partition.margin), due.key]),
-                Fate::Expires(image) if bytes > 0 && bytes + image.len() > ENTRY_BYTES_MAX => {
+                SweepAction::Gone => beside.delete.push(due.row(&self.partition.margin)),
+                SweepAction::Stays => swept.is_left = true,
+                SweepAction::Settles => swept.ledger.push(due.key),
+                SweepAction::Forgotten => beside.delete.extend([due.row(&self.partition.margin), due.key]),
+                SweepAction::Expires(image) if bytes > 0 && bytes + image.len() > ENTRY_BYTES_MAX => {
                     swept.next = Some(due);
                     break;
                 }
-                Fate::Expires(image) => {
+                SweepAction::Expires(image) => {
                     bytes += image.len();
                     writes.push(Write { key, before: Some(image), item: None, cause: Cause::Expiry });
                 }
@@ -161,58 +167,58 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
             return Ok(swept);
         }
         swept.expired = writes.len();
-        let proposal = self.partition.propose_many(&writes, beside, reign)?;
+        let proposal = self.partition.propose_many(&writes, beside, term)?;
         drop(latches);
         self.partition.life.chosen(proposal).await?;
         Ok(swept)
     }
 
     /// The scheduled rows, starting at `from`.
-    async fn due_from(self, from: &Due, most: usize) -> Result<Vec<Due>, ReadError> {
-        let (_, upper) = self.partition.margin.rows(Aside::Due);
+    async fn due_from(self, from: &ExpiredRow, most: usize) -> Result<Vec<ExpiredRow>, ReadError> {
+        let (_, upper) = self.partition.margin.rows(SystemRow::Due);
         let (lower, upper) = (from.row(&self.partition.margin), Some(upper));
         let rows = RangeQuery { lower, upper, reverse: false, items_max: most, bytes_max: usize::MAX };
         let page = self.partition.read_rows(rows).await?;
-        Ok(page.items.iter().filter_map(|(key, _)| Due::parse(&self.partition.margin, key)).collect())
+        Ok(page.items.iter().filter_map(|(key, _)| ExpiredRow::parse(&self.partition.margin, key)).collect())
     }
 
     /// Decides the action for a latched row.
-    async fn fate(self, due: &Due, key: &Rc<[u8]>, now_ms: u64) -> Result<Fate, WriteError> {
+    async fn fate(self, due: &ExpiredRow, key: &Rc<[u8]>, now_ms: u64) -> Result<SweepAction, WriteError> {
         if !self.partition.row.owns(key) {
-            return Ok(Fate::Gone);
+            return Ok(SweepAction::Gone);
         }
         if self.partition.locks.holds(key) {
-            return Ok(Fate::Stays);
+            return Ok(SweepAction::Stays);
         }
         let newest = self.partition.newest(key).await.map_err(WriteError::from_read)?;
-        let Some(image) = newest.image else { return Ok(Fate::Gone) };
+        let Some(image) = newest.image else { return Ok(SweepAction::Gone) };
         if !is_item(key) {
             let is_over = kept_until_ms(StoredHeader::read(&image)?) <= now_ms;
-            return Ok(if is_over { Fate::Forgotten } else { Fate::Stays });
+            return Ok(if is_over { SweepAction::Forgotten } else { SweepAction::Stays });
         }
-        let Some(task) = self.work.newest() else { return Ok(Fate::Gone) };
+        let Some(task) = self.work.newest() else { return Ok(SweepAction::Gone) };
         let (item, expiry) = (ItemView::parse(&image)?, task.table.duties.expiry.as_ref());
-        let ignores_fractions = self.errs(mistakes::FRACTIONAL_TTL_IGNORED);
+        let ignores_fractions = self.mutant_enabled(mutants::FRACTIONAL_TTL_IGNORED);
         let expiry = expiry.filter(|expiry| !(ignores_fractions && has_fraction(&item, &expiry.attribute)));
         let is_due = expiry.and_then(|expiry| due_ms(&item, &expiry.attribute)) == Some(due.at_ms);
-        if !is_due && !self.errs(mistakes::EXPIRY_UNCHECKED) {
-            return Ok(Fate::Gone);
+        if !is_due && !self.mutant_enabled(mutants::EXPIRY_UNCHECKED) {
+            return Ok(SweepAction::Gone);
         }
         Ok(match task.table.duties.role {
-            Role::Ledger if item.get(ledger::STATE).is_some() => Fate::Settles,
+            Role::Ledger if item.get(ledger::STATE).is_some() => SweepAction::Settles,
             // The claim of a request token. There is one per transaction, so the TTL rate limit must not apply.
-            Role::Ledger => Fate::Forgotten,
-            Role::Table | Role::Index => Fate::Expires(image),
+            Role::Ledger => SweepAction::Forgotten,
+            Role::Table | Role::Index => SweepAction::Expires(image),
         })
     }
 
     /// Called when nothing is scheduled as of a slot. Logs that there are no transaction tokens either, unless a
     /// backfill may still find some. Returns whether to check again.
-    async fn forget_tokens(self, reign: u64, applied: Slot) -> Result<bool, WriteError> {
+    async fn forget_tokens(self, term: u64, applied: Slot) -> Result<bool, WriteError> {
         if !self.partition.locks.standing().has_tokens {
             return Ok(false);
         }
-        let head = self.partition.changelog().head(reign).await.map_err(WriteError::from_read)?;
+        let head = self.partition.changelog().head(term).await.map_err(WriteError::from_read)?;
         if head.is_some_and(|head| head.walks.iter().any(|walk| walk.index == TableId(0))) {
             return Ok(false);
         }
@@ -221,8 +227,9 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         if !is_latest || self.partition.locks.are_any() {
             return Ok(true);
         }
-        let standing = Some(Standing { has_tokens: false, ..self.partition.locks.standing() });
-        let proposal = self.partition.propose_many(&[], Beside { standing, ..Beside::default() }, reign)?;
+        let standing = Some(TransactionState { has_tokens: false, ..self.partition.locks.standing() });
+        let proposal =
+            self.partition.propose_many(&[], ExtraRows { standing, ..ExtraRows::default() }, term)?;
         self.partition.locks.note_tokens(false);
         self.partition.life.chosen(proposal).await?;
         Ok(false)
@@ -237,13 +244,13 @@ mod tests {
 
     #[test]
     fn the_keys_of_what_is_due_are_frozen_and_sort_by_time() {
-        let margin = Margin::of(&[7; 8]);
-        let due = Due { at_ms: 0x0102, key: vec![8, 9] };
+        let margin = SystemRange::of(&[7; 8]);
+        let due = ExpiredRow { at_ms: 0x0102, key: vec![8, 9] };
         let row = due.row(&margin);
         assert_eq!(Hex(&row).to_string(), "07070707070707070000000600000000000001020809");
-        assert_eq!(Due::parse(&margin, &row), Some(due.clone()));
-        assert!(due.row(&margin) < Due { at_ms: 0x0103, key: Vec::new() }.row(&margin));
-        assert_eq!(Due::parse(&margin, &margin.key(Aside::Change, &[0; 10])), None);
+        assert_eq!(ExpiredRow::parse(&margin, &row), Some(due.clone()));
+        assert!(due.row(&margin) < ExpiredRow { at_ms: 0x0103, key: Vec::new() }.row(&margin));
+        assert_eq!(ExpiredRow::parse(&margin, &margin.key(SystemRow::Change, &[0; 10])), None);
     }
 
     #[test]

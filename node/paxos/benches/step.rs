@@ -3,21 +3,21 @@
 //! Three replicas run in one thread, with disks and links that cost nothing. A write is its proposal, two
 //! accepts, three completed writes and two answers. Run with `cargo bench -p evenkeel-paxos`.
 
-use evenkeel_host::memory::{Counting, allocations};
+use evenkeel_host::memory::{CountingAllocator, allocations};
 use evenkeel_model::{Generation, Slot};
 use evenkeel_paxos::{
-    Action, Anchor, Configuration, EntryKind, Facts, Grant, Input, Member, MemberId, MemberKind, Output,
-    Replica, Settings, Standing, Time, Vote,
+    Action, Anchor, Configuration, EntryKind, Environment, Grant, Input, Member, MemberId, MemberKind,
+    Output, Replica, ReplicaRole, Settings, Time, Vote,
 };
 use std::hint::black_box;
 use std::time::Instant;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-struct Surroundings(Settings);
+struct TestEnvironment(Settings);
 
-impl Facts for Surroundings {
+impl Environment for TestEnvironment {
     fn settings(&self) -> &Settings {
         &self.0
     }
@@ -42,7 +42,7 @@ impl Facts for Surroundings {
 /// Three replicas, and one buffer for each place in the loop that fills one.
 struct Group {
     replicas: Vec<Replica>,
-    facts: Surroundings,
+    facts: TestEnvironment,
     proposed: Output,
     answered: Output,
     rest: Output,
@@ -57,7 +57,7 @@ impl Group {
             members.iter().map(|member| Replica::first(member.id, Generation(1), founders)).collect();
         Group {
             replicas,
-            facts: Surroundings(Settings::default()),
+            facts: TestEnvironment(Settings::default()),
             proposed: Output::default(),
             answered: Output::default(),
             rest: Output::default(),
@@ -143,7 +143,7 @@ fn main() {
     let mut out = Output::default();
     group.replicas[0].step(Time(1), Input::Campaign, &group.facts, &mut out);
     group.settle(0, &out);
-    assert_eq!(group.replicas[0].standing(), Standing::Leader);
+    assert_eq!(group.replicas[0].standing(), ReplicaRole::Leader);
     (1..10_000u128).for_each(|checksum| group.write(checksum));
 
     const WRITES: u64 = 1_000_000;

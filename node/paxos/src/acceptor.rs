@@ -4,16 +4,16 @@
 //! if it has the entry preceding the received ones, whose checksum covers the whole prefix.
 
 use crate::configuration::{Configuration, MemberId};
-use crate::election::Following;
+use crate::election::FollowerState;
 use crate::entry::{Anchor, Vote};
 use crate::message::Message;
 use crate::output::{Action, Record, Token};
 use crate::replica::{Binding, Replica, Role, Step};
-use crate::settings::{Facts, ROUND_MAX, trap};
+use crate::settings::{Environment, ROUND_MAX, trap};
 use evenkeel_model::{Ballot, Generation, Slot};
 
 /// How received entries join the log.
-enum Joint {
+enum Junction {
     /// They follow this slot, without the first `skip` entries, which are chosen here already.
     At { after: Slot, skip: usize },
     /// There is a gap, or no entry that could be compared.
@@ -23,7 +23,7 @@ enum Joint {
 }
 
 impl Replica {
-    pub(crate) fn on_prepare<F: Facts>(
+    pub(crate) fn on_prepare<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         from: MemberId,
@@ -72,7 +72,7 @@ impl Replica {
         Message::Promise { ballot, chosen, configuration: *self.log.configuration(), after }
     }
 
-    pub(crate) fn on_accept<F: Facts>(
+    pub(crate) fn on_accept<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         from: MemberId,
@@ -90,13 +90,13 @@ impl Replica {
         }
         self.follow_leader(step, ballot);
         match self.joint(step, after, entries) {
-            Joint::Stale => {}
-            Joint::Apart => {
+            Junction::Stale => {}
+            Junction::Apart => {
                 self.hear(step);
                 let chosen = self.log.chosen().slot;
                 self.send(step, from, Message::Behind { ballot, chosen });
             }
-            Joint::At { after: joint, skip } => {
+            Junction::At { after: joint, skip } => {
                 let upto = Slot(after.slot.0 + entries.len() as u64);
                 self.accept(step, ballot, joint, &entries[skip..], chosen.min(upto));
                 if trap!(step.facts, CommitBeyondVerified) {
@@ -107,21 +107,27 @@ impl Replica {
         }
     }
 
-    fn follow_leader<F: Facts>(&mut self, step: &mut Step<'_, F>, ballot: Ballot) {
+    fn follow_leader<F: Environment>(&mut self, step: &mut Step<'_, F>, ballot: Ballot) {
         if self.following_ballot() != ballot {
             self.follow(step, ballot);
         }
     }
 
     /// Records contact from a leader to which this member cannot bind yet, so that it does not start an election.
-    fn hear<F: Facts>(&mut self, step: &Step<'_, F>) {
+    fn hear<F: Environment>(&mut self, step: &Step<'_, F>) {
         if let Some(following) = self.following() {
             following.hear();
         }
         self.wait_for_leader(step);
     }
 
-    fn acknowledge<F: Facts>(&mut self, step: &mut Step<'_, F>, to: MemberId, ballot: Ballot, upto: Slot) {
+    fn acknowledge<F: Environment>(
+        &mut self,
+        step: &mut Step<'_, F>,
+        to: MemberId,
+        ballot: Ballot,
+        upto: Slot,
+    ) {
         let given = step.facts.given(to);
         let epoch = if given.live(step.now) { given.epoch } else { 0 };
         self.bound = Binding { ballot, epoch };
@@ -136,28 +142,28 @@ impl Replica {
         }
     }
 
-    fn joint<F: Facts>(&self, step: &Step<'_, F>, after: Anchor, entries: &[Vote]) -> Joint {
+    fn joint<F: Environment>(&self, step: &Step<'_, F>, after: Anchor, entries: &[Vote]) -> Junction {
         let chosen = self.log.chosen();
         if after.slot >= chosen.slot {
             let unchecked = trap!(step.facts, NoPreviousCheck) && after.slot <= self.log.end().slot;
             return if self.log.holds(after) || unchecked {
-                Joint::At { after: after.slot, skip: 0 }
+                Junction::At { after: after.slot, skip: 0 }
             } else {
-                Joint::Apart
+                Junction::Apart
             };
         }
         let skip = usize::try_from(chosen.slot.0 - after.slot.0).unwrap_or(usize::MAX);
         match skip.checked_sub(1).and_then(|last| entries.get(last)) {
-            None => Joint::Apart,
-            Some(entry) if entry.checksum == chosen.checksum => Joint::At { after: chosen.slot, skip },
-            Some(_) => Joint::Stale,
+            None => Junction::Apart,
+            Some(entry) if entry.checksum == chosen.checksum => Junction::At { after: chosen.slot, skip },
+            Some(_) => Junction::Stale,
         }
     }
 
     /// Accepts the entries following `after`, which both logs share. Persists only the ballot and the entries from the
     /// first mismatch on. The conflicting suffix is replaced: had any of it been chosen, this leader would have adopted
     /// it.
-    pub(crate) fn accept<F: Facts>(
+    pub(crate) fn accept<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         ballot: Ballot,
@@ -198,7 +204,7 @@ impl Replica {
         self.written
     }
 
-    pub(crate) fn on_commit<F: Facts>(&mut self, step: &mut Step<'_, F>, chosen: Anchor) {
+    pub(crate) fn on_commit<F: Environment>(&mut self, step: &mut Step<'_, F>, chosen: Anchor) {
         if chosen.slot > self.log.chosen().slot && self.log.holds(chosen) {
             let before = *self.log.configuration();
             self.choose(step, chosen.slot);
@@ -211,7 +217,7 @@ impl Replica {
 
     /// The sender's log starts after this member's ends. A log replica simply restarts its log there; a storage replica
     /// needs a snapshot.
-    pub(crate) fn on_begin<F: Facts>(
+    pub(crate) fn on_begin<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         from: MemberId,
@@ -244,7 +250,7 @@ impl Replica {
         }
     }
 
-    pub(crate) fn on_installed<F: Facts>(
+    pub(crate) fn on_installed<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         base: Anchor,
@@ -264,14 +270,19 @@ impl Replica {
         }
     }
 
-    fn begin<F: Facts>(&mut self, step: &mut Step<'_, F>, base: Anchor, configuration: Configuration) {
+    fn begin<F: Environment>(&mut self, step: &mut Step<'_, F>, base: Anchor, configuration: Configuration) {
         let version = self.log.configuration().version;
         self.keep_or_begin(step, base, configuration);
         self.persist(step, Record::Begin { base, configuration }, []);
         self.told_chosen(step, version);
     }
 
-    fn keep_or_begin<F: Facts>(&mut self, _step: &Step<'_, F>, base: Anchor, configuration: Configuration) {
+    fn keep_or_begin<F: Environment>(
+        &mut self,
+        _step: &Step<'_, F>,
+        base: Anchor,
+        configuration: Configuration,
+    ) {
         #[cfg(feature = "traps")]
         if trap!(_step.facts, TailKeptOverInstall) {
             self.log.begin_keeping_the_tail(base, configuration);
@@ -290,7 +301,7 @@ impl Replica {
     /// Whether this member must reject `ballot` because it is bound to a leader that its core supports. That leader is
     /// exempt: its new campaign proves that its old ballot has ended. A sole member rejects all ballots, since no other
     /// can lead.
-    fn bound_against<F: Facts>(&self, step: &Step<'_, F>, ballot: Ballot) -> bool {
+    fn bound_against<F: Environment>(&self, step: &Step<'_, F>, ballot: Ballot) -> bool {
         match &self.role {
             Role::Leading(_) => self.holds_lease(step),
             Role::Following(_) | Role::Campaigning(_) => {
@@ -302,7 +313,7 @@ impl Replica {
 
     /// Whether this member is bound to a leader that its core has supported continuously since. A binding to a leader
     /// removed by a chosen swap is void: it has stepped down or already lost its lease.
-    pub(crate) fn bound_live<F: Facts>(&self, step: &Step<'_, F>) -> bool {
+    pub(crate) fn bound_live<F: Environment>(&self, step: &Step<'_, F>) -> bool {
         let Binding { ballot, epoch } = self.bound;
         let leader = MemberId(ballot.replica);
         let given = step.facts.given(leader);
@@ -311,11 +322,11 @@ impl Replica {
     }
 
     /// Arms the election timer, which is not needed while this member is bound to a leader.
-    pub(crate) fn wait_for_leader<F: Facts>(&mut self, step: &Step<'_, F>) {
-        self.wake = if self.bound_live(step) { None } else { Some(step.now.after(self.patience_ns(step))) };
+    pub(crate) fn wait_for_leader<F: Environment>(&mut self, step: &Step<'_, F>) {
+        self.wake = if self.bound_live(step) { None } else { Some(step.now.after(self.timeout_ns(step))) };
     }
 
-    pub(crate) fn following(&mut self) -> Option<&mut Following> {
+    pub(crate) fn following(&mut self) -> Option<&mut FollowerState> {
         match &mut self.role {
             Role::Following(following) => Some(following),
             Role::Campaigning(_) | Role::Leading(_) => None,
@@ -324,6 +335,6 @@ impl Replica {
 }
 
 /// Whether a ballot is plausible.
-fn valid<F: Facts>(step: &Step<'_, F>, ballot: Ballot) -> bool {
+fn valid<F: Environment>(step: &Step<'_, F>, ballot: Ballot) -> bool {
     ballot.round <= ROUND_MAX || trap!(step.facts, RoundUnbounded)
 }

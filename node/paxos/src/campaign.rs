@@ -13,7 +13,7 @@ use crate::entry::{Anchor, EntryKind, Vote};
 use crate::message::Message;
 use crate::output::{Action, Record, Token};
 use crate::replica::{Binding, Replica, Role, Step};
-use crate::settings::{Facts, ROUND_MAX, trap};
+use crate::settings::{Environment, ROUND_MAX, trap};
 use evenkeel_model::{Ballot, Slot};
 
 /// The state of a candidate.
@@ -23,7 +23,7 @@ pub(crate) struct Campaign {
     /// The write that makes the candidate's own promise durable.
     written: Token,
     asked: Vec<MemberId>,
-    promises: Vec<Promised>,
+    promises: Vec<ReceivedPromise>,
     /// The leader to which a rejecting member is bound, if this candidate does not probe it.
     binder: Option<Ballot>,
     /// Set when phase 1 is won: the log that is being fetched.
@@ -31,7 +31,7 @@ pub(crate) struct Campaign {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Promised {
+struct ReceivedPromise {
     from: MemberId,
     chosen: Anchor,
     configuration: Configuration,
@@ -55,7 +55,7 @@ impl Campaign {
     pub fn heap_bytes(&self) -> usize {
         let entries: usize = self.promises.iter().map(|promise| promise.entries.capacity()).sum();
         size_of::<Campaign>()
-            + self.promises.capacity() * size_of::<Promised>()
+            + self.promises.capacity() * size_of::<ReceivedPromise>()
             + entries * size_of::<Vote>()
             + self.asked.capacity() * size_of::<MemberId>()
     }
@@ -63,7 +63,7 @@ impl Campaign {
 
 impl Replica {
     /// Starts a campaign, if this member is eligible.
-    pub(crate) fn campaign<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    pub(crate) fn campaign<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let Some(ballot) = self.next_ballot(step) else { return };
         self.promised = ballot;
         self.bound = Binding::default();
@@ -84,7 +84,7 @@ impl Replica {
 
     /// Sends prepares to members not yet contacted, once the candidate's own promise is durable. Otherwise it could
     /// reuse the ballot after a crash.
-    fn ask<F: Facts>(&mut self, step: &mut Step<'_, F>, members: Vec<MemberId>) {
+    fn ask<F: Environment>(&mut self, step: &mut Step<'_, F>, members: Vec<MemberId>) {
         let chosen = self.log.chosen();
         let (me, generation) = (self.id(), self.generation);
         let Some(campaign) = self.campaigning() else { return };
@@ -99,7 +99,7 @@ impl Replica {
         }
     }
 
-    pub(crate) fn on_promise<F: Facts>(
+    pub(crate) fn on_promise<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         from: MemberId,
@@ -115,20 +115,20 @@ impl Replica {
         let known = campaign.promises.iter().any(|promise| promise.from == from);
         if !known {
             let entries = entries.to_vec();
-            campaign.promises.push(Promised { from, chosen, configuration, after, entries });
+            campaign.promises.push(ReceivedPromise { from, chosen, configuration, after, entries });
         }
         self.have_released(step);
         self.judge(step);
     }
 
-    pub(crate) fn on_campaign_persisted<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    pub(crate) fn on_campaign_persisted<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         if self.campaigning().is_some_and(|campaign| campaign.adopting.is_none()) {
             self.judge(step);
         }
     }
 
     /// Checks whether the promises so far win phase 1; if so, continues with the log that they require.
-    fn judge<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    fn judge<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let durable = self.durable;
         let own = self.own_promise();
         let me = self.id();
@@ -156,9 +156,9 @@ impl Replica {
         }
     }
 
-    fn own_promise(&self) -> Promised {
+    fn own_promise(&self) -> ReceivedPromise {
         let chosen = self.log.chosen();
-        Promised {
+        ReceivedPromise {
             from: self.id(),
             chosen,
             configuration: *self.log.configuration(),
@@ -167,7 +167,7 @@ impl Replica {
         }
     }
 
-    fn win<F: Facts>(&mut self, step: &mut Step<'_, F>, adoption: Adoption) {
+    fn win<F: Environment>(&mut self, step: &mut Step<'_, F>, adoption: Adoption) {
         if self.log.end() == adoption.end {
             self.choose(step, adoption.chosen.slot);
             self.lead(step);
@@ -184,7 +184,7 @@ impl Replica {
     }
 
     /// Handles a fetched part of the adopted log, accepting it under the candidate's ballot like any proposal.
-    pub(crate) fn on_entries<F: Facts>(
+    pub(crate) fn on_entries<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         ballot: Ballot,
@@ -211,7 +211,7 @@ impl Replica {
         }
     }
 
-    pub(crate) fn on_campaign_time<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    pub(crate) fn on_campaign_time<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         if self.wake.is_none_or(|wake| step.now >= wake) {
             let heard = self.promised;
             self.give_up(step, heard);
@@ -219,7 +219,7 @@ impl Replica {
     }
 
     /// Handles a rejected ballot. Gives up if a member has promised a higher one.
-    pub(crate) fn on_nack<F: Facts>(
+    pub(crate) fn on_nack<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         from: MemberId,
@@ -245,7 +245,7 @@ impl Replica {
 
     /// A leader that has promised this candidate has stepped down. If a member is still bound to it, requests the
     /// release, as after a probe.
-    fn have_released<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    fn have_released<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let Some(Campaign { ballot, promises, binder, .. }) = self.campaigning() else { return };
         let has_promised =
             |leader: &mut Ballot| promises.iter().any(|promise| promise.from.0 == leader.replica);
@@ -268,12 +268,16 @@ fn ids(configuration: &Option<Configuration>) -> impl Iterator<Item = MemberId> 
 }
 
 /// Determines the log to adopt, from the candidate's own and the promised ones.
-fn adopt<F: Facts>(_step: &Step<'_, F>, own: &Promised, promises: &[Promised]) -> Adoption {
+fn adopt<F: Environment>(
+    _step: &Step<'_, F>,
+    own: &ReceivedPromise,
+    promises: &[ReceivedPromise],
+) -> Adoption {
     // The candidate's own log comes last: among equal sources the last one is taken, and then nothing needs
     // to be fetched.
     let logs = || promises.iter().chain([own]);
     let best = logs().max_by_key(|log| log.chosen.slot).expect("the own log is one of them");
-    let mut going: Vec<(&Promised, &[Vote])> =
+    let mut going: Vec<(&ReceivedPromise, &[Vote])> =
         logs().filter_map(|log| Some((log, log.behind(best.chosen)?))).collect();
     let mut adoption = Adoption {
         chosen: best.chosen,
@@ -303,7 +307,7 @@ fn adopt<F: Facts>(_step: &Step<'_, F>, own: &Promised, promises: &[Promised]) -
     }
 }
 
-impl Promised {
+impl ReceivedPromise {
     /// The entries after `anchor`, which must not precede the log's start; `None` if the log lacks it.
     fn behind(&self, anchor: Anchor) -> Option<&[Vote]> {
         if anchor == self.after {

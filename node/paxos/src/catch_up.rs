@@ -8,12 +8,12 @@ use crate::entry::{Anchor, Vote};
 use crate::message::Message;
 use crate::output::{Action, Token};
 use crate::replica::{Replica, Role, Step};
-use crate::settings::Facts;
+use crate::settings::Environment;
 use evenkeel_model::{Ballot, Slot};
 
 impl Replica {
     /// A follower could not append the entries: the leader resends from after the follower's last chosen slot.
-    pub(crate) fn on_behind<F: Facts>(
+    pub(crate) fn on_behind<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         from: MemberId,
@@ -45,7 +45,7 @@ impl Replica {
     }
 
     /// A candidate that this member has promised asks for the log that it must adopt.
-    pub(crate) fn on_fetch<F: Facts>(
+    pub(crate) fn on_fetch<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         from: MemberId,
@@ -60,7 +60,7 @@ impl Replica {
         }
     }
 
-    pub(crate) fn on_loaded<F: Facts>(
+    pub(crate) fn on_loaded<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         to: MemberId,
@@ -91,7 +91,7 @@ impl Replica {
         }
     }
 
-    pub(crate) fn on_trimmed<F: Facts>(
+    pub(crate) fn on_trimmed<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         to: MemberId,
@@ -115,7 +115,7 @@ impl Replica {
         self.send(step, to, Message::Begin { ballot: self.promised, base, configuration });
     }
 
-    fn send_entries<F: Facts>(
+    fn send_entries<F: Environment>(
         &self,
         step: &mut Step<'_, F>,
         to: MemberId,

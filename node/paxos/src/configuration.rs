@@ -11,7 +11,7 @@
 
 pub use evenkeel_model::{MemberId, MemberKind};
 
-use evenkeel_model::Seat;
+use evenkeel_model::ReplicaDescriptor;
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// Maximum number of voters in a group.
@@ -29,9 +29,9 @@ pub struct Member {
     pub kind: MemberKind,
 }
 
-impl From<Seat> for Member {
-    fn from(seat: Seat) -> Member {
-        Member { id: seat.member, kind: seat.kind }
+impl From<ReplicaDescriptor> for Member {
+    fn from(descriptor: ReplicaDescriptor) -> Member {
+        Member { id: descriptor.member, kind: descriptor.kind }
     }
 }
 

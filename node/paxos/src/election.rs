@@ -8,7 +8,7 @@ use crate::configuration::MemberId;
 use crate::message::Message;
 use crate::output::Action;
 use crate::replica::{Binding, Replica, Role, Step};
-use crate::settings::{Facts, ROUND_MAX, Time, trap};
+use crate::settings::{Environment, ROUND_MAX, Time, trap};
 use evenkeel_model::Ballot;
 
 /// First election rank for members with corrupt data.
@@ -18,7 +18,7 @@ const STRANGERS_PLACE: usize = 40;
 
 /// Follower state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Following {
+pub(crate) struct FollowerState {
     leader: Ballot,
     /// The highest round seen; the next campaign uses a higher one.
     round: u64,
@@ -33,9 +33,9 @@ struct Probe {
     unreached: u8,
 }
 
-impl Following {
-    pub fn of(leader: Ballot) -> Following {
-        Following { leader, ..Following::default() }
+impl FollowerState {
+    pub fn of(leader: Ballot) -> FollowerState {
+        FollowerState { leader, ..FollowerState::default() }
     }
 
     /// The last known leader's ballot; the lowest ballot if there was none.
@@ -60,7 +60,7 @@ impl Following {
 }
 
 impl Replica {
-    pub(crate) fn on_follower_time<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    pub(crate) fn on_follower_time<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         if !self.can_stand(step) {
             self.wake = None;
             return;
@@ -79,7 +79,7 @@ impl Replica {
         }
     }
 
-    fn on_follower_due<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    fn on_follower_due<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let Some(following) = self.following() else { return };
         match following.probe.take() {
             Some(probe) if self.unreached_by_quorum(probe) => self.campaign(step),
@@ -89,7 +89,7 @@ impl Replica {
 
     /// Probes the peers about the leader. Campaigns immediately if there never was a leader, there are no peers, or
     /// this replica is not in its own configuration, whose members may all be gone.
-    fn probe<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    fn probe<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let configuration = *self.log.configuration();
         let asks = configuration.contains(self.id()) && configuration.ids() != [self.id()];
         if self.promised == Ballot::default() || !asks {
@@ -110,7 +110,12 @@ impl Replica {
         self.log.configuration().contains(self.id()) && self.possible_voters().any(|id| id == other)
     }
 
-    pub(crate) fn on_probe<F: Facts>(&mut self, step: &mut Step<'_, F>, from: MemberId, ballot: Ballot) {
+    pub(crate) fn on_probe<F: Environment>(
+        &mut self,
+        step: &mut Step<'_, F>,
+        from: MemberId,
+        ballot: Ballot,
+    ) {
         let leader = match &self.role {
             Role::Leading(leading) if self.holds_lease(step) => leading.ballot,
             Role::Following(_) | Role::Campaigning(_) if self.bound_live(step) => self.bound.ballot,
@@ -119,7 +124,7 @@ impl Replica {
         self.send(step, from, Message::ProbeReply { ballot, leader });
     }
 
-    pub(crate) fn on_probe_reply<F: Facts>(
+    pub(crate) fn on_probe_reply<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         from: MemberId,
@@ -161,9 +166,9 @@ impl Replica {
     }
 
     /// Another member reaches the leader that this one does not reach.
-    fn on_blocked<F: Facts>(&mut self, step: &mut Step<'_, F>, ballot: Ballot) {
+    fn on_blocked<F: Environment>(&mut self, step: &mut Step<'_, F>, ballot: Ballot) {
         let most = step.facts.settings().blocked_probes_max;
-        self.wake = Some(step.now.after(self.patience_ns(step)));
+        self.wake = Some(step.now.after(self.timeout_ns(step)));
         let Some(following) = self.following() else { return };
         following.blocked = following.blocked.saturating_add(1);
         let blocked = following.blocked;
@@ -198,7 +203,7 @@ impl Replica {
         self.log.configuration().quorum(&holds) || next.is_some_and(|next| next.quorum(&holds))
     }
 
-    pub(crate) fn on_relinquish<F: Facts>(
+    pub(crate) fn on_relinquish<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         ballot: Ballot,
@@ -220,12 +225,12 @@ impl Replica {
     /// Whether this member may campaign: it is a storage replica and has not been removed. It need not know that it is
     /// a voter: the swap that added it may have been chosen without its knowledge, and it may be the only possible
     /// leader. Phase 1 decides.
-    pub(crate) fn can_stand<F: Facts>(&self, step: &Step<'_, F>) -> bool {
+    pub(crate) fn can_stand<F: Environment>(&self, step: &Step<'_, F>) -> bool {
         !self.blank() && !self.removed && (self.has_tree() || trap!(step.facts, LogReplicaLeads))
     }
 
     /// The ballot for this member's next campaign; `None` if it may not begin one now.
-    pub(crate) fn next_ballot<F: Facts>(&mut self, step: &Step<'_, F>) -> Option<Ballot> {
+    pub(crate) fn next_ballot<F: Environment>(&mut self, step: &Step<'_, F>) -> Option<Ballot> {
         let bound = self.bound_live(step) && !trap!(step.facts, BoundMemberPromises);
         if !self.can_stand(step) || bound {
             return None;
@@ -247,7 +252,7 @@ impl Replica {
     /// The election timeout. It grows with rank and varies per round, to avoid duelling candidates. Members with
     /// corrupt data defer to the others. A replica outside its own configuration waits longest, so that it cannot
     /// disrupt an election among the known members.
-    pub(crate) fn patience_ns<F: Facts>(&self, step: &Step<'_, F>) -> u64 {
+    pub(crate) fn timeout_ns<F: Environment>(&self, step: &Step<'_, F>) -> u64 {
         let wait_ns = step.facts.settings().election_wait_ns;
         let configuration = self.log.pending().unwrap_or(self.log.configuration());
         let place = configuration.ids().iter().position(|&id| id == self.id());
@@ -263,12 +268,12 @@ impl Replica {
     }
 
     /// Reverts to a follower without a leader, to retry later.
-    pub(crate) fn give_up<F: Facts>(&mut self, step: &mut Step<'_, F>, heard: Ballot) {
+    pub(crate) fn give_up<F: Environment>(&mut self, step: &mut Step<'_, F>, heard: Ballot) {
         self.follow(step, Ballot::default());
         if let Some(following) = self.following() {
             following.heard(heard);
         }
-        let pause: Time = step.now.after(self.patience_ns(step));
+        let pause: Time = step.now.after(self.timeout_ns(step));
         self.wake = Some(pause);
         if self.is_sole() {
             // No other member can lead.

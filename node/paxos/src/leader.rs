@@ -6,13 +6,13 @@
 //! (here, any configuration entry), which needs a quorum of both the old and the new members.
 
 use crate::configuration::{Configuration, Member, MemberId, MemberKind};
-use crate::election::Following;
+use crate::election::FollowerState;
 use crate::entry::{Anchor, EntryKind, Vote};
-use crate::membership::Joining;
+use crate::membership::PendingChange;
 use crate::message::Message;
 use crate::output::{Action, Output, Record, Token};
-use crate::replica::{Refused, Replica, Role, Standing, Step};
-use crate::settings::{Facts, Settings, Time, trap};
+use crate::replica::{ProposeError, Replica, ReplicaRole, Role, Step};
+use crate::settings::{Environment, Settings, Time, trap};
 use evenkeel_model::{Ballot, Slot};
 use std::collections::VecDeque;
 
@@ -30,7 +30,7 @@ pub(crate) struct Leadership {
     /// that was chosen before.
     pub opened: Slot,
     /// The membership change that is waiting for its learners to catch up.
-    pub joining: Option<Joining>,
+    pub joining: Option<PendingChange>,
     /// When this leader lost quorum support.
     alone_since: Option<Time>,
 }
@@ -142,22 +142,22 @@ impl Replica {
     /// leadership is lost first, a later leader may still get them chosen.
     ///
     /// # Errors
-    /// See [`Refused`].
+    /// See [`ProposeError`].
     pub fn propose(
         &mut self,
         now: Time,
         checksums: &[u128],
-        facts: &impl Facts,
+        facts: &impl Environment,
         out: &mut Output,
-    ) -> Result<Slot, Refused> {
+    ) -> Result<Slot, ProposeError> {
         let mut step = self.begin_step(now, facts, out);
         let Role::Leading(leading) = &self.role else { return Err(self.refusal()) };
         let swapping = self.log.pending().is_some() || leading.opened == Slot(0);
         if swapping && !trap!(facts, ProposePastSwap) || self.has_ended(facts) {
-            return Err(Refused::SwapPending);
+            return Err(ProposeError::SwapPending);
         }
         if self.log.len() + checksums.len() > facts.settings().entries_in_flight_max {
-            return Err(Refused::Full);
+            return Err(ProposeError::Full);
         }
         let first = self.log.end().slot.next();
         self.append_own(&mut step, checksums, EntryKind::Command);
@@ -165,15 +165,15 @@ impl Replica {
     }
 
     /// Sends all proposals since the last call to the other members.
-    pub fn send_proposed(&mut self, now: Time, facts: &impl Facts, out: &mut Output) {
+    pub fn send_proposed(&mut self, now: Time, facts: &impl Environment, out: &mut Output) {
         let mut step = self.begin_step(now, facts, out);
         self.supply_all(&mut step);
     }
 
-    pub(crate) fn refusal(&self) -> Refused {
+    pub(crate) fn refusal(&self) -> ProposeError {
         match self.standing() {
-            Standing::Follower(leader) => Refused::NotLeader(leader),
-            Standing::Candidate | Standing::Leader => Refused::NotLeader(None),
+            ReplicaRole::Follower(leader) => ProposeError::NotLeader(leader),
+            ReplicaRole::Candidate | ReplicaRole::Leader => ProposeError::NotLeader(None),
         }
     }
 
@@ -187,7 +187,7 @@ impl Replica {
     }
 
     /// Becomes leader: re-accepts the adopted log under the new ballot and proposes a no-op after it.
-    pub(crate) fn lead<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    pub(crate) fn lead<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let ballot = self.promised;
         let (chosen, end) = (self.log.chosen(), self.log.end());
         let me = self.id();
@@ -235,7 +235,7 @@ impl Replica {
     fn reseal(&mut self, _ballot: Ballot) {}
 
     /// Proposes the no-op by which this leader learns what is chosen, unless a swap or the end of the log prevents it.
-    pub(crate) fn open<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    pub(crate) fn open<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let has_ended = self.has_ended(step.facts);
         let Role::Leading(leading) = &mut self.role else { return };
         if leading.opened == Slot(0) && self.log.pending().is_none() && !has_ended {
@@ -246,7 +246,7 @@ impl Replica {
     }
 
     /// Appends entries of one kind to the leader's own log, as one write.
-    pub(crate) fn append_own<F: Facts>(
+    pub(crate) fn append_own<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         checksums: &[u128],
@@ -265,7 +265,7 @@ impl Replica {
         self.wrote(step, token, self.log.end().slot);
     }
 
-    fn wrote<F: Facts>(&mut self, step: &mut Step<'_, F>, token: Token, upto: Slot) {
+    fn wrote<F: Environment>(&mut self, step: &mut Step<'_, F>, token: Token, upto: Slot) {
         let Role::Leading(leading) = &mut self.role else { return };
         leading.writes.push_back((token, upto));
         if trap!(step.facts, OwnVoteOnSubmission) {
@@ -273,7 +273,7 @@ impl Replica {
         }
     }
 
-    pub(crate) fn on_own_persisted<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    pub(crate) fn on_own_persisted<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let durable = self.durable;
         let Role::Leading(leading) = &mut self.role else { return };
         while let Some(&(token, upto)) = leading.writes.front().filter(|write| write.0 <= durable) {
@@ -284,7 +284,7 @@ impl Replica {
         self.advance(step);
     }
 
-    pub(crate) fn on_accepted<F: Facts>(
+    pub(crate) fn on_accepted<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         from: MemberId,
@@ -312,7 +312,7 @@ impl Replica {
 
     /// Chooses the entries that a quorum has. Votes of this ballot count for the whole log, including entries that
     /// others proposed earlier, because this leader has accepted them again.
-    pub(crate) fn advance<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    pub(crate) fn advance<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let me = self.id();
         let Role::Leading(leading) = &self.role else { return };
         let end = self.log.end().slot;
@@ -333,7 +333,7 @@ impl Replica {
         }
     }
 
-    pub(crate) fn supply_all<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    pub(crate) fn supply_all<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let Role::Leading(leading) = &self.role else { return };
         for at in 0..leading.peers.len() {
             self.supply(step, at);
@@ -342,7 +342,7 @@ impl Replica {
         self.wake = Some(self.wake.map_or(wake, |earlier| earlier.min(wake)));
     }
 
-    pub(crate) fn supply_member<F: Facts>(&mut self, step: &mut Step<'_, F>, id: MemberId) {
+    pub(crate) fn supply_member<F: Environment>(&mut self, step: &mut Step<'_, F>, id: MemberId) {
         let Role::Leading(leading) = &self.role else { return };
         if let Some(at) = leading.peers.iter().position(|peer| peer.member.id == id) {
             self.supply(step, at);
@@ -351,7 +351,7 @@ impl Replica {
 
     /// Sends a member the entries that it has not been sent. Recent ones come from memory, older ones must first be
     /// read from the log.
-    fn supply<F: Facts>(&mut self, step: &mut Step<'_, F>, at: usize) {
+    fn supply<F: Environment>(&mut self, step: &mut Step<'_, F>, at: usize) {
         let settings = step.facts.settings();
         let (chosen, end) = (self.log.chosen().slot, self.log.end().slot);
         loop {
@@ -389,14 +389,14 @@ impl Replica {
     }
 
     /// Sends every member the entries that it lacks, or otherwise an empty accept. The answer binds the member.
-    pub(crate) fn greet_all<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    pub(crate) fn greet_all<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let Role::Leading(leading) = &self.role else { return };
         for at in 0..leading.peers.len() {
             self.greet(step, at);
         }
     }
 
-    pub(crate) fn greet<F: Facts>(&mut self, step: &mut Step<'_, F>, at: usize) {
+    pub(crate) fn greet<F: Environment>(&mut self, step: &mut Step<'_, F>, at: usize) {
         let (chosen, end) = (self.log.chosen().slot, self.log.end().slot);
         let Role::Leading(leading) = &mut self.role else { return };
         let peer = &mut leading.peers[at];
@@ -414,7 +414,7 @@ impl Replica {
 
     /// Resends unacknowledged entries, rebinds members whose support has a new epoch, and steps down after too long
     /// without quorum support.
-    pub(crate) fn on_leader_time<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    pub(crate) fn on_leader_time<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         if self.steps_down(step) {
             let heard = self.promised;
             self.give_up(step, heard);
@@ -437,7 +437,13 @@ impl Replica {
 
     /// Checks one member. Returns whether the leader still waits for something from it, so that another check is needed
     /// later.
-    fn look_after<F: Facts>(&mut self, step: &mut Step<'_, F>, at: usize, due: bool, end: Slot) -> bool {
+    fn look_after<F: Environment>(
+        &mut self,
+        step: &mut Step<'_, F>,
+        at: usize,
+        due: bool,
+        end: Slot,
+    ) -> bool {
         let Role::Leading(leading) = &mut self.role else { return false };
         let peer = &mut leading.peers[at];
         let received = step.facts.received(peer.member.id);
@@ -459,7 +465,7 @@ impl Replica {
         waiting
     }
 
-    fn steps_down<F: Facts>(&mut self, step: &Step<'_, F>) -> bool {
+    fn steps_down<F: Environment>(&mut self, step: &Step<'_, F>) -> bool {
         let supported = self.holds_lease(step);
         let wait_ns = step.facts.settings().quorum_wait_ns;
         let Role::Leading(leading) = &mut self.role else { return false };
@@ -473,27 +479,29 @@ impl Replica {
 
     /// The best target for a leadership transfer, if any. It must be bound to this leader and not be waiting for old
     /// entries or a snapshot. Prefers intact members, then the longest log.
-    pub fn heir(&self, now: Time, facts: &impl Facts) -> Option<MemberId> {
+    pub fn successor(&self, now: Time, facts: &impl Environment) -> Option<MemberId> {
         let Role::Leading(leading) = &self.role else { return None };
-        let heirs = leading.peers.iter().filter(|peer| self.may_lead(peer, now, facts));
-        heirs.max_by_key(|peer| (!facts.is_damaged(peer.member.id), peer.matched)).map(|peer| peer.member.id)
+        let children = leading.peers.iter().filter(|peer| self.may_lead(peer, now, facts));
+        children
+            .max_by_key(|peer| (!facts.is_damaged(peer.member.id), peer.matched))
+            .map(|peer| peer.member.id)
     }
 
     /// Whether a member could take over immediately: it is eligible, intact and has all chosen entries.
-    pub fn is_heir(&self, id: MemberId, now: Time, facts: &impl Facts) -> bool {
+    pub fn is_successor(&self, id: MemberId, now: Time, facts: &impl Environment) -> bool {
         let Role::Leading(leading) = &self.role else { return false };
         let is_ready = |peer: &Peer| peer.matched >= self.log.chosen().slot && !facts.is_damaged(id);
         leading.peer(id).is_some_and(|peer| is_ready(peer) && self.may_lead(peer, now, facts))
     }
 
-    fn may_lead(&self, peer: &Peer, now: Time, facts: &impl Facts) -> bool {
+    fn may_lead(&self, peer: &Peer, now: Time, facts: &impl Environment) -> bool {
         let Member { id, kind } = peer.member;
         let is_ready = kind == MemberKind::Storage && !peer.rests();
         is_ready && self.log.configuration().contains(id) && self.supports(self.now.max(now), facts, id)
     }
 
     /// Transfers leadership. This member stops serving, and every member that receives the notice is released.
-    pub(crate) fn relinquish<F: Facts>(&mut self, step: &mut Step<'_, F>, to: Option<MemberId>) {
+    pub(crate) fn relinquish<F: Environment>(&mut self, step: &mut Step<'_, F>, to: Option<MemberId>) {
         let Role::Leading(leading) = &mut self.role else { return };
         let (ballot, peers) = (leading.ballot, leading.peers.len());
         // Stop batching, so that the next leader gets the latest proposals.
@@ -501,14 +509,14 @@ impl Replica {
         (0..peers).for_each(|at| self.supply(step, at));
         self.release_all(step, to);
         if !trap!(step.facts, LeaseOutlivesTransfer) {
-            self.role = Role::Following(Following::default());
+            self.role = Role::Following(FollowerState::default());
             step.out.push(Action::Leadership { ballot, leads: false });
             self.give_up(step, ballot);
         }
     }
 
     /// If this member leads, notifies all members that its term has ended.
-    pub(crate) fn release_all<F: Facts>(&self, step: &mut Step<'_, F>, to: Option<MemberId>) {
+    pub(crate) fn release_all<F: Environment>(&self, step: &mut Step<'_, F>, to: Option<MemberId>) {
         let Role::Leading(leading) = &self.role else { return };
         for peer in &leading.peers {
             self.send(step, peer.member.id, Message::Relinquish { ballot: leading.ballot, to });

@@ -8,34 +8,34 @@
 
 use crate::configuration::MemberId;
 use crate::replica::{Replica, Role, Step};
-use crate::settings::{Facts, Time, trap};
+use crate::settings::{Environment, Time, trap};
 use evenkeel_model::Slot;
 
 impl Replica {
     /// Whether a strongly consistent read may be served from the applied state. Check after reading the data, just
     /// before responding.
-    pub fn may_read(&self, now: Time, facts: &impl Facts) -> bool {
+    pub fn may_read(&self, now: Time, facts: &impl Environment) -> bool {
         let Role::Leading(leading) = &self.role else { return false };
         let opened = leading.opened != Slot(0) && self.log.chosen().slot >= leading.opened;
         (opened || trap!(facts, ReadBeforeNoop)) && self.supported(self.clock(now, facts), facts)
     }
 
-    fn clock(&self, now: Time, facts: &impl Facts) -> Time {
+    fn clock(&self, now: Time, facts: &impl Environment) -> Time {
         if trap!(facts, TimeGoesBack) { now } else { self.now.max(now) }
     }
 
-    pub(crate) fn holds_lease<F: Facts>(&self, step: &Step<'_, F>) -> bool {
+    pub(crate) fn holds_lease<F: Environment>(&self, step: &Step<'_, F>) -> bool {
         self.supported(step.now, step.facts)
     }
 
     /// Whether a quorum is bound to and supports this leader. A pending swap requires both an old and a new quorum.
-    fn supported(&self, now: Time, facts: &impl Facts) -> bool {
+    fn supported(&self, now: Time, facts: &impl Environment) -> bool {
         let supports = |id| self.supports(now, facts, id);
         self.log.configuration().quorum(supports)
             && self.log.pending().is_none_or(|pending| pending.quorum(supports))
     }
 
-    pub(crate) fn supports(&self, now: Time, facts: &impl Facts, id: MemberId) -> bool {
+    pub(crate) fn supports(&self, now: Time, facts: &impl Environment, id: MemberId) -> bool {
         let Role::Leading(leading) = &self.role else { return false };
         if id == self.id() {
             return true;

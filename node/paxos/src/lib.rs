@@ -5,7 +5,7 @@
 //! randomness, payloads or addresses here: entries are identified by chained checksums, members by ids that are never
 //! reused. The model checker in `tests/` runs these same structs.
 //!
-//! [`Supports`] is a second state machine, one per core, shared by its groups. It exchanges heartbeats with other cores
+//! [`SupportTable`] is a second state machine, one per core, shared by its groups. It exchanges heartbeats with other cores
 //! at a constant rate, granting the *support* on which leases rest.
 
 mod acceptor;
@@ -13,9 +13,7 @@ mod campaign;
 mod catch_up;
 mod configuration;
 mod election;
-mod ending;
 mod entry;
-mod held;
 mod lag;
 mod leader;
 mod lease;
@@ -25,6 +23,8 @@ mod message;
 mod output;
 mod recovery;
 mod replica;
+mod retention;
+mod seal;
 mod settings;
 mod support;
 
@@ -33,9 +33,9 @@ pub use entry::{Anchor, EntryKind, Vote};
 pub use lag::Replication;
 pub use message::Message;
 pub use output::{Action, Output, Record, Span, Token};
-pub use recovery::Durable;
-pub use replica::{Input, Refused, Replica, Standing};
+pub use recovery::DurableState;
+pub use replica::{Input, ProposeError, Replica, ReplicaRole};
 #[cfg(feature = "traps")]
-pub use settings::Trap;
-pub use settings::{Facts, Grant, ROUND_MAX, Settings, Time};
-pub use support::{Answer, Support, SupportSettings, Supports};
+pub use settings::Mutation;
+pub use settings::{Environment, Grant, ROUND_MAX, Settings, Time};
+pub use support::{Answer, Support, SupportSettings, SupportTable};

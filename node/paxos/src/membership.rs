@@ -15,13 +15,13 @@ use crate::entry::EntryKind;
 use crate::leader::{Leadership, Peer};
 use crate::message::Message;
 use crate::output::Output;
-use crate::replica::{Refused, Replica, Role, Step};
-use crate::settings::{Facts, Time, trap};
+use crate::replica::{ProposeError, Replica, Role, Step};
+use crate::settings::{Environment, Time, trap};
 use evenkeel_model::Slot;
 
 /// A membership change waiting for its learners to catch up.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Joining {
+pub(crate) struct PendingChange {
     change: Change,
     /// The log of a new log replica begins here at the latest.
     begins: Slot,
@@ -56,10 +56,15 @@ impl Replica {
     /// chosen. If leadership is lost first, it may be assigned again and must not be used.
     ///
     /// # Errors
-    /// See [`Refused`].
-    pub fn reserve(&mut self, now: Time, facts: &impl Facts, out: &mut Output) -> Result<MemberId, Refused> {
+    /// See [`ProposeError`].
+    pub fn reserve(
+        &mut self,
+        now: Time,
+        facts: &impl Environment,
+        out: &mut Output,
+    ) -> Result<MemberId, ProposeError> {
         let mut step = self.begin_step(now, facts, out);
-        let next = self.changeable(facts)?.reserved().ok_or(Refused::BadSwap)?;
+        let next = self.changeable(facts)?.reserved().ok_or(ProposeError::BadSwap)?;
         self.propose_members(&mut step, next);
         self.supply_all(&mut step);
         Ok(next.id_max)
@@ -69,15 +74,15 @@ impl Replica {
     /// ([`Replica::joining`]). Abandons any change still waiting for learners.
     ///
     /// # Errors
-    /// See [`Refused`].
+    /// See [`ProposeError`].
     pub fn swap(
         &mut self,
         now: Time,
         remove: MemberId,
         add: Member,
-        facts: &impl Facts,
+        facts: &impl Environment,
         out: &mut Output,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), ProposeError> {
         let mut step = self.begin_step(now, facts, out);
         self.begin_change(&mut step, Change::Swap { remove, add })
     }
@@ -86,14 +91,14 @@ impl Replica {
     /// replicas.
     ///
     /// # Errors
-    /// See [`Refused`].
+    /// See [`ProposeError`].
     pub fn grow(
         &mut self,
         now: Time,
         add: [Member; 2],
-        facts: &impl Facts,
+        facts: &impl Environment,
         out: &mut Output,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), ProposeError> {
         let mut step = self.begin_step(now, facts, out);
         self.begin_change(&mut step, Change::Growth(add))
     }
@@ -102,35 +107,39 @@ impl Replica {
     /// them.
     pub fn abandon(&mut self, added: &[MemberId]) {
         let Role::Leading(leading) = &mut self.role else { return };
-        let is_theirs = |joining: &mut Joining| {
+        let is_theirs = |joining: &mut PendingChange| {
             added.is_empty() || joining.change.added().iter().all(|member| added.contains(&member.id))
         };
-        let Some(Joining { change, .. }) = leading.joining.take_if(is_theirs) else { return };
+        let Some(PendingChange { change, .. }) = leading.joining.take_if(is_theirs) else { return };
         leading.peers.retain(|peer| !change.added().contains(&peer.member));
     }
 
     /// The configuration to which a change proposed now would apply.
-    fn changeable(&self, facts: &impl Facts) -> Result<Configuration, Refused> {
+    fn changeable(&self, facts: &impl Environment) -> Result<Configuration, ProposeError> {
         let Role::Leading(leading) = &self.role else { return Err(self.refusal()) };
         let pending = self.log.pending();
         let is_open = leading.opened != Slot(0) && !self.has_ended(facts);
         if !is_open || pending.is_some() && !trap!(facts, TwoSwaps) {
-            return Err(Refused::SwapPending);
+            return Err(ProposeError::SwapPending);
         }
         Ok(*pending.unwrap_or(self.log.configuration()))
     }
 
-    fn begin_change<F: Facts>(&mut self, step: &mut Step<'_, F>, change: Change) -> Result<(), Refused> {
+    fn begin_change<F: Environment>(
+        &mut self,
+        step: &mut Step<'_, F>,
+        change: Change,
+    ) -> Result<(), ProposeError> {
         let next = change.apply(&self.changeable(step.facts)?);
         // A leader must transfer leadership before it is removed.
         if next.is_none_or(|next| !next.contains(self.id())) {
-            return Err(Refused::BadSwap);
+            return Err(ProposeError::BadSwap);
         }
         let chosen = self.log.chosen().slot;
-        let Role::Leading(leading) = &mut self.role else { return Err(Refused::NotLeader(None)) };
+        let Role::Leading(leading) = &mut self.role else { return Err(ProposeError::NotLeader(None)) };
         // An earlier leader may have set a learner's start slot, which then precedes this leader's first entry.
         let begins = leading.opened.max(chosen);
-        let former = leading.joining.replace(Joining { change, begins });
+        let former = leading.joining.replace(PendingChange { change, begins });
         let was_joining =
             |member: &Member| former.as_ref().is_some_and(|former| former.change.added().contains(member));
         let added = change.added();
@@ -145,12 +154,12 @@ impl Replica {
     }
 
     /// Proposes the waiting change once its learners have caught up.
-    pub(crate) fn progress_change<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    pub(crate) fn progress_change<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let base = *self.log.pending().unwrap_or(self.log.configuration());
         let may = self.may_come_in(step) || trap!(step.facts, TwoSwaps);
         let early = trap!(step.facts, LogReplicaVotesEarly);
         let Role::Leading(leading) = &mut self.role else { return };
-        let Some(Joining { change, .. }) = leading.joining.take_if(|_| may || early) else { return };
+        let Some(PendingChange { change, .. }) = leading.joining.take_if(|_| may || early) else { return };
         let Some(next) = change.apply(&base) else { return };
         self.propose_members(step, next);
         if early {
@@ -164,9 +173,9 @@ impl Replica {
 
     /// Whether the learners have every chosen entry since their logs' start, and the storage replicas have the earlier
     /// ones.
-    fn may_come_in<F: Facts>(&self, step: &Step<'_, F>) -> bool {
+    fn may_come_in<F: Environment>(&self, step: &Step<'_, F>) -> bool {
         let Role::Leading(leading) = &self.role else { return false };
-        let Some(Joining { change, begins }) = &leading.joining else { return false };
+        let Some(PendingChange { change, begins }) = &leading.joining else { return false };
         let chosen = self.log.chosen().slot;
         // Until its own first entry is chosen, a leader does not know which entries the new members must hold.
         if chosen < leading.opened || self.log.pending().is_some() {
@@ -202,14 +211,14 @@ impl Replica {
         }
     }
 
-    fn propose_members<F: Facts>(&mut self, step: &mut Step<'_, F>, next: Configuration) {
+    fn propose_members<F: Environment>(&mut self, step: &mut Step<'_, F>, next: Configuration) {
         let kind = EntryKind::Swap(next);
         let checksum = step.facts.seal(self.log.end(), &kind);
         self.append_own(step, &[checksum], kind);
     }
 
     /// After a change is chosen: notifies all members and drops the removed peer.
-    pub(crate) fn on_swapped<F: Facts>(&mut self, step: &mut Step<'_, F>, before: &Configuration) {
+    pub(crate) fn on_swapped<F: Environment>(&mut self, step: &mut Step<'_, F>, before: &Configuration) {
         let configuration = *self.log.configuration();
         let Role::Leading(leading) = &mut self.role else { return };
         let members: Vec<MemberId> = leading.peers.iter().map(|peer| peer.member.id).collect();

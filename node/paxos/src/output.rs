@@ -73,7 +73,7 @@ pub enum Action {
         /// The last chosen entry.
         chosen: Anchor,
     },
-    /// The replica leads, follows, or stands for election; see [`Standing`](crate::Standing).
+    /// The replica leads, follows, or stands for election; see [`ReplicaRole`](crate::ReplicaRole).
     Leadership {
         /// The ballot concerned.
         ballot: Ballot,

@@ -1,6 +1,6 @@
 //! Restores a replica's state from its log.
 //!
-//! The shell folds the group's records into a [`Durable`] in write order. A crash may have truncated the log anywhere,
+//! The shell folds the group's records into a [`DurableState`] in write order. A crash may have truncated the log anywhere,
 //! even between the entries of one record. The promise, the votes and the configuration all come from this log alone.
 
 use crate::configuration::Configuration;
@@ -11,7 +11,7 @@ use evenkeel_model::{Ballot, Slot};
 
 /// The state that a log describes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Durable {
+pub struct DurableState {
     pub(crate) promised: Ballot,
     base: Anchor,
     configuration: Configuration,
@@ -19,15 +19,21 @@ pub struct Durable {
     entries: Vec<Vote>,
 }
 
-impl Durable {
+impl DurableState {
     /// The empty log of a new group with these initial members.
-    pub fn new(founders: Configuration) -> Durable {
-        Durable::begin(Anchor::default(), founders)
+    pub fn new(founders: Configuration) -> DurableState {
+        DurableState::begin(Anchor::default(), founders)
     }
 
     /// An empty log that starts after a checkpoint's chosen entry.
-    pub fn begin(base: Anchor, configuration: Configuration) -> Durable {
-        Durable { promised: Ballot::default(), base, configuration, chosen: base.slot, entries: Vec::new() }
+    pub fn begin(base: Anchor, configuration: Configuration) -> DurableState {
+        DurableState {
+            promised: Ballot::default(),
+            base,
+            configuration,
+            chosen: base.slot,
+            entries: Vec::new(),
+        }
     }
 
     /// The chosen entry after which the log starts, and the configuration there.
@@ -71,7 +77,7 @@ impl Durable {
                 let kept = if self.anchor(base.slot) == Some(base) { self.behind(base.slot) } else { &[] };
                 let (promised, entries) = (self.promised, kept.to_vec());
                 let chosen = self.chosen.max(base.slot);
-                *self = Durable { promised, base, configuration, chosen, entries };
+                *self = DurableState { promised, base, configuration, chosen, entries };
             }
             Record::Begin { .. } => {}
         }

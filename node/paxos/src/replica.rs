@@ -1,19 +1,19 @@
 //! One member of a group: dispatches inputs to the code for its current role.
 //!
 //! `acceptor.rs` votes, `election.rs` detects leader failure, `campaign.rs` runs phase 1, `leader.rs` proposes,
-//! `lease.rs` gates reads, `catch_up.rs` fills gaps, `membership.rs` changes members and `ending.rs` seals the log. A
+//! `lease.rs` gates reads, `catch_up.rs` fills gaps, `membership.rs` changes members and `seal.rs` seals the log. A
 //! peer's message causes a panic only if continuing would let chosen entries diverge.
 
 use crate::campaign::Campaign;
 use crate::configuration::{Configuration, Member, MemberId, MemberKind};
-use crate::election::Following;
+use crate::election::FollowerState;
 use crate::entry::{Anchor, Vote};
 use crate::leader::Leadership;
 use crate::log::Log;
 use crate::message::Message;
 use crate::output::{Action, Output, Record, Span, Token};
-use crate::recovery::Durable;
-use crate::settings::{Facts, Time, trap};
+use crate::recovery::DurableState;
+use crate::settings::{Environment, Time, trap};
 use evenkeel_model::{Ballot, Generation, Slot};
 
 /// One member of a group.
@@ -47,7 +47,7 @@ pub(crate) struct Binding {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Role {
-    Following(Following),
+    Following(FollowerState),
     Campaigning(Box<Campaign>),
     Leading(Box<Leadership>),
 }
@@ -111,7 +111,7 @@ pub enum Input<'a> {
 
 /// The role of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum ReplicaRole {
     /// Follower, with the leader if known under the current ballot.
     Follower(Option<MemberId>),
     /// Campaigning, or elected and still fetching the log to adopt.
@@ -122,7 +122,7 @@ pub enum Standing {
 
 /// Why a proposal was rejected. It had no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refused {
+pub enum ProposeError {
     /// This replica does not lead; the one named here may.
     NotLeader(Option<MemberId>),
     /// A pending membership change blocks proposals; retry. Also returned if that entry seals the log, or not all
@@ -136,7 +136,7 @@ pub enum Refused {
 }
 
 /// The context of one step: the time, the facts, and the output for its effects.
-pub(crate) struct Step<'a, F: Facts> {
+pub(crate) struct Step<'a, F: Environment> {
     pub now: Time,
     pub facts: &'a F,
     pub out: &'a mut Output,
@@ -146,20 +146,25 @@ impl Replica {
     /// A member of a new group.
     pub fn first(member: MemberId, generation: Generation, configuration: Configuration) -> Replica {
         let kind = configuration.kind(member).expect("a founder is in the first configuration");
-        let durable = Durable::new(configuration);
+        let durable = DurableState::new(configuration);
         Replica::recover(Member { id: member, kind }, generation, &durable, Time::default())
     }
 
     /// A learner that a swap or growth will add. It does not vote until it knows where its log starts. `founders` is
     /// the group's initial configuration.
     pub fn joining(member: Member, generation: Generation, founders: Configuration) -> Replica {
-        Replica::recover(member, generation, &Durable::new(founders), Time::default())
+        Replica::recover(member, generation, &DurableState::new(founders), Time::default())
     }
 
     /// Restores a member from its log. `votes_from` is when all support from the core's previous incarnation has
-    /// expired: see [`Supports::restart_wait_ns`](crate::Supports::restart_wait_ns) after a crash, or
-    /// [`Supports::given_until`](crate::Supports::given_until) if a clean shutdown recorded it.
-    pub fn recover(member: Member, generation: Generation, durable: &Durable, votes_from: Time) -> Replica {
+    /// expired: see [`SupportTable::restart_wait_ns`](crate::SupportTable::restart_wait_ns) after a crash, or
+    /// [`SupportTable::given_until`](crate::SupportTable::given_until) if a clean shutdown recorded it.
+    pub fn recover(
+        member: Member,
+        generation: Generation,
+        durable: &DurableState,
+        votes_from: Time,
+    ) -> Replica {
         Replica {
             member,
             generation,
@@ -173,12 +178,12 @@ impl Replica {
             wake: None,
             removed: false,
             outside: false,
-            role: Role::Following(Following::default()),
+            role: Role::Following(FollowerState::default()),
         }
     }
 
     /// Processes one input.
-    pub fn step<F: Facts>(&mut self, now: Time, input: Input<'_>, facts: &F, out: &mut Output) {
+    pub fn step<F: Environment>(&mut self, now: Time, input: Input<'_>, facts: &F, out: &mut Output) {
         let mut step = self.begin_step(now, facts, out);
         let step = &mut step;
         match input {
@@ -195,7 +200,7 @@ impl Replica {
         }
     }
 
-    pub(crate) fn begin_step<'a, F: Facts>(
+    pub(crate) fn begin_step<'a, F: Environment>(
         &mut self,
         now: Time,
         facts: &'a F,
@@ -205,7 +210,7 @@ impl Replica {
         Step { now: self.now, facts, out }
     }
 
-    fn on_message<F: Facts>(
+    fn on_message<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         from: MemberId,
@@ -239,7 +244,7 @@ impl Replica {
         }
     }
 
-    fn on_persisted<F: Facts>(&mut self, step: &mut Step<'_, F>, token: Token) {
+    fn on_persisted<F: Environment>(&mut self, step: &mut Step<'_, F>, token: Token) {
         assert!(token <= self.written, "only what was written becomes durable");
         self.durable = self.durable.max(token);
         match &self.role {
@@ -249,7 +254,7 @@ impl Replica {
         }
     }
 
-    fn on_time<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    fn on_time<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         match &self.role {
             Role::Following(_) => self.on_follower_time(step),
             Role::Campaigning(_) => self.on_campaign_time(step),
@@ -300,17 +305,17 @@ impl Replica {
     }
 
     /// Its present role.
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> ReplicaRole {
         match &self.role {
-            Role::Following(following) => Standing::Follower(following.leader(self.promised)),
-            Role::Campaigning(_) => Standing::Candidate,
-            Role::Leading(_) => Standing::Leader,
+            Role::Following(following) => ReplicaRole::Follower(following.leader(self.promised)),
+            Role::Campaigning(_) => ReplicaRole::Candidate,
+            Role::Leading(_) => ReplicaRole::Leader,
         }
     }
 
     /// The query a follower sends its leader about entries not yet known to be chosen.
     pub fn question(&self) -> Option<(MemberId, Message)> {
-        let Standing::Follower(Some(leader)) = self.standing() else { return None };
+        let ReplicaRole::Follower(Some(leader)) = self.standing() else { return None };
         let chosen = self.log.chosen().slot;
         let question = Message::Behind { ballot: self.promised, chosen };
         (chosen < self.log.end().slot).then_some((leader, question))
@@ -347,13 +352,13 @@ impl Replica {
         self.member.kind == MemberKind::Storage
     }
 
-    pub(crate) fn send<F: Facts>(&self, step: &mut Step<'_, F>, to: MemberId, message: Message) {
+    pub(crate) fn send<F: Environment>(&self, step: &mut Step<'_, F>, to: MemberId, message: Message) {
         let entries = step.out.hold([]);
         step.out.push(Action::Send { to, message, entries, after: Token(0) });
     }
 
     /// Sends a message that depends on everything written so far.
-    pub(crate) fn send_durable<F: Facts>(
+    pub(crate) fn send_durable<F: Environment>(
         &self,
         step: &mut Step<'_, F>,
         to: MemberId,
@@ -363,7 +368,7 @@ impl Replica {
         step.out.push(Action::Send { to, message, entries, after: self.written });
     }
 
-    pub(crate) fn persist<F: Facts>(
+    pub(crate) fn persist<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         record: Record,
@@ -376,7 +381,7 @@ impl Replica {
     }
 
     /// Marks the log as chosen up to `slot` and handles the consequences.
-    pub(crate) fn choose<F: Facts>(&mut self, step: &mut Step<'_, F>, slot: Slot) {
+    pub(crate) fn choose<F: Environment>(&mut self, step: &mut Step<'_, F>, slot: Slot) {
         let version = self.log.configuration().version;
         if self.log.choose(slot) {
             self.told_chosen(step, version);
@@ -384,7 +389,7 @@ impl Replica {
     }
 
     /// Handles an advance of the chosen anchor.
-    pub(crate) fn told_chosen<F: Facts>(&mut self, step: &mut Step<'_, F>, version_before: u32) {
+    pub(crate) fn told_chosen<F: Environment>(&mut self, step: &mut Step<'_, F>, version_before: u32) {
         step.out.push(Action::Committed { chosen: self.log.chosen() });
         // A learner also replays configurations that predate it. Their ids are below its own, so they do not count as
         // its removal.
@@ -395,7 +400,7 @@ impl Replica {
     }
 
     /// Handles this member's removal by a chosen swap. A leader continues until all members are notified.
-    pub(crate) fn leave<F: Facts>(&mut self, step: &mut Step<'_, F>) {
+    pub(crate) fn leave<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         if !matches!(self.role, Role::Leading(_)) {
             self.follow(step, Ballot::default());
         }
@@ -406,12 +411,12 @@ impl Replica {
     }
 
     /// Becomes a follower. A leader that steps down notifies the others, releasing their bindings.
-    pub(crate) fn follow<F: Facts>(&mut self, step: &mut Step<'_, F>, leader: Ballot) {
+    pub(crate) fn follow<F: Environment>(&mut self, step: &mut Step<'_, F>, leader: Ballot) {
         self.release_all(step, None);
         if !matches!(self.role, Role::Following(_)) {
             step.out.push(Action::Leadership { ballot: leader, leads: false });
         }
-        self.role = Role::Following(Following::of(leader));
+        self.role = Role::Following(FollowerState::of(leader));
         self.wake = None;
     }
 }

@@ -44,7 +44,7 @@ pub struct Settings {
     pub entries_per_message_max: usize,
     /// The enabled mutant.
     #[cfg(feature = "traps")]
-    pub trap: Option<Trap>,
+    pub trap: Option<Mutation>,
 }
 
 impl Default for Settings {
@@ -81,7 +81,7 @@ impl Grant {
 }
 
 /// The current state of a group's environment, queried during a step.
-pub trait Facts {
+pub trait Environment {
     /// The settings of this core.
     fn settings(&self) -> &Settings;
 
@@ -99,7 +99,7 @@ pub trait Facts {
 
     /// Whether a mutant is enabled.
     #[cfg(feature = "traps")]
-    fn trap(&self, trap: Trap) -> bool {
+    fn trap(&self, trap: Mutation) -> bool {
         self.settings().trap == Some(trap)
     }
 }
@@ -109,7 +109,7 @@ macro_rules! trap {
     ($facts:expr, $name:ident) => {{
         #[cfg(feature = "traps")]
         {
-            $facts.trap($crate::settings::Trap::$name)
+            $facts.trap($crate::settings::Mutation::$name)
         }
         #[cfg(not(feature = "traps"))]
         {
@@ -123,7 +123,7 @@ pub(crate) use trap;
 /// Mutants: bugs known from similar systems. The model checker must catch each.
 #[cfg(feature = "traps")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Trap {
+pub enum Mutation {
     /// A promise is sent before its record is durable.
     PromiseBeforeDurable,
     /// An acknowledgement is sent before the entries are durable.

@@ -9,7 +9,7 @@
 //! This module is unaware of groups and ballots; `lease.rs` defines what support means to a group.
 
 #[cfg(feature = "traps")]
-use crate::settings::Trap;
+use crate::settings::Mutation;
 use crate::settings::{Grant, Time};
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -25,7 +25,7 @@ pub struct SupportSettings {
     pub period_ns: u64,
     /// The enabled mutant.
     #[cfg(feature = "traps")]
-    pub trap: Option<Trap>,
+    pub trap: Option<Mutation>,
 }
 
 impl Default for SupportSettings {
@@ -65,7 +65,7 @@ pub struct Answer {
 
 /// The support between one core and its peers. The shell numbers the peers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Supports {
+pub struct SupportTable {
     settings: SupportSettings,
     incarnation: u32,
     epochs: u32,
@@ -87,15 +87,20 @@ struct Peer {
     is_doubted: bool,
 }
 
-impl Supports {
+impl SupportTable {
     /// Creates the state for a core's `incarnation`, counted from 1. Its members vote from `former_until`, when all
     /// support granted by earlier incarnations has expired.
     ///
     /// # Panics
     /// If `incarnation` is 0.
-    pub fn new(settings: SupportSettings, incarnation: u32, peers: usize, former_until: Time) -> Supports {
+    pub fn new(
+        settings: SupportSettings,
+        incarnation: u32,
+        peers: usize,
+        former_until: Time,
+    ) -> SupportTable {
         assert!(incarnation > 0, "lives are counted from 1");
-        Supports {
+        SupportTable {
             settings,
             incarnation,
             epochs: 0,
@@ -165,12 +170,12 @@ impl Supports {
     /// this peer must be notified.
     pub fn receive(&mut self, now: Time, peer: usize, message: &Support) -> bool {
         let now = self.clock(now);
-        let received = self.receive_wish(now, peer, message);
+        let received = self.receive_split_request(now, peer, message);
         let given = message.answer.is_some_and(|answer| self.receive_answer(now, peer, answer));
         received || given
     }
 
-    fn receive_wish(&mut self, now: Time, peer: usize, message: &Support) -> bool {
+    fn receive_split_request(&mut self, now: Time, peer: usize, message: &Support) -> bool {
         let Some(asked) = message.wish else { return false };
         let other = self.peers[peer];
         if message.incarnation < other.incarnation {
@@ -217,35 +222,35 @@ impl Supports {
 
 /// Hooks for mutants.
 #[cfg(feature = "traps")]
-impl Supports {
+impl SupportTable {
     /// Disables the mutant.
     pub fn switch_off(&mut self) {
         self.settings.trap = None;
     }
 
-    fn trapped(&self, trap: Trap) -> bool {
+    fn trapped(&self, trap: Mutation) -> bool {
         self.settings.trap == Some(trap)
     }
 
     fn trapped_stuck(&self) -> bool {
-        self.trapped(Trap::StuckDiskRenews)
+        self.trapped(Mutation::StuckDiskRenews)
     }
 
     fn trapped_lapse(&self, other: &Peer) -> bool {
-        self.trapped(Trap::LapseForgotten) && other.given.epoch != 0
+        self.trapped(Mutation::LapseForgotten) && other.given.epoch != 0
     }
 
     fn granters_start(&self, now: Time, asked: Time) -> Time {
-        if self.trapped(Trap::SupportFromSending) { asked } else { now }
+        if self.trapped(Mutation::SupportFromSending) { asked } else { now }
     }
 
     fn holders_start(&self, now: Time, asked: Time) -> Time {
-        if self.trapped(Trap::LeaseFromArrival) { now } else { asked }
+        if self.trapped(Mutation::LeaseFromArrival) { now } else { asked }
     }
 }
 
 #[cfg(not(feature = "traps"))]
-impl Supports {
+impl SupportTable {
     fn trapped_stuck(&self) -> bool {
         false
     }
@@ -267,18 +272,18 @@ impl Supports {
 mod tests {
     use super::*;
 
-    fn pair() -> [Supports; 2] {
+    fn pair() -> [SupportTable; 2] {
         let settings =
             SupportSettings { lease_ns: 100, drift_ns: 10, period_ns: 20, ..SupportSettings::default() };
         [
-            Supports::new(settings.clone(), 1, 1, Time::default()),
-            Supports::new(settings, 1, 1, Time::default()),
+            SupportTable::new(settings.clone(), 1, 1, Time::default()),
+            SupportTable::new(settings, 1, 1, Time::default()),
         ]
     }
 
     /// One exchange: the first core asks at `asked`, the second answers at `answered` on its own clock, and
     /// the answer arrives at `arrived`.
-    fn exchange(pair: &mut [Supports; 2], asked: u64, answered: u64, arrived: u64) {
+    fn exchange(pair: &mut [SupportTable; 2], asked: u64, answered: u64, arrived: u64) {
         let wish = pair[0].message(Time(asked), 0, true);
         pair[1].receive(Time(answered), 0, &wish);
         let answer = pair[1].message(Time(answered), 0, true);
@@ -311,7 +316,7 @@ mod tests {
         exchange(&mut pair, 1000, 5000, 1010);
         let first = pair[1].given(0).epoch;
         let stale = pair[0].message(Time(1020), 0, true);
-        pair[0] = Supports::new(pair[0].settings.clone(), 2, 1, Time::default());
+        pair[0] = SupportTable::new(pair[0].settings.clone(), 2, 1, Time::default());
         exchange(&mut pair, 1030, 5030, 1040);
         let second = pair[1].given(0).epoch;
         assert!(second > first);
@@ -323,16 +328,17 @@ mod tests {
     fn a_core_whose_log_is_stuck_asks_for_nothing() {
         let mut pair = pair();
         assert_eq!(pair[0].message(Time(1), 0, false).wish, None);
-        let mistaken = SupportSettings { trap: Some(Trap::StuckDiskRenews), ..SupportSettings::default() };
-        assert!(Supports::new(mistaken, 1, 1, Time::default()).message(Time(1), 0, false).wish.is_some());
+        let mistaken =
+            SupportSettings { trap: Some(Mutation::StuckDiskRenews), ..SupportSettings::default() };
+        assert!(SupportTable::new(mistaken, 1, 1, Time::default()).message(Time(1), 0, false).wish.is_some());
     }
 
     #[test]
     fn what_a_former_life_gave_is_remembered_through_every_stop() {
         let settings = SupportSettings::default();
-        let second = Supports::new(settings.clone(), 2, 1, Time(500));
+        let second = SupportTable::new(settings.clone(), 2, 1, Time(500));
         assert_eq!(second.given_until(), Time(500), "it has given nothing itself");
-        let third = Supports::new(settings, 3, 1, second.given_until());
+        let third = SupportTable::new(settings, 3, 1, second.given_until());
         assert_eq!(third.given_until(), Time(500));
     }
 

@@ -2,21 +2,22 @@
 
 use evenkeel_model::{Ballot, Generation, Slot};
 use evenkeel_paxos::{
-    Action, Anchor, Configuration, Durable, EntryKind, Facts, Grant, Input, Member, MemberId, MemberKind,
-    Message, Output, ROUND_MAX, Record, Refused, Replica, Settings, Standing, Time, Trap, Vote,
+    Action, Anchor, Configuration, DurableState, EntryKind, Environment, Grant, Input, Member, MemberId,
+    MemberKind, Message, Mutation, Output, ProposeError, ROUND_MAX, Record, Replica, ReplicaRole, Settings,
+    Time, Vote,
 };
 use std::cell::Cell;
 
 /// An environment in which all members have support, or none.
-struct Surroundings {
+struct TestEnvironment {
     settings: Settings,
     live: Cell<bool>,
     damaged: Cell<Option<MemberId>>,
 }
 
-impl Surroundings {
-    fn new(trap: Option<Trap>) -> Surroundings {
-        Surroundings {
+impl TestEnvironment {
+    fn new(trap: Option<Mutation>) -> TestEnvironment {
+        TestEnvironment {
             settings: Settings { trap, gather_ns: 0, ..Settings::default() },
             live: Cell::new(true),
             damaged: Cell::default(),
@@ -28,7 +29,7 @@ impl Surroundings {
     }
 }
 
-impl Facts for Surroundings {
+impl Environment for TestEnvironment {
     fn settings(&self) -> &Settings {
         &self.settings
     }
@@ -61,7 +62,7 @@ fn founders() -> Configuration {
 /// Replicas whose disks and links are instant.
 struct Group {
     replicas: Vec<Replica>,
-    facts: Surroundings,
+    facts: TestEnvironment,
     now: Time,
 }
 
@@ -77,7 +78,7 @@ impl Group {
             false => Replica::joining(member, Generation(1), founders),
         };
         let replicas = (1..=3).map(|id| replica(storage(id))).collect();
-        Group { replicas, facts: Surroundings::new(None), now: Time(1) }
+        Group { replicas, facts: TestEnvironment::new(None), now: Time(1) }
     }
 
     fn input(&mut self, at: usize, input: Input<'_>) -> usize {
@@ -104,7 +105,7 @@ impl Group {
         sent
     }
 
-    fn propose(&mut self, at: usize) -> Result<Slot, Refused> {
+    fn propose(&mut self, at: usize) -> Result<Slot, ProposeError> {
         let mut out = Output::default();
         let checksum = u128::from(self.replicas[at].end().slot.0) * 1000 + 7;
         let taken = self.replicas[at].propose(self.now, &[checksum], &self.facts, &mut out);
@@ -113,14 +114,14 @@ impl Group {
         taken
     }
 
-    fn reserve(&mut self, at: usize) -> Result<MemberId, Refused> {
+    fn reserve(&mut self, at: usize) -> Result<MemberId, ProposeError> {
         let mut out = Output::default();
         let reserved = self.replicas[at].reserve(self.now, &self.facts, &mut out);
         self.settle(at, out);
         reserved
     }
 
-    fn grow(&mut self, add: [u32; 2]) -> Result<(), Refused> {
+    fn grow(&mut self, add: [u32; 2]) -> Result<(), ProposeError> {
         let mut out = Output::default();
         let grown = self.replicas[0].grow(self.now, add.map(storage), &self.facts, &mut out);
         self.settle(0, out);
@@ -128,7 +129,7 @@ impl Group {
     }
 }
 
-fn message(replica: &mut Replica, now: u64, facts: &Surroundings, from: u32, message: Message) -> Output {
+fn message(replica: &mut Replica, now: u64, facts: &TestEnvironment, from: u32, message: Message) -> Output {
     let mut out = Output::default();
     let input = Input::Message { from: MemberId(from), message, entries: &[] };
     replica.step(Time(now), input, facts, &mut out);
@@ -139,7 +140,7 @@ fn message(replica: &mut Replica, now: u64, facts: &Surroundings, from: u32, mes
 fn a_write_is_chosen_by_three_and_an_idle_group_sends_nothing_and_stays_small() {
     let mut group = Group::new();
     group.input(0, Input::Campaign);
-    assert_eq!(group.replicas[0].standing(), Standing::Leader);
+    assert_eq!(group.replicas[0].standing(), ReplicaRole::Leader);
     for slot in 2..100 {
         assert_eq!(group.propose(0), Ok(Slot(slot)));
     }
@@ -215,16 +216,16 @@ fn behind_two_unanswered_messages_entries_gather_until_an_answer_comes_or_not_fo
 #[test]
 fn leadership_goes_to_who_has_most_of_the_log_and_is_whole() {
     let mut group = Group::new();
-    let heir = |group: &Group| group.replicas[0].heir(group.now, &group.facts);
-    assert_eq!(heir(&group), None, "who does not lead has nothing to hand over");
+    let successor = |group: &Group| group.replicas[0].successor(group.now, &group.facts);
+    assert_eq!(successor(&group), None, "who does not lead has nothing to hand over");
     group.input(0, Input::Campaign);
     group.propose(0).unwrap();
-    let any = heir(&group).unwrap();
+    let any = successor(&group).unwrap();
     group.facts.damaged.set(Some(any));
     let whole = MemberId(5 - any.0);
-    assert_eq!(heir(&group), Some(whole));
+    assert_eq!(successor(&group), Some(whole));
     group.facts.live.set(false);
-    assert_eq!(heir(&group), None, "nobody who is not heard");
+    assert_eq!(successor(&group), None, "nobody who is not heard");
 }
 
 #[test]
@@ -239,7 +240,7 @@ fn leadership_does_not_go_to_who_waits_for_old_entries() {
     let message = Message::Behind { ballot: group.replicas[0].promised(), chosen: Slot(1) };
     group.input(0, Input::Message { from: MemberId(3), message, entries: &[] });
     group.facts.damaged.set(Some(MemberId(2)));
-    assert_eq!(group.replicas[0].heir(group.now, &group.facts), Some(MemberId(2)));
+    assert_eq!(group.replicas[0].successor(group.now, &group.facts), Some(MemberId(2)));
 }
 
 #[test]
@@ -262,9 +263,9 @@ fn a_relinquished_group_is_led_by_the_one_it_was_handed_to() {
     group.input(0, Input::Campaign);
     group.propose(0).unwrap();
     group.input(0, Input::Transfer { to: Some(MemberId(3)) });
-    assert_eq!(group.replicas[2].standing(), Standing::Leader);
-    assert_eq!(group.replicas[0].standing(), Standing::Follower(Some(MemberId(3))));
-    assert_eq!(group.propose(0), Err(Refused::NotLeader(Some(MemberId(3)))));
+    assert_eq!(group.replicas[2].standing(), ReplicaRole::Leader);
+    assert_eq!(group.replicas[0].standing(), ReplicaRole::Follower(Some(MemberId(3))));
+    assert_eq!(group.propose(0), Err(ProposeError::NotLeader(Some(MemberId(3)))));
     assert_eq!(group.propose(2), Ok(Slot(4)));
     assert!(group.replicas[2].may_read(group.now, &group.facts));
 }
@@ -275,11 +276,11 @@ fn a_leader_without_a_quorums_support_steps_down() {
     group.input(0, Input::Campaign);
     group.facts.live.set(false);
     group.input(0, Input::Liveness);
-    assert_eq!(group.replicas[0].standing(), Standing::Leader);
+    assert_eq!(group.replicas[0].standing(), ReplicaRole::Leader);
     assert!(!group.replicas[0].may_read(group.now, &group.facts));
     group.now = group.now.after(Settings::default().quorum_wait_ns);
     group.input(0, Input::Tick);
-    assert_ne!(group.replicas[0].standing(), Standing::Leader);
+    assert_ne!(group.replicas[0].standing(), ReplicaRole::Leader);
 }
 
 /// A group led by its first member, whose third is a log replica.
@@ -314,7 +315,7 @@ fn a_leader_knows_what_two_members_with_trees_hold() {
 }
 
 #[test]
-fn a_log_replica_can_do_without_what_is_chosen_unless_a_change_of_members_is_under_way() {
+fn a_log_replica_can_do_without_what_is_chosen_unless_a_change_of_members_is_in_flight() {
     let mut group = with_log_replica();
     let may_leap = |group: &Group| [2, 3].map(|id| group.replicas[0].may_leap(MemberId(id)));
     assert_eq!(may_leap(&group), [false, true]);
@@ -348,10 +349,10 @@ fn a_swap_that_breaks_a_rule_is_refused() {
         let add = Member { id: MemberId(id), kind: MemberKind::Log };
         group.replicas[0].swap(group.now, MemberId(remove), add, &group.facts, &mut out)
     };
-    assert_eq!(swap(1, 4), Err(Refused::BadSwap), "the leader hands over before it goes");
-    assert_eq!(swap(3, 2), Err(Refused::BadSwap), "a number is used once");
-    assert_eq!(swap(9, 4), Err(Refused::BadSwap), "only a member is replaced");
-    assert_eq!(swap(3, 5), Err(Refused::BadSwap), "nobody has reserved this number");
+    assert_eq!(swap(1, 4), Err(ProposeError::BadSwap), "the leader hands over before it goes");
+    assert_eq!(swap(3, 2), Err(ProposeError::BadSwap), "a number is used once");
+    assert_eq!(swap(9, 4), Err(ProposeError::BadSwap), "only a member is replaced");
+    assert_eq!(swap(3, 5), Err(ProposeError::BadSwap), "nobody has reserved this number");
     assert_eq!(swap(3, 4), Ok(()));
 }
 
@@ -361,7 +362,7 @@ fn a_reserved_number_is_not_given_again_whoever_leads() {
     group.input(0, Input::Campaign);
     assert_eq!([group.reserve(0), group.reserve(0)], [Ok(MemberId(4)), Ok(MemberId(5))]);
     group.input(0, Input::Transfer { to: Some(MemberId(3)) });
-    assert_eq!(group.reserve(0), Err(Refused::NotLeader(Some(MemberId(3)))));
+    assert_eq!(group.reserve(0), Err(ProposeError::NotLeader(Some(MemberId(3)))));
     assert_eq!(group.reserve(2), Ok(MemberId(6)));
 }
 
@@ -370,18 +371,18 @@ fn only_a_group_of_one_grows_and_then_it_needs_others() {
     let mut three = Group::new();
     three.input(0, Input::Campaign);
     assert_eq!([three.reserve(0), three.reserve(0)], [Ok(MemberId(4)), Ok(MemberId(5))]);
-    assert_eq!(three.grow([4, 5]), Err(Refused::BadSwap));
+    assert_eq!(three.grow([4, 5]), Err(ProposeError::BadSwap));
 
     let mut one = Group::founded(Configuration::first(&[storage(1)]));
     one.input(0, Input::Campaign);
-    assert_eq!(one.grow([2, 3]), Err(Refused::BadSwap), "nobody has reserved these numbers");
+    assert_eq!(one.grow([2, 3]), Err(ProposeError::BadSwap), "nobody has reserved these numbers");
     assert_eq!([one.reserve(0), one.reserve(0)], [Ok(MemberId(2)), Ok(MemberId(3))]);
     assert!(one.replicas[0].is_sole());
     assert_eq!(one.grow([2, 3]), Ok(()));
     assert!(!one.replicas[0].is_sole());
 }
 
-fn may_end(group: &Group, at: usize) -> Result<Configuration, Refused> {
+fn may_end(group: &Group, at: usize) -> Result<Configuration, ProposeError> {
     group.replicas[at].may_end(group.now, &group.facts)
 }
 
@@ -389,13 +390,13 @@ fn may_end(group: &Group, at: usize) -> Result<Configuration, Refused> {
 fn a_log_ends_only_when_all_members_can_follow() {
     let mut group = Group::new();
     group.input(0, Input::Campaign);
-    assert_eq!(may_end(&group, 1), Err(Refused::NotLeader(Some(MemberId(1)))));
-    assert_eq!(may_end(&with_log_replica(), 0), Err(Refused::SwapPending), "one has no tree");
+    assert_eq!(may_end(&group, 1), Err(ProposeError::NotLeader(Some(MemberId(1)))));
+    assert_eq!(may_end(&with_log_replica(), 0), Err(ProposeError::SwapPending), "one has no tree");
     group.facts.damaged.set(Some(MemberId(3)));
-    assert_eq!(may_end(&group, 0), Err(Refused::SwapPending), "one is damaged");
+    assert_eq!(may_end(&group, 0), Err(ProposeError::SwapPending), "one is damaged");
     group.facts.damaged.set(None);
     group.facts.live.set(false);
-    assert_eq!(may_end(&group, 0), Err(Refused::SwapPending), "nobody is heard");
+    assert_eq!(may_end(&group, 0), Err(ProposeError::SwapPending), "nobody is heard");
     group.facts.live.set(true);
     assert_eq!(may_end(&group, 0).ok(), founders().last());
 
@@ -416,18 +417,21 @@ fn nothing_follows_the_end_of_a_log_whoever_leads() {
     group.input(0, Input::Campaign);
     let (last, mut out) = (may_end(&group, 0).expect("all are ready"), Output::default());
     let other = group.replicas[0].end_with(group.now, founders(), 77, &group.facts, &mut out);
-    assert_eq!((other, out.actions.len()), (Err(Refused::BadSwap), 0));
+    assert_eq!((other, out.actions.len()), (Err(ProposeError::BadSwap), 0));
     let ended = group.replicas[0].end_with(group.now, last, 77, &group.facts, &mut out);
     assert_eq!(ended, Ok(Slot(2)));
-    assert_eq!(may_end(&group, 0), Err(Refused::SwapPending), "once is enough");
+    assert_eq!(may_end(&group, 0), Err(ProposeError::SwapPending), "once is enough");
     group.replicas[0].send_proposed(group.now, &group.facts, &mut out);
     group.settle(0, out);
     assert!(group.replicas[..2].iter().all(|replica| *replica.configuration() == last));
-    assert_eq!((group.propose(0), group.reserve(0)), (Err(Refused::SwapPending), Err(Refused::SwapPending)));
+    assert_eq!(
+        (group.propose(0), group.reserve(0)),
+        (Err(ProposeError::SwapPending), Err(ProposeError::SwapPending))
+    );
 
     group.input(0, Input::Transfer { to: Some(MemberId(3)) });
-    assert_eq!(group.replicas[2].standing(), Standing::Leader);
-    assert_eq!((group.propose(2), group.replicas[2].end().slot), (Err(Refused::SwapPending), Slot(2)));
+    assert_eq!(group.replicas[2].standing(), ReplicaRole::Leader);
+    assert_eq!((group.propose(2), group.replicas[2].end().slot), (Err(ProposeError::SwapPending), Slot(2)));
 }
 
 #[test]
@@ -457,12 +461,12 @@ fn the_only_member_of_a_group_promises_nothing_and_does_not_stop_leading() {
     assert_eq!(one.replicas[0].promised(), Ballot::default());
     one.input(0, Input::Campaign);
     one.input(0, Input::Transfer { to: None });
-    assert_eq!(one.replicas[0].standing(), Standing::Leader);
+    assert_eq!(one.replicas[0].standing(), ReplicaRole::Leader);
 }
 
 /// A follower that is told "I reach the leader" again and again.
-fn blocked(trap: Option<Trap>) -> (usize, bool) {
-    let facts = Surroundings::new(trap);
+fn blocked(trap: Option<Mutation>) -> (usize, bool) {
+    let facts = TestEnvironment::new(trap);
     facts.live.set(false);
     let mut replica = Replica::first(MemberId(2), Generation(1), founders());
     let ballot = Ballot { round: 1, replica: 1 };
@@ -476,7 +480,7 @@ fn blocked(trap: Option<Trap>) -> (usize, bool) {
         let reply = Message::ProbeReply { ballot, leader: ballot };
         let out = message(&mut replica, now, &facts, 3, reply);
         reports += out.actions.iter().filter(|action| matches!(action, Action::Blocked { .. })).count();
-        if replica.standing() == Standing::Candidate {
+        if replica.standing() == ReplicaRole::Candidate {
             return (reports, true);
         }
     }
@@ -486,7 +490,7 @@ fn blocked(trap: Option<Trap>) -> (usize, bool) {
 #[test]
 fn a_blocked_probe_is_reported_and_does_not_block_for_ever() {
     assert_eq!(blocked(None), (1, true));
-    assert_eq!(blocked(Some(Trap::ProbeBlocksForEver)), (1, false), "the mistake would be noticed");
+    assert_eq!(blocked(Some(Mutation::ProbeBlocksForEver)), (1, false), "the mistake would be noticed");
 }
 
 /// Starts a member whose log ends in a pending swap. Its leader is gone and only one peer responds. Returns the members
@@ -498,13 +502,13 @@ fn started_behind_a_swap(answers: Option<u32>) -> (Vec<MemberId>, bool) {
         .expect("the number is reserved");
     let ballot = Ballot { round: 1, replica: 1 };
     let vote = |checksum, members| Vote { ballot, checksum, kind: EntryKind::Swap(members) };
-    let mut durable = Durable::new(founders());
+    let mut durable = DurableState::new(founders());
     let record = Record::Accept { ballot, after: Anchor::default(), chosen: Slot(1) };
     durable.apply(&record, &[vote(7, reserved), vote(8, swapped)]);
     let mut replica = Replica::recover(storage(2), Generation(1), &durable, Time::default());
     assert_eq!(replica.configuration(), &reserved, "it does not know that the swap is chosen");
 
-    let facts = Surroundings::new(None);
+    let facts = TestEnvironment::new(None);
     facts.live.set(false);
     let (mut now, mut out) = (0, Output::default());
     let mut tick = |replica: &mut Replica| {
@@ -523,7 +527,7 @@ fn started_behind_a_swap(answers: Option<u32>) -> (Vec<MemberId>, bool) {
         Action::Send { to, message: Message::Probe { .. }, .. } => Some(*to),
         _ => None,
     };
-    (out.actions.iter().filter_map(is_asked).take(3).collect(), replica.standing() == Standing::Candidate)
+    (out.actions.iter().filter_map(is_asked).take(3).collect(), replica.standing() == ReplicaRole::Candidate)
 }
 
 #[test]
@@ -535,8 +539,8 @@ fn a_member_whose_log_ends_with_a_swap_does_not_wait_for_members_that_may_be_gon
 }
 
 /// A follower hears of an impossibly high round.
-fn absurd_round(trap: Option<Trap>) -> u64 {
-    let facts = Surroundings::new(trap);
+fn absurd_round(trap: Option<Mutation>) -> u64 {
+    let facts = TestEnvironment::new(trap);
     let mut replica = Replica::first(MemberId(2), Generation(1), founders());
     let promised = Ballot { round: u64::MAX, replica: 3 };
     message(&mut replica, 1, &facts, 3, Message::Nack { ballot: Ballot::default(), promised });
@@ -549,13 +553,13 @@ fn absurd_round(trap: Option<Trap>) -> u64 {
 #[test]
 fn an_absurd_round_neither_ends_elections_nor_overflows() {
     assert_eq!(absurd_round(None), 1);
-    assert!(std::panic::catch_unwind(|| absurd_round(Some(Trap::RoundUnbounded))).is_err());
+    assert!(std::panic::catch_unwind(|| absurd_round(Some(Mutation::RoundUnbounded))).is_err());
     const { assert!(ROUND_MAX < u64::MAX - 1) };
 }
 
 #[test]
 fn a_message_of_another_life_of_the_partition_is_ignored() {
-    let facts = Surroundings::new(None);
+    let facts = TestEnvironment::new(None);
     let mut replica = Replica::first(MemberId(2), Generation(2), founders());
     let ballot = Ballot { round: 1, replica: 1 };
     let prepare = Message::Prepare { ballot, generation: Generation(1), chosen: Anchor::default() };
@@ -565,7 +569,7 @@ fn a_message_of_another_life_of_the_partition_is_ignored() {
 
 #[test]
 fn accept_below_the_promised_ballot_is_refused() {
-    let facts = Surroundings::new(None);
+    let facts = TestEnvironment::new(None);
     let mut replica = Replica::first(MemberId(2), Generation(1), founders());
     let promised = Ballot { round: 2, replica: 3 };
     let prepare = Message::Prepare { ballot: promised, generation: Generation(1), chosen: Anchor::default() };
@@ -635,7 +639,7 @@ fn a_member_that_has_got_ahead_while_the_log_was_read_for_it_does_not_begin_anew
 
 #[test]
 fn a_copy_is_told_to_a_leader_that_was_only_heard() {
-    let facts = Surroundings::new(None);
+    let facts = TestEnvironment::new(None);
     let mut replica = Replica::first(MemberId(3), Generation(1), founders());
     let ballot = Ballot { round: 7, replica: 1 };
     let (base, configuration) = (Anchor { slot: Slot(50), checksum: 9 }, founders());
@@ -654,7 +658,7 @@ fn a_copy_is_told_to_a_leader_that_was_only_heard() {
 
 #[test]
 fn a_member_that_hears_the_leader_does_not_stand_however_often_others_say_that_they_reach_it() {
-    let facts = Surroundings::new(None);
+    let facts = TestEnvironment::new(None);
     facts.live.set(false);
     let mut replica = Replica::first(MemberId(3), Generation(1), founders());
     let ballot = Ballot { round: 7, replica: 1 };
@@ -670,5 +674,5 @@ fn a_member_that_hears_the_leader_does_not_stand_however_often_others_say_that_t
         let reply = Message::ProbeReply { ballot: replica.promised(), leader: ballot };
         message(&mut replica, now, &facts, 2, reply);
     }
-    assert_eq!(replica.standing(), Standing::Follower(Some(MemberId(1))));
+    assert_eq!(replica.standing(), ReplicaRole::Follower(Some(MemberId(1))));
 }

@@ -5,7 +5,7 @@ use crate::guard::Guard;
 use crate::readiness::Readiness;
 use crate::status::Status;
 use crate::usage;
-use crate::web::{Asked, Site, WebServer};
+use crate::web::{RequestHead, Site, WebServer};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
@@ -49,9 +49,9 @@ impl AdminEndpoint {
         AdminEndpoint::open_with(address, admin, REQUEST_TIMEOUT)
     }
 
-    fn open_with(address: SocketAddr, admin: Admin, patience: Duration) -> io::Result<AdminEndpoint> {
+    fn open_with(address: SocketAddr, admin: Admin, max_wait: Duration) -> io::Result<AdminEndpoint> {
         let guard = admin.guard.clone();
-        WebServer::open("admin", address, admin, guard, patience).map(AdminEndpoint)
+        WebServer::open("admin", address, admin, guard, max_wait).map(AdminEndpoint)
     }
 
     /// Where it listens.
@@ -61,7 +61,7 @@ impl AdminEndpoint {
 }
 
 impl Site for Admin {
-    async fn answer(&self, request: Asked) -> Response<Full<Bytes>> {
+    async fn answer(&self, request: RequestHead) -> Response<Full<Bytes>> {
         page(self, &request)
     }
 
@@ -70,7 +70,7 @@ impl Site for Admin {
     }
 }
 
-fn page(admin: &Admin, request: &Asked) -> Response<Full<Bytes>> {
+fn page(admin: &Admin, request: &RequestHead) -> Response<Full<Bytes>> {
     let mut content_type = TEXT;
     let (status, body) = match (&request.method, request.uri.path()) {
         (&Method::GET, "/metrics") => {
@@ -104,8 +104,8 @@ fn page(admin: &Admin, request: &Asked) -> Response<Full<Bytes>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pulse::Pulse;
-    use crate::readiness::Remark;
+    use crate::liveness::Liveness;
+    use crate::readiness::Warning;
     use std::io::{Read, Write};
     use std::net::TcpStream;
     use std::time::Instant;
@@ -135,7 +135,7 @@ mod tests {
         assert!(get(address, "/readyz").starts_with("HTTP/1.1 503"));
         readiness.set(Ok(()));
         assert!(get(address, "/readyz").starts_with("HTTP/1.1 200"));
-        let remark = Remark::default();
+        let remark = Warning::default();
         readiness.show(remark.clone());
         assert!(get(address, "/readyz").ends_with("\r\n\r\nready\n"));
         remark.set(Some("the certificate ends soon".to_owned()));
@@ -186,7 +186,7 @@ mod tests {
         readiness.set(Ok(()));
         assert!(get(endpoint.address(), "/status").contains("\"ready\": true"));
         let long_ago = Instant::now().checked_sub(Duration::from_secs(40)).unwrap();
-        let pulse = Arc::new(Pulse::new("shard", 1, long_ago));
+        let pulse = Arc::new(Liveness::new("shard", 1, long_ago));
         status.watch(pulse.clone());
         let answer = get(endpoint.address(), "/livez");
         assert!(

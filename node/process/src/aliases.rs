@@ -3,7 +3,7 @@
 //! Both names work. Generated files, alarms and dashboards use the original one, because the previous release
 //! must understand them during an upgrade or rollback.
 
-use crate::documented::at;
+use crate::config_writer::at;
 
 /// The original path of each renamed key, and its standard name in the same section. The field also needs
 /// `#[serde(alias)]`, which [`crate::keys::differences`] checks.

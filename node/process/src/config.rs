@@ -1,7 +1,7 @@
 //! Configuration files (TOML), and the sections that those of nodes and routers share.
 
 use crate::aliases::{self, both_names, standard_path};
-use crate::documented::at;
+use crate::config_writer::at;
 use crate::keys::{Section, hint};
 use crate::overrides::Overrides;
 use evenkeel_model::ClusterId;
@@ -201,9 +201,9 @@ pub fn cluster_id(text: &str) -> Result<ClusterId, ConfigError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keys::{Key, Takes};
+    use crate::keys::{Key, ValueKind};
 
-    const ADMIN: &[Key] = &[Key::required("listen", Takes::Text, "Where it listens.")];
+    const ADMIN: &[Key] = &[Key::required("listen", ValueKind::Text, "Where it listens.")];
     const SECTIONS: &[Section] =
         &[Section { name: "admin", is_list: false, text: "For operators.", keys: ADMIN }];
 
@@ -261,7 +261,7 @@ mod tests {
         struct Config {
             storage: Storage,
         }
-        const KEYS: &[Key] = &[Key::required("table_bytes_max", Takes::Number, "")];
+        const KEYS: &[Key] = &[Key::required("table_bytes_max", ValueKind::Number, "")];
         let sections = [Section { name: "storage", is_list: false, text: "", keys: KEYS }];
         assert_eq!(crate::keys::differences::<Config>(&sections), Vec::<String>::new());
         let file = tempfile::NamedTempFile::new().unwrap();

@@ -12,11 +12,11 @@ use hyper::{Response, StatusCode};
 use std::sync::Arc;
 
 /// Authorises a user name and password.
-pub type Guard = Arc<dyn Fn(&str, &str) -> Result<(), NotLetIn> + Send + Sync>;
+pub type Guard = Arc<dyn Fn(&str, &str) -> Result<(), AccessDenied> + Send + Sync>;
 
 /// Why access is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotLetIn {
+pub enum AccessDenied {
     /// Unknown user, wrong password or no credentials.
     #[error(
         "authentication required: give the name and password of a user with read permission on all tables; \
@@ -31,12 +31,12 @@ pub enum NotLetIn {
     NotYet,
 }
 
-impl NotLetIn {
+impl AccessDenied {
     fn status(self) -> StatusCode {
         match self {
-            NotLetIn::Unknown => StatusCode::UNAUTHORIZED,
-            NotLetIn::Forbidden => StatusCode::FORBIDDEN,
-            NotLetIn::NotYet => StatusCode::SERVICE_UNAVAILABLE,
+            AccessDenied::Unknown => StatusCode::UNAUTHORIZED,
+            AccessDenied::Forbidden => StatusCode::FORBIDDEN,
+            AccessDenied::NotYet => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
 
@@ -44,7 +44,7 @@ impl NotLetIn {
     pub(crate) fn answer(self) -> Response<Full<Bytes>> {
         let mut response = Response::new(Full::new(Bytes::from(format!("{self}\n"))));
         *response.status_mut() = self.status();
-        if self == NotLetIn::Unknown {
+        if self == AccessDenied::Unknown {
             let scheme = HeaderValue::from_static("Basic realm=\"evenkeel\"");
             response.headers_mut().insert(WWW_AUTHENTICATE, scheme);
         }
@@ -56,9 +56,9 @@ impl NotLetIn {
 ///
 /// # Errors
 /// Why access is denied.
-pub(crate) fn admit(guard: Option<&Guard>, headers: &HeaderMap) -> Result<(), NotLetIn> {
+pub(crate) fn admit(guard: Option<&Guard>, headers: &HeaderMap) -> Result<(), AccessDenied> {
     let Some(guard) = guard else { return Ok(()) };
-    let (name, pass) = credentials(headers).ok_or(NotLetIn::Unknown)?;
+    let (name, pass) = credentials(headers).ok_or(AccessDenied::Unknown)?;
     guard(&name, &pass)
 }
 
@@ -81,12 +81,12 @@ fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
 mod tests {
     use super::*;
 
-    fn ask(authorization: Option<&str>) -> Result<(), NotLetIn> {
+    fn ask(authorization: Option<&str>) -> Result<(), AccessDenied> {
         let guard: Guard = Arc::new(|name, pass| match (name, pass) {
             ("ann", "open:sesame") => Ok(()),
-            ("bob", "open") => Err(NotLetIn::Forbidden),
-            ("new", _) => Err(NotLetIn::NotYet),
-            _ => Err(NotLetIn::Unknown),
+            ("bob", "open") => Err(AccessDenied::Forbidden),
+            ("new", _) => Err(AccessDenied::NotYet),
+            _ => Err(AccessDenied::Unknown),
         });
         let mut headers = HeaderMap::new();
         if let Some(text) = authorization {
@@ -103,16 +103,16 @@ mod tests {
     fn only_whoever_may_look_is_let_in() {
         assert_eq!(ask(Some(&basic("ann:open:sesame"))), Ok(()));
         let refused = [
-            ("ann:open", NotLetIn::Unknown),
-            ("ann", NotLetIn::Unknown),
-            ("bob:open", NotLetIn::Forbidden),
-            ("new:open", NotLetIn::NotYet),
+            ("ann:open", AccessDenied::Unknown),
+            ("ann", AccessDenied::Unknown),
+            ("bob:open", AccessDenied::Forbidden),
+            ("new:open", AccessDenied::NotYet),
         ];
         for (credentials, reason) in refused {
             assert_eq!(ask(Some(&basic(credentials))), Err(reason), "{credentials}");
         }
         for authorization in [None, Some("Basic"), Some("Basic ???"), Some("Bearer YTpi")] {
-            assert_eq!(ask(authorization), Err(NotLetIn::Unknown), "{authorization:?}");
+            assert_eq!(ask(authorization), Err(AccessDenied::Unknown), "{authorization:?}");
         }
         assert_eq!(admit(None, &HeaderMap::new()), Ok(()), "nobody is asked");
     }
@@ -120,11 +120,11 @@ mod tests {
     #[test]
     fn browsers_ask_for_a_name_only_if_one_could_help() {
         for (refused, status) in
-            [(NotLetIn::Unknown, 401), (NotLetIn::Forbidden, 403), (NotLetIn::NotYet, 503)]
+            [(AccessDenied::Unknown, 401), (AccessDenied::Forbidden, 403), (AccessDenied::NotYet, 503)]
         {
             let answer = refused.answer();
             let is_asked = answer.headers().contains_key(WWW_AUTHENTICATE);
-            assert_eq!((answer.status().as_u16(), is_asked), (status, refused == NotLetIn::Unknown));
+            assert_eq!((answer.status().as_u16(), is_asked), (status, refused == AccessDenied::Unknown));
         }
     }
 }

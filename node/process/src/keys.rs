@@ -4,7 +4,7 @@
 //! derive from it. A test beside each table uses [`check`] to compare it with the deserialized type.
 
 use crate::aliases::standard_path;
-use crate::documented::{at, documented};
+use crate::config_writer::{at, documented};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use toml::Table;
@@ -17,14 +17,14 @@ const PROBE: &str = "no_key";
 /// The log format key, shared by nodes and routers.
 pub const LOG: Key = Key::usually(
     "log",
-    Takes::Text,
+    ValueKind::Text,
     "\"text\"",
     "Log format on standard error: \"text\", or \"json\" for one object per line.",
 );
 /// The shared `[admin]` section.
 pub const ADMIN: &[Key] = &[Key::required(
     "listen",
-    Takes::Text,
+    ValueKind::Text,
     "HOST:PORT for `/metrics`, `/livez`, `/readyz` and `/status`. Port 0 picks a free port. A non-loopback \
      address requires a user name and password.",
 )];
@@ -32,14 +32,14 @@ pub const ADMIN: &[Key] = &[Key::required(
 /// The store URL in the shared `[archive]` section.
 pub const STORE_URL: Key = Key::required(
     "url",
-    Takes::Text,
+    ValueKind::Text,
     "The object store: `s3://BUCKET/PREFIX`, `az://CONTAINER/PREFIX`, `gs://BUCKET/PREFIX` or `file:///DIRECTORY`, which \
      all machines must share.",
 );
 /// Options of that store.
 pub const STORE_OPTIONS: Key = Key::optional(
     "options",
-    Takes::Texts,
+    ValueKind::Texts,
     "[\"region=eu-central-1\", \"endpoint=https://s3.example.com\"]",
     "Object store options, as `name=value`. Set credentials here (`access_key_id`, `secret_access_key`) or \
      in the standard environment variables (`AWS_ACCESS_KEY_ID`).",
@@ -47,7 +47,7 @@ pub const STORE_OPTIONS: Key = Key::optional(
 /// Whether that store uses instance credentials.
 pub const STORE_CREDENTIALS: Key = Key::usually(
     "instance_credentials",
-    Takes::Switch,
+    ValueKind::Switch,
     "false",
     "Fetch credentials from the cloud's instance metadata service.",
 );
@@ -55,9 +55,9 @@ pub const STORE_CREDENTIALS: Key = Key::usually(
 /// The section `[tls]` of any process; the text says which certificate it needs.
 pub const fn tls(certificate: &'static str) -> [Key; 3] {
     [
-        Key::required("ca", Takes::Text, "The cluster's CA certificate."),
-        Key::required("certificate", Takes::Text, certificate),
-        Key::required("key", Takes::Text, "The certificate's private key."),
+        Key::required("ca", ValueKind::Text, "The cluster's CA certificate."),
+        Key::required("certificate", ValueKind::Text, certificate),
+        Key::required("key", ValueKind::Text, "The certificate's private key."),
     ]
 }
 
@@ -80,9 +80,9 @@ pub struct Key {
     /// Its name.
     pub name: &'static str,
     /// What kind of value it has.
-    pub takes: Takes,
+    pub takes: ValueKind,
     /// The behaviour when it is omitted.
-    pub without: Without,
+    pub without: WhenAbsent,
     /// Its description, in full sentences.
     pub text: &'static str,
     /// Whether a reload applies it without a restart.
@@ -91,7 +91,7 @@ pub struct Key {
 
 /// A kind of value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Takes {
+pub enum ValueKind {
     /// A string.
     Text,
     /// A whole number.
@@ -106,7 +106,7 @@ pub enum Takes {
 
 /// The behaviour when a key is omitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Without {
+pub enum WhenAbsent {
     /// The key is required.
     Refused,
     /// This default, as TOML.
@@ -117,23 +117,28 @@ pub enum Without {
 
 impl Key {
     /// A required key.
-    pub const fn required(name: &'static str, takes: Takes, text: &'static str) -> Key {
-        Key { name, takes, without: Without::Refused, text, is_live: false }
+    pub const fn required(name: &'static str, takes: ValueKind, text: &'static str) -> Key {
+        Key { name, takes, without: WhenAbsent::Refused, text, is_live: false }
     }
 
     /// A key with a default.
-    pub const fn usually(name: &'static str, takes: Takes, value: &'static str, text: &'static str) -> Key {
-        Key { name, takes, without: Without::Value(value), text, is_live: false }
+    pub const fn usually(
+        name: &'static str,
+        takes: ValueKind,
+        value: &'static str,
+        text: &'static str,
+    ) -> Key {
+        Key { name, takes, without: WhenAbsent::Value(value), text, is_live: false }
     }
 
     /// An optional key whose description explains the default behaviour.
     pub const fn optional(
         name: &'static str,
-        takes: Takes,
+        takes: ValueKind,
         example: &'static str,
         text: &'static str,
     ) -> Key {
-        Key { name, takes, without: Without::Example(example), text, is_live: false }
+        Key { name, takes, without: WhenAbsent::Example(example), text, is_live: false }
     }
 
     /// Marks the key as reloadable.
@@ -212,7 +217,7 @@ pub fn check<C: DeserializeOwned + Serialize>(sections: &[Section], least: &str)
     let values = Table::try_from(&config).expect("TOML has all that was read from it");
     for section in sections {
         for key in section.keys {
-            let Without::Value(value) = key.without else { continue };
+            let WhenAbsent::Value(value) = key.without else { continue };
             let path = section.path(key.name);
             assert_eq!(at(&values, &path).map(ToString::to_string).as_deref(), Some(value), "{path}");
         }
@@ -267,22 +272,22 @@ mod tests {
             name: "",
             is_list: false,
             text: "",
-            keys: &[Key::required("name", Takes::Text, "What it is called.")],
+            keys: &[Key::required("name", ValueKind::Text, "What it is called.")],
         },
         Section {
             name: "http",
             is_list: false,
             text: "The front.",
             keys: &[
-                Key::usually("workers", Takes::Number, "2", "Threads."),
-                Key::optional("zone", Takes::Text, "\"a\"", "Where it is."),
+                Key::usually("workers", ValueKind::Number, "2", "Threads."),
+                Key::optional("zone", ValueKind::Text, "\"a\"", "Where it is."),
             ],
         },
         Section {
             name: "http.seeds",
             is_list: true,
             text: "Whom to ask.",
-            keys: &[Key::required("port", Takes::Number, "Its port.").live()],
+            keys: &[Key::required("port", ValueKind::Number, "Its port.").live()],
         },
     ];
 

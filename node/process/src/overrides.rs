@@ -4,7 +4,7 @@
 
 use crate::aliases::{self, original_path};
 use crate::config::{ConfigError, fault};
-use crate::keys::{Section, Takes, find, nearest};
+use crate::keys::{Section, ValueKind, find, nearest};
 use std::ffi::OsString;
 use toml::{Table, Value};
 
@@ -78,15 +78,15 @@ fn unknown(sections: &[Section], path: &str) -> String {
 }
 
 /// Reads a value of a kind.
-fn read(takes: Takes, text: &str) -> Result<Value, &'static str> {
+fn read(takes: ValueKind, text: &str) -> Result<Value, &'static str> {
     let number = |text: &str| text.parse().map(Value::Integer).map_err(|_| "is not an integer");
     let parts = || text.split(',').map(str::trim).filter(|part| !part.is_empty());
     match takes {
-        Takes::Text => Ok(Value::String(text.to_owned())),
-        Takes::Number => number(text),
-        Takes::Switch => text.parse().map(Value::Boolean).map_err(|_| "is neither true nor false"),
-        Takes::Texts => Ok(Value::Array(parts().map(|part| Value::String(part.to_owned())).collect())),
-        Takes::Numbers => parts().map(number).collect::<Result<_, _>>().map(Value::Array),
+        ValueKind::Text => Ok(Value::String(text.to_owned())),
+        ValueKind::Number => number(text),
+        ValueKind::Switch => text.parse().map(Value::Boolean).map_err(|_| "is neither true nor false"),
+        ValueKind::Texts => Ok(Value::Array(parts().map(|part| Value::String(part.to_owned())).collect())),
+        ValueKind::Numbers => parts().map(number).collect::<Result<_, _>>().map(Value::Array),
     }
 }
 
@@ -112,13 +112,13 @@ mod tests {
     }
 
     const CLUSTER: &[Key] = &[
-        Key::required("id", Takes::Text, ""),
-        Key::required("seeds", Takes::Texts, ""),
-        Key::required("catalogue_nodes", Takes::Numbers, ""),
+        Key::required("id", ValueKind::Text, ""),
+        Key::required("seeds", ValueKind::Texts, ""),
+        Key::required("catalogue_nodes", ValueKind::Numbers, ""),
     ];
     const HTTP: &[Key] =
-        &[Key::required("workers", Takes::Number, ""), Key::required("open", Takes::Switch, "")];
-    const NODES: &[Key] = &[Key::required("port", Takes::Number, "")];
+        &[Key::required("workers", ValueKind::Number, ""), Key::required("open", ValueKind::Switch, "")];
+    const NODES: &[Key] = &[Key::required("port", ValueKind::Number, "")];
     const SECTIONS: &[Section] = &[
         section("cluster", false, CLUSTER),
         section("http.front", false, HTTP),

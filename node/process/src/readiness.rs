@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 #[derive(Debug)]
 pub struct Readiness {
     state: Mutex<Result<(), String>>,
-    remarks: Mutex<Vec<Remark>>,
+    remarks: Mutex<Vec<Warning>>,
 }
 
 /// An operator warning that does not affect readiness, such as an expiring certificate. Clones share the value.
 #[derive(Clone, Debug, Default)]
-pub struct Remark(Arc<Mutex<Option<String>>>);
+pub struct Warning(Arc<Mutex<Option<String>>>);
 
 impl Default for Readiness {
     fn default() -> Self {
@@ -34,17 +34,17 @@ impl Readiness {
     }
 
     /// Registers a warning, shown whenever it is set.
-    pub fn show(&self, remark: Remark) {
+    pub fn show(&self, remark: Warning) {
         lock(&self.remarks).push(remark);
     }
 
     /// The current warnings, one line each.
     pub fn remarks(&self) -> Vec<String> {
-        lock(&self.remarks).iter().filter_map(Remark::get).collect()
+        lock(&self.remarks).iter().filter_map(Warning::get).collect()
     }
 }
 
-impl Remark {
+impl Warning {
     /// Sets or clears the text.
     pub fn set(&self, text: Option<String>) {
         *lock(&self.0) = text;

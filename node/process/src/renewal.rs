@@ -5,7 +5,7 @@
 
 use crate::certificate::{Certificate, day, now_s};
 use crate::config::Pem;
-use crate::readiness::Remark;
+use crate::readiness::Warning;
 use crate::usage::CERTIFICATE_EXPIRES;
 use metrics::{Gauge, Label};
 use std::convert::Infallible;
@@ -25,7 +25,7 @@ const URGENT: usize = TOLD_DAYS.len();
 
 /// Watches a process's certificates until dropped.
 pub struct Renewal {
-    remark: Remark,
+    remark: Warning,
     stop: Option<mpsc::Sender<Infallible>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -56,7 +56,7 @@ impl Renewal {
     }
 
     /// The operator warning about the certificates.
-    pub fn remark(&self) -> Remark {
+    pub fn remark(&self) -> Warning {
         self.remark.clone()
     }
 }
@@ -83,14 +83,14 @@ struct Watch<Take> {
     /// The urgency level last reported.
     told: usize,
     left: Gauge,
-    remark: Remark,
+    remark: Warning,
 }
 
 impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
     fn new(file: &Path, used: Pem, take: Take) -> Watch<Take> {
         let (file, ends_s) = (file.display().to_string(), first_end(&used));
         let left = CERTIFICATE_EXPIRES.moving(vec![Label::new("file", file.clone())]);
-        let (fault, remark) = (None, Remark::default());
+        let (fault, remark) = (None, Warning::default());
         Watch { file, used, ends_s, take, fault, is_fault_told: false, told: 0, left, remark }
     }
 

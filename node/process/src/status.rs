@@ -1,6 +1,6 @@
 //! The process information served by `/status`, and the liveness behind `/livez`.
 
-use crate::pulse::Pulse;
+use crate::liveness::Liveness;
 use crate::readiness::Readiness;
 use serde_json::{Map, Value, json};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -12,7 +12,7 @@ pub struct Status {
     began: Instant,
     facts: Mutex<Map<String, Value>>,
     /// Unset during startup.
-    pulse: OnceLock<Arc<Pulse>>,
+    pulse: OnceLock<Arc<Liveness>>,
 }
 
 impl Status {
@@ -33,7 +33,7 @@ impl Status {
     }
 
     /// Ends startup: liveness now depends on these threads' heartbeats.
-    pub fn watch(&self, pulse: Arc<Pulse>) {
+    pub fn watch(&self, pulse: Arc<Liveness>) {
         // A process starts once.
         let _ = self.pulse.set(pulse);
     }

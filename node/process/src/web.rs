@@ -26,7 +26,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 /// A web server's request handler.
 pub trait Site: Send + Sync + 'static {
     /// Handles a request.
-    fn answer(&self, request: Asked) -> impl Future<Output = Response<Full<Bytes>>> + Send;
+    fn answer(&self, request: RequestHead) -> impl Future<Output = Response<Full<Bytes>>> + Send;
 
     /// Whether anonymous callers get this path's status code, for service managers' health probes.
     fn tells_status(&self, _path: &str) -> bool {
@@ -36,7 +36,7 @@ pub trait Site: Send + Sync + 'static {
 
 /// A request head. The body is ignored.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct RequestHead {
     /// The HTTP method.
     pub method: Method,
     /// The request URI.
@@ -53,7 +53,7 @@ pub struct WebServer {
 }
 
 impl WebServer {
-    /// Listens on a thread of this name. Closes connections that send no complete request within `patience`. Without a
+    /// Listens on a thread of this name. Closes connections that send no complete request within `max_wait`. Without a
     /// guard, all requests are allowed.
     ///
     /// # Errors
@@ -63,7 +63,7 @@ impl WebServer {
         address: SocketAddr,
         site: impl Site,
         guard: Option<Guard>,
-        patience: Duration,
+        max_wait: Duration,
     ) -> io::Result<WebServer> {
         let listener = std::net::TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
@@ -73,7 +73,7 @@ impl WebServer {
             let _entered = runtime.enter();
             TcpListener::from_std(listener)?
         };
-        let shown = Arc::new(Shown { site, guard, patience });
+        let shown = Arc::new(GuardedSite { site, guard, max_wait });
         let (stop, stopped) = oneshot::channel();
         let run = move || {
             runtime.block_on(async {
@@ -102,13 +102,13 @@ impl Drop for WebServer {
 }
 
 /// A site and its access control.
-struct Shown<S> {
+struct GuardedSite<S> {
     site: S,
     guard: Option<Guard>,
-    patience: Duration,
+    max_wait: Duration,
 }
 
-async fn serve<S: Site>(listener: TcpListener, shown: Arc<Shown<S>>) {
+async fn serve<S: Site>(listener: TcpListener, shown: Arc<GuardedSite<S>>) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let place = room.clone().acquire_owned().await.expect("nobody closes it");
@@ -126,21 +126,21 @@ async fn serve<S: Site>(listener: TcpListener, shown: Arc<Shown<S>>) {
 }
 
 /// Answers the requests of a connection until it ends.
-async fn converse<S: Site>(stream: TcpStream, shown: Arc<Shown<S>>) {
-    let patience = shown.patience;
+async fn converse<S: Site>(stream: TcpStream, shown: Arc<GuardedSite<S>>) {
+    let max_wait = shown.max_wait;
     let service = service_fn(move |request: Request<Incoming>| {
         let (shown, (parts, _)) = (shown.clone(), request.into_parts());
-        let asked = Asked { method: parts.method, uri: parts.uri, headers: parts.headers };
+        let asked = RequestHead { method: parts.method, uri: parts.uri, headers: parts.headers };
         async move { Ok::<_, Infallible>(shown.answer(asked).await) }
     });
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(patience);
+    builder.timer(TokioTimer::new()).header_read_timeout(max_wait);
     drop(builder.serve_connection(TokioIo::new(stream), service).await);
 }
 
-impl<S: Site> Shown<S> {
+impl<S: Site> GuardedSite<S> {
     /// Serves the page to authorised callers, and only public information to others.
-    async fn answer(&self, asked: Asked) -> Response<Full<Bytes>> {
+    async fn answer(&self, asked: RequestHead) -> Response<Full<Bytes>> {
         match guard::admit(self.guard.as_ref(), &asked.headers) {
             Ok(()) => self.site.answer(asked).await,
             Err(_) if self.site.tells_status(asked.uri.path()) => {
@@ -162,7 +162,7 @@ mod tests {
     struct Secret;
 
     impl Site for Secret {
-        async fn answer(&self, _: Asked) -> Response<Full<Bytes>> {
+        async fn answer(&self, _: RequestHead) -> Response<Full<Bytes>> {
             let mut response = Response::new(Full::new(Bytes::from_static(b"10.0.0.1 is away")));
             *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
             response
@@ -177,14 +177,14 @@ mod tests {
     async fn who_may_not_look_learns_a_status_where_everybody_may_and_nothing_elsewhere() {
         let guard: Guard = Arc::new(|_, pass| match pass {
             "sesame" => Ok(()),
-            _ => Err(crate::NotLetIn::Unknown),
+            _ => Err(crate::AccessDenied::Unknown),
         });
-        let shown = Shown { site: Secret, guard: Some(guard), patience: Duration::ZERO };
+        let shown = GuardedSite { site: Secret, guard: Some(guard), max_wait: Duration::ZERO };
         let ask = async |path: &'static str, authorization: Option<&'static str>| {
             let authorization = authorization.map(HeaderValue::from_static);
             let headers = authorization.map(|value| (AUTHORIZATION, value)).into_iter().collect();
             let response =
-                shown.answer(Asked { method: Method::GET, uri: Uri::from_static(path), headers }).await;
+                shown.answer(RequestHead { method: Method::GET, uri: Uri::from_static(path), headers }).await;
             let status = response.status().as_u16();
             (status, response.into_body().collect().await.expect("it is there").to_bytes())
         };

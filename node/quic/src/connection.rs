@@ -10,7 +10,7 @@ use crate::{
 };
 use bytes::Bytes;
 use evenkeel_model::NodeId;
-use evenkeel_wire::Cutter;
+use evenkeel_wire::FrameDecoder;
 use quinn_proto::{ConnectionHandle, Dir, StreamId};
 use std::{
     cell::{Cell, RefCell},
@@ -85,7 +85,7 @@ impl ConnectionState {
             state: Rc::new(LaneState {
                 connection: Rc::clone(self),
                 stream,
-                cutter: RefCell::default(),
+                decoder: RefCell::default(),
                 outgoing: RefCell::default(),
                 outgoing_bytes: Cell::new(0),
                 in_readable: Cell::new(false),
@@ -192,7 +192,7 @@ impl fmt::Debug for Connection {
 struct LaneState {
     connection: Rc<ConnectionState>,
     stream: StreamId,
-    cutter: RefCell<Cutter>,
+    decoder: RefCell<FrameDecoder>,
     outgoing: RefCell<VecDeque<Bytes>>,
     outgoing_bytes: Cell<usize>,
     in_readable: Cell<bool>,
@@ -304,8 +304,8 @@ impl Lane {
         self.state.stream
     }
 
-    pub(crate) fn cutter(&self) -> &RefCell<Cutter> {
-        &self.state.cutter
+    pub(crate) fn decoder(&self) -> &RefCell<FrameDecoder> {
+        &self.state.decoder
     }
 
     pub(crate) fn outgoing(&self) -> &RefCell<VecDeque<Bytes>> {

@@ -2,11 +2,11 @@
 
 use crate::{
     connection::{Connection, ConnectionId, ConnectionState, Lane, Phase},
+    event_loop::EventLoop,
     limits::EndpointLimits,
     shared::{Counters, EndpointStatistics, Work},
     tls::Roles,
     transport::{self, CloseCode},
-    turn::Turner,
 };
 use evenkeel_driver::{Core, UdpSocket};
 use evenkeel_wire::frame::Frame;
@@ -275,7 +275,7 @@ impl Endpoint {
     /// If the endpoint is already running.
     pub fn run(&self, handler: impl Handler + 'static) -> impl Future<Output = ()> + 'static {
         assert!(!self.state.running.replace(true), "an endpoint runs once");
-        Turner::new(Rc::clone(&self.state), handler).run()
+        EventLoop::new(Rc::clone(&self.state), handler).run()
     }
 
     /// Opens a connection and waits until it is established. Dropping the future abandons it.

@@ -12,16 +12,16 @@
 //!
 //! This crate does not interpret frames.
 
+mod coalesce;
 mod connection;
 mod echo;
 mod endpoint;
+mod event_loop;
 pub mod limits;
-mod pieces;
 mod reset_key;
 mod shared;
 mod tls;
 mod transport;
-mod turn;
 
 pub use connection::{Closed, Connection, ConnectionId, Lane, LaneId};
 pub use echo::EchoHandler;

@@ -1,7 +1,7 @@
 //! The format of log records, shared by the WAL and the archive. Routers read archives with it, without the engine.
 
 pub mod bytes;
-pub mod note;
+pub mod entry_metadata;
 pub mod record;
 mod view;
 

@@ -3,12 +3,12 @@
 //! Object store clients need tokio, which cores do not run. So one thread serves the whole node, and each core has a
 //! proxy to it.
 
-use crate::config::{ArchiveSection, NodeConfig, When};
+use crate::config::{ArchiveMode, ArchiveSection, NodeConfig};
 use evenkeel_archive::limits::{FRESH_BYTES_MAX, KEPT_BYTES_MAX};
-use evenkeel_archive::{CourierLimits, courier, names};
+use evenkeel_archive::{StoreLimits, names, store_proxy};
 use evenkeel_driver::write_file;
 use evenkeel_host::Runtime;
-use evenkeel_host::together::unless;
+use evenkeel_host::join::unless;
 use evenkeel_model::ClusterId;
 use evenkeel_node_service::archive::{Archive, Attachment};
 use evenkeel_objects::{Marker, Store, StoreError, apart};
@@ -26,7 +26,7 @@ const MARKER_FILE: &str = "archive-marker";
 /// Requests wait this long for the marker of a new archive, so that a first start logs no failure.
 const ATTACH_GRACE: Duration = Duration::from_secs(10);
 /// How long shutdown waits for the thread. IO on a hung disk ends with the process.
-const END_PATIENCE: Duration = Duration::from_secs(1);
+const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// Polling interval meanwhile.
 const END_LOOK_PAUSE: Duration = Duration::from_millis(5);
 
@@ -66,12 +66,12 @@ impl ArchiveThread {
         let cluster = config.cluster_id().expect("checked when the configuration was read");
         let store = Store::open(&section.store(), |name| std::env::var(name).ok())?;
         let scratch = Store::directory(&emptied(config.node.data.join(SCRATCH))?)?;
-        let (courier, runner) = courier(cluster, CourierLimits::default());
+        let (store_proxy, runner) = store_proxy(cluster, StoreLimits::default());
         let attachment = Arc::new(load_attachment(&config.node.data, cluster, section));
         let every = Duration::from_secs(section.every_seconds.into());
         let archive = Archive {
             cluster,
-            courier,
+            store_proxy,
             every,
             kept_bytes: KEPT_BYTES_MAX,
             fresh_bytes: FRESH_BYTES_MAX,
@@ -98,7 +98,7 @@ impl ArchiveThread {
 
     /// Cancels all pending store requests.
     pub fn close(&self) {
-        self.archive.courier.close();
+        self.archive.store_proxy.close();
     }
 
     /// Ends the thread, once no core needs it.
@@ -106,7 +106,7 @@ impl ArchiveThread {
         let ArchiveThread { thread, stop, .. } = self;
         drop(stop);
         let began = Instant::now();
-        while !thread.is_finished() && began.elapsed() < END_PATIENCE {
+        while !thread.is_finished() && began.elapsed() < END_TIMEOUT {
             std::thread::sleep(END_LOOK_PAUSE);
         }
     }
@@ -120,7 +120,7 @@ fn load_attachment(data: &Path, cluster: ClusterId, section: &ArchiveSection) ->
     let persist = move || {
         write_file(&file, location.as_bytes(), 0o644).map_err(|error| format!("{}: {error}", file.display()))
     };
-    let attachment = Attachment::new(cluster, section.when == When::Asked, is_attached, persist);
+    let attachment = Attachment::new(cluster, section.when == ArchiveMode::Asked, is_attached, persist);
     // Checked before the cores start: with archiving off, they release their WALs.
     let has_switch = |directory: &str| Path::new(directory).join(names::switch(cluster)).exists();
     if !attachment.is_on() && url.strip_prefix("file://").is_some_and(has_switch) {
@@ -153,14 +153,14 @@ mod tests {
     async fn a_marker_is_created_only_in_an_existing_archive_or_by_the_leader() {
         let (switch, log) = (names::switch(CLUSTER), format!("{}log", names::tables(CLUSTER)));
         for (when, object, may_create, attaches) in [
-            (When::Always, "other", false, false),
-            (When::Always, &switch, false, false),
-            (When::Always, &names::marker(ClusterId(8)), false, false),
-            (When::Always, &names::marker(CLUSTER), false, true),
-            (When::Always, &log, false, true),
-            (When::Always, "other", true, true),
-            (When::Asked, "other", false, false),
-            (When::Asked, &switch, false, true),
+            (ArchiveMode::Always, "other", false, false),
+            (ArchiveMode::Always, &switch, false, false),
+            (ArchiveMode::Always, &names::marker(ClusterId(8)), false, false),
+            (ArchiveMode::Always, &names::marker(CLUSTER), false, true),
+            (ArchiveMode::Always, &log, false, true),
+            (ArchiveMode::Always, "other", true, true),
+            (ArchiveMode::Asked, "other", false, false),
+            (ArchiveMode::Asked, &switch, false, true),
         ] {
             let data = tempfile::tempdir().unwrap();
             let path = data.path().join("store");
@@ -170,7 +170,7 @@ mod tests {
                 let section = ArchiveSection::new(format!("file://{}", path.display()));
                 load_attachment(data.path(), CLUSTER, &ArchiveSection { when, ..section })
             };
-            assert_eq!(load(&path).is_on(), attaches || when == When::Always, "{object}");
+            assert_eq!(load(&path).is_on(), attaches || when == ArchiveMode::Always, "{object}");
             assert_eq!(load(&path).attach(&store, may_create).await.is_ok(), attaches, "{object}");
             assert_eq!(store.get(&names::marker(CLUSTER)).await.is_ok(), attaches, "{object}");
 

@@ -6,12 +6,12 @@ mod entries;
 
 use crate::keys::KEYS;
 use crate::memory::share_bytes;
-pub use archive::{ArchiveSection, When};
+pub use archive::{ArchiveMode, ArchiveSection};
 pub use entries::NodeEntry;
 pub(crate) use entries::{check_nodes, check_servers};
 use evenkeel_control::NODE_DOWN_AFTER;
 use evenkeel_driver::memory_bytes;
-use evenkeel_model::{ClusterId, MemberId, MemberKind, NodeId, Place, Seat, ShardId};
+use evenkeel_model::{ClusterId, MemberId, MemberKind, NodeId, ReplicaDescriptor, ShardAddr, ShardId};
 use evenkeel_process::config::{cluster_id, fault};
 pub use evenkeel_process::{AdminSection, ConfigError, LogFormat, TlsSection};
 use evenkeel_process::{Changes, Overrides};
@@ -343,13 +343,13 @@ impl NodeConfig {
     }
 
     /// The initial members of partition 0.
-    pub fn catalogue(&self) -> Vec<Seat> {
-        let seat = |(at, &node): (usize, &u32)| {
+    pub fn catalogue(&self) -> Vec<ReplicaDescriptor> {
+        let descriptor = |(at, &node): (usize, &u32)| {
             let member = u32::try_from(at + 1).expect("there are at most three");
-            let place = Place { node: NodeId(node), shard: ShardId(0) };
-            Seat { member: MemberId(member), kind: MemberKind::Storage, place }
+            let place = ShardAddr { node: NodeId(node), shard: ShardId(0) };
+            ReplicaDescriptor { member: MemberId(member), kind: MemberKind::Storage, place }
         };
-        self.cluster.catalogue_nodes.iter().enumerate().map(seat).collect()
+        self.cluster.catalogue_nodes.iter().enumerate().map(descriptor).collect()
     }
 }
 
@@ -396,8 +396,11 @@ mod tests {
         let config = load(GOOD).unwrap();
         assert!(config.tls.ca.is_absolute() && config.node.data.ends_with("data"));
         assert_eq!(config.addresses()[0].shards, 2);
-        let place = Place { node: NodeId(1), shard: ShardId(0) };
-        assert_eq!(config.catalogue(), [Seat { member: MemberId(1), kind: MemberKind::Storage, place }]);
+        let place = ShardAddr { node: NodeId(1), shard: ShardId(0) };
+        assert_eq!(
+            config.catalogue(),
+            [ReplicaDescriptor { member: MemberId(1), kind: MemberKind::Storage, place }]
+        );
         assert!(!config.cluster.form && config.node.replaces.is_none());
         assert!(config.node.pin && config.admin.is_none() && config.log == LogFormat::Text);
         assert_eq!(config.listen(), IpAddr::from([127, 0, 0, 1]));

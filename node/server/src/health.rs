@@ -7,7 +7,7 @@
 
 use crate::links::Links;
 use crate::shard::CoreShard;
-use evenkeel_process::Pulse;
+use evenkeel_process::Liveness;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -20,10 +20,10 @@ const MAP_LOOKS: u32 = 10;
 /// What the shards of a node report about themselves.
 #[derive(Debug)]
 pub struct Health {
-    shards: Mutex<Vec<Seen>>,
+    shards: Mutex<Vec<LastObserved>>,
     maps: Vec<MapHealth>,
     catching_up: Vec<AtomicBool>,
-    pulse: Arc<Pulse>,
+    pulse: Arc<Liveness>,
 }
 
 /// Consecutive checks in which a core rejected look-ups because its map was incomplete.
@@ -53,7 +53,7 @@ impl MapHealth {
 
 /// A shard's last reported state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Seen {
+enum LastObserved {
     /// It holds no partition.
     Nothing,
     /// Some partition had a leader, this many checks ago.
@@ -68,15 +68,15 @@ impl Health {
     /// Starts with no reports.
     pub fn new(shards: u16) -> Health {
         Health {
-            shards: Mutex::new(vec![Seen::CutOff(None); shards.into()]),
+            shards: Mutex::new(vec![LastObserved::CutOff(None); shards.into()]),
             maps: (0..shards).map(|_| MapHealth::default()).collect(),
             catching_up: (0..shards).map(|_| AtomicBool::new(false)).collect(),
-            pulse: Arc::new(Pulse::new("shard", shards.into(), Instant::now())),
+            pulse: Arc::new(Liveness::new("shard", shards.into(), Instant::now())),
         }
     }
 
     /// The shards' heartbeats.
-    pub fn pulse(&self) -> Arc<Pulse> {
+    pub fn pulse(&self) -> Arc<Liveness> {
         self.pulse.clone()
     }
 
@@ -84,7 +84,7 @@ impl Health {
     pub fn look(&self, index: usize, shard: &CoreShard, links: &Links) {
         self.pulse.beat(index, Instant::now());
         match shard.is_disk_full() {
-            true => self.lock()[index] = Seen::DiskFull,
+            true => self.lock()[index] = LastObserved::DiskFull,
             false => self.note(index, shard.partition_count() > 0, shard.is_any_led(), || links.fault()),
         }
     }
@@ -99,7 +99,7 @@ impl Health {
         self.catching_up[index].store(is_catching_up, Ordering::Relaxed);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Seen>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<LastObserved>> {
         self.shards.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -107,10 +107,10 @@ impl Health {
     fn note(&self, index: usize, holds: bool, is_any_led: bool, fault: impl FnOnce() -> Option<String>) {
         let seen = &mut self.lock()[index];
         *seen = match &*seen {
-            _ if !holds => Seen::Nothing,
-            _ if is_any_led => Seen::Led(0),
-            Seen::Led(looks) if *looks + 1 < LOOKS => Seen::Led(*looks + 1),
-            _ => Seen::CutOff(fault()),
+            _ if !holds => LastObserved::Nothing,
+            _ if is_any_led => LastObserved::Led(0),
+            LastObserved::Led(looks) if *looks + 1 < LOOKS => LastObserved::Led(*looks + 1),
+            _ => LastObserved::CutOff(fault()),
         };
     }
 
@@ -128,18 +128,18 @@ impl Health {
 
     fn check_partitions(&self) -> Result<(), String> {
         let shards = self.lock();
-        if shards.contains(&Seen::DiskFull) {
+        if shards.contains(&LastObserved::DiskFull) {
             return Err(
                 "its disk is full; the node serves only reads and deletes until space is freed".to_owned()
             );
         }
-        let is_cut_off = |seen: &Seen| matches!(seen, Seen::CutOff(_));
-        if shards.iter().any(|seen| matches!(seen, Seen::Led(_))) || !shards.iter().any(is_cut_off) {
+        let is_cut_off = |seen: &LastObserved| matches!(seen, LastObserved::CutOff(_));
+        if shards.iter().any(|seen| matches!(seen, LastObserved::Led(_))) || !shards.iter().any(is_cut_off) {
             return Ok(());
         }
         let fault = shards.iter().find_map(|seen| match seen {
-            Seen::CutOff(fault) => fault.as_deref(),
-            Seen::Nothing | Seen::Led(_) | Seen::DiskFull => None,
+            LastObserved::CutOff(fault) => fault.as_deref(),
+            LastObserved::Nothing | LastObserved::Led(_) | LastObserved::DiskFull => None,
         });
         let text =
             "no partition on this node has a leader; a majority of each partition's replicas must be running";
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_should_answer_look_ups_must_know_all_tables_before_long() {
+    fn a_node_that_should_answer_lookups_must_know_all_tables_before_long() {
         let health = Health::new(2);
         health.note(0, true, true, || None);
         let look = |lacks_tables| {

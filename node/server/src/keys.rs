@@ -1,7 +1,7 @@
 //! The keys of a node's configuration file, `node.toml`.
 
 use evenkeel_process::keys::{
-    ADMIN, Key, LOG, STORE_CREDENTIALS, STORE_OPTIONS, STORE_URL, Section, Takes, tls,
+    ADMIN, Key, LOG, STORE_CREDENTIALS, STORE_OPTIONS, STORE_URL, Section, ValueKind, tls,
 };
 
 /// All keys, by section.
@@ -45,43 +45,43 @@ pub const KEYS: &[Section] = &[
 ];
 
 const NODE: &[Key] = &[
-    Key::required("id", Takes::Number, "This node's id in `cluster.nodes`."),
-    Key::required("data", Takes::Text, "Data directory, relative to this file."),
+    Key::required("id", ValueKind::Number, "This node's id in `cluster.nodes`."),
+    Key::required("data", ValueKind::Text, "Data directory, relative to this file."),
     Key::optional(
         "listen",
-        Takes::Text,
+        ValueKind::Text,
         "\"0.0.0.0\"",
         "IP address to listen on. Defaults to the node's `host`, or to all IPv4 addresses if `host` is a \
          name. Use \"::\" if node names have only IPv6 addresses. `host` must resolve to it, on this \
          machine too.",
     ),
-    Key::usually("pin", Takes::Switch, "true", "Pin each shard's thread to its own CPU."),
+    Key::usually("pin", ValueKind::Switch, "true", "Pin each shard's thread to its own CPU."),
     Key::optional(
         "replaces",
-        Takes::Number,
+        ValueKind::Number,
         "4",
         "Id of a node that lost its disk. This node permanently takes over its replicas.",
     ),
 ];
 
 const CLUSTER: &[Key] = &[
-    Key::required("id", Takes::Text, "32 hexadecimal digits, the same in all files of the cluster."),
+    Key::required("id", ValueKind::Text, "32 hexadecimal digits, the same in all files of the cluster."),
     Key::optional(
         "catalogue_nodes",
-        Takes::Numbers,
+        ValueKind::Numbers,
         "[1, 2, 3]",
         "The initial catalogue nodes: one or three, in different zones. Omit on nodes that join later.",
     ),
     Key::usually(
         "form",
-        Takes::Switch,
+        ValueKind::Switch,
         "false",
         "Bootstrap a new cluster. Set to true for the first start only, or a node that loses its disk will \
          create a second catalogue.",
     ),
     Key::usually(
         "replace_after_seconds",
-        Takes::Number,
+        ValueKind::Number,
         "300",
         "How long a node may be down before its replicas are rebuilt on other nodes. The catalogue leader's \
          value applies, so use the same on all nodes.",
@@ -89,7 +89,7 @@ const CLUSTER: &[Key] = &[
     .live(),
     Key::optional(
         "metadata",
-        Takes::Texts,
+        ValueKind::Texts,
         "[\"m1:7100\", \"m2:7100\"]",
         "HOST:PORT of each metadata server, for route lookups by routers and native clients. A node listed \
          with its `host` and `port` from `cluster.nodes` also acts as one. Defaults to the catalogue nodes. \
@@ -100,15 +100,19 @@ const CLUSTER: &[Key] = &[
 
 /// Those under `cluster.nodes`.
 pub const NODES: &[Key] = &[
-    Key::required("id", Takes::Number, "Node id, above 0. Ids are never reused."),
+    Key::required("id", ValueKind::Number, "Node id, above 0. Ids are never reused."),
     Key::required(
         "zone",
-        Takes::Text,
+        ValueKind::Text,
         "Availability zone. A partition's replicas are placed in different zones.",
     ),
-    Key::required("host", Takes::Text, "Advertised host name or IP address."),
-    Key::required("port", Takes::Number, "UDP port of the first shard. Shard n uses this port plus n."),
-    Key::required("shards", Takes::Number, "Number of shards, one thread each. Fixed at the first start."),
+    Key::required("host", ValueKind::Text, "Advertised host name or IP address."),
+    Key::required("port", ValueKind::Number, "UDP port of the first shard. Shard n uses this port plus n."),
+    Key::required(
+        "shards",
+        ValueKind::Number,
+        "Number of shards, one thread each. Fixed at the first start.",
+    ),
 ];
 
 const TLS: &[Key] =
@@ -117,55 +121,61 @@ const TLS: &[Key] =
 const STORAGE: &[Key] = &[
     Key::usually(
         "wal_segment_bytes",
-        Takes::Number,
+        ValueKind::Number,
         "67108864",
         "Size of a WAL segment file. Fixed at the first start.",
     ),
     Key::usually(
         "wal_bytes_max",
-        Takes::Number,
+        ValueKind::Number,
         "4294967296",
         "WAL size limit. Writes are rejected when it is reached.",
     ),
     Key::usually(
         "table_bytes_max",
-        Takes::Number,
+        ValueKind::Number,
         "1073741824",
         "Memtable memory limit. Writes are rejected when it is reached. The default is lower on machines \
          with little memory.",
     ),
     Key::usually(
         "page_bytes_max",
-        Takes::Number,
+        ValueKind::Number,
         "4398046511104",
         "Page file size limit. When it is reached, flushes fail and writes are eventually rejected.",
     ),
     Key::usually(
         "page_cache_bytes",
-        Takes::Number,
+        ValueKind::Number,
         "1073741824",
         "Page cache size. The default is lower on machines with little memory.",
     ),
     Key::usually(
         "scrub_bytes_per_second",
-        Takes::Number,
+        ValueKind::Number,
         "4194304",
         "Read rate of the continuous scrub for corruption. 0 disables it.",
     )
     .live(),
     Key::usually(
         "ttl_delay_seconds",
-        Takes::Number,
+        ValueKind::Number,
         "60",
         "Delay between an item's TTL expiry and its deletion. Reads return the item until then.",
     )
     .live(),
-    Key::usually("ttl_deletes_per_second", Takes::Number, "1000", "Maximum TTL deletions per second.").live(),
-    Key::usually("index_fill_bytes_per_second", Takes::Number, "16777216", "Read rate of index backfills.")
+    Key::usually("ttl_deletes_per_second", ValueKind::Number, "1000", "Maximum TTL deletions per second.")
         .live(),
+    Key::usually(
+        "index_fill_bytes_per_second",
+        ValueKind::Number,
+        "16777216",
+        "Read rate of index backfills.",
+    )
+    .live(),
     Key::optional(
         "partition_bytes_max",
-        Takes::Number,
+        ValueKind::Number,
         "10737418240",
         "Size at which a partition is split. The default is 10 GiB.",
     )
@@ -175,14 +185,14 @@ const STORAGE: &[Key] = &[
 const ADMISSION: &[Key] = &[
     Key::usually(
         "throttle",
-        Takes::Switch,
+        ValueKind::Switch,
         "true",
         "Throttle requests that exceed the throughput of their table or partition. Usage is metered either way.",
     )
     .live(),
     Key::usually(
         "partition_units",
-        Takes::Number,
+        ValueKind::Number,
         "20000",
         "Throughput limit per partition: this many write units per second, or three times as many read \
          units. A partition that stays near the limit is split if that spreads its load.",
@@ -196,28 +206,28 @@ const ARCHIVE: &[Key] = &[
     STORE_CREDENTIALS,
     Key::usually(
         "when",
-        Takes::Text,
+        ValueKind::Text,
         "\"always\"",
         "When to archive: \"always\", or \"asked\" (directories only) to start when point-in-time recovery \
          or a backup is first requested.",
     ),
     Key::usually(
         "every_seconds",
-        Takes::Number,
+        ValueKind::Number,
         "300",
         "Upload interval. Losing the whole cluster loses this much, plus the upload time, and more after a split or a \
          failure. Each shard, and each partition that is written to, stores one object per interval.",
     ),
     Key::usually(
         "backlog_bytes",
-        Takes::Number,
+        ValueKind::Number,
         "0",
         "WAL bytes per shard to retain while the object store is unavailable. 0 means the maximum, a \
          quarter of `storage.wal_bytes_max`.",
     ),
     Key::usually(
         "reference_bytes_per_second",
-        Takes::Number,
+        ValueKind::Number,
         "4194304",
         "Read rate per shard for verifying replicas against the archive.",
     )

@@ -15,6 +15,7 @@
 
 mod archive;
 pub mod config;
+mod dns;
 mod health;
 mod identity;
 mod keys;
@@ -23,13 +24,12 @@ mod map_metrics;
 mod memory;
 pub mod metadata;
 mod metric_table;
-mod names;
-mod needs;
 mod panics;
 mod peers;
 mod process;
 mod quarantine;
 mod report;
+mod requirements;
 mod shard;
 mod store;
 mod transport;

@@ -1,6 +1,6 @@
 //! Partition map metrics, exported only by cores that keep a map.
 
-use evenkeel_control::metadata::Keeper;
+use evenkeel_control::metadata::MapUpdater;
 use evenkeel_driver::GlommioRuntime;
 use evenkeel_node_service::lookups;
 use evenkeel_process::Metric;
@@ -49,12 +49,12 @@ impl MapReporter {
         }
     }
 
-    /// Publishes the current values. `answers` is whether the core serves look-ups; `keeper` is `None` once it has no
+    /// Publishes the current values. `answers` is whether the core serves look-ups; `map_updater` is `None` once it has no
     /// map.
-    pub fn report(&self, keeper: Option<&Keeper<GlommioRuntime>>, answers: bool, look_ups: u64) {
-        let map = keeper.map(lookups::describe).unwrap_or_default();
-        if let Some(counts) = keeper.map(Keeper::counts) {
-            for (handle, count) in self.counters.iter().zip([look_ups, counts.words, counts.mended]) {
+    pub fn report(&self, map_updater: Option<&MapUpdater<GlommioRuntime>>, answers: bool, look_ups: u64) {
+        let map = map_updater.map(lookups::describe).unwrap_or_default();
+        if let Some(counts) = map_updater.map(MapUpdater::counts) {
+            for (handle, count) in self.counters.iter().zip([look_ups, counts.words, counts.repaired]) {
                 handle.absolute(count);
             }
         }

@@ -16,7 +16,7 @@ use crate::process::{NodeError, await_ready, last_processor, random};
 use crate::shard::ShardError;
 use evenkeel_driver::{CoreConfig, CoreHandle, Placement, raise_limits, run_core};
 use evenkeel_model::ShardId;
-use evenkeel_process::{Changes, ConfigError, Pulse, Remark, Renewal};
+use evenkeel_process::{Changes, ConfigError, Liveness, Renewal, Warning};
 use server::Plan;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, mpsc};
@@ -38,7 +38,7 @@ pub fn check_identity(config: &MetadataConfig) -> Result<(), NodeError> {
 pub struct MetadataHandle {
     config: MetadataConfig,
     map: Arc<MapHealth>,
-    pulse: Arc<Pulse>,
+    pulse: Arc<Liveness>,
     stop: watch::Sender<bool>,
     /// Signalled when the core exits.
     ended: tokio::sync::mpsc::Receiver<()>,
@@ -59,7 +59,7 @@ pub fn start(config: MetadataConfig, given_up: &AtomicBool) -> Result<MetadataHa
     let (stop, stopped) = watch::channel(false);
     let (end, ended) = tokio::sync::mpsc::channel(1);
     let (ready, is_ready) = mpsc::channel();
-    let (map, pulse) = (Arc::<MapHealth>::default(), Arc::new(Pulse::new("thread", 1, Instant::now())));
+    let (map, pulse) = (Arc::<MapHealth>::default(), Arc::new(Liveness::new("thread", 1, Instant::now())));
     let plan = Plan {
         config: config.clone(),
         identity,
@@ -102,7 +102,7 @@ impl MetadataHandle {
     }
 
     /// Its thread's heartbeat.
-    pub fn pulse(&self) -> Arc<Pulse> {
+    pub fn pulse(&self) -> Arc<Liveness> {
         self.pulse.clone()
     }
 
@@ -115,7 +115,7 @@ impl MetadataHandle {
     }
 
     /// The operator warning about the server's certificates.
-    pub fn certificate_remark(&self) -> Remark {
+    pub fn certificate_remark(&self) -> Warning {
         self.renewal.remark()
     }
 

@@ -5,7 +5,7 @@
 use crate::links::Links;
 use crate::map_metrics;
 use crate::shard::CoreShard;
-use evenkeel_admission::Room;
+use evenkeel_admission::Headroom;
 use evenkeel_archive::Archiver;
 use evenkeel_changes::Counts;
 use evenkeel_control::Sample;
@@ -16,7 +16,7 @@ use evenkeel_partition::DiskUse;
 use evenkeel_process::Metric;
 use evenkeel_quic::EndpointStatistics;
 use evenkeel_storage::space::CacheCounts;
-use evenkeel_storage::{EngineStatistics, MergeCounts, ScrubCounts};
+use evenkeel_storage::{EngineStatistics, FlushCounts, ScrubCounts};
 use std::cell::Cell;
 
 /// The sources of a shard's metrics.
@@ -38,7 +38,7 @@ pub struct Sources<'a> {
     /// The engine.
     pub engine: EngineStatistics,
     /// Checkpoints.
-    pub merges: MergeCounts,
+    pub merges: FlushCounts,
     /// The scrub.
     pub scrub: ScrubCounts,
     /// The page cache.
@@ -160,7 +160,7 @@ pub const COUNTERS: &[(Metric, Read)] = &[
     counter(
         "evenkeel_refused_table_full_total",
         "Writes rejected because the memtables were full. Flushes free this memory.",
-        |s| s.engine.refused_table_full,
+        |s| s.engine.refused_memtable_full,
     ),
     counter("evenkeel_refused_log_full_total", "Writes rejected because the WAL was full.", |s| {
         s.engine.refused_log_full
@@ -187,7 +187,7 @@ pub const COUNTERS: &[(Metric, Read)] = &[
         "Consistency points that a replica reached too late for comparison.",
         |s| s.merges.marks_passed,
     ),
-    counter("evenkeel_flips_total", "Checkpoints committed.", |s| s.merges.flips),
+    counter("evenkeel_flips_total", "Checkpoints committed.", |s| s.merges.checkpoints),
     counter(
         "evenkeel_checkpoints_failed_total",
         "Failed memtable flushes and checkpoints. They are retried; if this keeps rising, check the disk.",
@@ -218,7 +218,7 @@ pub const COUNTERS: &[(Metric, Read)] = &[
         s.shard.snapshots_installed()
     }),
     counter("evenkeel_mended_partitions_total", "Corrupt replicas repaired from a healthy replica.", |s| {
-        s.shard.mended_count()
+        s.shard.repaired_count()
     }),
     counter(
         "evenkeel_clock_pauses_total",
@@ -316,7 +316,7 @@ pub const COUNTERS: &[(Metric, Read)] = &[
 
 /// The gauges.
 pub const GAUGES: &[(Metric, Read)] = &[
-    gauge("evenkeel_node_requests_under_way", "Requests in flight.", |s| s.requests.under_way()),
+    gauge("evenkeel_node_requests_under_way", "Requests in flight.", |s| s.requests.in_flight()),
     gauge("evenkeel_node_connections", "Open connections of clients and nodes.", |s| {
         s.requests.connections()
     }),
@@ -325,21 +325,21 @@ pub const GAUGES: &[(Metric, Read)] = &[
     gauge(
         "evenkeel_sick_cores",
         "Other cores that this core sees repeatedly lag or stall. Log replicas substitute for their replicas.",
-        |s| s.shard.sick_count() as u64,
+        |s| s.shard.degraded_count() as u64,
     ),
     gauge(
         "evenkeel_sick",
         "1 if this core repeatedly lags or stalls, and therefore transfers its leaderships, else 0.",
-        |s| u64::from(s.shard.is_sick()),
+        |s| u64::from(s.shard.is_degraded()),
     ),
     gauge(
         "evenkeel_room",
         "CPU headroom of the core: 2 for plenty, 1 for some, 0 for none. At 0 each partition is limited to \
          its allocated capacity.",
         |s| match s.meters.watch.room() {
-            Room::Plenty => 2,
-            Room::Scarce => 1,
-            Room::None => 0,
+            Headroom::Plenty => 2,
+            Headroom::Scarce => 1,
+            Headroom::None => 0,
         },
     ),
     gauge("evenkeel_index_lag_seconds", "Age of the oldest change not yet applied to a global index.", |s| {

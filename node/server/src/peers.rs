@@ -1,11 +1,11 @@
 //! RPCs from this shard to others, over connections that are opened on demand and reopened when lost. A call is one
 //! request and one response frame, matched by request id.
 
-use crate::names::Names;
+use crate::dns::DnsCache;
 use evenkeel_control::{CallError, DropGuard, Nodes};
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
-use evenkeel_model::{ClusterId, NodeId, Place};
+use evenkeel_model::{ClusterId, NodeId, ShardAddr};
 use evenkeel_node_service::limits::PEER_CALL_TIMEOUT;
 use evenkeel_node_service::transport::{Encoder, accept_welcome, encoder, hello};
 use evenkeel_quic::{CloseCode, Connection, ConnectionId, Endpoint, Lane, node_name};
@@ -29,10 +29,10 @@ pub struct Peers {
     own: NodeId,
     incarnation: u64,
     nodes: Rc<Nodes>,
-    names: Arc<Names>,
-    links: RefCell<HashMap<Place, Lane>>,
+    names: Arc<DnsCache>,
+    links: RefCell<HashMap<ShardAddr, Lane>>,
     /// Held by the task that opens a connection; keeps the last failure.
-    gates: RefCell<HashMap<Place, Gate>>,
+    gates: RefCell<HashMap<ShardAddr, Gate>>,
     waiting: RefCell<HashMap<u64, (ConnectionId, oneshot::Sender<Frame>)>>,
     next_request: Cell<u64>,
 }
@@ -46,7 +46,7 @@ impl Peers {
         own: NodeId,
         incarnation: u64,
         nodes: Rc<Nodes>,
-        names: Arc<Names>,
+        names: Arc<DnsCache>,
     ) -> Peers {
         Peers {
             core,
@@ -67,7 +67,7 @@ impl Peers {
     ///
     /// # Errors
     /// [`CallError::Unknown`] and [`CallError::Unreachable`].
-    pub async fn ask(&self, place: Place, request: Encoder<'_>) -> Result<Frame, CallError> {
+    pub async fn ask(&self, place: ShardAddr, request: Encoder<'_>) -> Result<Frame, CallError> {
         let lane = self.lane(place).await?;
         self.exchange(&lane, request).await.map_err(|reason| {
             self.links.borrow_mut().remove(&place);
@@ -93,7 +93,7 @@ impl Peers {
         self.waiting.borrow_mut().retain(|_, (asked, _)| *asked != connection);
     }
 
-    async fn lane(&self, place: Place) -> Result<Lane, CallError> {
+    async fn lane(&self, place: ShardAddr) -> Result<Lane, CallError> {
         if let Some(lane) = self.links.borrow().get(&place) {
             return Ok(lane.clone());
         }
@@ -121,14 +121,14 @@ impl Peers {
     }
 
     /// Why a connection to a shard could not be made, if the last attempt failed.
-    pub fn failure(&self, place: Place) -> Option<String> {
+    pub fn failure(&self, place: ShardAddr) -> Option<String> {
         let gate = self.gates.borrow().get(&place)?.clone();
         let failed = gate.try_lock().ok()?;
         failed.as_ref().map(|(_, error)| error.to_string())
     }
 
     /// Applies a timeout, because the handshake's own is much longer.
-    async fn open_in_time(&self, place: Place) -> Result<Lane, CallError> {
+    async fn open_in_time(&self, place: ShardAddr) -> Result<Lane, CallError> {
         let late = || CallError::Unreachable {
             place,
             reason: format!("no connection within {PEER_CALL_TIMEOUT:?}"),
@@ -140,7 +140,7 @@ impl Peers {
     ///
     /// # Errors
     /// [`CallError::Unknown`] and [`CallError::Unreachable`].
-    pub async fn open(&self, place: Place) -> Result<Lane, CallError> {
+    pub async fn open(&self, place: ShardAddr) -> Result<Lane, CallError> {
         let (host, port) = self.nodes.address(place).ok_or(CallError::Unknown { place })?;
         let unreachable = |reason: String| CallError::Unreachable { place, reason };
         let local = self.endpoint.local_addr().ip();
@@ -163,13 +163,13 @@ impl Peers {
     }
 
     /// Performs the handshake and records the peer's cluster information.
-    async fn greet(&self, lane: &Lane, place: Place) -> Result<(), String> {
+    async fn greet(&self, lane: &Lane, place: ShardAddr) -> Result<(), String> {
         let frame = self.exchange(lane, &encoder(&hello(self.cluster, self.incarnation))).await?;
         accept_welcome(&frame, place, &self.nodes)
     }
 
     /// Requests a node's address from the catalogue's shards, except `own`. Responses are recorded asynchronously.
-    pub fn look_for(self: &Rc<Self>, node: NodeId, own: Place) {
+    pub fn look_for(self: &Rc<Self>, node: NodeId, own: ShardAddr) {
         tracing::debug!(%node, "looking up node address");
         for holder in self.nodes.holders() {
             if holder == own || self.nodes.address(holder).is_none() {
@@ -187,7 +187,7 @@ impl Peers {
     ///
     /// # Errors
     /// [`CallError::Unknown`] and [`CallError::Unreachable`].
-    pub async fn greet_again(&self, place: Place) -> Result<(), CallError> {
+    pub async fn greet_again(&self, place: ShardAddr) -> Result<(), CallError> {
         let lane = self.lane(place).await?;
         self.greet(&lane, place).await.map_err(|reason| {
             self.links.borrow_mut().remove(&place);

@@ -2,16 +2,16 @@
 
 use crate::archive::{ArchiveError, ArchiveThread};
 use crate::config::{ConfigError, NodeConfig};
+use crate::dns::DnsCache;
 use crate::health::Health;
 use crate::identity::{Identity, IdentityError, Owner};
-use crate::names::Names;
-use crate::needs::warn_of_shortage;
+use crate::requirements::warn_of_shortage;
 use crate::shard::{self, ShardError, ShardPlan};
 use crate::store::{Store, StoreError};
 use evenkeel_driver::{CoreConfig, CoreError, CoreHandle, Placement, raise_limits, run_core};
 use evenkeel_model::{NodeId, ShardId};
 use evenkeel_node_service::{LiveSettings, NodeState, Settings};
-use evenkeel_process::{Changes, Pulse, Remark, Renewal};
+use evenkeel_process::{Changes, Liveness, Renewal, Warning};
 use evenkeel_quic::BindError;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -158,7 +158,7 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
     let archive =
         config.archive.as_ref().map(|section| ArchiveThread::start(&config, section)).transpose()?;
     let (node, names) =
-        (NodeState::new(random(), config.own().shards, &settings(&config)), Arc::<Names>::default());
+        (NodeState::new(random(), config.own().shards, &settings(&config)), Arc::<DnsCache>::default());
     let config = Arc::new(config);
     let (stop, stopped) = watch::channel(false);
     let (end, ended) = tokio::sync::mpsc::channel(1);
@@ -272,7 +272,7 @@ impl NodeHandle {
     }
 
     /// The shards' heartbeats.
-    pub fn pulse(&self) -> Arc<Pulse> {
+    pub fn pulse(&self) -> Arc<Liveness> {
         self.health.pulse()
     }
 
@@ -287,7 +287,7 @@ impl NodeHandle {
     }
 
     /// The operator warning about the node's certificates.
-    pub fn certificate_remark(&self) -> Remark {
+    pub fn certificate_remark(&self) -> Warning {
         self.renewal.remark()
     }
 

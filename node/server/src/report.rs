@@ -11,7 +11,7 @@ use crate::metric_table::{
 use crate::shard::{CoreService, CoreShard};
 use evenkeel_control::Overview;
 use evenkeel_host::Runtime;
-use evenkeel_model::{NodeLife, PartitionId, ShardId, TableId};
+use evenkeel_model::{NodeStatus, PartitionId, ShardId, TableId};
 use evenkeel_node_service::meters::{OTHER_TABLES, Throttled};
 use evenkeel_node_service::requests::COUNTED;
 use evenkeel_partition::{Difference, Job};
@@ -45,7 +45,7 @@ struct ClusterGauges {
     partitions: [Gauge; COPIES.len()],
     copies_missing: Gauge,
     out_of_sync: Gauge,
-    nodes: [Gauge; NodeLife::ALL.len()],
+    nodes: [Gauge; NodeStatus::ALL.len()],
 }
 
 fn with(own: &[Label], name: &'static str, value: impl Into<String>) -> Vec<Label> {
@@ -134,10 +134,10 @@ impl Reporter {
             let gauges = self.cluster.get_or_insert_with(|| ClusterGauges::new(&self.own));
             gauges.set(&control.overview().unwrap_or_default());
         }
-        let keeper = service.keeper();
-        if keeper.is_some() || self.map.is_some() {
+        let map_updater = service.map_updater();
+        if map_updater.is_some() || self.map.is_some() {
             let map = self.map.get_or_insert_with(|| MapReporter::new(&self.own));
-            map.report(keeper.as_deref(), service.answers_look_ups(), service.counts.look_ups.get());
+            map.report(map_updater.as_deref(), service.answers_lookups(), service.counts.look_ups.get());
         }
         tell_of_differences(shard);
     }
@@ -164,7 +164,7 @@ impl ClusterGauges {
             partitions: COPIES.map(|copies| CLUSTER_PARTITIONS.moving(with(own, "copies", copies))),
             copies_missing: CLUSTER_COPIES_MISSING.moving(own.to_vec()),
             out_of_sync: CLUSTER_OUT_OF_SYNC.moving(own.to_vec()),
-            nodes: NodeLife::ALL.map(|life| CLUSTER_NODES.moving(with(own, "life", life.name()))),
+            nodes: NodeStatus::ALL.map(|life| CLUSTER_NODES.moving(with(own, "life", life.name()))),
         }
     }
 

@@ -1,21 +1,21 @@
 //! One shard on its core: opens what is on disk, then serves until it is told to stop.
 
 use crate::config::NodeConfig;
+use crate::dns::DnsCache;
 use crate::health::Health;
 use crate::identity::Identity;
 use crate::links::Links;
-use crate::names::Names;
 use crate::peers::Peers;
 use crate::quarantine::Quarantine;
 use crate::report::Reporter;
 use crate::store::Store;
 use crate::transport::{QuicTransport, ShardHandler};
 use evenkeel_control::Nodes;
-use evenkeel_control::joining::Rejected;
-use evenkeel_driver::{Core, DiskConfig, GlommioRuntime, UringDisk, findings, free_bytes, kernel_release};
+use evenkeel_control::registration::RegistrationError;
+use evenkeel_driver::{Core, DiskConfig, GlommioRuntime, UringDisk, diagnostics, free_bytes, kernel_release};
 use evenkeel_host::Runtime;
-use evenkeel_host::together::unless;
-use evenkeel_model::{NodeId, Place, ShardId};
+use evenkeel_host::join::unless;
+use evenkeel_model::{NodeId, ShardAddr, ShardId};
 use evenkeel_node_service::archive::{Archive, ShardArchive};
 use evenkeel_node_service::{Halt, NodeState, bootstrap_catalogue, damage_message};
 use evenkeel_partition::{CoreConfig, CreateError, OUTCOMES_KEPT_NS, Shard, Stopped};
@@ -67,7 +67,7 @@ pub enum ShardError {
     Catalogue(#[from] CreateError),
     /// The cluster rejects the node.
     #[error("the cluster rejected this node: {0}")]
-    Refused(Rejected),
+    Refused(RegistrationError),
     /// The shard has stopped while the node was running.
     #[error(transparent)]
     Stopped(#[from] Stopped),
@@ -85,7 +85,7 @@ pub struct ShardPlan {
     /// The node's current certificates.
     pub identity: watch::Receiver<Identity>,
     /// The host name cache.
-    pub names: Arc<Names>,
+    pub names: Arc<DnsCache>,
     /// Which shard.
     pub shard: ShardId,
     /// The identity of the node's disk.
@@ -111,7 +111,7 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     let (engine, recovery) = open_engine(&core, &plan).await?;
     let quarantine = Quarantine::impose(directory(&plan.config.node.data, plan.shard), &engine, &recovery);
     let runtime = core.runtime();
-    let place = Place { node: NodeId(plan.config.node.id), shard: plan.shard };
+    let place = ShardAddr { node: NodeId(plan.config.node.id), shard: plan.shard };
     let endpoint = bind(&core, &plan)?;
     let founders = plan.config.catalogue();
     let holders = founders.iter().map(|founder| founder.place);
@@ -125,7 +125,7 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     links.write_log_in(engine.log_version());
     let archive =
         ShardArchive::new(plan.archive.clone(), plan.node.settings.clone(), &engine, core.background());
-    let config = CoreConfig { referee: archive.referee(), ..CoreConfig::new(place, links.clone()) };
+    let config = CoreConfig { verifier: archive.verifier(), ..CoreConfig::new(place, links.clone()) };
     let shard = Rc::new(Shard::open(engine.clone(), runtime, config, &recovery)?);
     drop(recovery);
     tell_of_broken(&plan, &shard);
@@ -291,7 +291,7 @@ async fn open_engine(
 /// If requests are slow later, the log shows the reason.
 fn warn_of_slow_wake_ups(node: u32, disk: &UringDisk) {
     let Some(test) = disk.self_test() else { return };
-    let finding = findings::wake_ups(test.wake_up, &kernel_release());
+    let finding = diagnostics::wake_ups(test.wake_up, &kernel_release());
     if finding.fault.is_some() {
         tracing::warn!(node, "{finding}");
     }
@@ -309,12 +309,12 @@ fn tell_of_broken(plan: &ShardPlan, shard: &CoreShard) {
 /// references.
 fn begin_scrub(core: &Core, plan: &ShardPlan, engine: &Engine<UringDisk, GlommioRuntime>) -> Weak<()> {
     let (live, engine) = (plan.node.settings.clone(), engine.clone());
-    let (node, shard, under_way) = (plan.config.node.id, plan.shard.0, Rc::new(()));
-    let ended = Rc::downgrade(&under_way);
+    let (node, shard, in_flight) = (plan.config.node.id, plan.shard.0, Rc::new(()));
+    let ended = Rc::downgrade(&in_flight);
     core.background().spawn(async move {
         let report = |fault: &ScrubFault| tracing::error!(node, shard, "disk corruption: {fault}");
         engine.scrub(|| live.scrub_bytes_per_second(), report).await;
-        drop((engine, under_way));
+        drop((engine, in_flight));
     });
     ended
 }

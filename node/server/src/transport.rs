@@ -7,11 +7,11 @@ use bytes::Bytes;
 use evenkeel_control::Reply;
 use evenkeel_driver::GlommioRuntime;
 use evenkeel_host::Runtime;
-use evenkeel_model::Place;
+use evenkeel_model::ShardAddr;
 use evenkeel_node_service::transport::Encoder;
 use evenkeel_node_service::{MetadataService, Principal, Request, Session, Transport, reply};
 use evenkeel_quic::{Connection, ConnectionId, Handler, Lane, Role};
-use evenkeel_wire::message::LOOK_UPS_UNAWAITED_US;
+use evenkeel_wire::message::LOOKUPS_UNAWAITED_US;
 use evenkeel_wire::{Frame, FrameHeader, Kind};
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -83,7 +83,7 @@ impl QuicTransport {
     /// Sends a response, unless the client is gone. One to look-ups that the client does not wait for leaves with the
     /// next response on its lane, or after a moment, which saves the client wake-ups.
     fn respond(self: Rc<Self>, request: &FrameHeader, lane: Lane, response: Bytes) {
-        if request.kind != Kind::LookUps as u16 || request.timeout_us != LOOK_UPS_UNAWAITED_US {
+        if request.kind != Kind::LookUps as u16 || request.timeout_us != LOOKUPS_UNAWAITED_US {
             let _ = lane.send(response);
             return;
         }
@@ -106,15 +106,15 @@ impl QuicTransport {
 }
 
 impl Transport for QuicTransport {
-    fn request<'a>(&'a self, to: Place, request: Encoder<'a>) -> Reply<'a, Frame> {
+    fn request<'a>(&'a self, to: ShardAddr, request: Encoder<'a>) -> Reply<'a, Frame> {
         Box::pin(self.peers.ask(to, request))
     }
 
-    fn handshake(&self, to: Place) -> Reply<'_, ()> {
+    fn handshake(&self, to: ShardAddr) -> Reply<'_, ()> {
         Box::pin(self.peers.greet_again(to))
     }
 
-    fn failure(&self, to: Place) -> Option<String> {
+    fn failure(&self, to: ShardAddr) -> Option<String> {
         self.peers.failure(to)
     }
 
@@ -122,7 +122,7 @@ impl Transport for QuicTransport {
         self.links.iter().for_each(|links| links.say_no_room());
     }
 
-    fn overloaded_peers(&self) -> Vec<Place> {
+    fn overloaded_peers(&self) -> Vec<ShardAddr> {
         self.links.as_ref().map_or_else(Vec::new, |links| links.busy())
     }
 

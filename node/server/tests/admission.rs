@@ -1,11 +1,11 @@
 //! Admission control of a partition at its throughput limit.
 
-use crate::common::{Asker, Cluster, find, refusal};
+use crate::common::{Cluster, TestClient, find, refusal};
 use evenkeel_model::{AttributeValue, Attributes, encode_item};
 use evenkeel_node::NodeHandle;
 use evenkeel_quic::{Role, SERVER_NAME};
 use evenkeel_wire::RefusalCode;
-use evenkeel_wire::message::{Attempt, Put, Terms, WriteToken};
+use evenkeel_wire::message::{Attempt, Put, WriteOptions, WriteToken};
 use std::sync::atomic::AtomicBool;
 
 const REFUSED: Option<RefusalCode> = Some(RefusalCode::KeyRangeThroughput);
@@ -20,7 +20,7 @@ fn start(cluster: &Cluster) -> NodeHandle {
 }
 
 /// The rejection codes of retried writes, each sent just after a new write was rejected.
-async fn repeat(asker: Asker, port: u16) -> Vec<Option<RefusalCode>> {
+async fn repeat(asker: TestClient, port: u16) -> Vec<Option<RefusalCode>> {
     let (lane, _) = asker.open(port, SERVER_NAME).await;
     asker.make_table(&lane, "ports").await;
     let word = find(&asker, &lane, "ports", true).await.unwrap().word;
@@ -28,7 +28,7 @@ async fn repeat(asker: Asker, port: u16) -> Vec<Option<RefusalCode>> {
     let put = |attempt| Put {
         partition: word.partition,
         generation: word.generation,
-        terms: Terms { attempt, ..Terms::default() },
+        terms: WriteOptions { attempt, ..WriteOptions::default() },
         key: b"Hull",
         item: &item,
     };

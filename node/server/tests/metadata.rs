@@ -1,27 +1,28 @@
 //! Table and partition look-ups over QUIC.
 
-use crate::common::{Asker, Cluster, find, free_port, refusal};
+use crate::common::{Cluster, TestClient, find, free_port, refusal};
 use evenkeel_metadata::{Comparison, Map};
-use evenkeel_model::{NodeId, PartitionId, Place, ShardId, Slot, TableId};
+use evenkeel_model::{NodeId, PartitionId, ShardAddr, ShardId, Slot, TableId};
 use evenkeel_node::NodeError;
 use evenkeel_node::metadata::{self, MetadataConfig};
 use evenkeel_quic::{Lane, Role, SERVER_NAME};
 use evenkeel_wire::message::{
-    AskLed, AskMetadata, Found, Get, LOOK_UPS_UNAWAITED_US, Led, LookUp, LookUps, LookedUp, MapPart,
-    MapsCompared, MetadataServer, MetadataState, Sought, Welcome, Whereabouts,
+    AskLed, AskMetadata, Get, GetResponse, LOOKUPS_UNAWAITED_US, LedResponse, LookUps, Lookup,
+    LookupResponse, LookupTarget, MapPart, MapsCompared, MetadataServer, MetadataState, PartitionLocation,
+    Welcome,
 };
 use evenkeel_wire::{Frame, Refusal, RefusalCode, decode};
 use std::sync::atomic::AtomicBool;
 
 /// The only core of the only node.
-const CORE: Place = Place { node: NodeId(1), shard: ShardId(0) };
+const CORE: ShardAddr = ShardAddr { node: NodeId(1), shard: ShardId(0) };
 
 fn state(answer: &Frame) -> MetadataState {
     decode::<MetadataState>(answer).unwrap().into()
 }
 
 /// Waits until a metadata server knows so many tables.
-async fn knows(asker: &Asker, lane: &Lane, tables: u64) -> MetadataState {
+async fn knows(asker: &TestClient, lane: &Lane, tables: u64) -> MetadataState {
     let known = |answer: &Frame| Some(state(answer)).filter(|state| state.is_whole && state.tables == tables);
     asker.until(lane, &AskMetadata {}, known).await
 }
@@ -34,7 +35,7 @@ fn a_node_tells_which_groups_its_cores_lead() {
         let (lane, _) = asker.open(port, SERVER_NAME).await;
         asker.make_table(&lane, "ports").await;
         let found = |answer: &Frame| {
-            let led = Led::from(decode::<Led>(answer).unwrap());
+            let led = LedResponse::from(decode::<LedResponse>(answer).unwrap());
             led.groups.into_iter().find(|group| group.word.partition != PartitionId::CATALOGUE)
         };
         asker.until(&lane, &AskLed::default(), found).await
@@ -45,7 +46,7 @@ fn a_node_tells_which_groups_its_cores_lead() {
 }
 
 #[test]
-fn whoever_holds_the_catalogue_answers_look_ups_and_counts_them() {
+fn whoever_holds_the_catalogue_answers_lookups_and_counts_them() {
     let cluster = Cluster::new();
     let (node, port) = (cluster.start(""), cluster.port);
     cluster.ask(move |asker| async move {
@@ -57,16 +58,16 @@ fn whoever_holds_the_catalogue_answers_look_ups_and_counts_them() {
         assert_eq!(found.copies, [CORE]);
         assert_eq!(find(&asker, &lane, "berths", true).await, None);
 
-        let Whereabouts { word, .. } = found;
+        let PartitionLocation { word, .. } = found;
         let (partition, generation) = (word.partition, word.generation);
         let get = Get { partition, generation, consistent: true, key: b"Hull" };
-        assert!(decode::<Found>(&asker.ask(&lane, &get).await).is_ok());
+        assert!(decode::<GetResponse>(&asker.ask(&lane, &get).await).is_ok());
         let state = knows(&asker, &lane, 1).await;
         let server = MetadataServer { address: format!("127.0.0.1:{port}"), place: Some(CORE) };
         assert_eq!((state.servers, state.partitions), (vec![server], 1));
         assert_eq!((state.look_ups, state.requests), (2, 1), "what the catalogue is asked does not count");
 
-        let asked = vec![LookUp { table: "ports", sought: Sought::Nothing, key: b"" }; 257];
+        let asked = vec![Lookup { table: "ports", sought: LookupTarget::Nothing, key: b"" }; 257];
         let answer = asker.ask(&lane, &LookUps { is_sure: false, asked }).await;
         assert_eq!(refusal(&answer), Some(RefusalCode::Invalid));
     });
@@ -80,19 +81,19 @@ fn an_answer_that_nobody_waits_for_leaves_with_the_next_one_on_its_lane_or_a_mom
     cluster.ask(move |asker| async move {
         let (lane, _) = asker.open(port, SERVER_NAME).await;
         knows(&asker, &lane, 0).await;
-        let asked = vec![LookUp { table: "ports", sought: Sought::Nothing, key: b"" }];
+        let asked = vec![Lookup { table: "ports", sought: LookupTarget::Nothing, key: b"" }];
         let question = LookUps { is_sure: false, asked };
-        let mut before = asker.begin(&lane, &question, LOOK_UPS_UNAWAITED_US);
+        let mut before = asker.begin(&lane, &question, LOOKUPS_UNAWAITED_US);
         asker.ask(&lane, &question).await;
         assert!(before.try_recv().is_ok(), "it is there as soon as the next one is");
         let (other, _) = asker.open(port, SERVER_NAME).await;
         // Retry: a busy machine may stall for as long as a response is delayed.
         for _ in 0..100 {
-            let mut later = asker.begin(&lane, &question, LOOK_UPS_UNAWAITED_US);
+            let mut later = asker.begin(&lane, &question, LOOKUPS_UNAWAITED_US);
             asker.ask(&other, &question).await;
             if later.try_recv().is_err() {
                 let answer = later.await.expect("it comes soon");
-                assert!(decode::<LookedUp>(&answer).is_ok());
+                assert!(decode::<LookupResponse>(&answer).is_ok());
                 return;
             }
         }
@@ -127,7 +128,7 @@ fn a_map_elsewhere_becomes_that_of_the_catalogue() {
 }
 
 #[test]
-fn a_node_answers_look_ups_if_its_file_says_so_and_not_beside_others() {
+fn a_node_answers_lookups_if_its_file_says_so_and_not_beside_others() {
     let cluster = Cluster::new();
     let (mut node, port) = (cluster.start("metadata = [\"m1:7100\"]"), cluster.port);
     let servers = cluster.ask(move |asker| async move {
@@ -135,7 +136,7 @@ fn a_node_answers_look_ups_if_its_file_says_so_and_not_beside_others() {
         // It keeps a map all the same, for others that want to compare theirs.
         let kept = |answer: &Frame| Some(state(answer)).filter(|state| state.slot > Slot(0));
         let state = asker.until(&lane, &AskMetadata {}, kept).await;
-        let asked = vec![LookUp { table: "ports", sought: Sought::Nothing, key: b"" }];
+        let asked = vec![Lookup { table: "ports", sought: LookupTarget::Nothing, key: b"" }];
         let answer = asker.ask(&lane, &LookUps { is_sure: false, asked }).await;
         let text = decode::<Refusal>(&answer).unwrap().message.to_string();
         assert!(!state.is_whole && text.contains("not a metadata server"), "{text}");
@@ -174,7 +175,7 @@ fn a_metadata_server_of_its_own_learns_everything_from_the_nodes() {
         let (node, _) = asker.open(node_port, SERVER_NAME).await;
         let (server, greeting) = asker.open(port, Role::Metadata.name()).await;
         let greeting = decode::<Welcome>(&greeting).unwrap();
-        assert_eq!(Place::from(&greeting.place), Place::default(), "it is no node");
+        assert_eq!(ShardAddr::from(&greeting.place), ShardAddr::default(), "it is no node");
         assert!(knows(&asker, &server, 0).await.look_ups == 0, "it is ready because it knows everything");
 
         asker.make_table(&node, "ports").await;
@@ -185,10 +186,10 @@ fn a_metadata_server_of_its_own_learns_everything_from_the_nodes() {
         assert_eq!((known.look_ups, known.partitions), (1, 1));
 
         // What only the leader can say comes from the node itself.
-        let asked = vec![LookUp { table: "ports", sought: Sought::Last, key: b"" }];
+        let asked = vec![Lookup { table: "ports", sought: LookupTarget::Last, key: b"" }];
         let led = |answer: &Frame| {
-            let looked_up = decode::<LookedUp>(answer).unwrap();
-            let route = looked_up.answers[0].route.as_ref().map(Whereabouts::from);
+            let looked_up = decode::<LookupResponse>(answer).unwrap();
+            let route = looked_up.answers[0].route.as_ref().map(PartitionLocation::from);
             route.filter(|route| route.word.ballot.round > 0)
         };
         asker.until(&server, &LookUps { is_sure: false, asked }, led).await;

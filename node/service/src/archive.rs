@@ -8,11 +8,11 @@ pub use attachment::{Attachment, uses_store};
 pub(crate) use maintenance::maintain;
 
 use crate::settings::LiveSettings;
-use evenkeel_archive::{ArchiveReferee, Archiver, Courier};
+use evenkeel_archive::{ArchiveVerifier, Archiver, StoreProxy};
 use evenkeel_control::CallError;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{ClusterId, Place};
-use evenkeel_partition::{Referee, Shard};
+use evenkeel_model::{ClusterId, ShardAddr};
+use evenkeel_partition::{Shard, Verifier};
 use evenkeel_storage::Engine;
 use evenkeel_wire::message::ArchiveState;
 use std::cell::RefCell;
@@ -26,7 +26,7 @@ pub struct Archive {
     /// The cluster.
     pub cluster: ClusterId,
     /// The client of the object store.
-    pub courier: Courier,
+    pub store_proxy: StoreProxy,
     /// Interval between uploads.
     pub every: Duration,
     /// Memory per shard for records that await their upload.
@@ -50,11 +50,11 @@ pub enum NoArchive {
 
 impl NoArchive {
     /// The error for an archive command to this core.
-    pub fn at(self, place: Place) -> CallError {
+    pub fn at(self, place: ShardAddr) -> CallError {
         let message = self.to_string();
         match self {
             NoArchive::Never => CallError::Refused { place, message },
-            NoArchive::NotYet => CallError::UnderWay { place, message },
+            NoArchive::NotYet => CallError::InProgress { place, message },
         }
     }
 }
@@ -73,7 +73,7 @@ struct Parts<D: Disk, R: Runtime> {
     live: Arc<LiveSettings>,
     engine: Engine<D, R>,
     background: R,
-    referee: Rc<ArchiveReferee<D, R>>,
+    verifier: Rc<ArchiveVerifier<D, R>>,
 }
 
 impl<D: Disk, R: Runtime> ShardArchive<D, R> {
@@ -89,19 +89,19 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
                 // No archiver will read the WAL.
                 engine.hold_log(engine.next_frame());
             }
-            let referee = ArchiveReferee::new(archive.courier.clone());
-            Parts { archive, live, engine: engine.clone(), background, referee }
+            let verifier = ArchiveVerifier::new(archive.store_proxy.clone());
+            Parts { archive, live, engine: engine.clone(), background, verifier }
         });
         Self { parts, archiver: RefCell::default(), running: Rc::default() }
     }
 
     /// The archive-based tie-breaker for replica comparisons.
-    pub fn referee(&self) -> Option<Rc<dyn Referee>> {
-        self.parts.as_ref().map(|parts| Rc::clone(&parts.referee) as Rc<dyn Referee>)
+    pub fn verifier(&self) -> Option<Rc<dyn Verifier>> {
+        self.parts.as_ref().map(|parts| Rc::clone(&parts.verifier) as Rc<dyn Verifier>)
     }
 
     /// Starts the archiver if archiving is now enabled.
-    pub fn start(&self, shard: &Rc<Shard<D, R>>, place: Place) {
+    pub fn start(&self, shard: &Rc<Shard<D, R>>, place: ShardAddr) {
         let is_on = |parts: &&Parts<D, R>| parts.archive.attachment.is_on();
         let Some(parts) = self.parts.as_ref().filter(is_on) else { return };
         if self.archiver.borrow().is_some() {
@@ -120,10 +120,10 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
             shard,
             engine,
             parts.background.clone(),
-            archive.courier,
+            archive.store_proxy,
             settings,
         );
-        parts.referee.meet(&archiver);
+        parts.verifier.meet(&archiver);
         archiver.start_watermarks(place);
         let (work, running) = (Rc::clone(&archiver), Rc::clone(&self.running));
         parts.background.spawn(async move {
@@ -143,8 +143,12 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
     }
 
     /// The client of the object store, once an archive is kept.
-    pub fn courier(&self) -> Option<Courier> {
-        self.archiver.borrow().as_ref().and(self.parts.as_ref()).map(|parts| parts.archive.courier.clone())
+    pub fn store_proxy(&self) -> Option<StoreProxy> {
+        self.archiver
+            .borrow()
+            .as_ref()
+            .and(self.parts.as_ref())
+            .map(|parts| parts.archive.store_proxy.clone())
     }
 
     /// The archiving state reported to other nodes.

@@ -8,10 +8,10 @@ use crate::rejoin::rejoin;
 use crate::rpc::WorkerClient;
 use crate::service::Service;
 use crate::split_requests::{check_sizes, request_splits};
-use evenkeel_admission::Room;
-use evenkeel_changes::Pace;
-use evenkeel_control::joining::Rejected;
-use evenkeel_control::{see_to_strangers, stand_in_for_failed};
+use evenkeel_admission::Headroom;
+use evenkeel_changes::RateLimits;
+use evenkeel_control::registration::RegistrationError;
+use evenkeel_control::{clean_up_orphans, stand_in_for_failed};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_partition::Stopped;
 use evenkeel_wire::message::Shares;
@@ -37,7 +37,7 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub enum Halt {
     /// The cluster rejects the node.
-    Rejected(Rejected),
+    Rejected(RegistrationError),
     /// The shard has failed.
     Stopped(Stopped),
 }
@@ -52,8 +52,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let mut jobs: Vec<Pin<Box<dyn Future<Output = ()> + '_>>> = vec![
             Box::pin(rejoin(self)),
             Box::pin(report(self, free_bytes, &is_heard)),
-            Box::pin(stand_in_for_failed(&self.succession)),
-            Box::pin(see_to_strangers(&self.succession)),
+            Box::pin(stand_in_for_failed(&self.reconfigurator)),
+            Box::pin(clean_up_orphans(&self.reconfigurator)),
             Box::pin(tick_meters(self)),
             Box::pin(announce_overload(self)),
             Box::pin(publish_leaders(self)),
@@ -93,14 +93,20 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 /// Runs the index, TTL and transaction workers at the configured rates.
 async fn run_workers<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
     let [fill, deletes, delay] = [(); 3].map(|()| Arc::clone(&service.node.settings));
-    let pace = Pace {
+    let pace = RateLimits {
         refill_bytes_per_second: Box::new(move || fill.index_fill_bytes_per_second()),
         expired_per_second: Box::new(move || deletes.ttl_deletes_per_second()),
         expiry_delay: Box::new(move || delay.ttl_delay()),
     };
     let (way, counts) = (Rc::new(WorkerClient(Rc::downgrade(service))), Rc::clone(&service.changes));
-    evenkeel_changes::tend(Rc::clone(&service.shard), way, service.runtime.clone(), Rc::new(pace), counts)
-        .await;
+    evenkeel_changes::run_workers(
+        Rc::clone(&service.shard),
+        way,
+        service.runtime.clone(),
+        Rc::new(pace),
+        counts,
+    )
+    .await;
 }
 
 async fn tick_meters<D: Disk, R: Runtime>(service: &Service<D, R>) {
@@ -113,7 +119,7 @@ async fn tick_meters<D: Disk, R: Runtime>(service: &Service<D, R>) {
 async fn announce_overload<D: Disk, R: Runtime>(service: &Service<D, R>) {
     loop {
         service.runtime.until_round(SAID_EVERY).await;
-        if service.meters.watch.room() == Room::None {
+        if service.meters.watch.room() == Headroom::None {
             service.transport.announce_overload();
         }
     }

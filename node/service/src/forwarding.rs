@@ -3,7 +3,7 @@
 //! Clients address the parent until they refresh their routes. Meanwhile the children serve those requests on every
 //! core that has them.
 
-use crate::mistakes::ABSENT_CHILD_SKIPPED;
+use crate::mutants::ABSENT_CHILD_SKIPPED;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, PartitionId};
 use evenkeel_partition::{Partition, Shard};
@@ -22,19 +22,20 @@ pub fn owners<D: Disk, R: Runtime>(
     if let Some(whole) = shard.serving(id, generation) {
         return Some(vec![whole]);
     }
-    let mut heirs = shard.heirs(id);
-    let is_inside = |heir: &Rc<Partition<D, R>>| {
-        let end = heir.row().upper.as_deref();
-        heir.row().lower.as_slice() <= lower && end.is_none_or(|end| upper.is_some_and(|upper| upper <= end))
+    let mut children = shard.children(id);
+    let is_inside = |child: &Rc<Partition<D, R>>| {
+        let end = child.row().upper.as_deref();
+        child.row().lower.as_slice() <= lower && end.is_none_or(|end| upper.is_some_and(|upper| upper <= end))
     };
-    let touches = |heir: &Rc<Partition<D, R>>| {
-        let end = heir.row().upper.as_deref();
-        end.is_none_or(|end| lower < end) && upper.is_none_or(|upper| heir.row().lower.as_slice() < upper)
+    let touches = |child: &Rc<Partition<D, R>>| {
+        let end = child.row().upper.as_deref();
+        end.is_none_or(|end| lower < end) && upper.is_none_or(|upper| child.row().lower.as_slice() < upper)
     };
     // With only one child here, the other's bounds are unknown.
-    let is_all_here = heirs.len() == 2 || heirs.iter().any(is_inside) || runtime.errs(ABSENT_CHILD_SKIPPED);
-    heirs.retain(touches);
-    (is_all_here && !heirs.is_empty()).then_some(heirs)
+    let is_all_here =
+        children.len() == 2 || children.iter().any(is_inside) || runtime.mutant_enabled(ABSENT_CHILD_SKIPPED);
+    children.retain(touches);
+    (is_all_here && !children.is_empty()).then_some(children)
 }
 
 #[cfg(test)]
@@ -44,7 +45,7 @@ mod tests {
     use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 
     #[test]
-    fn the_halves_answer_for_a_partition_that_was_split() {
+    fn the_children_answer_for_a_partition_that_was_split() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let shard = with_partition(&runtime, &disk);
         let at = |key: u8| shard.owner(WHOLE, GENERATION, &[key]).map(|owner| owner.row().id.0);

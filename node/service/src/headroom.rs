@@ -1,6 +1,6 @@
 //! The CPU headroom that a node's cores report.
 
-use evenkeel_admission::Room;
+use evenkeel_admission::Headroom;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 /// The headroom of each core of a node.
@@ -10,22 +10,22 @@ pub struct NodeHeadroom(Box<[AtomicU8]>);
 impl NodeHeadroom {
     /// All cores start with full headroom.
     pub fn new(cores: u16) -> NodeHeadroom {
-        NodeHeadroom((0..cores).map(|_| AtomicU8::new(Room::Plenty as u8)).collect())
+        NodeHeadroom((0..cores).map(|_| AtomicU8::new(Headroom::Plenty as u8)).collect())
     }
 
     /// Records a core's headroom.
-    pub fn set(&self, core: usize, room: Room) {
+    pub fn set(&self, core: usize, room: Headroom) {
         self.0[core].store(room as u8, Ordering::Relaxed);
     }
 
     /// The node's headroom: the median of its cores. They share CPUs, memory and disks, so one core's overload soon
     /// delays the others.
-    pub fn of_node(&self) -> Room {
-        let at_most = |room: Room| {
+    pub fn of_node(&self) -> Headroom {
+        let at_most = |room: Headroom| {
             let short = self.0.iter().filter(|core| core.load(Ordering::Relaxed) >= room as u8);
             short.count() * 2 >= self.0.len()
         };
-        [Room::None, Room::Scarce].into_iter().find(|room| at_most(*room)).unwrap_or_default()
+        [Headroom::None, Headroom::Scarce].into_iter().find(|room| at_most(*room)).unwrap_or_default()
     }
 }
 
@@ -35,13 +35,13 @@ mod tests {
 
     #[test]
     fn a_node_has_no_more_room_than_half_of_its_cores() {
-        use Room::{Plenty, Scarce};
-        let cases: [(&[Room], Room); 6] = [
+        use Headroom::{Plenty, Scarce};
+        let cases: [(&[Headroom], Headroom); 6] = [
             (&[Scarce], Scarce),
-            (&[Room::None, Plenty], Room::None),
-            (&[Room::None, Plenty, Plenty], Plenty),
-            (&[Room::None, Scarce, Plenty, Plenty], Scarce),
-            (&[Room::None, Scarce, Room::None, Plenty], Room::None),
+            (&[Headroom::None, Plenty], Headroom::None),
+            (&[Headroom::None, Plenty, Plenty], Plenty),
+            (&[Headroom::None, Scarce, Plenty, Plenty], Scarce),
+            (&[Headroom::None, Scarce, Headroom::None, Plenty], Headroom::None),
             (&[Plenty, Plenty, Plenty, Plenty], Plenty),
         ];
         for (cores, expected) in cases {

@@ -2,10 +2,10 @@
 
 use crate::rpc::leader;
 use crate::service::Service;
-use evenkeel_control::reporting::{self, Reporter, Told};
+use evenkeel_control::heartbeat::{self, HeartbeatOutcome, Reporter};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::Place;
-use evenkeel_wire::message::{HealthHeard, HealthReport, Heard, Redirect, ShardReport};
+use evenkeel_model::ShardAddr;
+use evenkeel_wire::message::{HealthReport, HealthReportAck, Redirect, ShardReport, ShardReportAck};
 use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ pub async fn report<D: Disk, R: Runtime>(
     is_heard: &Cell<bool>,
 ) {
     let own = service.identity.place;
-    let ask = |place: Place, report: Rc<ShardReport>| async move {
+    let ask = |place: ShardAddr, report: Rc<ShardReport>| async move {
         let message =
             HealthReport { report: ShardReport::clone(&report), health: service.health().health.clone() };
         let hear = |answer| service.monitor.borrow_mut().hear(answer);
@@ -27,7 +27,7 @@ pub async fn report<D: Disk, R: Runtime>(
                 // That node runs an earlier version.
                 answer = service.transport.ask(place, &*report).await;
             }
-            let Ok(frame) = answer else { return Told::Silent };
+            let Ok(frame) = answer else { return HeartbeatOutcome::Silent };
             if refusal_code(&frame) == Some(RefusalCode::WrongPartition) {
                 // Its handshake returns the catalogue's location, which may be newer now.
                 let _ = service.transport.handshake(place).await;
@@ -37,34 +37,36 @@ pub async fn report<D: Disk, R: Runtime>(
         let control = service.control.borrow().clone();
         match control {
             Some(control) => control.hear_health(&message).await.map(hear).into(),
-            None => Told::Elsewhere(None),
+            None => HeartbeatOutcome::Elsewhere(None),
         }
     };
     let (nodes, reporter) = (&service.identity.nodes, Reporter::new(own, service.node.incarnation));
-    reporting::report(&service.runtime, &service.shard, nodes, reporter, free_bytes, ask, is_heard).await;
+    heartbeat::report(&service.runtime, &service.shard, nodes, reporter, free_bytes, ask, is_heard).await;
 }
 
-fn read(frame: &Frame, hear: impl Fn(HealthHeard) -> Heard) -> Told {
+fn read(frame: &Frame, hear: impl Fn(HealthReportAck) -> ShardReportAck) -> HeartbeatOutcome {
     match Kind::from_number(frame.header.kind) {
-        Some(Kind::HealthHeard) => match decode::<HealthHeard>(frame) {
-            Ok(answer) => Told::Heard(hear(answer.into())),
-            Err(_) => Told::Elsewhere(None),
+        Some(Kind::HealthReportAck) => match decode::<HealthReportAck>(frame) {
+            Ok(answer) => HeartbeatOutcome::Heard(hear(answer.into())),
+            Err(_) => HeartbeatOutcome::Elsewhere(None),
         },
-        Some(Kind::Heard) => match decode::<Heard>(frame) {
-            Ok(heard) => Told::Heard(hear(HealthHeard { heard: heard.into(), is_behind: false })),
-            Err(_) => Told::Elsewhere(None),
+        Some(Kind::ShardReportAck) => match decode::<ShardReportAck>(frame) {
+            Ok(heard) => {
+                HeartbeatOutcome::Heard(hear(HealthReportAck { heard: heard.into(), is_behind: false }))
+            }
+            Err(_) => HeartbeatOutcome::Elsewhere(None),
         },
-        Some(Kind::Redirect) => Told::Elsewhere(decode::<Redirect>(frame).ok().and_then(leader)),
+        Some(Kind::Redirect) => HeartbeatOutcome::Elsewhere(decode::<Redirect>(frame).ok().and_then(leader)),
         Some(Kind::Refusal) => match decode::<Refusal>(frame) {
             Ok(refusal) => match RefusalCode::from_number(refusal.code.into()) {
                 Some(RefusalCode::Forbidden | RefusalCode::NodeRemoved) => {
-                    Told::Refused(refusal.message.as_str().to_owned())
+                    HeartbeatOutcome::Refused(refusal.message.as_str().to_owned())
                 }
-                _ => Told::Elsewhere(None),
+                _ => HeartbeatOutcome::Elsewhere(None),
             },
-            Err(_) => Told::Elsewhere(None),
+            Err(_) => HeartbeatOutcome::Elsewhere(None),
         },
-        _ => Told::Elsewhere(None),
+        _ => HeartbeatOutcome::Elsewhere(None),
     }
 }
 

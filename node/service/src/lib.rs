@@ -16,7 +16,7 @@ pub mod lookups;
 pub mod membership;
 mod metadata;
 pub mod meters;
-pub mod mistakes;
+pub mod mutants;
 mod registration;
 mod rejoin;
 pub mod requests;

@@ -10,19 +10,19 @@ pub const REQUESTS_IN_FLIGHT_MAX: u32 = 4096;
 /// Maximum items per range page.
 pub const PAGE_ITEMS_MAX: usize = 64 * 1024;
 /// Long-poll timeout of a watch request.
-pub const WATCH_PATIENCE_MAX: Duration = Duration::from_secs(30);
+pub const WATCH_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 /// How long a request waits for a partition's group to have a leader; longer than an election takes.
-pub const LEADER_PATIENCE_MAX: Duration = Duration::from_secs(3);
+pub const LEADER_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 /// Timeout of an RPC to another shard.
 pub const PEER_CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a request to create or delete a table waits until that is done.
-pub const TABLE_PATIENCE_MAX: Duration = Duration::from_secs(3);
+pub const TABLE_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 /// Maximum look-ups per message.
-pub const LOOK_UPS_MAX: usize = 256;
+pub const LOOKUPS_MAX: usize = 256;
 /// How long a consistent look-up waits for the map to catch up. The client then tries another server.
-pub const SURE_PATIENCE_MAX: Duration = Duration::from_secs(2);
+pub const SURE_TIMEOUT_MAX: Duration = Duration::from_secs(2);
 /// How long a stopping shard waits for others to take over its leaderships.
-pub const HAND_OVER_PATIENCE: Duration = Duration::from_secs(1);
+pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum size of a page from one partition.
 const PAGE_OF_ONE_BYTES_MAX: usize =

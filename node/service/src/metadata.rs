@@ -7,10 +7,10 @@ use crate::service::DRAIN_TIMEOUT;
 use crate::session::{Request, Session, run_inline};
 use crate::transport::Transport;
 use bytes::Bytes;
-use evenkeel_control::metadata::Keeper;
+use evenkeel_control::metadata::MapUpdater;
 use evenkeel_control::{DropGuard, Nodes};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{ClusterId, Place, ShardId};
+use evenkeel_model::{ClusterId, ShardAddr, ShardId};
 use evenkeel_wire::message::{AskMetadata, MetadataServer, MetadataState, NodeAddress, Welcome};
 use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode, decode};
 use std::cell::{Cell, RefCell};
@@ -27,7 +27,7 @@ const DRAIN_POLL: Duration = Duration::from_millis(10);
 /// Answers look-ups from a partition map that it learns from the nodes.
 pub struct MetadataService<R: Runtime> {
     /// Maintains the map.
-    pub keeper: Keeper<R>,
+    pub map_updater: MapUpdater<R>,
     /// Look-ups answered.
     pub look_ups: Cell<u64>,
     runtime: R,
@@ -51,10 +51,10 @@ impl<R: Runtime> MetadataService<R> {
         runtime: R,
     ) -> Rc<Self> {
         let sources = Rc::new(MapClient::<D, R>::new(transport.clone(), nodes.clone(), None));
-        let keeper = Keeper::new(runtime.clone(), sources, nodes.clone());
+        let map_updater = MapUpdater::new(runtime.clone(), sources, nodes.clone());
         let (look_ups, servers, tasks) = (Cell::new(0), RefCell::default(), Cell::new(1));
         let service = Rc::new(Self {
-            keeper,
+            map_updater,
             look_ups,
             runtime,
             cluster,
@@ -66,7 +66,7 @@ impl<R: Runtime> MetadataService<R> {
         });
         let own = Rc::clone(&service);
         service.runtime.spawn(async move {
-            own.keeper.run::<D>(|| None).await;
+            own.map_updater.run::<D>(|| None).await;
             own.tasks.set(own.tasks.get() - 1);
         });
         service
@@ -94,7 +94,7 @@ impl<R: Runtime> MetadataService<R> {
 
     /// Stops updating the map, and waits for requests in flight.
     pub async fn drain(&self) {
-        self.keeper.close();
+        self.map_updater.close();
         let idle = async {
             while self.tasks.get() > 0 {
                 self.runtime.sleep(DRAIN_POLL).await;
@@ -105,7 +105,7 @@ impl<R: Runtime> MetadataService<R> {
 
     /// Describes what the server is waiting for.
     pub fn awaited(&self) -> String {
-        let first = |node: &NodeAddress| Place { node: node.id, shard: ShardId(0) };
+        let first = |node: &NodeAddress| ShardAddr { node: node.id, shard: ShardId(0) };
         let nodes = self.nodes.all();
         match nodes.iter().find_map(|node| self.transport.failure(first(node))) {
             Some(reason) => reason,
@@ -121,14 +121,14 @@ impl<R: Runtime> MetadataService<R> {
             let nodes = self.nodes.all();
             let node = &nodes[turn % nodes.len()];
             turn += 1;
-            let servers = self.ask_node(Place { node: node.id, shard: ShardId(0) }).await;
+            let servers = self.ask_node(ShardAddr { node: node.id, shard: ShardId(0) }).await;
             servers.into_iter().for_each(|servers| drop(self.servers.replace(servers)));
             let is_told = !self.servers.borrow().is_empty();
             self.runtime.sleep(if is_told { ASKED_EVERY } else { ASKED_SOON }).await;
         }
     }
 
-    async fn ask_node(&self, place: Place) -> Option<Vec<MetadataServer>> {
+    async fn ask_node(&self, place: ShardAddr) -> Option<Vec<MetadataServer>> {
         self.transport.handshake(place).await.ok()?;
         let answer = self.transport.call(place, &AskMetadata {}, Kind::MetadataState).await.ok()?;
         Some(MetadataState::from(decode::<MetadataState>(&answer).ok()?).servers)
@@ -141,12 +141,14 @@ impl<R: Runtime> MetadataService<R> {
             Some(Kind::Hello) => {
                 Ok(reply(&frame.header, &self.welcome(session.negotiate(self.cluster, frame)?)))
             }
-            Some(Kind::LookUps) => lookups::look_up(&self.runtime, &self.keeper, frame, &self.look_ups).await,
-            Some(Kind::CompareMaps) => lookups::compare(&self.keeper, frame).await,
+            Some(Kind::LookUps) => {
+                lookups::look_up(&self.runtime, &self.map_updater, frame, &self.look_ups).await
+            }
+            Some(Kind::CompareMaps) => lookups::compare(&self.map_updater, frame).await,
             Some(Kind::AskMetadata) => {
                 decode::<AskMetadata>(frame).map_err(malformed)?;
                 let (servers, look_ups) = (self.servers.borrow().clone(), self.look_ups.get());
-                let state = MetadataState { servers, look_ups, ..lookups::describe(&self.keeper) };
+                let state = MetadataState { servers, look_ups, ..lookups::describe(&self.map_updater) };
                 Ok(reply(&frame.header, &state))
             }
             _ => {
@@ -160,7 +162,7 @@ impl<R: Runtime> MetadataService<R> {
         Welcome {
             cluster: self.cluster,
             version,
-            place: Place::default(),
+            place: ShardAddr::default(),
             incarnation: self.incarnation,
             nodes: self.nodes.all(),
             catalogue: self.nodes.holders(),

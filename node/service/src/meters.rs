@@ -12,11 +12,11 @@ pub use table_quotas::{OTHER_TABLES, Share};
 
 use crate::headroom::NodeHeadroom;
 use crate::settings::LiveSettings;
-use evenkeel_admission::{Room, Verdict, Way};
+use evenkeel_admission::{AccessKind, Headroom, Verdict};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{PartitionId, Place, Units};
+use evenkeel_model::{PartitionId, ShardAddr, Units};
 use evenkeel_partition::{Partition, Shard};
-use evenkeel_wire::message::{Heat, SplitReason, SplitWish};
+use evenkeel_wire::message::{Heat, SplitReason, SplitRequest};
 use load_monitor::LoadMonitor;
 use meter::Meter;
 use std::cell::{Cell, RefCell};
@@ -29,7 +29,7 @@ use std::time::Duration;
 use table_quotas::TableQuotas;
 
 /// Maximum split requests at a time.
-const WISHES_MAX: usize = 16;
+const SPLIT_REQUESTS_MAX: usize = 16;
 /// Maximum partitions with hot key tracking.
 const NOTED_PARTITIONS_MAX: usize = 32;
 /// Meters processed before yielding the core.
@@ -87,19 +87,19 @@ pub struct Meters<R> {
     /// The partitions with hot key tracking.
     noted: RefCell<Vec<Metered>>,
     /// The other cores without headroom.
-    busy: RefCell<Vec<Place>>,
+    busy: RefCell<Vec<ShardAddr>>,
     /// The per-partition limit, in units per second.
     cap: Cell<Units>,
     throttles: Cell<bool>,
     refused: [Cell<u64>; Throttled::ALL.len()],
     /// Partitions that have become too large, and where they should be split.
-    pub large: RefCell<Vec<SplitWish>>,
+    pub large: RefCell<Vec<SplitRequest>>,
 }
 
 /// Capacity reserved for a request. Refunded if the request does not run and is never settled.
 pub struct Charge {
     meter: Rc<Meter>,
-    way: Way,
+    way: AccessKind,
     taken: Units,
 }
 
@@ -151,14 +151,14 @@ impl<R: Runtime> Meters<R> {
     pub fn begin<D: Disk>(
         &self,
         partition: &Partition<D, R>,
-        way: Way,
+        way: AccessKind,
         units: Units,
     ) -> Result<Charge, Throttled> {
         let (meter, now_us) = self.woken(partition);
         let own = self.watch.room();
         let room = self.throttles.get().then_some(match way {
-            Way::Read => own,
-            Way::Write => own.max(meter.others.get()),
+            AccessKind::Read => own,
+            AccessKind::Write => own.max(meter.others.get()),
         });
         let refusal = match meter.take(way, units, room, now_us) {
             Verdict::Go => return Ok(Charge { meter, way, taken: units }),
@@ -172,8 +172,8 @@ impl<R: Runtime> Meters<R> {
     /// Charges a write to this key that cannot be throttled.
     pub fn note_write<D: Disk>(&self, partition: &Partition<D, R>, key: &[u8], units: Units) {
         let (meter, now_us) = self.woken(partition);
-        meter.take(Way::Write, Units::ZERO, None, now_us);
-        meter.pay(Way::Write, Units::ZERO, units, key);
+        meter.take(AccessKind::Write, Units::ZERO, None, now_us);
+        meter.pay(AccessKind::Write, Units::ZERO, units, key);
     }
 
     /// Wakes a partition's meter and returns it with the current time.
@@ -193,7 +193,7 @@ impl<R: Runtime> Meters<R> {
     pub fn take_share<D: Disk>(
         &self,
         partition: &Partition<D, R>,
-        way: Way,
+        way: AccessKind,
         units: Units,
     ) -> Result<Share<'_>, Throttled> {
         let table = partition.row().table;
@@ -216,7 +216,7 @@ impl<R: Runtime> Meters<R> {
     }
 
     /// Runs once per second. `busy` lists the other cores without headroom.
-    pub async fn tick<D: Disk>(&self, shard: &Shard<D, R>, busy: Vec<Place>) {
+    pub async fn tick<D: Disk>(&self, shard: &Shard<D, R>, busy: Vec<ShardAddr>) {
         self.busy.replace(busy);
         self.cap.set(Units::whole(self.live.partition_units().into()));
         self.throttles.set(self.live.throttles());
@@ -252,7 +252,7 @@ impl<R: Runtime> Meters<R> {
         } else {
             self.awake.borrow_mut().push(id);
         }
-        let weight = partition.reign().and_then(|_| meter.weight())?;
+        let weight = partition.term().and_then(|_| meter.weight())?;
         Some((weight, (id, meter)))
     }
 
@@ -266,11 +266,11 @@ impl<R: Runtime> Meters<R> {
     }
 
     /// The headroom of the cores with a partition's other members.
-    fn room_of_others<D: Disk>(&self, partition: &Partition<D, R>) -> Room {
+    fn room_of_others<D: Disk>(&self, partition: &Partition<D, R>) -> Headroom {
         let busy = self.busy.borrow();
-        let is_busy = |member: &Place| busy.contains(member);
+        let is_busy = |member: &ShardAddr| busy.contains(member);
         let is_any_busy = !busy.is_empty() && partition.redirect().members.places.iter().any(is_busy);
-        if is_any_busy { Room::None } else { Room::Plenty }
+        if is_any_busy { Headroom::None } else { Headroom::Plenty }
     }
 
     /// Checks whether a few of the idle partitions still exist.
@@ -291,23 +291,23 @@ impl<R: Runtime> Meters<R> {
 
     /// Drops a removed partition's meter. After a split, the children inherit its load history.
     fn forget<D: Disk>(&self, shard: &Shard<D, R>, id: PartitionId, now_us: u64) {
-        shard.heirs(id).iter().for_each(|heir| drop(self.meter(heir, now_us)));
+        shard.children(id).iter().for_each(|child| drop(self.meter(child, now_us)));
         self.partitions.borrow_mut().remove(&id);
         self.asleep.borrow_mut().remove(&id);
     }
 
     /// The split requests, most urgent first.
-    pub fn wishes(&self) -> Vec<SplitWish> {
+    pub fn wishes(&self) -> Vec<SplitRequest> {
         let noted = self.noted.borrow();
         let hot = noted.iter().filter_map(|(partition, meter)| {
             let (load, key) = meter.boundary()?;
             let (partition, generation, reason) = (*partition, meter.generation, SplitReason::Traffic);
-            Some((load, SplitWish { partition, generation, key, reason }))
+            Some((load, SplitRequest { partition, generation, key, reason }))
         });
-        let mut hot: Vec<(Units, SplitWish)> = hot.collect();
+        let mut hot: Vec<(Units, SplitRequest)> = hot.collect();
         hot.sort_by_key(|(load, _)| Reverse(*load));
         let large = self.large.borrow();
-        hot.into_iter().map(|(_, wish)| wish).chain(large.iter().cloned()).take(WISHES_MAX).collect()
+        hot.into_iter().map(|(_, wish)| wish).chain(large.iter().cloned()).take(SPLIT_REQUESTS_MAX).collect()
     }
 
     /// A partition's load, and how it is being handled.
@@ -367,7 +367,7 @@ mod tests {
         let partitions = shard.partitions();
         let partition = partitions.iter().find(|partition| partition.row().id == id).unwrap();
         for count in 0..1000 {
-            match meters.begin(partition, Way::Write, UNIT) {
+            match meters.begin(partition, AccessKind::Write, UNIT) {
                 Ok(charge) => charge.pay(b"key", UNIT),
                 Err(refusal) => return (count, Some(refusal)),
             }
@@ -396,33 +396,33 @@ mod tests {
         let shard = with_partition(&runtime, &disk);
         let (meters, whole) = (meters(&runtime, true), shard.serving(WHOLE, GENERATION).unwrap());
         for _ in 0..10 {
-            drop(meters.begin(&whole, Way::Write, Units::whole(60)).unwrap());
+            drop(meters.begin(&whole, AccessKind::Write, Units::whole(60)).unwrap());
         }
-        meters.begin(&whole, Way::Write, UNIT).unwrap().pay(b"key", Units::whole(40));
+        meters.begin(&whole, AccessKind::Write, UNIT).unwrap().pay(b"key", Units::whole(40));
         assert_eq!(flood(&meters, &shard, WHOLE).0, 60);
     }
 
     #[test]
-    fn a_split_is_wished_for_where_it_halves_the_load() {
+    fn a_split_is_wished_for_where_it_bisects_the_load() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let shard = with_partition(&runtime, &disk);
         let (meters, whole) = (meters(&runtime, true), shard.serving(WHOLE, GENERATION).unwrap());
-        let large = SplitWish {
+        let large = SplitRequest {
             partition: PartitionId(70),
             generation: GENERATION,
             key: vec![1],
             reason: SplitReason::Size,
         };
-        meters.large.replace(vec![large.clone(); WISHES_MAX]);
+        meters.large.replace(vec![large.clone(); SPLIT_REQUESTS_MAX]);
         for _ in 0..30 {
             for write in 0..90 {
-                meters.begin(&whole, Way::Write, UNIT).unwrap().pay(&[10 + write % 10], UNIT);
+                meters.begin(&whole, AccessKind::Write, UNIT).unwrap().pay(&[10 + write % 10], UNIT);
             }
             runtime.pass(&disk, Duration::from_secs(1));
             runtime.block_on(&disk, meters.tick(&shard, Vec::new()));
         }
         let wishes = meters.wishes();
-        assert_eq!((wishes.len(), &wishes[1]), (WISHES_MAX, &large));
+        assert_eq!((wishes.len(), &wishes[1]), (SPLIT_REQUESTS_MAX, &large));
         assert_eq!((wishes[0].partition, wishes[0].reason), (WHOLE, SplitReason::Traffic));
         assert!((13..=17).contains(&wishes[0].key[0]), "{wishes:?}");
         let heat = meters.heat(&whole);
@@ -439,13 +439,13 @@ mod tests {
             ((0..count).map(metered).collect(), Vec::new());
         let mut noted = |second: u64, load: &dyn Fn(u64) -> u64| -> Vec<u64> {
             for (id, meter) in &meters {
-                meter.pay(Way::Write, Units::ZERO, Units::whole(load(id.0)), b"key");
+                meter.pay(AccessKind::Write, Units::ZERO, Units::whole(load(id.0)), b"key");
                 meter.tick(&PartitionSettings::default(), UNIT, second * 5_000_000);
             }
             let led = meters.iter().filter_map(|one| Some((one.1.weight()?, one.clone()))).collect();
             look_at_keys(&mut kept, led, UNIT, second * 5_000_000);
             // Only tracked partitions record this key.
-            meters.iter().for_each(|(_, meter)| meter.pay(Way::Write, Units::ZERO, UNIT, b"key"));
+            meters.iter().for_each(|(_, meter)| meter.pay(AccessKind::Write, Units::ZERO, UNIT, b"key"));
             let is_noted = |(_, meter): &&Metered| !meter.heat().keys.is_empty();
             meters.iter().filter(is_noted).map(|(id, _)| id.0).collect()
         };
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn halves_go_on_from_the_peak_of_the_whole() {
+    fn children_go_on_from_the_peak_of_the_whole() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let shard = with_partition(&runtime, &disk);
         let meters = meters(&runtime, true);

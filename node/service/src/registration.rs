@@ -6,9 +6,9 @@
 use crate::rpc::leader;
 use crate::service::Service;
 use crate::transport::host_port;
-use evenkeel_control::joining::{self, Registration, Rejected};
+use evenkeel_control::registration::{self, Registration, RegistrationError};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{Place, ShardId};
+use evenkeel_model::{ShardAddr, ShardId};
 use evenkeel_wire::message::{Redirect, RegisterNode};
 use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode, encode, frame};
 
@@ -16,7 +16,7 @@ use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode, encode, frame};
 ///
 /// # Errors
 /// If the cluster refuses the node.
-pub async fn register<D: Disk, R: Runtime>(service: &Service<D, R>) -> Result<(), Rejected> {
+pub async fn register<D: Disk, R: Runtime>(service: &Service<D, R>) -> Result<(), RegistrationError> {
     if service.identity.place.shard != ShardId(0) {
         return Ok(());
     }
@@ -27,21 +27,21 @@ pub async fn register<D: Disk, R: Runtime>(service: &Service<D, R>) -> Result<()
         replaces: service.identity.replaces,
     };
     let (own, message) = (service.identity.place, &message);
-    let ask = |place: Place| async move {
+    let ask = |place: ShardAddr| async move {
         match place == own {
             true => register_here(service, message).await,
             false => service.transport.ask(place, message).await.map_or(Registration::Silent, read),
         }
     };
-    let waits = |silent: &[Place]| {
+    let waits = |silent: &[ShardAddr]| {
         tracing::warn!("node {} is waiting for the cluster: {}", own.node, awaited(service, silent));
     };
-    joining::register(&service.runtime, own, || service.catalogue(), ask, waits).await
+    registration::register(&service.runtime, own, || service.catalogue(), ask, waits).await
 }
 
 /// Describes what the node is waiting for.
-fn awaited<D: Disk, R: Runtime>(service: &Service<D, R>, silent: &[Place]) -> String {
-    let name = |place: &Place| match service.identity.nodes.address(*place) {
+fn awaited<D: Disk, R: Runtime>(service: &Service<D, R>, silent: &[ShardAddr]) -> String {
+    let name = |place: &ShardAddr| match service.identity.nodes.address(*place) {
         Some((host, port)) => format!("node {} ({})", place.node, host_port(&host, port)),
         None => format!("node {}", place.node),
     };
@@ -87,9 +87,11 @@ fn read(frame: Frame) -> Registration {
 /// Classifies a rejection: only some are permanent.
 fn refused(code: u16, reason: String) -> Registration {
     match RefusalCode::from_number(code) {
-        Some(RefusalCode::NodeRemoved) => Registration::Refused(Rejected { reason, is_removed: true }),
+        Some(RefusalCode::NodeRemoved) => {
+            Registration::Refused(RegistrationError { reason, is_removed: true })
+        }
         Some(RefusalCode::Forbidden | RefusalCode::Invalid) => {
-            Registration::Refused(Rejected { reason, is_removed: false })
+            Registration::Refused(RegistrationError { reason, is_removed: false })
         }
         _ => Registration::Elsewhere(None),
     }

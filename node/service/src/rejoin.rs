@@ -1,7 +1,7 @@
 //! Requests replacement of the replicas that a shard's corrupt WAL may have lost.
 
 use crate::service::Service;
-use evenkeel_control::joining::replace_lost;
+use evenkeel_control::registration::replace_lost;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_wire::Kind;
 use evenkeel_wire::message::Rejoin;

@@ -82,7 +82,7 @@ pub struct RequestCounts {
     seen: [Cell<u64>; COUNTED.len()],
     refused: [Cell<u64>; COUNTED.len()],
     unknown: Cell<u64>,
-    under_way: Cell<u64>,
+    in_flight: Cell<u64>,
     connections: Cell<u64>,
     items: Cell<u64>,
     /// Look-ups served.
@@ -95,7 +95,7 @@ impl Default for RequestCounts {
             seen: std::array::from_fn(|_| Cell::default()),
             refused: std::array::from_fn(|_| Cell::default()),
             unknown: Cell::default(),
-            under_way: Cell::default(),
+            in_flight: Cell::default(),
             connections: Cell::default(),
             items: Cell::default(),
             look_ups: Cell::default(),
@@ -117,7 +117,7 @@ impl RequestCounts {
     /// A request begins.
     #[inline]
     pub fn begin(&self, kind: Option<Kind>) {
-        add(&self.under_way);
+        add(&self.in_flight);
         match kind.and_then(index) {
             Some(index) => add(&self.seen[index]),
             None => add(&self.unknown),
@@ -127,7 +127,7 @@ impl RequestCounts {
     /// A request ends.
     #[inline]
     pub fn end(&self) {
-        self.under_way.set(self.under_way.get() - 1);
+        self.in_flight.set(self.in_flight.get() - 1);
     }
 
     /// A request was refused.
@@ -174,8 +174,8 @@ impl RequestCounts {
     }
 
     /// Requests in flight.
-    pub fn under_way(&self) -> u64 {
-        self.under_way.get()
+    pub fn in_flight(&self) -> u64 {
+        self.in_flight.get()
     }
 
     /// Connections open now.

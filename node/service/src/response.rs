@@ -4,10 +4,10 @@ use crate::membership::encode_members;
 use bytes::Bytes;
 use evenkeel_control::ControlError;
 use evenkeel_expression::ProgramError;
-use evenkeel_model::item::{Wanted, outline};
-use evenkeel_partition::{CreateError, Outcome, ReadError, RecoverError, Terms, WriteError};
-use evenkeel_storage::{PartitionError, Refused, Shared};
-use evenkeel_wire::message::{ConditionFailed, LookedUp, Redirect, Written};
+use evenkeel_model::item::{ReturnContent, outline};
+use evenkeel_partition::{CreateError, Outcome, ReadError, RecoverError, WriteError, WriteOptions};
+use evenkeel_storage::{PartitionError, Refused, SharedResource};
+use evenkeel_wire::message::{ConditionFailed, LookupResponse, Redirect, Written};
 use evenkeel_wire::{DecodeError, FrameHeader, Message, Refusal, RefusalCode, encode};
 
 /// Why a request was not executed.
@@ -17,7 +17,7 @@ pub enum Rejection {
     /// A redirect to another member.
     Elsewhere(Box<evenkeel_partition::Redirect>),
     /// A redirect with the full route, for clients that support it.
-    Owner(Box<LookedUp<'static>>),
+    Owner(Box<LookupResponse<'static>>),
 }
 
 impl From<Refusal> for Rejection {
@@ -62,15 +62,20 @@ pub fn redirect_of(redirect: &evenkeel_partition::Redirect) -> Redirect {
 
 /// Encodes a write's response. With `tells_sizes`, known sizes replace images that were not requested. A missing item
 /// has size 0.
-pub fn write_reply(header: &FrameHeader, outcome: &Outcome, terms: &Terms<'_>, tells_sizes: bool) -> Bytes {
+pub fn write_reply(
+    header: &FrameHeader,
+    outcome: &Outcome,
+    terms: &WriteOptions<'_>,
+    tells_sizes: bool,
+) -> Bytes {
     let size = |is_asked_for: bool, bytes: Option<u64>| {
         let bytes = bytes.filter(|_| tells_sizes && !is_asked_for)?;
         Some(outline(u32::try_from(bytes).unwrap_or(u32::MAX)))
     };
     match outcome {
         Outcome::Written(done) => {
-            let old = size(terms.return_old != Wanted::Nothing, done.sizes.old);
-            let new = size(terms.return_new != Wanted::Nothing, done.sizes.new);
+            let old = size(terms.return_old != ReturnContent::Nothing, done.sizes.old);
+            let new = size(terms.return_new != ReturnContent::Nothing, done.sizes.new);
             let written = Written {
                 slot: done.slot,
                 old: done.old.as_deref().or(old.as_ref().map(|size| &size[..])),
@@ -107,8 +112,10 @@ fn refusal_of(refused: &Refused) -> Refusal {
 
 fn refused_code(refused: &Refused) -> RefusalCode {
     match refused {
-        Refused::TableFull { .. } | Refused::AboveShare { of: Shared::Tables, .. } => RefusalCode::TableFull,
-        Refused::LogFull { .. } | Refused::DiskFull | Refused::AboveShare { of: Shared::Log, .. } => {
+        Refused::MemtableFull { .. } | Refused::AboveShare { of: SharedResource::Memtables, .. } => {
+            RefusalCode::TableFull
+        }
+        Refused::LogFull { .. } | Refused::DiskFull | Refused::AboveShare { of: SharedResource::Log, .. } => {
             RefusalCode::LogFull
         }
         Refused::Busy => RefusalCode::Overloaded,
@@ -199,7 +206,7 @@ impl From<ControlError> for Rejection {
             ControlError::Invalid(_) => RefusalCode::Invalid,
             ControlError::Exists(_) => RefusalCode::TableExists,
             ControlError::NotFound(_) => RefusalCode::TableNotFound,
-            ControlError::InUse { .. } | ControlError::IndexUnderWay(_) => RefusalCode::TableInUse,
+            ControlError::InUse { .. } | ControlError::IndexInProgress(_) => RefusalCode::TableInUse,
             ControlError::Protected(_) => RefusalCode::Protected,
             ControlError::UserExists(_) => RefusalCode::UserExists,
             ControlError::UserNotFound(_) => RefusalCode::UserNotFound,
@@ -211,7 +218,7 @@ impl From<ControlError> for Rejection {
             ControlError::Read(error) => return error.clone().into(),
             ControlError::Malformed { .. } => RefusalCode::Failed,
             ControlError::Unsupported(_) => RefusalCode::Unsupported,
-            ControlError::UnderWay(_) => RefusalCode::Overloaded,
+            ControlError::InProgress(_) => RefusalCode::Overloaded,
         };
         Rejection::new(code, error.to_string())
     }
@@ -230,7 +237,7 @@ mod tests {
         FrameHeader { kind: 0, request_id: 5, timeout_us: 0, body_bytes: 0, checksum: 0 };
 
     /// The old and new item sizes in a response. Full items in this test have one byte.
-    fn told(outcome: &Outcome, terms: &Terms<'_>, tells_sizes: bool) -> [Option<u64>; 2] {
+    fn told(outcome: &Outcome, terms: &WriteOptions<'_>, tells_sizes: bool) -> [Option<u64>; 2] {
         let frame = frame::open(write_reply(&HEADER, outcome, terms, tells_sizes)).unwrap();
         match decode::<Written>(&frame) {
             Ok(written) => {
@@ -251,16 +258,16 @@ mod tests {
                 evenkeel_partition::Written { slot: Slot(3), old: old.map(Rc::from), new: None, sizes };
             Outcome::Written(done)
         };
-        let plain = Terms::default();
+        let plain = WriteOptions::default();
         assert_eq!(told(&written(None), &plain, true), [Some(0), Some(700)]);
         assert_eq!(told(&written(None), &plain, false), [None, None], "it would take them for items");
-        let asks = Terms { return_old: Wanted::Item, ..Terms::default() };
+        let asks = WriteOptions { return_old: ReturnContent::Item, ..WriteOptions::default() };
         assert_eq!(told(&written(Some(b"x")), &asks, true), [Some(1), Some(700)]);
         assert_eq!(told(&written(None), &asks, true), [None, Some(700)], "there was none");
 
         let failed = Outcome::ConditionFailed { old: None, sizes: Sizes { old: Some(9), new: None } };
         assert_eq!(told(&failed, &plain, true), [Some(9), None]);
-        let asks = Terms { return_old_on_failure: true, ..Terms::default() };
+        let asks = WriteOptions { return_old_on_failure: true, ..WriteOptions::default() };
         assert_eq!(told(&failed, &asks, true), [None, None]);
     }
 }

@@ -11,7 +11,7 @@ pub use workers::WorkerClient;
 use crate::service::Service;
 use crate::session::{Principal, Session};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::Place;
+use evenkeel_model::ShardAddr;
 use evenkeel_wire::message::{ArchivedRedirect, Redirect};
 use evenkeel_wire::{Frame, Kind, Message, decode, encode, frame};
 use std::collections::VecDeque;
@@ -19,7 +19,7 @@ use std::rc::Rc;
 
 impl<D: Disk, R: Runtime> Service<D, R> {
     /// Sends a request to a shard and returns its response, if any.
-    pub async fn ask_shard<M: Message>(self: &Rc<Self>, place: Place, message: &M) -> Option<Frame> {
+    pub async fn ask_shard<M: Message>(self: &Rc<Self>, place: ShardAddr, message: &M) -> Option<Frame> {
         let own = self.identity.place;
         if place != own {
             return self.transport.ask(place, message).await.ok();
@@ -35,13 +35,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     /// leader.
     pub async fn ask_leader<M: Message>(
         self: &Rc<Self>,
-        known: &mut Option<Place>,
+        known: &mut Option<ShardAddr>,
         message: &M,
         wanted: Kind,
     ) -> Option<Frame> {
-        let places: Vec<Place> = known.take().into_iter().chain(self.catalogue()).collect();
-        let ask = |place: Place| async move {
-            let answer = self.ask_shard(place, message).await.ok_or(None::<Place>)?;
+        let places: Vec<ShardAddr> = known.take().into_iter().chain(self.catalogue()).collect();
+        let ask = |place: ShardAddr| async move {
+            let answer = self.ask_shard(place, message).await.ok_or(None::<ShardAddr>)?;
             match Kind::from_number(answer.header.kind) {
                 Some(kind) if kind == wanted => Ok(answer),
                 Some(Kind::Redirect) => Err(decode::<Redirect>(&answer).ok().and_then(leader)),
@@ -55,18 +55,19 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 }
 
 /// The shard of the leader that a redirect names.
-pub fn leader(redirect: &ArchivedRedirect) -> Option<Place> {
+pub fn leader(redirect: &ArchivedRedirect) -> Option<ShardAddr> {
     let leader = redirect.leader.as_ref().map(|&leader| u32::from(leader))?;
-    let seat = redirect.members.seats.iter().find(|seat| u32::from(seat.member.0) == leader)?;
-    Some((&seat.place).into())
+    let descriptor =
+        redirect.members.descriptors.iter().find(|descriptor| u32::from(descriptor.member.0) == leader)?;
+    Some((&descriptor.place).into())
 }
 
 /// Tries shards in turn and returns the first that succeeds, with its response. A leader hint in an error is tried
 /// next.
-pub async fn ask_in_turn<T, Asking: Future<Output = Result<T, Option<Place>>>>(
-    places: impl IntoIterator<Item = Place>,
-    ask: impl Fn(Place) -> Asking,
-) -> Option<(Place, T)> {
+pub async fn ask_in_turn<T, Asking: Future<Output = Result<T, Option<ShardAddr>>>>(
+    places: impl IntoIterator<Item = ShardAddr>,
+    ask: impl Fn(ShardAddr) -> Asking,
+) -> Option<(ShardAddr, T)> {
     let (mut next, mut asked) = (VecDeque::from_iter(places), Vec::new());
     while let Some(place) = next.pop_front() {
         if asked.contains(&place) {
@@ -90,9 +91,9 @@ mod tests {
 
     #[test]
     fn whoever_is_said_to_lead_is_asked_next_and_nobody_twice() {
-        let place = |node| Place { node: NodeId(node), shard: ShardId(0) };
+        let place = |node| ShardAddr { node: NodeId(node), shard: ShardId(0) };
         let (runtime, asked) = (TestRuntime::new(1), RefCell::new(Vec::new()));
-        let ask = |at: Place| {
+        let ask = |at: ShardAddr| {
             asked.borrow_mut().push(at.node.0);
             let answer = match at.node.0 {
                 2 => Err(Some(place(7))),

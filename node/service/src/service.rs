@@ -2,20 +2,20 @@
 
 use crate::archive::ShardArchive;
 use crate::headroom::NodeHeadroom;
-use crate::limits::HAND_OVER_PATIENCE;
+use crate::limits::HAND_OVER_TIMEOUT;
 use crate::meters::Meters;
 use crate::requests::RequestCounts;
 use crate::rpc::MemberClient;
 use crate::settings::{LiveSettings, Settings};
 use crate::traces::Traces;
 use crate::transport::Transport;
-use evenkeel_admission::Treasury;
+use evenkeel_admission::GlobalAdmission;
 use evenkeel_changes::Counts;
-use evenkeel_control::metadata::{Keeper, LedGroups};
-use evenkeel_control::{Control, ControlParts, Members, Monitor, Nodes, Sample, Succession};
+use evenkeel_control::metadata::{LedGroups, MapUpdater};
+use evenkeel_control::{Control, ControlParts, Members, Monitor, Nodes, Reconfigurator, Sample};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{ClusterId, Generation, NodeId, PartitionId, Place, Seat, encode_item};
+use evenkeel_model::{ClusterId, Generation, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, encode_item};
 use evenkeel_partition::{CoreMessage, CreateError, Shard};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -34,7 +34,7 @@ pub struct Identity {
     /// The cluster.
     pub cluster: ClusterId,
     /// This shard.
-    pub place: Place,
+    pub place: ShardAddr,
     /// The id of the node's data directory.
     pub store: u128,
     /// The node that this one replaces.
@@ -42,7 +42,7 @@ pub struct Identity {
     /// All known nodes.
     pub nodes: Rc<Nodes>,
     /// The initial members of partition 0.
-    pub founders: Vec<Seat>,
+    pub founders: Vec<ReplicaDescriptor>,
 }
 
 /// What all shards of a node share. A clone refers to the same state.
@@ -94,15 +94,15 @@ pub struct Service<D: Disk, R: Runtime> {
     pub runtime: R,
     pub(crate) transport: Rc<dyn Transport>,
     /// Changes the members of the groups that are led here.
-    pub(crate) succession: Rc<Succession<D, R>>,
+    pub(crate) reconfigurator: Rc<Reconfigurator<D, R>>,
     /// Maintains the partition map, on shards that serve it.
-    pub(crate) keeper: RefCell<Option<Rc<Keeper<R>>>>,
+    pub(crate) map_updater: RefCell<Option<Rc<MapUpdater<R>>>>,
     /// Whether clients may look up here.
-    pub(crate) answers_look_ups: Cell<bool>,
+    pub(crate) answers_lookups: Cell<bool>,
     /// Each task that maintains a partition map holds a clone.
     pub(crate) keeping: Rc<()>,
     /// Global admission control, and the catalogue leader's term that it belongs to.
-    pub(crate) treasury: RefCell<(Option<u64>, Treasury)>,
+    pub(crate) global_admission: RefCell<(Option<u64>, GlobalAdmission)>,
     /// Samples the health of replicas and background jobs.
     pub(crate) monitor: RefCell<Monitor>,
 }
@@ -146,7 +146,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             archive: archive.clone(),
         });
         let service = Rc::new(Service {
-            succession: Rc::new(Succession::new(runtime.clone(), shard.clone(), members.clone(), nodes, own)),
+            reconfigurator: Rc::new(Reconfigurator::new(
+                runtime.clone(),
+                shard.clone(),
+                members.clone(),
+                nodes,
+                own,
+            )),
             meters: Meters::new(
                 runtime.clone(),
                 node.settings.clone(),
@@ -155,10 +161,10 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             ),
             monitor: RefCell::new(Monitor::new(own, &shard, runtime.now_ns())),
             control: RefCell::default(),
-            keeper: RefCell::default(),
-            answers_look_ups: Cell::new(false),
+            map_updater: RefCell::default(),
+            answers_lookups: Cell::new(false),
             keeping: Rc::default(),
-            treasury: RefCell::new((None, Treasury::new(0))),
+            global_admission: RefCell::new((None, GlobalAdmission::new(0))),
             counts: RequestCounts::default(),
             changes: Rc::default(),
             identity,
@@ -175,7 +181,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     /// Handles a replication message from another shard.
     #[inline]
-    pub fn receive(&self, from: Place, message: CoreMessage) {
+    pub fn receive(&self, from: ShardAddr, message: CoreMessage) {
         if matches!(message, CoreMessage::Group(_)) {
             // Replicating the writes of other leaders loads this core too.
             self.meters.watch.wake();
@@ -188,7 +194,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         if self.shard.failure().is_some() {
             return;
         }
-        self.poll_until(HAND_OVER_PATIENCE, || self.shard.hand_over() == 0).await;
+        self.poll_until(HAND_OVER_TIMEOUT, || self.shard.hand_over() == 0).await;
         // Lets the requests that this shard accepted as leader respond or redirect.
         self.runtime.sleep(DRAIN_POLL).await;
     }
@@ -198,14 +204,14 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         self.shard.close();
         let control = self.control.borrow().clone();
         control.iter().for_each(|control| control.close());
-        self.succession.close();
+        self.reconfigurator.close();
         self.close_keeper();
         self.archive.close();
         let is_idle = || {
-            self.counts.under_way() == 0
+            self.counts.in_flight() == 0
                 && Rc::strong_count(&self.keeping) == 1
                 && self.archive.is_over()
-                && self.succession.is_idle()
+                && self.reconfigurator.is_idle()
                 && control.as_ref().is_none_or(|control| control.is_idle())
         };
         self.poll_until(DRAIN_TIMEOUT, is_idle).await;
@@ -239,7 +245,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             runtime: self.runtime.clone(),
             shard: self.shard.clone(),
             members: self.members.clone(),
-            succession: self.succession.clone(),
+            reconfigurator: self.reconfigurator.clone(),
             nodes: self.identity.nodes.clone(),
             own: self.identity.place,
             cluster: self.identity.cluster,
@@ -251,7 +257,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 
     /// The shards that hold partition 0, as far as this one knows.
-    pub fn catalogue(&self) -> Vec<Place> {
+    pub fn catalogue(&self) -> Vec<ShardAddr> {
         let here = self.shard.serving(PartitionId::CATALOGUE, CATALOGUE_GENERATION);
         // A replaced member's view is older than the node map.
         let members = here.map(|here| (here.member(), here.redirect().members));

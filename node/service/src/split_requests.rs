@@ -6,7 +6,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 use evenkeel_partition::Partition;
 use evenkeel_wire::Kind;
-use evenkeel_wire::message::{ShardWishes, SplitReason, SplitWish};
+use evenkeel_wire::message::{ShardWishes, SplitReason, SplitRequest};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -29,15 +29,15 @@ const SELDOM_TURNS: u32 = 10;
 
 /// The last set of split requests.
 #[derive(Default)]
-struct Said {
+struct LastRequest {
     partitions: BTreeSet<PartitionId>,
     /// Rounds for which it has not changed.
     turns: u32,
 }
 
-impl Said {
+impl LastRequest {
     /// Whether to send these requests in this round.
-    fn is_due(&mut self, wishes: &[SplitWish]) -> bool {
+    fn is_due(&mut self, wishes: &[SplitRequest]) -> bool {
         let partitions: BTreeSet<PartitionId> = wishes.iter().map(|wish| wish.partition).collect();
         self.turns = if partitions == self.partitions { self.turns.saturating_add(1) } else { 0 };
         self.partitions = partitions;
@@ -47,7 +47,7 @@ impl Said {
 
 /// Sends split requests to the catalogue's leader until dropped.
 pub async fn request_splits<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
-    let (mut leader, mut said) = (None, Said::default());
+    let (mut leader, mut said) = (None, LastRequest::default());
     loop {
         service.runtime.until_round(SAID_EVERY).await;
         let wishes = service.meters.wishes();
@@ -70,7 +70,7 @@ pub async fn check_sizes<D: Disk, R: Runtime>(service: &Service<D, R>) {
             let next = service.shard.led_in_turn(turn, SIZES_AT_ONCE);
             turn = next.last().filter(|_| next.len() == SIZES_AT_ONCE).map(|last| last.row().id);
             for partition in next {
-                large.extend(wish_of(&partition, bytes_max).await);
+                large.extend(split_request_of(&partition, bytes_max).await);
             }
             if turn.is_none() {
                 break;
@@ -82,7 +82,10 @@ pub async fn check_sizes<D: Disk, R: Runtime>(service: &Service<D, R>) {
 }
 
 /// The split that a partition needs because of its size, if it does.
-async fn wish_of<D: Disk, R: Runtime>(partition: &Partition<D, R>, bytes_max: u64) -> Option<SplitWish> {
+async fn split_request_of<D: Disk, R: Runtime>(
+    partition: &Partition<D, R>,
+    bytes_max: u64,
+) -> Option<SplitRequest> {
     let (id, generation) = (partition.row().id, partition.row().generation);
     if id == PartitionId::CATALOGUE || partition.counts().bytes < bytes_max {
         return None;
@@ -92,7 +95,7 @@ async fn wish_of<D: Disk, R: Runtime>(partition: &Partition<D, R>, bytes_max: u6
         tracing::debug!(partition = %id, %error, "cannot find a split key");
     });
     let key = middle.ok().flatten()?;
-    Some(SplitWish { partition: id, generation, key, reason: SplitReason::Size })
+    Some(SplitRequest { partition: id, generation, key, reason: SplitReason::Size })
 }
 
 #[cfg(test)]
@@ -102,14 +105,15 @@ mod tests {
 
     #[test]
     fn wishes_that_do_not_come_true_are_said_less_often() {
-        let wish = |partition| SplitWish {
+        let wish = |partition| SplitRequest {
             partition: PartitionId(partition),
             generation: Generation(1),
             key: Vec::new(),
             reason: SplitReason::Traffic,
         };
-        let mut said = Said::default();
-        let mut times = |turns: u32, wishes: &[SplitWish]| (0..turns).filter(|_| said.is_due(wishes)).count();
+        let mut said = LastRequest::default();
+        let mut times =
+            |turns: u32, wishes: &[SplitRequest]| (0..turns).filter(|_| said.is_due(wishes)).count();
         assert_eq!((times(60, &[wish(1)]), times(100, &[wish(1)])), (60, 10));
         assert_eq!(times(5, &[wish(2), wish(1)]), 5, "there is another one");
         assert_eq!(times(100, &[wish(1), wish(2)]), 60, "they are the same in any order");

@@ -3,7 +3,7 @@
 use crate::settings::{LiveSettings, Settings};
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
-use evenkeel_model::{Generation, NodeId, PartitionId, Place, ShardId, TableId, encode_item};
+use evenkeel_model::{Generation, NodeId, PartitionId, ShardAddr, ShardId, TableId, encode_item};
 use evenkeel_partition::{CoreConfig, OUTCOMES_KEPT_NS, Shard};
 use evenkeel_storage::{Engine, EngineConfig};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub fn live(throttle: bool, partition_units: u32) -> Arc<LiveSettings> {
 
 /// A shard with one partition, which owns the keys from 10 to 20.
 pub fn with_partition(runtime: &TestRuntime, disk: &MemoryDisk) -> TestShard {
-    let place = Place { node: NodeId(1), shard: ShardId(0) };
+    let place = ShardAddr { node: NodeId(1), shard: ShardId(0) };
     let config = EngineConfig::small(place, OUTCOMES_KEPT_NS);
     let opened = runtime.block_on(disk, Engine::open(disk.clone(), runtime.clone(), config));
     let (engine, recovery) = opened.unwrap();

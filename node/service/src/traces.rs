@@ -17,10 +17,10 @@ const OVERHEAD_BYTES: usize = 64;
 
 /// The parts, oldest first.
 #[derive(Debug, Default)]
-pub struct Traces(Mutex<Kept>);
+pub struct Traces(Mutex<TraceBuffer>);
 
 #[derive(Debug, Default)]
-struct Kept {
+struct TraceBuffer {
     parts: VecDeque<(String, TracePart)>,
     bytes: usize,
 }
@@ -76,7 +76,7 @@ impl Traces {
         slowest.into_iter().map(named).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+    fn lock(&self) -> MutexGuard<'_, TraceBuffer> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -6,7 +6,7 @@
 use crate::limits::PEER_CALL_TIMEOUT;
 use bytes::Bytes;
 use evenkeel_control::{CallError, Nodes, Reply};
-use evenkeel_model::{ClusterId, Place};
+use evenkeel_model::{ClusterId, ShardAddr};
 use evenkeel_wire::message::{ArchivedWelcome, Hello, Welcome};
 use evenkeel_wire::{
     Frame, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, decode, encode, frame,
@@ -19,19 +19,19 @@ pub type Encoder<'a> = &'a dyn Fn(u64) -> Bytes;
 pub trait Transport {
     /// Sends a request at most once, and waits up to [`PEER_CALL_TIMEOUT`] for the response. A new connection begins
     /// with [`hello`] and [`accept_welcome`].
-    fn request<'a>(&'a self, to: Place, request: Encoder<'a>) -> Reply<'a, Frame>;
+    fn request<'a>(&'a self, to: ShardAddr, request: Encoder<'a>) -> Reply<'a, Frame>;
 
     /// Repeats the handshake, to learn the nodes and catalogue members that the peer knows now.
-    fn handshake(&self, to: Place) -> Reply<'_, ()>;
+    fn handshake(&self, to: ShardAddr) -> Reply<'_, ()>;
 
     /// Why the last attempt to connect to a shard failed, if it did.
-    fn failure(&self, to: Place) -> Option<String>;
+    fn failure(&self, to: ShardAddr) -> Option<String>;
 
     /// Notifies the shards that share groups with this one that it is overloaded.
     fn announce_overload(&self);
 
     /// The shards that have recently announced overload, in any order.
-    fn overloaded_peers(&self) -> Vec<Place>;
+    fn overloaded_peers(&self) -> Vec<ShardAddr>;
 
     /// Notifies peers that this shard now writes its WAL in this version.
     fn announce_log_version(&self, version: u16);
@@ -39,14 +39,14 @@ pub trait Transport {
 
 impl dyn Transport {
     /// Sends a request and returns the response, of any kind.
-    pub(crate) async fn ask<M: Message>(&self, place: Place, message: &M) -> Result<Frame, CallError> {
+    pub(crate) async fn ask<M: Message>(&self, place: ShardAddr, message: &M) -> Result<Frame, CallError> {
         self.request(place, &encoder(message)).await
     }
 
     /// Sends a request; a response of another kind than `wanted` is an error.
     pub(crate) async fn call<M: Message>(
         &self,
-        place: Place,
+        place: ShardAddr,
         message: &M,
         wanted: Kind,
     ) -> Result<Frame, CallError> {
@@ -77,12 +77,12 @@ pub fn hello(cluster: ClusterId, incarnation: u64) -> Hello {
 ///
 /// # Errors
 /// Why the connection cannot be used.
-pub fn accept_welcome(frame: &Frame, place: Place, nodes: &Nodes) -> Result<(), String> {
+pub fn accept_welcome(frame: &Frame, place: ShardAddr, nodes: &Nodes) -> Result<(), String> {
     if frame.header.kind == Kind::Refusal as u16 {
         return Err(refusal_text(frame));
     }
     let welcome: &ArchivedWelcome = decode::<Welcome>(frame).map_err(|error| error.to_string())?;
-    let found = Place::from(&welcome.place);
+    let found = ShardAddr::from(&welcome.place);
     let version = u16::from(welcome.version);
     if !frame::versions().contains(&version) {
         return Err(format!("the peer chose protocol version {version}, which was not offered"));

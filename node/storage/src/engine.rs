@@ -6,53 +6,53 @@
 //!
 //! The engine neither interprets images nor decides when a slot may be applied.
 
+mod append;
 mod checkpoint;
-mod cut;
+mod consistency_trees;
 mod damage;
-mod follow;
 mod frames;
 mod freeze;
-mod held;
 pub mod inspect;
 mod install;
 mod load;
-mod logging;
 mod loss;
-mod marked;
 mod memo;
-mod middle;
 pub mod offline;
 mod open;
 mod quarantine;
+mod read;
 mod read_back;
-mod reading;
+mod retention;
 mod scans;
 mod scrub;
 mod spill;
 mod split;
+mod split_key;
 mod take_over;
+mod tree_split;
 mod types;
 mod versions;
+mod wal_tail;
 
-pub use checkpoint::{CheckpointError, MergeCounts};
-pub use cut::Uncut;
+pub use checkpoint::{CheckpointError, FlushCounts};
+pub use consistency_trees::ConsistencyTree;
 pub use damage::Damage;
-pub use follow::LogRead;
+pub use freeze::ConsistencyPoint;
 pub(crate) use freeze::Frozen;
-pub use freeze::Mark;
-pub use install::{Installed, Prepared};
+pub use install::{InstalledSnapshot, PreparedSnapshot};
 pub use load::{Content, LoadError, NewPartition};
-pub use marked::MarkedTree;
 pub(crate) use quarantine::{Isolation, Quarantine};
+pub use read::Pinned;
 pub use read_back::ReadBack;
-pub use reading::Pinned;
 pub use scrub::{ScrubCounts, ScrubFault};
 pub use spill::Spilled;
 pub use split::Child;
+pub use tree_split::PendingTreeSplit;
 pub use types::{
-    Counts, Cut, EngineConfig, EngineStatistics, Entry, KeyAndImage, Newest, NoteBytes, Operation,
-    Operations, Page, PageSettings, Position, RangeQuery, RecoveredPartition, Recovery,
+    Counts, EngineConfig, EngineStatistics, Entry, KeyAndImage, LatestImage, MetadataBytes, Operation,
+    Operations, Page, PageSettings, Position, RangeQuery, RecoveredPartition, Recovery, TornTail,
 };
+pub use wal_tail::LogRead;
 
 use crate::{
     error::{PartitionError, Refused, WalFailed},
@@ -65,16 +65,16 @@ use crate::{
         Durable,
         log::{Class, Log},
         record::{RecordHeader, RecordKind, record_bytes},
-        recovery::RecordPlace,
+        recovery::RecordLocation,
     },
 };
-use checkpoint::Upkeep;
-use damage::Found;
+use checkpoint::CheckpointState;
+use consistency_trees::ConsistencyTrees;
+use damage::UnreportedDamage;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, Slot, Timestamp};
-use marked::KeptMarks;
 use scans::Scans;
-use scrub::Scrubbed;
+use scrub::ScrubState;
 use std::{
     cell::RefCell,
     future::{Future, poll_fn},
@@ -93,17 +93,17 @@ struct Inner<D: Disk, R: Runtime> {
     partitions: RefCell<Partitions>,
     pages: Pages<D, R>,
     limits: Limits,
-    upkeep: Upkeep<D, R>,
+    upkeep: CheckpointState<D, R>,
     refusals: RefCell<Refusals>,
-    scrubbed: RefCell<Scrubbed>,
-    found: RefCell<Found>,
-    marked: RefCell<KeptMarks<D, R>>,
+    scrubbed: RefCell<ScrubState>,
+    found: RefCell<UnreportedDamage>,
+    marked: RefCell<ConsistencyTrees<D, R>>,
     scans: RefCell<Scans>,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Refusals {
-    table_full: u64,
+    memtable_full: u64,
     log_full: u64,
     disk_full: u64,
     busy: u64,
@@ -171,7 +171,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             .append(Class::Control, &header, 0, meta.len(), |payload| payload.copy_from_slice(meta))
             .map_err(|refused| self.refuse(refused))?;
         log.ring.pin(segment);
-        let at = RecordPlace { segment, frame };
+        let at = RecordLocation { segment, frame };
         partitions.insert(id, Partition::new(generation, kind, meta.to_vec(), Some(at)));
         Ok(log.commits.wait(frame))
     }
@@ -214,7 +214,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             .append(Class::Control, &header, partition.tail.end().checksum, 0, |_| ())
             .map_err(|refused| self.refuse(refused))?;
         log.ring.pin(segment);
-        let released = partitions.remove(id, RecordPlace { segment, frame });
+        let released = partitions.remove(id, RecordLocation { segment, frame });
         released.into_iter().for_each(|segment| log.unpin_when_durable(frame, segment));
         let durable = log.commits.wait(frame);
         drop((log, partitions));
@@ -225,7 +225,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     fn refuse(&self, refused: Refused) -> Refused {
         let mut refusals = self.inner.refusals.borrow_mut();
         match refused {
-            Refused::TableFull { .. } => refusals.table_full += 1,
+            Refused::MemtableFull { .. } => refusals.memtable_full += 1,
             Refused::LogFull { .. } => refusals.log_full += 1,
             Refused::DiskFull => refusals.disk_full += 1,
             Refused::Busy => refusals.busy += 1,
@@ -272,7 +272,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             recent_bytes: partitions.recent_bytes(),
             remembered_bytes: partitions.remembered_bytes(),
             partitions: partitions.len() as u64,
-            refused_table_full: refusals.table_full,
+            refused_memtable_full: refusals.memtable_full,
             refused_log_full: refusals.log_full,
             refused_disk_full: refusals.disk_full,
             refused_busy: refusals.busy,

@@ -13,7 +13,7 @@ use std::{fmt, time::Duration};
 pub enum Refused {
     /// The memtable budget is exhausted; deletes are still admitted.
     #[error("the memtables are full: {used} of {max} bytes are in use")]
-    TableFull {
+    MemtableFull {
         /// Bytes in use once everything appended is applied.
         used: u64,
         /// The budget.
@@ -23,7 +23,7 @@ pub enum Refused {
     #[error("the {of} are nearly full, and this partition uses {used} bytes, more than its share of {share}")]
     AboveShare {
         /// What is nearly full.
-        of: Shared,
+        of: SharedResource,
         /// Bytes of it that the partition uses.
         used: u64,
         /// The share reserved for each partition.
@@ -59,18 +59,18 @@ pub enum Refused {
 
 /// A resource shared by a shard's partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shared {
+pub enum SharedResource {
     /// Memtable memory.
-    Tables,
+    Memtables,
     /// WAL space.
     Log,
 }
 
-impl fmt::Display for Shared {
+impl fmt::Display for SharedResource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Shared::Tables => "memtables",
-            Shared::Log => "WAL segments",
+            SharedResource::Memtables => "memtables",
+            SharedResource::Log => "WAL segments",
         })
     }
 }
@@ -82,7 +82,7 @@ impl Refused {
             // Time for a few frames to be written.
             Refused::Busy => Some(Duration::from_millis(5)),
             // Time for a flush to progress and free some memory.
-            Refused::AboveShare { .. } | Refused::TableFull { .. } => Some(Duration::from_millis(20)),
+            Refused::AboveShare { .. } | Refused::MemtableFull { .. } => Some(Duration::from_millis(20)),
             // Time for a flush and a checkpoint commit.
             Refused::LogFull { .. } => Some(Duration::from_millis(250)),
             // Time for disk space to be freed.

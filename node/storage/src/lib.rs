@@ -9,18 +9,18 @@
 //! The crate is unaware of replication, user tables, sockets and the kernel.
 
 mod attribution;
-mod clip;
 pub mod engine;
 pub mod error;
-mod heads;
 mod history;
+mod key_bounds;
+mod key_prefixes;
 pub mod limits;
-pub mod mistakes;
+mod memtable;
+pub mod mutants;
 mod pace;
 mod partition;
 mod partitions;
 pub mod space;
-mod table;
 pub mod tree;
 pub mod wal;
 
@@ -28,19 +28,20 @@ use evenkeel_record::bytes;
 
 pub use attribution::{Attribution, attributed};
 pub use engine::{
-    CheckpointError, Child, Counts, Cut, Damage, Engine, EngineConfig, EngineStatistics, Entry, Installed,
-    KeyAndImage, LoadError, LogRead, Mark, MarkedTree, MergeCounts, NewPartition, Newest, NoteBytes,
-    Operation, Operations, Page, PageSettings, Pinned, Position, Prepared, RangeQuery, ReadBack,
-    RecoveredPartition, Recovery, ScrubCounts, ScrubFault, Spilled, Uncut,
+    CheckpointError, Child, ConsistencyPoint, ConsistencyTree, Counts, Damage, Engine, EngineConfig,
+    EngineStatistics, Entry, FlushCounts, InstalledSnapshot, KeyAndImage, LatestImage, LoadError, LogRead,
+    MetadataBytes, NewPartition, Operation, Operations, Page, PageSettings, PendingTreeSplit, Pinned,
+    Position, PreparedSnapshot, RangeQuery, ReadBack, RecoveredPartition, Recovery, ScrubCounts, ScrubFault,
+    Spilled, TornTail,
 };
 pub use error::{
-    AdoptError, OpenError, PartitionError, ReadError, Refused, Shared, TooManyFrozen, WalFailed,
+    AdoptError, OpenError, PartitionError, ReadError, Refused, SharedResource, TooManyFrozen, WalFailed,
 };
-pub use evenkeel_record::{PayloadView, note};
+pub use evenkeel_record::{PayloadView, entry_metadata};
 pub use history::LogEnd;
 pub use partition::Missing;
 pub use tree::{Limits, TreeError, item_hash};
 pub use wal::frame::{
-    DUTIES_FROM, FRAME_VERSION as LOG_VERSION, FRAME_VERSION_MIN as LOG_VERSION_MIN, SPLITS_FROM,
+    FEATURES_FROM, FRAME_VERSION as LOG_VERSION, FRAME_VERSION_MIN as LOG_VERSION_MIN, SPLITS_FROM,
 };
 pub use wal::{Durable, Gap, WalConfig, refuse_later, split::read_split};

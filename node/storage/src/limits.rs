@@ -40,7 +40,7 @@ pub const HELD_PART: u64 = 4;
 /// Maximum frozen generations per memtable awaiting a flush.
 pub const FROZEN_GENERATIONS_MAX: usize = 4;
 /// Memtable overhead per item: a slot in a two-thirds-full B-tree node, plus a share of the inner nodes.
-pub const TABLE_ITEM_OVERHEAD_BYTES: u64 = 76;
+pub const MEMTABLE_ITEM_OVERHEAD_BYTES: u64 = 76;
 /// Overhead per key or image: two reference counts.
 pub const SHARED_OVERHEAD_BYTES: usize = 16;
 /// Overhead per cached applied entry, excluding keys, images and metadata.
@@ -56,7 +56,7 @@ pub const PAGE_MEMORY_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Maximum length of a new page file: a shard without trees needs no more.
 pub const FIRST_PAGE_FILE_BYTES: u64 = 512 * 1024;
 /// Maximum blocks per manifest piece.
-pub const INVENTORY_PIECE_BLOCKS_MAX: u32 = 256;
+pub const MANIFEST_PIECE_BLOCKS_MAX: u32 = 256;
 /// 1/N of both the memtable and WAL budgets is reserved for partitions within their share.
 pub const KEPT_PART: u64 = 8;
 /// Backoff before flushing a partition again after an unreadable page.

@@ -16,7 +16,7 @@ const PAUSE_NS_MIN: u64 = 20_000;
 const HOPS: usize = 3;
 
 /// The pacer of one background job.
-pub(crate) struct Pace<D, R> {
+pub(crate) struct Pacer<D, R> {
     disk: D,
     runtime: R,
     since_ns: Cell<u64>,
@@ -42,15 +42,15 @@ pub(crate) fn pressure(used: u64, budget: u64) -> f64 {
 /// Current urgency of background work, from 0 (none) to 1 (full speed).
 pub(crate) type Pressure = Rc<dyn Fn() -> f64>;
 
-impl<D: Disk, R: Runtime> Pace<D, R> {
+impl<D: Disk, R: Runtime> Pacer<D, R> {
     /// Starts pacing a job.
     pub(crate) fn new(disk: D, runtime: R, pressure: Pressure) -> Self {
         let since_ns = Cell::new(runtime.now_ns());
-        Pace { disk, runtime, since_ns, pressure }
+        Pacer { disk, runtime, since_ns, pressure }
     }
 
     /// Yields or pauses if the slice is used up. Call it often: no other task runs between calls.
-    pub(crate) async fn breathe(&self) {
+    pub(crate) async fn yield_if_due(&self) {
         self.disk.pass_on();
         let worked_ns = self.runtime.now_ns().saturating_sub(self.since_ns.get());
         if worked_ns >= SLICE_NS {

@@ -1,5 +1,5 @@
 //! The engine's per-partition state: the [end of its log](Tail), its [content](Content), its identity and promises
-//! ([standing](Standing)), and its recovery results (`Found`).
+//! ([standing](PartitionStatus)), and its recovery results (`RecoveredState`).
 //!
 //! Memory is accounted as if all pending entries were applied, so they cannot overrun the memtable budget. An entry is
 //! charged on append, minus the unfrozen items it replaces.
@@ -8,24 +8,24 @@
 //! of frames, files and tasks.
 
 mod content;
-mod found;
 mod pending;
-mod standing;
+mod recovered;
+mod status;
 mod tail;
 
 pub(crate) use content::{Content, cost};
-pub(crate) use found::Found;
-pub use found::Missing;
-pub(crate) use standing::{Stage, Standing};
-pub(crate) use tail::{Order, Recent, Tail, Waypoint};
+pub use recovered::Missing;
+pub(crate) use recovered::RecoveredState;
+pub(crate) use status::{PartitionStatus, Stage};
+pub(crate) use tail::{IndexPoint, Order, RecentEntries, Tail};
 
 use crate::{
-    engine::{Child, Entry, Isolation, Mark, Position, RecoveredPartition},
-    space::{InventoryRow, LogPosition, RootReference},
-    table::Pinned,
+    engine::{Child, ConsistencyPoint, Entry, Isolation, Position, RecoveredPartition},
+    memtable::Pinned,
+    space::{LogPosition, ManifestRow, RootReference},
     wal::{
         record::{RecordHeader, RecordKind, RecordView, stored_checksum},
-        recovery::RecordPlace,
+        recovery::RecordLocation,
     },
 };
 use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, Slot, Timestamp};
@@ -36,8 +36,8 @@ use std::ops::ControlFlow;
 pub(crate) struct Partition {
     pub(crate) tail: Tail,
     pub(crate) content: Content,
-    pub(crate) standing: Standing,
-    pub(crate) found: Found,
+    pub(crate) standing: PartitionStatus,
+    pub(crate) found: RecoveredState,
 }
 
 impl Partition {
@@ -45,37 +45,37 @@ impl Partition {
         generation: Generation,
         kind: MemberKind,
         meta: Vec<u8>,
-        created_at: Option<RecordPlace>,
+        created_at: Option<RecordLocation>,
     ) -> Self {
         Partition {
             tail: Tail::new(created_at),
             content: Content::new(kind),
-            standing: Standing::new(generation, meta),
-            found: Found::default(),
+            standing: PartitionStatus::new(generation, meta),
+            found: RecoveredState::default(),
         }
     }
 
     /// Restores a partition from its manifest row and the caller's `state`.
-    pub(crate) fn from_checkpoint(checkpoint: InventoryRow, state: Option<Vec<u8>>) -> Self {
+    pub(crate) fn from_checkpoint(checkpoint: ManifestRow, state: Option<Vec<u8>>) -> Self {
         let base = Position { slot: checkpoint.applied, checksum: checkpoint.checksum };
-        let mut standing = Standing::new(checkpoint.generation, checkpoint.meta.to_vec());
+        let mut standing = PartitionStatus::new(checkpoint.generation, checkpoint.meta.to_vec());
         standing.note(checkpoint.promised, checkpoint.timestamp);
         Partition {
             tail: Tail::behind(base, checkpoint.log.frame),
             standing,
-            found: Found::behind_checkpoint(state, checkpoint.is_damaged),
+            found: RecoveredState::behind_checkpoint(state, checkpoint.is_damaged),
             content: Content::of(checkpoint),
         }
     }
 
     /// The partition of a row with a spill, before that is loaded.
-    pub(crate) fn from_spill(row: InventoryRow) -> Self {
-        let found = Found::behind_checkpoint(None, !row.is_intact_spill());
+    pub(crate) fn from_spill(row: ManifestRow) -> Self {
+        let found = RecoveredState::behind_checkpoint(None, !row.is_intact_spill());
         Partition { found, ..Partition::from_checkpoint(row, None) }
     }
 
     /// Installs a checkpoint that includes the frozen state.
-    pub(crate) fn checkpointed(&mut self, frozen: &Pinned, row: InventoryRow, mark: Option<Mark>) {
+    pub(crate) fn checkpointed(&mut self, frozen: &Pinned, row: ManifestRow, mark: Option<ConsistencyPoint>) {
         if row.is_spill() {
             self.standing.isolation = Isolation::Spilled;
         }
@@ -101,7 +101,7 @@ impl Partition {
     ) -> [Partition; 2] {
         let Partition { content, standing: parent, found, .. } = self;
         let part = |child: &Child<'_>, content| {
-            let mut standing = Standing::new(child.generation, child.meta.to_vec());
+            let mut standing = PartitionStatus::new(child.generation, child.meta.to_vec());
             standing.note(Ballot::default(), parent.last_timestamp());
             standing.set_stage(Stage::Part(whole));
             Partition { tail: Tail::behind(end, frame), content, standing, found: found.clone() }
@@ -111,7 +111,7 @@ impl Partition {
     }
 
     /// Installs the tree from a physical split, which includes the frozen state.
-    pub(crate) fn stand_alone(&mut self, frozen: &Pinned, checkpoint: InventoryRow) {
+    pub(crate) fn stand_alone(&mut self, frozen: &Pinned, checkpoint: ManifestRow) {
         self.checkpointed(frozen, checkpoint, None);
         self.content.stand_alone();
         self.standing.set_stage(Stage::Recorded);
@@ -124,9 +124,9 @@ impl Partition {
 
     /// The manifest row for a flush of the applied state, without tree and caller state. `current` is the earliest
     /// possible segment of the next record; `newest` is the newest record's frame.
-    pub(crate) fn row(&self, id: PartitionId, current: u32, newest: u64) -> InventoryRow {
+    pub(crate) fn row(&self, id: PartitionId, current: u32, newest: u64) -> ManifestRow {
         let applied = self.tail.applied();
-        InventoryRow {
+        ManifestRow {
             id,
             generation: self.standing.generation(),
             kind: self.content.kind(),
@@ -152,7 +152,7 @@ impl Partition {
     }
 
     /// Appends an entry, replacing any entries from its slot on.
-    pub(crate) fn append(&mut self, entry: Entry, checksum: u128, at: RecordPlace) {
+    pub(crate) fn append(&mut self, entry: Entry, checksum: u128, at: RecordLocation) {
         if entry.slot <= self.tail.end().slot {
             self.tail.truncate(Slot(entry.slot.0 - 1));
             self.charge_again();
@@ -202,7 +202,7 @@ impl Partition {
     }
 
     /// Whether replay needs this record: not if the checkpoint includes or supersedes it, or it was rewritten later.
-    pub(crate) fn passes_checkpoint(&mut self, at: RecordPlace, record: &RecordView<'_>) -> bool {
+    pub(crate) fn passes_checkpoint(&mut self, at: RecordLocation, record: &RecordView<'_>) -> bool {
         let RecordHeader { kind, slot, .. } = record.header;
         let Some(checkpoint) = self.content.checkpoint() else { return true };
         if kind == RecordKind::Begin && slot <= checkpoint.applied {
@@ -228,12 +228,12 @@ impl Partition {
 
     /// Whether a create or drop record belongs to an earlier incarnation. A drop record starts a new frame, so it never
     /// shares the frame of that incarnation's checkpoint.
-    pub(crate) fn is_younger_than(&self, at: RecordPlace) -> bool {
+    pub(crate) fn is_younger_than(&self, at: RecordLocation) -> bool {
         self.content.checkpoint().is_some_and(|checkpoint| at.frame <= checkpoint.log.frame)
     }
 
     /// Recovery has reached the record of the partition's creation, which the checkpoint already includes.
-    pub(crate) fn pass_creation(&mut self, at: RecordPlace) {
+    pub(crate) fn pass_creation(&mut self, at: RecordLocation) {
         let is_empty = self.tail.applied().slot == Slot(0);
         let checkpoint = self.content.checkpoint().map(|checkpoint| checkpoint.log.frame);
         if is_empty && checkpoint == Some(at.frame) {
@@ -285,7 +285,7 @@ impl Partition {
 
     /// Resumes at an entry that does not chain to the known log. Applies all earlier entries, since no later one will
     /// mark them chosen.
-    pub(crate) fn go_on_with(&mut self, entry: Entry, checksum: u128, at: RecordPlace, notes_ns: u64) {
+    pub(crate) fn go_on_with(&mut self, entry: Entry, checksum: u128, at: RecordLocation, notes_ns: u64) {
         if entry.slot <= self.tail.applied().slot {
             // The entry belongs to an overwritten log suffix.
             return;

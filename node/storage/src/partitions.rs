@@ -2,24 +2,24 @@
 //! module is unaware of frames, files and tasks.
 
 mod replay;
+mod split_parents;
 mod totals;
-mod uncut;
 
 pub(crate) use replay::read_entry;
+use split_parents::SplitParent;
 use totals::{Account, Totals};
-use uncut::Whole;
 
 use crate::{
     engine::{Operation, Quarantine, RecoveredPartition},
-    error::{Refused, Shared},
+    error::{Refused, SharedResource},
     history::History,
     limits::{
         KEPT_PART, RECENT_PART, REMEMBERED_PART, WAITING_BYTES_MAX, WAITING_PART, WAITING_TOGETHER_PART,
     },
     pace::hurried,
-    partition::{Partition, Stage, Standing, cost},
-    space::{Inventory, InventoryRow},
-    wal::recovery::RecordPlace,
+    partition::{Partition, PartitionStatus, Stage, cost},
+    space::{Manifest, ManifestRow},
+    wal::recovery::RecordLocation,
 };
 use evenkeel_model::PartitionId;
 use std::{
@@ -44,7 +44,7 @@ pub(crate) struct Partitions {
     merging: Option<Rc<Progress>>,
     notes_ns: u64,
     /// Parents awaiting a physical split, by incarnation.
-    uncut: BTreeMap<u64, Whole>,
+    uncut: BTreeMap<u64, SplitParent>,
     /// Partitions with missing WAL records. A drop record must follow.
     orphans: HashMap<PartitionId, Orphan>,
     /// The WAL being replayed has gaps, so missing records mean a corrupt partition.
@@ -56,7 +56,7 @@ pub(crate) struct Partitions {
     /// The caller's shard-level memo.
     pub(crate) memo: Rc<[u8]>,
     /// Dropped partitions that are still in the manifest.
-    pub(crate) gone: Vec<Gone>,
+    pub(crate) gone: Vec<DroppedPartition>,
     pub(crate) entries_replayed: u64,
     pub(crate) quarantine: Quarantine,
 }
@@ -95,9 +95,9 @@ impl Progress {
 /// A dropped partition that may still be in the manifest. The WAL must keep its drop record until a checkpoint without
 /// it is durable.
 #[derive(Debug)]
-pub(crate) struct Gone {
+pub(crate) struct DroppedPartition {
     /// Its row, until a batch awaiting commit has released its pages.
-    unreleased: Option<InventoryRow>,
+    unreleased: Option<ManifestRow>,
     /// The frame of its drop record.
     frame: u64,
     /// The segments of its oldest records and of its drop record.
@@ -110,7 +110,7 @@ pub(crate) struct Gone {
 pub(crate) struct Orphan {
     pub(crate) id: PartitionId,
     /// The first record that does not chain.
-    pub(crate) at: RecordPlace,
+    pub(crate) at: RecordLocation,
     pub(crate) expected: String,
     pub(crate) found: String,
 }
@@ -232,11 +232,11 @@ impl Partitions {
         }
         let (used, share) = (partition.content.bytes() + growth, self.share(max));
         if kept > 0 && used > share {
-            return Err(Refused::AboveShare { of: Shared::Tables, used, share });
+            return Err(Refused::AboveShare { of: SharedResource::Memtables, used, share });
         }
         // Log replica entries do not reduce any partition's share.
         if bytes - self.totals.waiting_bytes > if kept > 0 { max } else { for_all } {
-            return Err(Refused::TableFull { used: self.totals.bytes, max });
+            return Err(Refused::MemtableFull { used: self.totals.bytes, max });
         }
         Ok(())
     }
@@ -246,7 +246,7 @@ impl Partitions {
         let (kept, share) = (self.kept(log_max), self.share(log_max));
         let used = self.map.get(&id).map_or(0, |partition| partition.tail.logged_bytes() + bytes);
         if kept > 0 && used > share {
-            return Err(Refused::AboveShare { of: Shared::Log, used, share });
+            return Err(Refused::AboveShare { of: SharedResource::Log, used, share });
         }
         Ok(())
     }
@@ -282,15 +282,15 @@ impl Partitions {
 
     /// Removes a partition whose drop record is at `dropped_at`. Returns the segments to unpin once that is durable. If
     /// a checkpoint commit must come first, they stay with the partition in `gone`.
-    pub(crate) fn remove(&mut self, id: PartitionId, dropped_at: RecordPlace) -> Vec<u32> {
+    pub(crate) fn remove(&mut self, id: PartitionId, dropped_at: RecordLocation) -> Vec<u32> {
         let Some(partition) = self.take(id) else { return Vec::new() };
-        let RecordPlace { segment, frame } = dropped_at;
+        let RecordLocation { segment, frame } = dropped_at;
         let segments: Vec<u32> = partition.tail.kept_segments().chain([segment]).collect();
         if let Some(whole) = partition.standing.part_of() {
             self.leave(whole, id, frame);
         }
         let Some(checkpoint) = partition.content.checkpoint().cloned() else { return segments };
-        self.gone.push(Gone { unreleased: Some(checkpoint), frame, segments });
+        self.gone.push(DroppedPartition { unreleased: Some(checkpoint), frame, segments });
         Vec::new()
     }
 
@@ -302,7 +302,7 @@ impl Partitions {
     }
 
     /// Adds a partition that is sealed until the next checkpoint commit.
-    pub(crate) fn insert_sealed(&mut self, row: InventoryRow) {
+    pub(crate) fn insert_sealed(&mut self, row: ManifestRow) {
         let (id, mut partition) = (row.id, Partition::from_checkpoint(row, None));
         partition.standing.set_stage(Stage::Sealed);
         self.sealed.push(id);
@@ -329,7 +329,7 @@ impl Partitions {
 
     /// Whether this incarnation is still waiting for a checkpoint commit.
     pub(crate) fn is_sealed(&self, id: PartitionId, life: u64) -> bool {
-        let is_it = |standing: &Standing| standing.life() == life && standing.is_sealed();
+        let is_it = |standing: &PartitionStatus| standing.life() == life && standing.is_sealed();
         self.get(id).is_some_and(|partition| is_it(&partition.standing))
     }
 
@@ -340,7 +340,7 @@ impl Partitions {
     }
 
     /// Marks the partition with this checkpoint as corrupt, in future checkpoints too.
-    pub(crate) fn mark_damaged(&mut self, row: &InventoryRow) -> bool {
+    pub(crate) fn mark_damaged(&mut self, row: &ManifestRow) -> bool {
         let partition = self.map.get_mut(&row.id).filter(|partition| partition.found.missing().is_some());
         partition.is_some_and(|partition| partition.content.mark_damaged(row)) || self.mark_uncut_damaged(row)
     }
@@ -362,7 +362,7 @@ impl Partitions {
 
     /// Builds the manifest from the last flushes. Also returns the last WAL frame it refers to, the included
     /// incarnations and the omitted dropped partitions, whose pages must already be released.
-    pub(crate) fn inventory(&mut self) -> (Inventory, u64, Vec<u64>, Vec<Gone>) {
+    pub(crate) fn manifest(&mut self) -> (Manifest, u64, Vec<u64>, Vec<DroppedPartition>) {
         assert!(self.next_unreleased().is_none(), "the pages of dropped partitions are given up first");
         let merged = || self.map.values().filter(|partition| partition.content.checkpoint().is_some());
         let mut lives: Vec<u64> = merged().map(|partition| partition.standing.life()).collect();
@@ -375,19 +375,18 @@ impl Partitions {
         let applied = partitions.iter().map(|checkpoint| checkpoint.log.frame);
         let frame = applied.chain(gone.iter().map(|gone| gone.frame)).max();
         let (history, memo) = (self.history.clone(), self.memo.clone());
-        let inventory =
-            Inventory { log_frame: 0, is_forgetful: self.is_forgetful, history, memo, partitions };
-        (inventory, frame.unwrap_or(0), lives, gone)
+        let manifest = Manifest { log_frame: 0, is_forgetful: self.is_forgetful, history, memo, partitions };
+        (manifest, frame.unwrap_or(0), lives, gone)
     }
 
     /// A dropped partition whose pages are not released yet.
-    pub(crate) fn next_unreleased(&self) -> Option<InventoryRow> {
+    pub(crate) fn next_unreleased(&self) -> Option<ManifestRow> {
         self.gone.iter().find_map(|gone| gone.unreleased.clone())
     }
 
     /// Records that a dropped partition's pages are released.
-    pub(crate) fn set_released(&mut self, checkpoint: &InventoryRow) {
-        let same = |gone: &&mut Gone| gone.unreleased.as_ref() == Some(checkpoint);
+    pub(crate) fn set_released(&mut self, checkpoint: &ManifestRow) {
+        let same = |gone: &&mut DroppedPartition| gone.unreleased.as_ref() == Some(checkpoint);
         self.gone.iter_mut().find(same).expect("it waits for this").unreleased = None;
     }
 

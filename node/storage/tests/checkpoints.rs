@@ -28,7 +28,7 @@ fn a_checkpoint_lets_the_log_go_round_and_is_found_again() {
         engine.apply_to(P1, Slot(slot));
         if slot % 90 == 0 {
             runtime.block_on(&disk, engine.checkpoint(P1, format!("state {slot}").as_bytes())).unwrap();
-            runtime.block_on(&disk, engine.flip()).unwrap();
+            runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
         }
     }
     let model: Items = model.into_iter().collect();
@@ -65,7 +65,7 @@ fn promises_alone_have_merges_made_before_the_log_is_full() {
 fn no_checkpoint_is_due_that_could_let_nothing_go() {
     let (runtime, disk, engine) = started_with(short_log());
     runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     let mut slot = 1;
     while let Ok(durable) = engine.append_next(P1, put(slot, "k", &[1; 3000])) {
         runtime.block_on(&disk, durable).unwrap();
@@ -97,7 +97,7 @@ fn a_merge_of_a_partition_that_went_and_came_back_is_of_no_use() {
 }
 
 #[test]
-fn a_flip_of_what_a_partition_was_lets_nothing_go_of_what_it_is() {
+fn a_checkpoint_of_what_a_partition_was_lets_nothing_go_of_what_it_is() {
     let (runtime, disk, engine) = started_with(short_log());
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"other")).unwrap();
     runtime.block_on(&disk, engine.append_next(P1, put(1, "k", b"old")).unwrap()).unwrap();
@@ -105,14 +105,14 @@ fn a_flip_of_what_a_partition_was_lets_nothing_go_of_what_it_is() {
     runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
     // The flushed tree awaits the checkpoint commit, which comes later.
     comes_back(&runtime, &disk, &engine);
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     // The creation is only in the WAL, which pins that segment.
     for slot in 1..=60 {
         let Ok(durable) = engine.append_next(P2, put(slot, "k", &[2; 3000])) else { break };
         runtime.block_on(&disk, durable).unwrap();
         engine.apply_to(P2, Slot(slot));
         runtime.block_on(&disk, engine.checkpoint(P2, &[])).unwrap();
-        runtime.block_on(&disk, engine.flip()).unwrap();
+        runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     }
     runtime.stop();
     let disk = disk.cut_power(|_, _, _| false);
@@ -150,11 +150,11 @@ fn a_pinned_state_outlives_changes_checkpoints_and_its_partition() {
     (21..=30).for_each(append);
     engine.apply_to(P1, Slot(30));
     let late = engine.pin(P1).unwrap();
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     runtime.block_on(&disk, engine.checkpoint(P1, b"")).unwrap();
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     runtime.block_on(&disk, engine.drop_partition(P1, G1)).unwrap();
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     runtime.pass(&disk, Duration::from_millis(20));
     assert_eq!(engine.statistics().segments_live, 1);
     assert_eq!((pinned_keys(&runtime, &disk, &early, b"").len(), early.slot()), (20, Slot(20)));
@@ -162,6 +162,6 @@ fn a_pinned_state_outlives_changes_checkpoints_and_its_partition() {
     let free = || engine.pages().used().free_blocks;
     let before = free();
     drop((early, late));
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     assert!(free() > before, "their pages are free");
 }

@@ -23,12 +23,12 @@ fn append(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine, slot: u
 }
 
 /// A partition with a tree in which every page is damaged.
-fn rotten() -> (TestRuntime, MemoryDisk, TestEngine) {
+fn corrupt() -> (TestRuntime, MemoryDisk, TestEngine) {
     let (runtime, disk, engine) = started_with(config());
     (1..=ITEMS).for_each(|slot| append(&runtime, &disk, &engine, slot, 1));
     engine.apply_to(P1, Slot(ITEMS));
     runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     runtime.block_on(&disk, engine.close()).unwrap();
     let content = disk.content(FileId::Pages);
     for (at, _) in
@@ -44,7 +44,7 @@ fn rotten() -> (TestRuntime, MemoryDisk, TestEngine) {
 #[test]
 fn a_read_a_merge_and_a_scrub_each_find_damage_which_is_told_once() {
     for way in ["read", "range", "merge", "scrub"] {
-        let (runtime, disk, engine) = rotten();
+        let (runtime, disk, engine) = corrupt();
         assert_eq!(engine.damage(P1), None, "nobody has looked");
         for _ in 0..2 {
             match way {
@@ -74,7 +74,7 @@ fn a_read_a_merge_and_a_scrub_each_find_damage_which_is_told_once() {
 #[test]
 fn content_in_its_place_makes_a_partition_whole_and_the_log_goes_on_behind_it() {
     for written_meanwhile in [0, 1, 20] {
-        let (runtime, disk, engine) = rotten();
+        let (runtime, disk, engine) = corrupt();
         let pinned = engine.pin(P1).unwrap();
         runtime.block_on(&disk, engine.scrub_once(1 << 20, |_| ()));
         assert!(engine.scrub_counts().bad_pages > 0);
@@ -105,7 +105,7 @@ fn content_in_its_place_makes_a_partition_whole_and_the_log_goes_on_behind_it() 
         // It is flushed again and survives a restart.
         runtime.block_on(&disk, runtime.sleep(Duration::from_secs(1)));
         runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
-        runtime.block_on(&disk, engine.flip()).unwrap();
+        runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
         runtime.block_on(&disk, engine.close()).unwrap();
         let runtime = TestRuntime::new(3);
         let (engine, _) = open(&runtime, &disk, config()).unwrap();

@@ -12,7 +12,7 @@ use evenkeel_storage::{EngineConfig, PartitionError, Refused};
 use std::time::Duration;
 
 #[test]
-fn the_table_budget_counts_what_is_under_way_and_admits_what_frees() {
+fn the_memtable_budget_counts_what_is_in_flight_and_admits_what_frees() {
     let disk = MemoryDisk::automatic();
     let runtime = TestRuntime::new(1);
     // Three items: 32 bytes for the key, 896 for the image and 76 of overhead.
@@ -30,7 +30,7 @@ fn the_table_budget_counts_what_is_under_way_and_admits_what_frees() {
         slot += u64::from(result.is_ok());
         result
     };
-    let full = |used| Err(Refused::TableFull { used, max });
+    let full = |used| Err(Refused::MemtableFull { used, max });
     for key in ["a", "b", "c"] {
         assert_eq!(append(key, Some(871)), Ok(()));
     }
@@ -50,7 +50,7 @@ fn the_table_budget_counts_what_is_under_way_and_admits_what_frees() {
     engine.apply_to(P1, Slot(slot));
     assert_eq!(engine.statistics().table_bytes, left);
     assert_eq!(engine.statistics().pending_bytes, 0);
-    assert_eq!(engine.statistics().refused_table_full, 5);
+    assert_eq!(engine.statistics().refused_memtable_full, 5);
     runtime.block_on(&disk, engine.drop_partition(P1, G1)).unwrap();
     assert_eq!(engine.statistics().table_bytes, 0);
     let statistics = {
@@ -110,7 +110,7 @@ fn a_full_log_refuses_until_a_partition_is_dropped_and_then_goes_round() {
 }
 
 #[test]
-fn a_log_full_to_its_last_record_goes_round_once_a_flip_lets_it() {
+fn a_log_full_to_its_last_record_goes_round_once_a_checkpoint_lets_it() {
     let (runtime, disk, engine) = started_with(short_log());
     let mut slot = 0;
     while let Ok(durable) = engine.append_next(P1, put(slot + 1, "k", &[1; 3000])) {
@@ -127,7 +127,7 @@ fn a_log_full_to_its_last_record_goes_round_once_a_flip_lets_it() {
     runtime.pass(&disk, Duration::from_millis(30));
     engine.apply_to(P1, Slot(slot));
     runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     runtime.pass(&disk, Duration::from_millis(30));
     runtime.block_on(&disk, engine.append_next(P1, put(slot + 1, "k", &[1; 3000])).unwrap()).unwrap();
 }
@@ -208,7 +208,7 @@ fn on_a_full_disk_the_log_goes_round_in_the_files_that_are_there() {
     }
     engine.apply_to(P1, Slot(slot));
     runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     runtime.pass(&disk, Duration::from_millis(1));
     disk.set_full(true);
     while rounds < 5 {
@@ -218,7 +218,7 @@ fn on_a_full_disk_the_log_goes_round_in_the_files_that_are_there() {
         engine.apply_to(P1, Slot(slot));
         assert!(is_due(&engine), "a merge makes room");
         runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
-        runtime.block_on(&disk, engine.flip()).unwrap();
+        runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
         runtime.pass(&disk, Duration::from_millis(30));
         rounds += 1;
     }

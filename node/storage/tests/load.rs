@@ -107,9 +107,9 @@ fn check_files(disk: &MemoryDisk) {
     let runtime = TestRuntime::new(3);
     let found = runtime.block_on(disk, inspect(disk.clone(), runtime.clone(), true, |_| ())).unwrap();
     assert_eq!(found.faults, Vec::<String>::new());
-    let trees: u64 = found.inventory.iter().map(|(_, walked)| walked.bytes / BLOCK_BYTES as u64).sum();
-    let states = found.inventory.iter().filter(|(row, _)| row.state.is_some()).count() as u64;
-    assert_eq!(found.space.used_blocks, trees + states + found.inventory_blocks);
+    let trees: u64 = found.manifest.iter().map(|(_, walked)| walked.bytes / BLOCK_BYTES as u64).sum();
+    let states = found.manifest.iter().filter(|(row, _)| row.state.is_some()).count() as u64;
+    assert_eq!(found.space.used_blocks, trees + states + found.manifest_blocks);
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn keys_out_of_order_and_ids_that_are_taken_are_refused_and_leave_nothing() {
         assert_eq!(refused, Err(LoadError::OutOfOrder { key: Box::from(second.as_bytes()) }));
     }
     runtime.block_on(&disk, runtime.sleep(std::time::Duration::from_secs(1)));
-    assert_eq!(engine.pages().used().used_blocks, engine.pages().inventory_blocks());
+    assert_eq!(engine.pages().used().used_blocks, engine.pages().manifest_blocks());
     runtime.block_on(&disk, load(engine.clone(), vec![pair("a"), pair("b")])).unwrap();
     let again = runtime.block_on(&disk, load(engine.clone(), vec![pair("a")]));
     assert_eq!(again, Err(LoadError::Exists { id: P1 }));

@@ -23,7 +23,7 @@ fn accept(engine: &TestEngine, slot: u64, bytes: usize) {
 
 fn write_down(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine) {
     runtime.block_on(disk, engine.checkpoint(P1, b"state")).unwrap();
-    runtime.block_on(disk, engine.flip()).unwrap();
+    runtime.block_on(disk, engine.commit_checkpoint()).unwrap();
     runtime.pass(disk, Duration::from_millis(50));
 }
 

@@ -8,7 +8,7 @@ use evenkeel_host::{
 use evenkeel_model::{ClusterId, NodeId, ShardId};
 use evenkeel_storage::{
     OpenError,
-    space::{Batch, Inventory, OpenedPages, PageKind, Pages, PagesConfig, SpaceError},
+    space::{Batch, Manifest, OpenedPages, PageKind, Pages, PagesConfig, SpaceError},
 };
 use std::{future::Future, time::Duration};
 
@@ -44,13 +44,16 @@ fn page(byte: u8, blocks: usize) -> Vec<u8> {
     vec![byte; blocks * BLOCK_BYTES]
 }
 
-async fn flip(pages: &TestPages, batch: Batch<MemoryDisk, TestRuntime>) -> Result<u64, SpaceError> {
+async fn commit_checkpoint(
+    pages: &TestPages,
+    batch: Batch<MemoryDisk, TestRuntime>,
+) -> Result<u64, SpaceError> {
     let mut finished = vec![batch.finish().await?];
-    pages.flip(&Inventory::default(), &mut finished).await
+    pages.commit_checkpoint(&Manifest::default(), &mut finished).await
 }
 
 #[test]
-fn a_page_is_read_back_after_a_flush_and_its_blocks_are_kept_by_a_flip() {
+fn a_page_is_read_back_after_a_flush_and_its_blocks_are_kept_by_a_checkpoint() {
     let (disk, runtime, pages) = new();
     let large = runtime.block_on(&disk, async {
         let mut batch = pages.batch();
@@ -64,13 +67,13 @@ fn a_page_is_read_back_after_a_flush_and_its_blocks_are_kept_by_a_flip() {
         assert_eq!(pages.cache_counts().device_reads, 1);
         assert_eq!(read(inner, PageKind::Inner).await.unwrap()[..], page(2, 1));
         assert_eq!(pages.cache_counts().device_reads, 1, "inner pages are kept when they are written");
-        assert_eq!(flip(&pages, batch).await, Ok(1));
+        assert_eq!(commit_checkpoint(&pages, batch).await, Ok(1));
         large
     });
     let disk = disk.cut_power(|_, _, _| false);
     let (runtime, pages, opened) = open(&disk, config()).unwrap();
     assert_eq!((opened.sequence, opened.copies_healed), (1, 0));
-    assert_eq!(pages.used().used_blocks, 104 + pages.inventory_blocks());
+    assert_eq!(pages.used().used_blocks, 104 + pages.manifest_blocks());
     let read = runtime.block_on(&disk, pages.read_from_device(large)).unwrap();
     assert_eq!(read[..], page(3, 101));
 }
@@ -116,31 +119,31 @@ fn a_batch_that_is_dropped_leaves_nothing_behind_once_its_writes_are_done() {
 }
 
 #[test]
-fn released_blocks_are_free_after_the_flip_and_the_pins_before_it() {
+fn released_blocks_are_free_after_the_checkpoint_and_the_pins_before_it() {
     let (disk, runtime, pages) = new();
     runtime.block_on(&disk, async {
         let mut batch = pages.batch();
         let reference = batch.write(&page(1, 50), PageKind::Leaf).await.unwrap();
-        flip(&pages, batch).await.unwrap();
+        commit_checkpoint(&pages, batch).await.unwrap();
         let pin = pages.pin();
         let also = pin.clone();
         let mut batch = pages.batch();
         batch.release(reference.extent);
         assert_eq!(pages.used().pending_blocks, 0, "a batch counts when it is flipped");
-        flip(&pages, batch).await.unwrap();
+        commit_checkpoint(&pages, batch).await.unwrap();
         assert!(pages.used().pinned_blocks >= 50);
         assert_eq!(pages.read_from_device(reference).await.unwrap()[..], page(1, 50));
         drop(pin);
-        flip(&pages, pages.batch()).await.unwrap();
+        commit_checkpoint(&pages, pages.batch()).await.unwrap();
         assert!(pages.used().pinned_blocks >= 50, "the other pin keeps it");
         drop(also);
-        flip(&pages, pages.batch()).await.unwrap();
+        commit_checkpoint(&pages, pages.batch()).await.unwrap();
         assert!(pages.used().pinned_blocks < 50);
     });
 }
 
 #[test]
-fn a_full_file_refuses_and_a_flip_that_was_refused_can_be_repeated() {
+fn a_full_file_refuses_and_a_checkpoint_that_was_refused_can_be_repeated() {
     let (disk, runtime, pages) = new();
     runtime.block_on(&disk, async {
         let mut keep = pages.batch();
@@ -154,11 +157,11 @@ fn a_full_file_refuses_and_a_flip_that_was_refused_can_be_repeated() {
         };
         let max = config().bytes_max;
         assert_eq!(error, SpaceError::Full { used: max, max });
-        let flipped = pages.flip(&Inventory::default(), &mut finished).await;
+        let flipped = pages.commit_checkpoint(&Manifest::default(), &mut finished).await;
         assert!(matches!(flipped, Err(SpaceError::Full { .. })) && finished.len() == 1);
         drop(filler);
         runtime.sleep(Duration::from_millis(1)).await;
-        assert_eq!(pages.flip(&Inventory::default(), &mut finished).await, Ok(1));
+        assert_eq!(pages.commit_checkpoint(&Manifest::default(), &mut finished).await, Ok(1));
         assert!(finished.is_empty());
         assert_eq!(pages.read_from_device(kept).await.unwrap()[..], page(9, 3));
         assert_eq!(pages.write_counts().growths, 3);
@@ -177,9 +180,9 @@ fn a_file_system_without_space_refuses_until_there_is_some() {
         assert!(matches!(full, SpaceError::Full { .. }), "{full}");
         disk.set_faults(Faults::default());
         batch.write(&large, PageKind::Leaf).await.unwrap();
-        flip(&pages, batch).await.unwrap();
+        commit_checkpoint(&pages, batch).await.unwrap();
     });
-    assert_eq!(pages.used().used_blocks, 300 + pages.inventory_blocks());
+    assert_eq!(pages.used().used_blocks, 300 + pages.manifest_blocks());
 }
 
 #[test]
@@ -192,7 +195,7 @@ fn after_a_failed_write_or_sync_nothing_is_written_any_more_and_pages_are_still_
         runtime.block_on(&disk, async {
             let mut batch = pages.batch();
             let reference = batch.write(&page(1, 1), PageKind::Leaf).await.unwrap();
-            flip(&pages, batch).await.unwrap();
+            commit_checkpoint(&pages, batch).await.unwrap();
             disk.set_faults(faults);
             let mut batch = pages.batch();
             batch.write(&page(2, 1), PageKind::Leaf).await.unwrap();
@@ -201,32 +204,32 @@ fn after_a_failed_write_or_sync_nothing_is_written_any_more_and_pages_are_still_
             let mut batch = pages.batch();
             let refused = batch.write(&page(2, 1), PageKind::Leaf).await.unwrap_err();
             assert_eq!(Some(refused.clone()), pages.failed());
-            assert_eq!(pages.flip(&Inventory::default(), &mut Vec::new()).await, Err(refused));
+            assert_eq!(pages.commit_checkpoint(&Manifest::default(), &mut Vec::new()).await, Err(refused));
             assert_eq!(pages.read_from_device(reference).await.unwrap()[..], page(1, 1));
         });
     }
 }
 
 #[test]
-fn a_flip_whose_caller_left_is_finished_before_the_next_one() {
+fn a_checkpoint_whose_caller_left_is_finished_before_the_next_one() {
     let (disk, runtime, pages) = new();
-    let inventory = Inventory::default();
+    let manifest = Manifest::default();
     let mut finished = Vec::new();
     {
-        let mut flip = std::pin::pin!(pages.flip(&inventory, &mut finished));
+        let mut checkpoint = std::pin::pin!(pages.commit_checkpoint(&manifest, &mut finished));
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-        assert!(flip.as_mut().poll(&mut context).is_pending());
+        assert!(checkpoint.as_mut().poll(&mut context).is_pending());
         runtime.run_ready();
         assert!(disk.operations_in_flight() > 0);
     }
-    assert_eq!(runtime.block_on(&disk, pages.flip(&inventory, &mut Vec::new())), Ok(2));
-    assert_eq!((pages.durable(), pages.write_counts().flips), (2, 2));
+    assert_eq!(runtime.block_on(&disk, pages.commit_checkpoint(&manifest, &mut Vec::new())), Ok(2));
+    assert_eq!((pages.durable(), pages.write_counts().checkpoints), (2, 2));
 }
 
 #[test]
 fn a_file_of_another_cluster_node_or_shard_or_a_short_one_is_refused() {
     let (disk, runtime, pages) = new();
-    runtime.block_on(&disk, flip(&pages, pages.batch())).unwrap();
+    runtime.block_on(&disk, commit_checkpoint(&pages, pages.batch())).unwrap();
     let refused = |config| open(&disk, config).err();
     let file = FileId::Pages;
     assert_eq!(
@@ -256,7 +259,7 @@ fn a_superblock_that_is_gone_is_damage_if_there_are_pages_and_a_new_file_if_ther
     content[..64 * BLOCK_BYTES].fill(0);
     disk.set_content(FileId::Pages, content);
     assert_eq!(open(&disk, config()).unwrap().2.sequence, 0);
-    runtime.block_on(&disk, flip(&pages, pages.batch())).unwrap();
+    runtime.block_on(&disk, commit_checkpoint(&pages, pages.batch())).unwrap();
     let mut content = disk.content(FileId::Pages);
     content[..64 * BLOCK_BYTES].fill(0);
     disk.set_content(FileId::Pages, content);
@@ -264,13 +267,13 @@ fn a_superblock_that_is_gone_is_damage_if_there_are_pages_and_a_new_file_if_ther
 }
 
 #[test]
-fn a_inventory_with_any_flipped_bit_is_reported_with_its_place() {
+fn a_manifest_with_any_flipped_bit_is_reported_with_its_place() {
     let (disk, runtime, pages) = new();
-    runtime.block_on(&disk, flip(&pages, pages.batch())).unwrap();
+    runtime.block_on(&disk, commit_checkpoint(&pages, pages.batch())).unwrap();
     let content = disk.content(FileId::Pages);
     let magic = 0x454B_4354u32.to_le_bytes();
     let at = content.chunks(BLOCK_BYTES).position(|block| block[..4] == magic).unwrap() as u64 * BLOCK;
-    for bit in (0..pages.inventory_blocks() * BLOCK * 8).step_by(1001) {
+    for bit in (0..pages.manifest_blocks() * BLOCK * 8).step_by(1001) {
         let damaged = MemoryDisk::automatic();
         damaged.set_content(FileId::Pages, content.clone());
         damaged.rot(FileId::Pages, at + bit / 8, (bit % 8) as u32);

@@ -55,7 +55,7 @@ impl Shard {
 
     fn flush(&self, ids: &[PartitionId]) {
         ids.iter().for_each(|&id| self.run(self.engine.checkpoint(id, b"state")).unwrap());
-        self.run(self.engine.flip()).unwrap();
+        self.run(self.engine.commit_checkpoint()).unwrap();
     }
 
     /// Cuts the power, and starts as a node does.
@@ -146,7 +146,7 @@ fn a_power_cut_at_any_step_of_a_spill_or_a_release_loses_nothing() {
             let engine = shard.engine.clone();
             shard.runtime.spawn(async move {
                 engine.checkpoint(P1, b"state").await.unwrap();
-                engine.flip().await.unwrap();
+                engine.commit_checkpoint().await.unwrap();
             });
             for _ in 0..steps {
                 shard.runtime.run_ready();
@@ -155,7 +155,7 @@ fn a_power_cut_at_any_step_of_a_spill_or_a_release_loses_nothing() {
                     None => assert!(shard.runtime.next_timer()),
                 }
             }
-            let is_done = shard.engine.merge_counts().flips > 0;
+            let is_done = shard.engine.flush_counts().checkpoints > 0;
             let (found, left) = shard.restart(&[]).state(P1);
             assert!(left == items && found.pending == before.pending, "after {steps} steps");
             assert_eq!((found.promised, found.missing), (before.promised, None));

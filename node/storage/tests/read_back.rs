@@ -4,17 +4,17 @@
 
 use crate::common::*;
 use evenkeel_host::{
-    Mistake,
+    Mutant,
     memory::{MemoryDisk, Random, TestRuntime, seeds},
 };
 use evenkeel_model::{Ballot, Slot};
-use evenkeel_storage::{EngineConfig, Entry, mistakes::RIVAL_READ_BACK};
+use evenkeel_storage::{EngineConfig, Entry, mutants::RIVAL_READ_BACK};
 use std::{panic::catch_unwind, time::Duration};
 
 const ITEMS: u64 = 200;
 
 /// A log with known entries.
-struct Known {
+struct KnownLog {
     runtime: TestRuntime,
     disk: MemoryDisk,
     engine: TestEngine,
@@ -24,16 +24,16 @@ struct Known {
     applied: u64,
 }
 
-impl Known {
-    fn new(seed: u64, mistakes: &'static [Mistake]) -> Known {
+impl KnownLog {
+    fn new(seed: u64, mutants: &'static [Mutant]) -> KnownLog {
         let (runtime, disk) = (TestRuntime::new(seed), MemoryDisk::automatic());
-        runtime.set_mistakes(mistakes);
+        runtime.set_mutants(mutants);
         let (engine, _) = open(&runtime, &disk, small()).unwrap();
         for id in [P1, P2] {
             runtime.block_on(&disk, engine.create_partition(id, G1, b"meta")).unwrap();
         }
         let (entries, random) = (Vec::new(), Random::new(seed));
-        let mut known = Known { runtime, disk, engine, random, entries, applied: 0 };
+        let mut known = KnownLog { runtime, disk, engine, random, entries, applied: 0 };
         for slot in 1..=ITEMS {
             known.append(slot, 3000);
         }
@@ -50,7 +50,7 @@ impl Known {
         let entry = Entry { ballot, ..put(slot, &format!("k{}", slot % ITEMS), &image) };
         let checksum = entry.checksum(P1, G1, before);
         if self.engine.admits(P1, [&entry]).is_err() {
-            self.flip();
+            self.commit_checkpoint();
         }
         self.runtime.block_on(&self.disk, self.engine.append(P1, entry.clone(), checksum).unwrap()).unwrap();
         self.entries.push((entry, checksum));
@@ -77,19 +77,19 @@ impl Known {
                 self.apply(slot);
             }
             35..38 => drop(self.engine.append_next(P2, put(self.engine.end(P2).slot.0 + 1, "other", b"v"))),
-            38 => self.flip(),
+            38 => self.commit_checkpoint(),
             _ if self.random.below(4) == 0 => self.restart(),
             _ => {}
         }
     }
 
     /// Checkpoints the applied entries.
-    fn flip(&self) {
+    fn commit_checkpoint(&self) {
         for id in [P1, P2] {
             self.engine.apply_to(P2, self.engine.end(P2).slot);
             self.runtime.block_on(&self.disk, self.engine.checkpoint(id, b"state")).unwrap();
         }
-        self.runtime.block_on(&self.disk, self.engine.flip()).unwrap();
+        self.runtime.block_on(&self.disk, self.engine.commit_checkpoint()).unwrap();
     }
 
     fn restart(&mut self) {
@@ -122,9 +122,9 @@ fn small() -> EngineConfig {
 }
 
 /// Returns the number of entries that were read back.
-fn run(seed: u64, mistakes: &'static [Mistake]) -> usize {
+fn run(seed: u64, mutants: &'static [Mutant]) -> usize {
     println!("seed={seed}");
-    let mut known = Known::new(seed, mistakes);
+    let mut known = KnownLog::new(seed, mutants);
     let mut found = 0;
     for _ in 0..400 {
         known.step();
@@ -150,8 +150,8 @@ fn that_a_rival_is_read_back_is_noticed() {
 
 #[test]
 fn the_log_is_read_until_its_files_are_written_over() {
-    let mut known = Known::new(1, &[]);
-    known.flip();
+    let mut known = KnownLog::new(1, &[]);
+    known.commit_checkpoint();
     let after = ITEMS - 20;
     assert_eq!(known.read(after), Some(20), "nobody needs it, and it is there");
     assert_eq!(known.engine.statistics().entries_read_back, 20);

@@ -40,7 +40,7 @@ fn opened(
     }
     engine.apply_to(P1, Slot(slot));
     runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     runtime.block_on(&disk, engine.close()).unwrap();
     drop(engine);
     runtime.stop();

@@ -5,7 +5,7 @@
 use crate::common::*;
 use evenkeel_host::memory::{MemoryDisk, Random, TestRuntime, seeds};
 use evenkeel_model::{Ballot, Slot, Timestamp};
-use evenkeel_storage::{CheckpointError, EngineConfig, Entry, Position, Prepared, Refused};
+use evenkeel_storage::{CheckpointError, EngineConfig, Entry, Position, PreparedSnapshot, Refused};
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 fn ballot(round: u64) -> Ballot {
@@ -66,14 +66,14 @@ fn a_promise_in_the_frame_in_which_a_merge_began_outlives_two_starts() {
     engine.mark(P1, b"at 1").unwrap();
     drop(engine.promise(P1, ballot(5)).unwrap());
     runtime.block_on(&disk, engine.checkpoint(P1, b"at 1")).unwrap();
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
     assert_eq!(found.promised, ballot(5));
 
     // The WAL releases unneeded segments.
     engine.apply_to(P2, Slot(1));
     runtime.block_on(&disk, engine.checkpoint(P2, b"at 1")).unwrap();
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     drop(engine.append_next(P2, put(2, "k", b"v")).unwrap());
     let (.., found) = restarted(&runtime, &disk, engine);
     assert_eq!(found.promised, ballot(5));
@@ -121,7 +121,7 @@ fn prepared(
     disk: &MemoryDisk,
     engine: &TestEngine,
     keys: &[&str],
-) -> Prepared<MemoryDisk, TestRuntime> {
+) -> PreparedSnapshot<MemoryDisk, TestRuntime> {
     let mut items = keys.iter().map(|key| (Rc::from(key.as_bytes()), Rc::from(*b"s")));
     runtime.block_on(disk, async {
         let content = engine.load_content(P1, async || items.next()).await.unwrap();
@@ -207,7 +207,7 @@ fn an_install_waits_for_a_merge_and_lets_none_begin_before_its_owner_knows() {
     // A commit that started earlier records the old data.
     runtime.block_on(&disk, installed.until_durable()).unwrap();
     let refused = runtime.block_on(&disk, engine.checkpoint(P1, b"old"));
-    assert_eq!(refused, Err(CheckpointError::UnderWay { id: P1 }));
+    assert_eq!(refused, Err(CheckpointError::InProgress { id: P1 }));
     drop(installed);
     runtime.block_on(&disk, engine.checkpoint(P1, b"new")).unwrap();
     let (.., found) = restarted(&runtime, &disk, engine);
@@ -215,19 +215,19 @@ fn an_install_waits_for_a_merge_and_lets_none_begin_before_its_owner_knows() {
 }
 
 #[test]
-fn a_flip_that_began_before_an_install_does_not_make_it_durable() {
+fn a_checkpoint_that_began_before_an_install_does_not_make_it_durable() {
     let (runtime, disk, engine) = started_with(config());
     accept(&engine, accepted(1, 0, put(1, "k1", b"old")));
     engine.apply_to(P1, Slot(1));
     runtime.block_on(&disk, engine.checkpoint(P1, b"old")).unwrap();
     let ready = prepared(&runtime, &disk, &engine, &["a"]);
-    let flip = engine.flip();
-    let mut flip = Box::pin(flip);
+    let checkpoint = engine.commit_checkpoint();
+    let mut checkpoint = Box::pin(checkpoint);
     let context = &mut std::task::Context::from_waker(std::task::Waker::noop());
-    assert!(flip.as_mut().poll(context).is_pending());
+    assert!(checkpoint.as_mut().poll(context).is_pending());
     runtime.run_ready();
     let installed = ready.install(Position { slot: Slot(9), checksum: 99 }, Timestamp(7)).unwrap();
-    runtime.block_on(&disk, flip).unwrap();
+    runtime.block_on(&disk, checkpoint).unwrap();
     assert_eq!(engine.promise(P1, ballot(3)).err(), Some(Refused::Busy), "that flip was of before");
     runtime.block_on(&disk, installed.until_durable()).unwrap();
     assert!(engine.promise(P1, ballot(3)).is_ok());
@@ -358,7 +358,7 @@ fn a_checkpoint_knows_the_ballot_that_was_promised_by_accepting_an_entry() {
     for id in [P1, P2] {
         runtime.block_on(&disk, engine.checkpoint(id, b"state")).unwrap();
     }
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     runtime.pass(&disk, Duration::from_millis(50));
     assert!(engine.statistics().segments_live < 3, "{:?}", engine.statistics());
     let (_, _, _, found) = restarted(&runtime, &disk, engine);
@@ -380,7 +380,7 @@ fn come_back(applied: u64, more: u64) -> (TestRuntime, MemoryDisk, TestEngine) {
     }
     engine.apply_to(P1, Slot(applied));
     runtime.block_on(&disk, engine.checkpoint(P1, b"")).unwrap();
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     for slot in applied + 1..=applied + more {
         accept(&engine, accepted(2, slot, put(slot, &format!("k{slot}"), b"v")));
     }
@@ -415,7 +415,7 @@ fn what_was_written_behind_installed_content_goes_with_its_partition() {
     drop(installed);
     accept(&engine, accepted(2, 9, put(10, "d", b"t")));
     runtime.block_on(&disk, engine.drop_partition(P1, G1)).unwrap();
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     let (.., found) = restarted(&runtime, &disk, engine);
     assert_eq!(found.id, P2, "its end explains the hole in its log");
 }
@@ -431,7 +431,7 @@ fn a_merge_ends_at_the_mark_with_what_its_owner_knew_there() {
     engine.apply_to(P1, Slot(3));
     engine.mark(P1, b"at 3").unwrap();
     assert!(
-        matches!(engine.mark(P1, b"again"), Err(CheckpointError::UnderWay { .. })),
+        matches!(engine.mark(P1, b"again"), Err(CheckpointError::InProgress { .. })),
         "it is not merged yet"
     );
     engine.apply_to(P1, Slot(4));
@@ -441,8 +441,8 @@ fn a_merge_ends_at_the_mark_with_what_its_owner_knew_there() {
     runtime.block_on(&disk, engine.checkpoint(P1, b"at 4")).unwrap();
     let at_mark = engine.last_mark(P1).unwrap();
     assert_eq!(at_mark.slot, Slot(3));
-    runtime.block_on(&disk, engine.flip()).unwrap();
-    let counts = engine.merge_counts();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    let counts = engine.flush_counts();
     assert_eq!((counts.merges, counts.marks, counts.marks_passed), (2, 1, 1));
 
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
@@ -479,5 +479,5 @@ fn content_that_takes_the_place_of_a_partitions_own_leaves_no_mark_behind() {
     runtime.block_on(&disk, installed.until_durable()).unwrap();
     drop(installed);
     runtime.block_on(&disk, engine.checkpoint(P1, b"later")).unwrap();
-    assert_eq!((engine.last_mark(P1), engine.merge_counts().marks), (None, 0));
+    assert_eq!((engine.last_mark(P1), engine.flush_counts().marks), (None, 0));
 }

@@ -64,7 +64,7 @@ impl World {
             world.create(id);
             (0..4).for_each(|_| world.append(id));
         }
-        world.flip(FLIPPED);
+        world.commit_checkpoint(FLIPPED);
         (0..12).for_each(|_| world.append(BUSY));
         // An idle WAL covers its last frame with an empty one.
         world.runtime.pass(&world.disk, Duration::from_millis(12));
@@ -96,11 +96,11 @@ impl World {
         self.written.get_mut(&id).unwrap().entries.push(frame);
     }
 
-    fn flip(&mut self, id: PartitionId) {
+    fn commit_checkpoint(&mut self, id: PartitionId) {
         let frame = self.newest();
         self.engine.apply_to(id, self.engine.end(id).slot);
         self.run(self.engine.checkpoint(id, b"state")).unwrap();
-        self.run(self.engine.flip()).unwrap();
+        self.run(self.engine.commit_checkpoint()).unwrap();
         self.written.get_mut(&id).unwrap().flipped = frame;
     }
 
@@ -224,7 +224,7 @@ fn what_is_missing_is_named() {
 }
 
 #[test]
-fn a_damaged_partition_stays_so_when_the_log_shows_no_gap_any_more_until_it_is_mended() {
+fn a_damaged_partition_stays_so_when_the_log_shows_no_gap_any_more_until_it_is_repaired() {
     let world = World::new();
     let busy = world.written[&BUSY].entries[7];
     let (file, header) = world.frames().into_iter().find(|(_, header)| header.sequence == busy).unwrap();
@@ -237,7 +237,7 @@ fn a_damaged_partition_stays_so_when_the_log_shows_no_gap_any_more_until_it_is_m
         engine.apply_to(id, engine.end(id).slot);
         runtime.block_on(&disk, engine.checkpoint(id, b"state")).unwrap();
     }
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     runtime.block_on(&disk, engine.close()).unwrap();
     for start in 0..3 {
         disk = disk.cut_power(|_, _, _| false);
@@ -249,7 +249,7 @@ fn a_damaged_partition_stays_so_when_the_log_shows_no_gap_any_more_until_it_is_m
         assert!(items(&runtime, &disk, &engine, BUSY) == world.items_without(BUSY, busy));
         if start == 1 {
             engine.forget_no_more();
-            runtime.block_on(&disk, engine.mend(BUSY, b"meta", b"state")).unwrap();
+            runtime.block_on(&disk, engine.repair(BUSY, b"meta", b"state")).unwrap();
         }
         runtime.block_on(&disk, engine.close()).unwrap();
     }

@@ -43,7 +43,7 @@ impl World {
         }
         world.engine.apply_to(P1, Slot(ITEMS));
         world.run(world.engine.checkpoint(P1, &[])).unwrap();
-        world.run(world.engine.flip()).unwrap();
+        world.run(world.engine.commit_checkpoint()).unwrap();
         world.run(world.engine.create_partition(P2, G1, b"two")).unwrap();
         for number in 1..=40 {
             let entry = put(number, &key(number), &[7; 2000]);
@@ -176,7 +176,7 @@ fn a_log_whose_only_segment_is_just_being_begun_is_whole() {
 }
 
 #[test]
-fn a_rotten_page_is_told_once_and_only_its_keys_are_refused() {
+fn a_corrupt_page_is_told_once_and_only_its_keys_are_refused() {
     let mut world = World::new();
     for (block, keys) in world.leaves() {
         world.rot(FileId::Pages, block);
@@ -207,7 +207,7 @@ fn a_rotten_page_is_told_once_and_only_its_keys_are_refused() {
 }
 
 #[test]
-fn a_rotten_frame_is_told_with_its_place() {
+fn a_corrupt_frame_is_told_with_its_place() {
     let world = World::new();
     let newest = world.engine.statistics().frame_durable;
     let frames = world.frames();
@@ -251,7 +251,7 @@ fn a_merge_that_meets_a_bad_page_fails_alone_and_loses_nothing() {
         "{merged:?}"
     );
     assert_eq!(world.run(world.engine.checkpoint(P2, &[])), Ok(()), "others are merged");
-    assert_eq!(world.run(world.engine.flip()), Ok(()));
+    assert_eq!(world.run(world.engine.commit_checkpoint()), Ok(()));
     assert_eq!((world.get(P1, &changed), world.get(P1, &other)), (Ok(true), Ok(true)));
     assert!(world.get(P1, &touched).is_err());
     // Data that could not be flushed is still in the WAL.
@@ -261,7 +261,7 @@ fn a_merge_that_meets_a_bad_page_fails_alone_and_loses_nothing() {
     world.rot(FileId::Pages, block);
     world.run(world.runtime.sleep(Duration::from_secs(60)));
     assert_eq!(world.run(world.engine.checkpoint(P1, &[])), Ok(()));
-    assert_eq!(world.run(world.engine.flip()), Ok(()));
+    assert_eq!(world.run(world.engine.commit_checkpoint()), Ok(()));
     let world = world.reopened();
     assert_eq!((world.get(P1, &changed), world.get(P1, &other)), (Ok(true), Ok(true)));
     assert_eq!(world.scrub(), []);
@@ -282,8 +282,8 @@ fn a_partition_whose_pages_are_bad_is_dropped_and_keeps_nobody_from_merging() {
     let world = world.reopened();
     world.run(world.engine.drop_partition(P1, G1)).unwrap();
     world.run(world.engine.checkpoint(P2, &[])).unwrap();
-    world.run(world.engine.flip()).unwrap();
-    assert!(world.engine.merge_counts().unreleased > 0);
+    world.run(world.engine.commit_checkpoint()).unwrap();
+    assert!(world.engine.flush_counts().unreleased > 0);
     let world = world.reopened();
     assert_eq!(world.get(P1, &key(3)), Err(ReadError::Unknown { id: P1 }));
     assert_eq!(world.get(P2, &key(3)), Ok(true));

@@ -6,8 +6,8 @@ use crate::common::*;
 use evenkeel_host::memory::{MemoryDisk, Random, TestRuntime, seeds};
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_storage::{
-    EngineConfig, Refused, Shared,
-    limits::{KEPT_PART, TABLE_ITEM_OVERHEAD_BYTES},
+    EngineConfig, Refused, SharedResource,
+    limits::{KEPT_PART, MEMTABLE_ITEM_OVERHEAD_BYTES},
 };
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ impl World {
         let (entries, used) = self.partitions.get_mut(&id).unwrap();
         let slot = *entries + 1;
         let key = format!("key {slot:06}");
-        let taken = allocated(key.len()) + allocated(bytes) + TABLE_ITEM_OVERHEAD_BYTES;
+        let taken = allocated(key.len()) + allocated(bytes) + MEMTABLE_ITEM_OVERHEAD_BYTES;
         let durable = self.engine.append_next(id, put(slot, &key, &vec![7; bytes]))?;
         self.runtime.block_on(&self.disk, durable).unwrap();
         self.engine.apply_to(id, Slot(slot));
@@ -49,7 +49,7 @@ impl World {
 
     fn checkpoint(&mut self, id: PartitionId) {
         self.runtime.block_on(&self.disk, self.engine.checkpoint(id, &[])).unwrap();
-        self.runtime.block_on(&self.disk, self.engine.flip()).unwrap();
+        self.runtime.block_on(&self.disk, self.engine.commit_checkpoint()).unwrap();
         self.partitions.get_mut(&id).unwrap().1 = 0;
     }
 }
@@ -82,7 +82,8 @@ fn nobody_is_refused_below_his_share_whatever_one_takes() {
             match world.write(id, bytes) {
                 Ok(_) => {}
                 Err(error) => {
-                    let Refused::AboveShare { of: Shared::Tables, used: said, share: its } = error else {
+                    let Refused::AboveShare { of: SharedResource::Memtables, used: said, share: its } = error
+                    else {
                         panic!("{error}")
                     };
                     assert!(its == share && said > share, "{error}");
@@ -112,7 +113,7 @@ fn the_last_of_the_log_is_kept_for_those_who_take_little() {
             break error;
         }
     };
-    assert!(matches!(error, Refused::AboveShare { of: Shared::Log, .. }), "{error}");
+    assert!(matches!(error, Refused::AboveShare { of: SharedResource::Log, .. }), "{error}");
     for id in 2..=4 {
         assert!(world.write(PartitionId(id), 3000).is_ok());
     }

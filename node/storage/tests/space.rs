@@ -5,7 +5,7 @@
 //! block must be referenced by the manifest.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use crate::common::mutant::{Mutant, Mutation};
+use crate::common::mutant::{MutantDisk, Mutation};
 use evenkeel_host::{
     BLOCK_BYTES, Runtime,
     memory::{CERTAIN_PPM, DamageKind, FaultCounts, Faults, MemoryDisk, Random, TestRuntime, seeds},
@@ -16,13 +16,13 @@ use evenkeel_model::{
 use evenkeel_storage::{
     OpenError,
     space::{
-        Extent, Finished, HEAD_BLOCKS, Inventory, InventoryRow, LogPosition, PageError, PageKind,
+        Extent, FinishedBatch, HEAD_BLOCKS, LogPosition, Manifest, ManifestRow, PageError, PageKind,
         PageReference, Pages, PagesConfig, RootReference, SpaceError,
     },
 };
 use std::{cell::RefCell, collections::BTreeMap, ops::AddAssign, rc::Rc, time::Duration};
 
-type TestPages = Pages<Mutant, TestRuntime>;
+type TestPages = Pages<MutantDisk, TestRuntime>;
 
 const PARTITIONS: u64 = 4;
 const STEP_BYTES: u64 = 96 * BLOCK_BYTES as u64;
@@ -78,7 +78,7 @@ impl Tree {
 /// Counts of what happened, over all seeds.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
-    flips: u64,
+    checkpoints: u64,
     crashes: u64,
     kept: u64,
     advanced: u64,
@@ -102,16 +102,16 @@ struct Model {
     /// The trees that readers see.
     current: Trees,
     /// The trees of each checkpoint started so far.
-    flips: BTreeMap<u64, Trees>,
+    checkpoints: BTreeMap<u64, Trees>,
     durable: u64,
-    finished: Vec<Finished<Mutant, TestRuntime>>,
+    finished: Vec<FinishedBatch<MutantDisk, TestRuntime>>,
     tally: Tally,
 }
 
 #[derive(Clone)]
 struct World {
     pages: TestPages,
-    mutant: Mutant,
+    mutant: MutantDisk,
     runtime: TestRuntime,
     random: Rc<RefCell<Random>>,
     model: Rc<RefCell<Model>>,
@@ -189,7 +189,7 @@ impl World {
         Ok(())
     }
 
-    async fn flip_for_ever(self) {
+    async fn checkpoint_for_ever(self) {
         loop {
             self.nap().await;
             self.nap().await;
@@ -197,13 +197,13 @@ impl World {
                 let mut model = self.model.borrow_mut();
                 (model.current.clone(), std::mem::take(&mut model.finished))
             };
-            self.model.borrow_mut().flips.insert(self.pages.durable() + 1, trees.clone());
-            match self.pages.flip(&inventory(&trees), &mut finished).await {
+            self.model.borrow_mut().checkpoints.insert(self.pages.durable() + 1, trees.clone());
+            match self.pages.commit_checkpoint(&manifest(&trees), &mut finished).await {
                 Ok(sequence) => {
                     let mut model = self.model.borrow_mut();
                     assert_eq!(sequence, model.durable + 1);
                     model.durable = sequence;
-                    model.tally.flips += 1;
+                    model.tally.checkpoints += 1;
                     assert!(finished.is_empty());
                 }
                 Err(SpaceError::Full { .. }) => {
@@ -259,15 +259,15 @@ impl World {
         for partition in 0..PARTITIONS {
             self.runtime.spawn(self.clone().merge_for_ever(partition));
         }
-        self.runtime.spawn(self.clone().flip_for_ever());
+        self.runtime.spawn(self.clone().checkpoint_for_ever());
         for _ in 0..3 {
             self.runtime.spawn(self.clone().read_for_ever());
         }
     }
 }
 
-fn inventory(trees: &Trees) -> Inventory {
-    let partition = |(&id, tree): (&u64, &Tree)| InventoryRow {
+fn manifest(trees: &Trees) -> Manifest {
+    let partition = |(&id, tree): (&u64, &Tree)| ManifestRow {
         id: PartitionId(id),
         generation: Generation(1),
         kind: MemberKind::Storage,
@@ -287,7 +287,7 @@ fn inventory(trees: &Trees) -> Inventory {
         }),
         is_damaged: false,
     };
-    Inventory { partitions: trees.iter().map(partition).collect(), ..Inventory::default() }
+    Manifest { partitions: trees.iter().map(partition).collect(), ..Manifest::default() }
 }
 
 /// Reopens the page file and checks it against the model's checkpoints. Returns the world to continue with, if it
@@ -299,14 +299,14 @@ fn reopen(
     rules: Rules,
 ) -> Result<World, Box<(OpenError, Tally)>> {
     let runtime = TestRuntime::new(seed);
-    let mutant = Mutant::new(disk.clone(), rules.mutation);
+    let mutant = MutantDisk::new(disk.clone(), rules.mutation);
     let (pages, opened) = match runtime.block_on(disk, Pages::open(mutant.clone(), runtime.clone(), config()))
     {
         Ok(opened) => opened,
         Err(error) => return Err(Box::new((error, model.tally))),
     };
-    let trees = model.flips.remove(&opened.sequence).unwrap_or_default();
-    assert_eq!(opened.inventory, inventory(&trees), "flip {}", opened.sequence);
+    let trees = model.checkpoints.remove(&opened.sequence).unwrap_or_default();
+    assert_eq!(opened.manifest, manifest(&trees), "flip {}", opened.sequence);
     if opened.sequence == model.durable {
         model.tally.kept += 1;
     } else if opened.sequence > model.durable {
@@ -323,10 +323,10 @@ fn reopen(
     model.tally.healed += opened.copies_healed as u64;
     let used = pages.used();
     let blocks: u64 = trees.values().map(Tree::blocks).sum();
-    assert_eq!(used.used_blocks, blocks + pages.inventory_blocks(), "no block leaks");
+    assert_eq!(used.used_blocks, blocks + pages.manifest_blocks(), "no block leaks");
     assert_eq!((used.unpublished_blocks, used.pending_blocks, used.pinned_blocks), (0, 0, 0));
     model.durable = opened.sequence;
-    model.flips = BTreeMap::from([(opened.sequence, trees.clone())]);
+    model.checkpoints = BTreeMap::from([(opened.sequence, trees.clone())]);
     model.current = trees.clone();
     let world = World {
         pages,
@@ -399,7 +399,7 @@ fn run(seed: u64, faults: Faults, crashes: u64, rules: Rules) -> (Tally, FaultCo
 
 impl AddAssign for Tally {
     fn add_assign(&mut self, other: Tally) {
-        self.flips += other.flips;
+        self.checkpoints += other.checkpoints;
         self.crashes += other.crashes;
         self.kept += other.kept;
         self.advanced += other.advanced;
@@ -427,14 +427,14 @@ fn release_all(world: &World, disk: &MemoryDisk) {
         let mut batch = pages.batch();
         trees.values().flat_map(Tree::extents).for_each(|extent| batch.release(extent));
         let mut finished = vec![batch.finish().await.unwrap()];
-        pages.flip(&Inventory::default(), &mut finished).await.unwrap();
+        pages.commit_checkpoint(&Manifest::default(), &mut finished).await.unwrap();
     });
     let used = pages.used();
-    assert_eq!(used.used_blocks, pages.inventory_blocks());
+    assert_eq!(used.used_blocks, pages.manifest_blocks());
 }
 
 #[test]
-fn whatever_a_durable_flip_refers_to_survives_every_crash_and_nothing_leaks() {
+fn whatever_a_durable_checkpoint_refers_to_survives_every_crash_and_nothing_leaks() {
     let (mut tally, mut torn) = (Tally::default(), 0);
     for seed in seeds(50) {
         println!("seed={seed}");
@@ -447,7 +447,7 @@ fn whatever_a_durable_flip_refers_to_survives_every_crash_and_nothing_leaks() {
         return;
     }
     let happened = [
-        tally.flips > 1000,
+        tally.checkpoints > 1000,
         tally.kept > 100,
         tally.advanced > 15,
         tally.healed > 15,
@@ -485,7 +485,7 @@ fn no_damage_is_ever_returned_as_data() {
         for (sum, count) in counts.iter_mut().zip([
             faults.lost_writes,
             faults.misdirected_writes,
-            faults.rotten_bits,
+            faults.corrupt_bits,
             faults.read_errors,
             faults.write_errors,
             faults.sync_errors,
@@ -517,7 +517,7 @@ fn seeds_until_noticed(rules: Rules) -> u64 {
 fn leaving_out_any_step_that_durability_rests_on_is_noticed() {
     let with = |mutation| Rules { mutation, ..CRASHES_ONLY };
     for rules in [
-        with(Mutation::InventoryFlush),
+        with(Mutation::ManifestFlush),
         with(Mutation::SecondPair),
         with(Mutation::EveryFlush),
         Rules { pins: false, ..CRASHES_ONLY },

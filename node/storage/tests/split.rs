@@ -10,8 +10,8 @@ use evenkeel_host::{
 };
 use evenkeel_model::{Generation, PartitionId, Slot, Timestamp, item::stored_item_bytes};
 use evenkeel_storage::{
-    CheckpointError, Child, Damage, Durable, EngineConfig, Entry, Operation, PartitionError, RangeQuery,
-    RecoveredPartition, Recovery, Uncut,
+    CheckpointError, Child, Damage, Durable, EngineConfig, Entry, Operation, PartitionError,
+    PendingTreeSplit, RangeQuery, RecoveredPartition, Recovery,
     engine::inspect::{Inspection, inspect},
     tree::page::PAGE_MAGIC,
 };
@@ -162,23 +162,23 @@ impl World {
         Some(())
     }
 
-    fn flip(&mut self) -> Option<()> {
+    fn commit_checkpoint(&mut self) -> Option<()> {
         let engine = self.engine.clone();
-        self.finish(async move { engine.flip().await })
+        self.finish(async move { engine.commit_checkpoint().await })
     }
 
     fn checkpoint(&mut self, id: PartitionId) -> Option<()> {
         self.finish(self.engine.checkpoint(id, &knows(id)))?;
-        self.flip()
+        self.commit_checkpoint()
     }
 
     /// Runs all pending physical splits, as the partition layer does.
     fn cut_all(&mut self) -> Option<()> {
-        while let Some(Uncut { parent, parts }) = self.engine.uncut().into_iter().next() {
+        while let Some(PendingTreeSplit { parent, parts }) = self.engine.uncut().into_iter().next() {
             let states: Vec<_> = parts.into_iter().map(knows).collect();
             self.finish(self.engine.cut(parent, &states))?;
         }
-        self.flip()
+        self.commit_checkpoint()
     }
 
     fn items(&self, id: PartitionId) -> Model {
@@ -219,15 +219,15 @@ impl World {
         let runtime = TestRuntime::new(3);
         let found = runtime.block_on(&disk, inspect(disk.clone(), runtime.clone(), true, |_| ())).unwrap();
         assert_eq!(found.faults, Vec::<String>::new());
-        let trees: u64 = found.inventory.iter().map(|(_, walked)| walked.bytes / BLOCK_BYTES as u64).sum();
-        let states = found.inventory.iter().filter(|(row, _)| row.state.is_some()).count() as u64;
-        assert_eq!(found.space.used_blocks, trees + states + found.inventory_blocks, "{:?}", found.space);
+        let trees: u64 = found.manifest.iter().map(|(_, walked)| walked.bytes / BLOCK_BYTES as u64).sum();
+        let states = found.manifest.iter().filter(|(row, _)| row.state.is_some()).count() as u64;
+        assert_eq!(found.space.used_blocks, trees + states + found.manifest_blocks, "{:?}", found.space);
         found
     }
 
     /// The partitions in the manifest.
     fn listed(&self) -> Vec<PartitionId> {
-        self.inspect().inventory.iter().map(|(row, _)| row.id).collect()
+        self.inspect().manifest.iter().map(|(row, _)| row.id).collect()
     }
 }
 
@@ -282,7 +282,7 @@ fn a_power_cut_at_any_step_leaves_the_parent_or_both_children() {
 }
 
 #[test]
-fn halves_that_share_everything_show_only_what_is_theirs() {
+fn children_that_share_everything_show_only_what_is_theirs() {
     let mut world = World::new(1, u64::MAX);
     world.write(P1, 0..300, 1);
     world.checkpoint(P1).unwrap();
@@ -312,8 +312,8 @@ fn halves_that_share_everything_show_only_what_is_theirs() {
         assert!(world.engine.counts(id).items.abs_diff(whole / 2) < 20);
         // They have no checkpoints of their own yet.
         let refused = world.run(world.engine.checkpoint(id, b""));
-        assert_eq!(refused, Err(CheckpointError::UnderWay { id }));
-        assert_eq!(world.engine.mark(id, b""), Err(CheckpointError::UnderWay { id }));
+        assert_eq!(refused, Err(CheckpointError::InProgress { id }));
+        assert_eq!(world.engine.mark(id, b""), Err(CheckpointError::InProgress { id }));
     }
     let pages = world.engine.scrub_counts().pages;
     world.run(world.engine.scrub_once(1 << 30, |fault| panic!("{fault}")));
@@ -333,7 +333,7 @@ fn a_cut_copies_one_way_down_the_tree_and_the_leaves_that_change() {
     world.cut_all().unwrap();
     // Two of the pages hold caller state.
     let written = world.engine.pages().write_counts().pages - before - 2;
-    let leaves: Vec<_> = world.inspect().inventory.iter().map(|(_, walked)| walked.leaves).collect();
+    let leaves: Vec<_> = world.inspect().manifest.iter().map(|(_, walked)| walked.leaves).collect();
     assert!(leaves.iter().all(|leaves| *leaves > 20), "{leaves:?}");
     assert!((2..=6).contains(&written), "{written} pages");
 }
@@ -381,7 +381,7 @@ fn who_does_not_need_the_parent_any_more_does_not_keep_it() {
 }
 
 #[test]
-fn a_merge_that_began_before_the_split_serves_both_halves() {
+fn a_merge_that_began_before_the_split_serves_both_children() {
     for steps in [0, 2] {
         let mut world = World::new(steps, u64::MAX);
         world.write(P1, 0..200, 1);
@@ -405,10 +405,10 @@ fn a_merge_that_began_before_the_split_serves_both_halves() {
         assert_eq!(result, Ok(()));
         assert!(world.engine.statistics().table_bytes < before / 2, "the tables have less to keep");
         world.check();
-        world.flip().unwrap();
+        world.commit_checkpoint().unwrap();
         world.cut_power();
         world.check();
-        assert_eq!(world.engine.uncut(), [Uncut { parent: P1, parts: vec![LEFT, RIGHT] }]);
+        assert_eq!(world.engine.uncut(), [PendingTreeSplit { parent: P1, parts: vec![LEFT, RIGHT] }]);
         world.cut_all().unwrap();
         world.cut_power();
         assert_eq!(world.listed(), [RIGHT, LEFT]);
@@ -423,12 +423,12 @@ fn a_cut_is_for_the_parts_that_the_owner_knows() {
     assert_eq!(world.run(world.engine.cut(P2, &[])), Err(CheckpointError::Gone { id: P2 }));
     let states = [knows(LEFT), knows(RIGHT)];
     let unasked = world.run(world.engine.cut(P1, &states));
-    assert_eq!(unasked, Err(CheckpointError::UnderWay { id: P1 }));
-    assert_eq!(world.engine.uncut(), [Uncut { parent: P1, parts: vec![LEFT, RIGHT] }]);
+    assert_eq!(unasked, Err(CheckpointError::InProgress { id: P1 }));
+    assert_eq!(world.engine.uncut(), [PendingTreeSplit { parent: P1, parts: vec![LEFT, RIGHT] }]);
     world.split(LEFT, 20, [NEAR, FAR]);
     let outdated = world.run(world.engine.cut(P1, &states));
-    assert_eq!(outdated, Err(CheckpointError::UnderWay { id: P1 }));
-    assert_eq!(world.engine.uncut(), [Uncut { parent: P1, parts: vec![NEAR, FAR, RIGHT] }]);
+    assert_eq!(outdated, Err(CheckpointError::InProgress { id: P1 }));
+    assert_eq!(world.engine.uncut(), [PendingTreeSplit { parent: P1, parts: vec![NEAR, FAR, RIGHT] }]);
     assert_eq!(world.run(world.engine.cut(P1, &[NEAR, FAR, RIGHT].map(knows))), Ok(()));
     world.check();
 }
@@ -449,7 +449,7 @@ fn what_is_split_while_it_is_cut_out_shares_the_pages_that_it_gets() {
         world.write(FAR, 100..120, 4);
         world.split(FAR, 120, [P2, LAST]);
         world.write(LAST, 120..125, 5);
-        let mut expected = Uncut { parent: RIGHT, parts: vec![NEAR, P2, LAST] };
+        let mut expected = PendingTreeSplit { parent: RIGHT, parts: vec![NEAR, P2, LAST] };
         if is_dropped {
             // This aborts the physical split, which must be redone for all children.
             world.run(world.engine.drop_partition(LEFT, G2)).unwrap();
@@ -464,7 +464,7 @@ fn what_is_split_while_it_is_cut_out_shares_the_pages_that_it_gets() {
         assert_eq!(world.run(cutting), result);
         world.check();
         assert_eq!(world.engine.uncut(), [expected.clone()]);
-        world.flip().unwrap();
+        world.commit_checkpoint().unwrap();
         world.cut_power();
         world.check();
         assert_eq!(world.engine.uncut(), [expected]);
@@ -480,18 +480,18 @@ fn what_is_split_while_it_is_cut_out_shares_the_pages_that_it_gets() {
 fn an_owner_hears_of_what_is_to_be_cut() {
     let mut world = World::new(5, u64::MAX);
     world.write(P1, 0..100, 1);
-    world.flip().unwrap();
+    world.commit_checkpoint().unwrap();
     let (engine, heard) = (world.engine.clone(), Rc::new(Cell::new(0)));
     let told = Rc::clone(&heard);
     world.runtime.spawn(async move {
         while let Some(due) = engine.checkpoints_due().await {
             assert!(due.is_empty(), "the tables are far from full");
             told.set(told.get() + 1);
-            for Uncut { parent, parts } in engine.uncut() {
+            for PendingTreeSplit { parent, parts } in engine.uncut() {
                 let states: Vec<_> = parts.into_iter().map(knows).collect();
                 engine.cut(parent, &states).await.unwrap();
             }
-            engine.flip().await.unwrap();
+            engine.commit_checkpoint().await.unwrap();
         }
     });
     world.pass(20).unwrap();
@@ -511,7 +511,7 @@ fn noted(slot: u64, note: &str, lasting: bool) -> Entry {
 }
 
 #[test]
-fn both_halves_know_what_the_parent_has_noted_until_they_are_cut() {
+fn both_children_know_what_the_parent_has_noted_until_they_are_cut() {
     let World { disk, runtime, engine, .. } = World::new(6, u64::MAX);
     for entry in [noted(1, "1 members", true), noted(2, "2 settings", true), noted(3, "outcome", false)] {
         runtime.block_on(&disk, engine.append_next(P1, entry).unwrap()).unwrap();
@@ -539,7 +539,7 @@ fn both_halves_know_what_the_parent_has_noted_until_they_are_cut() {
     runtime.block_on(&disk, async {
         assert_eq!(engine.uncut().len(), 1);
         engine.cut(P1, &[LEFT, RIGHT].map(knows)).await.unwrap();
-        engine.flip().await.unwrap();
+        engine.commit_checkpoint().await.unwrap();
     });
     let (disk, runtime) = (disk.power_off(), TestRuntime::new(8));
     let (_, recovery) = open(&runtime, &disk, roomy()).unwrap();
@@ -582,7 +582,7 @@ fn check_middle(world: &World, id: PartitionId) {
 }
 
 #[test]
-fn the_middle_halves_the_bytes_wherever_they_are() {
+fn the_middle_bisects_the_bytes_wherever_they_are() {
     let mut world = World::new(9, u64::MAX);
     assert_eq!(world.run(world.engine.middle(P1)), Ok(None));
     world.write(P1, 1..2, 0);

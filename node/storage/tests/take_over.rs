@@ -49,7 +49,7 @@ fn what_is_applied_stays_and_what_was_promised_is_void() {
     accept(&engine, 4, PRESENT, b"other");
     engine.apply_to(P1, Slot(4));
     runtime.block_on(&disk, engine.checkpoint(P1, b"state")).unwrap();
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
     assert_eq!((&found.meta[..], found.promised), (&b"present"[..], PRESENT));
     assert_eq!(keys(&runtime, &disk, &engine), ["k1", "k2", "k3", "k4"]);
@@ -62,7 +62,7 @@ fn a_merge_that_began_for_the_former_replica_does_not_bring_it_back() {
     let taken = engine.take_over(P1, G1, b"present").unwrap();
     runtime.block_on(&disk, merging).unwrap();
     runtime.block_on(&disk, taken).unwrap();
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
     assert_eq!((&found.meta[..], found.promised), (&b"present"[..], Ballot::default()));
     assert_eq!(found.last_slot, Slot(3));
@@ -81,7 +81,7 @@ fn the_log_that_the_former_replica_kept_for_others_goes() {
     }
     engine.apply_to(P1, Slot(24));
     runtime.block_on(&disk, engine.checkpoint(P1, b"state")).unwrap();
-    runtime.block_on(&disk, engine.flip()).unwrap();
+    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     runtime.pass(&disk, Duration::from_millis(50));
     assert!(engine.statistics().segments_live < 3, "{:?}", engine.statistics());
 }

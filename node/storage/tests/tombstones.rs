@@ -28,7 +28,7 @@ impl Queue {
                 for id in due {
                     owner.checkpoint(id, &[]).await.unwrap();
                 }
-                owner.flip().await.unwrap();
+                owner.commit_checkpoint().await.unwrap();
             }
         });
         let queue = Queue { runtime, disk, engine };
@@ -68,7 +68,7 @@ impl Queue {
     /// Flushes since the initial one, after a millisecond has passed.
     fn flushes(&self) -> u64 {
         self.runtime.pass(&self.disk, Duration::from_millis(1));
-        self.engine.merge_counts().merges - 1
+        self.engine.flush_counts().merges - 1
     }
 }
 

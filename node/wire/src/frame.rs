@@ -21,7 +21,7 @@
 //! own](LINKS), which clients never see.
 //!
 //! Senders do not adapt the frame version to the receiver: each release writes one version that the previous and the
-//! next release also read ([`Spoken`]). `docs/internals/versions.md` describes how to change a format under these
+//! next release also read ([`VersionSupport`]). `docs/internals/versions.md` describes how to change a format under these
 //! rules.
 
 use bytes::Bytes;
@@ -34,7 +34,7 @@ pub const HEADER_BYTES: usize = 48;
 /// Largest body: a page of items at DynamoDB's page limit, in its worst archive, with keys.
 pub const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The versions of requests and responses.
-pub const REQUESTS: Spoken = Spoken { lowest: 2, highest: 4, written: 2 };
+pub const REQUESTS: VersionSupport = VersionSupport { lowest: 2, highest: 4, written: 2 };
 /// The highest protocol version that this program speaks.
 pub const PROTOCOL_VERSION: u16 = REQUESTS.highest;
 /// The lowest protocol version that this program speaks.
@@ -43,18 +43,20 @@ pub const PROTOCOL_VERSION_MIN: u16 = REQUESTS.lowest;
 /// requested, as [outlines](evenkeel_model::item::outline) in place of the items. They determine the charge. A missing
 /// item has size 0. Earlier versions would mistake an outline for an item.
 pub const SIZES_TOLD_FROM: u16 = 3;
-/// From this request version on, a node that cannot serve a request returns the owner's route (`Whereabouts`), if
+/// From this request version on, a node that cannot serve a request returns the owner's route (`PartitionLocation`), if
 /// known, instead of a [redirect](crate::message::Redirect).
 pub const OWNERS_TOLD_FROM: u16 = 4;
 /// The version of handshake frames. It never changes.
 pub const GREETING_VERSION: u16 = 1;
 /// The versions of frames between the cores of nodes.
-pub const LINKS: Spoken = Spoken { lowest: 3, highest: 3, written: 3 };
+pub const LINKS: VersionSupport = VersionSupport { lowest: 3, highest: 3, written: 3 };
 
 /// The previous release's [`REQUESTS`] and [`LINKS`]. Both releases must interoperate during an upgrade. Before the
 /// first release, these equal the current values.
-const FORMER: [Spoken; 2] =
-    [Spoken { lowest: 2, highest: 2, written: 2 }, Spoken { lowest: 3, highest: 3, written: 3 }];
+const FORMER: [VersionSupport; 2] = [
+    VersionSupport { lowest: 2, highest: 2, written: 2 },
+    VersionSupport { lowest: 3, highest: 3, written: 3 },
+];
 
 /// The handshake frame kinds: hello, welcome and refusal.
 const GREETINGS: [u16; 3] = [0x0001, 0x8001, 0xFFFF];
@@ -71,7 +73,7 @@ const _: () = assert!(BODY_BYTES_MAX > evenkeel_model::limits::STORED_ITEM_BYTES
 
 /// The versions of a kind of frames that a program reads, and the one that it writes.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Spoken {
+pub struct VersionSupport {
     /// The lowest version that it reads.
     pub lowest: u16,
     /// The highest version that it reads.
@@ -80,9 +82,9 @@ pub struct Spoken {
     pub written: u16,
 }
 
-impl Spoken {
+impl VersionSupport {
     /// Whether two programs read what the other one writes.
-    pub const fn works_with(self, other: Spoken) -> bool {
+    pub const fn works_with(self, other: VersionSupport) -> bool {
         self.reads(other.written) && other.reads(self.written)
     }
 
@@ -91,10 +93,10 @@ impl Spoken {
     }
 }
 
-impl From<&ArchivedSpoken> for Spoken {
-    fn from(archived: &ArchivedSpoken) -> Spoken {
-        let ArchivedSpoken { lowest, highest, written } = archived;
-        Spoken { lowest: lowest.into(), highest: highest.into(), written: written.into() }
+impl From<&ArchivedVersionSupport> for VersionSupport {
+    fn from(archived: &ArchivedVersionSupport) -> VersionSupport {
+        let ArchivedVersionSupport { lowest, highest, written } = archived;
+        VersionSupport { lowest: lowest.into(), highest: highest.into(), written: written.into() }
     }
 }
 
@@ -178,9 +180,9 @@ pub fn versions() -> RangeInclusive<u16> {
 }
 
 /// The versions of a frame of this kind.
-fn spoken(kind: u16) -> Spoken {
+fn spoken(kind: u16) -> VersionSupport {
     if GREETINGS.contains(&kind) {
-        Spoken { lowest: GREETING_VERSION, highest: GREETING_VERSION, written: GREETING_VERSION }
+        VersionSupport { lowest: GREETING_VERSION, highest: GREETING_VERSION, written: GREETING_VERSION }
     } else if LINK_KINDS.contains(&(kind & 0x7FFF)) {
         LINKS
     } else {
@@ -335,7 +337,7 @@ mod tests {
     #[test]
     fn a_format_is_changed_in_two_releases_and_neighbours_always_understand_each_other() {
         let [first, second, third, fourth] = [(2, 2, 2), (2, 3, 2), (2, 3, 3), (3, 3, 3)]
-            .map(|(lowest, highest, written)| Spoken { lowest, highest, written });
+            .map(|(lowest, highest, written)| VersionSupport { lowest, highest, written });
         for (one, next) in [(first, second), (second, third), (third, fourth)] {
             assert!(one.works_with(next) && next.works_with(one), "{one:?} {next:?}");
         }

@@ -8,14 +8,14 @@
 
 #[macro_use]
 mod numbered;
-pub mod cutter;
 pub mod frame;
+pub mod frame_decoder;
 pub mod message;
 pub mod refusal;
 
-pub use cutter::Cutter;
 pub use frame::{
     BODY_BYTES_MAX, Frame, FrameError, FrameHeader, HEADER_BYTES, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN,
 };
+pub use frame_decoder::FrameDecoder;
 pub use message::{DecodeError, Kind, Message, decode, encode};
 pub use refusal::{Refusal, RefusalCode};

@@ -11,8 +11,8 @@ use std::cell::Cell;
 mod admission;
 mod changes;
 mod control;
-mod duties;
-mod greeting;
+mod features;
+mod handshake;
 mod health;
 mod items;
 mod metadata;
@@ -28,8 +28,8 @@ mod versions;
 pub use admission::*;
 pub use changes::*;
 pub use control::*;
-pub use duties::*;
-pub use greeting::*;
+pub use features::*;
+pub use handshake::*;
 pub use health::*;
 pub use items::*;
 pub use metadata::*;
@@ -41,6 +41,10 @@ pub use state::*;
 pub use trace::*;
 pub use transactions::*;
 pub use versions::*;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::RouteVersion as Word;
 
 numbered! {
     /// A frame's message kind. Responses have the highest bit set.
@@ -122,7 +126,7 @@ numbered! {
         /// The state of a member's content. One-way; older versions reject it.
         Inspection = 0x0045,
         /// The WAL positions of two cores. Handled like [`Inspection`](Kind::Inspection).
-        LogWord = 0x0046,
+        WalReport = 0x0046,
         /// A core has no CPU headroom. Handled like [`Inspection`](Kind::Inspection).
         NoRoom = 0x0047,
         /// [`ShardReport`].
@@ -203,8 +207,8 @@ numbered! {
         GetTogether = 0x00B2,
         /// [`Welcome`].
         Welcome = 0x8001,
-        /// [`Found`].
-        Found = 0x8002,
+        /// [`GetResponse`].
+        GetResponse = 0x8002,
         /// [`Written`], to put, delete and update.
         Written = 0x8003,
         /// [`ConditionFailed`], to put, delete and update.
@@ -217,8 +221,8 @@ numbered! {
         PartitionCounts = 0x8007,
         /// [`ReplicaState`].
         ReplicaState = 0x800A,
-        /// [`Compared`].
-        Compared = 0x800B,
+        /// [`CompareResponse`].
+        CompareResponse = 0x800B,
         /// [`Table`], for creating, updating or deleting a table, and for creating the ledger.
         Table = 0x8010,
         /// [`Done`], for commands that return no data: those on users, partitions, nodes, membership, leadership,
@@ -226,26 +230,26 @@ numbered! {
         Done = 0x8020,
         /// [`LossAccepted`].
         LossAccepted = 0x8021,
-        /// [`Parted`].
-        Parted = 0x8033,
+        /// [`SplitResponse`].
+        SplitResponse = 0x8033,
         /// The response to [`Join`](Kind::Join).
         Joined = 0x8040,
-        /// [`Heard`].
-        Heard = 0x8050,
+        /// [`ShardReportAck`].
+        ShardReportAck = 0x8050,
         /// [`ClusterState`].
         ClusterState = 0x8052,
         /// [`ArchiveState`].
         ArchiveState = 0x8056,
         /// [`Recovery`].
         Recovery = 0x8057,
-        /// [`TableCut`].
-        TableCut = 0x8058,
+        /// [`TableRestorePoint`].
+        TableRestorePoint = 0x8058,
         /// [`Restoring`].
         Restoring = 0x805A,
         /// [`ReferenceCompared`].
         ReferenceCompared = 0x805B,
-        /// [`HealthHeard`].
-        HealthHeard = 0x805C,
+        /// [`HealthReportAck`].
+        HealthReportAck = 0x805C,
         /// [`ClusterHealth`].
         ClusterHealth = 0x805D,
         /// [`KnownSettings`].
@@ -262,16 +266,16 @@ numbered! {
         TraceParts = 0x8082,
         /// [`Slowest`].
         Slowest = 0x8083,
-        /// [`LookedUp`], also to a request that only another member can answer.
-        LookedUp = 0x8090,
-        /// [`Led`].
-        Led = 0x8091,
+        /// [`LookupResponse`], also to a request that only another member can answer.
+        LookupResponse = 0x8090,
+        /// [`LedResponse`].
+        LedResponse = 0x8091,
         /// [`MapsCompared`].
         MapsCompared = 0x8092,
         /// [`MetadataState`].
         MetadataState = 0x8093,
-        /// [`ChangesTaken`].
-        ChangesTaken = 0x80A0,
+        /// [`ChangesAck`].
+        ChangesAck = 0x80A0,
         /// [`FeedState`].
         FeedState = 0x80A1,
         /// [`Changes`].
@@ -280,8 +284,8 @@ numbered! {
         CollectionWeight = 0x80A4,
         /// [`Prepared`].
         Prepared = 0x80B0,
-        /// [`FoundTogether`].
-        FoundTogether = 0x80B2,
+        /// [`TransactGetResponse`].
+        TransactGetResponse = 0x80B2,
         /// [`Redirect`], to a request that only another member can answer.
         Redirect = 0xFFFE,
         /// [`crate::Refusal`], to anything.
@@ -307,14 +311,14 @@ macro_rules! kinds {
 
 kinds!(
     Hello => Hello, Welcome => Welcome,
-    Get<'_> => Get, Found<'_> => Found,
+    Get<'_> => Get, GetResponse<'_> => GetResponse,
     Put<'_> => Put, Delete<'_> => Delete, Update<'_> => Update, Written<'_> => Written,
     ConditionFailed<'_> => ConditionFailed,
     Range<'_> => Range, Page<'_> => Page,
     Watch => Watch, Changed => Changed,
     PartitionStatistics => PartitionStatistics, PartitionCounts => PartitionCounts,
     PartitionState => PartitionState, ReplicaState => ReplicaState,
-    ComparePartition => ComparePartition, Compared => Compared,
+    ComparePartition => ComparePartition, CompareResponse => CompareResponse,
     Ping => Ping, Redirect => Redirect,
     RegisterNode => RegisterNode, Rejoin => Rejoin,
     ReplaceMember => ReplaceMember, GrowGroup => GrowGroup, TakeBack => TakeBack,
@@ -325,28 +329,28 @@ kinds!(
     SetUser => SetUser, Table<'_> => Table,
     CreateFullTable<'_> => CreateFullTable, UpdateFullTable => UpdateFullTable, MakeLedger => MakeLedger,
     RenewDuties<'_> => RenewDuties, AskClock => AskClock, Clock => Clock,
-    TakeChanges<'_> => TakeChanges, ChangesTaken => ChangesTaken, AskFeed => AskFeed, FeedState => FeedState,
+    TakeChanges<'_> => TakeChanges, ChangesAck => ChangesAck, AskFeed => AskFeed, FeedState => FeedState,
     ReadChanges => ReadChanges, Changes<'_> => Changes, RangeOfIndex<'_> => RangeOfIndex,
     WeighCollection<'_> => WeighCollection, CollectionWeight => CollectionWeight,
     Prepare<'_> => Prepare, Prepared<'_> => Prepared, Finish<'_> => Finish,
-    GetTogether => GetTogether, FoundTogether<'_> => FoundTogether,
+    GetTogether => GetTogether, TransactGetResponse<'_> => TransactGetResponse,
     CreatePartition<'_> => CreatePartition, DropPartition => DropPartition, Done => Done,
-    ShardReport => ShardReport, Heard => Heard,
-    HealthReport => HealthReport, HealthHeard => HealthHeard,
+    ShardReport => ShardReport, ShardReportAck => ShardReportAck,
+    HealthReport => HealthReport, HealthReportAck => HealthReportAck,
     DescribeHealth => DescribeHealth, ClusterHealth => ClusterHealth,
     ChangeNode => ChangeNode, DescribeCluster => DescribeCluster, ClusterState => ClusterState,
-    SplitPartition => SplitPartition, Parted => Parted, ShardWishes => ShardWishes,
+    SplitPartition => SplitPartition, SplitResponse => SplitResponse, ShardWishes => ShardWishes,
     AskHeat => AskHeat, Heat => Heat, TakeShares => TakeShares, Shares => Shares,
     RenewSettings => RenewSettings, AskSettings => AskSettings, KnownSettings => KnownSettings,
     AskVersions => AskVersions, Versions => Versions, AdoptFormats => AdoptFormats,
     Traced<'_> => Traced, KeepTrace => KeepTrace, FindTrace => FindTrace, TraceParts => TraceParts,
     AskSlowest => AskSlowest, Slowest => Slowest,
-    LookUps<'_> => LookUps, LookedUp<'_> => LookedUp, AskLed => AskLed, Led => Led,
+    LookUps<'_> => LookUps, LookupResponse<'_> => LookupResponse, AskLed => AskLed, LedResponse => LedResponse,
     CompareMaps => CompareMaps, MapsCompared => MapsCompared,
     AskMetadata => AskMetadata, MetadataState => MetadataState,
     ArchiveUpTo => ArchiveUpTo, BeginWithContent<'_> => BeginWithContent,
     AskArchive => AskArchive, ArchiveState => ArchiveState,
-    ChangeRecovery => ChangeRecovery, Recovery => Recovery, CutTable => CutTable, TableCut => TableCut,
+    ChangeRecovery => ChangeRecovery, Recovery => Recovery, CutTable => CutTable, TableRestorePoint => TableRestorePoint,
     RestoreTable => RestoreTable, AskRestore => AskRestore, Restoring => Restoring,
     CompareReference => CompareReference, ReferenceCompared => ReferenceCompared,
 );
@@ -418,15 +422,15 @@ where
 mod tests {
     use super::*;
     use crate::refusal::{Refusal, RefusalCode};
-    use evenkeel_model::item::Wanted;
-    use evenkeel_model::{Generation, MemberId, MemberKind, NodeId, PartitionId, Place, ShardId, Slot};
+    use evenkeel_model::item::ReturnContent;
+    use evenkeel_model::{Generation, MemberId, MemberKind, NodeId, PartitionId, ShardAddr, ShardId, Slot};
 
     #[test]
     fn messages_of_version_2_are_frozen() {
         let get = Get { partition: PartitionId(7), generation: Generation(2), consistent: true, key: b"key" };
         let refusal = Refusal::new(RefusalCode::Overloaded, "later");
         let attempt = Attempt::First(WriteToken { session: 0x21, sequence: 0x31, lowest: 0x11 });
-        let terms = Terms { return_old: Wanted::Item, attempt, ..Terms::default() };
+        let terms = WriteOptions { return_old: ReturnContent::Item, attempt, ..WriteOptions::default() };
         let delete = Delete { partition: PartitionId(7), generation: Generation(2), terms, key: b"key" };
         let hex = |bytes: Bytes| evenkeel_model::hex::Hex(&bytes[HEADER_BYTES..]).to_string();
         assert_eq!(hex(encode(&get, 1, 0)), "6b657907000000000000000200000001f0ffffff03000000");
@@ -439,7 +443,7 @@ mod tests {
              000000000000000000c4ffffff03000000",
             "as when a write was wanted back or not, and named or not"
         );
-        let place = Place { node: NodeId(0x11), shard: ShardId(0x21) };
+        let place = ShardAddr { node: NodeId(0x11), shard: ShardId(0x21) };
         assert_eq!(hex(encode(&Rejoin { place, incarnation: 5 }, 1, 0)), "1100000021000500000000000000");
         let (partition, generation, lost) = (PartitionId(7), Generation(2), MemberId(3));
         let replace = ReplaceMember { partition, generation, lost, to: place, kind: MemberKind::Log };

@@ -5,7 +5,7 @@
 //! - [`sign()`] is the client side, for tools and tests.
 //! - [`access_key`] creates permanent and temporary access keys; [`seal`] encrypts their secrets with a key file, so
 //!   that reading the catalogue reveals nothing.
-//! - [`pass`] creates passwords for admin endpoints.
+//! - [`password`] creates passwords for admin endpoints.
 //!
 //! No library fitted the server's dependency budget; `docs/decisions/0002` has the numbers. All cryptography comes from
 //! ring.
@@ -18,7 +18,7 @@ pub mod access_key;
 mod canonical;
 pub mod error;
 pub mod key;
-pub mod pass;
+pub mod password;
 pub mod request;
 pub mod seal;
 mod sign;
@@ -27,7 +27,7 @@ mod timestamp;
 pub use access_key::{AccessKey, Session};
 pub use error::AuthenticationError;
 pub use key::{DayKey, DayKeys};
-pub use pass::{hash_of_pass, new_pass};
+pub use password::{hash_of_pass, new_pass};
 pub use request::{BodyHash, SignedRequest, claimed_region};
 pub use seal::{KeyFileError, SealError, SealingKey};
 pub use sign::{sign, sign_with};

@@ -1,6 +1,6 @@
 //! Aggregates the rows of many windows, holding one window in memory at a time.
 
-use crate::row::{TellerKind, WindowRow};
+use crate::row::{ReporterKind, WindowRow};
 use crate::tally::{Tally, sum};
 use crate::{WINDOW_S, is_own};
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ pub struct Line {
 
 /// A window in which something failed.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Costly {
+pub struct FailedWindow {
     /// Start time, in Unix seconds.
     pub began_s: u64,
     /// Where the failures were observed.
@@ -49,7 +49,7 @@ pub struct Summary {
     /// Availability by subject.
     pub lines: BTreeMap<Subject, Line>,
     /// Up to 20 windows with failures, worst first.
-    pub costly: Vec<Costly>,
+    pub costly: Vec<FailedWindow>,
     /// Ranges of complete windows that no canary reported, in Unix seconds.
     pub unmeasured: Vec<Range<u64>>,
 }
@@ -66,7 +66,7 @@ pub struct History {
     summary: Summary,
 }
 
-impl Costly {
+impl FailedWindow {
     fn share(&self) -> f64 {
         self.tally.share().unwrap_or(1.0)
     }
@@ -94,11 +94,11 @@ impl History {
             self.close();
             self.began_s = row.began_s;
         }
-        if row.teller.kind == TellerKind::Canary {
+        if row.teller.kind == ReporterKind::Canary {
             self.measured(row.began_s, row.began_s + WINDOW_S);
             let zone = row.teller.zone.clone().unwrap_or_default();
-            let felt = self.window.entry(Subject::Canaries(zone)).or_default();
-            return row.tables.values().for_each(|became| sum(felt, *became));
+            let observed = self.window.entry(Subject::Canaries(zone)).or_default();
+            return row.tables.values().for_each(|became| sum(observed, *became));
         }
         sum(self.window.entry(Subject::Service).or_default(), row.all);
         for (table, became) in row.tables.iter().filter(|(table, _)| !is_own(table)) {
@@ -133,11 +133,11 @@ impl History {
                 *windows += 1;
                 *mean += (share - *mean) / *windows as f64;
                 if tally.failed > 0 {
-                    costly.push(Costly { began_s: self.began_s, subject: subject.clone(), way, tally });
+                    costly.push(FailedWindow { began_s: self.began_s, subject: subject.clone(), way, tally });
                 }
             }
         }
-        let lost = |window: &Costly| window.tally.lost;
+        let lost = |window: &FailedWindow| window.tally.lost;
         costly.sort_by(|one, other| {
             one.share().total_cmp(&other.share()).then_with(|| lost(other).cmp(&lost(one)))
         });
@@ -148,12 +148,12 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{CANARY_TABLE, READS, Teller, Window};
+    use crate::{CANARY_TABLE, READS, Reporter, Window};
 
-    fn row(kind: TellerKind, began_s: u64, table: &str, done: u64, failed: u64) -> WindowRow {
+    fn row(kind: ReporterKind, began_s: u64, table: &str, done: u64, failed: u64) -> WindowRow {
         let mut window = Window::default();
         window.add(Some(table), [Tally { done, failed, ..Tally::default() }, Tally::default()]);
-        let teller = Teller { kind, name: format!("{done}"), zone: Some("a".to_owned()), started_s: 1 };
+        let teller = Reporter { kind, name: format!("{done}"), zone: Some("a".to_owned()), started_s: 1 };
         WindowRow::new(began_s, &window, &teller)
     }
 
@@ -161,14 +161,14 @@ mod tests {
     fn shares_are_means_over_windows_that_had_requests() {
         let mut history = History::new(1, 1200);
         for (began_s, done, failed) in [(0, 0, 9), (300, 1, 0), (300, 0, 1), (900, 2, 0), (1200, 0, 9)] {
-            history.take(&row(TellerKind::Router, began_s, "orders", done, failed));
+            history.take(&row(ReporterKind::Router, began_s, "orders", done, failed));
         }
         let Summary { lines, costly, unmeasured } = history.end();
         let orders = Subject::Table("orders".to_owned());
         assert_eq!(lines[&orders].share, [(0.75, 2), (0.0, 0)]);
         assert_eq!(lines[&Subject::Service], lines[&orders]);
         let tally = Tally { done: 1, failed: 1, ..Tally::default() };
-        assert_eq!(costly[1], Costly { began_s: 300, subject: orders, way: READS, tally });
+        assert_eq!(costly[1], FailedWindow { began_s: 300, subject: orders, way: READS, tally });
         assert_eq!((costly.len(), unmeasured.len(), &unmeasured[0]), (2, 1, &(300..1200)));
     }
 
@@ -176,9 +176,9 @@ mod tests {
     fn what_canaries_tell_is_a_line_of_its_own_and_what_they_miss_is_named() {
         let mut history = History::new(0, 1500);
         for began_s in [300, 300, 1200] {
-            history.take(&row(TellerKind::Canary, began_s, CANARY_TABLE, 300, 0));
+            history.take(&row(ReporterKind::Canary, began_s, CANARY_TABLE, 300, 0));
         }
-        history.take(&row(TellerKind::Router, 1200, CANARY_TABLE, 300, 0));
+        history.take(&row(ReporterKind::Router, 1200, CANARY_TABLE, 300, 0));
         let Summary { lines, unmeasured, .. } = history.end();
         let canaries = &lines[&Subject::Canaries("a".to_owned())];
         assert_eq!((canaries.share[READS], canaries.all[READS].done), ((1.0, 2), 900));
@@ -190,7 +190,7 @@ mod tests {
     fn the_worst_windows_come_first_and_there_are_only_so_many() {
         let mut history = History::new(0, 300 * 100);
         for number in 0..100 {
-            history.take(&row(TellerKind::Router, 300 * number, "orders", 200 - number, 1));
+            history.take(&row(ReporterKind::Router, 300 * number, "orders", 200 - number, 1));
         }
         let costly = history.end().costly;
         assert_eq!((costly.len(), costly[0].began_s), (COSTLY_MAX, 300 * 99));

@@ -12,8 +12,8 @@ mod window;
 
 pub use event::{EventKind, EventRow};
 pub use fault::{Fault, FaultKind};
-pub use history::{Costly, History, Line, Subject, Summary};
-pub use row::{Teller, TellerKind, WindowRow};
+pub use history::{FailedWindow, History, Line, Subject, Summary};
+pub use row::{Reporter, ReporterKind, WindowRow};
 pub use tally::{BUCKETS, BUCKETS_US, READS, Tally, WRITES, bucket};
 pub use window::{Window, Windows};
 

@@ -13,7 +13,7 @@ const TABLES_TOLD_MAX: usize = 200;
 /// The kind of reporter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum TellerKind {
+pub enum ReporterKind {
     /// A router, which counts SDK attempts.
     Router,
     /// An application's native client, which counts whole operations.
@@ -24,9 +24,9 @@ pub enum TellerKind {
 
 /// A process that reports availability.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Teller {
+pub struct Reporter {
     /// Its kind.
-    pub kind: TellerKind,
+    pub kind: ReporterKind,
     /// Its name, such as `db1:8000`.
     pub name: String,
     /// Its zone, if it has one.
@@ -46,7 +46,7 @@ pub struct WindowRow {
     /// When the window began, in seconds since 1970.
     pub began_s: u64,
     /// The reporter.
-    pub teller: Teller,
+    pub teller: Reporter,
     /// As in [`Window`].
     pub all: [Tally; 2],
     /// As in [`Window`], without trailing zeros.
@@ -57,19 +57,19 @@ pub struct WindowRow {
     pub ends_s: u64,
 }
 
-impl TellerKind {
+impl ReporterKind {
     fn word(self) -> &'static str {
         match self {
-            TellerKind::Router => "router",
-            TellerKind::Client => "client",
-            TellerKind::Canary => "canary",
+            ReporterKind::Router => "router",
+            ReporterKind::Client => "client",
+            ReporterKind::Canary => "canary",
         }
     }
 }
 
 impl WindowRow {
     /// The row of a window.
-    pub fn new(began_s: u64, window: &Window, teller: &Teller) -> WindowRow {
+    pub fn new(began_s: u64, window: &Window, teller: &Reporter) -> WindowRow {
         let (kind, name, started_s) = (teller.kind.word(), shortened(&teller.name), teller.started_s);
         WindowRow {
             day: began_s / DAY_S,
@@ -106,9 +106,9 @@ mod tests {
     use super::*;
     use crate::tally::bucket;
 
-    fn teller(zone: Option<&str>) -> Teller {
-        let (kind, name) = (TellerKind::Router, "db1:8000".to_owned());
-        Teller { kind, name, zone: zone.map(str::to_owned), started_s: 1_800_000_123 }
+    fn teller(zone: Option<&str>) -> Reporter {
+        let (kind, name) = (ReporterKind::Router, "db1:8000".to_owned());
+        Reporter { kind, name, zone: zone.map(str::to_owned), started_s: 1_800_000_123 }
     }
 
     #[test]

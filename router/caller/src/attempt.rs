@@ -2,8 +2,10 @@
 
 use crate::{Caller, LaneChoice, Outcome, Replicas, Route, Target, Transport, lock};
 use bytes::Bytes;
-use evenkeel_model::{NodeId, Place};
-use evenkeel_wire::message::{ArchivedLookedUp, ArchivedRedirect, LookedUp, NodeAddress, Redirect};
+use evenkeel_model::{NodeId, ShardAddr};
+use evenkeel_wire::message::{
+    ArchivedLookupResponse, ArchivedRedirect, LookupResponse, NodeAddress, Redirect,
+};
 use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode};
 use std::sync::Arc;
 
@@ -51,10 +53,11 @@ pub fn refusal(frame: &Frame) -> Option<(Option<RefusalCode>, String)> {
 }
 
 /// The leader named in a redirect.
-pub fn leader(redirect: &ArchivedRedirect) -> Option<Place> {
+pub fn leader(redirect: &ArchivedRedirect) -> Option<ShardAddr> {
     let leader = redirect.leader.as_ref().map(|&leader| u32::from(leader))?;
-    let seat = redirect.members.seats.iter().find(|seat| u32::from(seat.member.0) == leader)?;
-    Some((&seat.place).into())
+    let descriptor =
+        redirect.members.descriptors.iter().find(|descriptor| u32::from(descriptor.member.0) == leader)?;
+    Some((&descriptor.place).into())
 }
 
 impl<T: Transport> Caller<'_, T> {
@@ -92,8 +95,8 @@ impl<T: Transport> Caller<'_, T> {
                 let known = hint.next.is_some();
                 (Outcome::Redirect { known }, "the partition has no leader at the moment".to_owned())
             }
-            Ok(Ok(frame)) if frame.header.kind == Kind::LookedUp as u16 => {
-                let named = decode::<LookedUp>(&frame).ok();
+            Ok(Ok(frame)) if frame.header.kind == Kind::LookupResponse as u16 => {
+                let named = decode::<LookupResponse>(&frame).ok();
                 let owner = named.and_then(|named| lock(self.0.cache()).take_owner(named));
                 let next =
                     named.zip(owner.as_ref()).and_then(|(named, owner)| self.leader_of(named, owner, asked));
@@ -123,7 +126,7 @@ impl<T: Transport> Caller<'_, T> {
     }
 
     /// The usable leader in a redirect. The replica's address for it may be newer than the metadata server's.
-    fn leader_of(self, named: &ArchivedLookedUp<'_>, owner: &Route, asked: &Target) -> Option<Target> {
+    fn leader_of(self, named: &ArchivedLookupResponse<'_>, owner: &Route, asked: &Target) -> Option<Target> {
         let known = owner.replicas.first();
         let node = named.nodes.iter().find(|node| NodeId::from(&node.id) == known.place.node);
         let heard = node.and_then(|node| Target::of(&NodeAddress::from(node), known.place.shard));
@@ -134,9 +137,9 @@ impl<T: Transport> Caller<'_, T> {
     /// The leader named in a redirect, if it is usable and not the replica just tried; and all members.
     fn redirect_targets(self, redirect: &Frame, asked: &Target) -> (Option<Target>, Vec<Target>) {
         let Ok(redirect) = decode::<Redirect>(redirect) else { return Default::default() };
-        let seats = redirect.members.seats.iter();
+        let descriptors = redirect.members.descriptors.iter();
         let members: Vec<Target> =
-            seats.filter_map(|seat| self.0.address(Place::from(&seat.place))).collect();
+            descriptors.filter_map(|descriptor| self.0.address(ShardAddr::from(&descriptor.place))).collect();
         let leader = leader(redirect).filter(|place| *place != asked.place);
         let next = leader.and_then(|leader| members.iter().find(|member| member.place == leader).cloned());
         (next.filter(|target| self.0.is_usable(target)), members)

@@ -5,18 +5,19 @@
 //!
 //! | entry | which wins |
 //! |---|---|
-//! | key range | the greatest [`Word`]. A new route trims the routes that it overlaps |
+//! | key range | the greatest [`RouteVersion`]. A new route trims the routes that it overlaps |
 //! | table | the greatest ID, then the greatest version. Only ACTIVE tables are cached |
 //!
 //! Routes not recently used are evicted. A table is evicted with its last route.
 
+use crate::clock_cache::ClockCache;
 use crate::replicas::Target;
-use crate::ring::Ring;
 use crate::route::Route;
 use evenkeel_model::catalogue::{TableRow, TableStatus};
-use evenkeel_model::{ItemView, NodeId, Place, ShardId, TableId};
+use evenkeel_model::{ItemView, NodeId, ShardAddr, ShardId, TableId};
 use evenkeel_wire::message::{
-    ArchivedLookedUp, ArchivedNodeAddress, ArchivedWhereabouts, NodeAddress, Sought, Whereabouts, Word,
+    ArchivedLookupResponse, ArchivedNodeAddress, ArchivedPartitionLocation, LookupTarget, NodeAddress,
+    PartitionLocation, RouteVersion,
 };
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
@@ -25,7 +26,7 @@ use std::sync::Arc;
 /// Tables by name, and their partitions by key.
 pub struct RouteCache {
     routes_max: usize,
-    routes: Ring<Arc<Route>>,
+    routes: ClockCache<Arc<Route>>,
     /// Each has a route.
     tables: HashMap<TableId, KnownTable>,
     names: HashMap<String, TableId>,
@@ -48,7 +49,7 @@ struct KnownNode {
 
 /// The result of a look-up.
 #[derive(Clone, Debug, Default)]
-pub struct Answered {
+pub struct LookupOutcome {
     /// The table, if it exists.
     pub table: Option<Arc<TableRow>>,
     /// The route, if one was requested and found.
@@ -60,7 +61,7 @@ impl RouteCache {
     pub fn new(routes_max: usize) -> RouteCache {
         RouteCache {
             routes_max,
-            routes: Ring::new(),
+            routes: ClockCache::new(),
             tables: HashMap::new(),
             names: HashMap::new(),
             nodes: HashMap::new(),
@@ -79,7 +80,7 @@ impl RouteCache {
 
     /// Removes all tables and routes.
     pub fn forget_tables(&mut self) {
-        self.routes = Ring::new();
+        self.routes = ClockCache::new();
         self.tables = HashMap::new();
         self.names = HashMap::new();
     }
@@ -90,12 +91,12 @@ impl RouteCache {
     }
 
     /// The cached route to the requested partition.
-    pub fn find(&mut self, table: TableId, sought: Sought, key: &[u8]) -> Option<Arc<Route>> {
+    pub fn find(&mut self, table: TableId, sought: LookupTarget, key: &[u8]) -> Option<Arc<Route>> {
         let end = match sought {
-            Sought::Owner => Bound::Included(key),
-            Sought::Below => Bound::Excluded(key),
-            Sought::Last => Bound::Unbounded,
-            Sought::Nothing | Sought::Item => return None,
+            LookupTarget::Owner => Bound::Included(key),
+            LookupTarget::Below => Bound::Excluded(key),
+            LookupTarget::Last => Bound::Unbounded,
+            LookupTarget::Nothing | LookupTarget::Item => return None,
         };
         let routes = &self.tables.get(&table)?.routes;
         let (_, &place) = routes.range::<[u8], _>((Bound::Unbounded, end)).next_back()?;
@@ -107,31 +108,31 @@ impl RouteCache {
     }
 
     /// The address of a shard, if its node is known.
-    pub fn target(&mut self, place: Place) -> Option<Target> {
+    pub fn target(&mut self, place: ShardAddr) -> Option<Target> {
         self.nodes.get_mut(&place.node)?.core(place.shard)
     }
 
     /// Caches a look-up response and returns one result per query. `names` are the requested tables, in order.
-    pub fn take(&mut self, names: &[&str], answer: &ArchivedLookedUp<'_>) -> Vec<Answered> {
+    pub fn take(&mut self, names: &[&str], answer: &ArchivedLookupResponse<'_>) -> Vec<LookupOutcome> {
         for node in answer.nodes.iter() {
             self.learn(node);
         }
         // Many queries share a table, so process each row once.
         let mut rows: Vec<Option<Arc<TableRow>>> = vec![None; answer.tables.len()];
-        let mut take = |name: &str, at: Option<usize>, route: Option<&ArchivedWhereabouts>| {
+        let mut take = |name: &str, at: Option<usize>, route: Option<&ArchivedPartitionLocation>| {
             let Some((row, told)) = at.and_then(|at| Some((rows.get_mut(at)?, answer.tables.get(at)?)))
             else {
                 self.lose_table(name);
-                return Answered::default();
+                return LookupOutcome::default();
             };
             let stored: &[u8] = &told.row;
             if row.is_none() {
                 *row = self.take_table(name, stored);
             }
-            let Some(row) = row.clone() else { return Answered::default() };
+            let Some(row) = row.clone() else { return LookupOutcome::default() };
             let route = route.filter(|route| TableId::from(&route.table) == row.id);
             let route = route.and_then(|route| self.take_route(route, Some((&row, stored))));
-            Answered { table: Some(row), route }
+            LookupOutcome { table: Some(row), route }
         };
         let answers = names.iter().zip(answer.answers.iter());
         let taken = answers.map(|(name, told)| {
@@ -142,7 +143,7 @@ impl RouteCache {
     }
 
     /// Caches the owner named in a node's redirect. Returns `None` if there is none, or a newer one is cached.
-    pub fn take_owner(&mut self, answer: &ArchivedLookedUp<'_>) -> Option<Arc<Route>> {
+    pub fn take_owner(&mut self, answer: &ArchivedLookupResponse<'_>) -> Option<Arc<Route>> {
         for node in answer.nodes.iter() {
             // Node addresses from metadata servers take precedence.
             if !self.nodes.contains_key(&NodeId::from(&node.id)) {
@@ -151,7 +152,7 @@ impl RouteCache {
         }
         let told = answer.answers.first()?.route.as_ref()?;
         let route = self.take_route(told, None)?;
-        let leader = told.copies.first().map(Place::from);
+        let leader = told.copies.first().map(ShardAddr::from);
         let targets = route.replicas.targets();
         if let Some(leader) = targets.iter().find(|target| Some(target.place) == leader) {
             route.replicas.prefer(leader);
@@ -209,13 +210,13 @@ impl RouteCache {
     /// Returns the route in a response, merged with cached state. Caches it if its table is cached or in the response.
     fn take_route(
         &mut self,
-        told: &ArchivedWhereabouts,
+        told: &ArchivedPartitionLocation,
         table: Option<(&Arc<TableRow>, &[u8])>,
     ) -> Option<Arc<Route>> {
         if let Some(known) = self.equal(told) {
             return Some(known);
         }
-        let route = Arc::new(Route::new(Whereabouts::from(told), |place| self.target(place))?);
+        let route = Arc::new(Route::new(PartitionLocation::from(told), |place| self.target(place))?);
         if let Some((row, stored)) = table.filter(|(row, _)| row.status == TableStatus::Active) {
             let known = || KnownTable { row: row.clone(), stored: stored.to_vec(), routes: BTreeMap::new() };
             self.tables.entry(row.id).or_insert_with(known);
@@ -226,11 +227,12 @@ impl RouteCache {
     }
 
     /// The identical cached route, if any.
-    fn equal(&self, told: &ArchivedWhereabouts) -> Option<Arc<Route>> {
+    fn equal(&self, told: &ArchivedPartitionLocation) -> Option<Arc<Route>> {
         let table = self.tables.get(&TableId::from(&told.table))?;
         let known = self.routes.get(*table.routes.get(told.lower.as_slice())?);
         let upper = told.upper.as_ref().map(|upper| upper.as_slice());
-        (known.word() == Word::from(&told.word) && known.upper.as_deref() == upper).then(|| known.clone())
+        (known.word() == RouteVersion::from(&told.word) && known.upper.as_deref() == upper)
+            .then(|| known.clone())
     }
 
     /// The indexes of cached routes that overlap this one.

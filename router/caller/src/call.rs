@@ -64,7 +64,7 @@ pub enum Outcome {
 
 /// Why a call ends without success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GiveUp {
+pub enum GiveUpReason {
     /// Permanently rejected; no effect.
     Refused,
     /// Temporarily rejected until time or retries ran out; no effect.
@@ -88,7 +88,7 @@ pub enum Decision {
         refresh_route: bool,
     },
     /// End the call.
-    GiveUp(GiveUp),
+    GiveUp(GiveUpReason),
 }
 
 /// Retry limits and backoff.
@@ -183,26 +183,26 @@ impl Call {
             }
             Outcome::Refusal(code) if code.is_retryable() => {
                 let refresh_route = code == RefusalCode::WrongPartition;
-                self.retry(GiveUp::Busy, refresh_route, budget, requests_total, now_us, random)
+                self.retry(GiveUpReason::Busy, refresh_route, budget, requests_total, now_us, random)
             }
             Outcome::Refusal(RefusalCode::Unknown) => self.lost(true, budget, requests_total, now_us, random),
             Outcome::Refusal(RefusalCode::Failed) => self.lost(true, budget, requests_total, now_us, random),
             Outcome::Refusal(RefusalCode::Damaged) => self.leave_damaged(now_us),
             Outcome::Refusal(RefusalCode::Forgotten) => {
                 self.uncertain = true;
-                Decision::GiveUp(GiveUp::Refused)
+                Decision::GiveUp(GiveUpReason::Refused)
             }
-            Outcome::Refusal(RefusalCode::Expired) => Decision::GiveUp(GiveUp::Expired),
-            Outcome::Refusal(_) | Outcome::UnknownRefusal => Decision::GiveUp(GiveUp::Refused),
+            Outcome::Refusal(RefusalCode::Expired) => Decision::GiveUp(GiveUpReason::Expired),
+            Outcome::Refusal(_) | Outcome::UnknownRefusal => Decision::GiveUp(GiveUpReason::Refused),
             Outcome::ConnectionLost { sent } => self.lost(sent, budget, requests_total, now_us, random),
             Outcome::Timeout { sent } => {
                 self.uncertain |= sent;
-                Decision::GiveUp(GiveUp::Expired)
+                Decision::GiveUp(GiveUpReason::Expired)
             }
         };
         let unknown = self.uncertain && self.effect != Effect::Read;
         match decision {
-            Decision::GiveUp(_) if unknown => Decision::GiveUp(GiveUp::OutcomeUnknown),
+            Decision::GiveUp(_) if unknown => Decision::GiveUp(GiveUpReason::OutcomeUnknown),
             decision => decision,
         }
     }
@@ -218,20 +218,20 @@ impl Call {
     ) -> Decision {
         self.uncertain |= sent;
         if sent && self.effect == Effect::Write {
-            return Decision::GiveUp(GiveUp::OutcomeUnknown);
+            return Decision::GiveUp(GiveUpReason::OutcomeUnknown);
         }
         if !self.moved && self.attempts < self.policy.attempts_max && self.time_left_us(now_us) > 0 {
             self.moved = true;
             self.attempts += 1;
             return Decision::Retry { after_us: 0, refresh_route: false };
         }
-        self.retry(GiveUp::Unavailable, false, budget, requests_total, now_us, random)
+        self.retry(GiveUpReason::Unavailable, false, budget, requests_total, now_us, random)
     }
 
     /// Another replica may have an intact page and be allowed to serve the read.
     fn leave_damaged(&mut self, now_us: u64) -> Decision {
         if self.damaged || self.effect != Effect::Read || self.time_left_us(now_us) == 0 {
-            return Decision::GiveUp(GiveUp::Refused);
+            return Decision::GiveUp(GiveUpReason::Refused);
         }
         self.damaged = true;
         self.attempts += 1;
@@ -250,14 +250,14 @@ impl Call {
             half_us + random % (half_us + 1)
         };
         if after_us >= self.time_left_us(now_us) {
-            return Decision::GiveUp(GiveUp::Unavailable);
+            return Decision::GiveUp(GiveUpReason::Unavailable);
         }
         Decision::Retry { after_us, refresh_route: false }
     }
 
     fn redirect(&mut self, now_us: u64) -> Decision {
         if self.attempts >= self.policy.attempts_max || self.time_left_us(now_us) == 0 {
-            return Decision::GiveUp(GiveUp::Busy);
+            return Decision::GiveUp(GiveUpReason::Busy);
         }
         self.attempts += 1;
         Decision::Retry { after_us: 0, refresh_route: true }
@@ -265,7 +265,7 @@ impl Call {
 
     fn retry(
         &mut self,
-        otherwise: GiveUp,
+        otherwise: GiveUpReason,
         refresh_route: bool,
         budget: &mut RetryBudget,
         requests_total: u64,
@@ -312,8 +312,8 @@ mod tests {
         let retry = Decision::Retry { after_us: 0, refresh_route: false };
         let redirect = Decision::Retry { after_us: 0, refresh_route: true };
         let end = Decision::GiveUp;
-        let unknown = end(GiveUp::OutcomeUnknown);
-        let refused = end(GiveUp::Refused);
+        let unknown = end(GiveUpReason::OutcomeUnknown);
+        let refused = end(GiveUpReason::Refused);
         let waits = Decision::Retry { after_us: UNLED_FIRST_US / 2, refresh_route: false };
         let cases = [
             (Redirect { known: true }, retry, retry),
@@ -325,7 +325,7 @@ mod tests {
             (Refusal(RefusalCode::Invalid), refused, refused),
             (Refusal(RefusalCode::Unsupported), refused, refused),
             (Refusal(RefusalCode::Forbidden), refused, refused),
-            (Refusal(RefusalCode::Expired), end(GiveUp::Expired), end(GiveUp::Expired)),
+            (Refusal(RefusalCode::Expired), end(GiveUpReason::Expired), end(GiveUpReason::Expired)),
             (Refusal(RefusalCode::Failed), retry, unknown),
             (Refusal(RefusalCode::Unknown), retry, unknown),
             (Refusal(RefusalCode::Damaged), retry, refused),
@@ -341,8 +341,8 @@ mod tests {
             (UnknownRefusal, refused, refused),
             (ConnectionLost { sent: false }, retry, retry),
             (ConnectionLost { sent: true }, retry, unknown),
-            (Timeout { sent: false }, end(GiveUp::Expired), end(GiveUp::Expired)),
-            (Timeout { sent: true }, end(GiveUp::Expired), unknown),
+            (Timeout { sent: false }, end(GiveUpReason::Expired), end(GiveUpReason::Expired)),
+            (Timeout { sent: true }, end(GiveUpReason::Expired), unknown),
         ];
         for (outcome, read, write) in cases {
             let once = match outcome {
@@ -367,9 +367,11 @@ mod tests {
             Outcome::UnknownRefusal,
         ];
         for outcome in later {
-            for (effect, expected) in
-                [(RepeatableWrite, GiveUp::OutcomeUnknown), (Read, GiveUp::Expired), (Read, GiveUp::Refused)]
-            {
+            for (effect, expected) in [
+                (RepeatableWrite, GiveUpReason::OutcomeUnknown),
+                (Read, GiveUpReason::Expired),
+                (Read, GiveUpReason::Refused),
+            ] {
                 let (mut call, mut budget) = (call(effect), budget(1));
                 let first = call.handle_outcome(Outcome::ConnectionLost { sent: true }, &mut budget, 0, 0, 0);
                 assert_eq!(first, Decision::Retry { after_us: 0, refresh_route: false });
@@ -377,7 +379,7 @@ mod tests {
                     panic!("{outcome:?} ends a call")
                 };
                 assert!(reason == expected || effect == Read, "{outcome:?} of a {effect:?}: {reason:?}");
-                assert!(effect != Read || reason != GiveUp::OutcomeUnknown, "{outcome:?}");
+                assert!(effect != Read || reason != GiveUpReason::OutcomeUnknown, "{outcome:?}");
             }
         }
     }
@@ -399,7 +401,7 @@ mod tests {
             assert_eq!(go(&mut waits, false, 0, 0), retry(expected));
         }
         assert_eq!(go(&mut waits, false, 0, 100_000), retry(200_000), "half of it is jitter");
-        let end = Decision::GiveUp(GiveUp::Unavailable);
+        let end = Decision::GiveUp(GiveUpReason::Unavailable);
         assert_eq!(go(&mut waits, false, DEADLINE_US - 100_000, 0), end);
         assert_eq!(waits.attempts(), 1, "nothing was tried");
     }
@@ -411,7 +413,7 @@ mod tests {
         let retry = |after_us| Decision::Retry { after_us, refresh_route: false };
         assert_eq!(call.handle_outcome(lost, &mut budget, 0, 0, 7), retry(0));
         assert_eq!(call.handle_outcome(lost, &mut budget, 0, 0, 7), retry(7));
-        let end = Decision::GiveUp(GiveUp::Unavailable);
+        let end = Decision::GiveUp(GiveUpReason::Unavailable);
         assert_eq!(call.handle_outcome(lost, &mut budget, 0, 0, 7), end);
     }
 
@@ -431,7 +433,7 @@ mod tests {
             assert_eq!(after(&mut longest, expected, &mut budget), expected);
         }
         assert_eq!(longest.attempts(), 8);
-        assert_eq!(longest.handle_outcome(busy, &mut budget, 0, 0, 0), Decision::GiveUp(GiveUp::Busy));
+        assert_eq!(longest.handle_outcome(busy, &mut budget, 0, 0, 0), Decision::GiveUp(GiveUpReason::Busy));
     }
 
     #[test]
@@ -440,7 +442,7 @@ mod tests {
         let (mut call, mut budget) = (call(Read), budget(0));
         let mut ask = || call.handle_outcome(damaged, &mut budget, 0, 0, 0);
         assert_eq!(ask(), Decision::Retry { after_us: 0, refresh_route: false });
-        assert_eq!(ask(), Decision::GiveUp(GiveUp::Refused));
+        assert_eq!(ask(), Decision::GiveUp(GiveUpReason::Refused));
     }
 
     #[test]
@@ -448,8 +450,8 @@ mod tests {
         let busy = Outcome::Refusal(RefusalCode::Overloaded);
         let at = |now_us, random| call(Read).handle_outcome(busy, &mut budget(1), 0, now_us, random);
         assert_eq!(at(DEADLINE_US - 1_001, 1_000), Decision::Retry { after_us: 1_000, refresh_route: false });
-        assert_eq!(at(DEADLINE_US - 1_000, 1_000), Decision::GiveUp(GiveUp::Busy));
-        assert_eq!(at(DEADLINE_US + 1, 0), Decision::GiveUp(GiveUp::Busy));
+        assert_eq!(at(DEADLINE_US - 1_000, 1_000), Decision::GiveUp(GiveUpReason::Busy));
+        assert_eq!(at(DEADLINE_US + 1, 0), Decision::GiveUp(GiveUpReason::Busy));
     }
 
     #[test]
@@ -458,7 +460,7 @@ mod tests {
         let mut call = call(Write);
         let redirect = Decision::Retry { after_us: 0, refresh_route: true };
         assert_eq!(call.handle_outcome(wrong, &mut budget(0), 0, 0, 7), redirect);
-        assert_eq!(call.handle_outcome(wrong, &mut budget(0), 0, 0, 7), Decision::GiveUp(GiveUp::Busy));
+        assert_eq!(call.handle_outcome(wrong, &mut budget(0), 0, 0, 7), Decision::GiveUp(GiveUpReason::Busy));
     }
 
     #[test]
@@ -468,6 +470,6 @@ mod tests {
         call.handle_outcome(wrong, &mut budget, 0, 0, 7);
         let paid = call.handle_outcome(wrong, &mut budget, 0, 0, 7);
         assert_eq!(paid, Decision::Retry { after_us: 7, refresh_route: true });
-        assert_eq!(call.handle_outcome(wrong, &mut budget, 0, 0, 7), Decision::GiveUp(GiveUp::Busy));
+        assert_eq!(call.handle_outcome(wrong, &mut budget, 0, 0, 7), Decision::GiveUp(GiveUpReason::Busy));
     }
 }

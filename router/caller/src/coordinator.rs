@@ -107,7 +107,7 @@ fn hash_actions(actions: &[Transact], hash_table: impl Fn(&mut Xxh3, &TableRow))
 
 /// The outcome of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Transacted {
+pub enum TransactOutcome {
     /// Committed.
     Done {
         /// The charged size of each action.
@@ -140,7 +140,7 @@ pub struct TransactReason {
 
 /// The outcome of a transactional read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum GotTogether {
+pub enum TransactGetOutcome {
     /// A consistent snapshot of the items, in the order requested.
     Items(Vec<Option<StoredItem>>),
     /// True for each item with a transaction in progress.
@@ -173,7 +173,7 @@ pub async fn transact<H: TransactionHost>(
     actions: &[Transact],
     name: Option<TransactName>,
     options: Options<'_, H::Transport>,
-) -> Result<Transacted, Error> {
+) -> Result<TransactOutcome, Error> {
     let request = match name {
         Some(TransactName { token, hash }) => RequestName { token, hash },
         None => RequestName { token: unique_id(host.caller().0), hash: 0 },
@@ -201,12 +201,12 @@ struct Coordinator<'a, H: TransactionHost> {
 }
 
 impl<'a, H: TransactionHost> Coordinator<'a, H> {
-    async fn run(self) -> Result<Transacted, Error> {
+    async fn run(self) -> Result<TransactOutcome, Error> {
         let mut claim = None;
         if self.is_named {
             let name = TransactName { token: self.request.token, hash: self.request.hash };
             match Claim::acquire(self.host, self.options, name, self.actions).await {
-                Ok(None) => return Ok(Transacted::OtherRequest),
+                Ok(None) => return Ok(TransactOutcome::OtherRequest),
                 // The cluster cannot create the ledger while it does not know every node's version. No claims exist
                 // then, and the first item's partition checks the token, as in a cluster of mixed versions.
                 Err(Error::Invalid { .. }) => {}
@@ -216,7 +216,7 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
         let outcome = self.run_attempts().await;
         let may_be_written = matches!(
             outcome,
-            Ok(Transacted::Done { .. } | Transacted::Before) | Err(Error::OutcomeUnknown { .. })
+            Ok(TransactOutcome::Done { .. } | TransactOutcome::Before) | Err(Error::OutcomeUnknown { .. })
         );
         if let Some(claim) = claim.filter(|_| !may_be_written) {
             claim.release().await;
@@ -224,7 +224,7 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
         outcome
     }
 
-    async fn run_attempts(mut self) -> Result<Transacted, Error> {
+    async fn run_attempts(mut self) -> Result<TransactOutcome, Error> {
         let (mut misfits, mut conflicts, mut backoff) = (0, 0, Backoff::default());
         loop {
             let mut attempt = self.begin().await?;
@@ -233,11 +233,11 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
                 Verdict::Committed => return Ok(attempt.done()),
                 // The token was generated here, so this was an earlier attempt whose response was lost.
                 Verdict::Before if !self.is_named => return Ok(attempt.done()),
-                Verdict::Before => return Ok(Transacted::Before),
-                Verdict::OtherRequest => return Ok(Transacted::OtherRequest),
+                Verdict::Before => return Ok(TransactOutcome::Before),
+                Verdict::OtherRequest => return Ok(TransactOutcome::OtherRequest),
                 Verdict::Unknown => return Err(attempt.unknown()),
-                Verdict::InProgress => Transacted::InProgress,
-                Verdict::Refused => Transacted::Cancelled(attempt.reasons()?),
+                Verdict::InProgress => TransactOutcome::InProgress,
+                Verdict::Refused => TransactOutcome::Cancelled(attempt.reasons()?),
                 Verdict::OtherTime | Verdict::Apart => {
                     misfits += 1;
                     if misfits == MISFITS_MAX {
@@ -316,13 +316,13 @@ pub fn check_items<'a>(items: impl ExactSizeIterator<Item = (&'a TableRow, &'a [
 }
 
 /// Whether conflicts were the only cause of cancellation.
-fn is_conflict(refused: &Transacted) -> bool {
+fn is_conflict(refused: &TransactOutcome) -> bool {
     match refused {
-        Transacted::InProgress => true,
-        Transacted::Cancelled(reasons) => {
+        TransactOutcome::InProgress => true,
+        TransactOutcome::Cancelled(reasons) => {
             reasons.iter().all(|reason| matches!(reason.code, ReasonCode::None | ReasonCode::Conflict))
         }
-        Transacted::Done { .. } | Transacted::Before | Transacted::OtherRequest => false,
+        TransactOutcome::Done { .. } | TransactOutcome::Before | TransactOutcome::OtherRequest => false,
     }
 }
 

@@ -1,6 +1,6 @@
 //! Operation errors and their attribution.
 
-use crate::{GiveUp, StoredItem};
+use crate::{GiveUpReason, StoredItem};
 use evenkeel_wire::RefusalCode;
 use std::fmt;
 
@@ -139,7 +139,7 @@ pub enum Error {
         message: String,
     },
     /// No seed responded as a node of the cluster.
-    #[error("no seed can be used: {}", Listed(.seeds))]
+    #[error("no seed can be used: {}", DisplayList(.seeds))]
     Seeds {
         /// The failure of each seed.
         seeds: Vec<SeedFailure>,
@@ -187,9 +187,9 @@ pub struct SeedFailure {
     pub reason: String,
 }
 
-struct Listed<'a>(&'a [SeedFailure]);
+struct DisplayList<'a>(&'a [SeedFailure]);
 
-impl fmt::Display for Listed<'_> {
+impl fmt::Display for DisplayList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_empty() {
             return f.write_str("none is configured");
@@ -287,12 +287,12 @@ impl Error {
     }
 
     /// The error for an abandoned call; `code` and `message` come from its last attempt.
-    pub(crate) fn gave_up(reason: GiveUp, code: Option<RefusalCode>, message: String) -> Error {
+    pub(crate) fn gave_up(reason: GiveUpReason, code: Option<RefusalCode>, message: String) -> Error {
         match reason {
-            GiveUp::Refused | GiveUp::Busy => Error::refused(code, message),
-            GiveUp::Unavailable => Error::Unavailable { message },
-            GiveUp::Expired => Error::Expired { message },
-            GiveUp::OutcomeUnknown => Error::OutcomeUnknown { message },
+            GiveUpReason::Refused | GiveUpReason::Busy => Error::refused(code, message),
+            GiveUpReason::Unavailable => Error::Unavailable { message },
+            GiveUpReason::Expired => Error::Expired { message },
+            GiveUpReason::OutcomeUnknown => Error::OutcomeUnknown { message },
         }
     }
 }
@@ -312,11 +312,13 @@ mod tests {
     #[test]
     fn a_write_of_unknown_outcome_is_not_safe_to_repeat() {
         let message = String::new;
-        let unknown = Error::gave_up(GiveUp::OutcomeUnknown, Some(RefusalCode::Failed), message());
+        let unknown = Error::gave_up(GiveUpReason::OutcomeUnknown, Some(RefusalCode::Failed), message());
         assert!(!unknown.is_retry_safe());
-        assert!(Error::gave_up(GiveUp::Busy, Some(RefusalCode::TableFull), message()).is_retry_safe());
-        assert!(!Error::gave_up(GiveUp::Refused, Some(RefusalCode::Invalid), message()).is_retry_safe());
-        let throttled = Error::gave_up(GiveUp::Refused, Some(RefusalCode::TableThroughput), message());
+        assert!(Error::gave_up(GiveUpReason::Busy, Some(RefusalCode::TableFull), message()).is_retry_safe());
+        assert!(
+            !Error::gave_up(GiveUpReason::Refused, Some(RefusalCode::Invalid), message()).is_retry_safe()
+        );
+        let throttled = Error::gave_up(GiveUpReason::Refused, Some(RefusalCode::TableThroughput), message());
         assert!(throttled.is_retry_safe(), "but not at once, so the client leaves it to the application");
     }
 

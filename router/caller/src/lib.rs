@@ -10,18 +10,18 @@ mod attempt;
 mod budget;
 mod cache;
 mod call;
+mod clock_cache;
 mod coordinator;
 mod error;
 mod hedge;
 mod item;
 mod join;
-pub mod mistakes;
+pub mod mutants;
 mod operations;
 mod replicas;
 mod request;
 mod resolver;
 mod retry;
-mod ring;
 mod route;
 mod statistics;
 mod tokens;
@@ -30,11 +30,11 @@ mod transport;
 
 pub use attempt::{Failure, Hint, leader, refusal};
 pub use budget::{BudgetPolicy, RetryBudget};
-pub use cache::{Answered, RouteCache};
-pub use call::{Call, Decision, Effect, GiveUp, Outcome, RetryPolicy};
+pub use cache::{LookupOutcome, RouteCache};
+pub use call::{Call, Decision, Effect, GiveUpReason, Outcome, RetryPolicy};
 pub use coordinator::{
-    Backoff, GotTogether, Transact, TransactKind, TransactName, TransactReason, Transacted, TransactionHost,
-    check_actions, check_items, delete_ledger_row, transact,
+    Backoff, Transact, TransactGetOutcome, TransactKind, TransactName, TransactOutcome, TransactReason,
+    TransactionHost, check_actions, check_items, delete_ledger_row, transact,
 };
 pub use error::{Blame, Error, Quota, SeedFailure};
 pub use hedge::{HedgePolicy, Hedging};
@@ -48,7 +48,7 @@ pub use retry::{Caller, CallerState};
 pub use route::Route;
 pub use statistics::{ClientStatistics, Counters};
 pub use tokens::Tokens;
-pub use transaction::{Heard, Step, Transaction, Verdict};
+pub use transaction::{Step, StepOutcome, Transaction, Verdict};
 pub use transport::{LookupMode, Transport};
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

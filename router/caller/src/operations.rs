@@ -1,11 +1,13 @@
 //! Reads and writes of single items.
 
-use crate::mistakes::RESENT_AS_NEW;
+use crate::mutants::RESENT_AS_NEW;
 use crate::{Caller, Destination, Effect, Error, Options, Request, Route, StoredItem, Transport, stored};
 use bytes::Bytes;
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::item::{Wanted, stored_item_bytes};
-use evenkeel_wire::message::{self, Attempt, ConditionFailed, Delete, Found, Get, Put, Terms, Update};
+use evenkeel_model::item::{ReturnContent, stored_item_bytes};
+use evenkeel_wire::message::{
+    self, Attempt, ConditionFailed, Delete, Get, GetResponse, Put, Update, WriteOptions,
+};
 use evenkeel_wire::{DecodeError, Frame, Kind, decode, encode};
 
 /// Read consistency.
@@ -77,7 +79,7 @@ impl<T: Transport> Caller<'_, T> {
             }
             match self.call(&write, options).await {
                 Err(Error::OutcomeUnknown { .. })
-                    if self.0.errs(RESENT_AS_NEW) && self.0.now() < options.deadline => {}
+                    if self.0.mutant_enabled(RESENT_AS_NEW) && self.0.now() < options.deadline => {}
                 result => return result?,
             }
         }
@@ -92,10 +94,10 @@ fn parted(frame: &Frame, item: Option<&[u8]>, wanted: bool) -> (Option<StoredIte
 
 /// A write's charged size, from the old and new sizes in its response. A deduplicated retry returns only the requested
 /// values.
-fn charged_bytes(terms: &Terms<'_>, old: Option<u64>, new: Option<u64>) -> Option<u64> {
+fn charged_bytes(terms: &WriteOptions<'_>, old: Option<u64>, new: Option<u64>) -> Option<u64> {
     match (terms.return_old, terms.return_new) {
-        (_, Wanted::Nothing) => new.map(|new| old.unwrap_or(0).max(new)),
-        (Wanted::Nothing, _) => old.map(|old| new.unwrap_or(0).max(old)),
+        (_, ReturnContent::Nothing) => new.map(|new| old.unwrap_or(0).max(new)),
+        (ReturnContent::Nothing, _) => old.map(|old| new.unwrap_or(0).max(old)),
         _ => old.max(new),
     }
 }
@@ -129,7 +131,7 @@ impl Request for GetItem<'_> {
     }
 
     fn read(&self, _: &Route, frame: &Frame) -> Result<Option<StoredItem>, DecodeError> {
-        Ok(stored(frame, decode::<Found>(frame)?.item.as_deref()))
+        Ok(stored(frame, decode::<GetResponse>(frame)?.item.as_deref()))
     }
 }
 
@@ -143,7 +145,7 @@ pub struct WriteItem<'a> {
     /// What happens to the item.
     pub change: Change<'a>,
     /// The condition, the token and the return values.
-    pub terms: Terms<'a>,
+    pub terms: WriteOptions<'a>,
 }
 
 impl Request for WriteItem<'_> {
@@ -180,7 +182,7 @@ impl Request for WriteItem<'_> {
     }
 
     fn encode_again(&self, route: &Route, request_id: u64, timeout_us: u64) -> Bytes {
-        let terms = Terms { attempt: self.terms.attempt.again(), ..self.terms };
+        let terms = WriteOptions { attempt: self.terms.attempt.again(), ..self.terms };
         WriteItem { terms, ..*self }.encode(route, request_id, timeout_us)
     }
 
@@ -194,9 +196,9 @@ impl Request for WriteItem<'_> {
             return Ok(Err(Error::ConditionFailed { old, charged_bytes }));
         }
         let written = decode::<message::Written>(frame)?;
-        let Terms { return_old, return_new, .. } = self.terms;
-        let (old, old_bytes) = parted(frame, written.old.as_deref(), return_old != Wanted::Nothing);
-        let (new, new_bytes) = parted(frame, written.new.as_deref(), return_new != Wanted::Nothing);
+        let WriteOptions { return_old, return_new, .. } = self.terms;
+        let (old, old_bytes) = parted(frame, written.old.as_deref(), return_old != ReturnContent::Nothing);
+        let (new, new_bytes) = parted(frame, written.new.as_deref(), return_new != ReturnContent::Nothing);
         let charged_bytes = charged_bytes(&self.terms, old_bytes, new_bytes);
         Ok(Ok(Written { old, new, charged_bytes }))
     }

@@ -2,7 +2,7 @@
 //!
 //! The catalogue does not record leaders. Clients learn them from responses; a stale guess costs one redirect.
 
-use evenkeel_model::{Place, ShardId};
+use evenkeel_model::{ShardAddr, ShardId};
 use evenkeel_wire::message::NodeAddress;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     /// The shard.
-    pub place: Place,
+    pub place: ShardAddr,
     /// `host:port`, with brackets around an IPv6 address.
     pub address: Arc<str>,
     /// The node's availability zone.
@@ -20,7 +20,7 @@ pub struct Target {
 
 impl Target {
     /// Finds a shard among these nodes.
-    pub fn find(nodes: &[NodeAddress], place: Place) -> Option<Target> {
+    pub fn find(nodes: &[NodeAddress], place: ShardAddr) -> Option<Target> {
         Target::of(nodes.iter().find(|listed| listed.id == place.node)?, place.shard)
     }
 
@@ -32,7 +32,7 @@ impl Target {
             false => format!("{}:{port}", node.host),
         };
         let zone = node.zone.as_str().into();
-        let place = Place { node: node.id, shard };
+        let place = ShardAddr { node: node.id, shard };
         Some(Target { place, address: address.into(), zone })
     }
 }
@@ -129,7 +129,7 @@ mod tests {
     use evenkeel_model::NodeId;
 
     fn target(node: u32, zone: &str) -> Target {
-        let place = Place { node: NodeId(node), shard: ShardId(0) };
+        let place = ShardAddr { node: NodeId(node), shard: ShardId(0) };
         Target { place, address: "h:1".into(), zone: zone.into() }
     }
 
@@ -143,7 +143,7 @@ mod tests {
         let node = NodeAddress { id: NodeId(1), zone, host, port_base: u16::MAX, shards: 2 };
         let address = |shard| Target::of(&node, ShardId(shard)).map(|target| target.address);
         assert_eq!((address(0).as_deref(), address(1), address(2)), (Some("[fd00::2]:65535"), None, None));
-        let stranger = Place { node: NodeId(2), shard: ShardId(0) };
+        let stranger = ShardAddr { node: NodeId(2), shard: ShardId(0) };
         assert_eq!(Target::find(&[node], stranger), None);
     }
 

@@ -1,11 +1,11 @@
 //! A request to one partition: its destination, its encoding and its options.
 
-use crate::{Answered, Effect, Error, PrefetchedRoute, Route, Transport};
+use crate::{Effect, Error, LookupOutcome, PrefetchedRoute, Route, Transport};
 use bytes::Bytes;
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::limits::STORED_ITEM_BYTES_MAX;
-use evenkeel_wire::message::{LookUp, Sought};
+use evenkeel_wire::message::{Lookup, LookupTarget};
 use evenkeel_wire::{BODY_BYTES_MAX, DecodeError, Frame};
 
 /// Maximum bytes of items, keys and expressions per request. The rest of a frame is for other fields.
@@ -56,7 +56,7 @@ pub struct Destination<'a> {
     /// Its table.
     pub table: &'a TableRow,
     /// How it relates to the key.
-    pub sought: Sought,
+    pub sought: LookupTarget,
     /// An encoded key.
     pub key: &'a [u8],
 }
@@ -64,7 +64,7 @@ pub struct Destination<'a> {
 impl<'a> Destination<'a> {
     /// The partition that owns a key.
     pub fn owner(table: &'a TableRow, key: &'a [u8]) -> Self {
-        Destination { table, sought: Sought::Owner, key }
+        Destination { table, sought: LookupTarget::Owner, key }
     }
 
     pub(crate) fn is_catalogue(&self) -> bool {
@@ -76,7 +76,7 @@ impl<'a> Destination<'a> {
     }
 
     /// Whether a look-up has found this table, and not another one of the same name.
-    pub(crate) fn is_known_to(&self, answered: &Answered) -> bool {
+    pub(crate) fn is_known_to(&self, answered: &LookupOutcome) -> bool {
         answered.table.as_ref().is_some_and(|table| table.id == self.table.id)
     }
 
@@ -84,8 +84,8 @@ impl<'a> Destination<'a> {
         Error::TableNotFound { table: self.table.name.clone() }
     }
 
-    pub(crate) fn query(&self) -> LookUp<'a> {
-        LookUp { table: &self.table.name, sought: self.sought, key: self.key }
+    pub(crate) fn query(&self) -> Lookup<'a> {
+        Lookup { table: &self.table.name, sought: self.sought, key: self.key }
     }
 }
 

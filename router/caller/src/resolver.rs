@@ -7,14 +7,14 @@
 //! | is stale, and the node redirects | follows the redirect |
 //! | is stale, and the node does not | waits for its look-up, and tries the next server if that is stale too |
 
-use crate::mistakes::HIT_NOT_ASKED;
+use crate::mutants::HIT_NOT_ASKED;
 use crate::{
-    Answered, Call, Caller, Decision, Destination, Effect, Error, GiveUp, LookupMode, Options, Outcome,
-    Route, Transport, lock,
+    Call, Caller, Decision, Destination, Effect, Error, GiveUpReason, LookupMode, LookupOutcome, Options,
+    Outcome, Route, Transport, lock,
 };
 use evenkeel_model::catalogue::{TableRow, TableStatus};
 use evenkeel_wire::RefusalCode;
-use evenkeel_wire::message::LookUp;
+use evenkeel_wire::message::Lookup;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -55,7 +55,7 @@ impl<T: Transport> Caller<'_, T> {
     /// Looks up a table that is not cached, and the partition that the query names.
     pub async fn find_table(
         self,
-        query: LookUp<'_>,
+        query: Lookup<'_>,
         mut is_consistent: bool,
         deadline: T::Instant,
     ) -> Result<(Arc<TableRow>, Option<PrefetchedRoute>), Error> {
@@ -63,7 +63,7 @@ impl<T: Transport> Caller<'_, T> {
         let mut call = self.new_call(Effect::Read, deadline);
         loop {
             let mode = if is_consistent { LookupMode::Consistent } else { LookupMode::Usual };
-            let Answered { table, route } = self.look_up(mode, query, deadline, &mut call).await?;
+            let LookupOutcome { table, route } = self.look_up(mode, query, deadline, &mut call).await?;
             match table.filter(|table| table.status != TableStatus::Deleting) {
                 // Indexes would miss what is written before all partitions of the table know of them.
                 Some(table) if table.status != TableStatus::Creating || table.duties.is_none() => {
@@ -94,7 +94,7 @@ impl<T: Transport> Caller<'_, T> {
             return Ok(Resolution::known(route));
         }
         if let Some(route) = self.cached(to) {
-            let owes_lookup = self.0.has_metadata_servers() && !self.0.errs(HIT_NOT_ASKED);
+            let owes_lookup = self.0.has_metadata_servers() && !self.0.mutant_enabled(HIT_NOT_ASKED);
             return Ok(Resolution { owes_lookup, ..Resolution::known(route) });
         }
         self.counters().lookup_misses.add(1);
@@ -139,7 +139,7 @@ impl<T: Transport> Caller<'_, T> {
     }
 
     /// The route in a reply, or the cached one if it is at least as new: that may know the leader.
-    fn newest_route(self, to: &Destination<'_>, answered: &Answered) -> Option<Arc<Route>> {
+    fn newest_route(self, to: &Destination<'_>, answered: &LookupOutcome) -> Option<Arc<Route>> {
         let received = answered.route.clone().filter(|route| to.is_at(route));
         [received, self.cached(to)].into_iter().flatten().max_by_key(|route| route.word())
     }
@@ -171,10 +171,10 @@ impl<T: Transport> Caller<'_, T> {
     async fn look_up(
         self,
         mode: LookupMode<&T::Link>,
-        query: LookUp<'_>,
+        query: Lookup<'_>,
         deadline: T::Instant,
         call: &mut Call,
-    ) -> Result<Answered, Error> {
+    ) -> Result<LookupOutcome, Error> {
         if !self.0.has_metadata_servers() {
             return Box::pin(self.0.lookup_in_catalogue(query, deadline)).await;
         }
@@ -188,7 +188,7 @@ impl<T: Transport> Caller<'_, T> {
                 return Err(Error::Closed);
             }
             match self.decide(call, failure.outcome) {
-                Decision::GiveUp(GiveUp::Unavailable) => {
+                Decision::GiveUp(GiveUpReason::Unavailable) => {
                     let reason = failure.message;
                     let message = format!("no metadata server answers; cached routes still work ({reason})");
                     return Err(Error::Unavailable { message });

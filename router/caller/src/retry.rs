@@ -1,6 +1,6 @@
 //! The retry loop: resolves the route of a request, sends attempts, and does what [`Call`] decides after each failure.
 
-use crate::mistakes::LOST_WRITE_REPORTED_FAILED;
+use crate::mutants::LOST_WRITE_REPORTED_FAILED;
 use crate::request::check_payload;
 use crate::resolver::Resolution;
 use crate::{
@@ -200,7 +200,7 @@ impl<'t, T: Transport> Caller<'t, T> {
     /// Decides what follows a failed attempt or look-up.
     pub(crate) fn decide(self, call: &mut Call, mut outcome: Outcome) -> Decision {
         if let Outcome::ConnectionLost { sent } = &mut outcome {
-            *sent &= !self.0.errs(LOST_WRITE_REPORTED_FAILED);
+            *sent &= !self.0.mutant_enabled(LOST_WRITE_REPORTED_FAILED);
         }
         let (requests_total, now_us) = (self.counters().requests.get(), self.0.microseconds(self.0.now()));
         call.handle_outcome(

@@ -2,8 +2,8 @@
 
 use crate::replicas::{Replicas, Target};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, Place, TableId};
-use evenkeel_wire::message::{Sought, Whereabouts, Word};
+use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, ShardAddr, TableId};
+use evenkeel_wire::message::{LookupTarget, PartitionLocation, RouteVersion};
 
 /// A partition, its key range and its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,10 +29,10 @@ pub struct Route {
 impl Route {
     /// Builds a route, omitting replicas whose address `find` cannot resolve. Returns `None` if none remain or the key
     /// range is empty.
-    pub fn new(told: Whereabouts, mut find: impl FnMut(Place) -> Option<Target>) -> Option<Route> {
-        let Whereabouts { table, lower, upper, word, copies, logs } = told;
-        let Word { partition, generation, version, ballot } = word;
-        let mut found = |places: Vec<Place>| places.into_iter().filter_map(&mut find).collect::<Vec<_>>();
+    pub fn new(told: PartitionLocation, mut find: impl FnMut(ShardAddr) -> Option<Target>) -> Option<Route> {
+        let PartitionLocation { table, lower, upper, word, copies, logs } = told;
+        let RouteVersion { partition, generation, version, ballot } = word;
+        let mut found = |places: Vec<ShardAddr>| places.into_iter().filter_map(&mut find).collect::<Vec<_>>();
         let (copies, logs) = (found(copies), found(logs));
         let is_nowhere = copies.is_empty() && logs.is_empty();
         if is_nowhere || upper.as_ref().is_some_and(|upper| *upper <= lower) {
@@ -43,31 +43,35 @@ impl Route {
     }
 
     /// Like [`Route::new`], from a catalogue row.
-    pub fn of_row(row: PartitionRow, find: impl FnMut(Place) -> Option<Target>) -> Option<Route> {
-        let that_keep = |kind: MemberKind| -> Vec<Place> {
-            row.replicas.iter().filter(|seat| seat.kind == kind).map(|seat| seat.place).collect()
+    pub fn of_row(row: PartitionRow, find: impl FnMut(ShardAddr) -> Option<Target>) -> Option<Route> {
+        let that_keep = |kind: MemberKind| -> Vec<ShardAddr> {
+            row.replicas
+                .iter()
+                .filter(|descriptor| descriptor.kind == kind)
+                .map(|descriptor| descriptor.place)
+                .collect()
         };
         let (copies, logs) = (that_keep(MemberKind::Storage), that_keep(MemberKind::Log));
         let (version, ballot) = (0, Ballot::default());
-        let word = Word { partition: row.id, generation: row.generation, version, ballot };
+        let word = RouteVersion { partition: row.id, generation: row.generation, version, ballot };
         let PartitionRow { table, lower, upper, .. } = row;
-        Route::new(Whereabouts { table, lower, upper, word, copies, logs }, find)
+        Route::new(PartitionLocation { table, lower, upper, word, copies, logs }, find)
     }
 
     /// The route version.
-    pub fn word(&self) -> Word {
+    pub fn word(&self) -> RouteVersion {
         let Route { partition, generation, version, ballot, .. } = *self;
-        Word { partition, generation, version, ballot }
+        RouteVersion { partition, generation, version, ballot }
     }
 
     /// Whether this is the partition that a request with this key is for.
-    pub fn is_sought(&self, sought: Sought, key: &[u8]) -> bool {
+    pub fn is_sought(&self, sought: LookupTarget, key: &[u8]) -> bool {
         let (lower, upper) = (self.lower.as_slice(), self.upper.as_deref());
         match sought {
-            Sought::Owner => lower <= key && upper.is_none_or(|upper| key < upper),
-            Sought::Below => lower < key && upper.is_none_or(|upper| key <= upper),
-            Sought::Last => upper.is_none(),
-            Sought::Nothing | Sought::Item => false,
+            LookupTarget::Owner => lower <= key && upper.is_none_or(|upper| key < upper),
+            LookupTarget::Below => lower < key && upper.is_none_or(|upper| key <= upper),
+            LookupTarget::Last => upper.is_none(),
+            LookupTarget::Nothing | LookupTarget::Item => false,
         }
     }
 }
@@ -77,21 +81,21 @@ mod tests {
     use super::*;
     use evenkeel_model::{NodeId, ShardId};
 
-    fn place(node: u32) -> Place {
-        Place { node: NodeId(node), shard: ShardId(0) }
+    fn place(node: u32) -> ShardAddr {
+        ShardAddr { node: NodeId(node), shard: ShardId(0) }
     }
 
     /// Knows nodes 1 to 3.
-    fn find(place: Place) -> Option<Target> {
+    fn find(place: ShardAddr) -> Option<Target> {
         let target = Target { place, address: "h:1".into(), zone: "a".into() };
         (place.node.0 <= 3).then_some(target)
     }
 
-    fn told(copies: &[u32], logs: &[u32]) -> Whereabouts {
+    fn told(copies: &[u32], logs: &[u32]) -> PartitionLocation {
         let places = |nodes: &[u32]| nodes.iter().copied().map(place).collect();
         let (lower, upper) = (b"b".to_vec(), Some(b"d".to_vec()));
         let (copies, logs) = (places(copies), places(logs));
-        Whereabouts { table: TableId(5), lower, upper, word: Word::default(), copies, logs }
+        PartitionLocation { table: TableId(5), lower, upper, word: RouteVersion::default(), copies, logs }
     }
 
     #[test]
@@ -103,7 +107,7 @@ mod tests {
         };
         assert_eq!(replicas(&[2, 9, 1], &[3]), Some((vec![2, 1, 3], 2)));
         assert_eq!((replicas(&[9], &[3]), replicas(&[9], &[8])), (Some((vec![3], 0)), None));
-        let empty = Whereabouts { upper: Some(b"b".to_vec()), ..told(&[1], &[]) };
+        let empty = PartitionLocation { upper: Some(b"b".to_vec()), ..told(&[1], &[]) };
         assert_eq!(Route::new(empty, find), None);
     }
 
@@ -113,9 +117,9 @@ mod tests {
         let last = Route { upper: None, ..route.clone() };
         let keys: [&[u8]; 5] = [b"a", b"b", b"c", b"d", b"e"];
         let sought = |route: &Route, sought| keys.map(|key| route.is_sought(sought, key));
-        assert_eq!(sought(&route, Sought::Owner), [false, true, true, false, false]);
-        assert_eq!(sought(&route, Sought::Below), [false, false, true, true, false]);
-        assert_eq!(sought(&last, Sought::Below), [false, false, true, true, true]);
-        assert!(last.is_sought(Sought::Last, b"") && !route.is_sought(Sought::Last, b""));
+        assert_eq!(sought(&route, LookupTarget::Owner), [false, true, true, false, false]);
+        assert_eq!(sought(&route, LookupTarget::Below), [false, false, true, true, false]);
+        assert_eq!(sought(&last, LookupTarget::Below), [false, false, true, true, true]);
+        assert!(last.is_sought(LookupTarget::Last, b"") && !route.is_sought(LookupTarget::Last, b""));
     }
 }

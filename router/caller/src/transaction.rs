@@ -10,7 +10,7 @@
 //!
 //! A single group commits in one phase and needs no row.
 
-use evenkeel_model::catalogue::duties::ledger::State;
+use evenkeel_model::catalogue::features::ledger::State;
 use evenkeel_wire::message::PreparedState;
 use std::mem;
 
@@ -18,7 +18,7 @@ use std::mem;
 #[derive(Clone, Debug)]
 pub struct Transaction {
     /// Each group's response.
-    said: Vec<Option<Heard>>,
+    said: Vec<Option<StepOutcome>>,
     /// Runnable steps not yet handed out.
     next: Vec<Step>,
     /// Groups that have not applied the decision yet.
@@ -45,12 +45,12 @@ pub enum Step {
 
 /// The result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum StepOutcome {
     /// The step succeeded.
     Done,
     /// A group's prepare response.
     Prepared(PreparedState),
-    /// Whether the row is marked committed. After a lost response, see [`Heard::of_row`].
+    /// Whether the row is marked committed. After a lost response, see [`StepOutcome::of_row`].
     Decided(bool),
     /// The outcome is unknown.
     Lost,
@@ -79,14 +79,14 @@ pub enum Verdict {
     Unknown,
 }
 
-impl Heard {
+impl StepOutcome {
     /// Recovers a decision whose response was lost from the row's state; `None` if it must be written again. A missing
     /// row means that it committed and recovery finished it, since cancelling leaves the row in place.
-    pub fn of_row(state: Option<State>) -> Option<Heard> {
+    pub fn of_row(state: Option<State>) -> Option<StepOutcome> {
         match state {
             Some(State::Pending) => None,
-            Some(State::Cancelled) => Some(Heard::Decided(false)),
-            Some(State::Committed) | None => Some(Heard::Decided(true)),
+            Some(State::Cancelled) => Some(StepOutcome::Decided(false)),
+            Some(State::Committed) | None => Some(StepOutcome::Decided(true)),
         }
     }
 }
@@ -114,17 +114,17 @@ impl Transaction {
     }
 
     /// Handles the result of a step.
-    pub fn hear(&mut self, step: Step, heard: Heard) {
+    pub fn hear(&mut self, step: Step, heard: StepOutcome) {
         match step {
-            Step::Open if heard == Heard::Done => self.next = self.all_groups(Step::Prepare),
+            Step::Open if heard == StepOutcome::Done => self.next = self.all_groups(Step::Prepare),
             Step::Open => {
                 self.verdict = Some(Verdict::Refused);
                 // If the response was lost, the row may exist.
-                self.next = if heard == Heard::Lost { vec![Step::Close] } else { Vec::new() };
+                self.next = if heard == StepOutcome::Lost { vec![Step::Close] } else { Vec::new() };
             }
             Step::Prepare(group) => {
                 self.said[group] = Some(heard);
-                let said: Option<Vec<Heard>> = self.said.iter().copied().collect();
+                let said: Option<Vec<StepOutcome>> = self.said.iter().copied().collect();
                 if let Some(said) = said {
                     self.all_have_said(&said);
                 }
@@ -132,7 +132,7 @@ impl Transaction {
             Step::Decide => self.hear_decision(heard),
             Step::Finish(_, true) => {
                 self.unfinished -= 1;
-                self.is_left |= heard != Heard::Done;
+                self.is_left |= heard != StepOutcome::Done;
                 if self.unfinished == 0 {
                     self.end_commit();
                 }
@@ -151,16 +151,17 @@ impl Transaction {
         (0..self.said.len()).map(step).collect()
     }
 
-    fn all_have_said(&mut self, said: &[Heard]) {
+    fn all_have_said(&mut self, said: &[StepOutcome]) {
         let is_alone = said.len() == 1;
         match (refusal(said), said) {
-            (_, [Heard::Prepared(PreparedState::Done)]) => self.verdict = Some(Verdict::Committed),
-            (_, [Heard::Lost]) => self.verdict = Some(Verdict::Unknown),
+            (_, [StepOutcome::Prepared(PreparedState::Done)]) => self.verdict = Some(Verdict::Committed),
+            (_, [StepOutcome::Lost]) => self.verdict = Some(Verdict::Unknown),
             (None, _) if !is_alone => self.next = vec![Step::Decide],
             (refusal, _) => {
                 self.verdict = Some(refusal.unwrap_or(Verdict::Refused));
-                let may_wait =
-                    |heard: &Heard| matches!(heard, Heard::Prepared(PreparedState::Ready) | Heard::Lost);
+                let may_wait = |heard: &StepOutcome| {
+                    matches!(heard, StepOutcome::Prepared(PreparedState::Ready) | StepOutcome::Lost)
+                };
                 let waiting = said.iter().enumerate().filter(|(_, heard)| may_wait(heard));
                 self.next = waiting.map(|(group, _)| Step::Finish(group, false)).collect();
                 if !is_alone {
@@ -171,16 +172,16 @@ impl Transaction {
         }
     }
 
-    fn hear_decision(&mut self, heard: Heard) {
-        if heard == Heard::Decided(true) {
+    fn hear_decision(&mut self, heard: StepOutcome) {
+        if heard == StepOutcome::Decided(true) {
             self.next = self.all_groups(|group| Step::Finish(group, true));
             return;
         }
         self.verdict = Some(match heard {
             // Recovery timed out waiting for the decision and cancelled the transaction.
-            Heard::Decided(_) => Verdict::OtherTime,
-            Heard::Refused => Verdict::Refused,
-            Heard::Done | Heard::Prepared(_) | Heard::Lost => Verdict::Unknown,
+            StepOutcome::Decided(_) => Verdict::OtherTime,
+            StepOutcome::Refused => Verdict::Refused,
+            StepOutcome::Done | StepOutcome::Prepared(_) | StepOutcome::Lost => Verdict::Unknown,
         });
         if self.verdict != Some(Verdict::Unknown) {
             // Keep the row: a delayed duplicate of the decision must find it.
@@ -200,10 +201,10 @@ impl Transaction {
 
 /// The reason to abort, if any. The checks are in priority order: a request is known to be already committed only when
 /// no group reports it in progress.
-fn refusal(said: &[Heard]) -> Option<Verdict> {
+fn refusal(said: &[StepOutcome]) -> Option<Verdict> {
     use PreparedState::{Apart, Before, InProgress, OtherRequest, OtherTime, Ready};
-    let has = |state| said.contains(&Heard::Prepared(state));
-    let is_silent = |heard: &Heard| !matches!(heard, Heard::Prepared(_));
+    let has = |state| said.contains(&StepOutcome::Prepared(state));
+    let is_silent = |heard: &StepOutcome| !matches!(heard, StepOutcome::Prepared(_));
     let verdicts = [
         (has(OtherRequest), Verdict::OtherRequest),
         (has(InProgress), Verdict::InProgress),
@@ -211,7 +212,7 @@ fn refusal(said: &[Heard]) -> Option<Verdict> {
         (has(Apart), Verdict::Apart),
         (has(Before), Verdict::Before),
         (has(OtherTime), Verdict::OtherTime),
-        (said.iter().any(|heard| *heard != Heard::Prepared(Ready)), Verdict::Refused),
+        (said.iter().any(|heard| *heard != StepOutcome::Prepared(Ready)), Verdict::Refused),
     ];
     verdicts.into_iter().find(|(is_so, _)| *is_so).map(|(_, verdict)| verdict)
 }
@@ -224,15 +225,15 @@ mod tests {
     const STATES: [PreparedState; 8] =
         [Ready, Done, Before, OtherRequest, InProgress, PreparedState::Refused, OtherTime, Apart];
 
-    fn prepared(state: PreparedState) -> Heard {
-        Heard::Prepared(state)
+    fn prepared(state: PreparedState) -> StepOutcome {
+        StepOutcome::Prepared(state)
     }
 
     /// Applies responses in this order, and returns the verdict and next steps.
-    fn answered(answers: [(usize, Heard); 3]) -> (Option<Verdict>, Vec<Step>) {
+    fn answered(answers: [(usize, StepOutcome); 3]) -> (Option<Verdict>, Vec<Step>) {
         let mut transaction = Transaction::new(3);
         assert_eq!(transaction.steps(), [Step::Open]);
-        transaction.hear(Step::Open, Heard::Done);
+        transaction.hear(Step::Open, StepOutcome::Done);
         assert_eq!(transaction.steps(), [0, 1, 2].map(Step::Prepare));
         for (group, heard) in answers {
             assert_eq!((transaction.verdict(), transaction.steps()), (None, vec![]), "others may still wait");
@@ -250,16 +251,16 @@ mod tests {
             ([refused, prepared(OtherTime), ready], Some(Verdict::OtherTime)),
             ([refused, prepared(OtherTime), prepared(Before)], Some(Verdict::Before)),
             ([prepared(Apart), prepared(OtherTime), prepared(Before)], Some(Verdict::Apart)),
-            ([prepared(Apart), Heard::Refused, prepared(Before)], Some(Verdict::Refused)),
-            ([ready, Heard::Lost, prepared(Before)], Some(Verdict::Refused)),
-            ([prepared(InProgress), Heard::Lost, prepared(Before)], Some(Verdict::InProgress)),
+            ([prepared(Apart), StepOutcome::Refused, prepared(Before)], Some(Verdict::Refused)),
+            ([ready, StepOutcome::Lost, prepared(Before)], Some(Verdict::Refused)),
+            ([prepared(InProgress), StepOutcome::Lost, prepared(Before)], Some(Verdict::InProgress)),
             ([prepared(InProgress), prepared(OtherRequest), refused], Some(Verdict::OtherRequest)),
         ];
         for (said, verdict) in cases {
             let expected = match verdict {
                 None => vec![Step::Decide],
                 Some(_) => {
-                    let may_wait = |group: &usize| [ready, Heard::Lost].contains(&said[*group]);
+                    let may_wait = |group: &usize| [ready, StepOutcome::Lost].contains(&said[*group]);
                     let finish = (0..3).filter(may_wait).map(|group| Step::Finish(group, false));
                     finish.chain([Step::Close]).collect()
                 }
@@ -282,8 +283,8 @@ mod tests {
             (prepared(OtherTime), Verdict::OtherTime, vec![]),
             (prepared(Apart), Verdict::Apart, vec![]),
             (prepared(Ready), Verdict::Refused, vec![Step::Finish(0, false)]),
-            (Heard::Refused, Verdict::Refused, vec![]),
-            (Heard::Lost, Verdict::Unknown, vec![]),
+            (StepOutcome::Refused, Verdict::Refused, vec![]),
+            (StepOutcome::Lost, Verdict::Unknown, vec![]),
         ];
         for (heard, verdict, steps) in cases {
             let mut transaction = Transaction::new(1);
@@ -294,20 +295,27 @@ mod tests {
     }
 
     /// How a step may end.
-    fn ends(step: Step) -> Vec<Heard> {
+    fn ends(step: Step) -> Vec<StepOutcome> {
         match step {
             Step::Prepare(_) => {
-                STATES.into_iter().map(prepared).chain([Heard::Lost, Heard::Refused]).collect()
+                STATES.into_iter().map(prepared).chain([StepOutcome::Lost, StepOutcome::Refused]).collect()
             }
             Step::Decide => {
-                vec![Heard::Decided(true), Heard::Decided(false), Heard::Lost, Heard::Refused]
+                vec![
+                    StepOutcome::Decided(true),
+                    StepOutcome::Decided(false),
+                    StepOutcome::Lost,
+                    StepOutcome::Refused,
+                ]
             }
-            Step::Open | Step::Finish(..) | Step::Close => vec![Heard::Done, Heard::Lost, Heard::Refused],
+            Step::Open | Step::Finish(..) | Step::Close => {
+                vec![StepOutcome::Done, StepOutcome::Lost, StepOutcome::Refused]
+            }
         }
     }
 
     /// Explores every order and result of the in-flight steps. `past` is the history so far.
-    fn walk(mut transaction: Transaction, mut open: Vec<Step>, past: &mut Vec<(Step, Heard)>) -> usize {
+    fn walk(mut transaction: Transaction, mut open: Vec<Step>, past: &mut Vec<(Step, StepOutcome)>) -> usize {
         let new = transaction.steps();
         new.iter().for_each(|step| check(*step, past));
         open.extend(new);
@@ -331,11 +339,11 @@ mod tests {
     }
 
     /// Whether a step may begin after what has happened.
-    fn check(step: Step, past: &[(Step, Heard)]) {
-        let is_decided = past.contains(&(Step::Decide, Heard::Decided(true)));
+    fn check(step: Step, past: &[(Step, StepOutcome)]) {
+        let is_decided = past.contains(&(Step::Decide, StepOutcome::Decided(true)));
         let was_asked = past.iter().any(|(step, _)| *step == Step::Decide);
         let all_are_done =
-            [0, 1].into_iter().all(|group| past.contains(&(Step::Finish(group, true), Heard::Done)));
+            [0, 1].into_iter().all(|group| past.contains(&(Step::Finish(group, true), StepOutcome::Done)));
         let may_begin = match step {
             Step::Decide => {
                 [0, 1].into_iter().all(|group| past.contains(&(Step::Prepare(group), prepared(Ready))))
@@ -347,11 +355,11 @@ mod tests {
         assert!(may_begin, "{step:?} after {past:?}");
     }
 
-    fn check_end(verdict: Verdict, past: &[(Step, Heard)]) {
-        let (decided, lost) = (Heard::Decided(true), (Step::Decide, Heard::Lost));
+    fn check_end(verdict: Verdict, past: &[(Step, StepOutcome)]) {
+        let (decided, lost) = (StepOutcome::Decided(true), (Step::Decide, StepOutcome::Lost));
         let is_written = past.contains(&(Step::Decide, decided));
         let all_are_done =
-            past.iter().all(|(step, heard)| !matches!(step, Step::Finish(..)) || *heard == Heard::Done);
+            past.iter().all(|(step, heard)| !matches!(step, Step::Finish(..)) || *heard == StepOutcome::Done);
         let expected = match verdict {
             Verdict::Committed => is_written && all_are_done,
             Verdict::Unknown => past.contains(&lost) || is_written && !all_are_done,
@@ -370,12 +378,12 @@ mod tests {
     fn a_lost_decision_is_read_from_its_row() {
         let cases = [
             (Some(State::Pending), None),
-            (Some(State::Committed), Some(Heard::Decided(true))),
-            (Some(State::Cancelled), Some(Heard::Decided(false))),
-            (None, Some(Heard::Decided(true))),
+            (Some(State::Committed), Some(StepOutcome::Decided(true))),
+            (Some(State::Cancelled), Some(StepOutcome::Decided(false))),
+            (None, Some(StepOutcome::Decided(true))),
         ];
         for (row, heard) in cases {
-            assert_eq!(Heard::of_row(row), heard);
+            assert_eq!(StepOutcome::of_row(row), heard);
         }
     }
 }

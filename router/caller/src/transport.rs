@@ -1,11 +1,13 @@
 //! What the request logic needs from its environment: connections, metadata servers, time and randomness.
 
-use crate::{Answered, CallerState, Effect, Error, Failure, Hint, LaneChoice, Route, RouteCache, Target};
+use crate::{
+    CallerState, Effect, Error, Failure, Hint, LaneChoice, LookupOutcome, Route, RouteCache, Target,
+};
 use bytes::Bytes;
-use evenkeel_host::Mistake;
-use evenkeel_model::Place;
+use evenkeel_host::Mutant;
+use evenkeel_model::ShardAddr;
 use evenkeel_wire::Frame;
-use evenkeel_wire::message::LookUp;
+use evenkeel_wire::message::Lookup;
 use std::ops::{Add, Sub};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -66,7 +68,7 @@ pub trait Transport {
     ) -> impl Future<Output = Result<F::Output, Self::Elapsed>>;
 
     /// The address of a shard, if known.
-    fn address(&self, place: Place) -> Option<Target>;
+    fn address(&self, place: ShardAddr) -> Option<Target>;
     /// The link to a shard.
     fn link(&self, target: &Target) -> Self::Link;
     /// The shard that a link leads to.
@@ -89,7 +91,7 @@ pub trait Transport {
     fn start_lookup(
         &self,
         mode: LookupMode<&Self::Link>,
-        query: LookUp<'_>,
+        query: Lookup<'_>,
         deadline: Self::Instant,
     ) -> Self::Lookup;
     /// Waits for the reply to a look-up.
@@ -97,7 +99,7 @@ pub trait Transport {
         &self,
         lookup: &Self::Lookup,
         deadline: Self::Instant,
-    ) -> impl Future<Output = Result<Answered, Failure>>;
+    ) -> impl Future<Output = Result<LookupOutcome, Failure>>;
     /// The server that a look-up was sent to.
     fn lookup_server(lookup: &Self::Lookup) -> Option<&Self::Link>;
     /// False in a cluster of a release without metadata servers.
@@ -105,9 +107,9 @@ pub trait Transport {
     /// Answers a look-up from the catalogue, in such a cluster.
     fn lookup_in_catalogue(
         &self,
-        query: LookUp<'_>,
+        query: Lookup<'_>,
         deadline: Self::Instant,
-    ) -> impl Future<Output = Result<Answered, Error>>;
+    ) -> impl Future<Output = Result<LookupOutcome, Error>>;
 
     /// The route to the catalogue. It is discovered again if the known one is `unreachable`.
     fn catalogue_route(
@@ -130,7 +132,7 @@ pub trait Transport {
 
     /// Whether a mutant is enabled. Production keeps the default, so the compiler removes mutants.
     #[inline]
-    fn errs(&self, _mistake: Mistake) -> bool {
+    fn mutant_enabled(&self, _mutant: Mutant) -> bool {
         false
     }
 }

@@ -1,15 +1,15 @@
 //! The client's shared state, startup and shutdown.
 
-use crate::admin::user_cache::{Mirror, run_asker, run_follower};
+use crate::admin::user_cache::{UserCache, run_asker, run_follower};
 use crate::api::streams::FeedShard;
 use crate::config::ClientConfig;
 use crate::file::ClientFileError;
 use crate::limits::{CATALOGUE_READ_TIMEOUT, TIMEOUT_MAX};
-use crate::routing::catalogue::Holders;
-use crate::routing::fan_out_cache::Heard;
+use crate::routing::catalogue::CatalogueReplicas;
+use crate::routing::fan_out_cache::FanOutCache;
 use crate::routing::lookups::Lookups;
 use crate::routing::metadata_servers::run_finder;
-use crate::telemetry::availability::{Felt, run_teller};
+use crate::telemetry::availability::{AvailabilityRecorder, run_teller};
 use crate::telemetry::latency::{OperationLatencies, Timing};
 use crate::telemetry::trace::Trace;
 use crate::transport::connection::{Dialer, quic_config};
@@ -40,7 +40,7 @@ pub struct Client {
     /// The trace that records item requests, if any.
     pub(crate) trace: Option<Arc<Trace>>,
     /// Overrides the configured timeout.
-    patience: Option<Patience>,
+    max_wait: Option<Timeouts>,
     /// The route prefetched for the next request.
     pub(crate) prefetched: Option<Arc<PrefetchedRoute>>,
     /// Whether table look-ups must be consistent.
@@ -60,7 +60,7 @@ pub enum ConnectError {
 
 /// A timeout override.
 #[derive(Clone, Copy)]
-enum Patience {
+enum Timeouts {
     /// A timeout per operation.
     Each(Duration),
     /// A deadline shared by all operations of one request.
@@ -77,20 +77,20 @@ struct Owner {
 pub(crate) struct Inner {
     pub(crate) config: ClientConfig,
     pub(crate) links: Arc<Links>,
-    pub(crate) holders: Holders,
+    pub(crate) holders: CatalogueReplicas,
     pub(crate) lookups: Arc<Lookups>,
     /// The shards of streams.
-    pub(crate) shards: Heard<FeedShard>,
+    pub(crate) shards: FanOutCache<FeedShard>,
     /// Items and bytes of partitions.
-    pub(crate) counts: Heard<(u64, u64)>,
+    pub(crate) counts: FanOutCache<(u64, u64)>,
     /// For [`Client::catalogue_version`].
     pub(crate) tables_as_of: AtomicU64,
-    pub(crate) mirror: Mirror,
+    pub(crate) mirror: UserCache,
     pub(crate) state: CallerState,
     pub(crate) timing: Timing,
     pub(crate) started: Instant,
-    pub(crate) under_way: UnderWay,
-    pub(crate) felt: Option<Felt>,
+    pub(crate) in_flight: InFlight,
+    pub(crate) observed: Option<AvailabilityRecorder>,
 }
 
 impl Client {
@@ -119,11 +119,11 @@ impl Client {
         let inner = Arc::new(Inner {
             lookups: Arc::new(Lookups::new(links.clone(), counters.clone(), routes_max, random())),
             links,
-            holders: Holders::default(),
-            shards: Heard::default(),
-            counts: Heard::default(),
+            holders: CatalogueReplicas::default(),
+            shards: FanOutCache::default(),
+            counts: FanOutCache::default(),
             tables_as_of: AtomicU64::new(0),
-            mirror: Mirror::new(),
+            mirror: UserCache::new(),
             state: CallerState {
                 retry: config.retry,
                 budget: Mutex::new(RetryBudget::new(config.retry_budget, 0)),
@@ -135,8 +135,8 @@ impl Client {
             },
             timing: Timing::new(),
             started: Instant::now(),
-            under_way: UnderWay::default(),
-            felt: Felt::new(&config),
+            in_flight: InFlight::default(),
+            observed: AvailabilityRecorder::new(&config),
             config,
         });
         if let Err(error) = inner.begin().await {
@@ -150,14 +150,14 @@ impl Client {
         }
         let tasks = tasks.iter().map(JoinHandle::abort_handle).collect();
         let client = Client::of(Arc::new(Owner { inner, tasks }));
-        if client.inner().felt.is_some() {
+        if client.inner().observed.is_some() {
             tokio::spawn(run_teller(client.weak()));
         }
         Ok(client)
     }
 
     fn of(owner: Arc<Owner>) -> Client {
-        Client { owner, trace: None, patience: None, prefetched: None, is_sure: false }
+        Client { owner, trace: None, max_wait: None, prefetched: None, is_sure: false }
     }
 
     /// A weak handle that returns the client while any clone exists.
@@ -168,7 +168,7 @@ impl Client {
 
     /// A clone with this timeout per operation, including retries. Cheap enough to create per request.
     pub fn within(&self, timeout: Duration) -> Client {
-        Client { patience: Some(Patience::Each(timeout)), ..self.clone() }
+        Client { max_wait: Some(Timeouts::Each(timeout)), ..self.clone() }
     }
 
     /// A clone whose operations share the deadline of one operation starting now.
@@ -178,20 +178,20 @@ impl Client {
 
     /// A clone whose operations share this deadline.
     pub(crate) fn until(&self, deadline: Instant) -> Client {
-        Client { patience: Some(Patience::Until(deadline)), ..self.clone() }
+        Client { max_wait: Some(Timeouts::Until(deadline)), ..self.clone() }
     }
 
     /// An untraced clone with its own timeout, for work that continues after a response.
     pub fn untraced(&self) -> Client {
-        let patience = self.patience.filter(|patience| matches!(patience, Patience::Each(_)));
-        Client { trace: None, patience, ..self.clone() }
+        let max_wait = self.max_wait.filter(|max_wait| matches!(max_wait, Timeouts::Each(_)));
+        Client { trace: None, max_wait, ..self.clone() }
     }
 
     /// The deadline of an operation starting now.
     pub(crate) fn deadline(&self) -> Instant {
-        let timeout = match self.patience {
-            Some(Patience::Until(deadline)) => return deadline,
-            Some(Patience::Each(timeout)) => timeout,
+        let timeout = match self.max_wait {
+            Some(Timeouts::Until(deadline)) => return deadline,
+            Some(Timeouts::Each(timeout)) => timeout,
             None => self.inner().config.timeout,
         };
         Instant::now() + timeout.min(TIMEOUT_MAX)
@@ -218,7 +218,7 @@ impl Client {
     /// [`ClientConfig::tells_as`] first spends up to a second reporting availability.
     pub async fn finish(&self) {
         self.tell_the_rest().await;
-        self.inner().under_way.end().await;
+        self.inner().in_flight.end().await;
         self.close().await;
     }
 
@@ -240,7 +240,7 @@ impl Client {
 impl Inner {
     /// Runs an operation that consists of one untraced request.
     pub(crate) async fn call<Q: Request>(&self, request: &Q, deadline: Instant) -> Result<Q::Answer, Error> {
-        let _begun = self.under_way.begin()?;
+        let _begun = self.in_flight.begin()?;
         Caller(self).call(request, Options::until(deadline)).await
     }
 
@@ -262,24 +262,24 @@ impl Inner {
 
 /// Counts in-flight operations, and rejects new ones during shutdown.
 #[derive(Default)]
-pub(crate) struct UnderWay {
+pub(crate) struct InFlight {
     count: AtomicUsize,
     is_ending: AtomicBool,
     none_left: Notify,
 }
 
 /// A guard for one in-flight operation.
-pub(crate) struct Begun<'a>(&'a UnderWay);
+pub(crate) struct InFlightGuard<'a>(&'a InFlight);
 
-impl UnderWay {
+impl InFlight {
     /// Registers an operation.
     ///
     /// # Errors
     /// [`Error::Closed`] if no more may begin.
-    pub(crate) fn begin(&self) -> Result<Begun<'_>, Error> {
+    pub(crate) fn begin(&self) -> Result<InFlightGuard<'_>, Error> {
         // Increment before checking, so that either `end` waits for the operation or the operation sees the shutdown.
         self.count.fetch_add(1, Ordering::SeqCst);
-        let begun = Begun(self);
+        let begun = InFlightGuard(self);
         if self.is_ending.load(Ordering::SeqCst) { Err(Error::Closed) } else { Ok(begun) }
     }
 
@@ -297,7 +297,7 @@ impl UnderWay {
     }
 }
 
-impl Drop for Begun<'_> {
+impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
         let was_last = self.0.count.fetch_sub(1, Ordering::SeqCst) == 1;
         if was_last && self.0.is_ending.load(Ordering::SeqCst) {

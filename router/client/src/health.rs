@@ -11,7 +11,7 @@ use crate::admin::control::{Control, control_requests};
 use crate::admin::partitions::{PartitionDescription, ReplicaDescription};
 use crate::client::Client;
 use evenkeel_caller::Error;
-use evenkeel_model::{PartitionId, Place, Slot};
+use evenkeel_model::{PartitionId, ShardAddr, Slot};
 use evenkeel_wire::decode;
 use evenkeel_wire::message::DescribeHealth;
 use std::collections::HashMap;
@@ -61,7 +61,7 @@ fn lagging(partition: &PartitionDescription, slot: Slot) -> Vec<ReplicaProblem> 
             Ok(_) => ReplicaCondition::Behind,
             Err(_) => ReplicaCondition::Unresponsive,
         };
-        let place = Place { node: replica.node, shard: replica.shard };
+        let place = ShardAddr { node: replica.node, shard: replica.shard };
         Some(ReplicaProblem { partition: partition.partition, place, condition, reason: String::new() })
     };
     partition.replicas.iter().filter_map(problem).collect()

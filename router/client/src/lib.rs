@@ -59,9 +59,9 @@ mod transport;
 
 pub use admin::archive::{
     ArchiveState, CoreArchive, KeyRange, Recovery, RecoveryChange, ReferenceCompared, RestoreTable,
-    Restoring, TableCut,
+    Restoring, TableRestorePoint,
 };
-pub use admin::availability::{Told, now_s};
+pub use admin::availability::{AvailabilityRecord, now_s};
 pub use admin::data_loss::accept_loss;
 pub use admin::heat::{Heat, HotKey, PartitionHeat, Remedy};
 pub use admin::metadata::MetadataReport;
@@ -72,8 +72,8 @@ pub use admin::tables::{CreateTable, TableChange};
 pub use admin::users::{KnownKey, KnownUser, NewAccessKey, UserAction, UserSettings};
 pub use admin::versions::{Adoption, NodeVersions};
 pub use api::attributes::{PageKey, Query, ResultPage, SortCondition};
-pub use api::encoded::{Attempt, RangeRequest, Terms};
-pub use api::indexes::DutiesChange;
+pub use api::encoded::{Attempt, RangeRequest, WriteOptions};
+pub use api::indexes::FeaturesChange;
 pub use api::items::{
     AttributePath, AttributeSize, Batch, BatchFailure, Binary, Condition, Decimal, GetItem, GetItems, Index,
     ItemFault, ItemKey, ItemStream, Items, QueryItems, ScanItems, Set, ToItem, ToKey, ToKeyValue, ToValue,
@@ -85,29 +85,40 @@ pub use api::streams::{FeedPage, FeedShard};
 pub use api::table_lookup::KeyHint;
 pub use client::{Client, ConnectError};
 pub use config::ClientConfig;
-pub use evenkeel_availability::{EventKind, EventRow, Tally, Teller, TellerKind, Window, WindowRow, Windows};
+pub use evenkeel_availability::{
+    EventKind, EventRow, Reporter, ReporterKind, Tally, Window, WindowRow, Windows,
+};
 pub use evenkeel_caller::{
-    Blame, BudgetPolicy, Change, ClientStatistics, Consistency, Error, GotTogether, HedgePolicy, Quota,
-    RetryPolicy, SeedFailure, StoredItem, Transact, TransactKind, TransactName, TransactReason, Transacted,
-    Written,
+    Blame, BudgetPolicy, Change, ClientStatistics, Consistency, Error, HedgePolicy, Quota, RetryPolicy,
+    SeedFailure, StoredItem, Transact, TransactGetOutcome, TransactKind, TransactName, TransactOutcome,
+    TransactReason, Written,
 };
 pub use evenkeel_expression as expression;
 pub use evenkeel_model as model;
 pub use evenkeel_model::catalogue::{TableRow, TableStatus, Throughput};
-pub use evenkeel_model::item::Wanted;
+pub use evenkeel_model::item::ReturnContent;
 pub use evenkeel_model::key::encode_key;
 pub use evenkeel_model::{
     ArchivedAttribute, ArchivedAttributeValue, Attribute, AttributeValue, Attributes, ClusterId, ItemError,
     ItemView, KeyAttribute, KeySchema, KeyType, KeyValue, NodeId, Number, NumberError, PartitionId,
     encode_item,
 };
-pub use evenkeel_wire::frame::Spoken;
+pub use evenkeel_wire::frame::VersionSupport;
 pub use evenkeel_wire::message::{
     ClusterState, EndangeredPartition, ExpiryChange, HealingState, IndexChange, MetadataServer,
-    MetadataState, NodeAddress, NodeChange, NodeState, ReasonCode, ShardLoad, Shares, SlowRequest,
-    StreamChange, TakeShares, TracePart, TraceStep, Versions, Whereabouts, WriteToken,
+    MetadataState, NodeAddress, NodeChange, NodeState, PartitionLocation, ReasonCode, ShardLoad, Shares,
+    SlowRequest, StreamChange, TakeShares, TracePart, TraceStep, Versions, WriteToken,
 };
 pub use file::{ClientFile, ClientFileError, TlsFiles};
 pub use telemetry::latency::OperationLatencies;
 pub use telemetry::trace::{FoundTrace, Trace};
 pub use transport::identity::ClientTls;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    AvailabilityRecord as Told, FeaturesChange as DutiesChange, PartitionLocation as Whereabouts,
+    Reporter as Teller, ReporterKind as TellerKind, ReturnContent as Wanted, TableRestorePoint as TableCut,
+    TransactGetOutcome as GotTogether, TransactOutcome as Transacted, VersionSupport as Spoken,
+    WriteOptions as Terms,
+};

@@ -3,6 +3,14 @@
 use evenkeel_model::limits::PAGE_BYTES_MAX;
 use std::time::Duration;
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    CONFIRM_TIMEOUT as CONFIRM_PATIENCE, CONNECT_MAX_WAIT as CONNECT_PATIENCE,
+    LOOKUPS_AT_ONCE_MAX as LOOK_UPS_AT_ONCE_MAX, LOOKUPS_WAITING_MAX as LOOK_UPS_WAITING_MAX,
+    SHARES_TIMEOUT as SHARES_PATIENCE,
+};
+
 /// Default operation timeout, including retries.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 /// Longer timeouts are clamped to this.
@@ -30,7 +38,7 @@ pub const CONNECT_HEAD_START: Duration = Duration::from_millis(250);
 /// Maximum size of a router's response during discovery.
 pub const ROUTER_ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// How long a call waits for a pending connection before trying another replica.
-pub const CONNECT_PATIENCE: Duration = Duration::from_millis(400);
+pub const CONNECT_MAX_WAIT: Duration = Duration::from_millis(400);
 /// How long an unresponsive replica is tried last.
 pub const SUSPICION: Duration = Duration::from_secs(1);
 /// Interval between liveness checks of a node with outstanding requests.
@@ -70,9 +78,9 @@ pub(crate) const RECEIVES_PER_TURN: usize = 16;
 /// Default route cache capacity.
 pub const CACHED_ROUTES_DEFAULT: usize = 100_000;
 /// Maximum look-ups per message; servers reject more.
-pub const LOOK_UPS_AT_ONCE_MAX: usize = 256;
+pub const LOOKUPS_AT_ONCE_MAX: usize = 256;
 /// Maximum pending look-ups. While a server is unresponsive, each request adds one until its deadline.
-pub const LOOK_UPS_WAITING_MAX: usize = 1 << 18;
+pub const LOOKUPS_WAITING_MAX: usize = 1 << 18;
 /// Refresh interval of the metadata server list.
 pub const SERVERS_ASKED_EVERY: Duration = Duration::from_secs(10);
 /// Minimum interval between refreshes, even if no server responds.
@@ -89,7 +97,7 @@ pub const CATALOGUE_READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Has no effect: clients no longer read the whole catalogue. Kept for programs that name it.
 pub const CATALOGUE_READ_ATTEMPTS_MAX: u32 = 8;
 /// Timeout for confirming that the reason for a rejection still holds.
-pub const CONFIRM_PATIENCE: Duration = Duration::from_millis(500);
+pub const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout of a long poll for changes. The server responds within half of it.
 pub const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum backoff after a failed poll; half of it is jitter.
@@ -97,7 +105,7 @@ pub const CATALOGUE_PAUSE_MAX: Duration = Duration::from_millis(1_000);
 /// Pause after the first failure; it doubles with each further one.
 pub const CATALOGUE_PAUSE_FIRST: Duration = Duration::from_millis(20);
 /// Timeout of a throughput share request; the next one follows soon.
-pub const SHARES_PATIENCE: Duration = Duration::from_secs(2);
+pub const SHARES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Default item limit of a Query or Scan page.
 pub const PAGE_ITEMS_MAX: u32 = u32::MAX;
@@ -109,8 +117,8 @@ const _: () = assert!(TIMEOUT_DEFAULT.as_secs() <= TIMEOUT_MAX.as_secs());
 const _: () = assert!(PARTITIONS_ASKED_MAX < REQUESTS_IN_FLIGHT_MAX, "other requests go on meanwhile");
 // A connection survives two lost keep-alives.
 const _: () = assert!(KEEP_ALIVE.as_millis() * 3 < IDLE_TIMEOUT_MS as u128);
-const _: () = assert!(CONNECT_PATIENCE.as_millis() < CONNECT_TIMEOUT.as_millis());
-const _: () = assert!(CONNECT_HEAD_START.as_millis() < CONNECT_PATIENCE.as_millis());
+const _: () = assert!(CONNECT_MAX_WAIT.as_millis() < CONNECT_TIMEOUT.as_millis());
+const _: () = assert!(CONNECT_HEAD_START.as_millis() < CONNECT_MAX_WAIT.as_millis());
 const _: () = assert!(SERVERS_PAUSE.as_millis() < SERVERS_ASKED_EVERY.as_millis());
 const _: () = assert!(LANE_WINDOW_BYTES <= CONNECTION_WINDOW_BYTES);
 // RFC 9000, section 18.2: every endpoint takes datagrams of 1200 bytes.

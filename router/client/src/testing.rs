@@ -27,8 +27,8 @@
 //! [`Cluster::fail_next`] injects faults: overload, lost responses and delays.
 
 mod data;
-mod duties;
 mod failures;
+mod features;
 mod items;
 mod metadata;
 mod nodes;
@@ -45,7 +45,7 @@ use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_wire::PROTOCOL_VERSION;
 pub use evenkeel_wire::RefusalCode;
 pub use failures::{Failure, Request};
-use nodes::{Arrived, State};
+use nodes::{IncomingRequest, State};
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{Endpoint, ServerConfig};
 use rustls::pki_types::PrivateKeyDer;
@@ -55,8 +55,8 @@ use std::time::Duration;
 /// For the client's own tests, which inject faults that the public API cannot.
 #[doc(hidden)]
 pub mod inside {
-    pub use super::data::{Asked, CLUSTER, Data, Partition};
-    pub use super::nodes::Arrived;
+    pub use super::data::{CLUSTER, Data, Partition, RequestCounts};
+    pub use super::nodes::IncomingRequest;
 }
 
 /// Machines that run tests may be busy, and tests do not measure speed.
@@ -125,7 +125,10 @@ impl Cluster {
     }
 
     /// Passes every later request to `intercept`, which may consume it. Can be set only once.
-    pub fn intercept(&self, intercept: impl Fn(Arrived) -> Option<Arrived> + Send + Sync + 'static) {
+    pub fn intercept(
+        &self,
+        intercept: impl Fn(IncomingRequest) -> Option<IncomingRequest> + Send + Sync + 'static,
+    ) {
         let is_first = self.state.interceptor.set(Box::new(intercept)).is_ok();
         assert!(is_first, "somebody else looks at the requests already");
     }

@@ -1,9 +1,9 @@
 //! Availability per window, as reported by routers, native clients and canaries.
 
 use evenkeel_availability::{
-    BUCKETS, BUCKETS_US, DAY_S, DAYS_KEPT, EventRow, READS, Tally, TellerKind, WINDOW_S, WRITES, WindowRow,
+    BUCKETS, BUCKETS_US, DAY_S, DAYS_KEPT, EventRow, READS, ReporterKind, Tally, WINDOW_S, WRITES, WindowRow,
 };
-use evenkeel_client::{Client, Error, Told};
+use evenkeel_client::{AvailabilityRecord, Client, Error};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const TOLD_WITHIN_S: u64 = 60;
 const PERMILLES: [u64; 3] = [500, 990, 999];
 
 /// Read and write outcomes.
-type Ways = [Tally; 2];
+type ReadWriteTally = [Tally; 2];
 
 /// A cache of days. A day is immutable once fully reported.
 #[derive(Default)]
@@ -40,21 +40,21 @@ pub struct LastWindow {
     /// When it began, in seconds since 1970; 0 if there is none.
     pub began_s: u64,
     /// Request outcomes by table.
-    pub tables: BTreeMap<String, Ways>,
+    pub tables: BTreeMap<String, ReadWriteTally>,
 }
 
 /// One window's totals over a class of reporters.
 #[derive(Default)]
-struct Counted {
-    all: Ways,
+struct WindowCounts {
+    all: ReadWriteTally,
     latency: [[u64; BUCKETS]; 2],
 }
 
 /// Aggregates the rows of a day.
-struct Reading {
+struct DayReader {
     now_s: u64,
     /// Applications, and canaries.
-    windows: BTreeMap<u64, [Counted; 2]>,
+    windows: BTreeMap<u64, [WindowCounts; 2]>,
     day: Day,
 }
 
@@ -110,7 +110,7 @@ impl Days {
                 return Ok(known.clone());
             }
         }
-        let mut reading = Reading { now_s, windows: BTreeMap::new(), day: Day::default() };
+        let mut reading = DayReader { now_s, windows: BTreeMap::new(), day: Day::default() };
         client.told_of(day, |told| reading.take(told)).await?;
         let read = Arc::new(reading.end());
         days.insert(day, (now_s, read.clone()));
@@ -128,17 +128,17 @@ fn told_until(now_s: u64) -> u64 {
     read_s - read_s % WINDOW_S
 }
 
-impl Reading {
-    fn take(&mut self, told: Told) {
+impl DayReader {
+    fn take(&mut self, told: AvailabilityRecord) {
         match told {
-            Told::Event(event) => self.day.events.push(event),
-            Told::Window(row) => self.count(&row),
+            AvailabilityRecord::Event(event) => self.day.events.push(event),
+            AvailabilityRecord::Window(row) => self.count(&row),
         }
     }
 
     fn count(&mut self, row: &WindowRow) {
         let [applications, canaries] = self.windows.entry(row.began_s).or_default();
-        if row.teller.kind == TellerKind::Canary {
+        if row.teller.kind == ReporterKind::Canary {
             row.tables.values().for_each(|became| add(&mut canaries.all, became));
             canaries.time(row);
             return;
@@ -158,7 +158,7 @@ impl Reading {
     }
 
     fn end(self) -> Day {
-        let window = |(began_s, [applications, canaries]): (u64, [Counted; 2])| {
+        let window = |(began_s, [applications, canaries]): (u64, [WindowCounts; 2])| {
             json!({
                 "began_s": began_s,
                 "applications": applications.shown(),
@@ -169,7 +169,7 @@ impl Reading {
     }
 }
 
-impl Counted {
+impl WindowCounts {
     fn time(&mut self, row: &WindowRow) {
         for (sums, counts) in self.latency.iter_mut().zip(&row.latency) {
             for (sum, count) in sums.iter_mut().zip(counts) {
@@ -189,7 +189,7 @@ impl Counted {
     }
 }
 
-fn add(sum: &mut Ways, more: &Ways) {
+fn add(sum: &mut ReadWriteTally, more: &ReadWriteTally) {
     sum.iter_mut().zip(more).for_each(|(sum, more)| sum.add(*more));
 }
 
@@ -221,31 +221,32 @@ fn latencies(counts: &[u64; BUCKETS]) -> Option<[Option<u64>; 3]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_availability::{EventKind, Teller, Window, bucket};
+    use evenkeel_availability::{EventKind, Reporter, Window, bucket};
 
-    fn row(began_s: u64, kind: TellerKind, table: &str, done: u64) -> Told {
+    fn row(began_s: u64, kind: ReporterKind, table: &str, done: u64) -> AvailabilityRecord {
         let mut window = Window::default();
         window.add(Some(table), [Tally { done, ..Tally::default() }, Tally::default()]);
         window.latency[READS][bucket(100)] = done;
-        let teller = Teller { kind, name: "it".to_owned(), zone: None, started_s: 1 };
-        Told::Window(Box::new(WindowRow::new(began_s, &window, &teller)))
+        let teller = Reporter { kind, name: "it".to_owned(), zone: None, started_s: 1 };
+        AvailabilityRecord::Window(Box::new(WindowRow::new(began_s, &window, &teller)))
     }
 
     #[test]
     fn applications_and_canaries_are_told_apart_and_tables_by_the_last_whole_window() {
         let now_s = 3 * WINDOW_S + TOLD_WITHIN_S - 1;
-        let mut reading = Reading { now_s, windows: BTreeMap::new(), day: Day::default() };
+        let mut reading = DayReader { now_s, windows: BTreeMap::new(), day: Day::default() };
         let event = EventRow::new(EventKind::Node, 7, None, "node 3 was down");
-        reading.take(Told::Event(event));
+        reading.take(AvailabilityRecord::Event(event));
         for (began_s, done) in [(0, 1), (WINDOW_S, 10), (WINDOW_S, 100), (2 * WINDOW_S, 1000)] {
-            reading.take(row(began_s, TellerKind::Router, "orders", done));
+            reading.take(row(began_s, ReporterKind::Router, "orders", done));
         }
-        reading.take(row(WINDOW_S, TellerKind::Canary, evenkeel_availability::CANARY_TABLE, 5));
+        reading.take(row(WINDOW_S, ReporterKind::Canary, evenkeel_availability::CANARY_TABLE, 5));
         let day = reading.end();
         assert_eq!((day.windows.len(), day.events.len()), (3, 1));
-        let felt = |of: &str| (day.windows[1][of]["reads"].clone(), day.windows[1][of]["reads_us"].clone());
-        assert_eq!(felt("applications"), (json!([110]), json!([100, 100, 100])));
-        assert_eq!(felt("canaries").0, json!([5]));
+        let observed =
+            |of: &str| (day.windows[1][of]["reads"].clone(), day.windows[1][of]["reads_us"].clone());
+        assert_eq!(observed("applications"), (json!([110]), json!([100, 100, 100])));
+        assert_eq!(observed("canaries").0, json!([5]));
         assert_eq!(day.windows[0]["canaries"]["reads_us"], Value::Null);
         assert_eq!((day.last.began_s, day.last.tables["orders"][READS].done), (WINDOW_S, 110));
     }

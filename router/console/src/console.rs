@@ -1,16 +1,16 @@
 //! The console's HTTP routes.
 
 use crate::availability::Days;
-use crate::kept::{Kept, KeptBy};
+use crate::cache::{Cached, CachedByKey};
 use crate::outage::{Outage, RECOVER};
 use crate::verdict::verdict;
-use crate::{heat, pages, shown, slow};
+use crate::{heat, json_view, pages, slow_requests};
 use bytes::Bytes;
 use evenkeel_availability::is_own;
 use evenkeel_client::health::{self, ClusterHealth};
 use evenkeel_client::{Client, ClientConfig, Error, NodeVersions, TableRow, now_s};
 use evenkeel_model::catalogue::is_hidden;
-use evenkeel_process::{Asked, Guard, Site, WebServer};
+use evenkeel_process::{Guard, RequestHead, Site, WebServer};
 use http_body_util::Full;
 use hyper::header::{
     ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderName, HeaderValue,
@@ -51,21 +51,21 @@ pub struct Console {
     /// For contacting the nodes directly during an outage.
     config: ClientConfig,
     is_guarded: bool,
-    outage: Kept,
-    cluster: Kept,
-    versions: Kept,
-    tables: Kept,
-    slowest: Kept,
-    heat: KeptBy,
-    copies: KeptBy,
-    traces: KeptBy,
-    availability: KeptBy,
+    outage: Cached,
+    cluster: Cached,
+    versions: Cached,
+    tables: Cached,
+    slowest: Cached,
+    heat: CachedByKey,
+    copies: CachedByKey,
+    traces: CachedByKey,
+    availability: CachedByKey,
     days: Days,
 }
 
 /// Why there is no data.
 #[derive(Debug, thiserror::Error)]
-enum Fault {
+enum DataError {
     #[error("not found")]
     Unknown,
     #[error("{0}")]
@@ -93,27 +93,27 @@ impl Console {
             client,
             config,
             is_guarded: guard.is_some(),
-            outage: Kept::new(seconds(2)),
-            cluster: Kept::new(seconds(2)),
-            versions: Kept::new(seconds(60)),
-            tables: Kept::new(seconds(10)),
-            slowest: Kept::new(seconds(5)),
-            heat: KeptBy::new(seconds(5)),
-            copies: KeptBy::new(seconds(30)),
-            traces: KeptBy::new(seconds(60)),
-            availability: KeptBy::new(seconds(60)),
+            outage: Cached::new(seconds(2)),
+            cluster: Cached::new(seconds(2)),
+            versions: Cached::new(seconds(60)),
+            tables: Cached::new(seconds(10)),
+            slowest: Cached::new(seconds(5)),
+            heat: CachedByKey::new(seconds(5)),
+            copies: CachedByKey::new(seconds(30)),
+            traces: CachedByKey::new(seconds(60)),
+            availability: CachedByKey::new(seconds(60)),
             days: Days::default(),
         };
         WebServer::open("console", address, console, guard, REQUEST_TIMEOUT)
     }
 
-    async fn data(&self, uri: &Uri) -> Result<Bytes, Fault> {
-        let client = || self.client.get().ok_or(Fault::NotConnected);
+    async fn data(&self, uri: &Uri) -> Result<Bytes, DataError> {
+        let client = || self.client.get().ok_or(DataError::NotConnected);
         let answer = match uri.path() {
             "/data/cluster" => self.cluster.get(cluster(client()?)).await,
             "/data/versions" => self.versions.get(versions(client()?)).await,
             "/data/tables" => self.tables.get(tables(client()?, &self.days)).await,
-            "/data/slowest" => self.slowest.get(slow::slowest(client()?)).await,
+            "/data/slowest" => self.slowest.get(slow_requests::slowest(client()?)).await,
             "/data/heat" => {
                 let table = argument(uri, "table")?;
                 self.heat.about(table).get(heat::heat(client()?, table)).await
@@ -124,17 +124,17 @@ impl Console {
             }
             "/data/trace" => {
                 let id = argument(uri, "id")?;
-                self.traces.about(id).get(slow::trace(client()?, id)).await
+                self.traces.about(id).get(slow_requests::trace(client()?, id)).await
             }
             "/data/availability" => {
                 let text = argument(uri, "hours")?;
                 let hours = text.parse::<u64>().ok().filter(|hours| HOURS.contains(hours));
-                let hours = hours.ok_or(Fault::Argument("hours must be between 1 and 168"))?;
+                let hours = hours.ok_or(DataError::Argument("hours must be between 1 and 168"))?;
                 self.availability.about(text).get(availability(client()?, &self.days, hours)).await
             }
-            _ => return Err(Fault::Unknown),
+            _ => return Err(DataError::Unknown),
         };
-        answer.map_err(Fault::Failed)
+        answer.map_err(DataError::Failed)
     }
 
     async fn outage(&self) -> Option<Value> {
@@ -144,7 +144,7 @@ impl Console {
 }
 
 impl Site for Console {
-    async fn answer(&self, asked: Asked) -> Response<Full<Bytes>> {
+    async fn answer(&self, asked: RequestHead) -> Response<Full<Bytes>> {
         let mut response = if !self.is_guarded && !names_this_machine(&asked.headers) {
             let how = "open the console by the address of this machine, or as localhost\n";
             plain(StatusCode::FORBIDDEN, "text/plain; charset=utf-8", how.into())
@@ -177,12 +177,12 @@ impl Site for Console {
     }
 }
 
-impl Fault {
+impl DataError {
     fn status(&self) -> StatusCode {
         match self {
-            Fault::Unknown => StatusCode::NOT_FOUND,
-            Fault::Argument(_) => StatusCode::BAD_REQUEST,
-            Fault::NotConnected | Fault::Failed(_) => StatusCode::BAD_GATEWAY,
+            DataError::Unknown => StatusCode::NOT_FOUND,
+            DataError::Argument(_) => StatusCode::BAD_REQUEST,
+            DataError::NotConnected | DataError::Failed(_) => StatusCode::BAD_GATEWAY,
         }
     }
 }
@@ -203,12 +203,12 @@ fn names_this_machine(headers: &HeaderMap) -> bool {
 }
 
 /// A raw query argument. Table names and request IDs contain no characters that browsers escape.
-fn argument<'a>(uri: &'a Uri, name: &str) -> Result<&'a str, Fault> {
+fn argument<'a>(uri: &'a Uri, name: &str) -> Result<&'a str, DataError> {
     let pairs = uri.query().unwrap_or_default().split('&');
     let value = pairs.filter_map(|pair| pair.split_once('=')).find(|(known, _)| *known == name);
     match value {
         Some((_, value)) if (1..=ARGUMENT_BYTES_MAX).contains(&value.len()) => Ok(value),
-        _ => Err(Fault::Argument("an argument is missing, or too long")),
+        _ => Err(DataError::Argument("an argument is missing, or too long")),
     }
 }
 
@@ -216,7 +216,7 @@ async fn cluster(client: &Client) -> Result<Value, Error> {
     let (health, servers) = tokio::join!(health::describe(client), client.metadata_servers());
     // Nodes of an earlier version know of none.
     let (ClusterHealth { state, problems, .. }, servers) = (health?, servers.unwrap_or_default());
-    let mut shown = shown::cluster(&state, &servers);
+    let mut shown = json_view::cluster(&state, &servers);
     let mut verdict = verdict(&state, &servers).with(&problems);
     verdict.todo.extend((state.without_quorum() > 0).then(|| RECOVER.to_owned()));
     shown["verdict"] = json!(verdict);

@@ -1,6 +1,6 @@
 //! A table's load per partition, hot keys and replica placement.
 
-use crate::shown;
+use crate::json_view;
 use evenkeel_client::{Client, Error, Heat, HotKey, PartitionDescription, PartitionHeat, ReplicaDescription};
 use evenkeel_model::hex::Hex;
 use evenkeel_model::key::decode_beginning;
@@ -45,7 +45,7 @@ fn partition(partition: &PartitionHeat) -> Value {
             row["reads"] = json!(used.reads.as_f64());
             row["writes"] = json!(used.writes.as_f64());
             row["refused"] = json!(f64::from(*refused_permille) / 1000.0);
-            row["remedy"] = json!(shown::remedy(*remedy));
+            row["remedy"] = json!(json_view::remedy(*remedy));
             row["keys"] = keys.iter().map(hot_key).collect();
         }
     }

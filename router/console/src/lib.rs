@@ -3,14 +3,14 @@
 //! This crate knows nothing of how a cluster is started.
 
 mod availability;
+mod cache;
 mod console;
 mod heat;
-mod kept;
+pub mod json_view;
 pub mod outage;
 mod pages;
 pub mod problems;
-pub mod shown;
-mod slow;
+mod slow_requests;
 mod verdict;
 
 pub use console::Console;

@@ -90,11 +90,11 @@ pub fn as_json(problems: &Problems) -> Value {
 mod tests {
     use super::*;
     use crate::verdict::{Urgency, Verdict};
-    use evenkeel_model::{NodeId, Place, ShardId};
+    use evenkeel_model::{NodeId, ShardAddr, ShardId};
 
     #[test]
     fn each_problem_is_named_and_raises_the_urgency() {
-        let (partition, place) = (PartitionId(7), Place { node: NodeId(3), shard: ShardId(1) });
+        let (partition, place) = (PartitionId(7), ShardAddr { node: NodeId(3), shard: ShardId(1) });
         let urgency = |problems: &Problems| {
             Verdict { urgency: Urgency::Never, says: String::new(), todo: Vec::new() }.with(problems).urgency
         };

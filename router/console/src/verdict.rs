@@ -1,10 +1,10 @@
 //! A one-sentence health summary with remedies: the first thing that an on-call operator reads.
 
+use crate::json_view::{has_single_copies, present};
 use crate::problems::{lines, stuck_transaction};
-use crate::shown::{has_single_copies, present};
 use evenkeel_client::health::{Problems, ReplicaCondition};
 use evenkeel_client::{ClusterState, MetadataReport, NodeState};
-use evenkeel_model::NodeLife;
+use evenkeel_model::NodeStatus;
 use serde::Serialize;
 
 /// Maximum nodes listed.
@@ -57,7 +57,7 @@ pub fn verdict(state: &ClusterState, servers: &[MetadataReport]) -> Verdict {
     let away: Vec<&NodeState> = present(state).filter(|node| is_away(node)).collect();
     let faulty: Vec<String> = servers.iter().filter_map(|server| fault(state, server)).collect();
     let (urgency, says) = worst(state, &away, &faulty);
-    let down = away.iter().filter(|node| node.life == NodeLife::Down).take(NODES_NAMED_MAX);
+    let down = away.iter().filter(|node| node.life == NodeStatus::Down).take(NODES_NAMED_MAX);
     let start = |node: &&NodeState| {
         let address = &node.address;
         format!("Restart node {}: {}:{}", address.id, address.host, address.port_base)
@@ -106,19 +106,19 @@ fn silence(state: &ClusterState, away: &[&NodeState]) -> Option<String> {
         away.iter().take(NODES_NAMED_MAX).map(|node| node.address.id.to_string()).collect();
     let says = match (&named[..], away.len()) {
         ([], _) => return None,
-        ([node], _) if away[0].life == NodeLife::Suspect => format!("Node {node} is missing heartbeats."),
+        ([node], _) if away[0].life == NodeStatus::Suspect => format!("Node {node} is missing heartbeats."),
         ([node], _) => format!("Node {node} is down."),
         (_, count) if count > named.len() => format!("{count} nodes are unreachable."),
         (nodes, _) => format!("Nodes {} are unreachable.", nodes.join(", ")),
     };
     // Members on newly unreachable nodes still count as present.
-    let is_counted = away.len() == 1 || away.iter().all(|node| node.life == NodeLife::Down);
+    let is_counted = away.len() == 1 || away.iter().all(|node| node.life == NodeStatus::Down);
     let goes_on = " Requests are still served: every partition has a quorum.";
     Some(says + if is_counted && !has_single_copies(state) { goes_on } else { "" })
 }
 
 fn is_away(node: &NodeState) -> bool {
-    matches!(node.life, NodeLife::Suspect | NodeLife::Down)
+    matches!(node.life, NodeStatus::Suspect | NodeStatus::Down)
 }
 
 /// A metadata server's problem, unless its node is already reported as unreachable.
@@ -139,11 +139,11 @@ fn fault(state: &ClusterState, MetadataReport { server, state: said }: &Metadata
 mod tests {
     use super::*;
     use evenkeel_client::{EndangeredPartition, MetadataServer, NodeAddress, ShardLoad};
-    use evenkeel_model::{NodeId, PartitionId, Place};
+    use evenkeel_model::{NodeId, PartitionId, ShardAddr};
 
     /// Three nodes in these states, and the numbers of partitions with zero to three replicas.
-    fn state(lives: [NodeLife; 3], partitions: [u64; 4]) -> ClusterState {
-        let node = |(id, life): (u32, NodeLife)| {
+    fn state(lives: [NodeStatus; 3], partitions: [u64; 4]) -> ClusterState {
+        let node = |(id, life): (u32, NodeStatus)| {
             let (zone, host) = ("a".to_owned(), format!("db{id}"));
             let address = NodeAddress { id: NodeId(id), zone, host, port_base: 7101, shards: 1 };
             NodeState { address, life, life_ms: None, silent_ms: 0, copies: 7, load: ShardLoad::default() }
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn the_worst_is_said_and_what_helps() {
-        use NodeLife::{Down, Suspect, Up};
+        use NodeStatus::{Down, Suspect, Up};
         let well = state([Up; 3], [0, 0, 0, 7]);
         let cases = [
             (well.clone(), Urgency::Never, "All is well: 3 nodes"),
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn a_partition_that_gets_its_first_copies_has_a_quorum() {
         let growing =
-            ClusterState { endangered: endangered(1, &[]), ..state([NodeLife::Up; 3], [0, 7, 0, 0]) };
+            ClusterState { endangered: endangered(1, &[]), ..state([NodeStatus::Up; 3], [0, 7, 0, 0]) };
         assert_eq!(verdict(&growing, &[]).urgency, Urgency::Soon);
     }
 
@@ -207,13 +207,13 @@ mod tests {
         let server = |node: Option<u32>| MetadataReport {
             server: MetadataServer {
                 address: "m1:7100".to_owned(),
-                place: node.map(|node| Place { node: NodeId(node), ..Place::default() }),
+                place: node.map(|node| ShardAddr { node: NodeId(node), ..ShardAddr::default() }),
             },
             state: Err("no answer within 2s".to_owned()),
         };
-        let down = state([NodeLife::Down, NodeLife::Up, NodeLife::Up], [0, 0, 7, 0]);
+        let down = state([NodeStatus::Down, NodeStatus::Up, NodeStatus::Up], [0, 0, 7, 0]);
         assert_eq!(verdict(&down, &[server(Some(1))]).todo, ["Restart node 1: db1:7101"]);
-        let well = verdict(&state([NodeLife::Up; 3], [0, 0, 0, 7]), &[server(None)]);
+        let well = verdict(&state([NodeStatus::Up; 3], [0, 0, 0, 7]), &[server(None)]);
         let told = "metadata server m1:7100 does not answer (no answer within 2s)";
         assert_eq!((well.urgency, well.says), (Urgency::Soon, format!("All nodes are up, but {told}.")));
     }

@@ -9,10 +9,10 @@ mod lexer;
 pub(crate) mod operators;
 mod parser;
 mod placeholders;
-#[cfg(test)]
-mod printed;
 mod projection;
 mod reserved;
+#[cfg(test)]
+mod round_trip;
 #[cfg(test)]
 mod tests;
 mod update;

@@ -31,4 +31,4 @@ pub use evenkeel_expression::Condition;
 pub use job_arn::{ArnKind, JobArn};
 pub use operation::Operation;
 pub use table_name::{TableName, resource_not_found};
-pub use throttle::Exceeded;
+pub use throttle::ExceededLimit;

@@ -15,10 +15,10 @@
 //! full key from the condition, and uses the rest as the write's condition.
 
 mod condition;
+mod key_ranges;
 mod lexer;
 mod next_token;
 mod parser;
-mod places;
 mod plan;
 mod request;
 mod statement;
@@ -28,8 +28,8 @@ mod update;
 mod value;
 
 pub use next_token::Position;
-pub use plan::{Read, Selection, StatementTerms};
+pub use plan::{Read, Selection, StatementOptions};
 pub use request::{
-    AskedStatement, BatchExecuteStatement, ExecuteStatement, ExecuteTransaction, in_transaction,
+    BatchExecuteStatement, ExecuteStatement, ExecuteTransaction, RequestedStatement, in_transaction,
 };
 pub use statement::Statement;

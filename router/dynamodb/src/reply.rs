@@ -3,7 +3,7 @@
 use crate::error::{ApiError, ErrorKind};
 use crate::expression::Projection;
 use crate::request::{
-    AskedProjection, BatchKeys, BatchWrite, Capacity, GetItem, ReadPage, ReturnValues, WriteRequest,
+    BatchKeys, BatchWrite, Capacity, GetItem, ReadPage, RequestedProjection, ReturnValues, WriteRequest,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,7 +15,7 @@ use std::io::Write as _;
 mod backups;
 mod capacity;
 mod indexes;
-mod projected;
+mod projection;
 mod statements;
 mod streams;
 mod tables;
@@ -173,7 +173,7 @@ fn member(out: &mut Vec<u8>, name: &str) {
 fn write_item(out: &mut Vec<u8>, item: &ItemView<'_>, projection: Option<&Projection>) {
     match projection {
         None => write_attributes(out, item.attributes()),
-        Some(projection) => projected::write_entries(out, item.attributes(), projection),
+        Some(projection) => projection::write_entries(out, item.attributes(), projection),
     }
 }
 
@@ -230,7 +230,7 @@ pub fn write_written(
     };
     if let Some(stored) = returned {
         let view = ItemView::parse(stored)?;
-        if projection.is_none_or(|projection| projected::any(view.attributes(), projection)) {
+        if projection.is_none_or(|projection| projection::any(view.attributes(), projection)) {
             member(out, "Attributes");
             write_item(out, &view, projection);
         }
@@ -331,7 +331,7 @@ pub fn write_batch(
 }
 
 /// What BatchGetItem has read from one table.
-pub struct GotOfTable<I> {
+pub struct BatchGetResult<I> {
     /// The items found.
     pub items: Vec<I>,
     /// Consumed capacity, in half units.
@@ -348,7 +348,7 @@ pub fn write_batch_get<I: std::ops::Deref<Target = [u8]>>(
     out: &mut Vec<u8>,
     capacity: Capacity,
     asked: &[BatchKeys],
-    got: &[GotOfTable<I>],
+    got: &[BatchGetResult<I>],
 ) -> Result<(), ItemError> {
     out.extend_from_slice(b"{\"Responses\":{");
     let tables = || asked.iter().zip(got);
@@ -387,7 +387,7 @@ pub fn write_batch_get<I: std::ops::Deref<Target = [u8]>>(
     Ok(())
 }
 
-fn write_asked_projection(out: &mut Vec<u8>, asked: &AskedProjection) {
+fn write_asked_projection(out: &mut Vec<u8>, asked: &RequestedProjection) {
     if let Some(expression) = &asked.expression {
         member(out, "ProjectionExpression");
         write_string(out, expression);

@@ -3,17 +3,17 @@
 
 mod backups;
 mod batch;
-mod expiry;
 mod indexes;
-mod named;
 mod reads;
 mod resources;
 mod restores;
 mod settings;
 mod streams;
+mod table_access;
 mod tables;
 mod transactions;
 mod transfers;
+mod ttl;
 mod update_table;
 mod writes;
 
@@ -21,20 +21,20 @@ use crate::constraint::Constraints;
 use crate::error::ApiError;
 
 pub use backups::{CreateBackup, ListBackups, OneBackup, UpdateContinuousBackups};
-pub use batch::{AskedProjection, BatchGetItem, BatchKeys, BatchWrite, BatchWriteItem};
-pub use expiry::*;
+pub use batch::{BatchGetItem, BatchKeys, BatchWrite, BatchWriteItem, RequestedProjection};
 pub use indexes::*;
-pub use named::Named;
 pub use reads::{GetItem, Query, ReadPage, Scan, Segment};
 pub use resources::{
     DescribeOfTable, ListTagsOfResource, PolicyOfTable, TagResource, UntagResource, too_many_tags,
 };
 pub use restores::{Overrides, RestoreTableFromBackup, RestoreTableToPointInTime, RestoredTable};
-pub use settings::{OnDemandThroughput, WarmThroughput, WithoutEffect};
+pub use settings::{IgnoredParameter, OnDemandThroughput, WarmThroughput};
 pub use streams::*;
+pub use table_access::TableAccess;
 pub use tables::{CreateTable, DeleteTable, DescribeTable, ListTables};
 pub use transactions::*;
 pub use transfers::*;
+pub use ttl::*;
 pub use update_table::UpdateTable;
 pub use writes::{DeleteItem, PutItem, ReturnValues, UpdateItem, WriteRequest};
 

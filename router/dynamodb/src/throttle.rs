@@ -8,7 +8,7 @@ use evenkeel_model::catalogue::{Rates, TableRow, is_hidden};
 
 /// The exhausted limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exceeded {
+pub enum ExceededLimit {
     /// The table's throughput.
     Table,
     /// A key range's throughput.
@@ -19,7 +19,12 @@ pub enum Exceeded {
 
 impl ApiError {
     /// The error for a throttled item operation.
-    pub fn throttled(exceeded: Exceeded, operation: Operation, region: &str, table: &TableRow) -> ApiError {
+    pub fn throttled(
+        exceeded: ExceededLimit,
+        operation: Operation,
+        region: &str,
+        table: &TableRow,
+    ) -> ApiError {
         let Rates { read_units, write_units } = match table.throughput {
             Some(units) => Rates { read_units: Some(units.read_units), write_units: Some(units.write_units) },
             None => table.settings.on_demand_max,
@@ -30,16 +35,16 @@ impl ApiError {
         };
         let limit = limit.map(|limit| format!(": {limit} {unit} units per second")).unwrap_or_default();
         let of_index = is_hidden(&table.name);
-        let scope = if of_index || exceeded == Exceeded::Index { "Index" } else { "Table" };
+        let scope = if of_index || exceeded == ExceededLimit::Index { "Index" } else { "Table" };
         let (what, message) = match (exceeded, table.throughput) {
-            (Exceeded::KeyRange, _) => (
+            (ExceededLimit::KeyRange, _) => (
                 "KeyRange",
                 format!(
                     "The {unit}s of neighbouring keys exceed the throughput limit of one partition. Spread \
                      them over more keys; under sustained load the partition is split"
                 ),
             ),
-            (Exceeded::Table, Some(_)) if of_index => (
+            (ExceededLimit::Table, Some(_)) if of_index => (
                 "Provisioned",
                 format!(
                     "The level of configured provisioned throughput for one or more global secondary indexes of the \
@@ -47,20 +52,20 @@ impl ApiError {
                      global secondary indexes with the UpdateTable API"
                 ),
             ),
-            (Exceeded::Index, _) => (
+            (ExceededLimit::Index, _) => (
                 "KeyRange",
                 "A global secondary index of the table is too far behind its writes. Spread the values of the index's \
                  partition key over more of them"
                     .to_owned(),
             ),
-            (Exceeded::Table, Some(_)) => (
+            (ExceededLimit::Table, Some(_)) => (
                 "Provisioned",
                 format!(
                     "The level of configured provisioned throughput for the table was exceeded{limit}. Consider \
                      increasing your provisioning level with the UpdateTable API."
                 ),
             ),
-            (Exceeded::Table, None) => (
+            (ExceededLimit::Table, None) => (
                 "MaxOnDemand",
                 format!(
                     "Throughput exceeds the maximum OnDemandThroughput configured on the table{limit}. Consider \
@@ -82,13 +87,13 @@ impl ApiError {
 mod tests {
     use super::*;
     use crate::key::indexed_table;
-    use evenkeel_model::catalogue::{Duties, TableSettings, Throughput};
+    use evenkeel_model::catalogue::{TableFeatures, TableSettings, Throughput};
     use serde_json::Value;
 
     fn table(throughput: Option<Throughput>) -> TableRow {
         let on_demand_max = Rates { read_units: Some(7), write_units: None };
         let settings = TableSettings { on_demand_max, ..TableSettings::default() };
-        let duties = Duties::default();
+        let duties = TableFeatures::default();
         TableRow { name: "orders".into(), throughput, settings, duties, ..indexed_table() }
     }
 
@@ -98,22 +103,22 @@ mod tests {
         let (on_demand, exceeded) = (table(None), "ProvisionedThroughputExceededException");
         let cases = [
             (
-                (Exceeded::Table, Operation::PutItem, &provisioned),
+                (ExceededLimit::Table, Operation::PutItem, &provisioned),
                 (exceeded, "ThrottlingReasons", "TableWriteProvisionedThroughputExceeded"),
                 ": 6 write units per second",
             ),
             (
-                (Exceeded::KeyRange, Operation::Query, &provisioned),
+                (ExceededLimit::KeyRange, Operation::Query, &provisioned),
                 (exceeded, "ThrottlingReasons", "TableReadKeyRangeThroughputExceeded"),
                 "The reads of neighbouring keys",
             ),
             (
-                (Exceeded::Table, Operation::BatchGetItem, &on_demand),
+                (ExceededLimit::Table, Operation::BatchGetItem, &on_demand),
                 ("ThrottlingException", "throttlingReasons", "TableReadMaxOnDemandThroughputExceeded"),
                 ": 7 read units per second. Consider increasing MaxReadRequestUnits",
             ),
             (
-                (Exceeded::KeyRange, Operation::BatchWriteItem, &on_demand),
+                (ExceededLimit::KeyRange, Operation::BatchWriteItem, &on_demand),
                 ("ThrottlingException", "throttlingReasons", "TableWriteKeyRangeThroughputExceeded"),
                 "The writes of neighbouring keys",
             ),
@@ -135,14 +140,14 @@ mod tests {
     fn a_throttle_of_an_index_names_the_index() {
         let mut index = table(Some(Throughput { read_units: 5, write_units: 6 }));
         index.name = "orders:byCity".into();
-        let error = ApiError::throttled(Exceeded::Table, Operation::Query, "eu-west-1", &index);
+        let error = ApiError::throttled(ExceededLimit::Table, Operation::Query, "eu-west-1", &index);
         assert!(error.message.contains("one or more global secondary indexes"), "{error}");
         let reason = error.throttling.unwrap();
         assert_eq!(reason.reason, "IndexReadProvisionedThroughputExceeded");
         assert!(reason.resource.ends_with(":table/orders/index/byCity"), "{}", reason.resource);
 
         let units = Some(Throughput { read_units: 5, write_units: 6 });
-        let error = ApiError::throttled(Exceeded::Index, Operation::PutItem, "eu-west-1", &table(units));
+        let error = ApiError::throttled(ExceededLimit::Index, Operation::PutItem, "eu-west-1", &table(units));
         assert!(error.message.contains("too far behind") && !error.message.contains('6'), "{error}");
         assert_eq!(error.throttling.unwrap().reason, "IndexWriteKeyRangeThroughputExceeded");
     }

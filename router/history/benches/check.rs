@@ -99,12 +99,12 @@ fn apply(request: Request, there: &mut Image) -> Outcome {
 }
 
 /// The history with one read, two thirds in, that saw an older number.
-fn spoiled(history: &History) -> History {
-    let mut spoiled = History::new();
+fn corrupted(history: &History) -> History {
+    let mut corrupted = History::new();
     let from = history.operations().len() * 2 / 3;
     let mut done = false;
     for (index, operation) in history.operations().iter().enumerate() {
-        let id = spoiled.invoke(operation.invoked, operation.client, &operation.key, operation.request);
+        let id = corrupted.invoke(operation.invoked, operation.client, &operation.key, operation.request);
         let Some((time, mut outcome)) = operation.response else { continue };
         if let Outcome::Ok { returned: Some(Image::Value(value)) } = outcome
             && !operation.request.writes()
@@ -113,9 +113,9 @@ fn spoiled(history: &History) -> History {
         {
             outcome = Outcome::Ok { returned: Some(Image::Value(value - 1_000_000)) };
         }
-        spoiled.respond(time, id, outcome).expect("as in the first history");
+        corrupted.respond(time, id, outcome).expect("as in the first history");
     }
-    spoiled
+    corrupted
 }
 
 fn measure(name: &str, history: &History, expect_right: bool) -> Duration {
@@ -137,7 +137,7 @@ fn main() {
     for seed in 1..=10 {
         let history = record(usual, seed);
         worst = worst.max(measure(&format!("usual, seed {seed}"), &history, true));
-        worst = worst.max(measure(&format!("one wrong answer, seed {seed}"), &spoiled(&history), false));
+        worst = worst.max(measure(&format!("one wrong answer, seed {seed}"), &corrupted(&history), false));
     }
     for unknown_percent in [0, 1] {
         let hot = Workload { operations: 2_000, keys: 1, clients: 16, unknown_percent };

@@ -5,7 +5,7 @@ use crate::event::{Consistency, Request};
 use crate::explain::{Explanation, explain};
 use crate::history::{History, Operation};
 use crate::model::Claim;
-use crate::search::{Budget, Found, Span, search};
+use crate::search::{Budget, SearchResult, Span, search};
 use std::rc::Rc;
 
 /// How long a check may take.
@@ -56,9 +56,9 @@ pub fn check(history: &History, limits: Limits) -> Verdict {
         let (parts, spans) = parts(history.of_key(key));
         operations += spans.len();
         match search(&spans, &mut Budget { steps: limits.steps_per_key }) {
-            Found::Order(_) => {}
-            Found::Nothing => return Verdict::Violation(Box::new(explain(&parts, &spans, limits))),
-            Found::OutOfSteps => undecided.push(Rc::clone(key)),
+            SearchResult::Order(_) => {}
+            SearchResult::Nothing => return Verdict::Violation(Box::new(explain(&parts, &spans, limits))),
+            SearchResult::OutOfSteps => undecided.push(Rc::clone(key)),
         }
     }
     if undecided.is_empty() {

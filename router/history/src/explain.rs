@@ -11,7 +11,7 @@ use crate::checker::Limits;
 use crate::event::{Consistency, Image, Request};
 use crate::history::Operation;
 use crate::model::{Answer, Claim, INITIAL};
-use crate::search::{Budget, Found, Span, search};
+use crate::search::{Budget, SearchResult, Span, search};
 use std::fmt;
 
 /// Maximum operations shown from the end of an order.
@@ -19,7 +19,7 @@ const ORDER_SHOWN_MAX: usize = 12;
 
 /// An operation in an order.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Placed {
+pub struct OrderedOperation {
     /// The operation.
     pub operation: Operation,
     /// The key's content after it.
@@ -34,7 +34,7 @@ pub struct Explanation {
     /// How many operations on it took part.
     pub operations: usize,
     /// An order of the longest prefix that has one; empty if none was found within the limits.
-    pub prefix: Vec<Placed>,
+    pub prefix: Vec<OrderedOperation>,
     /// The operation whose response fits no order.
     pub culprit: Operation,
     /// Operations that contradict each other, by invocation time.
@@ -48,8 +48,8 @@ pub(crate) fn explain(operations: &[&Operation], spans: &[Span], limits: Limits)
     let failing = shortest_failing(spans, &ends, &mut budget);
     let culprit = ends[failing - 1];
     let order = match search(&cut(spans, &ends, failing - 1), &mut budget) {
-        Found::Order(order) => order,
-        Found::Nothing | Found::OutOfSteps => Vec::new(),
+        SearchResult::Order(order) => order,
+        SearchResult::Nothing | SearchResult::OutOfSteps => Vec::new(),
     };
     let until = spans[culprit].ended.unwrap_or(u64::MAX);
     let core = Contradiction::of(cut(spans, &ends, failing), until).reduce(&mut budget);
@@ -86,7 +86,7 @@ fn shortest_failing(spans: &[Span], ends: &[usize], budget: &mut Budget) -> usiz
     let (mut explained, mut failing) = (0, ends.len());
     while failing - explained > 1 {
         let middle = usize::midpoint(explained, failing);
-        if search(&cut(spans, ends, middle), budget) == Found::Nothing {
+        if search(&cut(spans, ends, middle), budget) == SearchResult::Nothing {
             failing = middle;
         } else {
             explained = middle;
@@ -95,13 +95,18 @@ fn shortest_failing(spans: &[Span], ends: &[usize], budget: &mut Budget) -> usiz
     failing
 }
 
-fn placed(operations: &[&Operation], spans: &[Span], ended: &[usize], order: &[usize]) -> Vec<Placed> {
+fn placed(
+    operations: &[&Operation],
+    spans: &[Span],
+    ended: &[usize],
+    order: &[usize],
+) -> Vec<OrderedOperation> {
     let mut image = INITIAL;
     let place = |&index: &usize| {
         let claim = spans[index].claim;
         let claim = if ended.contains(&index) { claim } else { claim.forgotten() };
         image = claim.apply(image).expect("the order was found by the same rules");
-        Placed { operation: operations[index].clone(), after: image }
+        OrderedOperation { operation: operations[index].clone(), after: image }
     };
     order.iter().map(place).collect()
 }
@@ -166,7 +171,7 @@ impl Contradiction {
         for &index in &spared {
             shown[index] = true;
         }
-        if spared.len() == indexes.len() || search(&self.weakened(&shown), budget) != Found::Nothing {
+        if spared.len() == indexes.len() || search(&self.weakened(&shown), budget) != SearchResult::Nothing {
             return false;
         }
         self.shown = shown;
@@ -233,7 +238,7 @@ impl fmt::Display for Explanation {
         if hidden > 0 {
             writeln!(f, "    … {hidden} before")?;
         }
-        for Placed { operation, after } in &self.prefix[hidden..] {
+        for OrderedOperation { operation, after } in &self.prefix[hidden..] {
             writeln!(f, "{} → {after}", Line(operation))?;
         }
         writeln!(f, "cannot be linearized:\n{}", Line(&self.culprit))?;

@@ -24,5 +24,5 @@ pub mod serial;
 
 pub use checker::{Limits, Verdict, check};
 pub use event::{Consistency, Event, Image, Outcome, Request};
-pub use explain::{Explanation, Placed};
+pub use explain::{Explanation, OrderedOperation};
 pub use history::{EventFault, History, Operation};

@@ -10,7 +10,7 @@ use std::fmt;
 
 /// A read of a value that was never written.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Unchosen {
+pub struct UnwrittenRead {
     /// The read.
     pub read: Operation,
     /// What it saw.
@@ -19,14 +19,14 @@ pub struct Unchosen {
 
 /// A read of a session that saw an older state than one before it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct WentBack {
+pub struct NonMonotonicRead {
     /// The read before.
     pub earlier: Operation,
     /// The read that is older.
     pub later: Operation,
 }
 
-impl fmt::Display for Unchosen {
+impl fmt::Display for UnwrittenRead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Operation { id, client, key, request, .. } = &self.read;
         let seen = self.seen;
@@ -37,9 +37,9 @@ impl fmt::Display for Unchosen {
     }
 }
 
-impl fmt::Display for WentBack {
+impl fmt::Display for NonMonotonicRead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let WentBack { earlier, later } = self;
+        let NonMonotonicRead { earlier, later } = self;
         let (key, client) = (&later.key, later.client);
         let images = seen(earlier).zip(seen(later));
         let (first, second) = images.expect("both reads saw something");
@@ -54,7 +54,7 @@ impl fmt::Display for WentBack {
 /// Finds reads, of any consistency, of a number that no started and possibly applied write produced.
 ///
 /// With increments of unknown result, a number counts as written if some of them could add up to it.
-pub fn unchosen(history: &History) -> Vec<Unchosen> {
+pub fn unchosen(history: &History) -> Vec<UnwrittenRead> {
     let of_key = |key: &std::rc::Rc<str>| {
         let mut events: Vec<_> = history.of_key(key).collect();
         // Sort writes by invocation and reads by response: a read can see any write that started before it ended.
@@ -69,7 +69,7 @@ pub fn unchosen(history: &History) -> Vec<Unchosen> {
                 return None;
             }
             let Some(Image::Value(seen)) = seen(operation) else { return None };
-            (!written.may_be(seen)).then(|| Unchosen { read: (*operation).clone(), seen })
+            (!written.may_be(seen)).then(|| UnwrittenRead { read: (*operation).clone(), seen })
         };
         events.iter().filter_map(wrong).collect::<Vec<_>>()
     };
@@ -121,7 +121,7 @@ impl Written {
 
 /// Finds violations of monotonic session reads. A state is certainly older than another if every write that could have
 /// produced it ended before any write that could have produced the other began.
-pub fn went_back(history: &History) -> Vec<WentBack> {
+pub fn went_back(history: &History) -> Vec<NonMonotonicRead> {
     let mut found = Vec::new();
     for key in history.keys() {
         let operations: Vec<_> = history.of_key(&key).collect();
@@ -141,7 +141,7 @@ fn promised(operation: &Operation) -> bool {
     !eventual && seen(operation).is_some()
 }
 
-fn backward(reads: &[&Operation], ages: &Ages) -> Vec<WentBack> {
+fn backward(reads: &[&Operation], ages: &Ages) -> Vec<NonMonotonicRead> {
     let session = |read: &&&Operation| read.request == Request::Get { consistency: Consistency::Session };
     let mut found = Vec::new();
     for later in reads.iter().filter(session) {
@@ -151,7 +151,7 @@ fn backward(reads: &[&Operation], ages: &Ages) -> Vec<WentBack> {
                 && images.is_some_and(|(first, second)| ages.certainly_older(second, first))
         };
         if let Some(earlier) = reads.iter().find(older) {
-            found.push(WentBack { earlier: (*earlier).clone(), later: (*later).clone() });
+            found.push(NonMonotonicRead { earlier: (*earlier).clone(), later: (*later).clone() });
         }
     }
     found

@@ -33,7 +33,7 @@ pub(crate) struct Span {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Found {
+pub(crate) enum SearchResult {
     /// Indexes of the operations in an order that explains them; optional ones may be missing.
     Order(Vec<usize>),
     /// There is no such order.
@@ -49,17 +49,17 @@ pub(crate) struct Budget {
 }
 
 /// Looks for an order of `spans`, from the initial image.
-pub(crate) fn search(spans: &[Span], budget: &mut Budget) -> Found {
+pub(crate) fn search(spans: &[Span], budget: &mut Budget) -> SearchResult {
     let mut search = Search::new(spans);
     let mut cursor = search.first();
     while search.left > 0 {
         let Some(candidate) = search.candidate(cursor) else {
-            let Some(frame) = search.stack.pop() else { return Found::Nothing };
+            let Some(frame) = search.stack.pop() else { return SearchResult::Nothing };
             cursor = search.undo(frame);
             continue;
         };
         if budget.steps == 0 {
-            return Found::OutOfSteps;
+            return SearchResult::OutOfSteps;
         }
         budget.steps -= 1;
         let only = matches!(cursor, Cursor::Only(_));
@@ -70,7 +70,7 @@ pub(crate) fn search(spans: &[Span], budget: &mut Budget) -> Found {
         };
     }
     let operation = |frame: &Frame| search.operation(frame.taken);
-    Found::Order(search.stack.iter().map(operation).collect())
+    SearchResult::Order(search.stack.iter().map(operation).collect())
 }
 
 /// The list's head; the nodes 2r + 1 and 2r + 2 are the beginning and the end of required operation r.
@@ -78,7 +78,7 @@ const HEAD: usize = 0;
 
 /// A candidate for the next position in the order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Taken {
+enum Choice {
     /// The number of a required operation.
     Required(usize),
     /// The number of an optional operation.
@@ -98,7 +98,7 @@ enum Cursor {
 /// One operation of the order so far.
 #[derive(Clone, Copy, Debug)]
 struct Frame {
-    taken: Taken,
+    taken: Choice,
     /// Whether no alternative need be tried in its place.
     only: bool,
     before: Image,
@@ -153,14 +153,14 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn operation(&self, taken: Taken) -> usize {
+    fn operation(&self, taken: Choice) -> usize {
         match taken {
-            Taken::Required(number) => self.required[number],
-            Taken::Optional(number) => self.optional[number],
+            Choice::Required(number) => self.required[number],
+            Choice::Optional(number) => self.optional[number],
         }
     }
 
-    fn claim(&self, taken: Taken) -> &'a Claim {
+    fn claim(&self, taken: Choice) -> &'a Claim {
         &self.spans[self.operation(taken)].claim
     }
 
@@ -168,7 +168,7 @@ impl<'a> Search<'a> {
     fn first(&self) -> Cursor {
         let mut node = self.next[HEAD];
         while self.left > 0 && is_beginning(node) {
-            let claim = self.claim(Taken::Required(number(node)));
+            let claim = self.claim(Choice::Required(number(node)));
             if claim.only_observes() && claim.apply(self.image).is_some() {
                 return Cursor::Only(number(node));
             }
@@ -177,19 +177,19 @@ impl<'a> Search<'a> {
         Cursor::Node(self.next[HEAD])
     }
 
-    fn after(&self, taken: Taken) -> Cursor {
+    fn after(&self, taken: Choice) -> Cursor {
         match taken {
-            Taken::Required(number) => Cursor::Node(self.next[beginning(number)]),
-            Taken::Optional(number) => Cursor::Optional(number + 1),
+            Choice::Required(number) => Cursor::Node(self.next[beginning(number)]),
+            Choice::Optional(number) => Cursor::Optional(number + 1),
         }
     }
 
     /// The next operation from `cursor` on that may come next: none of those left ended before it began.
-    fn candidate(&self, cursor: Cursor) -> Option<Taken> {
+    fn candidate(&self, cursor: Cursor) -> Option<Choice> {
         let from = match cursor {
             Cursor::None => return None,
-            Cursor::Only(number) => return Some(Taken::Required(number)),
-            Cursor::Node(node) if is_beginning(node) => return Some(Taken::Required(number(node))),
+            Cursor::Only(number) => return Some(Choice::Required(number)),
+            Cursor::Node(node) if is_beginning(node) => return Some(Choice::Required(number(node))),
             Cursor::Node(_) => 0,
             Cursor::Optional(from) => from,
         };
@@ -199,7 +199,7 @@ impl<'a> Search<'a> {
             !self.optional_done.has(*number) && !twin_waits
         };
         let begun = |number: &usize| self.spans[self.optional[*number]].invoked <= first_end;
-        (from..self.optional.len()).take_while(begun).find(open).map(Taken::Optional)
+        (from..self.optional.len()).take_while(begun).find(open).map(Choice::Optional)
     }
 
     /// When the first of the required operations that are left ended.
@@ -212,7 +212,7 @@ impl<'a> Search<'a> {
     }
 
     /// Goes on with `taken`, if it is possible at this node and leads to one that was not visited.
-    fn take(&mut self, taken: Taken, only: bool) -> bool {
+    fn take(&mut self, taken: Choice, only: bool) -> bool {
         let Some(after) = self.claim(taken).apply(self.image) else { return false };
         if self.stack.last().is_some_and(|last| self.redundant(*last, taken, after)) {
             return false;
@@ -226,7 +226,7 @@ impl<'a> Search<'a> {
             return false;
         }
         self.memo.insert(self.node.as_slice().into());
-        if let Taken::Required(number) = taken {
+        if let Choice::Required(number) = taken {
             self.lift(number);
         }
         self.stack.push(frame);
@@ -234,7 +234,7 @@ impl<'a> Search<'a> {
     }
 
     fn undo(&mut self, frame: Frame) -> Cursor {
-        if let Taken::Required(number) = frame.taken {
+        if let Choice::Required(number) = frame.taken {
             self.put_back(number);
         }
         self.set(frame.taken, false);
@@ -244,22 +244,22 @@ impl<'a> Search<'a> {
 
     /// Whether `taken`, which produces `after`, can be skipped after the optional operation `last`: the result is the
     /// same without `last`, or the two commute. Two optional operations are kept in index order.
-    fn redundant(&self, last: Frame, taken: Taken, after: Image) -> bool {
-        let Taken::Optional(last_number) = last.taken else { return false };
+    fn redundant(&self, last: Frame, taken: Choice, after: Image) -> bool {
+        let Choice::Optional(last_number) = last.taken else { return false };
         let Some(alone) = self.claim(taken).apply(last.before) else { return false };
         let may_swap = match taken {
-            Taken::Required(_) => true,
-            Taken::Optional(number) => number < last_number,
+            Choice::Required(_) => true,
+            Choice::Optional(number) => number < last_number,
         };
         alone == after || may_swap && self.claim(last.taken).apply(alone) == Some(after)
     }
 
-    fn set(&mut self, taken: Taken, done: bool) {
+    fn set(&mut self, taken: Choice, done: bool) {
         match taken {
-            Taken::Required(number) => self.required_done.set(number, done),
-            Taken::Optional(number) => self.optional_done.set(number, done),
+            Choice::Required(number) => self.required_done.set(number, done),
+            Choice::Optional(number) => self.optional_done.set(number, done),
         }
-        if matches!(taken, Taken::Required(_)) {
+        if matches!(taken, Choice::Required(_)) {
             self.left = if done { self.left - 1 } else { self.left + 1 };
         }
     }
@@ -269,8 +269,8 @@ impl<'a> Search<'a> {
     fn describe(&mut self, last: Frame) {
         self.node.clear();
         let (last_number, last_before) = match last.taken {
-            Taken::Required(_) => (u64::MAX, INITIAL),
-            Taken::Optional(number) => (number as u64, last.before),
+            Choice::Required(_) => (u64::MAX, INITIAL),
+            Choice::Optional(number) => (number as u64, last.before),
         };
         let window = self.required_done.window();
         self.node.extend([window.start as u64, last_number]);

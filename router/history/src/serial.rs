@@ -29,7 +29,7 @@ pub struct Version {
 
 /// The kind of dependency between two operations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Way {
+pub enum Dependency {
     /// Write-read: it wrote what the other read.
     MadeWhatIsRead,
     /// Write-write: it wrote what the other replaced.
@@ -44,24 +44,24 @@ pub struct Step {
     /// The operation.
     pub operation: u64,
     /// Why it precedes the next one.
-    pub way: Way,
+    pub way: Dependency,
     /// The key involved.
     pub key: String,
 }
 
 /// A dependency cycle, which proves that no serial order exists.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Circle {
+pub struct Cycle {
     /// The shortest path from one operation back to itself.
     pub steps: Vec<Step>,
 }
 
 /// Each operation's successors, with the dependency.
-type Behind<'a> = BTreeMap<u64, BTreeMap<u64, (Way, &'a str)>>;
+type Successors<'a> = BTreeMap<u64, BTreeMap<u64, (Dependency, &'a str)>>;
 
 /// The shortest dependency cycle; `None` if the history is serializable.
-pub fn circle(chains: &[Chain]) -> Option<Circle> {
-    let mut behind = Behind::new();
+pub fn circle(chains: &[Chain]) -> Option<Cycle> {
+    let mut behind = Successors::new();
     for chain in chains {
         follow(chain, &mut behind);
     }
@@ -70,8 +70,8 @@ pub fn circle(chains: &[Chain]) -> Option<Circle> {
 }
 
 /// Adds one key's dependency edges.
-fn follow<'a>(chain: &'a Chain, behind: &mut Behind<'a>) {
-    let mut note = |one: u64, other: u64, way: Way| {
+fn follow<'a>(chain: &'a Chain, behind: &mut Successors<'a>) {
+    let mut note = |one: u64, other: u64, way: Dependency| {
         if one != other {
             behind.entry(one).or_default().entry(other).or_insert((way, chain.key.as_str()));
         }
@@ -79,19 +79,19 @@ fn follow<'a>(chain: &'a Chain, behind: &mut Behind<'a>) {
     let (mut writer, mut readers) = (None, Vec::new());
     for version in &chain.versions {
         if let Some(next) = version.writer {
-            writer.into_iter().for_each(|before| note(before, next, Way::Replaced));
-            readers.drain(..).for_each(|reader| note(reader, next, Way::ReadBefore));
+            writer.into_iter().for_each(|before| note(before, next, Dependency::Replaced));
+            readers.drain(..).for_each(|reader| note(reader, next, Dependency::ReadBefore));
             writer = Some(next);
         }
         for &reader in &version.readers {
-            writer.into_iter().for_each(|before| note(before, reader, Way::MadeWhatIsRead));
+            writer.into_iter().for_each(|before| note(before, reader, Dependency::MadeWhatIsRead));
             readers.push(reader);
         }
     }
 }
 
 /// The shortest cycle through an operation.
-fn way_back(first: u64, behind: &Behind<'_>) -> Option<Circle> {
+fn way_back(first: u64, behind: &Successors<'_>) -> Option<Cycle> {
     let (mut from, mut next) = (BTreeMap::new(), VecDeque::from([first]));
     while let Some(operation) = next.pop_front() {
         for &other in behind.get(&operation).into_iter().flat_map(BTreeMap::keys) {
@@ -108,7 +108,7 @@ fn way_back(first: u64, behind: &Behind<'_>) -> Option<Circle> {
     None
 }
 
-fn circle_of(first: u64, from: &BTreeMap<u64, u64>, behind: &Behind<'_>) -> Circle {
+fn circle_of(first: u64, from: &BTreeMap<u64, u64>, behind: &Successors<'_>) -> Cycle {
     let (mut steps, mut other) = (Vec::new(), first);
     loop {
         let operation = from[&other];
@@ -116,23 +116,23 @@ fn circle_of(first: u64, from: &BTreeMap<u64, u64>, behind: &Behind<'_>) -> Circ
         steps.push(Step { operation, way, key: key.to_owned() });
         if operation == first {
             steps.reverse();
-            return Circle { steps };
+            return Cycle { steps };
         }
         other = operation;
     }
 }
 
-impl fmt::Display for Way {
+impl fmt::Display for Dependency {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Way::MadeWhatIsRead => "wrote what the next one read",
-            Way::Replaced => "wrote what the next one replaced",
-            Way::ReadBefore => "read what the next one replaced",
+            Dependency::MadeWhatIsRead => "wrote what the next one read",
+            Dependency::Replaced => "wrote what the next one replaced",
+            Dependency::ReadBefore => "read what the next one replaced",
         })
     }
 }
 
-impl fmt::Display for Circle {
+impl fmt::Display for Cycle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "dependency cycle:")?;
         for Step { operation, way, key } in &self.steps {

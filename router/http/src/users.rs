@@ -3,7 +3,7 @@
 use evenkeel_authentication::access_key::open_secret;
 use evenkeel_authentication::{AccessKey, SealError, SealingKey};
 use evenkeel_client::{Client, NewAccessKey, UserAction, UserSettings};
-use evenkeel_model::catalogue::Rights;
+use evenkeel_model::catalogue::Permissions;
 
 /// Why a user has no access key that can be used.
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +51,7 @@ pub async fn create_with(
     client: &Client,
     sealing: &SealingKey,
     user: &str,
-    rights: Rights,
+    rights: Permissions,
 ) -> Result<AccessKey, evenkeel_client::Error> {
     let (key, create) = sealed_key(sealing, user);
     let settings = UserSettings { create: Some(create), rights: Some(rights), pass: None };
@@ -67,7 +67,7 @@ pub async fn known_or_new_key(
     client: &Client,
     sealing: &SealingKey,
     user: &str,
-    rights: Option<Rights>,
+    rights: Option<Permissions>,
 ) -> Result<AccessKey, UserKeyError> {
     let known = client.users().await?.into_iter().find(|known| known.name == user);
     if let Some(row) = known.as_ref().and_then(|known| known.keys.first()) {

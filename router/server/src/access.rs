@@ -3,17 +3,17 @@
 //! A router holds the encrypted secrets and the key from the key file. It decrypts a secret only to derive a daily
 //! signing key, and caches only that.
 
-use crate::answer::told;
-use crate::beside::sized;
 use crate::config::AuthenticationMode;
-use crate::live::Live;
-use crate::rights::{Caller, Signer};
+use crate::offload::sized;
+use crate::permissions::{Caller, Signer};
+use crate::response::told;
+use crate::settings::LiveSettings;
 use bytes::Bytes;
 use evenkeel_authentication::access_key::open_secret;
 use evenkeel_authentication::{AuthenticationError, BodyHash, DayKeys, SealingKey, Session, SignedRequest};
 use evenkeel_client::{Client, KnownKey, KnownUser};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
-use evenkeel_model::catalogue::Rights;
+use evenkeel_model::catalogue::Permissions;
 use hyper::http::request::Parts;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl Verdict {
 pub struct Access {
     mode: AuthenticationMode,
     /// Determines whether invalid signatures are rejected, unless the mode is off.
-    live: Arc<Live>,
+    live: Arc<LiveSettings>,
     key: Option<Arc<SealingKey>>,
     days: RefCell<DayKeys>,
     verdicts: [Cell<u64>; Verdict::ALL.len()],
@@ -78,7 +78,7 @@ impl From<AuthenticationError> for Refused {
 
 impl Access {
     /// Creates a verifier. `key` decrypts secrets, and is required unless the mode is off.
-    pub fn new(mode: AuthenticationMode, live: Arc<Live>, key: Option<Arc<SealingKey>>) -> Access {
+    pub fn new(mode: AuthenticationMode, live: Arc<LiveSettings>, key: Option<Arc<SealingKey>>) -> Access {
         Access { mode, live, key, days: RefCell::default(), verdicts: Default::default() }
     }
 
@@ -171,7 +171,7 @@ impl Access {
 enum Owner {
     User(Arc<KnownKey>),
     /// A session has its user's current permissions.
-    Session(Session, Arc<Rights>),
+    Session(Session, Arc<Permissions>),
 }
 
 async fn open_session(

@@ -5,8 +5,8 @@
 //! they are fast. Large read responses hold memory until the client has read them. A request that gets no budget is
 //! rejected with status 503, since this is overload and not a table quota. Small requests are cheap and never wait.
 
-use crate::answer::Answer;
-use crate::beside::AT_ONCE_BYTES_MAX;
+use crate::offload::AT_ONCE_BYTES_MAX;
+use crate::response::ApiResponse;
 use bytes::Bytes;
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ const REQUEST_BYTES_MAX: usize = 256 << 20;
 /// The latency of a large request on a busy but not overloaded cluster. Replicas start retransmitting after 0.3 s.
 const BUSY: Duration = Duration::from_millis(200);
 /// How long a request waits for admission.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The budgets shared by all workers.
 #[derive(Clone)]
@@ -30,7 +30,7 @@ pub struct Admission {
     requests: Arc<Requests>,
     answers: Arc<Semaphore>,
     answer_bytes_max: usize,
-    patience: Duration,
+    max_wait: Duration,
 }
 
 /// The latency-adaptive budget for large requests.
@@ -40,19 +40,19 @@ struct Requests {
 }
 
 /// A large request's permit, released on drop.
-pub struct Taken {
+pub struct Permit {
     room: Option<OwnedSemaphorePermit>,
     requests: Arc<Requests>,
     since: Instant,
 }
 
 /// A response that holds memory budget until it is sent.
-struct Kept {
+struct BufferedResponse {
     body: Bytes,
     _room: OwnedSemaphorePermit,
 }
 
-impl AsRef<[u8]> for Kept {
+impl AsRef<[u8]> for BufferedResponse {
     fn as_ref(&self) -> &[u8] {
         &self.body
     }
@@ -76,7 +76,7 @@ impl Requests {
     }
 }
 
-impl Drop for Taken {
+impl Drop for Permit {
     fn drop(&mut self) {
         let Some(mut room) = self.room.take() else { return };
         let less = self.requests.learn(room.num_permits(), self.since.elapsed());
@@ -91,34 +91,37 @@ impl Admission {
         let requests = Arc::new(Requests { free, bytes: AtomicUsize::new(REQUEST_BYTES) });
         // Operators disable the limit by setting a huge value.
         let answers = Arc::new(Semaphore::new(answer_bytes_max.min(Semaphore::MAX_PERMITS)));
-        Admission { requests, answers, answer_bytes_max, patience: PATIENCE }
+        Admission { requests, answers, answer_bytes_max, max_wait: TIMEOUT }
     }
 
     /// Waits for admission, if the body is large.
     ///
     /// # Errors
     /// If the wait times out.
-    pub async fn request(&self, bytes: usize) -> Result<Option<Taken>, ApiError> {
+    pub async fn request(&self, bytes: usize) -> Result<Option<Permit>, ApiError> {
         if bytes <= AT_ONCE_BYTES_MAX {
             return Ok(None);
         }
         let requests = self.requests.clone();
         // One request always fits.
         let wanted = requests.free.clone().acquire_many_owned(bytes.min(REQUEST_BYTES_MIN) as u32);
-        match timeout(self.patience, wanted).await {
-            Ok(Ok(room)) => Ok(Some(Taken { room: Some(room), requests, since: Instant::now() })),
+        match timeout(self.max_wait, wanted).await {
+            Ok(Ok(room)) => Ok(Some(Permit { room: Some(room), requests, since: Instant::now() })),
             Ok(Err(_)) | Err(_) => Err(refused("Too many large requests are in flight")),
         }
     }
 
     /// Reserves memory for a read response until it is sent, or returns an error response instead.
-    pub fn answer(&self, answer: Answer) -> Answer {
+    pub fn answer(&self, answer: ApiResponse) -> ApiResponse {
         let bytes = answer.body.len().min(self.answer_bytes_max);
         if answer.body.len() <= AT_ONCE_BYTES_MAX {
             return answer;
         }
         match self.answers.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX)) {
-            Ok(room) => Answer { body: Bytes::from_owner(Kept { body: answer.body, _room: room }), ..answer },
+            Ok(room) => ApiResponse {
+                body: Bytes::from_owner(BufferedResponse { body: answer.body, _room: room }),
+                ..answer
+            },
             Err(_) => refused("Not enough memory for more large responses").into(),
         }
     }
@@ -136,7 +139,7 @@ mod tests {
 
     #[tokio::test]
     async fn large_requests_wait_for_room_and_not_for_long() {
-        let admission = Admission { patience: Duration::from_millis(20), ..Admission::new(0) };
+        let admission = Admission { max_wait: Duration::from_millis(20), ..Admission::new(0) };
         let mut taken = Vec::new();
         for _ in 0..REQUEST_BYTES / LARGE {
             taken.push(admission.request(LARGE).await.unwrap());
@@ -165,7 +168,7 @@ mod tests {
     #[test]
     fn large_answers_take_memory_until_they_are_sent() {
         let admission = Admission::new(2 * LARGE);
-        let answer = |bytes: usize| admission.answer(Answer::done(vec![b'x'; bytes]));
+        let answer = |bytes: usize| admission.answer(ApiResponse::done(vec![b'x'; bytes]));
         let (first, second) = (answer(LARGE), answer(LARGE));
         assert_eq!((first.status, &first.body[..]), (200, &vec![b'x'; LARGE][..]));
         assert_eq!(answer(LARGE).status, 503);
@@ -176,6 +179,6 @@ mod tests {
         drop(sent);
         assert_eq!(answer(LARGE).status, 200);
         let endless = Admission::new(usize::MAX);
-        assert_eq!(endless.answer(Answer::done(vec![b'x'; LARGE])).status, 200);
+        assert_eq!(endless.answer(ApiResponse::done(vec![b'x'; LARGE])).status, 200);
     }
 }

@@ -1,13 +1,13 @@
 //! The router's archive access: an object store client per worker, and shared concurrency limits.
 
-use crate::answer::api_error;
 use crate::config::ArchiveSection;
+use crate::response::api_error;
 use bytes::Bytes;
 use evenkeel_archive_format::names::{self, job_in};
-use evenkeel_archive_format::{RebuildError, Wanted, check_chain};
+use evenkeel_archive_format::{RebuildError, RebuildRequest, check_chain};
 use evenkeel_client::Client;
 use evenkeel_dynamodb::{ApiError, ErrorKind};
-use evenkeel_host::together::at_most;
+use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_model::{ClusterId, JobId, Part};
 use evenkeel_objects::{Marker, Store, StoreError, StoreSection};
@@ -50,7 +50,7 @@ pub struct Shared {
 }
 
 /// A listing query for backups, exports or imports.
-pub struct Sought<'a> {
+pub struct JobFilter<'a> {
     /// Their folder.
     pub folder: &'a str,
     /// The ID to start after.
@@ -158,7 +158,11 @@ impl Archive {
     pub async fn check_restorable(&self, parts: &[Part]) -> Result<(), ApiError> {
         for chunk in parts.chunks(CHECKS_AT_ONCE) {
             let checks = chunk.iter().map(|part| async {
-                check_chain(&self.store, &Wanted::of(&part.source, &part.lower, part.upper.as_deref())).await
+                check_chain(
+                    &self.store,
+                    &RebuildRequest::of(&part.source, &part.lower, part.upper.as_deref()),
+                )
+                .await
             });
             match at_most(CHECKS_AT_ONCE, checks).await.into_iter().find_map(Result::err) {
                 None => {}
@@ -209,7 +213,7 @@ impl Archive {
     }
 }
 
-impl Sought<'_> {
+impl JobFilter<'_> {
     /// Returns the entries that `read` accepts, oldest first, scanning at most one listing page. If there may be more,
     /// also returns the last one scanned.
     ///
@@ -220,7 +224,7 @@ impl Sought<'_> {
         store: &impl Objects,
         read: impl AsyncFn(JobId) -> Result<Option<T>, ApiError>,
     ) -> Result<(Vec<T>, Option<JobId>), ApiError> {
-        let Sought { folder, after, from_ms, to_ms, limit } = *self;
+        let JobFilter { folder, after, from_ms, to_ms, limit } = *self;
         // Names begin with the time.
         let from = from_ms.map(|ms| format!("{folder}{ms:014}"));
         let after = after.map(|id| format!("{folder}{id}")).max(from).unwrap_or_default();
@@ -287,9 +291,9 @@ mod tests {
         let (_stop, stopped) = watch::channel(false);
         let archive = Archive::open(ClusterId(1), section, stopped).unwrap();
         let other = archive.another().unwrap();
-        let under_way: Vec<_> = (0..JOBS_MAX).map(|_| archive.place_for_job().unwrap()).collect();
+        let in_flight: Vec<_> = (0..JOBS_MAX).map(|_| archive.place_for_job().unwrap()).collect();
         assert_eq!(other.place_for_job().unwrap_err().kind, ErrorKind::LimitExceeded);
-        drop(under_way);
+        drop(in_flight);
         assert!(other.place_for_job().is_ok());
         let refused = archive.bucket("files").unwrap_err();
         assert_eq!(refused.kind, ErrorKind::ContinuousBackupsUnavailable);

@@ -4,9 +4,9 @@
 //! request or stops reading responses. New connections over the limit are rejected.
 
 use crate::counts::Counts;
+use crate::fast_path::{self, FastPathExit};
 use crate::https::Https;
-use crate::plain::{self, Left};
-use crate::stream::Patient;
+use crate::stream::TimeoutStream;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -42,7 +42,7 @@ const TURNED_AWAY: &[u8] =
 
 /// Why a connection was ended by the router.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub enum CloseReason {
     /// There were too many.
     TooMany,
     /// No request came, or not all of its head.
@@ -53,24 +53,25 @@ pub enum Ended {
     NoTls,
 }
 
-impl Ended {
+impl CloseReason {
     /// All reasons, in the order of their numbers.
-    pub const ALL: [Ended; 4] = [Ended::TooMany, Ended::NoRequest, Ended::Unread, Ended::NoTls];
+    pub const ALL: [CloseReason; 4] =
+        [CloseReason::TooMany, CloseReason::NoRequest, CloseReason::Unread, CloseReason::NoTls];
 
     /// The reason in metrics.
     pub fn name(self) -> &'static str {
         match self {
-            Ended::TooMany => "too_many",
-            Ended::NoRequest => "no_request",
-            Ended::Unread => "unread",
-            Ended::NoTls => "no_tls",
+            CloseReason::TooMany => "too_many",
+            CloseReason::NoRequest => "no_request",
+            CloseReason::Unread => "unread",
+            CloseReason::NoTls => "no_tls",
         }
     }
 }
 
 /// The connection limit and timeouts, shared by all workers.
 #[derive(Clone)]
-pub struct Places {
+pub struct ConnectionSlots {
     taken: Arc<AtomicUsize>,
     max: Arc<AtomicUsize>,
     head_timeout: Duration,
@@ -78,13 +79,18 @@ pub struct Places {
 }
 
 /// A connection permit, released on drop.
-pub struct Place(Arc<AtomicUsize>);
+pub struct ConnectionSlot(Arc<AtomicUsize>);
 
-impl Places {
+impl ConnectionSlots {
     /// Creates a limit of `max` connections.
-    pub fn new(max: usize) -> Places {
+    pub fn new(max: usize) -> ConnectionSlots {
         let max = Arc::new(max.into());
-        Places { taken: Arc::default(), max, head_timeout: HEAD_TIMEOUT, unread_timeout: UNREAD_TIMEOUT }
+        ConnectionSlots {
+            taken: Arc::default(),
+            max,
+            head_timeout: HEAD_TIMEOUT,
+            unread_timeout: UNREAD_TIMEOUT,
+        }
     }
 
     /// Changes the limit. Existing connections stay open.
@@ -93,13 +99,13 @@ impl Places {
     }
 
     /// Acquires a permit, if available.
-    fn take(&self) -> Option<Place> {
-        let place = Place(self.taken.clone());
+    fn take(&self) -> Option<ConnectionSlot> {
+        let place = ConnectionSlot(self.taken.clone());
         (self.taken.fetch_add(1, Ordering::Relaxed) < self.max.load(Ordering::Relaxed)).then_some(place)
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -114,7 +120,7 @@ pub enum Content {
 }
 
 /// A request handler.
-pub trait Answerer: 'static {
+pub trait Handler: 'static {
     /// Answers one request.
     fn answer(
         &self,
@@ -137,16 +143,16 @@ impl<F: Future + 'static> Executor<F> for Local {
 
 /// Serves one connection, over TLS if configured. On shutdown it finishes the in-flight request. `_drained` is dropped
 /// when it ends.
-pub async fn serve<A: Answerer>(
+pub async fn serve<A: Handler>(
     stream: TcpStream,
     https: Option<Https>,
     answerer: Rc<A>,
-    places: Places,
+    places: ConnectionSlots,
     mut stop: watch::Receiver<bool>,
     _drained: tokio::sync::mpsc::Sender<()>,
 ) {
     let Some(_place) = places.take() else {
-        answerer.counts().ended(Ended::TooMany);
+        answerer.counts().ended(CloseReason::TooMany);
         if https.is_none() {
             // The text fits into the socket's buffer; if not, it is not worth waiting for.
             let _ = stream.try_write(TURNED_AWAY);
@@ -159,11 +165,11 @@ pub async fn serve<A: Answerer>(
         return;
     }
     let Some(https) = https else {
-        let mut stream = Patient::new(stream, places.unread_timeout);
-        return match plain::serve(&mut stream, &*answerer, places.head_timeout, &stop).await {
-            Ok(Left::Ended) => {}
-            Ok(Left::Silent) => answerer.counts().ended(Ended::NoRequest),
-            Ok(Left::Other) => converse(stream, &answerer, &places, stop).await,
+        let mut stream = TimeoutStream::new(stream, places.unread_timeout);
+        return match fast_path::serve(&mut stream, &*answerer, places.head_timeout, &stop).await {
+            Ok(FastPathExit::Ended) => {}
+            Ok(FastPathExit::Silent) => answerer.counts().ended(CloseReason::NoRequest),
+            Ok(FastPathExit::Other) => converse(stream, &answerer, &places, stop).await,
             Err(error) => count(answerer.counts(), &error),
         };
     };
@@ -178,17 +184,17 @@ pub async fn serve<A: Answerer>(
         Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {}
         Ok(Err(error)) => {
             tracing::debug!(%error, "TLS handshake with a client failed");
-            answerer.counts().ended(Ended::NoTls);
+            answerer.counts().ended(CloseReason::NoTls);
         }
-        Err(_) => answerer.counts().ended(Ended::NoRequest),
+        Err(_) => answerer.counts().ended(CloseReason::NoRequest),
     }
 }
 
 /// Serves any HTTP requests on a stream until either side closes it.
-async fn converse<A: Answerer>(
+async fn converse<A: Handler>(
     stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     answerer: &Rc<A>,
-    places: &Places,
+    places: &ConnectionSlots,
     mut stop: watch::Receiver<bool>,
 ) {
     let mut builder = auto::Builder::new(Local);
@@ -220,7 +226,7 @@ async fn converse<A: Answerer>(
     };
     let ended = tokio::select! {
         ended = serving.as_mut() => ended,
-        () = silent => return answerer.counts().ended(Ended::NoRequest),
+        () = silent => return answerer.counts().ended(CloseReason::NoRequest),
         _ = stop.wait_for(|stop| *stop) => {
             serving.as_mut().graceful_shutdown();
             serving.await
@@ -239,15 +245,15 @@ fn count(counts: &Counts, error: &(dyn Error + 'static)) {
 }
 
 /// Why the router has ended a connection, if it was the router.
-fn reason(error: &(dyn Error + 'static)) -> Option<Ended> {
+fn reason(error: &(dyn Error + 'static)) -> Option<CloseReason> {
     let mut cause = Some(error);
     while let Some(error) = cause {
         if error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_timeout) {
-            return Some(Ended::NoRequest);
+            return Some(CloseReason::NoRequest);
         }
         let io = error.downcast_ref::<io::Error>();
         if io.is_some_and(|error| error.kind() == io::ErrorKind::TimedOut) {
-            return Some(Ended::Unread);
+            return Some(CloseReason::Unread);
         }
         cause = error.source();
     }
@@ -267,7 +273,7 @@ mod tests {
     /// Answers with this many bytes.
     struct Bulk(usize, Counts);
 
-    impl Answerer for Bulk {
+    impl Handler for Bulk {
         async fn answer(&self, _: Request<Content>) -> Result<Response<Full<Bytes>>, Infallible> {
             Ok(Response::new(Full::new(vec![b'x'; self.0].into())))
         }
@@ -304,7 +310,11 @@ mod tests {
             let answerer = Rc::new(Bulk(answer_bytes, Counts::default()));
             let (_stop, stopped) = watch::channel(false);
             let (drained, _all_drained) = tokio::sync::mpsc::channel(1);
-            let places = Places { head_timeout: SHORT, unread_timeout: SHORT, ..Places::new(places) };
+            let places = ConnectionSlots {
+                head_timeout: SHORT,
+                unread_timeout: SHORT,
+                ..ConnectionSlots::new(places)
+            };
             let ended = Rc::new(RefCell::new(Vec::new()));
             let accepting = {
                 let (answerer, ended) = (answerer.clone(), ended.clone());

@@ -1,9 +1,9 @@
 //! Per-table consumed capacity, throttles and request outcomes. Each worker counts in plain cells, and adds to
 //! CloudWatch-style metrics once per second. Workers share the same series, since there may be many tables and workers.
 
-use crate::felt::{Felt, TableFelt};
+use crate::availability::{TableAvailability, WorkerAvailability};
 use crate::metric_table as metric;
-use evenkeel_admission::Way;
+use evenkeel_admission::AccessKind;
 use evenkeel_availability::{Tally, is_own};
 use evenkeel_model::catalogue::{TableRow, Throughput};
 use evenkeel_model::{TableId, Units};
@@ -20,9 +20,9 @@ const OTHERS: &str = "(others)";
 
 /// The tables with their own labels. All workers share the set, so that their sums are correct.
 #[derive(Clone, Default)]
-pub struct ShownTables(Arc<Mutex<HashSet<String>>>);
+pub struct LabelledTables(Arc<Mutex<HashSet<String>>>);
 
-impl ShownTables {
+impl LabelledTables {
     /// Whether this table has its own label, adding it if possible.
     fn take(&self, table: &str) -> bool {
         let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -32,13 +32,13 @@ impl ShownTables {
 
 /// The counters of all tables.
 pub struct Consumption {
-    shown: ShownTables,
+    shown: LabelledTables,
     tables: RefCell<HashMap<TableId, Rc<TableCounts>>>,
     /// The last table of each name.
     ids: RefCell<HashMap<String, TableId>>,
     others: Rc<TableCounts>,
     /// Request outcomes not counted by table.
-    pub felt: Felt,
+    pub observed: WorkerAvailability,
 }
 
 /// A table's unreported counters: reads, then writes.
@@ -49,7 +49,7 @@ pub struct TableCounts {
     /// Whether it is an internal table, invisible to applications.
     pub is_own: bool,
     /// Its request outcomes.
-    pub felt: TableFelt,
+    pub observed: TableAvailability,
     consumed: [Cell<Units>; 2],
     throttled: [Cell<u64>; 2],
     throttled_requests: Cell<u64>,
@@ -69,10 +69,10 @@ struct Handles {
 
 impl Consumption {
     /// Creates a worker's counters. `shown` is shared by all workers.
-    pub fn new(shown: ShownTables) -> Consumption {
+    pub fn new(shown: LabelledTables) -> Consumption {
         let others = Rc::new(TableCounts::of(OTHERS));
         let (tables, ids) = (RefCell::default(), RefCell::default());
-        Consumption { shown, tables, ids, others, felt: Felt::new() }
+        Consumption { shown, tables, ids, others, observed: WorkerAvailability::new() }
     }
 
     /// A table's counters.
@@ -110,9 +110,9 @@ impl Consumption {
     }
 
     /// Takes the per-table request outcomes.
-    pub fn take_felt(&self) -> Vec<(Rc<TableCounts>, [Tally; 2])> {
+    pub fn take_observed(&self) -> Vec<(Rc<TableCounts>, [Tally; 2])> {
         let tables = self.tables.borrow();
-        tables.values().filter_map(|counts| Some((counts.clone(), counts.felt.take()?))).collect()
+        tables.values().filter_map(|counts| Some((counts.clone(), counts.observed.take()?))).collect()
     }
 }
 
@@ -122,13 +122,13 @@ impl TableCounts {
     }
 
     /// Counts consumed units; a negative amount is a refund.
-    pub fn consume(&self, way: Way, units: Units) {
+    pub fn consume(&self, way: AccessKind, units: Units) {
         let consumed = &self.consumed[way as usize];
         consumed.set(consumed.get() + units);
     }
 
     /// Counts a throttled item.
-    pub fn throttle(&self, way: Way) {
+    pub fn throttle(&self, way: AccessKind) {
         let throttled = &self.throttled[way as usize];
         throttled.set(throttled.get() + 1);
     }
@@ -140,7 +140,7 @@ impl TableCounts {
 
     /// Consumed units not yet published.
     #[cfg(test)]
-    pub fn consumed(&self, way: Way) -> Units {
+    pub fn consumed(&self, way: AccessKind) -> Units {
         self.consumed[way as usize].get()
     }
 
@@ -205,7 +205,7 @@ mod tests {
         let counts = TableCounts::of("orders");
         let shown: Vec<u64> = [500_000, 500_000, 2_700_000, -900_000, 300_000]
             .map(|units| {
-                counts.consume(Way::Read, Units(units));
+                counts.consume(AccessKind::Read, Units(units));
                 whole(&counts.consumed[0])
             })
             .to_vec();
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn a_table_has_its_own_numbers_unless_there_are_too_many() {
-        let shown = ShownTables::default();
+        let shown = LabelledTables::default();
         let (consumption, other) = (Consumption::new(shown.clone()), Consumption::new(shown));
         let row = |id: u64, name: &str| {
             let mut row = table(None);
@@ -282,11 +282,11 @@ mod tests {
     fn all_workers_show_a_table_together_and_its_throughput_as_it_was_heard_last() {
         let series = Series::default();
         with_local_recorder(&series, || {
-            let shown = ShownTables::default();
+            let shown = LabelledTables::default();
             let workers = [(); 18].map(|()| Consumption::new(shown.clone()));
             let report = |worker: &Consumption, read_units| {
                 let counts = worker.of(&table(Some(Throughput { read_units, write_units: 0 })));
-                counts.consume(Way::Read, Units::whole(2));
+                counts.consume(AccessKind::Read, Units::whole(2));
                 worker.report();
             };
             workers.iter().for_each(|worker| report(worker, 5));

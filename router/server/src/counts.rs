@@ -1,7 +1,7 @@
 //! One worker's counters: plain cells on the request path, copied to metrics once per second.
 
 use crate::access::{Access, Verdict};
-use crate::connection::Ended;
+use crate::connection::CloseReason;
 use crate::metric_table as table;
 use evenkeel_availability::{BUCKETS, BUCKETS_US, bucket};
 use evenkeel_client::ClientStatistics;
@@ -14,31 +14,31 @@ const CLASSES: [&str; 3] = ["2xx", "4xx", "5xx"];
 const OPERATIONS: usize = Operation::ALL.len();
 
 /// Responses by operation and class.
-struct Answered([[Cell<u64>; CLASSES.len()]; OPERATIONS]);
+struct ResponseCounts([[Cell<u64>; CLASSES.len()]; OPERATIONS]);
 
-impl Default for Answered {
-    fn default() -> Answered {
-        Answered(std::array::from_fn(|_| Default::default()))
+impl Default for ResponseCounts {
+    fn default() -> ResponseCounts {
+        ResponseCounts(std::array::from_fn(|_| Default::default()))
     }
 }
 
 /// One worker's counters.
 #[derive(Default)]
 pub struct Counts {
-    answered: Answered,
+    answered: ResponseCounts,
     unknown: Cell<u64>,
     latency: [Cell<u64>; BUCKETS],
     latency_sum_us: Cell<u64>,
     bytes_in: Cell<u64>,
     bytes_out: Cell<u64>,
     open: Cell<u64>,
-    ended: [Cell<u64>; Ended::ALL.len()],
+    ended: [Cell<u64>; CloseReason::ALL.len()],
 }
 
 /// An open connection, counted until this is dropped.
-pub struct Open<'a>(&'a Cell<u64>);
+pub struct ConnectionGuard<'a>(&'a Cell<u64>);
 
-impl Drop for Open<'_> {
+impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
     }
@@ -69,13 +69,13 @@ impl Counts {
     }
 
     /// A connection was opened.
-    pub fn opened(&self) -> Open<'_> {
+    pub fn opened(&self) -> ConnectionGuard<'_> {
         add(&self.open, 1);
-        Open(&self.open)
+        ConnectionGuard(&self.open)
     }
 
     /// The router has ended a connection.
-    pub fn ended(&self, reason: Ended) {
+    pub fn ended(&self, reason: CloseReason) {
         add(&self.ended[reason as usize], 1);
     }
 }
@@ -89,7 +89,7 @@ fn class(status: u16) -> usize {
 }
 
 /// Handles of one worker's metrics, taken once.
-pub struct Reporter {
+pub struct MetricsReporter {
     answered: Vec<[Counter; CLASSES.len()]>,
     unknown: Counter,
     latency: Vec<Counter>,
@@ -99,14 +99,14 @@ pub struct Reporter {
     bytes_out: Counter,
     signatures: [Counter; Verdict::ALL.len()],
     connections: Gauge,
-    ended: [Counter; Ended::ALL.len()],
+    ended: [Counter; CloseReason::ALL.len()],
     /// Counters of the client that talks to the cluster.
     client: [Counter; table::CLIENT.len()],
 }
 
-impl Reporter {
+impl MetricsReporter {
     /// Takes the handles for a worker.
-    pub fn new(worker: usize) -> Reporter {
+    pub fn new(worker: usize) -> MetricsReporter {
         let own = vec![Label::new("worker", worker.to_string())];
         let with = |name: &'static str, value: String| {
             let mut labels = own.clone();
@@ -121,7 +121,7 @@ impl Reporter {
             })
         };
         let bounds = BUCKETS_US.iter().map(u64::to_string).chain(["+Inf".to_owned()]);
-        Reporter {
+        MetricsReporter {
             answered: Operation::ALL.iter().map(of_operation).collect(),
             unknown: table::REQUESTS_UNKNOWN.rising(own.clone()),
             latency: bounds.map(|bound| table::LATENCY_BUCKET.rising(with("le", bound))).collect(),
@@ -132,7 +132,7 @@ impl Reporter {
             signatures: Verdict::ALL
                 .map(|verdict| table::SIGNATURES.rising(with("verdict", verdict.name().to_owned()))),
             connections: table::CONNECTIONS.moving(own.clone()),
-            ended: Ended::ALL
+            ended: CloseReason::ALL
                 .map(|reason| table::CONNECTIONS_ENDED.rising(with("reason", reason.name().to_owned()))),
             client: table::CLIENT.map(|metric| metric.rising(own.clone())),
         }

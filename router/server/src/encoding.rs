@@ -1,6 +1,6 @@
 //! Decodes bodies: clients may compress them, and say so in `Content-Encoding`.
 
-use crate::beside::elsewhere;
+use crate::offload::elsewhere;
 use bytes::Bytes;
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::limits::REQUEST_BODY_BYTES_MAX;

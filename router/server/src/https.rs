@@ -4,7 +4,7 @@
 //! connections only.
 
 use crate::config::HttpTlsSection;
-use crate::stream::Patient;
+use crate::stream::TimeoutStream;
 use arc_swap::ArcSwap;
 use evenkeel_process::certificate::{UnusableCertificate, now_s};
 use evenkeel_process::{Certificate, Pem};
@@ -60,19 +60,19 @@ pub enum HttpsError {
 
 /// What every worker needs to speak TLS. Clones share it.
 #[derive(Clone)]
-pub struct Https(Arc<ArcSwap<Shown>>);
+pub struct Https(Arc<ArcSwap<ServerCertificate>>);
 
 /// The current TLS identity.
-struct Shown {
+struct ServerCertificate {
     config: Arc<ServerConfig>,
     /// The parsed certificate; `None` if the router cannot parse it.
     certificate: Option<Certificate>,
 }
 
-impl Shown {
-    fn new(pem: &Pem) -> Result<Shown, HttpsError> {
+impl ServerCertificate {
+    fn new(pem: &Pem) -> Result<ServerCertificate, HttpsError> {
         let chain = Certificate::read_all(&pem.certificate).unwrap_or_default();
-        Ok(Shown { config: server_config(pem)?, certificate: chain.into_iter().next() })
+        Ok(ServerCertificate { config: server_config(pem)?, certificate: chain.into_iter().next() })
     }
 
     fn check_time(&self, now_s: i64) -> Result<(), UnusableCertificate> {
@@ -86,7 +86,7 @@ impl Https {
     /// # Errors
     /// They cannot be used.
     pub fn new(pem: &Pem) -> Result<Https, HttpsError> {
-        Ok(Https(Arc::new(ArcSwap::from_pointee(Shown::new(pem)?))))
+        Ok(Https(Arc::new(ArcSwap::from_pointee(ServerCertificate::new(pem)?))))
     }
 
     /// Replaces the certificate.
@@ -94,7 +94,7 @@ impl Https {
     /// # Errors
     /// If it is unusable or not currently valid; the old one then stays. At startup there is no such fallback.
     pub fn renew(&self, pem: &Pem) -> Result<(), HttpsError> {
-        let shown = Shown::new(pem)?;
+        let shown = ServerCertificate::new(pem)?;
         shown.check_time(now_s())?;
         self.0.store(Arc::new(shown));
         Ok(())
@@ -112,12 +112,16 @@ impl Https {
     ///
     /// # Errors
     /// If the client does not use TLS or rejects the certificate; `UnexpectedEof` if it disconnected.
-    pub async fn greet(&self, stream: TcpStream, unread_timeout: Duration) -> io::Result<TlsStream<Patient>> {
+    pub async fn greet(
+        &self,
+        stream: TcpStream,
+        unread_timeout: Duration,
+    ) -> io::Result<TlsStream<TimeoutStream>> {
         let mut first = [0];
         if stream.peek(&mut first).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let mut stream = Patient::new(stream, unread_timeout);
+        let mut stream = TimeoutStream::new(stream, unread_timeout);
         if first != [HANDSHAKE] {
             stream.write_all(SPEAKS_TLS).await?;
             stream.shutdown().await?;
@@ -145,7 +149,7 @@ pub fn read(section: &HttpTlsSection) -> Result<Pem, HttpsError> {
 /// # Errors
 /// Why not.
 pub fn check(pem: &Pem) -> Result<(), HttpsError> {
-    Ok(Shown::new(pem)?.check_time(now_s())?)
+    Ok(ServerCertificate::new(pem)?.check_time(now_s())?)
 }
 
 fn server_config(pem: &Pem) -> Result<Arc<ServerConfig>, HttpsError> {

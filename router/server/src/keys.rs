@@ -1,7 +1,7 @@
 //! The keys of a router's configuration file, `router.toml`.
 
 use evenkeel_process::keys::{
-    ADMIN, Key, LOG, STORE_CREDENTIALS, STORE_OPTIONS, STORE_URL, Section, Takes, tls,
+    ADMIN, Key, LOG, STORE_CREDENTIALS, STORE_OPTIONS, STORE_URL, Section, ValueKind, tls,
 };
 
 /// All of them.
@@ -49,37 +49,37 @@ pub const KEYS: &[Section] = &[
 ];
 
 const HTTP: &[Key] = &[
-    Key::required("listen", Takes::Text, "HOST:PORT to listen on. Port 0 picks a free port."),
+    Key::required("listen", ValueKind::Text, "HOST:PORT to listen on. Port 0 picks a free port."),
     Key::usually(
         "region",
-        Takes::Text,
+        ValueKind::Text,
         "\"us-east-1\"",
         "Region used in ARNs when a request specifies none.",
     ),
-    Key::optional("workers", Takes::Number, "2", "Worker threads. Defaults to one per CPU, at most 4."),
+    Key::optional("workers", ValueKind::Number, "2", "Worker threads. Defaults to one per CPU, at most 4."),
     Key::usually(
         "connections_max",
-        Takes::Number,
+        ValueKind::Number,
         "8192",
         "Maximum open client connections. Further connections are refused.",
     )
     .live(),
     Key::usually(
         "answer_bytes_max",
-        Takes::Number,
+        ValueKind::Number,
         "134217728",
         "Memory limit for large responses that clients have not read yet. Beyond it, reads fail with status 503.",
     ),
     Key::usually(
         "accept_without_effect",
-        Takes::Switch,
+        ValueKind::Switch,
         "false",
         "Accept and ignore the unimplemented security settings SSESpecification and ResourcePolicy.",
     )
     .live(),
     Key::usually(
         "trace_every",
-        Takes::Number,
+        ValueKind::Number,
         "0",
         "Trace one in this many requests, for `evenkeel trace`. With 0, only requests with the \
          x-evenkeel-trace header are traced.",
@@ -89,37 +89,37 @@ const HTTP: &[Key] = &[
 const HTTP_TLS: &[Key] = &[
     Key::required(
         "certificate",
-        Takes::Text,
+        ValueKind::Text,
         "Certificate for the router's host names, followed by any intermediate CA certificates.",
     ),
-    Key::required("key", Takes::Text, "The certificate's private key."),
+    Key::required("key", ValueKind::Text, "The certificate's private key."),
 ];
 
 const ADMISSION: &[Key] = &[Key::usually(
     "throttle",
-    Takes::Switch,
+    ValueKind::Switch,
     "true",
     "Throttle requests that exceed a table's throughput. Usage is metered either way.",
 )
 .live()];
 
 const CLUSTER: &[Key] = &[
-    Key::required("id", Takes::Text, "Cluster id: 32 hexadecimal digits, as on the nodes."),
+    Key::required("id", ValueKind::Text, "Cluster id: 32 hexadecimal digits, as on the nodes."),
     Key::required(
         "seeds",
-        Takes::Texts,
+        ValueKind::Texts,
         "`host:port` of seed nodes (any shard). One reachable seed is enough; list several.",
     ),
     Key::optional(
         "zone",
-        Takes::Text,
+        ValueKind::Text,
         "\"a\"",
         "The router's availability zone. Eventually consistent reads go to replicas in this zone, or to \
          leaders if it is not set.",
     ),
     Key::usually(
         "cached_routes",
-        Takes::Number,
+        ValueKind::Number,
         "100000",
         "Route cache size per worker, in partitions. With 0, every request waits for a metadata lookup.",
     )
@@ -132,7 +132,7 @@ const ARCHIVE: &[Key] = &[
     STORE_CREDENTIALS,
     Key::optional(
         "buckets",
-        Takes::Text,
+        ValueKind::Text,
         "\"s3://{bucket}\"",
         "URL template for export and import buckets, with `{bucket}` for the bucket name. The options above \
          apply. Required for exports and imports.",
@@ -142,7 +142,7 @@ const ARCHIVE: &[Key] = &[
 const AUTHENTICATION: &[Key] = &[
     Key::usually(
         "mode",
-        Takes::Text,
+        ValueKind::Text,
         "\"enforce\"",
         "\"enforce\" requires requests to be signed with one of the cluster's access keys. \"warn\" \
          verifies and counts signatures but serves every request. \"off\" ignores them; switching to or \
@@ -151,7 +151,7 @@ const AUTHENTICATION: &[Key] = &[
     .live(),
     Key::optional(
         "key_file",
-        Takes::Text,
+        ValueKind::Text,
         "\"users.key\"",
         "Key file that decrypts users' secrets, relative to this file; create it with `evenkeel user key`. \
          Required unless the mode is \"off\".",

@@ -9,34 +9,34 @@
 //! The router knows nothing of how items are stored, replicated or ordered.
 
 mod access;
+pub mod admin_access;
 mod admission;
-mod answer;
 mod archive;
-mod beside;
+mod availability;
 pub mod config;
 mod connection;
 mod consumption;
 mod counts;
 mod date;
 mod encoding;
-mod felt;
-mod follow;
-mod front;
+mod fast_path;
+mod frontend;
 mod https;
-mod identity;
 mod invocation;
 mod keys;
-mod live;
 mod metric_table;
+mod offload;
 mod operations;
-mod plain;
+mod permissions;
 mod process;
 mod readiness;
-mod rights;
+mod request_id;
+mod response;
+mod settings;
 mod stream;
 mod throughput;
+mod trace_sampler;
 mod transfers;
-pub mod visitors;
 mod worker;
 
 pub use config::{ConfigError, RouterConfig};

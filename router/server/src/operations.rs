@@ -2,7 +2,6 @@
 
 mod backups;
 mod batch;
-mod expiry;
 mod items;
 mod partiql;
 mod policies;
@@ -14,18 +13,19 @@ mod tables;
 mod tests;
 mod transactions;
 mod transfers;
+mod ttl;
 
-use crate::answer::{Answer, api_error};
 use crate::archive::{Archive, unavailable};
-use crate::beside::parsed;
-use crate::felt::Asked;
+use crate::availability::RequestTarget;
 use crate::invocation::{Invocation, Writes};
-use crate::rights::Caller;
+use crate::offload::parsed;
+use crate::permissions::Caller;
+use crate::response::{ApiResponse, api_error};
 use crate::throughput::{SHARE_USED, Throughput};
 use bytes::Bytes;
 use evenkeel_client::{Blame, Client, Consistency, Error, KeyHint, Quota};
-use evenkeel_dynamodb::request::Named;
-use evenkeel_dynamodb::{ApiError, ErrorKind, Exceeded, Operation};
+use evenkeel_dynamodb::request::TableAccess;
+use evenkeel_dynamodb::{ApiError, ErrorKind, ExceededLimit, Operation};
 use evenkeel_model::catalogue::{TableRow, TableStatus};
 use std::sync::Arc;
 use std::time::Instant;
@@ -56,13 +56,13 @@ pub struct Call<'a> {
     /// Whether to accept data protection settings that have no effect.
     pub accept_without_effect: bool,
     /// The tables whose items the request is for.
-    pub asked: &'a Asked,
+    pub asked: &'a RequestTarget,
     /// The archive, if configured.
     pub archive: Option<&'a Archive>,
 }
 
 /// A table that is open to requests.
-struct Opened {
+struct OpenTable {
     /// The client that has looked it up.
     client: Client,
     table: Arc<TableRow>,
@@ -70,7 +70,7 @@ struct Opened {
 
 impl Call<'_> {
     /// Parses the request and checks the caller's permissions on its tables.
-    async fn read<T: Named + Send + 'static>(
+    async fn read<T: TableAccess + Send + 'static>(
         &self,
         parse: fn(&[u8]) -> Result<T, ApiError>,
     ) -> Result<T, ApiError> {
@@ -96,7 +96,7 @@ impl Call<'_> {
 
     /// Opens a table for an item request, using `hint` for the key. The look-up and later work on the table share one
     /// operation timeout.
-    async fn open(&self, name: &str, hint: impl Fn() -> KeyHint) -> Result<Opened, ApiError> {
+    async fn open(&self, name: &str, hint: impl Fn() -> KeyHint) -> Result<OpenTable, ApiError> {
         let missed = |error: Error| {
             if error.blame() != Blame::Application {
                 self.asked.unopened.borrow_mut().push(name.to_owned());
@@ -112,7 +112,7 @@ impl Call<'_> {
         match table.status {
             TableStatus::Active => {
                 self.asked.tables.borrow_mut().push(table.clone());
-                Ok(Opened { client, table })
+                Ok(OpenTable { client, table })
             }
             TableStatus::Creating | TableStatus::Deleting => Err(ApiError::table_not_found()),
         }
@@ -146,7 +146,7 @@ impl Call<'_> {
 ///
 /// # Errors
 /// See [`ApiError`].
-pub async fn run(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn run(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     match carry_out(call).await {
         Err(error) if is_by_tables(&error) && call.is_outdated().await => {
             let client = call.client.surely();
@@ -176,7 +176,7 @@ fn is_by_tables(error: &ApiError) -> bool {
     }
 }
 
-async fn carry_out(call: &Call<'_>) -> Result<Answer, ApiError> {
+async fn carry_out(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     match call.operation {
         Operation::GetItem => items::get(call).await,
         Operation::PutItem => items::put(call).await,
@@ -204,7 +204,7 @@ async fn carry_out(call: &Call<'_>) -> Result<Answer, ApiError> {
         Operation::DeleteResourcePolicy => policies::delete(call).await,
         Operation::DescribeLimits => Ok(tables::describe_limits()),
         Operation::DescribeEndpoints => Ok(tables::describe_endpoints(call.host)),
-        Operation::UpdateTimeToLive => expiry::update(call).await,
+        Operation::UpdateTimeToLive => ttl::update(call).await,
         Operation::DescribeTimeToLive => tables::describe_time_to_live(call).await,
         Operation::DescribeContinuousBackups => recovery::describe(call).await,
         Operation::UpdateContinuousBackups => recovery::update(call).await,
@@ -228,12 +228,14 @@ async fn carry_out(call: &Call<'_>) -> Result<Answer, ApiError> {
 }
 
 /// The exhausted limit, if this is a throttling error.
-fn used_up(error: &Error) -> Option<Exceeded> {
+fn used_up(error: &Error) -> Option<ExceededLimit> {
     match error {
-        Error::Throttled { quota: Quota::KeyRange, .. } => Some(Exceeded::KeyRange),
+        Error::Throttled { quota: Quota::KeyRange, .. } => Some(ExceededLimit::KeyRange),
         // Routers enforce table throughput themselves, so the cluster returns this only for a lagging index.
-        Error::Throttled { quota: Quota::Table, message } if message != SHARE_USED => Some(Exceeded::Index),
-        Error::Throttled { .. } => Some(Exceeded::Table),
+        Error::Throttled { quota: Quota::Table, message } if message != SHARE_USED => {
+            Some(ExceededLimit::Index)
+        }
+        Error::Throttled { .. } => Some(ExceededLimit::Table),
         _ => None,
     }
 }

@@ -1,24 +1,24 @@
 //! Starts the router's workers and admin endpoint, and shuts them down gracefully.
 
+use crate::admin_access::{self, UserSource};
 use crate::admission::Admission;
 use crate::archive::Archive;
 use crate::config::{
     AuthenticationMode, AuthenticationSection, ConfigError, HttpSection, HttpTlsSection, RouterConfig,
 };
-use crate::connection::Places;
-use crate::consumption::ShownTables;
+use crate::connection::ConnectionSlots;
+use crate::consumption::LabelledTables;
 use crate::https::{self, Https, HttpsError};
-use crate::live::Live;
-use crate::visitors::{self, Followed};
+use crate::settings::LiveSettings;
 use crate::worker::{self, Worker};
 use evenkeel_authentication::{KeyFileError, SealingKey};
-use evenkeel_availability::{Teller, TellerKind, Windows};
+use evenkeel_availability::{Reporter, ReporterKind, Windows};
 use evenkeel_client::{Client, ClientConfig, ClientTls, tls};
 use evenkeel_objects::StoreError;
 use evenkeel_process::certificate::{check, now_s};
 use evenkeel_process::config::fault;
 use evenkeel_process::{
-    Admin, AdminEndpoint, Changes, MetricsRenderer, Pem, PemError, Pulse, Readiness, Renewal, Status,
+    Admin, AdminEndpoint, Changes, Liveness, MetricsRenderer, Pem, PemError, Readiness, Renewal, Status,
     TlsSection,
 };
 use std::io;
@@ -77,8 +77,8 @@ pub struct RouterHandle {
     is_https: bool,
     /// The active configuration.
     config: RouterConfig,
-    live: Arc<Live>,
-    places: Places,
+    live: Arc<LiveSettings>,
+    places: ConnectionSlots,
     /// The workers' clients.
     clients: Vec<Client>,
     readiness: Arc<Readiness>,
@@ -120,17 +120,17 @@ pub fn start(config: RouterConfig, metrics: MetricsRenderer) -> Result<RouterHan
     let readiness = Arc::<Readiness>::default();
     let renewals: Vec<Renewal> = [renewal].into_iter().chain(front_renewal).collect();
     renewals.iter().for_each(|renewal| readiness.show(renewal.remark()));
-    let (status, users) = (Arc::new(status_of(&config, http_address)), Followed::default());
-    let guard = visitors::guard(config.admin.listen, users.clone());
+    let (status, users) = (Arc::new(status_of(&config, http_address)), UserSource::default());
+    let guard = admin_access::guard(config.admin.listen, users.clone());
     let admin = Admin { metrics, readiness: readiness.clone(), status: status.clone(), guard };
     let admin = AdminEndpoint::open(config.admin.listen, admin)
         .map_err(unheard("admin.listen", config.admin.listen))?;
     let (teller, archive) = (teller(&config, http_address), archive(&config, stopped.clone())?);
-    let places = Places::new(config.http.connections_max);
+    let places = ConnectionSlots::new(config.http.connections_max);
     let admission = Admission::new(config.http.answer_bytes_max);
-    let (live, windows) = (Arc::new(Live::new(&config)), Arc::<Mutex<Windows>>::default());
-    let shown = ShownTables::default();
-    let pulse = Arc::new(Pulse::new("worker", config.http.workers, Instant::now()));
+    let (live, windows) = (Arc::new(LiveSettings::new(&config)), Arc::<Mutex<Windows>>::default());
+    let shown = LabelledTables::default();
+    let pulse = Arc::new(Liveness::new("worker", config.http.workers, Instant::now()));
     let mut handle = RouterHandle {
         http_address,
         admin_address: admin.address(),
@@ -189,9 +189,9 @@ fn archive(config: &RouterConfig, stop: watch::Receiver<bool>) -> Result<Option<
 }
 
 /// The router's identity in availability reports.
-fn teller(config: &RouterConfig, http_address: SocketAddr) -> Teller {
-    Teller {
-        kind: TellerKind::Router,
+fn teller(config: &RouterConfig, http_address: SocketAddr) -> Reporter {
+    Reporter {
+        kind: ReporterKind::Router,
         name: format!("{}:{}", host_name(), http_address.port()),
         zone: config.cluster.zone.clone(),
         started_s: now_s().unsigned_abs(),
@@ -353,6 +353,6 @@ fn client_config(config: &RouterConfig, tls: ClientTls) -> Result<ClientConfig, 
     client.zone.clone_from(&config.cluster.zone);
     client.cached_routes = config.cluster.cached_routes;
     client.follow_users =
-        config.authentication.mode != AuthenticationMode::Off || visitors::are_asked(config.admin.listen);
+        config.authentication.mode != AuthenticationMode::Off || admin_access::are_asked(config.admin.listen);
     Ok(client)
 }

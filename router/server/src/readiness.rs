@@ -11,7 +11,7 @@ use std::time::Duration;
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// A cluster that has not answered after this time counts as down. Longer than the election of a
 /// new leader.
-const PROBE_PATIENCE: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Probes periodically, for as long as it is polled.
 pub async fn probe(readiness: &Readiness, client: &Client, access: &Access, https: Option<&Https>) {
@@ -33,12 +33,12 @@ pub async fn look(readiness: &Readiness, client: &Client, access: &Access, https
 }
 
 async fn ask(client: &Client, access: &Access) -> Result<(), String> {
-    match tokio::time::timeout(PROBE_PATIENCE, client.list_tables(None, 1)).await {
+    match tokio::time::timeout(PROBE_TIMEOUT, client.list_tables(None, 1)).await {
         Ok(Ok(_)) => access.check_key(client),
         Ok(Err(error)) => Err(format!("cannot query the cluster: {error}")),
         Err(_) => Err(format!(
             "the cluster has not responded for {} seconds; a majority of the catalogue nodes must be running",
-            PROBE_PATIENCE.as_secs()
+            PROBE_TIMEOUT.as_secs()
         )),
     }
 }

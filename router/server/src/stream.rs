@@ -16,7 +16,7 @@ const LINGER: Duration = Duration::from_secs(1);
 const DISCARD_BYTES: usize = 8 * 1024;
 
 /// A TCP stream with a write timeout and a lingering close.
-pub struct Patient {
+pub struct TimeoutStream {
     stream: TcpStream,
     /// Bytes that were read and are to be read again.
     given_back: Bytes,
@@ -28,11 +28,18 @@ pub struct Patient {
     is_shut: bool,
 }
 
-impl Patient {
+impl TimeoutStream {
     /// A stream to which nothing has been written yet.
-    pub fn new(stream: TcpStream, unread_timeout: Duration) -> Patient {
+    pub fn new(stream: TcpStream, unread_timeout: Duration) -> TimeoutStream {
         let timer = Box::pin(sleep(unread_timeout));
-        Patient { stream, given_back: Bytes::new(), unread_timeout, timer, waits: false, is_shut: false }
+        TimeoutStream {
+            stream,
+            given_back: Bytes::new(),
+            unread_timeout,
+            timer,
+            waits: false,
+            is_shut: false,
+        }
     }
 
     /// Pushes back the bytes last read, for the next reader.
@@ -51,11 +58,11 @@ impl Patient {
         }
     }
 
-    /// Ready when the peer has kept this side waiting for `patience` without a break.
-    fn poll_out_of_patience(&mut self, context: &mut Context<'_>, patience: Duration) -> Poll<()> {
+    /// Ready when the peer has kept this side waiting for `max_wait` without a break.
+    fn poll_timed_out(&mut self, context: &mut Context<'_>, max_wait: Duration) -> Poll<()> {
         if !self.waits {
             self.waits = true;
-            self.timer.as_mut().reset(Instant::now() + patience);
+            self.timer.as_mut().reset(Instant::now() + max_wait);
         }
         self.timer.as_mut().poll(context)
     }
@@ -69,13 +76,13 @@ impl Patient {
             self.waits = false;
             return written;
         }
-        let patience = self.unread_timeout;
-        let over = self.poll_out_of_patience(context, patience);
+        let max_wait = self.unread_timeout;
+        let over = self.poll_timed_out(context, max_wait);
         over.map(|()| Err(io::Error::new(io::ErrorKind::TimedOut, "the client is not reading the response")))
     }
 }
 
-impl AsyncRead for Patient {
+impl AsyncRead for TimeoutStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -90,7 +97,7 @@ impl AsyncRead for Patient {
     }
 }
 
-impl AsyncWrite for Patient {
+impl AsyncWrite for TimeoutStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -129,7 +136,7 @@ impl AsyncWrite for Patient {
             }
         }
         loop {
-            if self.poll_out_of_patience(context, LINGER).is_ready() {
+            if self.poll_timed_out(context, LINGER).is_ready() {
                 return Poll::Ready(Ok(()));
             }
             let mut buffer = ReadBuf::new(&mut discarded);

@@ -7,11 +7,11 @@
 //! When the share is exhausted, a request waits briefly. A throttling error always names the table's quota, never the
 //! worker's.
 
-mod several;
+mod multi_table;
 
-use crate::consumption::{Consumption, ShownTables, TableCounts};
-use crate::live::Live;
-use evenkeel_admission::{Purse, Way};
+use crate::consumption::{Consumption, LabelledTables, TableCounts};
+use crate::settings::LiveSettings;
+use evenkeel_admission::{AccessKind, LocalBuckets};
 use evenkeel_availability::Windows;
 use evenkeel_client::{Attempt, Client, Error, Quota, Written};
 use evenkeel_model::Units;
@@ -26,7 +26,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 /// The share renewal interval.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 /// How long a request may wait for tokens.
-const PATIENCE: Duration = Duration::from_millis(10);
+const TIMEOUT: Duration = Duration::from_millis(10);
 /// The message for a locally throttled request.
 pub const SHARE_USED: &str = "this worker has used up its share";
 /// Maximum waiting requests.
@@ -34,35 +34,35 @@ const WAITING_MAX: usize = 256;
 
 /// A worker's table throughput state.
 pub struct Throughput {
-    live: Arc<Live>,
+    live: Arc<LiveSettings>,
     consumption: Consumption,
-    purse: RefCell<Purse>,
+    local_buckets: RefCell<LocalBuckets>,
     started: Instant,
     waiting: Cell<usize>,
 }
 
 /// A request that waits, counted until this is dropped.
-struct Waiting<'a>(&'a Cell<usize>);
+struct WaitGuard<'a>(&'a Cell<usize>);
 
 /// The up-front charge of an in-flight request.
 struct Charge<'a> {
     throughput: &'a Throughput,
     table: &'a TableRow,
     counts: Rc<TableCounts>,
-    way: Way,
+    way: AccessKind,
     taken: Units,
     /// Whether it was taken from the worker's share, which is unused while throttling is off.
     is_of_share: bool,
 }
 
-impl<'a> Waiting<'a> {
-    fn new(count: &'a Cell<usize>) -> Waiting<'a> {
+impl<'a> WaitGuard<'a> {
+    fn new(count: &'a Cell<usize>) -> WaitGuard<'a> {
         count.set(count.get() + 1);
-        Waiting(count)
+        WaitGuard(count)
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
     }
@@ -70,12 +70,12 @@ impl Drop for Waiting<'_> {
 
 impl Throughput {
     /// Creates a worker's initial state.
-    pub fn new(live: Arc<Live>, shown: ShownTables) -> Throughput {
+    pub fn new(live: Arc<LiveSettings>, shown: LabelledTables) -> Throughput {
         let asker = getrandom::u64().expect("the kernel's random source works on every supported kernel");
         Throughput {
             live,
             consumption: Consumption::new(shown),
-            purse: RefCell::new(Purse::new(asker)),
+            local_buckets: RefCell::new(LocalBuckets::new(asker)),
             started: Instant::now(),
             waiting: Cell::new(0),
         }
@@ -90,10 +90,10 @@ impl Throughput {
             if !self.live.throttles() {
                 continue;
             }
-            let used = self.purse.borrow_mut().ask(self.microseconds(Instant::now()));
+            let used = self.local_buckets.borrow_mut().ask(self.microseconds(Instant::now()));
             match client.take_shares(&used).await {
                 Ok(shares) => {
-                    self.purse.borrow_mut().receive(&shares, self.microseconds(Instant::now()));
+                    self.local_buckets.borrow_mut().receive(&shares, self.microseconds(Instant::now()));
                 }
                 Err(error) => {
                     tracing::debug!(%error, "cannot refresh throughput quotas; keeping the previous ones")
@@ -114,7 +114,7 @@ impl Throughput {
         reading: impl Future<Output = Result<T, Error>>,
         bytes: impl FnOnce(&T) -> u64,
     ) -> Result<T, Error> {
-        let charge = self.take(table, Way::Read, read_units(0, consistent), now).await?;
+        let charge = self.take(table, AccessKind::Read, read_units(0, consistent), now).await?;
         let result = reading.await;
         charge.settle(&result, |read| Some(read_units(bytes(read), consistent)));
         result
@@ -132,7 +132,7 @@ impl Throughput {
         attempt: Attempt,
         writing: impl Future<Output = Result<Written, Error>>,
     ) -> Result<Written, Error> {
-        let charge = self.take(table, Way::Write, write_units(new_bytes), now).await?;
+        let charge = self.take(table, AccessKind::Write, write_units(new_bytes), now).await?;
         let result = writing.await;
         charge.settle(&result, |written| match written.charged_bytes {
             Some(bytes) => Some(write_units(bytes)),
@@ -150,7 +150,7 @@ impl Throughput {
     /// Publishes the metrics, and adds request outcomes to the window containing this Unix time.
     pub fn report(&self, now_s: u64, windows: &Mutex<Windows>) {
         self.consumption.report();
-        self.consumption.felt.report(now_s, &self.consumption, windows);
+        self.consumption.observed.report(now_s, &self.consumption, windows);
     }
 
     /// The counters of all tables.
@@ -162,7 +162,7 @@ impl Throughput {
     async fn take<'a>(
         &'a self,
         table: &'a TableRow,
-        way: Way,
+        way: AccessKind,
         units: Units,
         now: Instant,
     ) -> Result<Charge<'a>, Error> {
@@ -172,7 +172,7 @@ impl Throughput {
             match self.take_share(table, way, units, Instant::now()) {
                 Ok(None) => {}
                 Ok(Some(turn)) => {
-                    let _waiting = Waiting::new(&self.waiting);
+                    let _waiting = WaitGuard::new(&self.waiting);
                     // Boxed, because few requests need it.
                     Box::pin(sleep(turn)).await;
                 }
@@ -187,29 +187,29 @@ impl Throughput {
     }
 
     /// Takes units from the table's local token bucket, and returns whether it could.
-    fn take_at_once(&self, table: &TableRow, way: Way, units: Units, now: Instant) -> bool {
+    fn take_at_once(&self, table: &TableRow, way: AccessKind, units: Units, now: Instant) -> bool {
         let now_us = self.microseconds(now);
-        self.purse.borrow_mut().take(table.id, &table.for_partitions(), way, units, now_us).is_ok()
+        self.local_buckets.borrow_mut().take(table.id, &table.for_partitions(), way, units, now_us).is_ok()
     }
 
     /// Takes units from the table's local token bucket. If they will be available soon, returns the wait.
     fn take_share(
         &self,
         table: &TableRow,
-        way: Way,
+        way: AccessKind,
         units: Units,
         now: Instant,
     ) -> Result<Option<Duration>, Error> {
-        let mut purse = self.purse.borrow_mut();
-        let taken = purse.take(table.id, &table.for_partitions(), way, units, self.microseconds(now));
+        let mut local_buckets = self.local_buckets.borrow_mut();
+        let taken = local_buckets.take(table.id, &table.for_partitions(), way, units, self.microseconds(now));
         let Err(wait_us) = taken else { return Ok(None) };
         let wait = Duration::from_micros(wait_us);
-        if wait <= PATIENCE && self.waiting.get() < WAITING_MAX {
+        if wait <= TIMEOUT && self.waiting.get() < WAITING_MAX {
             // Reserve them now, so that later requests queue after this one.
-            purse.settle(table.id, way, units);
+            local_buckets.settle(table.id, way, units);
             return Ok(Some(wait));
         }
-        purse.refuse(table.id, way, units);
+        local_buckets.refuse(table.id, way, units);
         let quota = if table.throughput.is_some() { Quota::Table } else { Quota::OnDemand };
         Err(Error::Throttled { quota, message: SHARE_USED.to_owned() })
     }
@@ -238,7 +238,7 @@ impl Charge<'_> {
         if rest != Units::ZERO {
             self.counts.consume(self.way, rest);
             if self.is_of_share {
-                self.throughput.purse.borrow_mut().settle(self.table.id, self.way, rest);
+                self.throughput.local_buckets.borrow_mut().settle(self.table.id, self.way, rest);
             }
         }
     }
@@ -259,7 +259,7 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn throughput(throttles: bool) -> Throughput {
-        Throughput::new(Arc::new(Live::with_throttle(throttles)), ShownTables::default())
+        Throughput::new(Arc::new(LiveSettings::with_throttle(throttles)), LabelledTables::default())
     }
 
     #[tokio::test]
@@ -271,7 +271,7 @@ pub(crate) mod tests {
         for (consistent, result, halves) in cases {
             let _ = throughput.read(&table, Instant::now(), consistent, ready(result), |bytes| *bytes).await;
             expected += halves * Units::ONE.0 / 2;
-            assert_eq!(throughput.consumption.of(&table).consumed(Way::Read), Units(expected));
+            assert_eq!(throughput.consumption.of(&table).consumed(AccessKind::Read), Units(expected));
         }
     }
 
@@ -295,7 +295,11 @@ pub(crate) mod tests {
             let (throughput, table) = (throughput(true), table(None));
             let said = format!("{attempt:?} {result:?}");
             let _ = throughput.write(&table, Instant::now(), 3000, attempt, ready(result)).await;
-            assert_eq!(throughput.consumption.of(&table).consumed(Way::Write), Units::whole(units), "{said}");
+            assert_eq!(
+                throughput.consumption.of(&table).consumed(AccessKind::Write),
+                Units::whole(units),
+                "{said}"
+            );
         }
     }
 
@@ -303,15 +307,15 @@ pub(crate) mod tests {
     fn requests_wait_for_their_turn_but_neither_long_nor_too_many() {
         let table = table(Some(catalogue::Throughput { read_units: 1, write_units: 1000 }));
         let throughput = throughput(true);
-        let take = || throughput.take_share(&table, Way::Write, Units::ONE, throughput.started);
+        let take = || throughput.take_share(&table, AccessKind::Write, Units::ONE, throughput.started);
         for _ in 0..1000 {
             assert_eq!(take(), Ok(None));
         }
         let turns: Vec<Duration> = std::iter::from_fn(|| take().ok().flatten()).collect();
-        assert!(turns.is_sorted() && turns.last() == Some(&PATIENCE), "{turns:?}");
+        assert!(turns.is_sorted() && turns.last() == Some(&TIMEOUT), "{turns:?}");
         assert!(matches!(take(), Err(Error::Throttled { quota: Quota::Table, .. })));
         let later = throughput.started + Duration::from_secs(1);
-        let take = || throughput.take_share(&table, Way::Write, Units::whole(5000), later);
+        let take = || throughput.take_share(&table, AccessKind::Write, Units::whole(5000), later);
         assert_eq!(take(), Ok(None), "it has more than nothing");
         assert!(take().is_err());
     }
@@ -320,9 +324,10 @@ pub(crate) mod tests {
     fn no_more_than_so_many_wait() {
         let table = table(Some(catalogue::Throughput { read_units: 1000, write_units: 1 }));
         let throughput = throughput(true);
-        let take = |units| throughput.take_share(&table, Way::Read, units, throughput.started);
+        let take = |units| throughput.take_share(&table, AccessKind::Read, units, throughput.started);
         assert_eq!(take(Units::whole(1000)), Ok(None));
-        let waiting: Vec<Waiting<'_>> = (0..WAITING_MAX).map(|_| Waiting::new(&throughput.waiting)).collect();
+        let waiting: Vec<WaitGuard<'_>> =
+            (0..WAITING_MAX).map(|_| WaitGuard::new(&throughput.waiting)).collect();
         assert!(take(Units::ONE).is_err());
         drop(waiting);
         assert!(matches!(take(Units::ONE), Ok(Some(_))));
@@ -345,7 +350,7 @@ pub(crate) mod tests {
                 }
             }
             assert_eq!(done, if throttles { 1 } else { 5 }, "{throttles}");
-            let consumed = throughput.consumption.of(&table).consumed(Way::Write);
+            let consumed = throughput.consumption.of(&table).consumed(AccessKind::Write);
             assert_eq!(consumed, Units::whole(done * 98));
         }
     }
@@ -353,8 +358,8 @@ pub(crate) mod tests {
     #[tokio::test]
     async fn what_is_used_while_nothing_is_throttled_is_not_owed_later() {
         let table = table(Some(catalogue::Throughput { read_units: 5, write_units: 5 }));
-        let live = Arc::new(Live::with_throttle(true));
-        let throughput = Throughput::new(live.clone(), ShownTables::default());
+        let live = Arc::new(LiveSettings::with_throttle(true));
+        let throughput = Throughput::new(live.clone(), LabelledTables::default());
         for (throttles, bytes) in [(true, 0), (false, 1 << 30), (true, 0)] {
             live.throttle(throttles);
             let reading = ready(Ok(bytes));

@@ -6,11 +6,11 @@
 mod changes;
 mod export;
 mod import;
+mod job;
 mod record;
 mod remote;
-mod running;
 
-pub use export::ExportOrder;
-pub use import::ImportOrder;
+pub use export::ExportJob;
+pub use import::ImportJob;
+pub use job::begin;
 pub use record::Jobs;
-pub use running::begin;

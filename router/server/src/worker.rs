@@ -1,27 +1,27 @@
 //! A worker: one thread, one runtime, one listening socket, one client.
 
 use crate::access::Access;
+use crate::admin_access::UserSource;
 use crate::admission::Admission;
 use crate::archive::Archive;
-use crate::beside;
 use crate::config::AuthenticationMode;
-use crate::connection::{self, Places};
-use crate::consumption::ShownTables;
-use crate::counts::{Counts, Reporter};
+use crate::connection::{self, ConnectionSlots};
+use crate::consumption::LabelledTables;
+use crate::counts::{Counts, MetricsReporter};
 use crate::date::Date;
-use crate::follow::Follower;
-use crate::front::Front;
+use crate::frontend::Frontend;
 use crate::https::Https;
-use crate::identity::RequestIds;
-use crate::live::Live;
+use crate::offload;
 use crate::readiness::{look, probe};
+use crate::request_id::RequestIds;
+use crate::settings::LiveSettings;
 use crate::throughput::Throughput;
-use crate::visitors::Followed;
+use crate::trace_sampler::TraceSampler;
 use evenkeel_authentication::SealingKey;
-use evenkeel_availability::{Teller, Windows};
+use evenkeel_availability::{Reporter, Windows};
 use evenkeel_client::{Client, ClientConfig};
 use evenkeel_process::certificate::now_s;
-use evenkeel_process::{Pulse, Readiness};
+use evenkeel_process::{Liveness, Readiness};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::cell::RefCell;
 use std::io;
@@ -70,7 +70,7 @@ pub struct Worker {
     /// Region in ARNs, where a request names none.
     pub region: String,
     /// Settings that may change while the router runs.
-    pub live: Arc<Live>,
+    pub live: Arc<LiveSettings>,
     /// Whether signatures are verified.
     pub mode: AuthenticationMode,
     /// The key that decrypts user secrets.
@@ -82,19 +82,19 @@ pub struct Worker {
     /// Overload protection, shared by all workers.
     pub admission: Admission,
     /// The open connections of all workers.
-    pub places: Places,
+    pub places: ConnectionSlots,
     /// The readiness state; set only for the worker that probes.
     pub readiness: Option<Arc<Readiness>>,
     /// The unreported request outcomes of all workers.
     pub windows: Arc<Mutex<Windows>>,
     /// The tables that metrics show by name.
-    pub shown: ShownTables,
+    pub shown: LabelledTables,
     /// The reporter identity; set only for the worker that reports availability.
-    pub teller: Option<Teller>,
+    pub teller: Option<Reporter>,
     /// The worker's liveness signal.
-    pub pulse: Arc<Pulse>,
+    pub pulse: Arc<Liveness>,
     /// Receives the client, for user look-ups.
-    pub users: Followed,
+    pub users: UserSource,
     /// Its archive handle, if configured.
     pub archive: Option<Archive>,
     /// Turns true when the router stops.
@@ -106,7 +106,7 @@ impl Worker {
     /// its error.
     pub fn run(self, ready: impl FnOnce(Result<Client, String>)) {
         let mut builder = Builder::new_current_thread();
-        builder.enable_all().max_blocking_threads(beside::THREADS);
+        builder.enable_all().max_blocking_threads(offload::THREADS);
         let runtime = match builder.build_local(LocalOptions::default()) {
             Ok(runtime) => runtime,
             Err(error) => return ready(Err(format!("worker {}: {error}", self.index))),
@@ -123,7 +123,7 @@ impl Worker {
         };
         // The first worker's client is enough.
         let _ = self.users.set(client.clone());
-        let front = Rc::new(Front {
+        let front = Rc::new(Frontend {
             client,
             region: self.region,
             live: self.live.clone(),
@@ -132,7 +132,7 @@ impl Worker {
             admission: self.admission,
             counts: Counts::default(),
             ids: RefCell::new(RequestIds::new()),
-            follower: Follower::new(self.name, self.trace_every),
+            follower: TraceSampler::new(self.name, self.trace_every),
             date: Date::new(),
             archive: self.archive,
         });
@@ -184,12 +184,12 @@ impl Worker {
 }
 
 /// Keeps the worker's shares of throughput up to date.
-async fn follow_shares(front: Rc<Front>) {
+async fn follow_shares(front: Rc<Frontend>) {
     front.throughput.follow_shares(&front.client).await;
 }
 
-async fn report(worker: usize, front: Rc<Front>, pulse: Arc<Pulse>, windows: Arc<Mutex<Windows>>) {
-    let reporter = Reporter::new(worker);
+async fn report(worker: usize, front: Rc<Frontend>, pulse: Arc<Liveness>, windows: Arc<Mutex<Windows>>) {
+    let reporter = MetricsReporter::new(worker);
     let mut every = tokio::time::interval(REPORT_EVERY);
     loop {
         every.tick().await;

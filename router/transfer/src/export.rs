@@ -20,7 +20,7 @@ use flate2::write::GzEncoder;
 use std::io::Write;
 
 pub use lines::ItemChange;
-pub use manifest::About;
+pub use manifest::ExportInfo;
 
 /// A data file is closed once it reaches this compressed size.
 pub const FILE_BYTES: usize = 64 * 1024 * 1024;
@@ -31,7 +31,7 @@ const NAME_LETTERS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 
 /// Where the files of an export are.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ExportPlace {
+pub struct ExportLocation {
     /// The object key prefix.
     pub prefix: Option<String>,
     /// The export ID.
@@ -51,7 +51,7 @@ pub struct File {
 
 /// An export writer. The caller must store each file before requesting the next. `random` generates data file names.
 pub struct Export<R> {
-    place: ExportPlace,
+    place: ExportLocation,
     format: ExportFormat,
     random: R,
     /// The data file that is being filled, and how many items it has.
@@ -64,7 +64,7 @@ pub struct Export<R> {
     line: Vec<u8>,
 }
 
-impl ExportPlace {
+impl ExportLocation {
     fn exports(&self) -> String {
         // Object stores do not allow empty path segments.
         let prefix = self.prefix.as_deref().unwrap_or_default().trim_matches('/');
@@ -91,7 +91,7 @@ impl ExportPlace {
 
 impl<R: FnMut() -> u64> Export<R> {
     /// Starts an export. Its first file tests write access.
-    pub fn begin(place: ExportPlace, format: ExportFormat, random: R) -> (Export<R>, File) {
+    pub fn begin(place: ExportLocation, format: ExportFormat, random: R) -> (Export<R>, File) {
         let started = File { name: place.about("_started"), content: Vec::new() };
         let export = Export {
             place,
@@ -149,7 +149,7 @@ impl<R: FnMut() -> u64> Export<R> {
     }
 
     /// Returns the remaining files, in write order.
-    pub fn finish(mut self, about: &About) -> Vec<File> {
+    pub fn finish(mut self, about: &ExportInfo) -> Vec<File> {
         // DynamoDB writes one even if there are no items.
         let data = (self.data_items > 0 || self.files.is_empty()).then(|| self.next_file());
         let summary = manifest::summary(about, &self.place, self.format, (self.items, self.bytes));

@@ -99,7 +99,7 @@ pub fn open(
     encoding: Option<&'static Encoding>,
     count: impl Fn(u64) + Send + 'static,
 ) -> io::Result<Text> {
-    let bytes = compression::decompress(Counting { inner: raw, count })?;
+    let bytes = compression::decompress(CountingReader { inner: raw, count })?;
     Ok(Text::new(encoding::to_utf8(bytes, encoding)?))
 }
 
@@ -108,12 +108,12 @@ fn file_bytes(path: &Path) -> Option<u64> {
     metadata.is_file().then_some(metadata.len())
 }
 
-struct Counting<R, F> {
+struct CountingReader<R, F> {
     inner: R,
     count: F,
 }
 
-impl<R: Read, F: Fn(u64)> Read for Counting<R, F> {
+impl<R: Read, F: Fn(u64)> Read for CountingReader<R, F> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let bytes = self.inner.read(buffer)?;
         (self.count)(bytes as u64);

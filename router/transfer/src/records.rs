@@ -30,12 +30,12 @@ pub enum Notation {
     /// CSV. The first row that names the keys is the header, and determines the delimiter.
     Csv,
     /// CSV in a given dialect.
-    CsvAs(CsvForm),
+    CsvAs(CsvDialect),
 }
 
 /// An explicit CSV dialect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CsvForm {
+pub struct CsvDialect {
     /// The cell delimiter.
     pub delimiter: u8,
     /// The column names; if `None`, the first row has them.
@@ -267,7 +267,7 @@ fn invalid<T>(error: NotationError) -> io::Result<T> {
 }
 
 /// The header of CSV in a given dialect.
-fn known_header(text: &mut Text, form: &CsvForm) -> io::Result<Header> {
+fn known_header(text: &mut Text, form: &CsvDialect) -> io::Result<Header> {
     let mut is_last = false;
     loop {
         match Header::known(text.held(), is_last, form) {

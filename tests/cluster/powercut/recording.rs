@@ -47,7 +47,7 @@ pub struct Recording {
 
 /// What became of the writes behind the last flush, at one cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Fates {
+pub struct WriteOutcomes {
     /// Landed as a whole.
     pub kept: u64,
     /// Landed in some of their sectors.
@@ -133,8 +133,8 @@ impl Recording {
         entries: std::ops::Range<usize>,
         disk: &File,
         random: &mut Random,
-    ) -> io::Result<Fates> {
-        let mut fates = Fates::default();
+    ) -> io::Result<WriteOutcomes> {
+        let mut fates = WriteOutcomes::default();
         for entry in &self.entries[entries] {
             let data = self.data(entry)?;
             if data.is_empty() {
@@ -215,7 +215,7 @@ mod tests {
     #[test]
     fn what_was_not_flushed_lands_wholly_in_part_or_not_at_all() {
         let recording = recording(&[(4, &[7; 8], 0)]);
-        let mut seen = Fates::default();
+        let mut seen = WriteOutcomes::default();
         for seed in 0..40 {
             let disk = disk();
             let fates = recording.tear(0..1, &disk, &mut Random::from_seed(seed)).unwrap();

@@ -6,18 +6,18 @@
 //! The faults come from a seed, but their effects on real processes differ from run to run. When they end,
 //! everything must become whole by itself: every partition takes writes, every key can be read, and there are three
 //! whole copies of everything, none of which lags. Then the history of all clients is judged, and each error and long
-//! wait needs an excuse among the faults ([`felt`]). Other times are reported, never judged.
+//! wait needs an excuse among the faults ([`client_impact`]). Other times are reported, never judged.
 //!
 //! It runs inside namespaces that `tests/cluster/chaos/run.sh` makes.
 
-pub mod copies;
+pub mod client_impact;
+mod decommission;
 mod disk;
 pub mod faults;
-pub mod felt;
-mod leaving;
 mod machines;
 mod members;
 pub mod network;
+pub mod quorum;
 mod report;
 mod run;
 pub mod schedule;

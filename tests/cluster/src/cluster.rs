@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use toml::Table;
 
 /// Far more than a start or an orderly stop takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// What the status of a process that was killed says.
 const SIGKILL: i32 = 9;
 
@@ -45,7 +45,7 @@ async fn start(program: &Path, arguments: &[&OsStr]) -> Child {
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().expect("the program starts");
     let (mut output, mut line) = (BufReader::new(child.stdout.take().expect("piped")), String::new());
-    let read = timeout(PATIENCE, output.read_line(&mut line)).await;
+    let read = timeout(TIMEOUT, output.read_line(&mut line)).await;
     assert!(read.is_ok() && line.starts_with("ready"), "{program:?} {arguments:?} said {line:?}");
     child
 }
@@ -53,7 +53,7 @@ async fn start(program: &Path, arguments: &[&OsStr]) -> Child {
 /// Sends a process a signal that ends it, and waits.
 async fn end(child: &mut Child, name: &str) -> ExitStatus {
     signal(name, child.id().expect("nobody has waited for it"));
-    timeout(PATIENCE, child.wait()).await.expect("it ends").expect("it is our child")
+    timeout(TIMEOUT, child.wait()).await.expect("it ends").expect("it is our child")
 }
 
 async fn stop(child: &mut Child) {

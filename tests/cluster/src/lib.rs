@@ -7,17 +7,17 @@
 
 pub mod applications;
 pub mod binary;
+pub mod bit_rot;
 pub mod chaos;
 pub mod cluster;
 pub mod data;
 pub mod dev;
+pub mod flaky_proxy;
 pub mod http;
 pub mod import;
 pub mod native;
 pub mod processes;
-pub mod rot;
 pub mod router;
-pub mod unreliable;
 
 pub use cluster::Cluster;
 pub use data::Random;

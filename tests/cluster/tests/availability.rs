@@ -1,6 +1,6 @@
 //! What routers count of requests, and tell the cluster.
 
-use evenkeel_client::{Told, now_s};
+use evenkeel_client::{AvailabilityRecord, now_s};
 use evenkeel_cluster_tests::http::attempt;
 use evenkeel_cluster_tests::processes::{GOES_ON_WITHIN, KeptDown};
 use evenkeel_cluster_tests::{Dev, data_directory, native};
@@ -43,7 +43,7 @@ async fn told(dev: &Dev) -> (u64, u64) {
     let today = now_s() / DAY_S;
     for day in [today - 1, today] {
         let take = |told| {
-            if let Told::Window(row) = told {
+            if let AvailabilityRecord::Window(row) = told {
                 let [_, writes] = row.tables.get(TABLE).copied().unwrap_or_default();
                 (done, failed) = (done + writes.done, failed + writes.failed);
             }

@@ -1,6 +1,6 @@
 //! A canary beside a real cluster: it notices an outage, calls somebody, and tells the cluster of it afterwards.
 
-use evenkeel_client::{EventKind, TellerKind, Told, now_s};
+use evenkeel_client::{AvailabilityRecord, EventKind, ReporterKind, now_s};
 use evenkeel_cluster_tests::processes::KeptDown;
 use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
 use serde_json::Value;
@@ -154,11 +154,11 @@ async fn an_outage_is_noticed_and_known_afterwards() {
     let (mut lost, mut events) = (0, Vec::new());
     for day in [today - 1, today] {
         let take = |told| match told {
-            Told::Window(row) if row.teller.kind == TellerKind::Canary => {
+            AvailabilityRecord::Window(row) if row.teller.kind == ReporterKind::Canary => {
                 assert_eq!((&*row.teller.name, row.teller.zone.as_deref()), ("desk", Some("a")));
                 lost += row.tables["evenkeel-canary"].iter().map(|tally| tally.lost).sum::<u64>();
             }
-            Told::Event(event) if event.kind == EventKind::Alarm => events.push(event.text),
+            AvailabilityRecord::Event(event) if event.kind == EventKind::Alarm => events.push(event.text),
             _ => {}
         };
         client.told_of(day, take).await.expect("the canary has made the table");

@@ -1,6 +1,6 @@
 //! The data behind the console.
 
-use evenkeel_client::{Client, Tally, Teller, TellerKind, Windows, now_s};
+use evenkeel_client::{Client, Reporter, ReporterKind, Tally, Windows, now_s};
 use evenkeel_cluster_tests::http::followed;
 use evenkeel_cluster_tests::{Answer, Dev, Http, data_directory, native};
 use http_body_util::Full;
@@ -114,7 +114,7 @@ async fn only_the_panel_of_availability_lacks_data_until_somebody_keeps_them() {
     let windows = Mutex::<Windows>::default();
     let reads = Tally { done: 7, ..Tally::default() };
     windows.lock().expect("nobody panics").at(now_s - 900).add(Some("orders"), [reads, Tally::default()]);
-    let teller = Teller { kind: TellerKind::Client, name: "orders".to_owned(), zone: None, started_s: 1 };
+    let teller = Reporter { kind: ReporterKind::Client, name: "orders".to_owned(), zone: None, started_s: 1 };
     client.tell_ended(&windows, &teller, now_s).await.expect("the cluster takes it");
     let deadline = Instant::now() + SEEN_WITHIN;
     let told = loop {

@@ -1,6 +1,6 @@
 //! All leaves of a running node rot: no request fails, and its copies are made again.
 
-use evenkeel_cluster_tests::rot::rot_leaves;
+use evenkeel_cluster_tests::bit_rot::rot_leaves;
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ const ITEMS: usize = 1_500;
 /// The most that one request takes.
 const BATCH: usize = 25;
 /// Far more than copies of a few megabytes take.
-const MENDED_WITHIN: Duration = Duration::from_secs(120);
+const REPAIRED_WITHIN: Duration = Duration::from_secs(120);
 
 /// What `evenkeel partition scrub` says of the table, and whether all replicas are equal.
 fn scrub(dev: &Dev) -> (Value, bool) {
@@ -67,7 +67,7 @@ async fn a_node_whose_leaves_all_rot_fails_no_request_and_is_whole_again() {
             if are_equal && partitions.iter().all(|partition| partition["replicas"] == 3) {
                 break;
             }
-            assert!(began.elapsed() < MENDED_WITHIN, "{found}");
+            assert!(began.elapsed() < REPAIRED_WITHIN, "{found}");
         }
         read_all(&mut http).await;
         assert!(dev.stop().status.success());

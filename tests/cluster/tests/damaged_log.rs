@@ -1,7 +1,7 @@
 //! Bytes that change in a node's log: the node starts, and what other nodes have comes back by itself. What was only there
 //! is refused until somebody accepts the loss.
 
-use evenkeel_cluster_tests::rot::frames::rot_frames;
+use evenkeel_cluster_tests::bit_rot::frames::rot_frames;
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
 use hyper::StatusCode;
 use serde_json::{Value, json};

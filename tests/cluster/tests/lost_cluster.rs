@@ -1,7 +1,7 @@
 //! `evenkeel restore cluster`: what comes back of a cluster of which only its archive is left.
 
 use evenkeel_client::{
-    AttributeValue, Attributes, Client, CreateTable, DutiesChange, ExpiryChange, KeyType, RecoveryChange,
+    AttributeValue, Attributes, Client, CreateTable, ExpiryChange, FeaturesChange, KeyType, RecoveryChange,
     TableChange,
 };
 use evenkeel_cluster_tests::binary::{printed, run};
@@ -25,7 +25,7 @@ async fn switch(client: &Client, is_on: bool) {
         true => (ExpiryChange::On("until".to_owned()), RecoveryChange::On(None)),
         false => (ExpiryChange::Off, RecoveryChange::Off),
     };
-    let change = DutiesChange { expiry: Some(expiry), ..DutiesChange::default() };
+    let change = FeaturesChange { expiry: Some(expiry), ..FeaturesChange::default() };
     let (others, settings) = (TableChange::default(), SettingsChange::default());
     client.update_full_table(TABLE, others, settings, change).await.expect("the table is ACTIVE");
     client.recovery(TABLE, Some(recovery)).await.expect("the cluster keeps an archive");

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use evenkeel_cluster_tests::processes::ChildGuard;
 use evenkeel_cluster_tests::{Dev, binary, data_directory, stopped_cluster};
-use evenkeel_local::authority::{Authority, Owner, Term};
+use evenkeel_local::ca::{CertificateAuthority, Owner, Validity};
 use evenkeel_local::certificates;
 use evenkeel_model::NodeId;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
@@ -221,10 +221,10 @@ fn renewed_certificates_are_taken_up_while_processes_run() {
 
 /// Puts identities of a new authority in the place of those of nodes and router.
 fn renew(directory: &Path, days: u32) {
-    let authority = Authority::make(Term::Days(days)).expect("there is randomness");
+    let authority = CertificateAuthority::make(Validity::Days(days)).expect("there is randomness");
     let nodes = (1..=3).map(|id| (certificates::node(id), Owner::Node(NodeId(id))));
     for (name, owner) in nodes.chain([("router".to_owned(), Owner::Router)]) {
-        let made = authority.issue(&owner, Term::Days(days)).expect("its names are good");
+        let made = authority.issue(&owner, Validity::Days(days)).expect("its names are good");
         let files = certificates::files(directory, &name);
         std::fs::write(files.ca, authority.certificates()).expect("dev wrote it");
         std::fs::write(files.certificate, made.certificate).expect("dev wrote it");

@@ -44,7 +44,7 @@ fn stderr_of(dev: &Dev, arguments: &[&str], succeeds: bool) -> String {
 }
 
 /// What a killed cluster had acknowledged.
-struct Lost {
+struct LostCluster {
     /// The ARN of a backup that has the first transaction.
     first_backup: String,
     /// Transactions before the archive was known to be complete, and in all.
@@ -53,7 +53,7 @@ struct Lost {
 }
 
 /// Leaves an archive in which `debits` is ahead of `credits`, and `idle` is behind both.
-async fn lose_cluster(data: &Path, url: &str, new: &Dev) -> Lost {
+async fn lose_cluster(data: &Path, url: &str, new: &Dev) -> LostCluster {
     let dev = Dev::start(data);
     let http = &mut dev.http().await;
     dev.json_of(&["user", "create", "ann"]);
@@ -88,7 +88,7 @@ async fn lose_cluster(data: &Path, url: &str, new: &Dev) -> Lost {
     increment(http, &PAIR).await;
     back_up(http, PAIR[0]).await;
     dev.kill();
-    Lost { first_backup, complete, total: total + 1 }
+    LostCluster { first_backup, complete, total: total + 1 }
 }
 
 #[tokio::test]

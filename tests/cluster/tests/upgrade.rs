@@ -22,7 +22,7 @@ const CLIENTS: usize = 6;
 /// Acknowledged requests between two processes that are exchanged.
 const REQUESTS: u64 = 200;
 /// Far more than any command takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A cluster, and what must be in it.
 struct Upgraded {
@@ -34,7 +34,7 @@ struct Upgraded {
 async fn output(program: &Path, arguments: &[&OsStr]) -> Output {
     let mut command = Command::new(program);
     let running = command.args(arguments).stdin(Stdio::null()).kill_on_drop(true).output();
-    timeout(PATIENCE, running).await.expect("it ends").expect("the program starts")
+    timeout(TIMEOUT, running).await.expect("it ends").expect("the program starts")
 }
 
 impl Upgraded {

@@ -5,11 +5,11 @@
 mod import;
 
 use evenkeel_model::AttributeValue;
-use evenkeel_transfer::records::{CsvForm, Notation};
+use evenkeel_transfer::records::{CsvDialect, Notation};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
-    let commas = Notation::CsvAs(CsvForm { delimiter: b',', header: None });
+    let commas = Notation::CsvAs(CsvDialect { delimiter: b',', header: None });
     import::check_chunking(data, &commas);
     import::read(data, Some(Notation::Csv), usize::MAX);
     let text = String::from_utf8_lossy(data).into_owned();

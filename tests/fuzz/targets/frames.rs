@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 use evenkeel_wire::message::{
-    ChangeUser, ConditionFailed, CreatePartition, CreateTable, Delete, DeleteTable, Found, Get, Hello, Page,
-    Put, Range, SetUser, Update, UpdateTable, Welcome, Written,
+    ChangeUser, ConditionFailed, CreatePartition, CreateTable, Delete, DeleteTable, Get, GetResponse, Hello,
+    Page, Put, Range, SetUser, Update, UpdateTable, Welcome, Written,
 };
 use evenkeel_wire::{HEADER_BYTES, Message, Refusal, decode, frame};
 use libfuzzer_sys::fuzz_target;
@@ -39,7 +39,7 @@ fuzz_target!(|data: &[u8]| {
         Hello,
         Welcome,
         Get<'_>,
-        Found<'_>,
+        GetResponse<'_>,
         Put<'_>,
         Delete<'_>,
         Update<'_>,

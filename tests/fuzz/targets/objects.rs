@@ -3,10 +3,10 @@
 #![no_main]
 
 use bytes::Bytes;
-use evenkeel_archive_format::form::{
-    Base, HEADER_BYTES, Log, add_item, add_record, open, open_part, take_item,
+use evenkeel_archive_format::format::{
+    HEADER_BYTES, Log, SnapshotManifest, add_item, add_record, open, open_part, take_item,
 };
-use evenkeel_archive_format::names::{BaseName, Folder, GapName, LogName, PartName, parent_in, table_in};
+use evenkeel_archive_format::names::{Folder, GapName, LogName, PartName, SnapshotName, parent_in, table_in};
 use evenkeel_model::{ClusterId, PartitionId, Slot, TableId, Timestamp};
 use evenkeel_storage::PayloadView;
 use libfuzzer_sys::fuzz_target;
@@ -48,7 +48,7 @@ fn read_name(name: &str) {
     let whole = format!("{FOLDER}x/{name}");
     let again = [
         LogName::parse(&whole).map(|log| log.in_folder(FOLDER)),
-        BaseName::parse(&whole).map(|base| base.in_folder(FOLDER)),
+        SnapshotName::parse(&whole).map(|base| base.in_folder(FOLDER)),
         PartName::parse(&whole).map(|part| part.in_folder(FOLDER)),
         GapName::parse(&whole).map(|gap| gap.in_folder(FOLDER)),
     ];
@@ -89,8 +89,8 @@ fn read_log(body: &[u8], object: &Bytes) {
 fn read_base(body: &[u8], object: &Bytes) {
     let (slot, checksum) = (Slot(u64_at(body, 0)), u128_at(body, 8));
     let (time, writer) = (Timestamp(u64_at(body, 24)), u64_at(body, 64));
-    let name = BaseName { slot, time, checksum, writer, is_sure: false };
-    if let Ok(base) = Base::open(&name, FOLDER, object) {
+    let name = SnapshotName { slot, time, checksum, writer, is_sure: false };
+    if let Ok(base) = SnapshotManifest::open(&name, FOLDER, object) {
         assert!(base.parts.iter().all(|part| part.name.writer == writer));
     }
 }

@@ -3,7 +3,7 @@
 
 #![no_main]
 
-use evenkeel_dynamodb::partiql::{Read, Statement, StatementTerms};
+use evenkeel_dynamodb::partiql::{Read, Statement, StatementOptions};
 use evenkeel_dynamodb::request::{Capacity, TransactWrite};
 use evenkeel_expression::{Condition, ConditionView, UpdateView};
 use evenkeel_model::catalogue::TableRow;
@@ -12,8 +12,8 @@ use evenkeel_model::{
 };
 use libfuzzer_sys::fuzz_target;
 
-const TERMS: StatementTerms =
-    StatementTerms { consistent: false, return_old_on_failure: false, capacity: Capacity::None };
+const TERMS: StatementOptions =
+    StatementOptions { consistent: false, return_old_on_failure: false, capacity: Capacity::None };
 
 fn table() -> TableRow {
     let key = |name: &str, key_type| KeyAttribute { name: name.to_owned(), key_type };

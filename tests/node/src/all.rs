@@ -10,4 +10,4 @@ mod harness;
 mod partition;
 
 #[global_allocator]
-static ALLOCATOR: evenkeel_host::memory::Counting = evenkeel_host::memory::Counting;
+static ALLOCATOR: evenkeel_host::memory::CountingAllocator = evenkeel_host::memory::CountingAllocator;

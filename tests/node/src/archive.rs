@@ -2,4 +2,4 @@
 
 mod collector;
 mod cores;
-mod reading;
+mod reader;

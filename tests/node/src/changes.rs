@@ -1,6 +1,6 @@
 //! Index propagation, streams and TTL.
 
 mod cursors;
-mod due;
 mod indexes;
+mod ttl;
 mod world;

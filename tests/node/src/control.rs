@@ -1,13 +1,13 @@
 //! The control plane, on one node and on clusters.
 
 mod cluster;
-mod copies;
-mod duties;
+mod features;
 mod healing;
 mod health;
+mod heartbeat;
 mod indexes;
 mod metadata;
-mod reporting;
+mod replicas;
 mod restores;
 mod splits;
 mod tables;

@@ -1,7 +1,9 @@
 //! The in-memory stack that all tests share. Each area adds the network and the faults that it needs.
 
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
-use evenkeel_model::{AttributeValue, Attributes, Generation, NodeId, Place, Seat, ShardId, encode_item};
+use evenkeel_model::{
+    AttributeValue, Attributes, Generation, NodeId, ReplicaDescriptor, ShardAddr, ShardId, encode_item,
+};
 use evenkeel_partition::{CoreConfig, OUTCOMES_KEPT_NS, Partition, Shard};
 use evenkeel_paxos::{MemberId, MemberKind};
 use evenkeel_storage::{Engine, EngineConfig, Recovery};
@@ -15,19 +17,19 @@ pub const SECOND: Duration = Duration::from_secs(1);
 pub const GENERATION: Generation = Generation(1);
 
 /// Cores are numbered from 0, each on a node of its own.
-pub fn place(core: usize) -> Place {
-    Place { node: NodeId(core as u32 + 1), shard: ShardId(0) }
+pub fn place(core: usize) -> ShardAddr {
+    ShardAddr { node: NodeId(core as u32 + 1), shard: ShardId(0) }
 }
 
-pub fn seat(core: usize) -> Seat {
-    Seat { member: MemberId(core as u32 + 1), kind: MemberKind::Storage, place: place(core) }
+pub fn descriptor(core: usize) -> ReplicaDescriptor {
+    ReplicaDescriptor { member: MemberId(core as u32 + 1), kind: MemberKind::Storage, place: place(core) }
 }
 
 pub fn item(text: &str) -> Vec<u8> {
     encode_item(&Attributes::from_iter([("text", AttributeValue::S(text.to_owned()))]))
 }
 
-pub fn small_engine(place: Place, table_bytes_max: u64) -> EngineConfig {
+pub fn small_engine(place: ShardAddr, table_bytes_max: u64) -> EngineConfig {
     EngineConfig { table_bytes_max, ..EngineConfig::small(place, OUTCOMES_KEPT_NS) }
 }
 
@@ -37,7 +39,7 @@ pub fn open_engine(runtime: &TestRuntime, disk: &MemoryDisk, config: EngineConfi
 
 /// Opens a shard without peers.
 pub fn open_alone(runtime: &TestRuntime, disk: &MemoryDisk, config: EngineConfig) -> TestShard {
-    let core = CoreConfig::alone(Place { node: config.node, shard: config.shard });
+    let core = CoreConfig::alone(ShardAddr { node: config.node, shard: config.shard });
     let (engine, recovery) = open_engine(runtime, disk, config);
     Shard::open(engine, runtime.clone(), core, &recovery).unwrap()
 }

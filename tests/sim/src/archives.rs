@@ -10,12 +10,13 @@ use crate::names::partition_id;
 use crate::routes::Part;
 use evenkeel_archive::names::{Folder, GapName};
 use evenkeel_archive::{
-    Courier, CourierLimits, Item, RebuildError, Rebuilt, Until, Wanted, check_chain, courier,
+    Item, RebuildError, RebuildLimit, RebuildRequest, RebuildSummary, StoreLimits, StoreProxy, check_chain,
+    store_proxy,
 };
 use evenkeel_host::memory::{CERTAIN_PPM, MemoryDisk, MemoryObjects, Random, StoreFaults, TestRuntime};
-use evenkeel_host::{Mistake, Runtime as _};
+use evenkeel_host::{Mutant, Runtime as _};
 use evenkeel_model::{ClusterId, TableId, Timestamp};
-use evenkeel_wire::message::TableCut;
+use evenkeel_wire::message::TableRestorePoint;
 use mount::Mount;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -41,25 +42,29 @@ struct Inner {
     is_replaced: Rc<Cell<bool>>,
     random: RefCell<Random>,
     /// Those of the cluster are made by whoever reads it too.
-    mistakes: &'static [Mistake],
+    mutants: &'static [Mutant],
     /// Where the clients' table is as of one time.
-    cut: RefCell<Option<TableCut>>,
+    cut: RefCell<Option<TableRestorePoint>>,
 }
 
 /// What a partition held.
-pub fn wanted(partition: usize, part: &Part, until: Until) -> Wanted {
+pub fn wanted(partition: usize, part: &Part, until: RebuildLimit) -> RebuildRequest {
     let (table, partition) = (TableId(part.table), partition_id(partition));
     let (lower, upper) = (part.lower.clone(), part.upper.clone());
-    Wanted { lower, upper, ..Wanted::all(Folder { cluster: CLUSTER, table, partition }, until) }
+    RebuildRequest {
+        lower,
+        upper,
+        ..RebuildRequest::all(Folder { cluster: CLUSTER, table, partition }, until)
+    }
 }
 
 impl Archive {
     /// An empty store. Its faults come from `seed`.
-    pub fn new(seed: u64, mistakes: &'static [Mistake]) -> Archive {
+    pub fn new(seed: u64, mutants: &'static [Mutant]) -> Archive {
         let store = MemoryObjects::new(TestRuntime::new(seed), seed);
         let (random, cut) = (RefCell::new(Random::new(seed)), RefCell::default());
         let (empty, is_replaced) = (MemoryObjects::new(TestRuntime::new(seed), seed), Rc::default());
-        Archive { inner: Rc::new(Inner { store, empty, is_replaced, random, mistakes, cut }) }
+        Archive { inner: Rc::new(Inner { store, empty, is_replaced, random, mutants, cut }) }
     }
 
     /// The store itself.
@@ -93,8 +98,8 @@ impl Archive {
 
     /// The check after which a router calls a backup AVAILABLE.
     pub async fn has_chains(&self, parts: &[evenkeel_model::Part], runtime: &TestRuntime) -> bool {
-        for part in parts.iter().filter(|_| !runtime.errs(EMPTY_STORE_USED)) {
-            let wanted = Wanted::of(&part.source, &part.lower, part.upper.as_deref());
+        for part in parts.iter().filter(|_| !runtime.mutant_enabled(EMPTY_STORE_USED)) {
+            let wanted = RebuildRequest::of(&part.source, &part.lower, part.upper.as_deref());
             if check_chain(&self.mount(runtime), &wanted).await.is_err() {
                 return false;
             }
@@ -108,20 +113,20 @@ impl Archive {
     }
 
     /// A way to it for a core, which ends with the life of that core.
-    pub fn courier(&self, runtime: &TestRuntime) -> Courier {
-        let limits = CourierLimits { rebuild_bytes_max: REBUILD_BYTES_MAX, ..CourierLimits::default() };
-        let (courier, runner) = courier(CLUSTER, limits);
+    pub fn store_proxy(&self, runtime: &TestRuntime) -> StoreProxy {
+        let limits = StoreLimits { rebuild_bytes_max: REBUILD_BYTES_MAX, ..StoreLimits::default() };
+        let (store_proxy, runner) = store_proxy(CLUSTER, limits);
         let (store, scratch) = (self.mount(runtime), MemoryObjects::new(runtime.clone(), 0));
         runtime.spawn(runner.run(store, scratch, runtime.clone()));
-        courier
+        store_proxy
     }
 
     /// Asks it something at this moment, at which it must have no faults.
-    pub fn ask<T>(&self, asks: impl AsyncFnOnce(Courier) -> T) -> T {
+    pub fn ask<T>(&self, asks: impl AsyncFnOnce(StoreProxy) -> T) -> T {
         let (runtime, disk) = (TestRuntime::new(0), MemoryDisk::automatic());
-        runtime.set_mistakes(self.inner.mistakes);
-        let courier = self.courier(&runtime);
-        let answer = runtime.block_on(&disk, asks(courier));
+        runtime.set_mutants(self.inner.mutants);
+        let store_proxy = self.store_proxy(&runtime);
+        let answer = runtime.block_on(&disk, asks(store_proxy));
         runtime.stop();
         answer
     }
@@ -130,9 +135,9 @@ impl Archive {
     ///
     /// # Errors
     /// See [`RebuildError`].
-    pub fn rebuild(&self, wanted: &Wanted) -> Result<(Rebuilt, Vec<Item>), RebuildError> {
-        self.ask(async |courier: Courier| {
-            let (mut pages, mut items) = (courier.rebuild(wanted.clone()), Vec::new());
+    pub fn rebuild(&self, wanted: &RebuildRequest) -> Result<(RebuildSummary, Vec<Item>), RebuildError> {
+        self.ask(async |store_proxy: StoreProxy| {
+            let (mut pages, mut items) = (store_proxy.rebuild(wanted.clone()), Vec::new());
             while let Some(page) = pages.next().await {
                 items.extend(page);
             }
@@ -151,12 +156,12 @@ impl Archive {
     }
 
     /// Remembers where the clients' table is as of one time, unless that is known already.
-    pub fn note_cut(&self, cut: TableCut) {
+    pub fn note_cut(&self, cut: TableRestorePoint) {
         self.inner.cut.borrow_mut().get_or_insert(cut);
     }
 
     /// Where that is.
-    pub fn cut(&self) -> Option<TableCut> {
+    pub fn cut(&self) -> Option<TableRestorePoint> {
         self.inner.cut.borrow().clone()
     }
 }
@@ -169,15 +174,16 @@ mod tests {
     fn it_answers_at_once_and_is_asked_by_all_cores() {
         let archive = Archive::new(1, &[]);
         let name = GapName { from: Timestamp(5), to: Timestamp(7), partition: partition_id(3) };
-        let folder = wanted(3, &Part::default(), Until::End).folder;
+        let folder = wanted(3, &Part::default(), RebuildLimit::End).folder;
         for gap in [name, GapName { from: Timestamp(0), ..name }] {
             let name = gap.in_folder(folder);
-            let put = archive.ask(async |courier: Courier| courier.put(name, Default::default()).await);
+            let put =
+                archive.ask(async |store_proxy: StoreProxy| store_proxy.put(name, Default::default()).await);
             assert_eq!(put, Ok(()));
         }
         assert_eq!(Vec::from_iter(archive.gaps()), [name]);
         assert_eq!(archive.missing().len(), 2);
-        let empty = archive.rebuild(&wanted(3, &Part::default(), Until::End));
+        let empty = archive.rebuild(&wanted(3, &Part::default(), RebuildLimit::End));
         assert!(matches!(empty, Err(RebuildError::Lacking(_))), "{empty:?}");
     }
 }

@@ -1,16 +1,18 @@
 //! Checks who lives where, at every look: each number belongs to one member for ever, no zone has two members of a
 //! group, whoever a group counts on is there, and one partition at a time serves a key.
 
-use crate::cluster::{Catalogue, Core, Order, Place, ReplicaState, Resident, Seat, may_be_founder};
+use crate::cluster::{
+    Catalogue, Command, Core, CoreAddr, HostedReplica, ReplicaLocation, ReplicaState, may_be_founder,
+};
 use crate::violation::Violation;
 use crate::world::World;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A place, and how many nodes were there before.
-type Home = (Place, u32);
+type Home = (CoreAddr, u32);
 
 /// The members on the cores that can be seen, by partition and number.
-type Residents = BTreeMap<Place, BTreeMap<(usize, u32), Resident>>;
+type HostedReplicas = BTreeMap<CoreAddr, BTreeMap<(usize, u32), HostedReplica>>;
 
 /// What is known of all members that there ever were.
 #[derive(Default, Debug)]
@@ -29,14 +31,14 @@ impl Census {
     pub fn look<C: Core>(
         &mut self,
         world: &World<C>,
-        copies: &[(Place, ReplicaState)],
+        copies: &[(CoreAddr, ReplicaState)],
         catalogue: &Catalogue,
     ) -> Result<(), Violation> {
         self.parents.extend(copies.iter().filter_map(|(_, copy)| Some((copy.partition, copy.part.parent?))));
-        let mut residents = Residents::new();
+        let mut residents = HostedReplicas::new();
         for (place, core) in world.cores() {
             let Some(here) = core.residents() else { continue };
-            for &Resident { partition, member, .. } in &here {
+            for &HostedReplica { partition, member, .. } in &here {
                 let home = (place, world.incarnation(place.node));
                 let known = *self.homes.entry((partition, member)).or_insert(home);
                 if known != home {
@@ -64,13 +66,13 @@ impl Census {
         &self,
         world: &World<C>,
         group: &ReplicaState,
-        residents: &Residents,
+        residents: &HostedReplicas,
         catalogue: &Catalogue,
     ) -> Result<(), Violation> {
         let partition = group.partition;
         let (mut let_go, mut ends) = (None, Vec::new());
-        for seat @ &Seat { member, place, .. } in &group.members {
-            let is_there = seat.incarnation == world.incarnation(place.node);
+        for descriptor @ &ReplicaLocation { member, place, .. } in &group.members {
+            let is_there = descriptor.incarnation == world.incarnation(place.node);
             let Some(here) = residents.get(&place).filter(|_| is_there) else { continue };
             match here.get(&(partition, member)) {
                 Some(resident) if resident.end == 0 && !may_be_founder(member) => {
@@ -81,7 +83,7 @@ impl Census {
                     ends.push((place, resident.end));
                 }
                 None if self.is_awaited(catalogue, partition, member) => {}
-                None if !seat.is_log && self.must_stay(world, partition, seat) => {
+                None if !descriptor.is_log && self.must_stay(world, partition, descriptor) => {
                     return Err(Violation::Vanished { partition, member, place });
                 }
                 None => {}
@@ -110,28 +112,28 @@ impl Census {
 
     /// Whether a member was seen where its group believes it to be, and neither went with its table nor with a damaged
     /// disk.
-    fn must_stay<C: Core>(&self, world: &World<C>, partition: usize, seat: &Seat) -> bool {
-        let home = (seat.place, seat.incarnation);
-        self.homes.get(&(partition, seat.member)) == Some(&home)
+    fn must_stay<C: Core>(&self, world: &World<C>, partition: usize, descriptor: &ReplicaLocation) -> bool {
+        let home = (descriptor.place, descriptor.incarnation);
+        self.homes.get(&(partition, descriptor.member)) == Some(&home)
             && world.partitions().contains(&partition)
-            && !world.has_rotten_frames(seat.place.node)
-            && world.harm.is_none_or(|harm| harm.node != seat.place.node)
+            && !world.has_corrupt_frames(descriptor.place.node)
+            && world.harm.is_none_or(|harm| harm.node != descriptor.place.node)
     }
 
     /// Orders that may still be on their way: each drops a member whose place another one has taken.
-    pub fn late_drops<C: Core>(&self, world: &World<C>) -> Vec<Order> {
+    pub fn late_drops<C: Core>(&self, world: &World<C>) -> Vec<Command> {
         let is_late = |&(&(partition, member), home): &(&(usize, u32), &Home)| {
             let mut later = self.homes.range((partition, member + 1)..(partition + 1, 0));
             home.1 == world.incarnation(home.0.node) && later.any(|(_, other)| other == home)
         };
         let late = self.homes.iter().filter(is_late);
-        late.map(|(&(partition, member), &(at, _))| Order::Drop { partition, member, at }).collect()
+        late.map(|(&(partition, member), &(at, _))| Command::Drop { partition, member, at }).collect()
     }
 }
 
 /// Checks that no two partitions serve the same keys.
-fn check_keys<C: Core>(world: &World<C>, copies: &[(Place, ReplicaState)]) -> Result<(), Violation> {
-    let mut serving: Vec<(Place, &ReplicaState)> = Vec::new();
+fn check_keys<C: Core>(world: &World<C>, copies: &[(CoreAddr, ReplicaState)]) -> Result<(), Violation> {
+    let mut serving: Vec<(CoreAddr, &ReplicaState)> = Vec::new();
     for (other, copy) in copies.iter().filter(|(_, copy)| copy.serves) {
         if let Some((one, first)) = serving.iter().find(|(_, first)| first.part.overlaps(&copy.part)) {
             let (one, first, other, second) = (*one, first.partition, *other, copy.partition);
@@ -145,9 +147,9 @@ fn check_keys<C: Core>(world: &World<C>, copies: &[(Place, ReplicaState)]) -> Re
 /// Checks that a group has no two members in one zone, as far as one of them knows.
 fn check_zones<C: Core>(world: &World<C>, replica: &ReplicaState) -> Result<(), Violation> {
     let mut zones = BTreeMap::new();
-    for seat in &replica.members {
-        if let Some(one) = zones.insert(world.shape.zone(seat.place.node), seat.place) {
-            let (partition, other) = (replica.partition, seat.place);
+    for descriptor in &replica.members {
+        if let Some(one) = zones.insert(world.shape.zone(descriptor.place.node), descriptor.place) {
+            let (partition, other) = (replica.partition, descriptor.place);
             return Err(Violation::ZoneShared { partition, one, other });
         }
     }

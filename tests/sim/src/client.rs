@@ -12,10 +12,10 @@ pub use operation::image;
 pub use transport::OLDER_ANSWER_TAKEN;
 
 use crate::cluster::Core;
-use crate::deals::{MARKS_OF_OTHERS, Note};
+use crate::convergence;
 use crate::names::{partition_number, there};
 use crate::run::OPERATIONS_MIN;
-use crate::settled;
+use crate::transactions::{HistoryEvent, MARKS_OF_OTHERS};
 use crate::world::{Occurrence, World};
 use evenkeel_caller::Route;
 use evenkeel_history::{Consistency, History, Image, Outcome, Request};
@@ -106,18 +106,18 @@ pub struct Clients {
     cache_drops: u64,
     history: History,
     /// Operations that must succeed before anybody rests; a failed one is repeated.
-    errands: VecDeque<Errand>,
+    required_operations: VecDeque<RequiredOperation>,
     resting: bool,
     begun: u64,
     /// What was last seen under each key, to expect it in conditions.
     last_seen: Vec<Image>,
     /// The operations of each transaction whose client has heard nothing: one for each key.
-    deals: BTreeMap<u64, Vec<u64>>,
+    transactions: BTreeMap<u64, Vec<u64>>,
 }
 
 /// An operation that must succeed.
 #[derive(Clone, Copy, Debug)]
-struct Errand {
+struct RequiredOperation {
     key: usize,
     request: Request,
     /// The client that must do it; nothing if any may.
@@ -126,7 +126,7 @@ struct Errand {
 
 struct Running {
     id: u64,
-    errand: Option<Errand>,
+    required_operation: Option<RequiredOperation>,
     key: usize,
     request: Request,
 }
@@ -142,7 +142,7 @@ impl Clients {
     /// Clients that have not begun yet.
     pub fn new<C: Core>(workload: Workload, world: &mut World<C>) -> Clients {
         let runtime = TestRuntime::new(world.random.bits());
-        runtime.set_mistakes(world.mistakes);
+        runtime.set_mutants(world.mutants);
         let (shape, seen, watch) = (Rc::clone(&world.shape), world.seen.clone(), world.watch.clone());
         let env = Rc::new(Environment { runtime, shape, seen, watch, outgoing: RefCell::default() });
         let faults = Faults {
@@ -161,10 +161,10 @@ impl Clients {
             last_seen: vec![Image::Absent; world.shape.key_count()],
             workload,
             history: History::new(),
-            errands: VecDeque::new(),
+            required_operations: VecDeque::new(),
             resting: false,
             begun: 0,
-            deals: BTreeMap::new(),
+            transactions: BTreeMap::new(),
         }
     }
 
@@ -175,7 +175,7 @@ impl Clients {
             world.after(delay_ns, Occurrence::Client(ClientEvent::Next(client)));
         }
         let Some(items) = &world.shape.items else { return };
-        let replay_once_in = world.watch.deals().habits().copied_once_in;
+        let replay_once_in = world.watch.transactions().habits().copied_once_in;
         let faults = Faults { silence: COORDINATOR_SILENCE, replay_once_in, ..Faults::default() };
         for _ in world.shape.places() {
             let coordinator = SimTransport::new(self.clients.len() as u64, &self.env, faults);
@@ -206,24 +206,24 @@ impl Clients {
     }
 
     /// Takes a transaction into the history. It counts each of its keys up, and nobody is told to what.
-    fn note<C: Core>(&mut self, world: &World<C>, note: &Note) {
+    fn note<C: Core>(&mut self, world: &World<C>, note: &HistoryEvent) {
         let now_ns = world.now_ns();
         match note {
-            Note::Begun(deal) => {
-                let (client, request) = (OF_TRANSACTIONS + deal.number, Request::Increment { by: 1 });
+            HistoryEvent::Begun(txn) => {
+                let (client, request) = (OF_TRANSACTIONS + txn.number, Request::Increment { by: 1 });
                 let begin =
                     |key: &usize| self.history.invoke(now_ns, client, &world.shape.key(*key), request);
-                let operations = deal.adds.iter().map(begin).collect();
-                self.deals.insert(deal.number, operations);
+                let operations = txn.adds.iter().map(begin).collect();
+                self.transactions.insert(txn.number, operations);
             }
-            Note::Ended { number, is_written } => self.end_deal(now_ns, *number, *is_written),
+            HistoryEvent::Ended { number, is_written } => self.end_transaction(now_ns, *number, *is_written),
         }
     }
 
     /// It is known what has become of a transaction, unless that was known before.
-    pub fn end_deal(&mut self, now_ns: u64, number: u64, is_written: bool) {
+    pub fn end_transaction(&mut self, now_ns: u64, number: u64, is_written: bool) {
         let outcome = if is_written { Outcome::Ok { returned: None } } else { Outcome::Failed };
-        for operation in self.deals.remove(&number).into_iter().flatten() {
+        for operation in self.transactions.remove(&number).into_iter().flatten() {
             let recorded = self.history.respond(now_ns, operation, outcome);
             recorded.expect("it ends once, as an increment can");
         }
@@ -245,13 +245,13 @@ impl Clients {
     }
 
     /// Makes them do an operation, and repeat it until it succeeds.
-    pub fn send_on_errand(&mut self, key: usize, request: Request) {
-        self.errands.push_back(Errand { key, request, by: None });
+    pub fn send_on_required_operation(&mut self, key: usize, request: Request) {
+        self.required_operations.push_back(RequiredOperation { key, request, by: None });
     }
 
     /// Whether no operation is under way.
     pub fn are_idle(&self) -> bool {
-        self.errands.is_empty() && self.running.is_empty()
+        self.required_operations.is_empty() && self.running.is_empty()
     }
 
     /// A number that nobody has written.
@@ -280,7 +280,7 @@ impl Clients {
         for (client, outcome) in self.ended.take() {
             self.end(world, client, outcome);
         }
-        for note in world.watch.deals().notes() {
+        for note in world.watch.transactions().notes() {
             self.note(world, &note);
         }
         if let Some(at_ns) = self.env.runtime.next_timer_ns()
@@ -306,7 +306,7 @@ impl Clients {
     /// Has each key read by the client with the oldest route that still leads to the partition or one of its children.
     pub fn try_old_routes<C: Core>(&mut self, world: &World<C>) {
         self.follow_faults(world);
-        let mut copies = settled::copies(world);
+        let mut copies = convergence::copies(world);
         // A replica that missed a split knows nothing of the children, and is dropped after a while.
         copies.retain(|(_, copy)| world.routes.partitions().contains(&copy.partition));
         for key in 0..world.shape.key_count() {
@@ -324,14 +324,22 @@ impl Clients {
                 .filter_map(|(id, client)| Some((id, client.cached_route(&encoded)?)));
             let oldest = routes.filter(|(_, route)| leads_on(route)).min_by_key(|(_, route)| route.word());
             let request = Request::Get { consistency: Consistency::Strong };
-            self.errands.extend(oldest.map(|(client, _)| Errand { key, request, by: Some(client) }));
+            self.required_operations.extend(oldest.map(|(client, _)| RequiredOperation {
+                key,
+                request,
+                by: Some(client),
+            }));
         }
     }
 
     fn begin<C: Core>(&mut self, world: &mut World<C>, client: u64) {
-        let next = self.errands.iter().position(|errand| errand.by.is_none_or(|by| by == client));
-        let errand = next.and_then(|next| self.errands.remove(next));
-        let asked = errand.map(|errand| (errand.key, errand.request));
+        let next = self
+            .required_operations
+            .iter()
+            .position(|required_operation| required_operation.by.is_none_or(|by| by == client));
+        let required_operation = next.and_then(|next| self.required_operations.remove(next));
+        let asked =
+            required_operation.map(|required_operation| (required_operation.key, required_operation.request));
         let Some((key, request)) = asked.or_else(|| self.draw(world)) else {
             world.after(IDLE_NS_MAX, Occurrence::Client(ClientEvent::Next(client)));
             return;
@@ -340,7 +348,7 @@ impl Clients {
         let now_ns = world.now_ns();
         let id = self.history.invoke(now_ns, client, &world.shape.key(key), request);
         world.trace(|| format!("client {client} begins {request} of key {key}"));
-        self.running.insert(client, Running { id, errand, key, request });
+        self.running.insert(client, Running { id, required_operation, key, request });
         let operation =
             Operation::new(&world.shape, key, request, MARKS_OF_OTHERS * (client + 1) + self.begun);
         let (transport, ended) = (Rc::clone(&self.clients[client as usize]), Rc::clone(&self.ended));
@@ -389,7 +397,8 @@ impl Clients {
         if let Some(image) = shown(running.request, outcome) {
             self.last_seen[running.key] = image;
         }
-        self.errands.extend(running.errand.filter(|_| !matches!(outcome, Outcome::Ok { .. })));
+        self.required_operations
+            .extend(running.required_operation.filter(|_| !matches!(outcome, Outcome::Ok { .. })));
         let most_ns = if self.resting { IDLE_NS_MAX } else { self.workload.think_ns_max };
         let think_ns = world.random.below(most_ns);
         world.after(think_ns, Occurrence::Client(ClientEvent::Next(client)));

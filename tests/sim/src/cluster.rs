@@ -4,16 +4,16 @@
 //! core, with all its tasks, and starts another one on the disk that the crash left behind.
 
 use crate::archives::Archive;
+use crate::coverage::Coverage;
 use crate::items::Items;
-use crate::maps::Mapped;
+use crate::maps::ClusterView;
 use crate::routes::Part;
-use crate::seen::Seen;
-use crate::swarm::News;
+use crate::swarm::RouteUpdates;
 use crate::tables::{Feed, Rows};
-use crate::watch::{Ballot, Watch};
+use crate::watch::{Ballot, PromiseChecker};
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
-use evenkeel_model::catalogue::Duties;
-use evenkeel_model::{NodeLife, key};
+use evenkeel_model::catalogue::TableFeatures;
+use evenkeel_model::{NodeStatus, key};
 use evenkeel_node_service::NodeState;
 use evenkeel_wire::Frame;
 use evenkeel_wire::message::NodeChange;
@@ -24,14 +24,14 @@ use std::rc::Rc;
 
 /// A core of a node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Place {
+pub struct CoreAddr {
     /// The node; each is a failure domain of its own.
     pub node: usize,
     /// The core in it.
     pub core: usize,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for CoreAddr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.node, self.core)
     }
@@ -39,13 +39,13 @@ impl fmt::Display for Place {
 
 /// A member of a partition's group, and where it lives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Seat {
+pub struct ReplicaLocation {
     /// Its number, never used twice in its group.
     pub member: u32,
     /// Whether it keeps only the log, and no content.
     pub is_log: bool,
     /// Its core.
-    pub place: Place,
+    pub place: CoreAddr,
     /// Counts the nodes in this place: the first one is 0, and each that replaces it with empty disks is one more.
     pub incarnation: u32,
 }
@@ -102,14 +102,14 @@ pub enum Throttle {
 
 impl Shape {
     /// Every core.
-    pub fn places(&self) -> impl Iterator<Item = Place> + use<> {
+    pub fn places(&self) -> impl Iterator<Item = CoreAddr> + use<> {
         let cores = self.cores;
-        (0..self.nodes).flat_map(move |node| (0..cores).map(move |core| Place { node, core }))
+        (0..self.nodes).flat_map(move |node| (0..cores).map(move |core| CoreAddr { node, core }))
     }
 
     /// The cores that serve metadata: one does so itself, and beside the other runs a dedicated server.
-    pub fn servers(&self) -> [Place; 2] {
-        [Place { node: 0, core: 0 }, Place { node: self.nodes - 1, core: self.cores - 1 }]
+    pub fn servers(&self) -> [CoreAddr; 2] {
+        [CoreAddr { node: 0, core: 0 }, CoreAddr { node: self.nodes - 1, core: self.cores - 1 }]
     }
 
     /// The availability zone of a node.
@@ -140,7 +140,7 @@ impl Shape {
 
 /// An order to all cores. Those that cannot carry it out ignore it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Order {
+pub enum Command {
     /// Hand leadership over to another member.
     Transfer {
         /// The partition.
@@ -191,7 +191,7 @@ pub enum Order {
     /// Serve metadata, or end that, as if it were a process of its own.
     Serve {
         /// The core that must do this.
-        at: Place,
+        at: CoreAddr,
         /// Whether to serve.
         serves: bool,
     },
@@ -202,7 +202,7 @@ pub enum Order {
         /// Its number.
         member: u32,
         /// The core that must do this.
-        at: Place,
+        at: CoreAddr,
     },
     /// Have the archive take the clients' table.
     CutTable {
@@ -224,11 +224,11 @@ pub struct Table {
 
 /// What the catalogue says of a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Planned {
+pub struct PlannedPartition {
     /// What it is of its table.
     pub part: Part,
     /// Its members.
-    pub members: Vec<Seat>,
+    pub members: Vec<ReplicaLocation>,
     /// Whether all of them are known to be made.
     pub is_made: bool,
     /// Whether it is to be split.
@@ -241,12 +241,12 @@ pub struct Catalogue {
     /// The tables, by their numbers.
     pub tables: BTreeMap<u32, Table>,
     /// The partitions.
-    pub partitions: BTreeMap<usize, Planned>,
+    pub partitions: BTreeMap<usize, PlannedPartition>,
     /// The nodes that belong to the cluster, or did: their places and how many were there before, and where they are in
     /// their lives.
-    pub nodes: BTreeMap<(usize, u32), NodeLife>,
+    pub nodes: BTreeMap<(usize, u32), NodeStatus>,
     /// What the clients' table does besides keeping items.
-    pub duties: Duties,
+    pub duties: TableFeatures,
 }
 
 /// What a core holds of a partition, for the checkers.
@@ -273,7 +273,7 @@ pub struct ReplicaState {
     /// Whether it knows its content to be damaged.
     pub damaged: bool,
     /// The members, as of that slot.
-    pub members: Vec<Seat>,
+    pub members: Vec<ReplicaLocation>,
     /// The greatest number that a member ever had, as of that slot.
     pub member_max: u32,
     /// Whether it knows that the last change of members was chosen, and will know it after a restart.
@@ -282,7 +282,7 @@ pub struct ReplicaState {
 
 /// A member on a core, whether its group counts it or not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Resident {
+pub struct HostedReplica {
     /// The partition.
     pub partition: usize,
     /// Which member it is.
@@ -296,7 +296,7 @@ pub struct Resident {
 /// What a core starts with.
 pub struct Start<M> {
     /// Where it is.
-    pub place: Place,
+    pub place: CoreAddr,
     /// The cluster.
     pub shape: Rc<Shape>,
     /// The number of this life, counted from 1 since the disk was empty.
@@ -310,7 +310,7 @@ pub struct Start<M> {
     /// What all cores of its node share.
     pub node: NodeState,
     /// What its metadata server hears, if it has one.
-    pub news: News,
+    pub news: RouteUpdates,
     /// Where it sends its log, if archives are kept.
     pub archive: Option<Archive>,
     /// Its disk, as the last life left it; empty in the first one.
@@ -333,7 +333,7 @@ pub trait Core: Sized + 'static {
     const OUTLIVES_A_DISK: bool;
 
     /// Whether its tables can do more than keep items.
-    const HAS_DUTIES: bool = false;
+    const HAS_FEATURES: bool = false;
 
     /// Whether it can keep an archive.
     const KEEPS_ARCHIVES: bool = false;
@@ -347,14 +347,14 @@ pub trait Core: Sized + 'static {
     fn start(start: Start<Self::Message>) -> Self;
 
     /// A message of another core arrives. Messages are lost, repeated and reordered.
-    fn receive(&self, from: Place, message: Self::Message);
+    fn receive(&self, from: CoreAddr, message: Self::Message);
 
     /// A call of a client arrives; it is answered through the outbox, at some time or never. Clients may also ask
     /// cores that do not hold the partition.
     fn serve(&self, client: u64, request: Frame);
 
     /// Somebody orders something.
-    fn obey(&self, order: Order);
+    fn obey(&self, order: Command);
 
     /// The core has done what it could do now, and is about to send this: the time to look at what lasts for a moment
     /// only. Yields whether it proposes to split a partition with that.
@@ -377,7 +377,7 @@ pub trait Core: Sized + 'static {
     }
 
     /// The last frame of another core's log that this one was told of in this life.
-    fn was_told_of(&self, place: Place, incarnation: u32) -> u64 {
+    fn was_told_of(&self, place: CoreAddr, incarnation: u32) -> u64 {
         let _ = (place, incarnation);
         0
     }
@@ -391,7 +391,7 @@ pub trait Core: Sized + 'static {
     fn catalogue(&self) -> Option<Catalogue>;
 
     /// What its map of the cluster says, if it keeps one.
-    fn map(&self) -> Option<Mapped> {
+    fn map(&self) -> Option<ClusterView> {
         None
     }
 
@@ -408,7 +408,7 @@ pub trait Core: Sized + 'static {
     }
 
     /// All members that are here and take part, or will; nothing if the core cannot tell yet.
-    fn residents(&self) -> Option<Vec<Resident>>;
+    fn residents(&self) -> Option<Vec<HostedReplica>>;
 
     /// Whether it refuses the founders of groups, because its log has lost records.
     fn is_forgetful(&self) -> bool {
@@ -431,7 +431,7 @@ pub enum Outgoing<M> {
     /// To another core.
     Message {
         /// Which.
-        to: Place,
+        to: CoreAddr,
         /// What.
         message: M,
     },
@@ -448,8 +448,8 @@ pub enum Outgoing<M> {
 #[derive(Debug)]
 pub struct Outbox<M> {
     outgoing: Rc<RefCell<Vec<Outgoing<M>>>>,
-    seen: Seen,
-    watch: Watch,
+    seen: Coverage,
+    watch: PromiseChecker,
 }
 
 impl<M> Clone for Outbox<M> {
@@ -460,17 +460,17 @@ impl<M> Clone for Outbox<M> {
 }
 
 impl<M> Outbox<M> {
-    pub(crate) fn new(seen: Seen, watch: Watch) -> Outbox<M> {
+    pub(crate) fn new(seen: Coverage, watch: PromiseChecker) -> Outbox<M> {
         Outbox { outgoing: Rc::default(), seen, watch }
     }
 
     /// The watch, to which the core reports its promises and every fault that it notices.
-    pub fn watch(&self) -> &Watch {
+    pub fn watch(&self) -> &PromiseChecker {
         &self.watch
     }
 
     /// Sends a message to another core.
-    pub fn send(&self, to: Place, message: M) {
+    pub fn send(&self, to: CoreAddr, message: M) {
         self.outgoing.borrow_mut().push(Outgoing::Message { to, message });
     }
 
@@ -479,7 +479,7 @@ impl<M> Outbox<M> {
         self.outgoing.borrow_mut().push(Outgoing::Answer { client, reply });
     }
 
-    /// Notes that something worth counting happened; see [`crate::seen`].
+    /// Notes that something worth counting happened; see [`crate::coverage`].
     pub fn note(&self, event: &'static str) {
         self.seen.note(event);
     }

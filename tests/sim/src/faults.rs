@@ -1,6 +1,6 @@
 //! Faults and their lengths, drawn one at a time from those that the seed's swarm allows.
 
-use crate::cluster::{CLIENTS_TABLE, Core, Order, Place, REPLICAS};
+use crate::cluster::{CLIENTS_TABLE, Command, Core, CoreAddr, REPLICAS};
 use crate::machine::Crash;
 use crate::network::End;
 use crate::swarm::Swarm;
@@ -40,17 +40,17 @@ pub enum Fault {
     /// A node is heard and hears no other.
     Deafen(usize, u64),
     /// A core does nothing.
-    Stall(Place, u64),
+    Stall(CoreAddr, u64),
     /// A machine stands still, and so does its clock.
     Pause(usize, u64),
     /// A disk is slow.
-    SlowDisk(Place, u64),
+    SlowDisk(CoreAddr, u64),
     /// All disks are slow, and meanwhile every partition is handed over, when much is under way.
     LateTransfers(u64),
     /// A disk completes nothing.
-    StuckDisk(Place, u64),
+    StuckDisk(CoreAddr, u64),
     /// No file can be made on a disk.
-    FullDisk(Place, u64),
+    FullDisk(CoreAddr, u64),
     /// A clock changes its rate.
     Drift(usize),
     /// A wall clock is set.
@@ -58,15 +58,15 @@ pub enum Fault {
     /// Every second client gets no answer for a while; nodes crash some time later.
     Mute(u64, u64, Vec<(usize, Crash, u64)>),
     /// A bit of a log, or of a page file, changes.
-    Rot(Place, bool),
+    Rot(CoreAddr, bool),
     /// A frame of a log rots, and the node is down for a while.
-    RottenFrame(Place, u64),
+    RottenFrame(CoreAddr, u64),
     /// This many pages of trees rot.
-    RottenPages(Place, u64),
+    RottenPages(CoreAddr, u64),
     /// The next append to a log, or the next write of a page, is lost or goes elsewhere.
-    Damage(Place, bool, DamageKind),
+    Damage(CoreAddr, bool, DamageKind),
     /// The next append to a log fails.
-    FailedAppend(Place),
+    FailedAppend(CoreAddr),
     /// A node is gone with its disks, and another comes in its place after a while. It says so or not.
     Replace(usize, u64, bool),
     /// The disks of a node are copied, and put back after a while.
@@ -74,13 +74,13 @@ pub enum Fault {
     /// All clients forget the routes that they know.
     DropCaches,
     /// These metadata servers end, and start with empty maps after a while.
-    EndServers(Vec<Place>, u64),
+    EndServers(Vec<CoreAddr>, u64),
     /// Somebody orders something.
-    Order(Order),
+    Order(Command),
 }
 
 /// Draws the next fault; with `only_crashes`, a crash. `late` are orders that may come now.
-pub fn draw<C: Core>(world: &mut World<C>, late: &[Order], only_crashes: bool) -> Fault {
+pub fn draw<C: Core>(world: &mut World<C>, late: &[Command], only_crashes: bool) -> Fault {
     let (nodes, cores) = (world.shape.nodes, world.shape.cores);
     let incarnations: Vec<u32> = (0..nodes).map(|node| world.incarnation(node)).collect();
     let partitions = led(world);
@@ -90,23 +90,23 @@ pub fn draw<C: Core>(world: &mut World<C>, late: &[Order], only_crashes: bool) -
     let servers = world.shape.servers();
     let (swarm, random) = (world.swarm.clone(), &mut world.fault_random);
     let node = below(random, nodes);
-    let place = Place { node, core: below(random, cores) };
+    let place = CoreAddr { node, core: below(random, cores) };
     let other = (node + 1 + below(random, nodes)) % (nodes + 1);
     let for_ns = 5_000_000 << random.below(10);
     let link = [End::Node(node), if other == nodes { End::Clients } else { End::Node(other) }];
     let [from, to] = if random.once_in(2) { link } else { [link[1], link[0]] };
-    let transfer = Order::Transfer { partition };
+    let transfer = Command::Transfer { partition };
     let table = OTHER_TABLE;
-    let table = if random.once_in(2) { Order::MakeTable { table } } else { Order::DeleteTable { table } };
+    let table = if random.once_in(2) { Command::MakeTable { table } } else { Command::DeleteTable { table } };
     let change = if random.once_in(3) { NodeChange::KeepOn } else { NodeChange::Drain };
-    let change = Order::ChangeNode { node, incarnation: incarnations[node], change };
+    let change = Command::ChangeNode { node, incarnation: incarnations[node], change };
     let late = late.get(below(random, late.len().max(1))).copied();
-    let harmed = Place { node: victim, core: below(random, cores) };
+    let harmed = CoreAddr { node: victim, core: below(random, cores) };
     let log = random.once_in(2);
     let fallen = if random.once_in(2) { nodes } else { 0 };
     let fallen = (0..fallen).map(|node| (node, Crash::Kill, 1_000_000 << random.below(5))).collect();
     let mute = Fault::Mute(500_000_000 << random.below(4), 20_000_000 << random.below(4), fallen);
-    let rotten = Fault::RottenPages(harmed, 1 + random.below(4));
+    let corrupt = Fault::RottenPages(harmed, 1 + random.below(4));
     let announces = !swarm.lost_nodes || random.once_in(2);
     // Only the first node and the last one of four are in the same zone.
     let stranded = if nodes > REPLICAS { node % 2 * (nodes - 1) } else { node };
@@ -127,8 +127,8 @@ pub fn draw<C: Core>(world: &mut World<C>, late: &[Order], only_crashes: bool) -
         (swarm.drains && C::OUTLIVES_A_DISK, Fault::Order(change)),
         (swarm.late_drops && late.is_some(), Fault::Order(late.unwrap_or(transfer))),
         (swarm.failed_appends && C::OUTLIVES_A_DISK, Fault::FailedAppend(place)),
-        (swarm.rotten_pages && may_harm, rotten),
-        (swarm.rotten_frames && may_harm, Fault::RottenFrame(harmed, for_ns)),
+        (swarm.corrupt_pages && may_harm, corrupt),
+        (swarm.corrupt_frames && may_harm, Fault::RottenFrame(harmed, for_ns)),
         (swarm.rot && may_harm, Fault::Rot(harmed, log)),
         (swarm.lost_writes && may_harm, Fault::Damage(harmed, log, DamageKind::Lost)),
         (swarm.misdirected_writes && may_harm, Fault::Damage(harmed, log, DamageKind::Misdirected)),
@@ -204,7 +204,7 @@ pub fn inflict<C: Core>(world: &mut World<C>, fault: Fault) {
                 world.hamper_disk(place, false, 4 * after_ns);
             }
             for partition in led(world) {
-                world.order_after(after_ns, Order::Transfer { partition });
+                world.order_after(after_ns, Command::Transfer { partition });
             }
         }
         Fault::SlowDisk(place, for_ns) => world.hamper_disk(place, false, for_ns),
@@ -219,8 +219,8 @@ pub fn inflict<C: Core>(world: &mut World<C>, fault: Fault) {
             }
         }
         Fault::RottenPages(place, count) => {
-            let rotten = (0..count).filter(|_| world.rot_page(place)).count();
-            if rotten > 0 && leads(world, place) {
+            let corrupt = (0..count).filter(|_| world.rot_page(place)).count();
+            if corrupt > 0 && leads(world, place) {
                 world.seen.note("rotten page on a leader");
             }
         }
@@ -232,12 +232,12 @@ pub fn inflict<C: Core>(world: &mut World<C>, fault: Fault) {
         Fault::DropCaches => world.cache_drops += 1,
         Fault::EndServers(servers, for_ns) => {
             for at in servers {
-                world.order(Order::Serve { at, serves: false });
-                world.order_after(for_ns, Order::Serve { at, serves: true });
+                world.order(Command::Serve { at, serves: false });
+                world.order_after(for_ns, Command::Serve { at, serves: true });
             }
             if world.swarm.tables {
                 // While it is being made, their maps are still empty.
-                world.order_after(for_ns, Order::MakeTable { table: OTHER_TABLE });
+                world.order_after(for_ns, Command::MakeTable { table: OTHER_TABLE });
             }
         }
         Fault::Order(order) => world.order(order),
@@ -250,7 +250,7 @@ fn led<C: Core>(world: &World<C>) -> Vec<usize> {
 }
 
 /// Whether a core answers the strong reads of some partition.
-fn leads<C: Core>(world: &World<C>, place: Place) -> bool {
+fn leads<C: Core>(world: &World<C>, place: CoreAddr) -> bool {
     world.core(place).is_some_and(|core| core.replicas().iter().any(|replica| replica.serves))
 }
 
@@ -286,11 +286,11 @@ fn name(fault: &Fault) -> &'static str {
         Fault::DropCaches => "caches dropped",
         Fault::EndServers(servers, _) if servers.len() > 1 => "every metadata server down",
         Fault::EndServers(..) => "fault: metadata server down",
-        Fault::Order(Order::MakeTable { .. }) => "order: make table",
-        Fault::Order(Order::DeleteTable { .. }) => "order: delete table",
-        Fault::Order(Order::ChangeNode { change: NodeChange::Drain, .. }) => "order: drain node",
-        Fault::Order(Order::ChangeNode { .. }) => "order: keep node",
-        Fault::Order(Order::Drop { .. }) => "order: late drop",
+        Fault::Order(Command::MakeTable { .. }) => "order: make table",
+        Fault::Order(Command::DeleteTable { .. }) => "order: delete table",
+        Fault::Order(Command::ChangeNode { change: NodeChange::Drain, .. }) => "order: drain node",
+        Fault::Order(Command::ChangeNode { .. }) => "order: keep node",
+        Fault::Order(Command::Drop { .. }) => "order: late drop",
         Fault::Order(_) => "order: transfer",
     }
 }

@@ -28,7 +28,7 @@ pub enum Focus {
 
 /// How often something happens besides the operations of clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Habits {
+pub struct EventRates {
     /// Longest pause of a core between two things that it asks for, in nanoseconds.
     pub pause_ns_max: u64,
     /// Out of eight of these: writes of items that expire.
@@ -89,8 +89,8 @@ impl Focus {
     }
 
     /// How often things happen.
-    pub fn habits(self) -> Habits {
-        let mixed = Habits {
+    pub fn habits(self) -> EventRates {
+        let mixed = EventRates {
             pause_ns_max: 400_000_000,
             sessions: 2,
             reads: 2,
@@ -98,15 +98,20 @@ impl Focus {
             copied_once_in: 8,
             index_once_in: 40,
         };
-        let transactions =
-            Habits { pause_ns_max: 200_000_000, sessions: 0, halts_once_in: 2, copied_once_in: 3, ..mixed };
+        let transactions = EventRates {
+            pause_ns_max: 200_000_000,
+            sessions: 0,
+            halts_once_in: 2,
+            copied_once_in: 3,
+            ..mixed
+        };
         match self {
             Focus::Mixed => mixed,
             Focus::Transactions | Focus::Splits => transactions,
-            Focus::Zones => Habits { reads: 4, index_once_in: 16, ..transactions },
-            Focus::Indexes => Habits { index_once_in: 12, ..mixed },
-            Focus::Expiry => Habits { pause_ns_max: 30_000_000, sessions: 7, reads: 0, ..mixed },
-            Focus::Trimming => Habits { sessions: 8, reads: 0, ..mixed },
+            Focus::Zones => EventRates { reads: 4, index_once_in: 16, ..transactions },
+            Focus::Indexes => EventRates { index_once_in: 12, ..mixed },
+            Focus::Expiry => EventRates { pause_ns_max: 30_000_000, sessions: 7, reads: 0, ..mixed },
+            Focus::Trimming => EventRates { sessions: 8, reads: 0, ..mixed },
         }
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! Replacing members is the work of the control plane. This file only looks at what cores hold.
 
-use crate::cluster::{Catalogue, Core, Order, Place, ReplicaState, Resident, Seat};
-use crate::harm::{Harm, HarmKind};
+use crate::cluster::{Catalogue, Command, Core, CoreAddr, HostedReplica, ReplicaLocation, ReplicaState};
+use crate::disk_damage::{DiskDamage, DiskDamageKind};
 use crate::world::World;
 use std::collections::BTreeMap;
 
@@ -23,11 +23,11 @@ fn newest<C: Core>(world: &World<C>, catalogue: &Catalogue) -> BTreeMap<usize, R
 /// Ends the harm of a node if nothing is left of it.
 pub fn look<C: Core>(world: &mut World<C>, catalogue: &Catalogue) {
     match world.harm {
-        Some(Harm { node, kind: HarmKind::Pages(number) }) => look_for_rot(world, node, number),
-        Some(Harm { node, kind: HarmKind::Replaced | HarmKind::Frame }) => {
+        Some(DiskDamage { node, kind: DiskDamageKind::Pages(number) }) => look_for_rot(world, node, number),
+        Some(DiskDamage { node, kind: DiskDamageKind::Replaced | DiskDamageKind::Frame }) => {
             look_for_fresh(world, catalogue, node);
         }
-        Some(Harm { kind: HarmKind::Disk | HarmKind::OldCopy, .. }) | None => {}
+        Some(DiskDamage { kind: DiskDamageKind::Disk | DiskDamageKind::OldCopy, .. }) | None => {}
     }
 }
 
@@ -40,8 +40,10 @@ fn look_for_fresh<C: Core>(world: &mut World<C>, catalogue: &Catalogue, node: us
     let newest = newest(world, catalogue);
     let is_whole = |(partition, copy): (&usize, &ReplicaState)| {
         let mut members = copy.members.iter();
-        let stays = |seat: &Seat| !seat.is_log || world.shape.cores > 1;
-        members.all(|seat| stays(seat) && !is_gone(world, *partition, seat) && knows(world, seat, copy))
+        let stays = |descriptor: &ReplicaLocation| !descriptor.is_log || world.shape.cores > 1;
+        members.all(|descriptor| {
+            stays(descriptor) && !is_gone(world, *partition, descriptor) && knows(world, descriptor, copy)
+        })
     };
     let all_seen = (0..world.shape.nodes).all(|node| world.is_working(node));
     // A group that is split now would lack the member there.
@@ -50,7 +52,7 @@ fn look_for_fresh<C: Core>(world: &mut World<C>, catalogue: &Catalogue, node: us
         return;
     }
     world.trace(|| format!("every group has taken in the new members of node {node}"));
-    let has_rotted = world.harm == Some(Harm { node, kind: HarmKind::Frame });
+    let has_rotted = world.harm == Some(DiskDamage { node, kind: DiskDamageKind::Frame });
     world.seen.note(match has_rotted {
         true => "members whole again after a rotten frame",
         false => "every group has taken in a replaced node",
@@ -59,20 +61,23 @@ fn look_for_fresh<C: Core>(world: &mut World<C>, catalogue: &Catalogue, node: us
 }
 
 /// Whether a member is lost: its node was replaced, or the log of its core has forgotten it.
-fn is_gone<C: Core>(world: &World<C>, partition: usize, seat: &Seat) -> bool {
-    let is_harmed = world.harm == Some(Harm { node: seat.place.node, kind: HarmKind::Frame });
+fn is_gone<C: Core>(world: &World<C>, partition: usize, descriptor: &ReplicaLocation) -> bool {
+    let is_harmed =
+        world.harm == Some(DiskDamage { node: descriptor.place.node, kind: DiskDamageKind::Frame });
     let is_forgotten = || {
-        let residents = world.core(seat.place).and_then(|core| core.residents());
-        let is_it = |resident: &Resident| resident.partition == partition && resident.member == seat.member;
+        let residents = world.core(descriptor.place).and_then(|core| core.residents());
+        let is_it = |resident: &HostedReplica| {
+            resident.partition == partition && resident.member == descriptor.member
+        };
         residents.is_none_or(|residents| !residents.iter().any(is_it))
     };
-    seat.incarnation != world.incarnation(seat.place.node) || is_harmed && is_forgotten()
+    descriptor.incarnation != world.incarnation(descriptor.place.node) || is_harmed && is_forgotten()
 }
 
 /// Makes a node check all its pages, until it finds no damage and all its members are whole.
 fn look_for_rot<C: Core>(world: &mut World<C>, node: usize, number: u64) {
-    let places: Vec<Place> = world.shape.places().filter(|place| place.node == node).collect();
-    let is_whole = |place: &Place| {
+    let places: Vec<CoreAddr> = world.shape.places().filter(|place| place.node == node).collect();
+    let is_whole = |place: &CoreAddr| {
         let core = world.core(*place).filter(|core| core.found_whole() == Some(number));
         core.is_some_and(|core| core.replicas().iter().all(|replica| !replica.damaged))
     };
@@ -81,15 +86,15 @@ fn look_for_rot<C: Core>(world: &mut World<C>, node: usize, number: u64) {
         world.seen.note("rotten pages mended");
         world.end_harm();
     } else {
-        world.order(Order::Scrub { node, number });
+        world.order(Command::Scrub { node, number });
     }
 }
 
 /// Whether a member is where it should be, and knows that the present members were chosen.
-fn knows<C: Core>(world: &World<C>, seat: &Seat, newest: &ReplicaState) -> bool {
-    let Some(core) = world.core(seat.place) else { return false };
+fn knows<C: Core>(world: &World<C>, descriptor: &ReplicaLocation, newest: &ReplicaState) -> bool {
+    let Some(core) = world.core(descriptor.place) else { return false };
     core.replicas().iter().any(|replica| {
-        let same = replica.partition == newest.partition && replica.member == seat.member;
+        let same = replica.partition == newest.partition && replica.member == descriptor.member;
         same && replica.member_max == newest.member_max && replica.is_settled
     })
 }

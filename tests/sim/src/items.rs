@@ -3,8 +3,8 @@
 //!
 //! Whoever writes an item leaves a mark in it, so each version of an item tells who has made it.
 
-use evenkeel_model::catalogue::Duties;
-use evenkeel_model::catalogue::duties::{Expiry, GlobalIndex, IndexStatus, LocalIndex, Stream, StreamView};
+use evenkeel_model::catalogue::TableFeatures;
+use evenkeel_model::catalogue::features::{Expiry, GlobalIndex, IndexStatus, LocalIndex, Stream, StreamView};
 use evenkeel_model::index::{IndexKey, Projection};
 use evenkeel_model::key::{encode_key, even_bounds};
 use evenkeel_model::{
@@ -31,7 +31,7 @@ const GROUPS: i64 = 3;
 const LONER_EVERY: i64 = 8;
 
 /// An attribute of an item.
-pub type Named = (&'static str, AttributeValue);
+pub type NamedAttribute = (&'static str, AttributeValue);
 
 /// The keys that clients use, by their numbers.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -91,12 +91,12 @@ impl Items {
     }
 
     /// The attributes that identify an item.
-    pub fn key_attributes(&self, key: usize) -> Vec<Named> {
+    pub fn key_attributes(&self, key: usize) -> Vec<NamedAttribute> {
         identity(&self.keys[key].1)
     }
 
     /// What the clients' table does besides keeping items.
-    pub fn duties(&self) -> Duties {
+    pub fn duties(&self) -> TableFeatures {
         let local = LocalIndex {
             id: 1,
             name: "byValueHere".to_owned(),
@@ -104,12 +104,12 @@ impl Items {
             projection: Projection::All,
         };
         let stream = Stream { view: StreamView::NewAndOldImages, since: 0, made_ms: 0, is_on: true };
-        Duties {
+        TableFeatures {
             local: Some(local).filter(|_| self.has_local).into_iter().collect(),
             global: vec![index(0)],
             stream: Some(stream).filter(|_| self.has_stream),
             expiry: Some(Expiry { attribute: UNTIL.to_owned() }),
-            ..Duties::default()
+            ..TableFeatures::default()
         }
     }
 }
@@ -141,18 +141,18 @@ pub fn encode_id(id: &str) -> Vec<u8> {
 }
 
 /// The key attributes of the item with this id.
-pub fn identity(id: &str) -> Vec<Named> {
+pub fn identity(id: &str) -> Vec<NamedAttribute> {
     vec![(ID, AttributeValue::S(id.to_owned())), (AT, number(0))]
 }
 
 /// The group of a value, if it has one.
-pub fn group(value: i64) -> Option<Named> {
+pub fn group(value: i64) -> Option<NamedAttribute> {
     let value = value / VALUES_EVERY;
     (value % LONER_EVERY != 0).then(|| (GROUP, AttributeValue::S((value % GROUPS).to_string())))
 }
 
 /// Who writes an item.
-pub fn mark(mark: u64) -> Named {
+pub fn mark(mark: u64) -> NamedAttribute {
     (MARK, number(mark))
 }
 

@@ -10,12 +10,12 @@
 //!   checks that members keep their word, and `census` that they are where their groups believe them to be. [`routes`]
 //!   says which partition has a key, and that each key has one. [`maps`] looks at what metadata servers know.
 //! - In some seeds tables do more than keep items ([`mod@items`]): they have indexes, a stream and expiry, and clients make
-//!   transactions (`deals`). [`tables`] compares all of that in the end.
+//!   transactions (`transactions`). [`tables`] compares all of that in the end.
 //! - In others all cores keep an archive ([`archives`]), from which everything must come out again that they held.
 //! - [`client`] runs the real client code and records what it saw; [`mod@run`] runs a whole seed: first faults
 //!   while clients work, then healing and a time limit for everything to work again, then the checkers of
 //!   `evenkeel-history`. [`sweep`] runs many, [`mod@minimise`] makes a failing one small, and [`mutation`]
-//!   holds the mistakes that must be found. In a [`scene`] nothing is left to chance.
+//!   holds the mistakes that must be found. In a [`scripted`] nothing is left to chance.
 //!
 //! The simulator knows nothing of how a cluster keeps its promises. Nothing in it reads a real clock, and
 //! every random number comes from the seed.
@@ -25,11 +25,12 @@ mod census;
 pub mod client;
 pub mod clock;
 pub mod cluster;
-mod copies;
-mod deals;
+mod convergence;
+pub mod coverage;
+mod disk_copies;
+mod disk_damage;
 pub mod faults;
 pub mod focus;
-mod harm;
 pub mod healing;
 mod interruptions;
 pub mod items;
@@ -44,18 +45,17 @@ pub mod replicas;
 pub mod routes;
 pub mod run;
 pub mod scenario;
-pub mod scene;
-pub mod seen;
-mod settled;
+pub mod scripted;
+mod split_requests;
 pub mod swarm;
 pub mod sweep;
 pub mod tables;
+mod transactions;
 pub mod violation;
 pub mod watch;
-mod wishes;
 pub mod world;
 
-pub use cluster::{Core, Order, Outbox, Place, Seat, Shape, Start};
+pub use cluster::{Command, Core, CoreAddr, Outbox, ReplicaLocation, Shape, Start};
 pub use run::{Plan, Report, run};
 pub use violation::{Failure, Violation};
 

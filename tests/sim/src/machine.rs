@@ -1,12 +1,12 @@
 //! The successive lives of one core: what it runs on, and what a crash leaves of it.
 
 use crate::archives::Archive;
-use crate::cluster::{Core, Outbox, Place, Shape, Start};
-use crate::copies::DiskCopy;
-use crate::seen::Seen;
-use crate::swarm::News;
-use crate::watch::Watch;
-use evenkeel_host::Mistake;
+use crate::cluster::{Core, CoreAddr, Outbox, Shape, Start};
+use crate::coverage::Coverage;
+use crate::disk_copies::DiskCopy;
+use crate::swarm::RouteUpdates;
+use crate::watch::PromiseChecker;
+use evenkeel_host::Mutant;
 use evenkeel_host::memory::{Append, MemoryDisk, Random, TestRuntime};
 use evenkeel_node_service::NodeState;
 use std::rc::Rc;
@@ -27,7 +27,7 @@ pub enum Crash {
 
 /// A core of a machine, through its lives.
 pub(crate) struct Slot<C: Core> {
-    pub place: Place,
+    pub place: CoreAddr,
     /// The core, while it lives.
     pub core: Option<C>,
     /// The number of its life, from 1; a completion of the disk belongs to the life that asked for it.
@@ -52,12 +52,12 @@ pub(crate) struct Slot<C: Core> {
     /// An append of this life that is damaged without anybody knowing. Until others behind it are durable, no
     /// start could find out.
     damaged: Option<usize>,
-    seen: Seen,
-    watch: Watch,
+    seen: Coverage,
+    watch: PromiseChecker,
 }
 
 /// Everything that a core's life begins with.
-pub(crate) struct Birth<'a> {
+pub(crate) struct BootParameters<'a> {
     pub shape: &'a Rc<Shape>,
     pub seed: u64,
     /// For each node, how many others were in its place before.
@@ -69,18 +69,18 @@ pub(crate) struct Birth<'a> {
     /// What all cores of its node share.
     pub node: &'a NodeState,
     /// What metadata servers hear.
-    pub news: News,
+    pub news: RouteUpdates,
     pub archive: &'a Option<Archive>,
     /// The time on the machine's clocks.
     pub local_ns: u64,
     pub wall_ahead_ns: i64,
     /// The mistakes that it makes.
-    pub mistakes: &'static [Mistake],
+    pub mutants: &'static [Mutant],
 }
 
 impl<C: Core> Slot<C> {
     /// A core that has not lived yet, on an empty disk.
-    pub fn new(place: Place, seen: &Seen, watch: &Watch) -> Slot<C> {
+    pub fn new(place: CoreAddr, seen: &Coverage, watch: &PromiseChecker) -> Slot<C> {
         Slot {
             place,
             core: None,
@@ -103,11 +103,11 @@ impl<C: Core> Slot<C> {
     }
 
     /// Begins the next life.
-    pub fn start(&mut self, birth: &Birth<'_>) {
+    pub fn start(&mut self, birth: &BootParameters<'_>) {
         assert!(self.core.is_none(), "a core lives once at a time");
         (self.life, self.lives) = (self.life + 1, self.lives + 1);
         self.runtime = TestRuntime::new(birth.seed);
-        self.runtime.set_mistakes(birth.mistakes);
+        self.runtime.set_mutants(birth.mutants);
         self.runtime.advance_to(birth.local_ns);
         self.runtime.jump_wall(birth.wall_ahead_ns);
         self.outbox = Outbox::new(self.seen.clone(), self.watch.clone());
@@ -135,7 +135,7 @@ impl<C: Core> Slot<C> {
     pub fn crash(&mut self, crash: Crash, random: &mut Random) {
         self.runtime.stop();
         (self.core, self.damaged) = (None, None);
-        let mut tear = Tear { random, write: None, landing: Landing::All, seen: &self.seen };
+        let mut tear = Tear { random, write: None, landing: PersistedSectors::All, seen: &self.seen };
         let lands = |append: &Append, sector, sectors| tear.lands(append, sector, sectors);
         self.disk = match crash {
             Crash::Kill => self.disk.kill_process(lands),
@@ -189,7 +189,7 @@ fn empty_disk() -> MemoryDisk {
 
 /// Which sectors of a write under way have reached the disk.
 #[derive(Clone, Copy)]
-enum Landing {
+enum PersistedSectors {
     All,
     Nothing,
     Prefix(usize),
@@ -199,8 +199,8 @@ enum Landing {
 struct Tear<'a> {
     random: &'a mut Random,
     write: Option<(evenkeel_host::FileId, u64)>,
-    landing: Landing,
-    seen: &'a Seen,
+    landing: PersistedSectors,
+    seen: &'a Coverage,
 }
 
 impl Tear<'_> {
@@ -211,19 +211,21 @@ impl Tear<'_> {
             self.draw(sectors);
         }
         match self.landing {
-            Landing::All => true,
-            Landing::Nothing => false,
-            Landing::Prefix(count) => sector < count,
-            Landing::Some => self.random.once_in(2),
+            PersistedSectors::All => true,
+            PersistedSectors::Nothing => false,
+            PersistedSectors::Prefix(count) => sector < count,
+            PersistedSectors::Some => self.random.once_in(2),
         }
     }
 
     fn draw(&mut self, sectors: usize) {
         let (landing, event) = match self.random.below(4) {
-            0 => (Landing::All, "write landed in a crash"),
-            1 => (Landing::Nothing, "write lost in a crash"),
-            2 => (Landing::Prefix(self.random.below(sectors as u64) as usize), "write cut in a crash"),
-            _ => (Landing::Some, "write torn in a crash"),
+            0 => (PersistedSectors::All, "write landed in a crash"),
+            1 => (PersistedSectors::Nothing, "write lost in a crash"),
+            2 => {
+                (PersistedSectors::Prefix(self.random.below(sectors as u64) as usize), "write cut in a crash")
+            }
+            _ => (PersistedSectors::Some, "write torn in a crash"),
         };
         self.landing = landing;
         self.seen.note(event);

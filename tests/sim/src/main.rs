@@ -22,34 +22,34 @@ use std::time::Instant;
 #[command(name = "evenkeel-sim", version, max_term_width = 100)]
 struct Arguments {
     #[command(flatten)]
-    which: Which,
+    which: Selection,
     /// Print each step; a failing seed is first shrunk to the smallest run with the same failure
-    #[arg(long, requires = "seed", conflicts_with_all = ["seeds", "mistakes"])]
+    #[arg(long, requires = "seed", conflicts_with_all = ["seeds", "mutants"])]
     trace: bool,
     /// Print the full run with node logs, without shrinking it
     #[arg(long = "full", alias = "whole", requires = "trace")]
     whole: bool,
     /// Inject a known bug, by its number in `--mutants`
     #[arg(long = "mutant", alias = "mistake")]
-    #[arg(value_name = "N", value_parser = parse_mistake, conflicts_with = "mistakes")]
-    mistake: Option<&'static Row>,
+    #[arg(value_name = "N", value_parser = parse_mutant, conflicts_with = "mutants")]
+    mutant: Option<&'static Row>,
     /// Enable indexes, streams, TTL and transactions, and concentrate on one area
-    #[arg(long, conflicts_with = "mistakes")]
+    #[arg(long, conflicts_with = "mutants")]
     focus: Option<Focus>,
     /// Run a small cluster with only the faults of one scenario
-    #[arg(long, conflicts_with = "mistakes")]
+    #[arg(long, conflicts_with = "mutants")]
     scenario: Option<Scenario>,
     /// Use the mutant's kind of run without its bug, which must pass
     #[arg(long, requires = "mistake")]
     baseline: bool,
     /// End every run by destroying the cluster and restoring its backups
-    #[arg(long, conflicts_with_all = ["mistakes", "focus"])]
+    #[arg(long, conflicts_with_all = ["mutants", "focus"])]
     disaster: bool,
 }
 
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
-struct Which {
+struct Selection {
     /// Run one seed
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
@@ -58,40 +58,40 @@ struct Which {
     seeds: Option<Range<u64>>,
     /// List the mutants (known bugs that can be injected)
     #[arg(long = "mutants", alias = "mistakes")]
-    mistakes: bool,
+    mutants: bool,
 }
 
 fn main() -> ExitCode {
-    let Arguments { which, trace, whole, mistake, focus, disaster, scenario, baseline } = Arguments::parse();
-    let mut plan = mistake.map_or_else(Plan::default, |row| row.plan(0));
+    let Arguments { which, trace, whole, mutant, focus, disaster, scenario, baseline } = Arguments::parse();
+    let mut plan = mutant.map_or_else(Plan::default, |row| row.plan(0));
     plan.disaster |= disaster;
     plan.scenario = scenario.or(plan.scenario);
     if baseline {
-        plan.mistakes = &[];
+        plan.mutants = &[];
     }
     if focus.is_some() {
-        (plan.has_duties, plan.focus) = (true, focus);
+        (plan.has_features, plan.focus) = (true, focus);
     }
     let is_good = match which {
-        Which { seed: Some(seed), .. } if whole => run_whole(&Plan { seed, ..plan }),
-        Which { seed: Some(seed), .. } if trace => run_traced(&Plan { seed, ..plan }),
-        Which { seed: Some(seed), .. } => {
+        Selection { seed: Some(seed), .. } if whole => run_whole(&Plan { seed, ..plan }),
+        Selection { seed: Some(seed), .. } if trace => run_traced(&Plan { seed, ..plan }),
+        Selection { seed: Some(seed), .. } => {
             let start = Instant::now();
             let sweep = sweep::<Replicas>(seed..seed.saturating_add(1), 1, &plan);
             print!("{}", sweep.summary(start.elapsed(), false));
             sweep.failure.is_none()
         }
-        Which { seeds: Some(seeds), .. } => {
+        Selection { seeds: Some(seeds), .. } => {
             let threads = available_parallelism().map_or(1, NonZero::get);
             let start = Instant::now();
             let sweep = sweep::<Replicas>(seeds, threads, &plan);
             print!("{}", sweep.summary(start.elapsed(), true));
             sweep.is_good()
         }
-        Which { .. } => {
+        Selection { .. } => {
             for (number, row) in TABLE.iter().enumerate() {
                 let trap = if row.trap > 0 { format!("trap {:>2}", row.trap) } else { String::new() };
-                println!("{number:>3}  {trap:7}  {}", row.mistake[0].0);
+                println!("{number:>3}  {trap:7}  {}", row.mutant[0].0);
             }
             true
         }
@@ -125,7 +125,7 @@ fn run_traced(plan: &Plan) -> bool {
     false
 }
 
-fn parse_mistake(text: &str) -> Result<&'static Row, String> {
+fn parse_mutant(text: &str) -> Result<&'static Row, String> {
     let number: usize = text.parse().map_err(|error| format!("{error}"))?;
     TABLE.get(number).ok_or(format!("there are {} mutants, numbered from 0", TABLE.len()))
 }
@@ -162,9 +162,9 @@ mod tests {
         ] {
             assert!(is_understood(line), "{line}");
         }
-        let mistakes = TABLE.len();
-        assert!(is_understood(&format!("--seed 7 --mutant {}", mistakes - 1)));
-        assert!(!is_understood(&format!("--seed 7 --mutant {mistakes}")));
+        let mutants = TABLE.len();
+        assert!(is_understood(&format!("--seed 7 --mutant {}", mutants - 1)));
+        assert!(!is_understood(&format!("--seed 7 --mutant {mutants}")));
         for line in [
             "",
             "--trace",

@@ -3,27 +3,27 @@
 //! While things go wrong, no map may have a partition that the catalogue never had. When all is calm, each map has to
 //! say what the catalogue and the leaders of all groups say.
 
-use crate::cluster::{Catalogue, Core, Place, ReplicaState, Seat, Table};
-use crate::settled;
+use crate::cluster::{Catalogue, Core, CoreAddr, ReplicaLocation, ReplicaState, Table};
+use crate::convergence;
 use crate::watch::Ballot;
 use crate::world::World;
-use evenkeel_model::{NodeLife, TableId};
+use evenkeel_model::{NodeStatus, TableId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What somebody says of the whole cluster.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Mapped {
+pub struct ClusterView {
     /// The tables, as in a [`Catalogue`].
     pub tables: BTreeMap<u32, Table>,
     /// The nodes, likewise.
-    pub nodes: BTreeMap<(usize, u32), NodeLife>,
+    pub nodes: BTreeMap<(usize, u32), NodeStatus>,
     /// All partitions but that of the catalogue, by their numbers.
-    pub partitions: BTreeMap<usize, Located>,
+    pub partitions: BTreeMap<usize, LocatedPartition>,
 }
 
 /// A partition, and where it is.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Located {
+pub struct LocatedPartition {
     /// Its generation.
     pub generation: u32,
     /// Its least encoded key.
@@ -33,15 +33,15 @@ pub struct Located {
     /// The ballot of its leader.
     pub ballot: Ballot,
     /// The core that leads it.
-    pub leader: Option<Place>,
+    pub leader: Option<CoreAddr>,
     /// The places of its members, how many nodes were there before, and whether the member keeps only the log.
-    pub members: BTreeSet<(Place, u32, bool)>,
+    pub members: BTreeSet<(CoreAddr, u32, bool)>,
 }
 
 /// Reports each partition on a map that never stood in the catalogue.
 pub fn look<C: Core>(world: &World<C>) {
     for (place, map) in maps(world) {
-        let is_invented = |(partition, located): &(&usize, &Located)| {
+        let is_invented = |(partition, located): &(&usize, &LocatedPartition)| {
             !world.watch.was_listed(**partition, located.generation)
         };
         if let Some(invented) = map.partitions.iter().find(is_invented) {
@@ -59,7 +59,7 @@ pub fn are_true<C: Core>(world: &World<C>, catalogue: &Catalogue) -> bool {
 /// What is wrong on maps, in words for a person.
 pub fn describe<C: Core>(world: &World<C>, catalogue: &Catalogue) -> Vec<String> {
     let Some(truth) = truth(world, catalogue) else { return Vec::new() };
-    let wrong = |(place, map): (Place, Mapped)| {
+    let wrong = |(place, map): (CoreAddr, ClusterView)| {
         let mut partitions = truth.partitions.iter();
         let differs = partitions.find(|(partition, right)| map.partitions.get(*partition) != Some(*right));
         let differs = differs.map(|(partition, right)| (partition, map.partitions.get(partition), right));
@@ -68,20 +68,21 @@ pub fn describe<C: Core>(world: &World<C>, catalogue: &Catalogue) -> Vec<String>
     maps(world).filter_map(wrong).collect()
 }
 
-fn maps<C: Core>(world: &World<C>) -> impl Iterator<Item = (Place, Mapped)> {
+fn maps<C: Core>(world: &World<C>) -> impl Iterator<Item = (CoreAddr, ClusterView)> {
     world.cores().filter_map(|(place, core)| Some((place, core.map()?)))
 }
 
 /// What maps have to say; nothing while some group has no leader.
-fn truth<C: Core>(world: &World<C>, catalogue: &Catalogue) -> Option<Mapped> {
-    let copies = settled::copies(world);
-    let leaders: BTreeMap<usize, &(Place, ReplicaState)> =
+fn truth<C: Core>(world: &World<C>, catalogue: &Catalogue) -> Option<ClusterView> {
+    let copies = convergence::copies(world);
+    let leaders: BTreeMap<usize, &(CoreAddr, ReplicaState)> =
         copies.iter().filter(|(_, copy)| copy.serves).map(|leader| (leader.1.partition, leader)).collect();
     let listed = catalogue.partitions.iter().filter(|(_, listed)| listed.part.table != TableId::CATALOGUE.0);
     let located = listed.map(|(partition, listed)| {
         let (place, leader) = leaders.get(partition)?;
-        let member = |seat: &Seat| (seat.place, seat.incarnation, seat.is_log);
-        let located = Located {
+        let member =
+            |descriptor: &ReplicaLocation| (descriptor.place, descriptor.incarnation, descriptor.is_log);
+        let located = LocatedPartition {
             generation: listed.part.generation,
             lower: listed.part.lower.clone(),
             upper: listed.part.upper.clone(),
@@ -92,5 +93,5 @@ fn truth<C: Core>(world: &World<C>, catalogue: &Catalogue) -> Option<Mapped> {
         Some((*partition, located))
     });
     let Catalogue { tables, nodes, .. } = catalogue.clone();
-    Some(Mapped { tables, nodes, partitions: located.collect::<Option<_>>()? })
+    Some(ClusterView { tables, nodes, partitions: located.collect::<Option<_>>()? })
 }

@@ -5,14 +5,14 @@ use crate::client::OLDER_ANSWER_TAKEN;
 use crate::focus::Focus;
 use crate::scenario::Scenario;
 use crate::world::IDENTITY_REUSED;
-use evenkeel_archive::mistakes as archive;
-use evenkeel_caller::mistakes as caller;
-use evenkeel_changes::mistakes as changes;
-use evenkeel_control::mistakes as control;
-use evenkeel_host::Mistake;
-use evenkeel_node_service::mistakes as service;
-use evenkeel_partition::mistakes as partition;
-use evenkeel_storage::mistakes as storage;
+use evenkeel_archive::mutants as archive;
+use evenkeel_caller::mutants as caller;
+use evenkeel_changes::mutants as changes;
+use evenkeel_control::mutants as control;
+use evenkeel_host::Mutant;
+use evenkeel_node_service::mutants as service;
+use evenkeel_partition::mutants as partition;
+use evenkeel_storage::mutants as storage;
 
 /// A mistake, its trap in the design's list, and a seed that finds it. That seed is tried first, so that the
 /// usual test is short.
@@ -21,7 +21,7 @@ pub struct Row {
     /// The trap's number; 0 if it is none of these.
     pub trap: u8,
     /// What goes wrong.
-    pub mistake: [Mistake; 1],
+    pub mutant: [Mutant; 1],
     /// A seed that shows it.
     pub seed: u64,
     /// If it shows only where tables do more than keep items: what such a run must have much of.
@@ -38,8 +38,8 @@ impl Row {
     /// A run with this mistake.
     pub fn plan(&'static self, seed: u64) -> Plan {
         Plan {
-            mistakes: &self.mistake,
-            has_duties: self.focus.is_some(),
+            mutants: &self.mutant,
+            has_features: self.focus.is_some(),
             focus: self.focus,
             scenario: self.scenario,
             archives: self.needs_archive,
@@ -49,10 +49,10 @@ impl Row {
     }
 }
 
-const fn row(trap: u8, mistake: Mistake, seed: u64) -> Row {
+const fn row(trap: u8, mutant: Mutant, seed: u64) -> Row {
     Row {
         trap,
-        mistake: [mistake],
+        mutant: [mutant],
         seed,
         focus: None,
         scenario: None,
@@ -61,23 +61,23 @@ const fn row(trap: u8, mistake: Mistake, seed: u64) -> Row {
     }
 }
 
-const fn rare(trap: u8, mistake: Mistake, scenario: Scenario, seed: u64) -> Row {
-    Row { scenario: Some(scenario), ..row(trap, mistake, seed) }
+const fn rare(trap: u8, mutant: Mutant, scenario: Scenario, seed: u64) -> Row {
+    Row { scenario: Some(scenario), ..row(trap, mutant, seed) }
 }
 
-const fn duty(mistake: Mistake, focus: Focus, seed: u64) -> Row {
-    Row { focus: Some(focus), ..row(0, mistake, seed) }
+const fn duty(mutant: Mutant, focus: Focus, seed: u64) -> Row {
+    Row { focus: Some(focus), ..row(0, mutant, seed) }
 }
 
-const fn disaster(mistake: Mistake, seed: u64) -> Row {
-    Row { needs_disaster: true, ..row(0, mistake, seed) }
+const fn disaster(mutant: Mutant, seed: u64) -> Row {
+    Row { needs_disaster: true, ..row(0, mutant, seed) }
 }
 
-const fn archived(mistake: Mistake, seed: u64) -> Row {
-    Row { needs_archive: true, ..row(0, mistake, seed) }
+const fn archived(mutant: Mutant, seed: u64) -> Row {
+    Row { needs_archive: true, ..row(0, mutant, seed) }
 }
 
-/// All of them, but for those that need a [scene](crate::scene) of their own, or are found in tests of the crate that could
+/// All of them, but for those that need a [scene](crate::scripted) of their own, or are found in tests of the crate that could
 /// make them: they take several rare events within a millisecond.
 pub static TABLE: [Row; 71] = [
     rare(1, partition::SENT_BEFORE_DURABLE, Scenario::PowerCuts, 0),
@@ -100,7 +100,7 @@ pub static TABLE: [Row; 71] = [
     row(17, partition::CONDITION_ON_APPLIED, 0),
     row(17, partition::LATCH_NOT_HELD, 3),
     rare(16, partition::UNCHOSEN_REVEALED, Scenario::Isolation, 0),
-    rare(18, storage::INSTALLED_UNFLIPPED, Scenario::PowerCuts, 0),
+    rare(18, storage::INSTALLED_UNCOMMITTED, Scenario::PowerCuts, 0),
     rare(19, storage::DURABLE_MARK_IGNORED, Scenario::CorruptWal, 0),
     rare(19, storage::CUT_TAKEN_FOR_DAMAGE, Scenario::PowerCuts, 0),
     rare(21, storage::PAGE_UNCHECKED, Scenario::CorruptPages, 0),
@@ -120,7 +120,7 @@ pub static TABLE: [Row; 71] = [
     row(17, caller::LOST_WRITE_REPORTED_FAILED, 0),
     duty(partition::CHANGE_LEFT_OUT, Focus::Mixed, 0),
     duty(partition::CHANGE_DOUBLED, Focus::Mixed, 0),
-    duty(partition::DUTIES_AS_APPLIED, Focus::Mixed, 2),
+    duty(partition::FEATURES_AS_APPLIED, Focus::Mixed, 2),
     duty(partition::UNCHOSEN_CHANGE_READ, Focus::Zones, 13),
     duty(partition::CURSOR_IGNORED, Focus::Indexes, 11),
     duty(partition::CURSORS_READ_EARLY, Focus::Indexes, 15),

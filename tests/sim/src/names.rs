@@ -1,11 +1,11 @@
 //! What the simulator calls cores, members, partitions and tables, and what the cluster calls them.
 
-use crate::cluster::{self, REPLICAS, Seat as Sitting, Shape};
+use crate::cluster::{self, REPLICAS, ReplicaLocation as Sitting, Shape};
 use crate::items::INDEXES;
 use crate::routes::Part;
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::catalogue::duties::LEDGER;
-use evenkeel_model::{MemberId, MemberKind, NodeId, PartitionId, Place, Seat, ShardId};
+use evenkeel_model::catalogue::features::LEDGER;
+use evenkeel_model::{MemberId, MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId};
 use evenkeel_wire::message::NodeAddress;
 
 /// The numbers of successive nodes in one place differ by this; a cluster has fewer nodes.
@@ -14,14 +14,14 @@ const NODES_MAX: u32 = 16;
 pub const LEDGER_TABLE: u32 = 1_000;
 
 /// A place of the cluster, under the number of the node that is or was there.
-pub fn place(place: cluster::Place, incarnation: u32) -> Place {
+pub fn place(place: cluster::CoreAddr, incarnation: u32) -> ShardAddr {
     let node = u32::try_from(place.node).expect("few nodes") + 1 + NODES_MAX * incarnation;
-    Place { node: NodeId(node), shard: ShardId(u16::try_from(place.core).expect("few cores")) }
+    ShardAddr { node: NodeId(node), shard: ShardId(u16::try_from(place.core).expect("few cores")) }
 }
 
 /// Which place of the simulator that is, whoever is or was there.
-pub fn there(place: Place) -> cluster::Place {
-    cluster::Place { node: node_number(place.node).0, core: usize::from(place.shard.0) }
+pub fn there(place: ShardAddr) -> cluster::CoreAddr {
+    cluster::CoreAddr { node: node_number(place.node).0, core: usize::from(place.shard.0) }
 }
 
 /// The place of a node, and how many were there before it.
@@ -30,10 +30,10 @@ pub fn node_number(node: NodeId) -> (usize, u32) {
 }
 
 /// A member of a group, as the simulator describes it.
-pub fn sitting(seat: Seat) -> Sitting {
-    let incarnation = node_number(seat.place.node).1;
-    let is_log = seat.kind == MemberKind::Log;
-    Sitting { member: seat.member.0, is_log, place: there(seat.place), incarnation }
+pub fn sitting(descriptor: ReplicaDescriptor) -> Sitting {
+    let incarnation = node_number(descriptor.place.node).1;
+    let is_log = descriptor.kind == MemberKind::Log;
+    Sitting { member: descriptor.member.0, is_log, place: there(descriptor.place), incarnation }
 }
 
 /// The id of a partition.
@@ -85,7 +85,7 @@ pub fn is_hidden(table: u32) -> bool {
 
 /// The nodes that there are, as a configuration lists them.
 pub fn addresses(shape: &Shape, incarnations: &[u32]) -> Vec<NodeAddress> {
-    let node = |(node, &incarnation)| place(cluster::Place { node, core: 0 }, incarnation).node;
+    let node = |(node, &incarnation)| place(cluster::CoreAddr { node, core: 0 }, incarnation).node;
     incarnations.iter().enumerate().map(node).map(|id| address(shape, id)).collect()
 }
 
@@ -101,13 +101,13 @@ pub fn address(shape: &Shape, id: NodeId) -> NodeAddress {
 }
 
 /// The members that the catalogue is founded with, and whose places a configuration names.
-pub fn catalogue_seats(incarnations: &[u32]) -> Vec<Seat> {
-    let seat = |(node, &incarnation): (usize, &u32)| Seat {
+pub fn catalogue_replicas(incarnations: &[u32]) -> Vec<ReplicaDescriptor> {
+    let descriptor = |(node, &incarnation): (usize, &u32)| ReplicaDescriptor {
         member: MemberId(u32::try_from(node).expect("few nodes") + 1),
         kind: MemberKind::Storage,
-        place: place(cluster::Place { node, core: 0 }, incarnation),
+        place: place(cluster::CoreAddr { node, core: 0 }, incarnation),
     };
-    incarnations.iter().enumerate().take(REPLICAS).map(seat).collect()
+    incarnations.iter().enumerate().take(REPLICAS).map(descriptor).collect()
 }
 
 #[cfg(test)]

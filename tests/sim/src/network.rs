@@ -21,7 +21,7 @@ pub enum End {
 
 /// What became of a message.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Fate {
+pub enum Delivery {
     /// The link is cut, or it was lost.
     Lost,
     /// It arrives after this many nanoseconds.
@@ -44,7 +44,7 @@ impl Network {
     }
 
     /// Mends one direction.
-    pub fn mend(&mut self, from: End, to: End) {
+    pub fn repair(&mut self, from: End, to: End) {
         self.cut.remove(&(from, to));
     }
 
@@ -54,15 +54,15 @@ impl Network {
     }
 
     /// Draws the fate of a message.
-    pub fn send(&self, from: End, to: End, swarm: &Swarm, random: &mut Random) -> Fate {
+    pub fn send(&self, from: End, to: End, swarm: &Swarm, random: &mut Random) -> Delivery {
         if self.cut.contains(&(from, to)) {
-            return Fate::Lost;
+            return Delivery::Lost;
         }
         if from == to {
-            return Fate::Arrives(WITHIN_NODE_NS);
+            return Delivery::Arrives(WITHIN_NODE_NS);
         }
         if random.below(MILLION) < swarm.drop {
-            return Fate::Lost;
+            return Delivery::Lost;
         }
         // A client's stream carries each frame once; links between cores begin anew and repeat themselves.
         let streamed = from == End::Clients || to == End::Clients;
@@ -72,7 +72,7 @@ impl Network {
             let delayed = random.below(MILLION) < swarm.delay;
             if delayed { usual + random.below(swarm.delay_ns_max) } else { usual }
         };
-        if twice { Fate::Twice(delay_ns(), delay_ns()) } else { Fate::Arrives(delay_ns()) }
+        if twice { Delivery::Twice(delay_ns(), delay_ns()) } else { Delivery::Arrives(delay_ns()) }
     }
 }
 
@@ -81,16 +81,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cut_holds_in_one_direction_until_it_is_mended() {
+    fn a_cut_holds_in_one_direction_until_it_is_repaired() {
         let (mut network, mut random) = (Network::default(), Random::new(1));
         let (one, other) = (End::Node(0), End::Node(1));
         network.cut(one, other);
         for _ in 0..100 {
-            assert_eq!(network.send(one, other, &Swarm::calm(), &mut random), Fate::Lost);
-            assert_ne!(network.send(other, one, &Swarm::calm(), &mut random), Fate::Lost);
+            assert_eq!(network.send(one, other, &Swarm::calm(), &mut random), Delivery::Lost);
+            assert_ne!(network.send(other, one, &Swarm::calm(), &mut random), Delivery::Lost);
         }
-        network.mend(one, other);
-        assert_ne!(network.send(one, other, &Swarm::calm(), &mut random), Fate::Lost);
+        network.repair(one, other);
+        assert_ne!(network.send(one, other, &Swarm::calm(), &mut random), Delivery::Lost);
     }
 
     #[test]
@@ -106,10 +106,10 @@ mod tests {
         let fates: Vec<_> = (0..10_000)
             .map(|_| Network::default().send(End::Node(0), End::Node(1), &swarm, &mut random))
             .collect();
-        let count = |wanted: fn(&Fate) -> bool| fates.iter().filter(|fate| wanted(fate)).count();
-        assert!((800..1_200).contains(&count(|fate| *fate == Fate::Lost)));
-        assert!((1_600..2_000).contains(&count(|fate| matches!(fate, Fate::Twice(..)))));
-        let late = |fate: &Fate| matches!(fate, Fate::Arrives(delay) if *delay > 1_000_000);
+        let count = |wanted: fn(&Delivery) -> bool| fates.iter().filter(|fate| wanted(fate)).count();
+        assert!((800..1_200).contains(&count(|fate| *fate == Delivery::Lost)));
+        assert!((1_600..2_000).contains(&count(|fate| matches!(fate, Delivery::Twice(..)))));
+        let late = |fate: &Delivery| matches!(fate, Delivery::Arrives(delay) if *delay > 1_000_000);
         assert!((1_900..2_400).contains(&count(late)));
     }
 }

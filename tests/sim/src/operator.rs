@@ -3,13 +3,15 @@
 //!
 //! What it asks for may get lost, so it looks again and asks again.
 
-use crate::cluster::{CLIENTS_TABLE, Catalogue, Core, Order, Place, Planned, RESTORED_TABLE, Seat};
+use crate::cluster::{
+    CLIENTS_TABLE, Catalogue, Command, Core, CoreAddr, PlannedPartition, RESTORED_TABLE, ReplicaLocation,
+};
 use crate::names::is_hidden;
 use crate::routes::Routes;
-use crate::wishes;
+use crate::split_requests;
 use crate::world::World;
-use evenkeel_model::catalogue::duties::IndexStatus;
-use evenkeel_model::{NodeLife, TableId};
+use evenkeel_model::catalogue::features::IndexStatus;
+use evenkeel_model::{NodeStatus, TableId};
 use evenkeel_wire::message::NodeChange;
 
 /// Interval between its looks at the catalogue.
@@ -23,7 +25,7 @@ const SWITCHED_OFF_NS: u64 = 500_000_000;
 pub struct Operator {
     /// What the catalogue said last.
     catalogue: Catalogue,
-    tidies_up: bool,
+    runs_gc: bool,
     /// How many partitions a table gets by splits at most.
     splits_max: usize,
     /// The node that is to be emptied, and stays switched on.
@@ -48,19 +50,19 @@ impl Operator {
             world.seen.note("table deleted");
         }
         // Partitions are placed on nodes that are up, and the clients' table shall have some on every core.
-        let is_up = |node| found.nodes.get(&(node, world.incarnation(node))) == Some(&NodeLife::Up);
+        let is_up = |node| found.nodes.get(&(node, world.incarnation(node))) == Some(&NodeStatus::Up);
         if !found.tables.contains_key(&CLIENTS_TABLE) && (0..world.shape.nodes).all(is_up) {
-            world.order(Order::MakeTable { table: CLIENTS_TABLE });
+            world.order(Command::MakeTable { table: CLIENTS_TABLE });
         }
         let others = found.tables.iter().filter(|(table, state)| !stays(**table) && state.is_ready);
-        for (&table, _) in others.filter(|_| self.tidies_up) {
-            world.order(Order::DeleteTable { table });
+        for (&table, _) in others.filter(|_| self.runs_gc) {
+            world.order(Command::DeleteTable { table });
         }
         self.see_to_drained(world, &found);
         self.remove_lost_majorities(world);
-        wishes::notice(world, &self.catalogue, &found);
-        wishes::wish(world, &found, self.splits_max);
-        wishes::wish_indexes(world, &found);
+        split_requests::notice(world, &self.catalogue, &found);
+        split_requests::wish(world, &found, self.splits_max);
+        split_requests::request_index_changes(world, &found);
         match Routes::read(&world.shape, &found) {
             Ok(routes) => world.routes = routes,
             Err(fault) => world.watch.report(format!("the clients' table is not whole: {fault}")),
@@ -73,19 +75,19 @@ impl Operator {
     fn see_to_drained<C: Core>(&self, world: &mut World<C>, found: &Catalogue) {
         for (&(node, incarnation), &life) in &found.nodes {
             if self.emptied == Some(node) && incarnation == world.incarnation(node) {
-                if life == NodeLife::Up {
-                    world.order(Order::ChangeNode { node, incarnation, change: NodeChange::Drain });
+                if life == NodeStatus::Up {
+                    world.order(Command::ChangeNode { node, incarnation, change: NodeChange::Drain });
                 }
                 continue;
             }
-            if life != NodeLife::Draining {
+            if life != NodeStatus::Draining {
                 continue;
             }
             if incarnation != world.incarnation(node) {
                 // Until its number is given up, new tables may wait for it.
-                world.order(Order::ChangeNode { node, incarnation, change: NodeChange::Remove });
-            } else if self.tidies_up {
-                world.order(Order::ChangeNode { node, incarnation, change: NodeChange::KeepOn });
+                world.order(Command::ChangeNode { node, incarnation, change: NodeChange::Remove });
+            } else if self.runs_gc {
+                world.order(Command::ChangeNode { node, incarnation, change: NodeChange::KeepOn });
             } else if world.harm.is_none() && is_empty(world, found, node) {
                 world.seen.note("drained node switched off");
                 world.replace(node, SWITCHED_OFF_NS, false);
@@ -97,12 +99,14 @@ impl Operator {
     /// back, and keeps the group's row to drop it then.
     fn remove_lost_majorities<C: Core>(&self, world: &mut World<C>) {
         let partitions = self.catalogue.partitions.values();
-        for planned in partitions.filter(|planned| self.tidies_up && self.is_orphan(planned)) {
-            let is_lost = |seat: &&Seat| seat.incarnation != world.incarnation(seat.place.node);
-            let lost: Vec<&Seat> = planned.members.iter().filter(is_lost).collect();
+        for planned in partitions.filter(|planned| self.runs_gc && self.is_orphan(planned)) {
+            let is_lost = |descriptor: &&ReplicaLocation| {
+                descriptor.incarnation != world.incarnation(descriptor.place.node)
+            };
+            let lost: Vec<&ReplicaLocation> = planned.members.iter().filter(is_lost).collect();
             if 2 * lost.len() > planned.members.len() {
-                for &Seat { place: Place { node, .. }, incarnation, .. } in lost {
-                    world.order(Order::ChangeNode { node, incarnation, change: NodeChange::Remove });
+                for &ReplicaLocation { place: CoreAddr { node, .. }, incarnation, .. } in lost {
+                    world.order(Command::ChangeNode { node, incarnation, change: NodeChange::Remove });
                 }
             }
         }
@@ -114,8 +118,8 @@ impl Operator {
     }
 
     /// From now on only the clients' table may stay.
-    pub fn tidy_up(&mut self) {
-        self.tidies_up = true;
+    pub fn run_gc(&mut self) {
+        self.runs_gc = true;
     }
 
     /// Has a node drained, which stays switched on.
@@ -149,12 +153,12 @@ impl Operator {
         let are_ready = tables.iter().all(|(table, state)| stays(*table) && state.is_ready)
             && duties.global.iter().all(|index| index.status == IndexStatus::Active);
         let is_settled =
-            |planned: &Planned| planned.is_made && !planned.is_splitting && !self.is_orphan(planned);
+            |planned: &PlannedPartition| planned.is_made && !planned.is_splitting && !self.is_orphan(planned);
         (are_ready && partitions.values().all(is_settled)).then_some(&self.catalogue)
     }
 
     /// Whether the catalogue has no table of a partition.
-    fn is_orphan(&self, planned: &Planned) -> bool {
+    fn is_orphan(&self, planned: &PlannedPartition) -> bool {
         let id = planned.part.table;
         id != TableId::CATALOGUE.0 && self.catalogue.tables.values().all(|table| table.id != id)
     }
@@ -162,13 +166,14 @@ impl Operator {
     /// Whether a partition is to be split whose group has a log replica.
     pub fn has_split_without_copy(&self) -> bool {
         let mut partitions = self.catalogue.partitions.values();
-        partitions.any(|planned| planned.is_splitting && planned.members.iter().any(|seat| seat.is_log))
+        partitions
+            .any(|planned| planned.is_splitting && planned.members.iter().any(|descriptor| descriptor.is_log))
     }
 
     /// What the catalogue said last, in words for a person.
     pub fn describe(&self) -> String {
         let Catalogue { tables, partitions, .. } = &self.catalogue;
-        let those = |is_meant: &dyn Fn(&Planned) -> bool| -> Vec<usize> {
+        let those = |is_meant: &dyn Fn(&PlannedPartition) -> bool| -> Vec<usize> {
             partitions
                 .iter()
                 .filter(|(_, planned)| is_meant(planned))
@@ -192,8 +197,8 @@ fn stays(table: u32) -> bool {
 
 /// Whether no group counts on a node.
 fn is_free(found: &Catalogue, node: usize) -> bool {
-    let mut seats = found.partitions.values().flat_map(|planned| &planned.members);
-    seats.all(|seat| seat.place.node != node)
+    let mut descriptors = found.partitions.values().flat_map(|planned| &planned.members);
+    descriptors.all(|descriptor| descriptor.place.node != node)
 }
 
 /// Whether no group counts on a node, and it holds nothing.
@@ -217,7 +222,7 @@ mod tests {
     fn a_cluster_is_settled_when_nothing_but_the_whole_clients_table_is_left() {
         let planned = |table, is_made| {
             let part = Part { table, ..Part::default() };
-            Planned { part, members: Vec::new(), is_made, is_splitting: false }
+            PlannedPartition { part, members: Vec::new(), is_made, is_splitting: false }
         };
         let mut operator = Operator::default();
         assert_eq!((operator.settled(), operator.has_clients_table()), (None, false));
@@ -227,7 +232,7 @@ mod tests {
         assert_eq!((operator.settled(), operator.has_clients_table()), (None, false), "a member is missing");
         operator.catalogue.partitions.insert(3, planned(1, true));
         assert!(operator.has_clients_table() && operator.settled().is_some());
-        operator.catalogue.partitions.insert(3, Planned { is_splitting: true, ..planned(1, true) });
+        operator.catalogue.partitions.insert(3, PlannedPartition { is_splitting: true, ..planned(1, true) });
         assert_eq!(operator.settled(), None, "a partition has yet to be split");
         operator.catalogue.partitions.insert(3, planned(1, true));
         operator.catalogue.partitions.insert(9, planned(8, true));

@@ -1,49 +1,49 @@
 //! The real implementation: each core runs `node/node` on its own engine, observed by the checkers.
 
+mod catalogue_reader;
+mod commands;
 mod contents;
+mod coverage;
 mod forwarding;
-mod listing;
-mod looking;
+mod message_tap;
 mod metadata;
 mod node;
-mod noticing;
 mod observers;
-mod orders;
+mod replica_reader;
 mod splits;
-mod tampering;
+mod tamper;
 mod throughput;
 mod transport;
-mod watching;
 
 pub(crate) use node::settings;
 
 use crate::cluster::{
-    self, Catalogue, Core, OUTCOMES_BYTES_MAX, Order, Outgoing, ReplicaState, Resident, Shape, Start,
+    self, Catalogue, Command, Core, HostedReplica, OUTCOMES_BYTES_MAX, Outgoing, ReplicaState, Shape, Start,
 };
-use crate::maps::Mapped;
+use crate::maps::ClusterView;
 use crate::names::{address, part, partition_id, partition_number, place, sitting};
 use crate::run::{Plan, Report, run};
 use crate::tables::{Feed, Rows};
 use crate::violation::Failure;
+use catalogue_reader::Listing;
 use contents::Contents;
+use coverage::CountedEvents;
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
-use evenkeel_model::{ClusterId, Generation, MemberKind, NodeId, PartitionId, Place};
+use evenkeel_model::{ClusterId, Generation, MemberKind, NodeId, PartitionId, ShardAddr};
 use evenkeel_node_service::Principal;
 use evenkeel_partition::{CoreConfig, OUTCOMES_KEPT_NS, Partition, Shard, Stopped};
 use evenkeel_storage::engine::inspect::inspect;
 use evenkeel_storage::{Engine, EngineConfig, Limits, OpenError, PageSettings, Recovery, WalConfig};
 use evenkeel_wire::Frame;
-use listing::Listing;
-use looking::Looks;
+use message_tap::{Envelope, ObservedOutbox, Payload};
 use node::Node;
-use noticing::Noticed;
+use replica_reader::ReplicaReads;
 use splits::Splits;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
-use watching::{Addressed, Said, Way};
 
 /// The generation of partitions that no split has made.
 const GENERATION: Generation = Generation(1);
@@ -66,9 +66,9 @@ type LocalShard = Shard<MemoryDisk, TestRuntime>;
 
 /// One life of a core.
 pub struct Replicas {
-    at: cluster::Place,
-    own: Place,
-    outbox: cluster::Outbox<Addressed>,
+    at: cluster::CoreAddr,
+    own: ShardAddr,
+    outbox: cluster::Outbox<Envelope>,
     runtime: TestRuntime,
     /// Nothing until the log has been read.
     node: Rc<OnceCell<Rc<Node>>>,
@@ -77,12 +77,12 @@ pub struct Replicas {
     /// The scrub that is under way, and the last one that has found no damage.
     scrubs: Rc<Cell<(Option<u64>, Option<u64>)>>,
     /// How far others' logs have come, as this core was told.
-    told: RefCell<BTreeMap<Place, u64>>,
+    told: RefCell<BTreeMap<ShardAddr, u64>>,
     /// The nodes that have sent replication messages.
     linked: RefCell<BTreeSet<NodeId>>,
     is_old: bool,
-    noticed: RefCell<Noticed>,
-    looks: RefCell<Looks>,
+    noticed: RefCell<CountedEvents>,
+    looks: RefCell<ReplicaReads>,
     splits: RefCell<Splits>,
     listing: RefCell<Listing>,
     contents: RefCell<Contents>,
@@ -98,7 +98,7 @@ impl Replicas {
     }
 }
 
-fn config(place: Place, shape: &Shape, keeps_archive: bool) -> EngineConfig {
+fn config(place: ShardAddr, shape: &Shape, keeps_archive: bool) -> EngineConfig {
     let (segment_bytes, segments) = shape.segments;
     let (segment_bytes, frame_bytes_max, table_bytes_max) = match &shape.items {
         Some(_) => WITH_INDEXES,
@@ -134,7 +134,7 @@ fn config(place: Place, shape: &Shape, keeps_archive: bool) -> EngineConfig {
 }
 
 /// How a core takes part in its groups: with limits so small that runs reach them.
-fn core_config(own: Place, way: Way) -> CoreConfig {
+fn core_config(own: ShardAddr, way: ObservedOutbox) -> CoreConfig {
     let mut config = CoreConfig::new(own, Rc::new(way));
     (config.tail_bytes_max, config.copy_tail_bytes_max) = (2 * 1024, 8 * 1024);
     // Some nodes help others from their logs, some with copies.
@@ -147,7 +147,7 @@ fn core_config(own: Place, way: Way) -> CoreConfig {
 }
 
 /// Reads the log, without its rotten frames if that is allowed.
-async fn open_engine(start: &Start<Addressed>, own: Place) -> Result<(LocalEngine, Recovery), OpenError> {
+async fn open_engine(start: &Start<Envelope>, own: ShardAddr) -> Result<(LocalEngine, Recovery), OpenError> {
     let Start { shape, outbox, disk, runtime, salvages, archive, .. } = start;
     let config = config(own, shape, archive.is_some());
     loop {
@@ -167,19 +167,19 @@ async fn open_engine(start: &Start<Addressed>, own: Place) -> Result<(LocalEngin
 }
 
 impl Core for Replicas {
-    type Message = Addressed;
+    type Message = Envelope;
 
     const OUTLIVES_A_DISK: bool = true;
 
-    const HAS_DUTIES: bool = true;
+    const HAS_FEATURES: bool = true;
 
     const KEEPS_ARCHIVES: bool = true;
 
-    fn describe(message: &Addressed) -> String {
+    fn describe(message: &Envelope) -> String {
         message.to_string()
     }
 
-    fn start(start: Start<Addressed>) -> Self {
+    fn start(start: Start<Envelope>) -> Self {
         let incarnation = start.incarnations[start.place.node];
         let own = place(start.place, incarnation);
         let core = Replicas {
@@ -215,11 +215,11 @@ impl Core for Replicas {
         core
     }
 
-    fn receive(&self, _from: cluster::Place, Addressed { from, to, said }: Addressed) {
+    fn receive(&self, _from: cluster::CoreAddr, Envelope { from, to, said }: Envelope) {
         // The message may be for a node that is gone.
         let Some(node) = self.node.get().filter(|_| to == self.own) else { return };
         match said {
-            Said::Core(message) => {
+            Payload::Core(message) => {
                 // A real replication link begins with an exchange of addresses.
                 if self.linked.borrow_mut().insert(from.node) {
                     node.service.identity.nodes.learn(address(&node.start.shape, from.node));
@@ -228,14 +228,16 @@ impl Core for Replicas {
                 node.note_half(&message);
                 node.service.receive(from, message);
             }
-            Said::Request(request) if node.calls.is_new(&request) => {
+            Payload::Request(request) if node.calls.is_new(&request) => {
                 let calls = Rc::clone(&node.calls);
-                let send = move |response| calls.send(from, Said::Response(response));
+                let send = move |response| calls.send(from, Payload::Response(response));
                 node.serve(Principal::node(from.node), request, Box::new(send));
             }
-            Said::Request(_) => {}
-            Said::Response(response) => node.calls.complete(response),
-            Said::Overloaded => drop(node.calls.overloaded.borrow_mut().insert(from, self.runtime.now_ns())),
+            Payload::Request(_) => {}
+            Payload::Response(response) => node.calls.complete(response),
+            Payload::Overloaded => {
+                node.calls.overloaded.borrow_mut().insert(from, self.runtime.now_ns());
+            }
         }
     }
 
@@ -246,22 +248,22 @@ impl Core for Replicas {
         node.serve(from, request, Box::new(move |response| outbox.answer(client, response)));
     }
 
-    fn obey(&self, order: Order) {
+    fn obey(&self, order: Command) {
         let Some(node) = self.node.get().cloned() else { return };
         match order {
-            Order::Transfer { partition } => {
+            Command::Transfer { partition } => {
                 if let Some(partition) = self.local(partition).filter(|partition| partition.serves()) {
                     self.outbox.note("relinquish");
                     partition.transfer(None);
                 }
             }
-            Order::Scrub { node, number } if node == self.at.node => self.scrub(number),
-            Order::Serve { at, serves } if at == self.at => node.serve_metadata(serves),
+            Command::Scrub { node, number } if node == self.at.node => self.scrub(number),
+            Command::Serve { at, serves } if at == self.at => node.serve_metadata(serves),
             _ => self.runtime.spawn(async move { drop(node.obey(order).await) }),
         }
     }
 
-    fn end_turn(&self, sent: &[Outgoing<Addressed>]) -> bool {
+    fn end_turn(&self, sent: &[Outgoing<Envelope>]) -> bool {
         let Some(node) = self.node.get() else { return false };
         let mut splits = self.splits.borrow_mut();
         let is_splitting = splits.look_for_ends(node, sent);
@@ -283,7 +285,7 @@ impl Core for Replicas {
         self.node.get().map(|node| node.engine.statistics().frame_durable)
     }
 
-    fn was_told_of(&self, other: cluster::Place, incarnation: u32) -> u64 {
+    fn was_told_of(&self, other: cluster::CoreAddr, incarnation: u32) -> u64 {
         self.told.borrow().get(&place(other, incarnation)).copied().unwrap_or_default()
     }
 
@@ -296,7 +298,7 @@ impl Core for Replicas {
         partition.serves().then(|| self.listing.borrow_mut().look(&partition)).flatten()
     }
 
-    fn map(&self) -> Option<Mapped> {
+    fn map(&self) -> Option<ClusterView> {
         self.node.get()?.mapped()
     }
 
@@ -310,14 +312,14 @@ impl Core for Replicas {
         is_led.then(|| self.contents.borrow_mut().look(partition, &member, &node.engine, ticket)).flatten()
     }
 
-    fn residents(&self) -> Option<Vec<Resident>> {
+    fn residents(&self) -> Option<Vec<HostedReplica>> {
         let node = self.node.get().filter(|_| !self.is_old)?;
         let resident = |partition: Rc<Local>| {
             let (id, member) = (partition.row().id, partition.member());
             let is_log = partition.redirect().members.configuration.kind(member) == Some(MemberKind::Log);
             let let_go = is_log.then(|| node.engine.applied(id).slot.0);
             let (partition, end) = (partition_number(id), partition.report().end.0);
-            Resident { partition, member: member.0, end, let_go }
+            HostedReplica { partition, member: member.0, end, let_go }
         };
         let partitions = node.shard.partitions().into_iter().filter(|partition| !partition.is_split());
         Some(partitions.map(resident).collect())
@@ -330,8 +332,8 @@ impl Core for Replicas {
     fn listed(disk: &MemoryDisk) -> Vec<usize> {
         let runtime = TestRuntime::new(0);
         let found = runtime.block_on(disk, inspect(disk.clone(), runtime.clone(), false, |_| ()));
-        let inventory = found.expect("no disk fails when it is only read").inventory;
-        inventory.iter().map(|(row, _)| partition_number(row.id)).collect()
+        let manifest = found.expect("no disk fails when it is only read").manifest;
+        manifest.iter().map(|(row, _)| partition_number(row.id)).collect()
     }
 
     fn replicas(&self) -> Vec<ReplicaState> {
@@ -348,8 +350,8 @@ impl Replicas {
     /// Scrubs everything, unless a scrub is under way.
     fn scrub(&self, number: u64) {
         let Some(engine) = self.node.get().map(|node| node.engine.clone()) else { return };
-        let (under_way, found) = self.scrubs.get();
-        if under_way.is_some() || found == Some(number) {
+        let (in_flight, found) = self.scrubs.get();
+        if in_flight.is_some() || found == Some(number) {
             return;
         }
         self.scrubs.set((Some(number), found));
@@ -399,7 +401,7 @@ impl Replicas {
             promised: (report.ballot.round, report.ballot.replica),
             serves: report.leased,
             damaged: partition.is_damaged(),
-            members: redirect.members.seats().map(sitting).collect(),
+            members: redirect.members.descriptors().map(sitting).collect(),
             member_max: configuration.ids().iter().map(|id| id.0).max().unwrap_or_default(),
             is_settled: configuration.is_settled(),
         })

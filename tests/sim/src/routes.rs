@@ -112,7 +112,7 @@ fn parts_of(catalogue: &Catalogue, table: u64) -> Vec<(usize, &Part)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{Planned, Table};
+    use crate::cluster::{PlannedPartition, Table};
 
     const TABLE: u64 = 7;
 
@@ -136,7 +136,7 @@ mod tests {
         let planned = |&(partition, from, to): &(usize, Option<usize>, Option<usize>)| {
             let lower = from.map_or(Vec::new(), encoded);
             let part = Part { table: TABLE, lower, upper: to.map(encoded), ..Part::default() };
-            (partition, Planned { part, members: Vec::new(), is_made: true, is_splitting: false })
+            (partition, PlannedPartition { part, members: Vec::new(), is_made: true, is_splitting: false })
         };
         let mut catalogue = Catalogue::default();
         catalogue.tables.insert(CLIENTS_TABLE, Table { id: TABLE, is_ready: true });
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_belong_to_halves_as_soon_as_these_are_listed() {
+    fn keys_belong_to_children_as_soon_as_these_are_listed() {
         assert_eq!(owners(&[(4, None, Some(2)), (5, Some(2), None)]), [4, 4, 5, 5, 5, 5]);
         let split = [(4, None, Some(2)), (6, Some(2), Some(3)), (7, Some(3), None)];
         assert_eq!(owners(&split), [4, 4, 6, 7, 7, 7]);

@@ -13,28 +13,28 @@
 
 mod archive;
 mod disaster;
-mod duties;
+mod features;
 
 use crate::census::Census;
 use crate::client::{Clients, Workload};
-use crate::cluster::{Core, OUTCOMES_BYTES_MAX, Place, REPLICAS, ReplicaState, Shape, Throttle};
-use crate::deals::Mood;
+use crate::cluster::{Core, CoreAddr, OUTCOMES_BYTES_MAX, REPLICAS, ReplicaState, Shape, Throttle};
+use crate::coverage::Counts;
+use crate::disk_damage::{DiskDamage, DiskDamageKind};
 use crate::focus::Focus;
-use crate::harm::{Harm, HarmKind};
 use crate::machine::Crash;
 use crate::operator::{OPERATOR_EVERY_NS, Operator};
 use crate::scenario::Scenario;
-use crate::seen::Counts;
 use crate::swarm::Swarm;
+use crate::transactions::ClientMode;
 use crate::violation::{Failure, Violation};
 use crate::world::{Occurrence, World};
-use crate::{faults, healing, maps, settled};
+use crate::{convergence, faults, healing, maps};
 use archive::Archived;
-use duties::Filling;
 use evenkeel_history::final_state::LostWrite;
 use evenkeel_history::{Consistency, Limits, Request, Verdict, check, final_state, reads};
-use evenkeel_host::Mistake;
+use evenkeel_host::Mutant;
 use evenkeel_host::memory::Random;
+use features::BackfillCheck;
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +63,7 @@ const MAPS_EVERY_NS: u64 = 20 * OPERATOR_EVERY_NS;
 /// One seed in this many waits until nothing provisional is left either.
 const PATIENT_EVERY: u64 = 50;
 /// How long that may take. Nodes that have stumbled often must work well for minutes before they get members back.
-const TIDY_NS_MAX: u64 = 1_200_000_000_000;
+const GC_NS_MAX: u64 = 1_200_000_000_000;
 /// One seed in this many ends with rain, if it has nodes to spare.
 const RAINY_EVERY: u64 = 10;
 /// How many messages in a million get lost then. Cores hardly ever lose each other's support by that.
@@ -106,7 +106,7 @@ pub struct Plan {
     /// Prints what happens.
     pub tracing: bool,
     /// The mistakes that the cluster makes.
-    pub mistakes: &'static [Mistake],
+    pub mutants: &'static [Mutant],
     /// The faults that are left out, by their number in the run.
     pub spared: BTreeSet<u64>,
     /// How many faults there are at most; then the run may end.
@@ -118,7 +118,7 @@ pub struct Plan {
     /// How many partitions a table gets by splits at most.
     pub splits_max: Option<usize>,
     /// Whether tables do more than keep items, also if they would not in this seed.
-    pub has_duties: bool,
+    pub has_features: bool,
     /// What it has much of then, in place of what the seed draws.
     pub focus: Option<Focus>,
     /// Replaces the cluster size and the faults that the seed draws.
@@ -189,7 +189,7 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
     }
     let disaster = plan.scenario.is_none() && disaster::begin::<C>(plan, &mut shape, &mut swarm);
     let plan = &Plan { disaster, ..plan.clone() };
-    let focus = duties::begin::<C>(plan, &mut shape, &mut swarm, &mut workload);
+    let focus = features::begin::<C>(plan, &mut shape, &mut swarm, &mut workload);
     let archive = archive::begin::<C>(plan, &mut shape, &mut swarm);
     // Background workers write without limits, so runs that have them are not throttled.
     if shape.items.is_some() {
@@ -197,9 +197,9 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
     }
     workload.clients = workload.clients.min(plan.clients_max.unwrap_or(u64::MAX));
     let splits_max = plan.splits_max.unwrap_or(shape.partitions);
-    let mut world = World::new(shape, archive, swarm, random, plan.mistakes, plan.tracing);
+    let mut world = World::new(shape, archive, swarm, random, plan.mutants, plan.tracing);
     world.trace(|| format!("seed {}: {:?}, {:?}, {workload:?}", plan.seed, world.shape, world.swarm));
-    world.watch.deals().change_focus(focus);
+    world.watch.transactions().change_focus(focus);
     let clients = Clients::new(workload, &mut world);
     let plan = plan.clone();
     let simulation: Simulation<C> = Simulation {
@@ -213,7 +213,7 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
         contents: BTreeMap::new(),
         marks: BTreeMap::new(),
         compared: BTreeSet::new(),
-        filling: Filling::default(),
+        filling: BackfillCheck::default(),
         archived: Archived::default(),
     };
     simulation.run()
@@ -229,13 +229,13 @@ struct Simulation<C: Core> {
     clients: Clients,
     steps: u64,
     /// The content of each partition at each slot, and who held it first.
-    contents: BTreeMap<(usize, u64), (u128, Place)>,
+    contents: BTreeMap<(usize, u64), (u128, CoreAddr)>,
     /// The content of each partition's tree at each mark, and the core that reported it first.
-    marks: BTreeMap<(usize, u64), (u128, Place)>,
+    marks: BTreeMap<(usize, u64), (u128, CoreAddr)>,
     /// The cores whose trees were compared with that.
-    compared: BTreeSet<(usize, u64, Place)>,
+    compared: BTreeSet<(usize, u64, CoreAddr)>,
     /// What is looked at of the index that was filled last.
-    filling: Filling,
+    filling: BackfillCheck,
     /// What the archive is asked for in the end.
     archived: Archived,
 }
@@ -297,7 +297,7 @@ impl<C: Core> Simulation<C> {
     /// Whether clients have worked for long enough. What tables do besides keeping items takes time, and few operations.
     fn have_worked(&self) -> bool {
         match self.world.shape.items {
-            Some(_) => self.world.now_ns() >= duties::BUSY_UNTIL_NS,
+            Some(_) => self.world.now_ns() >= features::BUSY_UNTIL_NS,
             None => self.clients.have_done_enough(),
         }
     }
@@ -329,24 +329,25 @@ impl<C: Core> Simulation<C> {
         self.world.trace(|| "everything is healed".to_owned());
         self.world.heal();
         self.clients.rest();
-        self.world.watch.deals().change_mood(Mood::Resting);
-        self.operator.tidy_up();
+        self.world.watch.transactions().change_mood(ClientMode::Resting);
+        self.operator.run_gc();
         for key in self.world.routes.first_keys() {
-            self.clients.send_on_errand(key, Request::Increment { by: 1 });
+            self.clients.send_on_required_operation(key, Request::Increment { by: 1 });
         }
         // Operations that began before the healing must be over too, so that the reads see the final state.
         let are_idle = |simulation: &Self| simulation.clients.are_idle();
         self.until("a partition takes no write", LIVENESS_NS_MAX, are_idle)?;
         for key in 0..self.world.shape.key_count() {
-            self.clients.send_on_errand(key, Request::Get { consistency: Consistency::Strong });
+            self.clients.send_on_required_operation(key, Request::Get { consistency: Consistency::Strong });
         }
         self.until("a key cannot be read", LIVENESS_NS_MAX, are_idle)?;
         // A partition is split once its lost copy is back, which may take as long as everything provisional.
         let may_split = |simulation: &Self| !simulation.operator.has_split_without_copy();
-        self.until("a split waits for a copy", TIDY_NS_MAX, may_split)?;
-        let is_settled = |simulation: &Self| settled::is_settled(&simulation.world, &simulation.operator);
+        self.until("a split waits for a copy", GC_NS_MAX, may_split)?;
+        let is_settled = |simulation: &Self| convergence::is_settled(&simulation.world, &simulation.operator);
         self.until("copies have not caught up", SETTLED_NS_MAX, is_settled)?;
-        let are_gone = |simulation: &Self| settled::are_gone(&simulation.world, &simulation.census.split());
+        let are_gone =
+            |simulation: &Self| convergence::are_gone(&simulation.world, &simulation.census.split());
         self.until("a partition that was split is still on a disk", SETTLED_NS_MAX, are_gone)?;
         let are_true = |simulation: &Self| maps::are_true(&simulation.world, simulation.operator.catalogue());
         self.until("a metadata server is wrong", TOLD_NS_MAX, are_true)?;
@@ -359,8 +360,8 @@ impl<C: Core> Simulation<C> {
         // Its last transactions are in no history, so clients must not read after that.
         self.compare_tables()?;
         if is_patient {
-            let is_tidy = |simulation: &Self| settled::is_tidy(&simulation.world, &simulation.operator);
-            self.until("something provisional is left", TIDY_NS_MAX, is_tidy)?;
+            let is_tidy = |simulation: &Self| convergence::is_tidy(&simulation.world, &simulation.operator);
+            self.until("something provisional is left", GC_NS_MAX, is_tidy)?;
         }
         // While copies move, no other disk may turn out to be damaged.
         if is_rainy && self.world.harm.is_none() { self.empty_in_rain() } else { Ok(()) }
@@ -372,10 +373,10 @@ impl<C: Core> Simulation<C> {
         self.world.swarm.drop = if self.plan.calm_network { 0 } else { RAIN };
         self.operator.empty(EMPTIED);
         let is_free = |simulation: &Self| simulation.operator.is_free(EMPTIED);
-        self.until("groups count on a drained node", TIDY_NS_MAX, is_free)?;
+        self.until("groups count on a drained node", GC_NS_MAX, is_free)?;
         self.world.swarm.drop = 0;
         let is_empty = |simulation: &Self| simulation.operator.is_empty(&simulation.world, EMPTIED);
-        self.until("a drained node holds members that nobody counts", TIDY_NS_MAX, is_empty)?;
+        self.until("a drained node holds members that nobody counts", GC_NS_MAX, is_empty)?;
         self.world.seen.note("node emptied in the rain");
         Ok(())
     }
@@ -386,7 +387,7 @@ impl<C: Core> Simulation<C> {
         while !(self.steps.is_multiple_of(LOOK_EVERY_STEPS) && done(self)) {
             if self.world.now_ns() - start_ns > most_ns {
                 let after_s = most_ns / 1_000_000_000;
-                let what = format!("{what}, {}", settled::describe(&self.world, &self.operator));
+                let what = format!("{what}, {}", convergence::describe(&self.world, &self.operator));
                 return Err(Violation::NoRecovery { what, after_s });
             }
             self.step()?;
@@ -421,11 +422,13 @@ impl<C: Core> Simulation<C> {
 
     /// Acts as the operator: replaces nodes that report damaged disks.
     fn replace_damaged(&mut self) -> Result<(), Violation> {
-        let damage = |(place, core): (Place, &C)| Some((place, core.damage()?));
+        let damage = |(place, core): (CoreAddr, &C)| Some((place, core.damage()?));
         let Some((place, what)) = self.world.cores().find_map(damage) else { return Ok(()) };
         let event = match self.world.harm {
-            Some(Harm { node, kind: HarmKind::Disk }) if node == place.node => "corruption found",
-            Some(Harm { node, kind: HarmKind::OldCopy }) if node == place.node => "older copy refused",
+            Some(DiskDamage { node, kind: DiskDamageKind::Disk }) if node == place.node => "corruption found",
+            Some(DiskDamage { node, kind: DiskDamageKind::OldCopy }) if node == place.node => {
+                "older copy refused"
+            }
             _ => return Err(Violation::FalseAlarm { place, what }),
         };
         self.world.trace(|| format!("{place} takes its disk for damaged: {what}"));
@@ -436,7 +439,7 @@ impl<C: Core> Simulation<C> {
 
     /// Acts as the service manager: starts processes again that have ended by themselves.
     fn start_stopped_again(&mut self) {
-        let reason = |(place, core): (Place, &C)| Some((place.node, core.stopped()?));
+        let reason = |(place, core): (CoreAddr, &C)| Some((place.node, core.stopped()?));
         let stopped: BTreeMap<usize, String> = self.world.cores().filter_map(reason).collect();
         for (node, why) in stopped {
             self.world.trace(|| format!("node {node} stops by itself: {why}"));
@@ -452,8 +455,8 @@ impl<C: Core> Simulation<C> {
     /// Checks the cores: at most one serves a partition, equal slots hold equal content, and members are where they
     /// should be.
     fn look(&mut self) -> Result<(), Violation> {
-        let copies = settled::copies(&self.world);
-        let mut serving: BTreeMap<usize, Place> = BTreeMap::new();
+        let copies = convergence::copies(&self.world);
+        let mut serving: BTreeMap<usize, CoreAddr> = BTreeMap::new();
         for (other, replica) in &copies {
             let (other, partition) = (*other, replica.partition);
             if replica.serves
@@ -470,12 +473,12 @@ impl<C: Core> Simulation<C> {
             self.compare(other, replica)?;
         }
         self.census.look(&self.world, &copies, self.operator.catalogue())?;
-        self.look_at_duties()?;
+        self.look_at_features()?;
         self.world.watch.wrong().map_or(Ok(()), |wrong| Err(Violation::Wrong(wrong)))
     }
 
     /// Compares a copy with what others held at the same slot.
-    fn compare(&mut self, other: Place, replica: &ReplicaState) -> Result<(), Violation> {
+    fn compare(&mut self, other: CoreAddr, replica: &ReplicaState) -> Result<(), Violation> {
         let partition = replica.partition;
         self.note_part(replica);
         let content = replica.content.map(|content| (&mut self.contents, content));
@@ -496,7 +499,7 @@ impl<C: Core> Simulation<C> {
     }
 
     /// Checks that a member still has what it said it had.
-    fn check_word(&self, place: Place, replica: &ReplicaState) -> Result<(), Violation> {
+    fn check_word(&self, place: CoreAddr, replica: &ReplicaState) -> Result<(), Violation> {
         let ReplicaState { partition, member, end, promised: ballot, .. } = *replica;
         let word = self.world.watch.word(partition, member);
         if end >= word.upto && ballot >= word.ballot {

@@ -5,7 +5,7 @@
 
 use crate::client::Workload;
 use crate::cluster::{REPLICAS, Shape, Throttle};
-use crate::swarm::{News, Swarm};
+use crate::swarm::{RouteUpdates, Swarm};
 
 /// The faults that a run concentrates on. Nodes crash in all of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
@@ -55,8 +55,8 @@ impl Scenario {
         workload.think_ns_max = workload.think_ns_max.max(40_000_000);
         match self {
             Scenario::OldDisks => swarm.old_copies = true,
-            Scenario::CorruptWal => (swarm.rotten_frames, swarm.fault_pause_ns) = (true, 100_000_000),
-            Scenario::CorruptPages => (swarm.rotten_pages, shape.cache_bytes) = (true, 8 * 1024),
+            Scenario::CorruptWal => (swarm.corrupt_frames, swarm.fault_pause_ns) = (true, 100_000_000),
+            Scenario::CorruptPages => (swarm.corrupt_pages, shape.cache_bytes) = (true, 8 * 1024),
             Scenario::FailedAppends => swarm.failed_appends = true,
             Scenario::PowerCuts => {
                 (swarm.power_cuts, swarm.mass_crashes, swarm.slow_disks) = (true, true, true)
@@ -68,7 +68,7 @@ impl Scenario {
             Scenario::Replacements => (swarm.emptied_disks, swarm.late_drops) = (true, true),
             Scenario::Splits => (swarm.splits, shape.keys) = (true, 6),
             Scenario::Metadata => {
-                (swarm.metadata, swarm.news, swarm.drop) = (true, News::Told, 50_000);
+                (swarm.metadata, swarm.news, swarm.drop) = (true, RouteUpdates::Told, 50_000);
                 (swarm.splits, shape.keys) = (true, 6);
             }
             Scenario::PartitionLimit => shape.throttle = Scenario::PARTITION_LIMIT,

@@ -8,11 +8,11 @@ use evenkeel_host::memory::Random;
 pub const DRIFT_PPM_MAX: i32 = 4_000;
 
 /// One in this many seeds has tables that do more than keep items.
-const DUTIES_ONCE_IN: u64 = 12;
+const FEATURES_ONCE_IN: u64 = 12;
 
 /// Which words of leaders about their groups reach a metadata server.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub enum News {
+pub enum RouteUpdates {
     /// All that no fault holds up.
     #[default]
     All,
@@ -52,9 +52,9 @@ pub struct Swarm {
     /// Disks on which no file can be made.
     pub full_disks: bool,
     /// Pages of trees that rot.
-    pub rotten_pages: bool,
+    pub corrupt_pages: bool,
     /// Frames of logs that rot; their nodes start without them.
-    pub rotten_frames: bool,
+    pub corrupt_frames: bool,
     /// Bits that change on a disk.
     pub rot: bool,
     /// Writes that are reported as done but are not.
@@ -88,7 +88,7 @@ pub struct Swarm {
     /// Clients whose caches are dropped, and metadata servers that end.
     pub metadata: bool,
     /// What metadata servers hear; if only what they compare, one of them.
-    pub news: News,
+    pub news: RouteUpdates,
     /// Tables with indexes, a stream and expiry, and transactions. These take a run several times as long.
     pub duties: bool,
     /// How long it takes on average until the next fault.
@@ -112,8 +112,8 @@ impl Swarm {
             slow_disks: false,
             stuck_disks: false,
             full_disks: false,
-            rotten_pages: false,
-            rotten_frames: false,
+            corrupt_pages: false,
+            corrupt_frames: false,
             rot: false,
             lost_writes: false,
             misdirected_writes: false,
@@ -130,7 +130,7 @@ impl Swarm {
             late_drops: false,
             splits: false,
             metadata: false,
-            news: News::All,
+            news: RouteUpdates::All,
             duties: false,
             fault_pause_ns: 1_000_000_000,
         }
@@ -170,12 +170,12 @@ impl Swarm {
         };
         swarm.delay_ns_max = 1_000_000 << random.below(10);
         swarm.fault_pause_ns = 100_000_000 << random.below(4);
-        swarm.rotten_pages = random.once_in(2);
+        swarm.corrupt_pages = random.once_in(2);
         // A core that shared only a deleted group with this one need not remember how far the log here had come.
         swarm.old_copies = random.once_in(2) && !tables;
         // Drawn from a copy, so that everything else in a seed stays as it was.
         let mut unseen = random.clone();
-        swarm.rotten_frames = unseen.once_in(2);
+        swarm.corrupt_frames = unseen.once_in(2);
         swarm.pauses = unseen.once_in(2);
         swarm.late_drops = unseen.once_in(2);
         swarm.drains = unseen.once_in(3);
@@ -184,10 +184,10 @@ impl Swarm {
         swarm.splits = unseen.once_in(2);
         swarm.metadata = unseen.once_in(2);
         if swarm.metadata {
-            let news = [News::All, News::Told, News::Compared];
+            let news = [RouteUpdates::All, RouteUpdates::Told, RouteUpdates::Compared];
             swarm.news = news[usize::try_from(unseen.below(3)).expect("it is below three")];
         }
-        swarm.duties = unseen.once_in(DUTIES_ONCE_IN);
+        swarm.duties = unseen.once_in(FEATURES_ONCE_IN);
         swarm
     }
 
@@ -203,7 +203,7 @@ impl Swarm {
         if self.drains {
             // If one core is left in a zone, groups have two members while a copy moves there. No disk may fail then.
             (self.rot, self.lost_writes, self.misdirected_writes) = (false, false, false);
-            (self.rotten_frames, self.emptied_disks) = (false, false);
+            (self.corrupt_frames, self.emptied_disks) = (false, false);
         }
     }
 }
@@ -215,10 +215,10 @@ mod tests {
     #[test]
     fn what_metadata_servers_hear_is_limited_in_a_third_of_all_seeds() {
         let seeds: Vec<Swarm> = (0..600).map(|seed| Swarm::draw(&mut Random::new(seed))).collect();
-        for news in [News::Told, News::Compared] {
+        for news in [RouteUpdates::Told, RouteUpdates::Compared] {
             let limited = seeds.iter().filter(|swarm| swarm.news == news);
             assert!((60..140).contains(&limited.count()), "{news:?}");
         }
-        assert!(seeds.iter().all(|swarm| swarm.metadata || swarm.news == News::All));
+        assert!(seeds.iter().all(|swarm| swarm.metadata || swarm.news == RouteUpdates::All));
     }
 }

@@ -1,8 +1,8 @@
 //! Runs many seeds on as many threads as there are cores, each seed in one thread.
 
 use crate::cluster::Core;
+use crate::coverage::Counts;
 use crate::run::{Plan, Report, run};
-use crate::seen::Counts;
 use std::fmt::Write;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

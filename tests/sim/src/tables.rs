@@ -10,18 +10,18 @@
 //! For this it needs whole partitions as of one moment at which nothing is under way.
 
 use crate::cluster::{CLIENTS_TABLE, Catalogue};
-use crate::deals::{Deal, Deals, MARKS_OF_OTHERS};
 use crate::items::{self, Items, UNTIL, mark_in, number_in};
 use crate::names::LEDGER_TABLE;
 use crate::routes::Part;
+use crate::transactions::{MARKS_OF_OTHERS, TransactionPlan, Transactions};
 use evenkeel_history::serial::{self, Chain, Version};
-use evenkeel_model::aside::{Aside, Margin};
-use evenkeel_model::catalogue::Duties;
-use evenkeel_model::catalogue::duties::GlobalIndex;
-use evenkeel_model::changes::{Cause, Change, Head, Turn};
+use evenkeel_model::catalogue::TableFeatures;
+use evenkeel_model::catalogue::features::GlobalIndex;
+use evenkeel_model::changes::{Cause, Change, FeedPosition, Head};
 use evenkeel_model::hex::Hex;
 use evenkeel_model::index::{Projection, local_key, project, projected};
-use evenkeel_model::item::{HEADER_BYTES, is_aside};
+use evenkeel_model::item::{HEADER_BYTES, is_system_row};
+use evenkeel_model::system_rows::{SystemRange, SystemRow};
 use evenkeel_model::{ItemView, KeyAttribute, TableId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -58,7 +58,7 @@ pub struct Rows {
 /// The clients' table with its indexes and the ledger, as of one moment.
 #[derive(Debug)]
 pub struct Tables {
-    duties: Duties,
+    duties: TableFeatures,
     clients: Content,
     /// Hidden tables by their ids.
     hidden: BTreeMap<u64, Content>,
@@ -74,7 +74,7 @@ struct Content {
     /// Rows of local indexes.
     local: Images,
     /// Records of the stream, by the keys of their items.
-    records: BTreeMap<Vec<u8>, BTreeMap<Turn, Record>>,
+    records: BTreeMap<Vec<u8>, BTreeMap<FeedPosition, Record>>,
     /// All changes, whoever needs them.
     changes: usize,
     /// Items that wait for the decision of a transaction.
@@ -106,16 +106,16 @@ fn view(image: &[u8]) -> ItemView<'_> {
 impl Content {
     /// Takes in what a partition with this lower bound holds.
     fn add(&mut self, lower: &[u8], rows: &Rows) {
-        let margin = Margin::of(lower);
+        let margin = SystemRange::of(lower);
         for (key, image) in &rows.rows {
             match margin.parse(key) {
-                Some((Aside::Change, turn)) => self.add_change(turn, image),
-                Some((Aside::Prepared, _)) => self.prepared += 1,
+                Some((SystemRow::Change, turn)) => self.add_change(turn, image),
+                Some((SystemRow::Prepared, _)) => self.prepared += 1,
                 Some(_) => {}
-                None if !is_aside(image) => {
+                None if !is_system_row(image) => {
                     self.items.insert(key.clone(), image.clone());
                 }
-                None if key.windows(4).skip(8).any(|bytes| bytes == [0, 0, 0, Aside::Token as u8]) => {
+                None if key.windows(4).skip(8).any(|bytes| bytes == [0, 0, 0, SystemRow::Token as u8]) => {
                     self.names += 1;
                 }
                 None => {
@@ -126,7 +126,7 @@ impl Content {
     }
 
     fn add_change(&mut self, turn: &[u8], image: &[u8]) {
-        let turn = Turn::from_bytes(turn).expect("the key of a change ends with its turn");
+        let turn = FeedPosition::from_bytes(turn).expect("the key of a change ends with its turn");
         let (header, change) = Change::parse(image).expect("partitions hold whole changes");
         self.changes += 1;
         if change.stream == 0 {
@@ -142,7 +142,7 @@ impl Content {
         self.records.entry(change.key.to_vec()).or_default().insert(turn, record);
     }
 
-    fn records<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = (&'a Turn, &'a Record)> + use<'a> {
+    fn records<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = (&'a FeedPosition, &'a Record)> + use<'a> {
         self.records.get(key).into_iter().flatten()
     }
 }
@@ -188,16 +188,16 @@ impl Tables {
     ///
     /// # Errors
     /// What is wrong, in words for a person.
-    pub fn check(&self, items: &Items, deals: &Deals) -> Result<(), String> {
+    pub fn check(&self, items: &Items, transactions: &Transactions) -> Result<(), String> {
         self.duties.global.iter().try_for_each(|index| self.check_global(index))?;
         self.check_local()?;
         if self.duties.stream.is_none() {
             return Ok(());
         }
         self.check_stream()?;
-        let all = deals.all();
-        all.iter().try_for_each(|deal| self.check_deal(items, deal))?;
-        match serial::circle(&self.chains(items, &all, &deals.reads())) {
+        let all = transactions.all();
+        all.iter().try_for_each(|txn| self.check_transaction(items, txn))?;
+        match serial::circle(&self.chains(items, &all, &transactions.reads())) {
             Some(circle) => Err(format!("transactions have no order: {circle}")),
             None => Ok(()),
         }
@@ -261,22 +261,22 @@ impl Tables {
     }
 
     /// Checks that all of a transaction is written once, or nothing.
-    fn check_deal(&self, items: &Items, deal: &Deal) -> Result<(), String> {
+    fn check_transaction(&self, items: &Items, txn: &TransactionPlan) -> Result<(), String> {
         let times = |key: &usize| {
             let records = self.clients.records(&items.encoded(*key)).map(|(_, record)| record.mark);
-            records.filter(|mark| *mark == Some(deal.number)).count()
+            records.filter(|mark| *mark == Some(txn.number)).count()
         };
-        let times: Vec<usize> = deal.adds.iter().map(times).collect();
+        let times: Vec<usize> = txn.adds.iter().map(times).collect();
         if [0, 1].into_iter().any(|same| times.iter().all(|times| *times == same)) {
             return Ok(());
         }
-        Err(format!("transaction {} is written {times:?} times under its keys {:?}", deal.number, deal.adds))
+        Err(format!("transaction {} is written {times:?} times under its keys {:?}", txn.number, txn.adds))
     }
 
     /// Whether a transaction is written.
-    pub fn has(&self, items: &Items, deal: &Deal) -> bool {
-        let mut records = deal.adds.iter().flat_map(|key| self.clients.records.get(&items.encoded(*key)));
-        records.any(|records| records.values().any(|record| record.mark == Some(deal.number)))
+    pub fn has(&self, items: &Items, txn: &TransactionPlan) -> bool {
+        let mut records = txn.adds.iter().flat_map(|key| self.clients.records.get(&items.encoded(*key)));
+        records.any(|records| records.values().any(|record| record.mark == Some(txn.number)))
     }
 
     /// Checks that transactions which were left when they were decided are in all of their items or in none. Nobody has
@@ -284,29 +284,34 @@ impl Tables {
     ///
     /// # Errors
     /// What is wrong, in words for a person.
-    pub fn check_left(&self, items: &Items, deals: &Deals) -> Result<(), String> {
-        for deal in deals.all().iter().filter(|deal| deal.is_left) {
+    pub fn check_left(&self, items: &Items, transactions: &Transactions) -> Result<(), String> {
+        for txn in transactions.all().iter().filter(|txn| txn.is_left) {
             let item = |key: &usize| self.clients.items.get(items.encoded(*key).as_slice());
-            let marks = deal.adds.iter().map(|key| item(key).and_then(|image| mark_in(image)));
-            let written = marks.filter(|mark| *mark == Some(deal.number)).count();
-            if written != 0 && written != deal.adds.len() {
-                return Err(format!("transaction {} was left, and half of it is written", deal.number));
+            let marks = txn.adds.iter().map(|key| item(key).and_then(|image| mark_in(image)));
+            let written = marks.filter(|mark| *mark == Some(txn.number)).count();
+            if written != 0 && written != txn.adds.len() {
+                return Err(format!("transaction {} was left, and half of it is written", txn.number));
             }
         }
         Ok(())
     }
 
     /// For each key who has made and read its versions. Of a condition that held it is known which version it saw.
-    fn chains(&self, items: &Items, deals: &[Deal], reads: &[Vec<(usize, u64)>]) -> Vec<Chain> {
+    fn chains(
+        &self,
+        items: &Items,
+        transactions: &[TransactionPlan],
+        reads: &[Vec<(usize, u64)>],
+    ) -> Vec<Chain> {
         let mut readers: BTreeMap<(usize, u64), Vec<u64>> = BTreeMap::new();
-        for deal in deals.iter().filter(|deal| self.has(items, deal)) {
-            deal.condition.iter().for_each(|seen| readers.entry(*seen).or_default().push(deal.number));
+        for txn in transactions.iter().filter(|txn| self.has(items, txn)) {
+            txn.condition.iter().for_each(|seen| readers.entry(*seen).or_default().push(txn.number));
         }
         for (number, read) in (READS_FROM..).zip(reads) {
             read.iter().for_each(|seen| readers.entry(*seen).or_default().push(number));
         }
         let chain = |key: usize| {
-            let version = |(_, record): (&Turn, &Record)| Version {
+            let version = |(_, record): (&FeedPosition, &Record)| Version {
                 writer: record.mark.filter(|mark| *mark < MARKS_OF_OTHERS),
                 readers: record.mark.and_then(|mark| readers.get(&(key, mark))).cloned().unwrap_or_default(),
             };
@@ -320,7 +325,7 @@ impl Tables {
 /// An item that an index lacks although nobody has written it since the index was made, in words for a person. `found` are
 /// the keys of the index, and `rows` what a partition with this lower bound held later.
 pub fn lacking(index: &GlobalIndex, found: &BTreeSet<Rc<[u8]>>, lower: &[u8], rows: &Rows) -> Option<String> {
-    let head = Margin::of(lower).key(Aside::Head, &[]);
+    let head = SystemRange::of(lower).key(SystemRow::Head, &[]);
     let (_, head) = rows.rows.iter().find(|(key, _)| key[..] == head[..])?;
     let head = Head::decode(head).expect("partitions hold whole rows");
     let since = head.sent.iter().find(|sent| sent.index == index.table)?.since;
@@ -367,7 +372,7 @@ fn compare(index: &str, expected: &BTreeMap<Vec<u8>, Vec<u8>>, found: &Images) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{Planned, Table};
+    use crate::cluster::{PlannedPartition, Table};
     use crate::items::{VALUE, group, mark};
     use evenkeel_caller::Verdict;
     use evenkeel_host::memory::Random;
@@ -390,7 +395,7 @@ mod tests {
             Store { items: Items::find(1, 4, false), slot: 0, table, index }
         }
 
-        fn duties(&self) -> Duties {
+        fn duties(&self) -> TableFeatures {
             let mut duties = self.items.duties();
             duties.global[0].table = TableId(INDEX);
             duties
@@ -432,19 +437,19 @@ mod tests {
             };
             let mut image = change.encode();
             stamp_item(&mut image, header);
-            let turn = Turn::first_of(Slot(self.slot)).to_bytes();
-            self.table.insert(Margin::of(&[]).key(Aside::Change, &turn), image);
+            let turn = FeedPosition::first_of(Slot(self.slot)).to_bytes();
+            self.table.insert(SystemRange::of(&[]).key(SystemRow::Change, &turn), image);
             self.table.extend(new.map(|new| (encoded.clone(), new)));
         }
 
-        fn check(&self, deals: &Deals) -> Result<(), String> {
+        fn check(&self, transactions: &Transactions) -> Result<(), String> {
             let rows = |rows: &BTreeMap<Vec<u8>, Vec<u8>>| {
                 let rows = rows.iter().map(|(key, image)| (Rc::from(&key[..]), Rc::from(&image[..])));
                 Some(Rc::new(Rows { applied: self.slot, rows: rows.collect() }))
             };
             let listed = |table| {
                 let part = Part { table, ..Part::default() };
-                Planned { part, members: Vec::new(), is_made: true, is_splitting: false }
+                PlannedPartition { part, members: Vec::new(), is_made: true, is_splitting: false }
             };
             let catalogue = Catalogue {
                 tables: BTreeMap::from([(CLIENTS_TABLE, Table { id: CLIENTS, is_ready: true })]),
@@ -453,7 +458,7 @@ mod tests {
                 ..Catalogue::default()
             };
             let read = |partition| if partition == 1 { rows(&self.table) } else { rows(&self.index) };
-            Tables::read(&catalogue, read).unwrap().check(&self.items, deals)
+            Tables::read(&catalogue, read).unwrap().check(&self.items, transactions)
         }
     }
 
@@ -470,7 +475,7 @@ mod tests {
     #[test]
     fn a_table_agrees_with_all_that_follows_from_its_items() {
         let store = written();
-        assert_eq!(store.check(&Deals::default()), Ok(()));
+        assert_eq!(store.check(&Transactions::default()), Ok(()));
         assert_eq!((store.table.len(), store.index.len()), (7, 1), "one item has no group");
     }
 
@@ -480,35 +485,35 @@ mod tests {
             let mut store = written();
             let key = store.table.keys().nth(at).unwrap().clone();
             store.table.remove(&key);
-            assert!(store.check(&Deals::default()).is_err(), "row {at} is gone");
+            assert!(store.check(&Transactions::default()).is_err(), "row {at} is gone");
         }
         let mut store = written();
         let (key, row) = store.index.pop_first().unwrap();
-        assert!(store.check(&Deals::default()).unwrap_err().contains("in place of"));
+        assert!(store.check(&Transactions::default()).unwrap_err().contains("in place of"));
         store.index.extend([(key.clone(), row.clone()), ([&key[..], b"more"].concat(), row)]);
-        assert!(store.check(&Deals::default()).unwrap_err().contains("a row of nothing"));
+        assert!(store.check(&Transactions::default()).unwrap_err().contains("a row of nothing"));
     }
 
     #[test]
     fn an_item_that_was_not_due_must_not_expire() {
         let mut store = written();
         store.write(0, None, Cause::Expiry);
-        assert!(store.check(&Deals::default()).unwrap_err().contains("expired"));
+        assert!(store.check(&Transactions::default()).unwrap_err().contains("expired"));
     }
 
     #[test]
     fn a_transaction_is_whole_and_written_once() {
-        let (deals, mut random) = (Deals::default(), Random::new(1));
-        let deal = deals.take(1, 4, &mut random).expect("the first one is new");
-        deals.hear(deal.number, Verdict::Unknown);
+        let (transactions, mut random) = (Transactions::default(), Random::new(1));
+        let txn = transactions.take(1, 4, &mut random).expect("the first one is new");
+        transactions.hear(txn.number, Verdict::Unknown);
         let mut store = Store::new();
-        for (at, key) in deal.adds.iter().enumerate() {
-            assert_eq!(store.check(&deals).is_ok(), at == 0, "{at} of {:?}", deal.adds);
-            store.write(*key, Some((1_000, deal.number)), Cause::Request);
+        for (at, key) in txn.adds.iter().enumerate() {
+            assert_eq!(store.check(&transactions).is_ok(), at == 0, "{at} of {:?}", txn.adds);
+            store.write(*key, Some((1_000, txn.number)), Cause::Request);
         }
-        assert_eq!(store.check(&deals), Ok(()));
-        store.write(deal.adds[0], Some((2_000, 7 << 40)), Cause::Request);
-        store.write(deal.adds[0], Some((3_000, deal.number)), Cause::Request);
-        assert!(store.check(&deals).unwrap_err().contains("times under its keys"));
+        assert_eq!(store.check(&transactions), Ok(()));
+        store.write(txn.adds[0], Some((2_000, 7 << 40)), Cause::Request);
+        store.write(txn.adds[0], Some((3_000, txn.number)), Cause::Request);
+        assert!(store.check(&transactions).unwrap_err().contains("times under its keys"));
     }
 }

@@ -1,6 +1,6 @@
 //! What can be wrong with a run.
 
-use crate::cluster::Place;
+use crate::cluster::CoreAddr;
 use crate::watch::Ballot;
 use evenkeel_history::{Explanation, final_state, reads};
 use std::fmt;
@@ -20,19 +20,19 @@ pub enum Violation {
     Lost(Box<final_state::LostWrite>),
     /// A read saw something that was not chosen.
     #[error("read of what was never chosen: {0}")]
-    Unchosen(Box<reads::Unchosen>),
+    Unchosen(Box<reads::UnwrittenRead>),
     /// A session went back.
     #[error("session went back: {0}")]
-    WentBack(Box<reads::WentBack>),
+    WentBack(Box<reads::NonMonotonicRead>),
     /// Two cores would serve strong reads of a partition at the same moment.
     #[error("lease exclusion: {one} and {other} both serve partition {partition} at {at_ns} ns")]
     TwoServe {
         /// The partition.
         partition: usize,
         /// One core.
-        one: Place,
+        one: CoreAddr,
         /// The other.
-        other: Place,
+        other: CoreAddr,
         /// True time.
         at_ns: u64,
     },
@@ -44,11 +44,11 @@ pub enum Violation {
         /// One partition.
         first: usize,
         /// The core that serves it.
-        one: Place,
+        one: CoreAddr,
         /// The other partition.
         second: usize,
         /// The core that serves that.
-        other: Place,
+        other: CoreAddr,
         /// True time.
         at_ns: u64,
     },
@@ -58,9 +58,9 @@ pub enum Violation {
         /// The partition.
         partition: usize,
         /// One core.
-        one: Place,
+        one: CoreAddr,
         /// The other.
-        other: Place,
+        other: CoreAddr,
     },
     /// A number was given to two members.
     #[error("number reused: {one} and {other} both got member {member} of partition {partition}")]
@@ -70,9 +70,9 @@ pub enum Violation {
         /// The number.
         member: u32,
         /// One core.
-        one: Place,
+        one: CoreAddr,
         /// The other.
-        other: Place,
+        other: CoreAddr,
     },
     /// A group counts on a new member that has learned nothing yet.
     #[error("taken in early: member {member} of partition {partition} at {place} has an empty log")]
@@ -82,7 +82,7 @@ pub enum Violation {
         /// The member.
         member: u32,
         /// Its core.
-        place: Place,
+        place: CoreAddr,
     },
     /// A group counts on a member that was dropped.
     #[error("member gone: {place} has no member {member} of partition {partition} any more")]
@@ -92,7 +92,7 @@ pub enum Violation {
         /// The member.
         member: u32,
         /// The core where it was.
-        place: Place,
+        place: CoreAddr,
     },
     /// A log replica does not keep what another member lacks.
     #[error(
@@ -106,7 +106,7 @@ pub enum Violation {
         /// The last slot that it has let go of.
         upto: u64,
         /// The core that lacks some of that.
-        place: Place,
+        place: CoreAddr,
         /// The end of its log.
         end: u64,
     },
@@ -118,9 +118,9 @@ pub enum Violation {
         /// The slot.
         slot: u64,
         /// One core.
-        one: Place,
+        one: CoreAddr,
         /// The other.
-        other: Place,
+        other: CoreAddr,
     },
     /// A member has lost something that it said it had.
     #[error(
@@ -133,7 +133,7 @@ pub enum Violation {
         /// The member.
         member: u32,
         /// Its core.
-        place: Place,
+        place: CoreAddr,
         /// The last slot that it acknowledged and that is chosen.
         acknowledged: u64,
         /// What it promised.
@@ -164,7 +164,7 @@ pub enum Violation {
     #[error("false alarm: {place} takes its disk for damaged: {what}")]
     FalseAlarm {
         /// The core.
-        place: Place,
+        place: CoreAddr,
         /// What it says.
         what: String,
     },

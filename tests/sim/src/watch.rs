@@ -7,7 +7,7 @@
 //! they are chosen, and a ballot no lesser than the one promised. Only a member with a new number is free of
 //! this.
 
-use crate::deals::Deals;
+use crate::transactions::Transactions;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -17,7 +17,7 @@ pub type Ballot = (u64, u32);
 
 /// What a member has said.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Word {
+pub struct Promise {
     /// Its durable log equals a leader's up to this slot.
     pub upto: u64,
     /// It accepts nothing below this ballot.
@@ -27,7 +27,7 @@ pub struct Word {
 #[derive(Default, Debug)]
 struct Inner {
     /// By partition and member, with the ballot under which the log was equal to its leader's.
-    words: BTreeMap<(usize, u32), (Word, Ballot)>,
+    words: BTreeMap<(usize, u32), (Promise, Ballot)>,
     /// The greatest slot of each partition that anybody has applied.
     chosen: BTreeMap<usize, u64>,
     /// The numbers under which members were ordered, by partition.
@@ -43,12 +43,12 @@ struct Inner {
 
 /// The watch over one run. A clone is the same one.
 #[derive(Clone, Default, Debug)]
-pub struct Watch {
+pub struct PromiseChecker {
     inner: Rc<RefCell<Inner>>,
-    deals: Deals,
+    transactions: Transactions,
 }
 
-impl Watch {
+impl PromiseChecker {
     /// A member says in a message that its log equals that of the leader of a ballot up to a slot.
     pub fn acknowledged(&self, partition: usize, member: u32, ballot: Ballot, upto: u64) {
         let words = &mut self.inner.borrow_mut().words;
@@ -94,11 +94,12 @@ impl Watch {
 
     /// The part of a member's word that must still be true. Of its log that is only the chosen part, because a
     /// later leader may have replaced the rest.
-    pub fn word(&self, partition: usize, member: u32) -> Word {
+    pub fn word(&self, partition: usize, member: u32) -> Promise {
         let inner = self.inner.borrow();
         let chosen = inner.chosen.get(&partition).copied().unwrap_or_default();
-        let (Word { upto, ballot }, _) = inner.words.get(&(partition, member)).copied().unwrap_or_default();
-        Word { upto: upto.min(chosen), ballot }
+        let (Promise { upto, ballot }, _) =
+            inner.words.get(&(partition, member)).copied().unwrap_or_default();
+        Promise { upto: upto.min(chosen), ballot }
     }
 
     /// The leader of the catalogue writes down a partition.
@@ -149,8 +150,8 @@ impl Watch {
     }
 
     /// The transactions of clients.
-    pub fn deals(&self) -> &Deals {
-        &self.deals
+    pub fn transactions(&self) -> &Transactions {
+        &self.transactions
     }
 
     /// Reports that something is wrong in itself; the first report counts.
@@ -170,21 +171,21 @@ mod tests {
 
     #[test]
     fn a_word_holds_as_far_as_the_log_is_chosen_and_never_shrinks() {
-        let watch = Watch::default();
+        let watch = PromiseChecker::default();
         watch.acknowledged(3, 1, (1, 1), 9);
         watch.acknowledged(3, 1, (1, 1), 7);
         watch.promised(3, 1, (2, 2));
         watch.promised(3, 1, (1, 3));
-        assert_eq!(watch.word(3, 1), Word { upto: 0, ballot: (2, 2) });
+        assert_eq!(watch.word(3, 1), Promise { upto: 0, ballot: (2, 2) });
         watch.applied(3, 8);
         watch.applied(3, 5);
         assert_eq!(watch.word(3, 1).upto, 8);
-        assert_eq!(watch.word(3, 2), Word::default());
+        assert_eq!(watch.word(3, 2), Promise::default());
     }
 
     #[test]
     fn a_number_is_used_once() {
-        let watch = Watch::default();
+        let watch = PromiseChecker::default();
         [(3, 4), (3, 5), (2, 4)].into_iter().for_each(|(partition, member)| watch.ordered(partition, member));
         assert_eq!(watch.wrong(), None);
         watch.ordered(3, 4);
@@ -192,8 +193,8 @@ mod tests {
     }
 
     #[test]
-    fn halves_hold_what_the_whole_held_at_the_end_of_its_log() {
-        let watch = Watch::default();
+    fn children_hold_what_the_whole_held_at_the_end_of_its_log() {
+        let watch = PromiseChecker::default();
         // A leader that lost its place had proposed to end the log earlier.
         assert!(!watch.held(3, 7, 3, 1));
         assert!(!watch.held(3, 9, 3, u128::MAX) && !watch.held(3, 9, 5, 1));
@@ -205,7 +206,7 @@ mod tests {
 
     #[test]
     fn an_index_never_has_less_of_a_feed_than_it_said() {
-        let watch = Watch::default();
+        let watch = PromiseChecker::default();
         watch.takes(4, 7, 0, 9);
         // An answer that was late is no fault.
         watch.takes(4, 7, 0, 5);
@@ -216,7 +217,7 @@ mod tests {
 
     #[test]
     fn what_a_later_leader_may_replace_is_no_word_any_more() {
-        let watch = Watch::default();
+        let watch = PromiseChecker::default();
         watch.acknowledged(3, 1, (1, 1), 9);
         watch.applied(3, 9);
         watch.replaces(3, 1, (1, 1), 4);
@@ -225,6 +226,6 @@ mod tests {
         assert_eq!(watch.word(3, 1).upto, 6);
         watch.acknowledged(3, 1, (2, 2), 8);
         watch.replaces(3, 1, (2, 2), 6);
-        assert_eq!(watch.word(3, 1), Word { upto: 8, ballot: (2, 2) });
+        assert_eq!(watch.word(3, 1), Promise { upto: 8, ballot: (2, 2) });
     }
 }

@@ -9,15 +9,15 @@ mod machines;
 use crate::archives::Archive;
 use crate::client::ClientEvent;
 use crate::clock::Clock;
-use crate::cluster::{Core, Order, Outgoing, Place, Shape};
-use crate::harm::{Harm, RottenPage};
+use crate::cluster::{Command, Core, CoreAddr, Outgoing, Shape};
+use crate::coverage::Coverage;
+use crate::disk_damage::{CorruptPage, DiskDamage};
 use crate::machine::{Crash, Slot};
-use crate::network::{End, Fate, Network};
+use crate::network::{Delivery, End, Network};
 use crate::routes::Routes;
-use crate::seen::Seen;
-use crate::swarm::{News, Swarm};
-use crate::watch::Watch;
-use evenkeel_host::Mistake;
+use crate::swarm::{RouteUpdates, Swarm};
+use crate::watch::PromiseChecker;
+use evenkeel_host::Mutant;
 use evenkeel_host::memory::{MemoryDisk, Random};
 use evenkeel_wire::{Frame, Kind};
 use machines::Machine;
@@ -25,41 +25,40 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 /// A node whose disks were emptied takes part under its old identity.
-pub const IDENTITY_REUSED: Mistake =
-    Mistake("cluster: a node with emptied disks takes part as the one it was");
+pub const IDENTITY_REUSED: Mutant = Mutant("cluster: a node with emptied disks takes part as the one it was");
 
 /// What is in the queue.
 #[derive(Clone, Debug)]
 enum Event<M> {
     Message {
-        from: Place,
-        to: Place,
+        from: CoreAddr,
+        to: CoreAddr,
         message: M,
     },
     Call {
-        to: Place,
+        to: CoreAddr,
         client: u64,
         request: Frame,
     },
     /// An operation of a core's disk is done.
     Done {
-        to: Place,
+        to: CoreAddr,
         life: u32,
         operation: u64,
     },
     /// What came for a stalled core. It waits in that process, and ends with it.
     Held {
-        to: Place,
+        to: CoreAddr,
         life: u32,
         event: Box<Event<M>>,
     },
     /// A timer of a core is due, or its stall ends.
     Wake {
-        to: Place,
+        to: CoreAddr,
     },
     Order {
-        to: Place,
-        order: Order,
+        to: CoreAddr,
+        order: Command,
     },
     Restart {
         node: usize,
@@ -74,7 +73,7 @@ enum Event<M> {
         to: End,
     },
     Room {
-        of: Place,
+        of: CoreAddr,
     },
     PutBack {
         node: usize,
@@ -108,20 +107,20 @@ pub struct World<C: Core> {
     /// The random source of faults, so that leaving one out does not change the others.
     pub fault_random: Random,
     /// What happened.
-    pub seen: Seen,
+    pub seen: Coverage,
     /// What members have promised.
-    pub watch: Watch,
+    pub watch: PromiseChecker,
     /// Where all cores send their logs, if archives are kept.
     pub archive: Option<Archive>,
     /// How often all caches of clients were dropped.
     pub cache_drops: u64,
     /// What metadata servers hear, also when everything else is healed.
-    news: News,
+    news: RouteUpdates,
     /// Until when every second client gets no answer.
     muted_until: u64,
     /// The node whose disk is damaged.
-    pub harm: Option<Harm>,
-    rotten: Vec<RottenPage>,
+    pub harm: Option<DiskDamage>,
+    corrupt: Vec<CorruptPage>,
     /// How often pages have rotted.
     rots: u64,
     /// The links.
@@ -134,7 +133,7 @@ pub struct World<C: Core> {
     queued: u64,
     now_ns: u64,
     digest: u64,
-    pub(crate) mistakes: &'static [Mistake],
+    pub(crate) mutants: &'static [Mutant],
     tracing: bool,
 }
 
@@ -145,17 +144,17 @@ impl<C: Core> World<C> {
         archive: Option<Archive>,
         swarm: Swarm,
         mut random: Random,
-        mistakes: &'static [Mistake],
+        mutants: &'static [Mutant],
         tracing: bool,
     ) -> World<C> {
-        let (seen, watch) = (Seen::default(), Watch::default());
+        let (seen, watch) = (Coverage::default(), PromiseChecker::default());
         let machine = |_| Machine {
             clock: Clock::new(0, 0, 0),
             wall_ahead_ns: 0,
             up: false,
             incarnation: 0,
             announces: false,
-            has_rotten_frames: false,
+            has_corrupt_frames: false,
         };
         let mut world = World {
             slots: shape.places().map(|place| Slot::new(place, &seen, &watch)).collect(),
@@ -172,7 +171,7 @@ impl<C: Core> World<C> {
             archive,
             muted_until: 0,
             harm: None,
-            rotten: Vec::new(),
+            corrupt: Vec::new(),
             rots: 0,
             network: Network::default(),
             crashes: 0,
@@ -180,7 +179,7 @@ impl<C: Core> World<C> {
             queued: 0,
             now_ns: 0,
             digest: 0,
-            mistakes,
+            mutants,
             tracing,
         };
         for node in 0..world.shape.nodes {
@@ -214,7 +213,7 @@ impl<C: Core> World<C> {
     }
 
     /// Sends a client's request to a core.
-    pub fn call(&mut self, client: u64, to: Place, request: Frame) {
+    pub fn call(&mut self, client: u64, to: CoreAddr, request: Frame) {
         self.trace(|| format!("client {client} → {to}: {}", describe(&request)));
         let fate = self.network.send(End::Clients, End::Node(to.node), &self.swarm, &mut self.random);
         self.post(fate, Event::Call { to, client, request });
@@ -262,7 +261,7 @@ impl<C: Core> World<C> {
             Event::Order { to, order } => self.wake(to, Event::Order { to, order }, |core| core.obey(order)),
             Event::Restart { node } => self.restart(node),
             Event::Crash { node, crash, down_ns } => self.crash(node, crash, down_ns),
-            Event::Mend { from, to } => self.network.mend(from, to),
+            Event::Mend { from, to } => self.network.repair(from, to),
             Event::Room { of } => self.slot_mut(of).disk.set_full(false),
             Event::PutBack { node } => self.put_back(node),
             Event::Outer(occurrence) => return Some(occurrence),
@@ -271,18 +270,18 @@ impl<C: Core> World<C> {
     }
 
     /// The core in a place, if it lives.
-    pub fn core(&self, place: Place) -> Option<&C> {
+    pub fn core(&self, place: CoreAddr) -> Option<&C> {
         self.slots[self.index(place)].core.as_ref()
     }
 
     /// The disk of a core as it would be if power were lost now.
-    pub(crate) fn durable_disk(&self, place: Place) -> MemoryDisk {
+    pub(crate) fn durable_disk(&self, place: CoreAddr) -> MemoryDisk {
         self.slots[self.index(place)].disk.cut_power(|_, _, _| false)
     }
 
     /// Whether a test wants this mistake to be made.
-    pub(crate) fn errs(&self, mistake: Mistake) -> bool {
-        self.mistakes.contains(&mistake)
+    pub(crate) fn mutant_enabled(&self, mutant: Mutant) -> bool {
+        self.mutants.contains(&mutant)
     }
 
     /// Cuts one direction of a link for a while.
@@ -301,17 +300,17 @@ impl<C: Core> World<C> {
     /// Ends all metadata servers, or starts them anew.
     pub fn serve_metadata(&mut self, serves: bool) {
         for at in self.shape.servers() {
-            self.order(Order::Serve { at, serves });
+            self.order(Command::Serve { at, serves });
         }
     }
 
     /// Lets every core hear an order.
-    pub fn order(&mut self, order: Order) {
+    pub fn order(&mut self, order: Command) {
         self.order_after(0, order);
     }
 
     /// Lets every core hear an order after a while.
-    pub fn order_after(&mut self, delay_ns: u64, order: Order) {
+    pub fn order_after(&mut self, delay_ns: u64, order: Command) {
         for to in self.shape.places() {
             self.queue(delay_ns, Event::Order { to, order });
         }
@@ -342,7 +341,7 @@ impl<C: Core> World<C> {
     }
 
     /// Every core that lives and is not stalled, at this moment of its own clock.
-    pub fn cores(&self) -> impl Iterator<Item = (Place, &C)> {
+    pub fn cores(&self) -> impl Iterator<Item = (CoreAddr, &C)> {
         self.slots.iter().filter(|slot| slot.stalled_until <= self.now_ns).filter_map(|slot| {
             slot.runtime.advance_to(self.machines[slot.place.node].clock.local_ns(self.now_ns));
             slot.core.as_ref().map(|core| (slot.place, core))
@@ -351,7 +350,7 @@ impl<C: Core> World<C> {
 
     /// Lets a core do `what` now. If it is stalled, queues `again` for the end of its stall, unless it dies before
     /// that; if it is dead, does nothing.
-    fn wake(&mut self, place: Place, again: Event<C::Message>, what: impl FnOnce(&C)) {
+    fn wake(&mut self, place: CoreAddr, again: Event<C::Message>, what: impl FnOnce(&C)) {
         let (index, now_ns) = (self.index(place), self.now_ns);
         let slot = &self.slots[index];
         let Some(core) = &slot.core else { return };
@@ -390,7 +389,7 @@ impl<C: Core> World<C> {
         self.set_alarm(index);
     }
 
-    fn carry(&mut self, from: Place, outgoing: Outgoing<C::Message>) {
+    fn carry(&mut self, from: CoreAddr, outgoing: Outgoing<C::Message>) {
         let node = End::Node(from.node);
         match outgoing {
             Outgoing::Message { to, message } => {
@@ -408,11 +407,11 @@ impl<C: Core> World<C> {
         }
     }
 
-    fn post(&mut self, fate: Fate, event: Event<C::Message>) {
+    fn post(&mut self, fate: Delivery, event: Event<C::Message>) {
         match fate {
-            Fate::Lost => self.seen.note("message lost"),
-            Fate::Arrives(delay_ns) => self.queue(delay_ns, event),
-            Fate::Twice(first_ns, second_ns) => {
+            Delivery::Lost => self.seen.note("message lost"),
+            Delivery::Arrives(delay_ns) => self.queue(delay_ns, event),
+            Delivery::Twice(first_ns, second_ns) => {
                 self.seen.note("message twice");
                 self.queue(first_ns, event.clone());
                 self.queue(second_ns, event);
@@ -437,11 +436,11 @@ impl<C: Core> World<C> {
         self.queue.insert((self.now_ns + delay_ns, self.queued), Box::new(event));
     }
 
-    fn index(&self, place: Place) -> usize {
+    fn index(&self, place: CoreAddr) -> usize {
         place.node * self.shape.cores + place.core
     }
 
-    pub(crate) fn slot_mut(&mut self, place: Place) -> &mut Slot<C> {
+    pub(crate) fn slot_mut(&mut self, place: CoreAddr) -> &mut Slot<C> {
         let index = self.index(place);
         &mut self.slots[index]
     }

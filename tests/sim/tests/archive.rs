@@ -3,14 +3,14 @@
 //! Random seeds show that an archive is whole after everything that may happen. Many a mistake they would get over, or hide
 //! behind another fault. Here each of these shows.
 
-use evenkeel_archive::names::{BaseName, Folder};
-use evenkeel_archive::{Courier, Until, mistakes};
+use evenkeel_archive::names::{Folder, SnapshotName};
+use evenkeel_archive::{RebuildLimit, StoreProxy, mutants};
 use evenkeel_history::Request;
-use evenkeel_host::Mistake;
+use evenkeel_host::Mutant;
 use evenkeel_model::Slot;
-use evenkeel_sim::Place;
+use evenkeel_sim::CoreAddr;
 use evenkeel_sim::items::{VALUE, number_in};
-use evenkeel_sim::scene::{KEYS, Scene};
+use evenkeel_sim::scripted::{KEYS, ScriptedCluster};
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -22,22 +22,22 @@ const KEY: usize = 0;
 const ODD: i64 = 987_654_321;
 
 /// Checks that a story ends well, and does not if this mistake is made.
-fn ends_well_unless(mistake: &'static [Mistake; 1], story: fn(&'static [Mistake]) -> bool) {
+fn ends_well_unless(mutant: &'static [Mutant; 1], story: fn(&'static [Mutant]) -> bool) {
     assert!(story(&[]), "it ends badly without a mistake");
-    let [Mistake(name)] = mistake;
-    assert!(!story(mistake), "nobody notices this: {name}");
+    let [Mutant(name)] = mutant;
+    assert!(!story(mutant), "nobody notices this: {name}");
 }
 
 /// A cluster whose archive has all that was written.
-fn archived(mistakes: &'static [Mistake]) -> Scene {
-    let mut scene = Scene::new(mistakes);
+fn archived(mutants: &'static [Mutant]) -> ScriptedCluster {
+    let mut scene = ScriptedCluster::new(mutants);
     scene.write_all(0);
     scene.until_archived();
     scene.pass(REST);
     scene
 }
 
-fn leader(scene: &mut Scene) -> Place {
+fn leader(scene: &mut ScriptedCluster) -> CoreAddr {
     scene.until("that somebody leads", |scene| scene.leader(KEY).is_some());
     scene.leader(KEY).expect("nothing has happened since")
 }
@@ -48,7 +48,7 @@ fn an_item_that_a_bug_has_changed_is_found_named_and_repaired() {
     for count in [1, 2] {
         let mut scene = archived(&[]);
         let copies = scene.copies(KEY);
-        let wrong: Vec<(Place, u32)> =
+        let wrong: Vec<(CoreAddr, u32)> =
             copies.iter().rev().take(count).map(|(place, copy)| (*place, copy.member)).collect();
         wrong.iter().for_each(|(place, _)| scene.falsify(*place, KEY));
         // Copies are compared when somebody has written.
@@ -58,7 +58,7 @@ fn an_item_that_a_bug_has_changed_is_found_named_and_repaired() {
             found.len() == count && wrong.iter().all(|(_, member)| found.contains(member))
         });
         scene.until("that it is repaired", |scene| {
-            wrong.iter().all(|(place, _)| scene.mended(*place) > 0) && scene.is_level(KEY)
+            wrong.iter().all(|(place, _)| scene.repaired(*place) > 0) && scene.is_level(KEY)
         });
         assert_eq!((scene.read(KEY), scene.read(KEY + 1)), (0, 7));
         let names = scene.archive().store().names();
@@ -69,16 +69,16 @@ fn an_item_that_a_bug_has_changed_is_found_named_and_repaired() {
 }
 
 /// A leader takes a write of which nobody else hears.
-fn what_is_not_chosen_stays_here(mistakes: &'static [Mistake]) -> bool {
-    let mut scene = archived(mistakes);
+fn what_is_not_chosen_stays_here(mutants: &'static [Mutant]) -> bool {
+    let mut scene = archived(mutants);
     let leader = leader(&mut scene);
     for node in (0..3).filter(|node| *node != leader.node) {
         scene.crash(node, 60 * SECOND);
     }
     scene.tell(leader, KEY, Request::Put { value: ODD });
     let is_odd = |image: &[u8]| number_in(image, VALUE).is_some_and(|value| i64::try_from(value) == Ok(ODD));
-    let is_archived = |scene: &Scene| {
-        let rebuilt = scene.archive().rebuild(&scene.wanted(KEY, Until::End));
+    let is_archived = |scene: &ScriptedCluster| {
+        let rebuilt = scene.archive().rebuild(&scene.wanted(KEY, RebuildLimit::End));
         rebuilt.is_ok_and(|(_, items)| items.iter().any(|item| is_odd(&item.image)))
     };
     !scene.comes(REST, is_archived)
@@ -86,13 +86,13 @@ fn what_is_not_chosen_stays_here(mistakes: &'static [Mistake]) -> bool {
 
 #[test]
 fn an_entry_is_archived_once_it_is_chosen() {
-    ends_well_unless(&[mistakes::UNCHOSEN_SENT], what_is_not_chosen_stays_here);
+    ends_well_unless(&[mutants::UNCHOSEN_SENT], what_is_not_chosen_stays_here);
 }
 
 /// A leader has taken a write of which nobody else heard, and then learned what came in its place. Meanwhile the store is
 /// away, and when it is back, no other node is there.
-fn the_last_node_archives_what_it_has_learned(mistakes: &'static [Mistake]) -> bool {
-    let mut scene = archived(mistakes);
+fn the_last_node_archives_what_it_has_learned(mutants: &'static [Mutant]) -> bool {
+    let mut scene = archived(mutants);
     scene.set_away(true);
     let leader = leader(&mut scene);
     scene.cut_off(leader.node);
@@ -106,18 +106,20 @@ fn the_last_node_archives_what_it_has_learned(mistakes: &'static [Mistake]) -> b
         scene.crash(node, 120 * SECOND);
     }
     scene.set_away(false);
-    let is_there = |scene: &Scene| scene.archive().rebuild(&scene.wanted(KEY, Until::Slot(slot))).is_ok();
+    let is_there = |scene: &ScriptedCluster| {
+        scene.archive().rebuild(&scene.wanted(KEY, RebuildLimit::Slot(slot))).is_ok()
+    };
     scene.comes(60 * SECOND, is_there)
 }
 
 #[test]
 fn an_entry_that_has_lost_its_slot_is_in_nobodys_way() {
-    ends_well_unless(&[mistakes::RIVAL_KEPT], the_last_node_archives_what_it_has_learned);
+    ends_well_unless(&[mutants::RIVAL_KEPT], the_last_node_archives_what_it_has_learned);
 }
 
 /// All nodes end twice before they have sent what was written while the store was away.
-fn what_nobody_has_sent_is_sent_after_a_restart(mistakes: &'static [Mistake]) -> bool {
-    let mut scene = archived(mistakes);
+fn what_nobody_has_sent_is_sent_after_a_restart(mutants: &'static [Mutant]) -> bool {
+    let mut scene = archived(mutants);
     scene.set_away(true);
     (1..=5).for_each(|round| scene.write_all(100 * round));
     // A partition that nobody writes to keeps the log behind its last records, whatever the archive needs. After a start all
@@ -133,14 +135,14 @@ fn what_nobody_has_sent_is_sent_after_a_restart(mistakes: &'static [Mistake]) ->
 
 #[test]
 fn the_log_stays_until_the_archive_has_it() {
-    ends_well_unless(&[mistakes::LET_GO_EARLY], what_nobody_has_sent_is_sent_after_a_restart);
+    ends_well_unless(&[mutants::LET_GO_EARLY], what_nobody_has_sent_is_sent_after_a_restart);
 }
 
 /// The archive of a partition is lost, and begins anew with what its leader holds, which is wrong.
-fn a_wrong_copy_is_outvoted(mistakes: &'static [Mistake]) -> bool {
-    let mut scene = archived(mistakes);
+fn a_wrong_copy_is_outvoted(mutants: &'static [Mutant]) -> bool {
+    let mut scene = archived(mutants);
     scene.set_away(true);
-    let folder = scene.wanted(KEY, Until::End).folder;
+    let folder = scene.wanted(KEY, RebuildLimit::End).folder;
     let store = scene.archive().store().clone();
     let lost = store.names().into_iter().filter(|name| name.starts_with(&folder.to_string()));
     assert!(lost.filter(|name| store.lose(name)).count() > 0);
@@ -159,15 +161,15 @@ fn a_wrong_copy_is_outvoted(mistakes: &'static [Mistake]) -> bool {
 }
 
 /// Whether the archive of a partition has a base that goes back to one copy.
-fn has_unsure_base(scene: &Scene, folder: Folder) -> bool {
+fn has_unsure_base(scene: &ScriptedCluster, folder: Folder) -> bool {
     let names = scene.archive().store().names();
     let mut bases = names.iter().filter(|name| name.starts_with(&folder.bases()));
-    bases.any(|name| BaseName::parse(name).is_some_and(|base| !base.is_sure))
+    bases.any(|name| SnapshotName::parse(name).is_some_and(|base| !base.is_sure))
 }
 
 #[test]
 fn a_base_that_nothing_has_confirmed_is_no_judge() {
-    ends_well_unless(&[mistakes::UNCONFIRMED_TRUSTED], a_wrong_copy_is_outvoted);
+    ends_well_unless(&[mutants::UNCONFIRMED_TRUSTED], a_wrong_copy_is_outvoted);
 }
 
 #[test]
@@ -176,16 +178,16 @@ fn a_table_is_restored_while_a_zone_is_away_and_gets_its_third_copies_later() {
     scene.crash(2, 200 * SECOND);
     scene.pass(REST);
     scene.restore();
-    let has_two = |scene: &Scene| scene.is_restored() && scene.restored_copies() == 2;
+    let has_two = |scene: &ScriptedCluster| scene.is_restored() && scene.restored_copies() == 2;
     assert!(scene.comes(60 * SECOND, has_two), "it waits for the third node");
     scene.until("that the third copies are made", |scene| scene.restored_copies() == 3);
-    assert!(scene.comes(REST, Scene::is_restored));
+    assert!(scene.comes(REST, ScriptedCluster::is_restored));
 }
 
 /// A partition was split before the time from which on everything can be restored.
-fn halves_outlive_the_whole(mistakes: &'static [Mistake]) -> bool {
+fn children_outlive_the_whole(mutants: &'static [Mutant]) -> bool {
     const DAY_MS: u64 = 24 * 3600 * 1000;
-    let mut scene = archived(mistakes);
+    let mut scene = archived(mutants);
     let halves = [KEY, KEY + KEYS / 2];
     scene.split(halves[1]);
     scene.write_all(100);
@@ -193,12 +195,14 @@ fn halves_outlive_the_whole(mistakes: &'static [Mistake]) -> bool {
     scene.pass(REST);
     // What could be restored until lately stays a day longer.
     let from_ms = scene.wall_ns() / 1_000_000 + DAY_MS;
-    let tidied = scene.archive().ask(async |courier: Courier| courier.tidy(Vec::new(), from_ms).await);
-    assert!(tidied.is_ok(), "{tidied:?}");
+    let collected = scene
+        .archive()
+        .ask(async |store_proxy: StoreProxy| store_proxy.collect_garbage(Vec::new(), from_ms).await);
+    assert!(collected.is_ok(), "{collected:?}");
     halves.into_iter().all(|key| scene.comes(SECOND, |scene| scene.is_archived(key)))
 }
 
 #[test]
-fn a_partition_that_was_split_stays_until_its_halves_can_do_without() {
-    ends_well_unless(&[mistakes::PARENT_TIDIED], halves_outlive_the_whole);
+fn a_partition_that_was_split_stays_until_its_children_can_do_without() {
+    ends_well_unless(&[mutants::PARENT_COLLECTED], children_outlive_the_whole);
 }

@@ -25,14 +25,14 @@ fn find(row: &'static Row, long: bool) -> Option<(u64, String)> {
         .find_map(|seed| Some((seed, Replicas::run(&row.plan(seed)).err()?.violation.to_string())))?;
     // The sweep of ordinary seeds does not cover scenarios.
     if row.scenario.is_some() {
-        let baseline = Replicas::run(&Plan { mistakes: &[], ..row.plan(seed) });
+        let baseline = Replicas::run(&Plan { mutants: &[], ..row.plan(seed) });
         baseline.unwrap_or_else(|failure| panic!("{:?} fails without a mutant: {failure}", row.scenario));
     }
     Some((seed, violation))
 }
 
 #[test]
-fn every_mistake_is_found() {
+fn every_mutant_is_found() {
     let long = std::env::var_os("EVENKEEL_LONG").is_some();
     let only: Option<usize> = std::env::var("EVENKEEL_MISTAKE").ok().map(|text| text.parse().unwrap());
     let rows: Vec<usize> = (0..TABLE.len()).filter(|at| only.is_none_or(|only| only == *at)).collect();
@@ -45,14 +45,14 @@ fn every_mistake_is_found() {
                 while let Some(&at) = rows.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let start = Instant::now();
                     let found = find(&TABLE[at], long);
-                    let mistake = TABLE[at].mistake[0].0;
+                    let mutant = TABLE[at].mutant[0].0;
                     match &found {
                         Some((seed, said)) => {
-                            println!("{at} {mistake}: seed {seed}, {:?}: {said}", start.elapsed());
+                            println!("{at} {mutant}: seed {seed}, {:?}: {said}", start.elapsed());
                         }
-                        None => println!("{at} {mistake}: not found, {:?}", start.elapsed()),
+                        None => println!("{at} {mutant}: not found, {:?}", start.elapsed()),
                     }
-                    results.send((mistake, found.is_some())).unwrap();
+                    results.send((mutant, found.is_some())).unwrap();
                 }
             });
         }

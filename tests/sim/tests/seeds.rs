@@ -5,11 +5,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
-use evenkeel_control::mistakes;
+use evenkeel_control::mutants;
 use evenkeel_host::memory::seeds;
 use evenkeel_sim::Plan;
 use evenkeel_sim::replicas::Replicas;
-use evenkeel_sim::scene::orphans;
+use evenkeel_sim::scripted::orphans;
 use evenkeel_sim::sweep::sweep;
 use std::time::Instant;
 
@@ -51,12 +51,12 @@ fn a_seed_runs_the_same_way_again() {
 
 #[test]
 fn orphans_that_both_missed_a_split_do_not_keep_each_other() {
-    assert!(!orphans::drops_replicas_that_list_each_other(&[mistakes::ORPHAN_KEEPS_ORPHAN]));
+    assert!(!orphans::drops_replicas_that_list_each_other(&[mutants::ORPHAN_KEEPS_ORPHAN]));
     assert!(orphans::drops_replicas_that_list_each_other(&[]));
 }
 
 #[test]
 fn orphans_that_logged_a_split_learn_from_the_catalogue_that_it_was_chosen() {
-    assert!(!orphans::drops_a_replica_with_an_unapplied_split(&[mistakes::LOGGED_SPLIT_NOT_APPLIED]));
+    assert!(!orphans::drops_a_replica_with_an_unapplied_split(&[mutants::LOGGED_SPLIT_NOT_APPLIED]));
     assert!(orphans::drops_a_replica_with_an_unapplied_split(&[]));
 }

@@ -1,17 +1,17 @@
 //! Alarm definitions, evaluation and notification.
 
 mod alarm;
-mod calls;
 mod evaluate;
+mod notifications;
 #[cfg(test)]
 mod page;
 mod rules;
 mod table;
 mod webhook;
 
-pub use alarm::{Alarm, How, Over, Severity, Shown, Term, Value, When};
-pub(crate) use calls::{Call, Calls};
-pub(crate) use evaluate::{Evaluator, Lasting, is_looked_at};
+pub use alarm::{Aggregation, Alarm, DisplayUnit, Severity, Term, Threshold, TimeRange, Value};
+pub(crate) use evaluate::{Evaluator, FiringAlarm, is_looked_at};
+pub(crate) use notifications::{Notification, Notifications};
 pub use rules::prometheus_rules;
 pub use table::ALARMS;
 pub(crate) use webhook::{Alert, Outbox, PAUSE, Sender};

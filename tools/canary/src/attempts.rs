@@ -1,7 +1,7 @@
 //! SDK-style retries: three attempts, starting at the assigned router and moving to the next, as clients do with a
 //! name's addresses.
 
-use crate::probe::{Question, is_partial};
+use crate::probe::{Probe, is_partial};
 use crate::routers::Router;
 use evenkeel_http::{Answer, Fault, FaultKind, attempt_headers};
 use http::HeaderMap;
@@ -28,7 +28,7 @@ const UNPREPARED: [&str; 6] = [
 
 /// Options for one operation.
 #[derive(Clone, Debug)]
-pub struct Manner {
+pub struct RetryOptions {
     /// The invocation id sent to routers.
     pub invocation: String,
     /// Whether to use new connections.
@@ -36,7 +36,7 @@ pub struct Manner {
     /// Whether to request a trace.
     pub is_followed: bool,
     /// Timeout per attempt.
-    pub patience: Duration,
+    pub max_wait: Duration,
     /// Pause before the second attempt. It is twice as long before the third.
     pub pause: Duration,
 }
@@ -66,7 +66,7 @@ pub struct Attempt {
 }
 
 /// A classified response.
-enum Said {
+enum AttemptVerdict {
     Whole(Value),
     /// A retryable failure.
     Failed(String),
@@ -77,9 +77,9 @@ enum Said {
 
 /// Executes an operation, starting at the first router. Also returns its attempts.
 pub async fn carry_out(
-    question: &Question,
+    question: &Probe,
     routers: &[Rc<Router>],
-    manner: &Manner,
+    manner: &RetryOptions,
 ) -> (Outcome, Vec<Attempt>) {
     let (mut attempts, mut outcome) = (Vec::new(), Outcome::Lost);
     for (number, router) in (1..=ATTEMPTS_MAX).zip(routers.iter().cycle()) {
@@ -96,23 +96,23 @@ pub async fn carry_out(
             attempts.push(Attempt { router: router.address, fault, is_failed });
         };
         match said {
-            Said::Whole(answer) => {
+            AttemptVerdict::Whole(answer) => {
                 end(None, false);
                 return (Outcome::Done(answer), attempts);
             }
-            Said::Refused(fault) => {
+            AttemptVerdict::Refused(fault) => {
                 end(Some(fault), false);
                 return (Outcome::Lost, attempts);
             }
-            Said::Unprepared(fault) => {
+            AttemptVerdict::Unprepared(fault) => {
                 end(Some(fault), false);
                 return (Outcome::Unprepared, attempts);
             }
-            Said::Throttled(fault) => {
+            AttemptVerdict::Throttled(fault) => {
                 end(Some(fault), false);
                 outcome = Outcome::Throttled;
             }
-            Said::Failed(fault) => {
+            AttemptVerdict::Failed(fault) => {
                 end(Some(fault), true);
                 outcome = Outcome::Lost;
             }
@@ -121,13 +121,18 @@ pub async fn carry_out(
     (outcome, attempts)
 }
 
-async fn ask(question: &Question, router: &Router, headers: &HeaderMap, manner: &Manner) -> Said {
+async fn ask(
+    question: &Probe,
+    router: &Router,
+    headers: &HeaderMap,
+    manner: &RetryOptions,
+) -> AttemptVerdict {
     let (operation, body) = (question.kind.operation(), question.body.clone());
     let answering = router.send(manner.is_new, operation, body, headers);
-    match timeout(manner.patience, answering).await {
+    match timeout(manner.max_wait, answering).await {
         Ok(Ok(answer)) => read(answer),
-        Ok(Err(fault)) => Said::Failed(unanswered(&fault, router.address)),
-        Err(_) => Said::Failed(format!("no answer within {:?}", manner.patience)),
+        Ok(Err(fault)) => AttemptVerdict::Failed(unanswered(&fault, router.address)),
+        Err(_) => AttemptVerdict::Failed(format!("no answer within {:?}", manner.max_wait)),
     }
 }
 
@@ -139,25 +144,27 @@ fn unanswered(fault: &Fault, router: SocketAddr) -> String {
     }
 }
 
-fn read(answer: Answer) -> Said {
+fn read(answer: Answer) -> AttemptVerdict {
     let status = answer.status;
     match answer.success() {
         // An unparsable body has no item, which the caller's check detects.
         Ok(body) => match serde_json::from_slice(&body).unwrap_or_default() {
-            part if is_partial(&part) => Said::Failed("a batch returned unprocessed items".to_owned()),
-            whole => Said::Whole(whole),
+            part if is_partial(&part) => {
+                AttemptVerdict::Failed("a batch returned unprocessed items".to_owned())
+            }
+            whole => AttemptVerdict::Whole(whole),
         },
-        Err(fault) if status >= 500 => Said::Failed(fault.to_string()),
-        Err(fault @ Fault { kind: FaultKind::Throttled, .. }) => Said::Throttled(fault.to_string()),
-        Err(fault) if UNPREPARED.contains(&&*fault.code) => Said::Unprepared(fault.to_string()),
-        Err(fault) => Said::Refused(fault.to_string()),
+        Err(fault) if status >= 500 => AttemptVerdict::Failed(fault.to_string()),
+        Err(fault @ Fault { kind: FaultKind::Throttled, .. }) => AttemptVerdict::Throttled(fault.to_string()),
+        Err(fault) if UNPREPARED.contains(&&*fault.code) => AttemptVerdict::Unprepared(fault.to_string()),
+        Err(fault) => AttemptVerdict::Refused(fault.to_string()),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::probe::{Kind, Notes};
+    use crate::probe::{ExpectedItems, Kind};
     use crate::routers::{Names, Routers};
     use crate::testing;
     use std::time::Instant;
@@ -171,18 +178,18 @@ mod tests {
         routers.known()
     }
 
-    fn manner(is_new: bool) -> Manner {
-        Manner {
+    fn manner(is_new: bool) -> RetryOptions {
+        RetryOptions {
             invocation: "i-1".to_owned(),
             is_new,
             is_followed: false,
-            patience: Duration::from_secs(30),
+            max_wait: Duration::from_secs(30),
             pause: Duration::ZERO,
         }
     }
 
-    fn question() -> Question {
-        Notes::new("db1", 0, Instant::now()).ask(Kind::Put).unwrap()
+    fn question() -> Probe {
+        ExpectedItems::new("db1", 0, Instant::now()).ask(Kind::Put).unwrap()
     }
 
     /// Runs an operation against scripted responses. Also returns the request headers.

@@ -1,20 +1,20 @@
 //! The concurrent tasks of a canary's thread.
 
-use crate::alarms::{Calls, Outbox};
-use crate::attempts::{Attempt, Manner, Outcome, carry_out};
+use crate::alarms::{Notifications, Outbox};
+use crate::attempts::{Attempt, Outcome, RetryOptions, carry_out};
 use crate::config::CanaryConfig;
+use crate::counters::Counters;
 use crate::events::Events;
-use crate::look::HEARTBEATS;
-use crate::noticed::{Noticed, Seen};
-use crate::numbers::Numbers;
+use crate::observations::{Observations, SharedObservations};
+use crate::poll::HEARTBEATS;
 use crate::prepare::AGAIN_AFTER;
-use crate::probe::{Kind, Notes, Question};
+use crate::probe::{ExpectedItems, Kind, Probe};
 use crate::routers::Routers;
-use crate::untold::Untold;
+use crate::spool::Spool;
 use evenkeel_authentication::SealingKey;
-use evenkeel_availability::{CANARY_TABLE, Tally, Teller, Windows, bucket};
+use evenkeel_availability::{CANARY_TABLE, Reporter, Tally, Windows, bucket};
 use evenkeel_client::{Client, ClientTls, Error, now_s};
-use evenkeel_process::Pulse;
+use evenkeel_process::Liveness;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,9 +25,9 @@ use tokio::time::{sleep, sleep_until, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// In-flight limit. Operations beyond it count as failed, like an application's piled-up requests.
-pub const UNDER_WAY_MAX: u32 = 16;
+pub const IN_FLIGHT_MAX: u32 = 16;
 /// Timeout per attempt.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest pause before a second attempt, in milliseconds.
 const PAUSE_MS_MAX: u64 = 50;
 /// Every n-th operation uses new connections, since a router may serve existing ones but accept none. Prime, to cover
@@ -51,7 +51,7 @@ pub struct Canary {
     /// The current configuration.
     pub settings: watch::Receiver<CanaryConfig>,
     /// The identity under which windows are reported; has the canary's name.
-    pub teller: Teller,
+    pub teller: Reporter,
     /// Decrypts the canary user's secret; `None` if routers do not verify signatures.
     pub sealing: Option<SealingKey>,
     /// The TLS identity for connections to nodes.
@@ -59,11 +59,11 @@ pub struct Canary {
     /// The routers, and how requests are signed.
     pub routers: Routers,
     /// Windows not yet reported to the cluster.
-    pub untold: Untold,
+    pub untold: Spool,
     /// Status shared with other threads.
-    pub seen: Arc<Mutex<Seen>>,
+    pub seen: Arc<Mutex<SharedObservations>>,
     /// The thread's liveness signal.
-    pub pulse: Arc<Pulse>,
+    pub pulse: Arc<Liveness>,
     /// Runtime state, initially empty.
     pub state: State,
 }
@@ -73,8 +73,8 @@ pub struct State {
     /// The native client, once connected.
     pub client: RefCell<Option<Client>>,
     /// Its counters.
-    pub numbers: RefCell<Numbers>,
-    notes: RefCell<Notes>,
+    pub numbers: RefCell<Counters>,
+    notes: RefCell<ExpectedItems>,
     windows: Mutex<Windows>,
     /// When setup last completed; `None` if it must be repeated.
     fresh: Cell<Option<Instant>>,
@@ -84,7 +84,7 @@ pub struct State {
     /// Events to report to the cluster.
     pub events: Events,
     /// Reported alarms.
-    pub calls: RefCell<Calls>,
+    pub calls: RefCell<Notifications>,
     /// The webhook queue.
     pub outbox: Outbox,
 }
@@ -94,9 +94,9 @@ impl State {
     pub fn new(name: &str) -> State {
         State {
             client: RefCell::default(),
-            numbers: RefCell::new(Numbers::new()),
+            numbers: RefCell::new(Counters::new()),
             // A canary writes less than once per millisecond, so this exceeds all earlier values.
-            notes: RefCell::new(Notes::new(name, now_s() * 1000, Instant::now())),
+            notes: RefCell::new(ExpectedItems::new(name, now_s() * 1000, Instant::now())),
             windows: Mutex::default(),
             fresh: Cell::new(None),
             unprepared: Notify::new(),
@@ -112,7 +112,7 @@ impl Canary {
     /// Runs until `stopped` completes.
     pub async fn run(self: Rc<Self>, stopped: impl Future) {
         // Probes sent before any router is resolved would count as failed.
-        let _ = timeout(PATIENCE, self.routers.look()).await;
+        let _ = timeout(TIMEOUT, self.routers.look()).await;
         let work = async {
             tokio::join!(
                 self.beat(),
@@ -142,7 +142,7 @@ impl Canary {
     }
 
     /// The shared status.
-    pub fn seen(&self) -> MutexGuard<'_, Seen> {
+    pub fn seen(&self) -> MutexGuard<'_, SharedObservations> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -173,15 +173,15 @@ impl Canary {
 
     /// Sends probes at a fixed rate, regardless of latency.
     async fn probe(self: &Rc<Self>) {
-        let (mut under_way, mut next) = (JoinSet::new(), tokio::time::Instant::now());
+        let (mut in_flight, mut next) = (JoinSet::new(), tokio::time::Instant::now());
         for number in 0.. {
             sleep_until(next).await;
-            while under_way.try_join_next().is_some() {}
-            if under_way.len() < UNDER_WAY_MAX as usize {
-                under_way.spawn_local(self.clone().operate(number));
+            while in_flight.try_join_next().is_some() {}
+            if in_flight.len() < IN_FLIGHT_MAX as usize {
+                in_flight.spawn_local(self.clone().operate(number));
             } else {
                 let kind = Kind::of(number, self.routers.known().len());
-                self.lost(kind, format!("{UNDER_WAY_MAX} operations are already in flight"));
+                self.lost(kind, format!("{IN_FLIGHT_MAX} operations are already in flight"));
             }
             let pause = self.settings.borrow().canary.pause();
             next = (next + pause).max(tokio::time::Instant::now());
@@ -198,14 +198,14 @@ impl Canary {
             let first = number % routers.len() as u64;
             routers.rotate_left(first as usize);
         }
-        let manner = Manner {
+        let manner = RetryOptions {
             invocation: format!(
                 "canary-{:x}-{number}",
                 xxh3_64(self.name().as_bytes()) ^ self.teller.started_s
             ),
             is_new: number.is_multiple_of(NEW_EVERY),
             is_followed: number.is_multiple_of(FOLLOWED_EVERY),
-            patience: PATIENCE,
+            max_wait: TIMEOUT,
             pause: Duration::from_millis(xxh3_64(&number.to_le_bytes()) % (PAUSE_MS_MAX + 1)),
         };
         let began = Instant::now();
@@ -214,9 +214,10 @@ impl Canary {
     }
 
     /// Records an operation's outcome.
-    fn note(&self, question: &Question, outcome: Outcome, attempts: &[Attempt], took: Duration) {
+    fn note(&self, question: &Probe, outcome: Outcome, attempts: &[Attempt], took: Duration) {
         let (now, way) = (Instant::now(), question.kind.way());
-        let mut noticed = Noticed { attempts: attempts.len() as u64, slowest: took, ..Noticed::default() };
+        let mut noticed =
+            Observations { attempts: attempts.len() as u64, slowest: took, ..Observations::default() };
         for attempt in attempts {
             self.state.numbers.borrow_mut().tried(attempt.router, !attempt.is_failed);
             noticed.failed_at.extend(attempt.is_failed.then_some((attempt.router, 1)));
@@ -276,7 +277,7 @@ impl Canary {
 
     /// Records an operation that failed before it was sent.
     fn lost(&self, kind: Kind, fault: String) {
-        let noticed = Noticed { asked: 1, lost: 1, last_fault: Some(fault), ..Noticed::default() };
+        let noticed = Observations { asked: 1, lost: 1, last_fault: Some(fault), ..Observations::default() };
         self.seen().recent.add(Instant::now(), &noticed);
         self.count(kind.way(), "lost", Tally { failed: 1, lost: 1, ..Tally::default() }, Duration::ZERO);
     }
@@ -327,12 +328,12 @@ async fn again(pause: Duration, mut act: impl AsyncFnMut()) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alarms::{ALARMS, Lasting};
-    use crate::noticed::Recent;
+    use crate::alarms::{ALARMS, FiringAlarm};
+    use crate::observations::Recent;
     use crate::routers::Names;
     use crate::testing::client_file;
-    use evenkeel_availability::{TellerKind, WRITES};
-    use evenkeel_client::Told;
+    use evenkeel_availability::{ReporterKind, WRITES};
+    use evenkeel_client::AvailabilityRecord;
     use evenkeel_client::testing::Cluster;
     use std::path::PathBuf;
 
@@ -342,13 +343,13 @@ mod tests {
         Canary {
             settings: watch::channel(CanaryConfig::inside(&client_file(), &name, Vec::new(), 1)).1,
             state: State::new(&name),
-            teller: Teller { kind: TellerKind::Canary, name, zone: None, started_s: 1 },
+            teller: Reporter { kind: ReporterKind::Canary, name, zone: None, started_s: 1 },
             sealing: None,
             tls,
             routers: Routers::new(Names::new(Vec::new(), PathBuf::new()).unwrap(), 1),
-            untold: Untold::read(None).unwrap(),
-            seen: Arc::new(Mutex::new(Seen { recent: Recent::default(), unprepared: None })),
-            pulse: Arc::new(Pulse::new("canary", 1, Instant::now())),
+            untold: Spool::read(None).unwrap(),
+            seen: Arc::new(Mutex::new(SharedObservations { recent: Recent::default(), unprepared: None })),
+            pulse: Arc::new(Liveness::new("canary", 1, Instant::now())),
         }
     }
 
@@ -358,14 +359,14 @@ mod tests {
         let (client, canary) = (cluster.client().await, canary(cluster.config().tls));
         client.keep_availability().await.unwrap();
         let (alarm, labels) = (&ALARMS[0], Default::default());
-        let lasting = Lasting { alarm, labels, value: 0.0, since_s: 7, is_shared: false };
+        let lasting = FiringAlarm { alarm, labels, value: 0.0, since_s: 7, is_shared: false };
         canary.state.calls.borrow_mut().due(67, &[lasting], |_| true);
         canary.end_alarms().await;
         canary.state.events.tell(&client).await.unwrap();
         let mut ends = Vec::new();
         let take = |told| match told {
-            Told::Event(event) => ends.push(event.until_s.is_some()),
-            Told::Window(_) => {}
+            AvailabilityRecord::Event(event) => ends.push(event.until_s.is_some()),
+            AvailabilityRecord::Window(_) => {}
         };
         client.told_of(0, take).await.unwrap();
         assert_eq!(ends, [true]);
@@ -378,7 +379,7 @@ mod tests {
         *canary.state.client.borrow_mut() = Some(cluster.client().await);
         canary.count(WRITES, "done", Tally { done: 1, ..Tally::default() }, Duration::ZERO);
         canary.tell(u64::MAX).await;
-        timeout(PATIENCE, canary.state.unprepared.notified()).await.expect("it knows what is missing");
+        timeout(TIMEOUT, canary.state.unprepared.notified()).await.expect("it knows what is missing");
     }
 
     #[tokio::test]
@@ -387,11 +388,11 @@ mod tests {
         let end = |outcome, took| {
             let question = canary.state.notes.borrow_mut().ask(Kind::Put).unwrap();
             canary.note(&question, outcome, &[], took);
-            let Noticed { asked, lost, .. } = canary.seen().recent.last(Instant::now(), FRESH);
+            let Observations { asked, lost, .. } = canary.seen().recent.last(Instant::now(), FRESH);
             (asked, lost)
         };
         assert_eq!(end(Outcome::Unprepared, Duration::ZERO), (0, 0), "it only says that the router lives");
-        assert_eq!(end(Outcome::Lost, PATIENCE), (1, 1), "an outage counts from the first moment");
+        assert_eq!(end(Outcome::Lost, TIMEOUT), (1, 1), "an outage counts from the first moment");
         canary.state.fresh.set(Some(Instant::now()));
         assert_eq!(end(Outcome::Unprepared, FRESH), (1, 1), "it was asked before");
         assert_eq!(
@@ -402,7 +403,7 @@ mod tests {
         canary.state.fresh.set(Instant::now().checked_sub(2 * FRESH));
         assert_eq!(end(Outcome::Unprepared, Duration::ZERO), (2, 2), "somebody may have changed the key");
         assert!(canary.state.fresh.get().is_none(), "it is prepared again");
-        assert_eq!(end(Outcome::Done(serde_json::json!({})), PATIENCE), (3, 2));
+        assert_eq!(end(Outcome::Done(serde_json::json!({})), TIMEOUT), (3, 2));
         let (mut windows, mut all) = (canary.state.windows.lock().unwrap().clone(), Tally::default());
         while let Some((began_s, window)) = windows.ended(u64::MAX) {
             all.add(window.tables[CANARY_TABLE][WRITES]);

@@ -1,9 +1,9 @@
 //! Cluster state as metrics for alarms. All canaries see the same values.
 
 use crate::metric_table::{SILENT, WITHOUT_QUORUM};
-use crate::scraped::Samples;
+use crate::scrape::Samples;
 use evenkeel_client::{ClusterState, MetadataReport};
-use evenkeel_model::NodeLife;
+use evenkeel_model::NodeStatus;
 
 /// Whether a metric comes from this module rather than an admin endpoint.
 pub fn tells(metric: &str) -> bool {
@@ -32,17 +32,17 @@ pub fn samples(state: Option<&ClusterState>, servers: &[MetadataReport], silent:
     }
     let missing = state.healing.as_ref().map_or(0, |healing| healing.left);
     samples.add("evenkeel_cluster_copies_missing", &[], missing as f64);
-    for life in NodeLife::ALL {
+    for life in NodeStatus::ALL {
         let count = state.nodes.iter().filter(|node| node.life == life).count();
         samples.add("evenkeel_cluster_nodes", &[("life", life.name())], count as f64);
     }
     samples.add(WITHOUT_QUORUM.name, &[], state.without_quorum() as f64);
     for node in &state.nodes {
         let is_up = match node.life {
-            NodeLife::Up | NodeLife::Suspect => 1.0,
-            NodeLife::Down => 0.0,
+            NodeStatus::Up | NodeStatus::Suspect => 1.0,
+            NodeStatus::Down => 0.0,
             // These nodes are allowed to be down.
-            NodeLife::Joining | NodeLife::Draining | NodeLife::Gone => continue,
+            NodeStatus::Joining | NodeStatus::Draining | NodeStatus::Gone => continue,
         };
         let instance = format!("node {} on {}", node.address.id, node.address.host);
         samples.add("up", &[("job", "evenkeel"), ("instance", instance.as_str())], is_up);
@@ -58,7 +58,7 @@ pub mod tests {
     };
     use evenkeel_model::{NodeId, PartitionId};
 
-    pub fn node(id: u32, life: NodeLife) -> NodeState {
+    pub fn node(id: u32, life: NodeStatus) -> NodeState {
         let (zone, host) = ("a".to_owned(), format!("db{id}"));
         NodeState {
             address: NodeAddress { id: NodeId(id), zone, host, port_base: 7101, shards: 2 },
@@ -95,7 +95,7 @@ pub mod tests {
             partitions: [1, 0, 2, 4],
             healing: Some(HealingState { left: 6, total: 10, left_ms: None }),
             endangered: vec![endangered(1), endangered(2)],
-            ..state(vec![node(1, NodeLife::Up), node(2, NodeLife::Draining), node(3, NodeLife::Down)])
+            ..state(vec![node(1, NodeStatus::Up), node(2, NodeStatus::Draining), node(3, NodeStatus::Down)])
         };
         let report = |is_whole| MetadataReport {
             server: MetadataServer { address: "db1:7101".to_owned(), place: None },
@@ -104,8 +104,8 @@ pub mod tests {
         let seen = samples(Some(&hurt), &[report(true), report(false)], Some(1));
         let up = |instance| seen.sum("up", &[("job", "evenkeel"), ("instance", instance)]);
         assert_eq!((seen.sum("up", &[]), up("node 1 on db1"), up("node 3 on db3")), (1.0, 1.0, 0.0));
-        type Told = (&'static str, &'static [(&'static str, &'static str)], f64);
-        let told: [Told; 6] = [
+        type ClusterMetrics = (&'static str, &'static [(&'static str, &'static str)], f64);
+        let told: [ClusterMetrics; 6] = [
             ("evenkeel_cluster_partitions", &[("copies", "none")], 1.0),
             ("evenkeel_cluster_copies_missing", &[], 6.0),
             ("evenkeel_cluster_nodes", &[("life", "down")], 1.0),

@@ -2,7 +2,7 @@
 
 use evenkeel_availability::{DAYS_KEPT, EventKind, EventRow};
 use evenkeel_client::{Client, ClusterState, Error, NodeState};
-use evenkeel_model::NodeLife;
+use evenkeel_model::NodeStatus;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -89,7 +89,7 @@ impl Events {
     /// closes it, since any may be on duty during an outage.
     pub fn look_at_nodes(&self, state: &ClusterState, now_s: u64, is_on_duty: bool) {
         let mut down = self.down.borrow_mut();
-        let is_down = |node: &&NodeState| node.life == NodeLife::Down;
+        let is_down = |node: &&NodeState| node.life == NodeStatus::Down;
         let mut ended = std::mem::take(&mut *down);
         for node in state.nodes.iter().filter(is_down) {
             let text = format!("node {} was down", node.address.id);
@@ -121,7 +121,7 @@ mod tests {
         let client = cluster.client().await;
         client.keep_availability().await.unwrap();
         let now_s = 1_800_000_000;
-        let lost = state(vec![node(1, NodeLife::Up), node(3, NodeLife::Down)]);
+        let lost = state(vec![node(1, NodeStatus::Up), node(3, NodeStatus::Down)]);
         let first = Events::default();
         first.look_at_nodes(&lost, now_s, true);
         first.look_at_nodes(&lost, now_s + 30, true);
@@ -140,7 +140,11 @@ mod tests {
         second.look_at_nodes(&lost, now_s + 60, true);
         second.tell(&client).await.unwrap();
         assert_eq!(texts().await, ["A (seen from db2)", "node 3 was down"]);
-        second.look_at_nodes(&state(vec![node(1, NodeLife::Up), node(3, NodeLife::Up)]), now_s + 90, true);
+        second.look_at_nodes(
+            &state(vec![node(1, NodeStatus::Up), node(3, NodeStatus::Up)]),
+            now_s + 90,
+            true,
+        );
         second.tell(&client).await.unwrap();
         assert_eq!(texts().await, ["A (seen from db2)"]);
         second.end_alarms_of(&client, now_s, "(seen from db2)").await.unwrap();
@@ -151,7 +155,7 @@ mod tests {
     #[test]
     fn a_canary_that_does_not_speak_for_the_cluster_any_more_ends_what_it_has_begun() {
         let events = Events::default();
-        let looks = [(NodeLife::Down, true), (NodeLife::Up, false), (NodeLife::Down, false)];
+        let looks = [(NodeStatus::Down, true), (NodeStatus::Up, false), (NodeStatus::Down, false)];
         for (now_s, (life, is_on_duty)) in (1000..).step_by(30).zip(looks) {
             events.look_at_nodes(&state(vec![node(3, life)]), now_s, is_on_duty);
         }

@@ -1,6 +1,6 @@
 //! The keys of a canary's configuration file, `canary.toml`.
 
-use evenkeel_process::keys::{ADMIN, Key, LOG, Section, Takes};
+use evenkeel_process::keys::{ADMIN, Key, LOG, Section, ValueKind};
 
 /// All keys.
 pub const KEYS: &[Section] = &[
@@ -36,32 +36,32 @@ pub const KEYS: &[Section] = &[
 const CANARY: &[Key] = &[
     Key::optional(
         "name",
-        Takes::Text,
+        ValueKind::Text,
         "\"db1\"",
         "Canary name, unique in the cluster. Defaults to the host name.",
     ),
     Key::required(
         "endpoints",
-        Takes::Texts,
+        ValueKind::Texts,
         "API URLs, as applications use them. Every address of a host name is probed, so one name for all \
          routers is enough.",
     ),
     Key::optional(
         "authorities",
-        Takes::Text,
+        ValueKind::Text,
         "\"/etc/ssl/certs/ca-certificates.crt\"",
         "CA certificates for verifying the API: a PEM file, relative to this file. Defaults to `tls.ca`.",
     ),
     Key::optional(
         "per_second",
-        Takes::Number,
+        ValueKind::Number,
         "1",
         "Requests per second across all routers: 1 to 100. Defaults to one every five seconds.",
     )
     .live(),
     Key::optional(
         "untold",
-        Takes::Text,
+        ValueKind::Text,
         "\"/var/lib/evenkeel-canary/untold\"",
         "File that buffers availability reports while the cluster is unreachable, relative to this file. By \
          default they stay in memory.",
@@ -71,21 +71,21 @@ const CANARY: &[Key] = &[
 const ALARMS: &[Key] = &[
     Key::usually(
         "watch",
-        Takes::Texts,
+        ValueKind::Texts,
         "[]",
         "`host:port` of the admin endpoints of this machine's processes.",
     )
     .live(),
     Key::optional(
         "pass_file",
-        Takes::Text,
+        ValueKind::Text,
         "\"pass\"",
         "File with `name:password` for those endpoints, if they require it; relative to this file.",
     )
     .live(),
     Key::optional(
         "webhook",
-        Takes::Text,
+        ValueKind::Text,
         "\"https://alarms.example.com/evenkeel\"",
         "URL that receives alarms in Alertmanager's webhook format. By default alarms are only counted and \
          recorded.",
@@ -93,14 +93,14 @@ const ALARMS: &[Key] = &[
     .live(),
     Key::optional(
         "webhook_token_file",
-        Takes::Text,
+        ValueKind::Text,
         "\"token\"",
         "File with the webhook's bearer token, relative to this file.",
     )
     .live(),
     Key::optional(
         "manual",
-        Takes::Text,
+        ValueKind::Text,
         "\"https://manual.example.com/evenkeel\"",
         "Base URL for documentation links in alarms. By default alarms give file names.",
     )
@@ -110,18 +110,18 @@ const ALARMS: &[Key] = &[
 const CLUSTER: &[Key] = &[
     Key::optional(
         "id",
-        Takes::Text,
+        ValueKind::Text,
         "\"0123456789abcdef0123456789abcdef\"",
         "Expected cluster id, 32 hexadecimal digits. By default any cluster is accepted.",
     ),
     Key::required(
         "seeds",
-        Takes::Texts,
+        ValueKind::Texts,
         "`host:port` of seed nodes (any shard). One reachable seed is enough; list several.",
     ),
     Key::optional(
         "zone",
-        Takes::Text,
+        ValueKind::Text,
         "\"a\"",
         "The canary's availability zone. Results are reported per zone.",
     ),
@@ -129,26 +129,26 @@ const CLUSTER: &[Key] = &[
 
 const AUTHENTICATION: &[Key] = &[Key::optional(
     "key_file",
-    Takes::Text,
+    ValueKind::Text,
     "\"users.key\"",
     "Key file that decrypts users' secrets, relative to this file. Required if routers verify signatures.",
 )];
 
 const TLS: &[Key] = &[
-    Key::required("ca", Takes::Text, "The cluster's CA certificate."),
+    Key::required("ca", ValueKind::Text, "The cluster's CA certificate."),
     Key::required(
         "certificate",
-        Takes::Text,
+        ValueKind::Text,
         "Certificate of the canary, with the name router.evenkeel or client.evenkeel.",
     ),
-    Key::required("key", Takes::Text, "The certificate's private key."),
+    Key::required("key", ValueKind::Text, "The certificate's private key."),
 ];
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::CanaryConfig;
-    use evenkeel_process::keys::{Without, differences};
+    use evenkeel_process::keys::{WhenAbsent, differences};
     use evenkeel_process::{at, documented};
 
     /// A file with only the required keys.
@@ -165,7 +165,7 @@ mod tests {
         let values = toml::Table::try_from(&config).unwrap();
         for section in KEYS {
             for key in section.keys {
-                let Without::Value(value) = key.without else { continue };
+                let WhenAbsent::Value(value) = key.without else { continue };
                 let path = section.path(key.name);
                 assert_eq!(at(&values, &path).map(ToString::to_string).as_deref(), Some(value), "{path}");
             }

@@ -12,28 +12,30 @@ mod attempts;
 mod canary;
 mod cluster;
 mod config;
-mod duty;
+mod counters;
+mod election;
+mod endpoints;
 mod events;
 mod keys;
-mod look;
 mod metric_table;
-mod noticed;
-mod numbers;
+mod observations;
+mod poll;
 mod prepare;
 mod probe;
 mod process;
 mod routers;
-mod scraped;
+mod scrape;
+mod spool;
 #[cfg(test)]
 mod testing;
-mod untold;
-mod watched;
 mod web;
 
-pub use alarms::{ALARMS, Alarm, How, Over, Severity, Shown, Term, Value, When, prometheus_rules};
+pub use alarms::{
+    ALARMS, Aggregation, Alarm, DisplayUnit, Severity, Term, Threshold, TimeRange, Value, prometheus_rules,
+};
 pub use config::{AlarmsSection, AuthenticationSection, CanaryConfig, CanarySection, ClusterSection};
 pub use keys::KEYS;
 pub use metric_table::metrics;
-pub use noticed::Noticed;
+pub use observations::Observations;
 pub use process::{CanaryHandle, check_files, start};
-pub use scraped::Samples;
+pub use scrape::Samples;

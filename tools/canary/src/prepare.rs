@@ -4,7 +4,7 @@ use crate::canary::Canary;
 use evenkeel_availability::CANARY_TABLE;
 use evenkeel_client::{Client, ClientConfig, CreateTable, KeyType};
 use evenkeel_http::users::known_or_new_key;
-use evenkeel_model::catalogue::Rights;
+use evenkeel_model::catalogue::Permissions;
 use std::error::Error;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -38,7 +38,7 @@ impl Canary {
         client.create_table_if_missing(table).await?;
         if let Some(sealing) = &self.sealing {
             let words = ["read", "write"].map(|right| format!("{right}:{CANARY_TABLE}"));
-            let rights = Rights::parse(words.iter().map(String::as_str))?;
+            let rights = Permissions::parse(words.iter().map(String::as_str))?;
             self.routers.sign(&known_or_new_key(&client, sealing, USER, Some(rights)).await?)?;
         }
         Ok(())

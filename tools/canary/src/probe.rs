@@ -63,7 +63,7 @@ impl Kind {
 
 /// An in-flight probe.
 #[derive(Debug)]
-pub struct Question {
+pub struct Probe {
     /// Its kind.
     pub kind: Kind,
     /// The request's JSON.
@@ -74,7 +74,7 @@ pub struct Question {
 
 /// The items of a canary, and what they must hold.
 #[derive(Debug)]
-pub struct Notes {
+pub struct ExpectedItems {
     name: String,
     /// The start time, and the base above which numbers are written.
     began: Instant,
@@ -95,15 +95,15 @@ struct Item {
     unclear: Vec<(u64, Instant)>,
 }
 
-impl Notes {
+impl ExpectedItems {
     /// Creates the named canary's state. All numbers exceed `before`, which must exceed those of earlier incarnations.
-    pub fn new(name: &str, before: u64, now: Instant) -> Notes {
+    pub fn new(name: &str, before: u64, now: Instant) -> ExpectedItems {
         let item = Item { is_in_use: false, last: before, holds: None, unclear: Vec::new() };
-        Notes { name: name.to_owned(), began: now, before, items: vec![item; ITEMS], next: 0 }
+        ExpectedItems { name: name.to_owned(), began: now, before, items: vec![item; ITEMS], next: 0 }
     }
 
     /// The next probe of a kind; `None` if too many items are in use.
-    pub fn ask(&mut self, kind: Kind) -> Option<Question> {
+    pub fn ask(&mut self, kind: Kind) -> Option<Probe> {
         let ahead = (0..ITEMS).map(|step| (self.next + step) % ITEMS);
         let back = (1..=ITEMS).map(|step| (self.next + ITEMS - step) % ITEMS);
         let order: Vec<usize> = if kind.way() == WRITES { ahead.collect() } else { back.collect() };
@@ -122,7 +122,7 @@ impl Notes {
             item.last += u64::from(kind.way() == WRITES);
             items.push((place, item.last));
         }
-        Some(Question { kind, body: self.body(kind, &items).to_string(), items })
+        Some(Probe { kind, body: self.body(kind, &items).to_string(), items })
     }
 
     fn place(&self, item: usize) -> String {
@@ -156,7 +156,7 @@ impl Notes {
     ///
     /// # Errors
     /// If no correct store could return it.
-    pub fn answered(&mut self, question: &Question, answer: &Value, now: Instant) -> Result<(), String> {
+    pub fn answered(&mut self, question: &Probe, answer: &Value, now: Instant) -> Result<(), String> {
         let mut checked = Ok(());
         for &(place, number) in &question.items {
             let name = self.place(place);
@@ -196,7 +196,7 @@ impl Notes {
     }
 
     /// Records an abandoned operation, whose writes may have taken effect or still may.
-    pub fn given_up(&mut self, question: &Question, now: Instant) {
+    pub fn given_up(&mut self, question: &Probe, now: Instant) {
         for &(place, number) in &question.items {
             let item = &mut self.items[place];
             item.is_in_use = false;
@@ -231,14 +231,14 @@ mod tests {
         json!({ "Item": { "number": { "N": number.to_string() } } })
     }
 
-    fn put(notes: &mut Notes) -> Question {
+    fn put(notes: &mut ExpectedItems) -> Probe {
         notes.ask(Kind::Put).unwrap()
     }
 
     #[test]
     fn a_strong_read_that_is_older_than_the_last_write_is_wrong() {
         let now = Instant::now();
-        let (mut notes, later) = (Notes::new("db1", 100, now), now + 2 * LATE);
+        let (mut notes, later) = (ExpectedItems::new("db1", 100, now), now + 2 * LATE);
         for round in 0..2 {
             for _ in 0..ITEMS {
                 let question = put(&mut notes);
@@ -265,7 +265,7 @@ mod tests {
     #[test]
     fn a_write_of_unknown_outcome_excuses_both_numbers() {
         let now = Instant::now();
-        let mut notes = Notes::new("db1", 0, now);
+        let mut notes = ExpectedItems::new("db1", 0, now);
         // All items hold 1, and a write of 2 to the last one was given up.
         (0..2 * ITEMS).for_each(|number| match put(&mut notes) {
             question if number < ITEMS => notes.answered(&question, &json!({}), now).unwrap(),
@@ -286,7 +286,7 @@ mod tests {
     #[test]
     fn a_batch_is_read_by_the_places_of_its_items() {
         let now = Instant::now();
-        let mut notes = Notes::new("db1", 0, now);
+        let mut notes = ExpectedItems::new("db1", 0, now);
         for _ in 0..2 {
             let question = notes.ask(Kind::PutBatch).unwrap();
             let request: Value = serde_json::from_str(&question.body).unwrap();
@@ -307,7 +307,7 @@ mod tests {
 
     #[test]
     fn items_in_use_are_left_alone_and_routers_see_every_kind() {
-        let mut notes = Notes::new("db1", 0, Instant::now());
+        let mut notes = ExpectedItems::new("db1", 0, Instant::now());
         let asked: Vec<_> = (0..=ITEMS / 4).map(|_| notes.ask(Kind::GetBatch)).collect();
         assert_eq!(asked.iter().flatten().count(), ITEMS / 4);
         let kinds = |router: u64| (0..5).map(|turn| Kind::of(3 * turn + router, 3)).collect::<Vec<_>>();

@@ -1,15 +1,15 @@
 //! The host process's handle to a running canary.
 
-use crate::canary::{Canary, State, UNDER_WAY_MAX};
+use crate::canary::{Canary, IN_FLIGHT_MAX, State};
 use crate::config::CanaryConfig;
-use crate::noticed::{Noticed, Recent, Seen};
+use crate::observations::{Observations, Recent, SharedObservations};
 use crate::routers::{Names, Routers};
-use crate::untold::Untold;
+use crate::spool::Spool;
 use evenkeel_authentication::SealingKey;
-use evenkeel_availability::{Teller, TellerKind};
+use evenkeel_availability::{Reporter, ReporterKind};
 use evenkeel_client::{ClientTls, TlsFiles, now_s};
 use evenkeel_process::config::fault;
-use evenkeel_process::{Changes, ConfigError, Pem, Pulse, Remark, Renewal, TlsSection, certificate};
+use evenkeel_process::{Changes, ConfigError, Liveness, Pem, Renewal, TlsSection, Warning, certificate};
 use std::fmt::Display;
 use std::path::Path;
 use std::rc::Rc;
@@ -25,8 +25,8 @@ pub struct CanaryHandle {
     /// The current configuration.
     config: CanaryConfig,
     live: watch::Sender<CanaryConfig>,
-    seen: Arc<Mutex<Seen>>,
-    pulse: Arc<Pulse>,
+    seen: Arc<Mutex<SharedObservations>>,
+    pulse: Arc<Liveness>,
     /// Watches the certificate while the canary runs.
     renewal: Renewal,
     stop: oneshot::Sender<()>,
@@ -39,7 +39,7 @@ struct Files {
     tls: ClientTls,
     names: Names,
     sealing: Option<SealingKey>,
-    untold: Untold,
+    untold: Spool,
 }
 
 impl Files {
@@ -55,7 +55,7 @@ impl Files {
             tls: tls.map_err(at("tls"))?,
             names: Names::new(config.endpoints()?, authorities).map_err(at("canary.authorities"))?,
             sealing: sealing.map_err(at("authentication.key_file"))?,
-            untold: Untold::read(canary.untold.clone()).map_err(at("canary.untold"))?,
+            untold: Spool::read(canary.untold.clone()).map_err(at("canary.untold"))?,
         })
     }
 }
@@ -94,16 +94,16 @@ pub fn start(config: CanaryConfig) -> Result<CanaryHandle, ConfigError> {
     let (live, settings) = watch::channel(config.clone());
     let (stop, stopped) = oneshot::channel();
     let unprepared = Some("not connected to the cluster yet".to_owned());
-    let seen = Arc::new(Mutex::new(Seen { recent: Recent::default(), unprepared }));
-    let pulse = Arc::new(Pulse::new("canary", 1, Instant::now()));
+    let seen = Arc::new(Mutex::new(SharedObservations { recent: Recent::default(), unprepared }));
+    let pulse = Arc::new(Liveness::new("canary", 1, Instant::now()));
     let name = config.canary.name.clone().unwrap_or_else(host_name);
     let zone = config.cluster.zone.clone();
-    let teller = Teller { kind: TellerKind::Canary, name, zone, started_s: now_s() };
+    let teller = Reporter { kind: ReporterKind::Canary, name, zone, started_s: now_s() };
     let run = {
         let (seen, pulse) = (seen.clone(), pulse.clone());
         move || {
             let state = State::new(&teller.name);
-            let routers = Routers::new(names, UNDER_WAY_MAX);
+            let routers = Routers::new(names, IN_FLIGHT_MAX);
             let canary = Canary { settings, teller, sealing, tls, routers, untold, seen, pulse, state };
             LocalSet::new().block_on(&runtime, Rc::new(canary).run(stopped));
         }
@@ -128,17 +128,17 @@ impl CanaryHandle {
     }
 
     /// The thread's liveness signal.
-    pub fn pulse(&self) -> Arc<Pulse> {
+    pub fn pulse(&self) -> Arc<Liveness> {
         self.pulse.clone()
     }
 
     /// The certificate's status for operators.
-    pub fn certificate_remark(&self) -> Remark {
+    pub fn certificate_remark(&self) -> Warning {
         self.renewal.remark()
     }
 
     /// Recent probe results, up to ten minutes back.
-    pub fn noticed(&self, last: Duration) -> Noticed {
+    pub fn noticed(&self, last: Duration) -> Observations {
         self.seen().recent.last(Instant::now(), last)
     }
 
@@ -160,7 +160,7 @@ impl CanaryHandle {
         }
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
+    fn seen(&self) -> MutexGuard<'_, SharedObservations> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

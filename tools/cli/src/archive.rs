@@ -6,12 +6,12 @@ mod backups;
 mod catalogue;
 mod init;
 mod list;
-mod place;
+mod location;
 mod verify;
 
 use crate::output::{Output, PrintError};
 use clap::{Args, Subcommand};
-use evenkeel_archive::names::{BaseName, Folder};
+use evenkeel_archive::names::{Folder, SnapshotName};
 use evenkeel_archive::{Group, RebuildError};
 use evenkeel_host::ObjectError;
 use evenkeel_model::catalogue::RowError;
@@ -21,8 +21,8 @@ use std::path::PathBuf;
 
 pub use backups::{StoredBackup, list_all};
 pub use catalogue::Catalogue;
+pub use location::{Archive, LocationArguments, RetryingStore, open_store, optional_section_of, section_of};
 pub use moment::{exact as exact_moment, parse as parse_moment, shown as shown_moment};
-pub use place::{Archive, PlaceArguments, RetryingStore, open_store, optional_section_of, section_of};
 
 /// Arguments of `evenkeel archive`.
 #[derive(Args, Clone, Debug)]
@@ -34,15 +34,15 @@ pub struct ArchiveArguments {
 #[derive(Subcommand, Clone, Debug)]
 enum ArchiveCommand {
     /// List the tables in an archive, with their time range and size.
-    List(LookArguments),
+    List(ReadArguments),
     /// List the backups in an object store: those of all clusters, unless --from names one.
-    Backups(LookArguments),
+    Backups(ReadArguments),
     /// Check that an archive can restore the latest state of each partition, every recovery point and every backup.
     ///
     /// Reads only object names and manifests. Prints one line per problem and exits with status 1 if there is any.
     Verify {
         #[command(flatten)]
-        look: LookArguments,
+        look: ReadArguments,
         /// Read all objects too, and rebuild each partition, recovery window start and backup as a restore does.
         #[arg(long)]
         content: bool,
@@ -51,17 +51,17 @@ enum ArchiveCommand {
     ///
     /// Nodes write only to a store with their marker. A new archive gets one automatically.
     #[command(mut_arg("from", |from| from.required(true).help("The id of the cluster")))]
-    Init(PlaceArguments),
+    Init(LocationArguments),
 }
 
 /// What is looked at.
 #[derive(Args, Clone, Debug)]
-struct LookArguments {
+struct ReadArguments {
     /// Only this table.
     #[arg(long, value_name = "NAME")]
     table: Option<String>,
     #[command(flatten)]
-    place: PlaceArguments,
+    place: LocationArguments,
     /// Output format.
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
@@ -119,10 +119,10 @@ impl From<ObjectError> for ArchiveError {
 }
 
 /// A partition's snapshots, excluding those that a repair replaced.
-fn bases_of(folder: Folder, group: &Group) -> Vec<BaseName> {
+fn bases_of(folder: Folder, group: &Group) -> Vec<SnapshotName> {
     let bases = folder.bases();
     let names = group.objects.iter().map(|object| object.name.as_str());
-    names.filter(|name| name.starts_with(&bases)).filter_map(BaseName::parse).collect()
+    names.filter(|name| name.starts_with(&bases)).filter_map(SnapshotName::parse).collect()
 }
 
 /// Runs the command.

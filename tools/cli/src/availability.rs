@@ -4,10 +4,10 @@ use crate::cluster::{ClusterArguments, ClusterError};
 use crate::output::{Output, PrintError, columns, print, print_json, span};
 use clap::Args;
 use evenkeel_availability::{
-    Costly, DAY_S, DAYS_KEPT, EventRow, History, Line, READS, Subject, Summary, Tally, TellerKind, WINDOW_S,
-    WRITES, WindowRow,
+    DAY_S, DAYS_KEPT, EventRow, FailedWindow, History, Line, READS, ReporterKind, Subject, Summary, Tally,
+    WINDOW_S, WRITES, WindowRow,
 };
-use evenkeel_client::{Error, Told, now_s};
+use evenkeel_client::{AvailabilityRecord, Error, now_s};
 use evenkeel_process::certificate::day;
 use serde_json::{Value, json};
 use std::ops::Range;
@@ -80,14 +80,14 @@ pub fn run(arguments: &AvailabilityArguments) -> Result<(), AvailabilityError> {
         events.extend(earlier.into_iter().filter(|event| event.reaches(from_s)));
         for day in first_day..=until_s / DAY_S {
             let take = |told| match told {
-                Told::Window(mut row) => {
+                AvailabilityRecord::Window(mut row) => {
                     if let Some(table) = table {
                         keep_only(&mut row, table);
                     }
                     history.take(&row);
                 }
-                Told::Event(event) if events.len() < EVENTS_MAX => events.push(event),
-                Told::Event(_) => {}
+                AvailabilityRecord::Event(event) if events.len() < EVENTS_MAX => events.push(event),
+                AvailabilityRecord::Event(_) => {}
             };
             client.told_of(day, take).await?;
         }
@@ -118,7 +118,7 @@ fn stretch_of(since: Duration, now_s: u64) -> Range<u64> {
 /// canary reported the window.
 fn keep_only(row: &mut WindowRow, table: &str) {
     row.all = Default::default();
-    row.tables.retain(|name, _| row.teller.kind != TellerKind::Canary && name == table);
+    row.tables.retain(|name, _| row.teller.kind != ReporterKind::Canary && name == table);
 }
 
 impl Report {
@@ -141,21 +141,21 @@ impl Report {
     }
 
     /// Degraded windows. Service-wide ones appear only if no table explains them.
-    fn costly(&self) -> impl Iterator<Item = &Costly> {
+    fn costly(&self) -> impl Iterator<Item = &FailedWindow> {
         let all = &self.summary.costly;
-        let is_explained = |window: &Costly| {
-            let by = |other: &Costly| matches!(other.subject, Subject::Table(_));
-            let is_same = |other: &Costly| (other.began_s, other.way) == (window.began_s, window.way);
+        let is_explained = |window: &FailedWindow| {
+            let by = |other: &FailedWindow| matches!(other.subject, Subject::Table(_));
+            let is_same = |other: &FailedWindow| (other.began_s, other.way) == (window.began_s, window.way);
             window.subject == Subject::Service && all.iter().any(|other| by(other) && is_same(other))
         };
         all.iter().filter(move |window| !is_explained(window))
     }
 
-    fn costly_row(&self, window: &Costly) -> [String; 5] {
-        let Costly { began_s, subject, way, tally } = window;
-        let felt = format!("{} {}", ["reads", "writes"][*way], percent(tally.share().unwrap_or(1.0)));
+    fn costly_row(&self, window: &FailedWindow) -> [String; 5] {
+        let FailedWindow { began_s, subject, way, tally } = window;
+        let observed = format!("{} {}", ["reads", "writes"][*way], percent(tally.share().unwrap_or(1.0)));
         let meanwhile: Vec<String> = self.during(*began_s).map(|event| described(event, *began_s)).collect();
-        [moment(*began_s), name(subject), felt, tally.lost.to_string(), meanwhile.join("; ")]
+        [moment(*began_s), name(subject), observed, tally.lost.to_string(), meanwhile.join("; ")]
     }
 
     /// What happened in the window that began then.
@@ -176,7 +176,7 @@ impl Report {
             };
             json!({ "who": who(subject), "reads": way(READS), "writes": way(WRITES) })
         };
-        let window = |window: &Costly| {
+        let window = |window: &FailedWindow| {
             let mut told = counts(window.tally);
             told["from_s"] = window.began_s.into();
             told["who"] = who(&window.subject);
@@ -290,7 +290,7 @@ fn unmeasured(gaps: &[Range<u64>]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_availability::{EventKind, Teller, Window};
+    use evenkeel_availability::{EventKind, Reporter, Window};
 
     /// 2026-12-19 14:00 UTC.
     const BEGAN_S: u64 = 1_797_688_800;
@@ -299,12 +299,12 @@ mod tests {
         let time_s = BEGAN_S..BEGAN_S + 4 * WINDOW_S;
         let mut history = History::new(time_s.start, time_s.end);
         for (number, failed) in [(0, 0), (1, 288), (2, 0)] {
-            for kind in [TellerKind::Canary, TellerKind::Router] {
+            for kind in [ReporterKind::Canary, ReporterKind::Router] {
                 let mut window = Window::default();
                 let writes = Tally { done: 10_000 - failed, failed, lost: failed / 24, ..Tally::default() };
                 window.add(Some("orders"), [Tally { done: 5, repeated: 1, ..Tally::default() }, writes]);
                 let teller =
-                    Teller { kind, name: "db1".to_owned(), zone: Some("a".to_owned()), started_s: 1 };
+                    Reporter { kind, name: "db1".to_owned(), zone: Some("a".to_owned()), started_s: 1 };
                 history.take(&WindowRow::new(BEGAN_S + number * WINDOW_S, &window, &teller));
             }
         }
@@ -342,13 +342,13 @@ mod tests {
         let time_s = BEGAN_S..BEGAN_S + WINDOWS * WINDOW_S;
         let mut history = History::new(time_s.start, time_s.end);
         for began_s in time_s.step_by(WINDOW_S as usize) {
-            for kind in [TellerKind::Canary, TellerKind::Router] {
+            for kind in [ReporterKind::Canary, ReporterKind::Router] {
                 let mut window = Window::default();
                 for (table, failed) in [("ships", 9), ("orders", u64::from(began_s == BEGAN_S))] {
                     let reads = Tally { done: 9, failed, ..Tally::default() };
                     window.add(Some(table), [reads, Tally::default()]);
                 }
-                let teller = Teller { kind, name: "db1".to_owned(), zone: None, started_s: 1 };
+                let teller = Reporter { kind, name: "db1".to_owned(), zone: None, started_s: 1 };
                 let mut row = WindowRow::new(began_s, &window, &teller);
                 keep_only(&mut row, "orders");
                 history.take(&row);

@@ -1,9 +1,9 @@
 //! `evenkeel canary`: runs a canary from its configuration file.
 
-use crate::serving::{self, Cluster, Outline, Server, ServingError};
+use crate::server::{self, Cluster, Server, ServerInfo, ServingError};
 use clap::Args;
 use evenkeel_canary::{CanaryConfig, CanaryHandle};
-use evenkeel_driver::Needs;
+use evenkeel_driver::Requirements;
 use evenkeel_node::NodeError;
 use evenkeel_process::{ConfigError, Overrides, Status};
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ pub struct CanaryArguments {
 /// # Errors
 /// See [`ServingError`].
 pub fn run(arguments: &CanaryArguments) -> Result<(), ServingError> {
-    serving::run::<CanaryHandle>(&arguments.config, arguments.attached)
+    server::run::<CanaryHandle>(&arguments.config, arguments.attached)
 }
 
 // Inherent methods take precedence over trait methods, so these calls do not recurse.
@@ -40,14 +40,14 @@ impl Server for CanaryHandle {
         CanaryConfig::load_with(file, overrides)
     }
 
-    fn outline(config: &CanaryConfig) -> Outline {
+    fn outline(config: &CanaryConfig) -> ServerInfo {
         let status = Status::new("canary");
         status.set("cluster", config.cluster.id.clone());
         status.set("zone", config.cluster.zone.clone());
         status.set("endpoints", config.canary.endpoints.clone());
-        Outline {
+        ServerInfo {
             log: config.log,
-            needs: Needs::default(),
+            needs: Requirements::default(),
             admin: config.admin.as_ref().map(|section| section.listen),
             status,
             cluster: Cluster {
@@ -67,7 +67,7 @@ impl Server for CanaryHandle {
         std::future::pending().await
     }
 
-    serving::delegate_to_handle!();
+    server::delegate_to_handle!();
 
     fn stop(self) -> Result<(), NodeError> {
         self.stop();

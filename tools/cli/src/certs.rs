@@ -4,8 +4,8 @@
 
 use crate::output::{Output, PrintError, columns, print, print_json, span, tell};
 use clap::{Args, Subcommand};
-use evenkeel_local::authority::{AUTHORITY_DAYS, CERTIFICATE_DAYS, Owner, Term};
 use evenkeel_local::bundles::{self, BundleError, Bundles};
+use evenkeel_local::ca::{AUTHORITY_DAYS, CERTIFICATE_DAYS, Owner, Validity};
 use evenkeel_local::certificates::IdentityFiles;
 use evenkeel_model::NodeId;
 use evenkeel_process::Certificate;
@@ -43,7 +43,7 @@ enum CertsCommand {
         #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         id: u32,
         #[command(flatten)]
-        wanted: Wanted,
+        wanted: CertificateOptions,
     },
     /// Issue a router certificate: router.pem and router.key.
     Router {
@@ -52,17 +52,17 @@ enum CertsCommand {
         #[arg(long = "host", value_name = "HOST")]
         hosts: Vec<String>,
         #[command(flatten)]
-        wanted: Wanted,
+        wanted: CertificateOptions,
     },
     /// Issue a certificate for a standalone metadata server: metadata.pem and metadata.key.
     Metadata {
         #[command(flatten)]
-        wanted: Wanted,
+        wanted: CertificateOptions,
     },
     /// Issue a certificate for the native client and for operator commands: client.pem and client.key.
     Client {
         #[command(flatten)]
-        wanted: Wanted,
+        wanted: CertificateOptions,
     },
     /// Renew certificates, keeping their private keys. Copy them to the machines; running processes reload them.
     Renew {
@@ -87,7 +87,7 @@ enum CertsCommand {
 
 /// Where a new certificate goes, and how long it lasts.
 #[derive(Args, Clone, Debug)]
-struct Wanted {
+struct CertificateOptions {
     /// Machine subdirectory to write to [default: a separate one per certificate].
     #[arg(long, value_name = "NAME")]
     machine: Option<String>,
@@ -116,7 +116,7 @@ pub fn run(arguments: &CertsArguments) -> Result<(), CertsError> {
     let directory = arguments.directory.as_path();
     match &arguments.command {
         CertsCommand::Init { days } => {
-            Bundles::make(directory, Term::Days(*days))?;
+            Bundles::make(directory, Validity::Days(*days))?;
             Ok(print(&format!("{}\n", directory.display()))?)
         }
         CertsCommand::Node { id, wanted } => {
@@ -138,7 +138,7 @@ pub fn run(arguments: &CertsArguments) -> Result<(), CertsError> {
     }
 }
 
-fn add_router(bundles: &Bundles, wanted: &Wanted, hosts: &[String]) -> Result<(), CertsError> {
+fn add_router(bundles: &Bundles, wanted: &CertificateOptions, hosts: &[String]) -> Result<(), CertsError> {
     const NAME: &str = "router";
     let machine = wanted.machine.as_deref().unwrap_or(NAME);
     // A router that has its certificate already may get one for HTTPS later.
@@ -149,10 +149,16 @@ fn add_router(bundles: &Bundles, wanted: &Wanted, hosts: &[String]) -> Result<()
 }
 
 /// Makes certificates for one machine, which by default has this name.
-fn add(bundles: &Bundles, wanted: &Wanted, name: &str, owners: &[Owner]) -> Result<(), CertsError> {
+fn add(
+    bundles: &Bundles,
+    wanted: &CertificateOptions,
+    name: &str,
+    owners: &[Owner],
+) -> Result<(), CertsError> {
     let machine = wanted.machine.as_deref().unwrap_or(name);
     for owner in owners {
-        let IdentityFiles { certificate, key, .. } = bundles.add(machine, owner, Term::Days(wanted.days))?;
+        let IdentityFiles { certificate, key, .. } =
+            bundles.add(machine, owner, Validity::Days(wanted.days))?;
         print(&format!("{}\n{}\n", certificate.display(), key.display()))?;
     }
     let bundle = bundles.bundle(machine)?;
@@ -179,7 +185,7 @@ fn renew(directory: &Path, machines: &[String], days: u32) -> Result<(), CertsEr
     let bundles = Bundles::open(directory)?;
     let machines = if machines.is_empty() { bundles.machines()? } else { machines.to_vec() };
     for machine in &machines {
-        let renewed = bundles.renew(machine, Term::Days(days))?;
+        let renewed = bundles.renew(machine, Validity::Days(days))?;
         print(&renewed.iter().map(|path| format!("{}\n", path.display())).collect::<String>())?;
     }
     tell(match machines.is_empty() {

@@ -123,9 +123,11 @@ pub fn run(arguments: &ConfigArguments) -> Result<(), ConfigCommandError> {
         ConfigCommand::Check { files } => check_all(files, &overrides),
         ConfigCommand::Show { file, output } => {
             let shown = show(file, &overrides)?;
-            let rows: Vec<_> = shown.iter().map(Shown::row).collect();
+            let rows: Vec<_> = shown.iter().map(ConfigEntry::row).collect();
             Ok(match output {
-                Output::Json => output::print_json(&Value::Array(shown.iter().map(Shown::json).collect())),
+                Output::Json => {
+                    output::print_json(&Value::Array(shown.iter().map(ConfigEntry::json).collect()))
+                }
                 Output::Table => output::print(&columns(["KEY", "FROM", "VALUE"], &rows)),
             }?)
         }
@@ -235,13 +237,13 @@ fn kind(file: &Path, given: &Table, overrides: &Overrides) -> Result<Kind, Confi
 }
 
 /// A key with its value.
-struct Shown {
+struct ConfigEntry {
     path: String,
     from: &'static str,
     value: Option<toml::Value>,
 }
 
-impl Shown {
+impl ConfigEntry {
     fn row(&self) -> [String; 3] {
         let value = self.value.as_ref().map(ToString::to_string);
         [self.path.clone(), self.from.to_owned(), value.unwrap_or_default()]
@@ -253,7 +255,7 @@ impl Shown {
 }
 
 /// Every key of a file, in the order of the documentation.
-fn show(file: &Path, overrides: &Overrides) -> Result<Vec<Shown>, ConfigCommandError> {
+fn show(file: &Path, overrides: &Overrides) -> Result<Vec<ConfigEntry>, ConfigCommandError> {
     let given = read(file)?;
     let kind = kind(file, &given, overrides)?;
     let (sections, values) = match kind {
@@ -275,7 +277,7 @@ fn show(file: &Path, overrides: &Overrides) -> Result<Vec<Shown>, ConfigCommandE
     Ok(sections.iter().flat_map(|section| shown(section, &given, &values, &set)).collect())
 }
 
-fn shown(section: &Section, given: &Table, values: &Table, set: &[String]) -> Vec<Shown> {
+fn shown(section: &Section, given: &Table, values: &Table, set: &[String]) -> Vec<ConfigEntry> {
     if section.is_list {
         let entries = at(values, section.name).and_then(toml::Value::as_array);
         let entries = entries.into_iter().flatten().enumerate();
@@ -283,7 +285,7 @@ fn shown(section: &Section, given: &Table, values: &Table, set: &[String]) -> Ve
             .flat_map(|(index, entry)| {
                 section.keys.iter().map(move |key| {
                     let path = format!("{}[{index}].{}", section.name, key.name);
-                    Shown { path, from: "file", value: entry.get(key.name).cloned() }
+                    ConfigEntry { path, from: "file", value: entry.get(key.name).cloned() }
                 })
             })
             .collect();
@@ -297,7 +299,7 @@ fn shown(section: &Section, given: &Table, values: &Table, set: &[String]) -> Ve
             Some(_) => "default",
             None => "not set",
         };
-        Shown { path, from, value }
+        ConfigEntry { path, from, value }
     };
     section.keys.iter().map(|key| show(key.name)).collect()
 }
@@ -339,7 +341,7 @@ mod tests {
         assert_eq!(row("http.connections_max")[1..], ["default", "8192"]);
         assert_eq!(row("cluster.zone")[1..], ["not set", ""]);
         let shown = with(METADATA, |file| show(file, &Overrides::default())).unwrap();
-        let rows: Vec<_> = shown.iter().map(Shown::row).collect();
+        let rows: Vec<_> = shown.iter().map(ConfigEntry::row).collect();
         assert!(rows.contains(&["metadata.pin", "file", "false"].map(str::to_owned)), "{rows:?}");
         let shown = with(CLIENT, |file| show(file, &Overrides::default())).unwrap();
         assert_eq!(shown[0].json(), json!({ "key": "seeds", "from": "file", "value": ["db1:7101"] }));

@@ -6,7 +6,7 @@ use crate::signals::{StopSignals, waiting_runtime};
 use clap::Args;
 use evenkeel_client::{Blame, Client, ClientConfig, ClientFileError};
 use evenkeel_console::Console;
-use evenkeel_router::visitors::{self, Followed};
+use evenkeel_router::admin_access::{self, UserSource};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -62,8 +62,8 @@ pub fn run(arguments: &ConsoleArguments) -> Result<(), ConsoleError> {
     // Created first, so that it outlives the guard's client.
     let runtime = waiting_runtime()?;
     let address = SocketAddr::new(arguments.listen, arguments.console_port);
-    let connected = Followed::default();
-    let guard = visitors::guard(address, connected.clone());
+    let connected = UserSource::default();
+    let guard = admin_access::guard(address, connected.clone());
     let mut config = ClientConfig::from_file(&arguments.cluster)?;
     config.follow_users = guard.is_some();
     runtime.block_on(async {
@@ -85,7 +85,7 @@ pub fn run(arguments: &ConsoleArguments) -> Result<(), ConsoleError> {
 }
 
 /// Retries until connected.
-async fn connect(config: ClientConfig, connected: &Followed) -> Result<(), ConsoleError> {
+async fn connect(config: ClientConfig, connected: &UserSource) -> Result<(), ConsoleError> {
     let mut is_told = false;
     loop {
         match Client::connect(config.clone()).await {

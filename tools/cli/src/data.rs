@@ -2,12 +2,12 @@
 //!
 //! They use the native client with `client.toml`, and have full permissions.
 
-mod duties;
+mod display;
 mod export;
+mod features;
 mod hot;
 mod keys;
 mod read;
-mod shown;
 mod table;
 mod write;
 

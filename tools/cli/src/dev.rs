@@ -3,12 +3,11 @@
 //! The first line on stdout is `ready: http://ADDRESS`, printed once requests are served; the rest is informational.
 //! SIGINT or SIGTERM stops it gracefully.
 
-mod beside;
+mod sidecars;
 
 use crate::output::{announce, tell};
 use crate::signals::{StopSignals, waiting_runtime};
 use crate::{demo, telemetry};
-use beside::{Beside, BesideArguments, BesideError};
 use clap::Args;
 use evenkeel_authentication::{AccessKey, KeyFileError, SealError, SealingKey};
 use evenkeel_client::{Client, ClientConfig};
@@ -16,6 +15,7 @@ use evenkeel_http::users::{UserKeyError, known_or_new_key};
 use evenkeel_local::{LocalCluster, LocalConfig, LocalError, memory_mib_default};
 use evenkeel_process::MetricsRenderer;
 use evenkeel_router::config::AuthenticationMode;
+use sidecars::{SidecarArguments, SidecarError, Sidecars};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -77,7 +77,7 @@ pub struct DevArguments {
     #[arg(long, value_name = "MIB", default_value_t = memory_mib_default())]
     memory_mib: u32,
     #[command(flatten)]
-    beside: BesideArguments,
+    beside: SidecarArguments,
     /// Run an end-to-end demo on a temporary cluster, then exit.
     #[arg(long, conflicts_with_all = ["data", "port", "console_port", "canary"])]
     demo: bool,
@@ -97,7 +97,7 @@ pub enum DevError {
     Client(#[from] evenkeel_client::ClientFileError),
     /// The console or the canary did not start.
     #[error(transparent)]
-    Beside(#[from] BesideError),
+    Beside(#[from] SidecarError),
     /// The first user could not be made or found.
     #[error("user dev: {0}")]
     User(#[from] evenkeel_client::Error),
@@ -200,8 +200,8 @@ fn announce_cluster(cluster: &LocalCluster, data: &std::path::Path, took: Durati
 }
 
 /// Starts the optional console and canary, and prints usage hints.
-async fn announce_rest(cluster: &LocalCluster, arguments: &DevArguments) -> Result<Beside, DevError> {
-    let beside = Beside::start(&arguments.beside, cluster).await?;
+async fn announce_rest(cluster: &LocalCluster, arguments: &DevArguments) -> Result<Sidecars, DevError> {
+    let beside = Sidecars::start(&arguments.beside, cluster).await?;
     if let Some(address) = beside.console() {
         announce(format_args!("console:     http://{address}"));
     }

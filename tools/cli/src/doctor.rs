@@ -1,14 +1,14 @@
 //! `evenkeel doctor`: checks that this machine can run a server or `evenkeel dev`.
 //!
-//! The checks and messages are in `evenkeel_driver::findings`. Exit status 1 means a fatal finding; performance
+//! The checks and messages are in `evenkeel_driver::diagnostics`. Exit status 1 means a fatal finding; performance
 //! warnings do not count.
 
 use crate::config::{ConfigCommandError, Kind, kind_of};
 use crate::dev::DATA_DEFAULT;
 use crate::output::{self, Output, PrintError};
 use clap::Args;
-use evenkeel_driver::findings::Finding;
-use evenkeel_driver::{CoreError, Needs, examine, raise_limits, try_core};
+use evenkeel_driver::diagnostics::Finding;
+use evenkeel_driver::{CoreError, Requirements, examine, raise_limits, try_core};
 use evenkeel_local::LocalConfig;
 use evenkeel_node::NodeConfig;
 use evenkeel_node::metadata::MetadataConfig;
@@ -81,25 +81,25 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), DoctorError> {
 }
 
 /// Logs the findings that `is_told` selects.
-pub fn warn(needs: &Needs, is_told: impl Fn(&Finding) -> bool) {
+pub fn warn(needs: &Requirements, is_told: impl Fn(&Finding) -> bool) {
     for finding in examine(needs).iter().filter(|finding| finding.fault.is_some() && is_told(finding)) {
         tracing::warn!("{finding}");
     }
 }
 
 /// A router's system requirements.
-pub fn needs_of_router(config: &RouterConfig) -> Needs {
-    Needs {
+pub fn needs_of_router(config: &RouterConfig) -> Requirements {
+    Requirements {
         files_min: ROUTER_FILES,
         files: ROUTER_FILES.saturating_add(config.http.connections_max as u64),
         memory_bytes: config.http.answer_bytes_max as u64,
         memory_settings: "http.answer_bytes_max",
-        ..Needs::default()
+        ..Requirements::default()
     }
 }
 
 /// The requirements of the configured process, and its data directory, if any.
-fn asked(config: Option<&Path>) -> Result<(Needs, Option<PathBuf>), ConfigCommandError> {
+fn asked(config: Option<&Path>) -> Result<(Requirements, Option<PathBuf>), ConfigCommandError> {
     let Some(file) = config else {
         let dev = LocalConfig::measured(DATA_DEFAULT.into());
         return Ok((dev.needs(), Some(dev.data)));
@@ -112,7 +112,7 @@ fn asked(config: Option<&Path>) -> Result<(Needs, Option<PathBuf>), ConfigComman
         }
         Kind::Metadata => Ok((MetadataConfig::load_with(file, &overrides)?.needs(), None)),
         Kind::Router => Ok((needs_of_router(&RouterConfig::load_with(file, &overrides)?), None)),
-        Kind::Canary => Ok((Needs::default(), None)),
+        Kind::Canary => Ok((Requirements::default(), None)),
         Kind::Client => Err(ConfigCommandError::Foreign {
             path: file.to_owned(),
             reason: "clients have no machine requirements; give a server's configuration file".to_owned(),

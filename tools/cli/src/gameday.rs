@@ -6,7 +6,7 @@ use crate::signals::{StopSignals, waiting_runtime};
 use clap::Args;
 use evenkeel_canary::ALARMS;
 use evenkeel_client::{Client, ClientConfig, ClientFileError};
-use evenkeel_gameday::{Addresses, Day, GamedayError, Plan, rehearse};
+use evenkeel_gameday::{Addresses, GameDay, GamedayError, Plan, rehearse};
 use evenkeel_machines::FleetError;
 use std::io;
 use std::path::PathBuf;
@@ -79,7 +79,7 @@ pub fn run(arguments: &GamedayArguments) -> Result<(), GamedayCommandError> {
             return Ok(print(&(rehearse(&fleet, &plan, &addresses)?.join("\n") + "\n"))?);
         }
         let mut signals = StopSignals::catch()?;
-        let day = Day {
+        let day = GameDay {
             plan,
             endpoints: machines.endpoints(&fleet),
             authorities: machines.ca.clone(),

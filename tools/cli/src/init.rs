@@ -17,8 +17,8 @@ use crate::output::{PrintError, print};
 use clap::Args;
 use cluster::{Cluster, ClusterFault, Machine};
 use evenkeel_authentication::{KeyFileError, SealingKey};
-use evenkeel_local::authority::{self, AUTHORITY_DAYS, CERTIFICATE_DAYS, Owner, Term};
 use evenkeel_local::bundles::{BundleError, Bundles};
+use evenkeel_local::ca::{self, AUTHORITY_DAYS, CERTIFICATE_DAYS, Owner, Validity};
 use evenkeel_local::{CLIENT_KEYS, new_cluster_id};
 use evenkeel_machines::FleetError;
 use evenkeel_model::NodeId;
@@ -135,9 +135,9 @@ fn parse_host(text: &str) -> Result<(String, String), &'static str> {
     let (host, zone) = text.split_once('=').unwrap_or((text, text));
     match host {
         OPERATOR => Err("this name is reserved for the operator's directory"),
-        _ if authority::is_role(host) => Err(KEPT_FOR_ROLES),
+        _ if ca::is_role(host) => Err(KEPT_FOR_ROLES),
         // The host must be valid both as an address and in a certificate.
-        _ if !is_host(host) || !authority::is_host(host) => {
+        _ if !is_host(host) || !ca::is_host(host) => {
             Err("expected a host name or IP address, without a port or trailing dot")
         }
         _ if zone.is_empty() => Err("the zone is empty"),
@@ -147,8 +147,8 @@ fn parse_host(text: &str) -> Result<(String, String), &'static str> {
 
 fn parse_http_name(text: &str) -> Result<String, &'static str> {
     match text {
-        _ if authority::is_role(text) => Err(KEPT_FOR_ROLES),
-        _ if !authority::is_host(text) => Err("expected a host name or IP address, without a scheme or port"),
+        _ if ca::is_role(text) => Err(KEPT_FOR_ROLES),
+        _ if !ca::is_host(text) => Err("expected a host name or IP address, without a scheme or port"),
         _ => Ok(text.to_owned()),
     }
 }
@@ -179,7 +179,7 @@ pub fn run(arguments: &InitArguments) -> Result<(), InitError> {
     let added = cluster.since(&before);
     let bundles = match Bundles::open(directory) {
         Err(BundleError::NoAuthority { .. }) if !arguments.add => {
-            Bundles::make(directory, Term::Days(AUTHORITY_DAYS))
+            Bundles::make(directory, Validity::Days(AUTHORITY_DAYS))
         }
         opened => opened,
     }?;
@@ -237,7 +237,7 @@ impl Files<'_> {
     fn write_operator(&self, is_new: bool) -> Result<(), InitError> {
         let directory = self.directory.join(OPERATOR);
         if is_new {
-            self.bundles.add(OPERATOR, &Owner::Client, Term::Days(CERTIFICATE_DAYS))?;
+            self.bundles.add(OPERATOR, &Owner::Client, Validity::Days(CERTIFICATE_DAYS))?;
             SealingKey::create(&directory.join(KEY_FILE))?;
         }
         write(&directory.join("client.toml"), CLIENT_KEYS, &self.cluster.client_file())
@@ -245,7 +245,7 @@ impl Files<'_> {
 
     /// Writes the files of a machine's new roles; `joins` as for [`Cluster::node_file`].
     fn write_machine(&self, machine: &Machine, joins: Option<Option<u32>>) -> Result<(), InitError> {
-        let (host, term) = (machine.host.as_str(), Term::Days(CERTIFICATE_DAYS));
+        let (host, term) = (machine.host.as_str(), Validity::Days(CERTIFICATE_DAYS));
         let directory = self.directory.join(host);
         if let Some(node) = machine.node {
             // Discard the identity of a lost node that ran here.

@@ -178,11 +178,11 @@ fn shown(shard: &Path, found: &Inspection, arguments: &InspectArguments) -> Stri
     let mib = |blocks: u64| (blocks * BLOCK_BYTES as u64) as f64 / f64::from(1 << 20);
     lines.push(format!(
         "  pages      checkpoint {}, {:.1} MiB: {:.1} in use, {:.1} free, manifest {:.1}",
-        found.flip,
+        found.checkpoint,
         mib(found.blocks_total),
         mib(found.space.used_blocks),
         mib(found.space.free_blocks),
-        mib(found.inventory_blocks),
+        mib(found.manifest_blocks),
     ));
     if let Some(log) = &found.log {
         lines.push(format!(
@@ -230,7 +230,7 @@ fn partitions(found: &Inspection, arguments: &InspectArguments) -> Vec<Value> {
     let replayed = found.log.iter().flat_map(|log| &log.partitions);
     let mut rows = Vec::new();
     for partition in replayed.filter(|partition| wanted(partition.id.0)) {
-        let in_tree = found.inventory.iter().find(|(listed, _)| listed.id == partition.id);
+        let in_tree = found.manifest.iter().find(|(listed, _)| listed.id == partition.id);
         let mut row = json!({
             "partition": partition.id.0,
             "generation": partition.generation.0,
@@ -279,13 +279,13 @@ fn as_json(shard: &Path, found: &Inspection, arguments: &InspectArguments) -> Va
         "shard": shard.display().to_string(),
         "owner": owner,
         "pages": {
-            "flip": found.flip,
+            "flip": found.checkpoint,
             "blocks": found.blocks_total,
             "blocks_used": found.space.used_blocks,
             "blocks_free": found.space.free_blocks,
             "superblock_offsets": found.superblock_offsets,
-            "catalogue_offsets": found.inventory_offsets,
-            "catalogue_blocks": found.inventory_blocks,
+            "catalogue_offsets": found.manifest_offsets,
+            "catalogue_blocks": found.manifest_blocks,
         },
         "log": log,
         "partitions": partitions(found, arguments),

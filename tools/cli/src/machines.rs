@@ -5,7 +5,7 @@ use crate::output::tell;
 use clap::Args;
 use evenkeel_client::{ClusterState, NodeState};
 use evenkeel_machines::{Fleet, FleetError, Machine};
-use evenkeel_model::NodeLife;
+use evenkeel_model::NodeStatus;
 use std::path::PathBuf;
 
 /// Which machines those are, and how they and the API are reached.
@@ -57,7 +57,7 @@ impl MachinesArguments {
 }
 
 fn is_member(state: &ClusterState, machine: &Machine) -> bool {
-    let is_it = |node: &NodeState| machine.node == Some(node.address.id.0) && node.life != NodeLife::Gone;
+    let is_it = |node: &NodeState| machine.node == Some(node.address.id.0) && node.life != NodeStatus::Gone;
     machine.node.is_none() || state.nodes.iter().any(is_it)
 }
 
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn machines_whose_nodes_have_left_are_left_out() {
-        let state = state(vec![node(1, "a", NodeLife::Up, 7), node(2, "b", NodeLife::Gone, 0)]);
+        let state = state(vec![node(1, "a", NodeStatus::Up, 7), node(2, "b", NodeStatus::Gone, 0)]);
         let units = vec!["evenkeel-router".to_owned()];
         let machine =
             |node| Machine { host: "db".to_owned(), zone: "a".to_owned(), node, units: units.clone() };

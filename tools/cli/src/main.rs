@@ -9,6 +9,8 @@ mod availability;
 mod canary;
 mod certs;
 mod cluster;
+#[cfg(test)]
+mod compatibility;
 mod completions;
 mod config;
 mod console;
@@ -22,8 +24,6 @@ mod gameday;
 mod import;
 mod init;
 mod inspect;
-#[cfg(test)]
-mod kept;
 mod machines;
 mod manual;
 mod metadata;
@@ -36,8 +36,8 @@ mod reload;
 mod restore;
 mod rollout;
 mod router;
+mod server;
 mod service_manager;
-mod serving;
 mod signals;
 mod status;
 mod telemetry;

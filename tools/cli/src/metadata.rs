@@ -1,6 +1,6 @@
 //! `evenkeel metadata`: runs a metadata server from its configuration file.
 
-use crate::serving::{self, Cluster, Outline, Server, ServingError};
+use crate::server::{self, Cluster, Server, ServerInfo, ServingError};
 use clap::Args;
 use evenkeel_node::NodeError;
 use evenkeel_node::metadata::{self, MetadataConfig, MetadataHandle};
@@ -24,7 +24,7 @@ pub struct MetadataArguments {
 /// # Errors
 /// See [`ServingError`].
 pub fn run(arguments: &MetadataArguments) -> Result<(), ServingError> {
-    serving::run::<MetadataHandle>(&arguments.config, arguments.attached)
+    server::run::<MetadataHandle>(&arguments.config, arguments.attached)
 }
 
 // Inherent methods take precedence over trait methods, so these calls do not recurse.
@@ -36,11 +36,11 @@ impl Server for MetadataHandle {
         MetadataConfig::load_with(file, overrides)
     }
 
-    fn outline(config: &MetadataConfig) -> Outline {
+    fn outline(config: &MetadataConfig) -> ServerInfo {
         let status = Status::new("metadata");
         status.set("cluster", config.cluster.id.as_str());
         status.set("listen", config.metadata.listen.to_string());
-        Outline {
+        ServerInfo {
             log: config.log,
             needs: config.needs(),
             admin: config.admin.as_ref().map(|section| section.listen),
@@ -57,7 +57,7 @@ impl Server for MetadataHandle {
         self.ended().await;
     }
 
-    serving::delegate_to_handle!();
+    server::delegate_to_handle!();
 
     fn stop(self) -> Result<(), NodeError> {
         self.stop()

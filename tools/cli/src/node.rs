@@ -2,7 +2,7 @@
 
 use crate::cluster::ClusterError;
 use crate::nodes::{self, NodesCommand};
-use crate::serving::{self, Cluster, Outline, Server, ServingError};
+use crate::server::{self, Cluster, Server, ServerInfo, ServingError};
 use clap::Args;
 use evenkeel_node::{NodeConfig, NodeError, NodeHandle};
 use evenkeel_process::{ConfigError, Overrides, Status};
@@ -50,7 +50,7 @@ pub fn run(arguments: &NodeArguments) -> Result<(), NodeCommandError> {
         return Ok(nodes::run(command)?);
     }
     let file = arguments.config.as_ref().expect("clap demands the file where there is no subcommand");
-    Ok(serving::run::<NodeHandle>(file, arguments.attached)?)
+    Ok(server::run::<NodeHandle>(file, arguments.attached)?)
 }
 
 // Inherent methods take precedence over trait methods, so these calls do not recurse.
@@ -62,8 +62,8 @@ impl Server for NodeHandle {
         NodeConfig::load_with(file, overrides)
     }
 
-    fn outline(config: &NodeConfig) -> Outline {
-        Outline {
+    fn outline(config: &NodeConfig) -> ServerInfo {
+        ServerInfo {
             log: config.log,
             needs: config.needs(),
             admin: config.admin.as_ref().map(|section| section.listen),
@@ -80,7 +80,7 @@ impl Server for NodeHandle {
         self.ended().await;
     }
 
-    serving::delegate_to_handle!();
+    server::delegate_to_handle!();
 
     fn stop(self) -> Result<(), NodeError> {
         self.stop()

@@ -5,8 +5,8 @@ use crate::output::{Output, columns, print, print_json, size, span, tell};
 use crate::versions;
 use clap::Subcommand;
 use evenkeel_client::{Client, ClusterState, NodeChange, NodeState};
-use evenkeel_console::shown::{self, awaited, busy, present};
-use evenkeel_model::{NodeId, NodeLife};
+use evenkeel_console::json_view::{self, awaited, busy, present};
+use evenkeel_model::{NodeId, NodeStatus};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -114,7 +114,7 @@ async fn until_empty(client: &Client, node: NodeId) -> Result<ClusterState, Clus
 
 /// Whether a node is draining and has replicas left. The drain may have been cancelled.
 fn gives_away(node: &NodeState) -> bool {
-    node.life == NodeLife::Draining && node.copies > 0
+    node.life == NodeStatus::Draining && node.copies > 0
 }
 
 /// What blocks a drain, with a message per reason. Partitions' wait reasons are not attributed to a node.
@@ -136,7 +136,7 @@ fn find(state: &ClusterState, node: NodeId) -> Option<&NodeState> {
 /// A short label for a node's state.
 pub fn life(node: &NodeState) -> &'static str {
     match node.life {
-        NodeLife::Draining if node.copies == 0 => "drained",
+        NodeStatus::Draining if node.copies == 0 => "drained",
         life => life.name(),
     }
 }
@@ -145,7 +145,7 @@ fn print_list(state: &ClusterState, output: Output) -> Result<(), ClusterError> 
     match output {
         Output::Table => print(&(list(state) + &held_up(state)))?,
         Output::Json => {
-            let nodes = present(state).map(|node| shown::node(state, node));
+            let nodes = present(state).map(|node| json_view::node(state, node));
             print_json(&Value::Array(nodes.collect()))?;
         }
     }
@@ -197,7 +197,7 @@ fn print_one(state: &ClusterState, node: NodeId, output: Output) -> Result<(), C
     let Some(found) = find(state, node) else { return Ok(()) };
     match output {
         Output::Table => print(&format!("{}\n", changed(state, found)))?,
-        Output::Json => print_json(&shown::node(state, found))?,
+        Output::Json => print_json(&json_view::node(state, found))?,
     }
     Ok(())
 }
@@ -210,16 +210,16 @@ fn kept(node: &NodeState, awaited: &str) -> String {
 fn changed(state: &ClusterState, node: &NodeState) -> String {
     let (id, copies) = (node.address.id, node.copies);
     match node.life {
-        NodeLife::Draining if copies == 0 => {
+        NodeStatus::Draining if copies == 0 => {
             format!("node {id} is drained and can be shut down")
         }
-        NodeLife::Draining => match awaited(state, node) {
+        NodeStatus::Draining => match awaited(state, node) {
             Some(awaited) => kept(node, &awaited),
             None => format!(
                 "node {id} has {copies} replicas to move; `evenkeel node drain {id} --wait` waits for that"
             ),
         },
-        NodeLife::Gone => format!("node {id} is permanently removed"),
+        NodeStatus::Gone => format!("node {id} is permanently removed"),
         life => format!("node {id} is {life} and keeps its replicas"),
     }
 }
@@ -229,7 +229,7 @@ pub mod tests {
     use super::*;
     use evenkeel_client::{NodeAddress, ShardLoad};
 
-    pub fn node(id: u32, zone: &str, life: NodeLife, copies: u64) -> NodeState {
+    pub fn node(id: u32, zone: &str, life: NodeStatus, copies: u64) -> NodeState {
         let (zone, host) = (zone.to_owned(), "10.0.0.1".to_owned());
         NodeState {
             address: NodeAddress { id: NodeId(id), zone, host, port_base: 7101, shards: 2 },
@@ -257,10 +257,10 @@ pub mod tests {
     #[test]
     fn nodes_that_are_gone_are_listed_only_while_they_are_missed() {
         let nodes = vec![
-            node(1, "a", NodeLife::Up, 7),
-            node(2, "b", NodeLife::Gone, 0),
-            node(3, "c", NodeLife::Gone, 2),
-            node(4, "c", NodeLife::Draining, 0),
+            node(1, "a", NodeStatus::Up, 7),
+            node(2, "b", NodeStatus::Gone, 0),
+            node(3, "c", NodeStatus::Gone, 2),
+            node(4, "c", NodeStatus::Draining, 0),
         ];
         let text = list(&state(nodes));
         let lines: Vec<&str> = text.lines().collect();
@@ -272,18 +272,18 @@ pub mod tests {
     #[test]
     fn whoever_drains_a_node_is_told_what_comes_next() {
         let nodes = vec![
-            node(1, "a", NodeLife::Draining, 7),
-            node(2, "a", NodeLife::Up, 0),
-            node(3, "b", NodeLife::Draining, 7),
-            node(4, "b", NodeLife::Down, 0),
-            node(5, "c", NodeLife::Draining, 0),
+            node(1, "a", NodeStatus::Draining, 7),
+            node(2, "a", NodeStatus::Up, 0),
+            node(3, "b", NodeStatus::Draining, 7),
+            node(4, "b", NodeStatus::Down, 0),
+            node(5, "c", NodeStatus::Draining, 0),
         ];
         let state = state(nodes);
         let said = |id| changed(&state, find(&state, NodeId(id)).unwrap());
         assert!(said(1).starts_with("node 1 has 7 replicas to move"), "{}", said(1));
         assert_eq!(said(3), "node 3 keeps its 7 replicas until another node of zone b is up");
         assert!(said(5).ends_with("is drained and can be shut down"), "{}", said(5));
-        let wide = ["a", "c", "d"].map(|zone| node(9, zone, NodeLife::Up, 0));
+        let wide = ["a", "c", "d"].map(|zone| node(9, zone, NodeStatus::Up, 0));
         let wide = ClusterState { nodes: [&state.nodes[2..3], &wide].concat(), ..state.clone() };
         assert_eq!(awaited(&wide, &wide.nodes[0]), None, "its copies may go to another zone");
         let small = ClusterState { copies_wanted: 1, partitions: [0, 7, 0, 0], ..state.clone() };
@@ -296,18 +296,18 @@ pub mod tests {
         let full = "partition 4 and 2 more are waiting: no other node in zone a has space for a replica";
         let waiting = vec![full.to_owned(), "table t is being restored: 0 of 3 partitions".to_owned()];
         let held_up = |life| {
-            let nodes = vec![node(1, "a", life, 7), node(2, "a", NodeLife::Up, 7), node(3, "b", life, 7)];
+            let nodes = vec![node(1, "a", life, 7), node(2, "a", NodeStatus::Up, 7), node(3, "b", life, 7)];
             held_up(&ClusterState { waiting: waiting.clone(), ..state(nodes) })
         };
         let alone = "node 3 keeps its 7 replicas until another node of zone b is up";
-        assert_eq!(held_up(NodeLife::Draining), format!("\n{alone}\n{full}\n"));
-        assert_eq!(held_up(NodeLife::Up), "");
+        assert_eq!(held_up(NodeStatus::Draining), format!("\n{alone}\n{full}\n"));
+        assert_eq!(held_up(NodeStatus::Up), "");
     }
 
     #[test]
     fn a_node_is_waited_for_while_it_is_drained_and_has_copies() {
         let waits = |life, copies| gives_away(&node(1, "a", life, copies));
-        assert!(waits(NodeLife::Draining, 7) && !waits(NodeLife::Draining, 0));
-        assert!(!waits(NodeLife::Up, 7), "it keeps them after all");
+        assert!(waits(NodeStatus::Draining, 7) && !waits(NodeStatus::Draining, 0));
+        assert!(!waits(NodeStatus::Up, 7), "it keeps them after all");
     }
 }

@@ -269,7 +269,7 @@ fn present(partitions: &[PartitionDescription]) -> String {
     }
 }
 
-fn describe(partition: &PartitionDescription, known: &settings::Known) -> String {
+fn describe(partition: &PartitionDescription, known: &settings::LeaderSettings) -> String {
     let bound = |key: &[u8]| if key.is_empty() { "-".to_owned() } else { Hex(key).to_string() };
     let head = format!(
         "partition {} of table {}, generation {}\nencoded keys from {} to {}\n{}\n\n",

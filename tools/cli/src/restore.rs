@@ -1,7 +1,7 @@
 //! `evenkeel restore`: restores one table to a point in time, or a lost cluster, from an archive.
 
 mod backup;
-mod lost;
+mod cluster;
 mod point;
 mod target;
 mod users;
@@ -12,19 +12,19 @@ use crate::output::{Output, PrintError, print, print_json};
 use crate::user::UserError;
 use backup::BackupRestore;
 use clap::{Args, Subcommand};
+use cluster::ClusterRestore;
 use evenkeel_archive::RebuildError;
 use evenkeel_client::{Client, CreateTable, Error, RestoreTable, Restoring};
 use evenkeel_host::ObjectError;
-use evenkeel_model::catalogue::duties::IndexStatus;
-use evenkeel_model::catalogue::{Duties, Restored, SettingsChange, TableRow, TableStatus};
+use evenkeel_model::catalogue::features::IndexStatus;
+use evenkeel_model::catalogue::{Restored, SettingsChange, TableFeatures, TableRow, TableStatus};
 use evenkeel_model::{Part, Timestamp};
 use indicatif::{ProgressBar, ProgressStyle};
-use lost::ClusterRestore;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-pub use lost::lacks;
+pub use cluster::lacks;
 pub use target::TargetArguments;
 pub use users::{UserArguments, restore_user};
 
@@ -209,7 +209,7 @@ fn print_restored(
 /// A restore request modelled on `row`, without stream and TTL. A copy also omits tags and deletion protection.
 fn order(row: &TableRow, is_copy: bool, time: Timestamp, parts: Vec<Part>) -> RestoreTable {
     let (table, settings) = like(row, is_copy);
-    let duties = Duties { stream: None, expiry: None, ..kept_duties(row) };
+    let duties = TableFeatures { stream: None, expiry: None, ..kept_features(row) };
     let has_indexes = !duties.local.is_empty() || !duties.global.is_empty();
     RestoreTable {
         table,
@@ -238,7 +238,7 @@ pub fn like(row: &TableRow, is_copy: bool) -> (CreateTable, SettingsChange) {
 }
 
 /// A table's features, excluding indexes that were being deleted.
-pub fn kept_duties(row: &TableRow) -> Duties {
+pub fn kept_features(row: &TableRow) -> TableFeatures {
     let mut duties = row.duties.clone();
     duties.global.retain(|index| index.status != IndexStatus::Deleting);
     duties
@@ -285,7 +285,7 @@ async fn until_active(client: &Client, table: &str) -> Result<TableRow, RestoreE
 mod tests {
     use super::*;
     use evenkeel_model::catalogue::Throughput;
-    use evenkeel_model::catalogue::duties::{Expiry, GlobalIndex, Stream, StreamView};
+    use evenkeel_model::catalogue::features::{Expiry, GlobalIndex, Stream, StreamView};
     use evenkeel_model::index::{IndexKey, Projection};
     use evenkeel_model::{KeyAttribute, KeySchema, KeyType, TableId};
 
@@ -306,12 +306,12 @@ mod tests {
             throughput: Some(Throughput { read_units: 5, write_units: 6 }),
             deletion_protection: true,
             tags: [("team".to_owned(), "sea".to_owned())].into(),
-            duties: Duties {
+            duties: TableFeatures {
                 version: 5,
                 global: vec![index("port", IndexStatus::Active), index("old", IndexStatus::Deleting)],
                 stream: Some(Stream { view: StreamView::KeysOnly, since: 2, made_ms: 3, is_on: true }),
                 expiry: Some(Expiry { attribute: "until".to_owned() }),
-                ..Duties::default()
+                ..TableFeatures::default()
             },
             ..TableRow::new(TableId(7), "ships", KeySchema { partition, sort: None })
         }
@@ -322,14 +322,14 @@ mod tests {
         let time = Timestamp(5 * NS_PER_MS);
         let [copy, same] = [true, false].map(|is_copy| order(&table(), is_copy, time, Vec::new()));
         for (order, is_copy) in [(&copy, true), (&same, false)] {
-            let duties = Duties::decode(&order.duties).unwrap();
+            let duties = TableFeatures::decode(&order.duties).unwrap();
             let indexes: Vec<&str> = duties.global.iter().map(|index| index.name.as_str()).collect();
             assert_eq!(indexes, ["port"]);
             assert!(duties.stream.is_none() && duties.expiry.is_none());
             assert_eq!((order.table.tags.is_empty(), order.table.deletion_protection), (is_copy, !is_copy));
             assert_eq!(order.restored, Restored { source: TableId(7), at_ms: 5 });
         }
-        let plain = TableRow { duties: Duties::default(), ..table() };
+        let plain = TableRow { duties: TableFeatures::default(), ..table() };
         assert!(order(&plain, false, time, Vec::new()).duties.is_empty());
     }
 }

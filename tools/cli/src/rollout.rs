@@ -1,11 +1,11 @@
 //! `evenkeel rollout`: a zone-by-zone upgrade that rolls back automatically on client-visible impact.
 
+mod commands;
 mod events;
+mod executor;
 mod finish;
-mod judge;
-mod lines;
+mod health_check;
 mod steps;
-mod work;
 
 use crate::machines::MachinesArguments;
 use crate::output::{PrintError, announce, print, tell};
@@ -15,13 +15,13 @@ use evenkeel_canary::{CanaryConfig, CanaryHandle};
 use evenkeel_client::{Client, ClientConfig, ClientFile, ClientFileError};
 use evenkeel_machines::{Fleet, FleetError};
 use evenkeel_process::ConfigError;
+use executor::Executor;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use steps::{Package, Steps};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
-use work::Work;
 
 /// The rollout canary's requests per second: two for each of five routers.
 const CANARY_PER_SECOND: u32 = 10;
@@ -157,10 +157,10 @@ async fn bring(arguments: &RolloutArguments, packages: Packages) -> Result<(), R
     })?;
     if arguments.dry_run {
         client.close().await;
-        return Ok(print(&lines::of_all(&fleet, steps, &packages)?)?);
+        return Ok(print(&commands::of_all(&fleet, steps, &packages)?)?);
     }
     let (interrupted, canary) = (interrupts()?, canary(arguments, &fleet)?);
-    let mut work = Work::new(fleet, packages, arguments.patience, client, canary, interrupted);
+    let mut work = Executor::new(fleet, packages, arguments.patience, client, canary, interrupted);
     let done = work.carry_out(steps, from.is_some()).await;
     work.end().await;
     done

@@ -9,10 +9,10 @@ use crate::output::{Output, columns, print, print_json, span};
 use clap::Args;
 use evenkeel_client::health::{self, ClusterHealth, Problems};
 use evenkeel_client::{Blame, ClusterState, EndangeredPartition, HealingState, MetadataReport, NodeState};
+use evenkeel_console::json_view::{self, awaited, has_single_copies, present};
 use evenkeel_console::outage::RECOVER;
 use evenkeel_console::problems;
-use evenkeel_console::shown::{self, awaited, has_single_copies, present};
-use evenkeel_model::{NodeId, NodeLife};
+use evenkeel_model::{NodeId, NodeStatus};
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -43,7 +43,7 @@ pub fn run(arguments: &StatusArguments) -> Result<(), ClusterError> {
                 print(&(text(&state, &problems) + &faulty(&state, &servers) + &archived))?;
             }
             Output::Json => {
-                let mut shown = shown::cluster(&state, &servers);
+                let mut shown = json_view::cluster(&state, &servers);
                 shown["archive"] = archive::as_json(&archive);
                 shown["problems"] = problems::as_json(&problems);
                 print_json(&shown)?;
@@ -85,7 +85,7 @@ fn text(state: &ClusterState, problems: &Problems) -> String {
 fn described(state: &ClusterState, node: &NodeState) -> String {
     let (id, life_ms) = (node.address.id, node.life_ms.unwrap_or(0));
     match node.life {
-        NodeLife::Down => {
+        NodeStatus::Down => {
             let left_ms = state.replace_after_ms.saturating_sub(life_ms);
             let then = match awaited(state, node) {
                 // No other node has its data.
@@ -96,7 +96,7 @@ fn described(state: &ClusterState, node: &NodeState) -> String {
             };
             format!("{id} down for {}{then}", span(life_ms))
         }
-        NodeLife::Draining if node.copies > 0 => {
+        NodeStatus::Draining if node.copies > 0 => {
             let silent = match node.silent_ms {
                 0..SILENT_MS => String::new(),
                 silent_ms => format!(", unreachable for {}", span(silent_ms)),
@@ -139,9 +139,9 @@ fn endangered(state: &ClusterState, problems: &Problems, partition: &EndangeredP
     let missing = |node: &NodeId| {
         let known = state.nodes.iter().find(|known| known.address.id == *node);
         let what = match known.map(|known| (known.life, known.silent_ms)) {
-            Some((NodeLife::Draining, 0..SILENT_MS)) => "leaving",
-            Some((NodeLife::Up | NodeLife::Suspect, _)) if problems.replica_count > 0 => "not in sync on",
-            Some((NodeLife::Joining | NodeLife::Up | NodeLife::Suspect, _)) => "not yet created on",
+            Some((NodeStatus::Draining, 0..SILENT_MS)) => "leaving",
+            Some((NodeStatus::Up | NodeStatus::Suspect, _)) if problems.replica_count > 0 => "not in sync on",
+            Some((NodeStatus::Joining | NodeStatus::Up | NodeStatus::Suspect, _)) => "not yet created on",
             _ => "lost with",
         };
         format!(", {what} node {node}")
@@ -167,7 +167,7 @@ fn faulty(state: &ClusterState, servers: &[MetadataReport]) -> String {
             .nodes
             .iter()
             .find(is_it)
-            .is_some_and(|node| matches!(node.life, NodeLife::Down | NodeLife::Gone))
+            .is_some_and(|node| matches!(node.life, NodeStatus::Down | NodeStatus::Gone))
     };
     let line = |MetadataReport { server, state }: &MetadataReport| {
         let fault = match state {
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
     use crate::nodes::tests::{node, state};
     use evenkeel_client::{MetadataServer, MetadataState};
-    use evenkeel_model::{PartitionId, Place, ShardId};
+    use evenkeel_model::{PartitionId, ShardAddr, ShardId};
     use serde_json::json;
 
     fn text(state: &ClusterState) -> String {
@@ -194,8 +194,11 @@ mod tests {
 
     #[test]
     fn a_whole_cluster_takes_a_line_for_each_zone_and_one_for_its_partitions() {
-        let nodes =
-            vec![node(1, "a", NodeLife::Up, 7), node(2, "b", NodeLife::Up, 7), node(4, "a", NodeLife::Up, 0)];
+        let nodes = vec![
+            node(1, "a", NodeStatus::Up, 7),
+            node(2, "b", NodeStatus::Up, 7),
+            node(4, "a", NodeStatus::Up, 0),
+        ];
         assert_eq!(
             text(&state(nodes)),
             "ZONE  NODES\na     1 up, 4 up\nb     2 up\n\n7 partitions with three copies\n"
@@ -204,9 +207,9 @@ mod tests {
 
     #[test]
     fn metadata_servers_are_named_only_if_they_answer_nothing_and_their_nodes_are_there() {
-        let cluster = state(vec![node(1, "a", NodeLife::Up, 7), node(2, "b", NodeLife::Down, 7)]);
+        let cluster = state(vec![node(1, "a", NodeStatus::Up, 7), node(2, "b", NodeStatus::Down, 7)]);
         let report = |address: &str, node: Option<u32>, is_whole: Option<bool>| {
-            let place = node.map(|node| Place { node: NodeId(node), shard: ShardId(0) });
+            let place = node.map(|node| ShardAddr { node: NodeId(node), shard: ShardId(0) });
             let whole = |is_whole| MetadataState { is_whole, ..MetadataState::default() };
             MetadataReport {
                 server: MetadataServer { address: address.to_owned(), place },
@@ -224,7 +227,7 @@ mod tests {
             "metadata server m1:7100 is still loading the partition map\n\
              metadata server m2:7100 is unreachable: no answer within 2s\n"
         );
-        let shown = shown::cluster(&cluster, &servers);
+        let shown = json_view::cluster(&cluster, &servers);
         assert_eq!(
             (&shown["metadata"][0]["fault"], &shown["metadata"][3]["whole"]),
             (&json!(null), &json!(false))
@@ -234,12 +237,12 @@ mod tests {
     #[test]
     fn what_is_missing_is_said_with_how_long_it_will_take() {
         let nodes = vec![
-            node(1, "a", NodeLife::Down, 7),
-            node(2, "b", NodeLife::Draining, 3),
-            node(3, "c", NodeLife::Up, 7),
-            node(5, "a", NodeLife::Up, 7),
-            node(6, "d", NodeLife::Down, 7),
-            NodeState { silent_ms: 40_000, ..node(4, "c", NodeLife::Draining, 2) },
+            node(1, "a", NodeStatus::Down, 7),
+            node(2, "b", NodeStatus::Draining, 3),
+            node(3, "c", NodeStatus::Up, 7),
+            node(5, "a", NodeStatus::Up, 7),
+            node(6, "d", NodeStatus::Down, 7),
+            NodeState { silent_ms: 40_000, ..node(4, "c", NodeStatus::Draining, 2) },
         ];
         let endangered = vec![EndangeredPartition {
             partition: PartitionId(9),
@@ -270,7 +273,7 @@ mod tests {
         ] {
             assert!(said.contains(expected), "{expected}: {said}");
         }
-        assert_eq!(shown::cluster(&hurt, &[])["partitions"]["two"], 4);
+        assert_eq!(json_view::cluster(&hurt, &[])["partitions"]["two"], 4);
         // One of three zones has no node any more.
         let shrunk = ClusterState { copies_wanted: 1, partitions: [0, 0, 7, 0], ..hurt };
         assert!(text(&shrunk).contains("7 partitions: 0 with three copies, 7 with two"), "{}", text(&shrunk));

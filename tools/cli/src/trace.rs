@@ -4,8 +4,8 @@ use crate::cluster::{ClusterArguments, ClusterError};
 use crate::output::{Output, PrintError, columns, print, print_json, tell};
 use clap::Args;
 use evenkeel_client::{Client, FoundTrace, TracePart};
-use evenkeel_console::shown;
-use evenkeel_model::{NodeId, NodeLife};
+use evenkeel_console::json_view;
+use evenkeel_model::{NodeId, NodeStatus};
 use serde_json::Value;
 
 /// Arguments of `evenkeel trace`.
@@ -55,7 +55,7 @@ pub fn run(arguments: &TraceArguments) -> Result<(), TraceError> {
     }
     match cluster.output {
         Output::Table => print(&text(&parts))?,
-        Output::Json => print_json(&Value::Array(parts.iter().map(shown::part).collect()))?,
+        Output::Json => print_json(&Value::Array(parts.iter().map(json_view::part).collect()))?,
     }
     Ok(())
 }
@@ -66,7 +66,8 @@ async fn tell_of_silent(client: &Client, found: &FoundTrace) {
         return;
     }
     let known = client.cluster_state().await.map(|state| state.nodes).unwrap_or_default();
-    let is_gone = |id: NodeId| known.iter().any(|node| node.address.id == id && node.life == NodeLife::Gone);
+    let is_gone =
+        |id: NodeId| known.iter().any(|node| node.address.id == id && node.life == NodeStatus::Gone);
     for (id, reason) in found.silent.iter().filter(|(id, _)| !is_gone(*id)) {
         tell(format_args!("cannot fetch traces from node {id}: {reason}"));
     }
@@ -113,7 +114,7 @@ router web:8000  0.021 ms  authenticated
 node 1, shard 0  0.000 ms  request received
 ";
         assert_eq!(text(&parts), expected);
-        let shown = shown::part(&parts[0]);
+        let shown = json_view::part(&parts[0]);
         assert_eq!(shown["steps"][1], json!({ "after_ns": 1_420_000, "what": "it has answered" }));
     }
 }

@@ -12,7 +12,7 @@ use evenkeel_client::{
     Client, ClientConfig, ClientFile, ClientFileError, NewAccessKey, UserAction, UserSettings,
 };
 use evenkeel_http::users::{create_with, give_key};
-use evenkeel_model::catalogue::{AccessKeyRow, Rights, RightsError, UserRow};
+use evenkeel_model::catalogue::{AccessKeyRow, Permissions, PermissionsError, UserRow};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -125,7 +125,7 @@ pub enum UserError {
     NotFound(String),
     /// The permissions are invalid.
     #[error(transparent)]
-    Rights(#[from] RightsError),
+    Rights(#[from] PermissionsError),
     /// A local OS error.
     #[error("cannot initialize the process: {0}")]
     Process(#[from] std::io::Error),
@@ -204,12 +204,12 @@ async fn carry_out(arguments: &UserArguments, client: &Client) -> Result<Vec<Val
 }
 
 /// Validates a permission argument.
-fn right(word: &str) -> Result<String, RightsError> {
-    Rights::parse([word]).map(|_| word.to_owned())
+fn right(word: &str) -> Result<String, PermissionsError> {
+    Permissions::parse([word]).map(|_| word.to_owned())
 }
 
-fn parse(words: &[String]) -> Result<Rights, RightsError> {
-    Rights::parse(words.iter().map(String::as_str))
+fn parse(words: &[String]) -> Result<Permissions, PermissionsError> {
+    Permissions::parse(words.iter().map(String::as_str))
 }
 
 async fn change(

@@ -2,7 +2,7 @@
 
 use crate::cluster::{ClusterArguments, ClusterError};
 use crate::output::{Output, columns, print, print_json};
-use evenkeel_client::{NodeVersions, Spoken, Versions};
+use evenkeel_client::{NodeVersions, VersionSupport, Versions};
 use evenkeel_storage::LOG_VERSION;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -65,13 +65,14 @@ fn answers(nodes: &[NodeVersions]) -> impl Iterator<Item = &Versions> {
 }
 
 /// Formats the range of readable versions for a column.
-fn range(spoken: Spoken) -> String {
-    let Spoken { lowest, highest, .. } = spoken;
+fn range(spoken: VersionSupport) -> String {
+    let VersionSupport { lowest, highest, .. } = spoken;
     if lowest == highest { lowest.to_string() } else { format!("{lowest}-{highest}") }
 }
 
 fn as_json(node: &NodeVersions) -> Value {
-    let spoken = |of: Spoken| json!({ "lowest": of.lowest, "highest": of.highest, "written": of.written });
+    let spoken =
+        |of: VersionSupport| json!({ "lowest": of.lowest, "highest": of.highest, "written": of.written });
     match &node.versions {
         Ok(Versions { program, requests, links, log }) => json!({
             "node": node.node.0,
@@ -90,8 +91,8 @@ mod tests {
     use evenkeel_model::NodeId;
 
     fn node(id: u32, program: &str) -> NodeVersions {
-        let requests = Spoken { lowest: 2, highest: 3, written: 2 };
-        let links = Spoken { lowest: 3, highest: 3, written: 3 };
+        let requests = VersionSupport { lowest: 2, highest: 3, written: 2 };
+        let links = VersionSupport { lowest: 3, highest: 3, written: 3 };
         let versions = Versions { program: program.to_owned(), requests, links, log: LOG_VERSION };
         NodeVersions { node: NodeId(id), versions: Ok(versions) }
     }
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upgrade_under_way_and_a_silent_node_are_named() {
+    fn an_upgrade_in_flight_and_a_silent_node_are_named() {
         let silent = NodeVersions { node: NodeId(3), versions: Err("no answer within 2s".to_owned()) };
         let nodes = [node(1, "0.1.0"), node(2, "0.2.0"), silent];
         let said = text(&nodes);

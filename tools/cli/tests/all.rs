@@ -6,4 +6,4 @@ mod configuration;
 mod doctor;
 mod guide;
 mod load;
-mod packaged;
+mod packaging;

@@ -3,7 +3,7 @@
 //! `EVENKEEL_WRITE=1 cargo test --package evenkeel --test all configuration` writes the tables of the page anew.
 
 use evenkeel_process::aliases;
-use evenkeel_process::keys::{Key, Section, Without};
+use evenkeel_process::keys::{Key, Section, WhenAbsent};
 use std::fs;
 use std::path::Path;
 
@@ -36,9 +36,9 @@ fn tables(sections: &[Section]) -> String {
 
 fn row(section: &Section, key: &Key) -> String {
     let without = match key.without {
-        Without::Refused => "required".to_owned(),
-        Without::Value(value) => format!("`{value}`"),
-        Without::Example(_) => String::new(),
+        WhenAbsent::Refused => "required".to_owned(),
+        WhenAbsent::Value(value) => format!("`{value}`"),
+        WhenAbsent::Example(_) => String::new(),
     };
     let standard = aliases::standard(aliases::KEYS, &section.path(key.name));
     let standard = standard.map(|name| format!("`{name}` or ")).unwrap_or_default();

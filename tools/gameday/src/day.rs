@@ -1,8 +1,8 @@
 //! Runs a game day from start to finish.
 
-use crate::course::Course;
-use crate::ground::Ground;
+use crate::execution::Execution;
 use crate::plan::Plan;
+use crate::preflight::ReadyCluster;
 use crate::report::Report;
 use crate::said;
 use crate::steps::{Addresses, steps};
@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 /// A game day's inputs.
-pub struct Day {
+pub struct GameDay {
     /// The fault schedule.
     pub plan: Plan,
     /// The machines of the cluster.
@@ -60,7 +60,7 @@ pub enum GamedayError {
 /// # Errors
 /// See [`GamedayError`].
 pub async fn run(
-    day: &Day,
+    day: &GameDay,
     say: &dyn Fn(&str),
     mut interrupted: impl AsyncFnMut(),
 ) -> Result<(), GamedayError> {
@@ -71,14 +71,14 @@ pub async fn run(
         let addresses = Addresses::find(day.fleet.machines()).await?;
         let of_fault = |fault| steps(&day.fleet, fault, &addresses).map_err(said);
         let steps = day.plan.faults.iter().map(of_fault).collect::<Result<Vec<_>, String>>()?;
-        Ok::<_, String>((Ground::survey(day, &addresses, began_s).await?, steps))
+        Ok::<_, String>((ReadyCluster::survey(day, &addresses, began_s).await?, steps))
     };
     say("checking cluster health (up to one minute)");
     let (ground, steps) = tokio::select! {
         prepared = prepare => prepared.map_err(GamedayError::Refused)?,
         () = interrupted() => return Err(GamedayError::Refused("interrupted".to_owned())),
     };
-    let mut course = Course::begin(day, ground, steps, say).await;
+    let mut course = Execution::begin(day, ground, steps, say).await;
     if let Some(reason) = course.go_on(&mut interrupted).await {
         course.trouble(format!("aborted: {reason}"));
     }

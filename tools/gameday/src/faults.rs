@@ -3,7 +3,7 @@
 //! Each machine gets the undo command up front and runs it itself after a timeout, unless it was powered off.
 
 use crate::steps::Step;
-use evenkeel_machines::{Begun, Fleet, FleetError, Machine};
+use evenkeel_machines::{Fleet, FleetError, Machine, RunningFault};
 use evenkeel_units::date::date;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -22,22 +22,22 @@ const AGAIN_AFTER: Duration = Duration::from_secs(2);
 pub struct Faults {
     fleet: Rc<Fleet>,
     /// In the order in which they began.
-    lasting: Vec<Lasting>,
+    lasting: Vec<ActiveFault>,
 }
 
 /// An active fault on one machine.
-struct Lasting {
+struct ActiveFault {
     /// The number of its fault.
     fault: usize,
-    way: Rc<Way>,
+    way: Rc<UndoMethod>,
     /// When the machine undoes it by itself, in milliseconds since 1970.
     until_unix_ms: u64,
 }
 
 /// How a fault is reverted.
-enum Way {
+enum UndoMethod {
     /// The machine has an undo timer.
-    Marked(Begun),
+    Marked(RunningFault),
     /// On the machine, in case the failed injection command took effect.
     There(Machine, String),
     /// By a local command.
@@ -63,7 +63,7 @@ impl Faults {
             let mut failed = None;
             for one in running {
                 let (way, result) = one.await.expect("it does not panic");
-                self.lasting.push(Lasting { fault, way: Rc::new(way), until_unix_ms });
+                self.lasting.push(ActiveFault { fault, way: Rc::new(way), until_unix_ms });
                 failed = failed.or(result.err());
             }
             if let Some(error) = failed {
@@ -79,10 +79,10 @@ impl Faults {
     /// If part of it remains active.
     pub async fn end(&mut self, fault: usize) -> Result<(), FleetError> {
         let own = self.lasting.iter().filter(|lasting| lasting.fault == fault);
-        let ways: Vec<Rc<Way>> = own.map(|lasting| Rc::clone(&lasting.way)).collect();
+        let ways: Vec<Rc<UndoMethod>> = own.map(|lasting| Rc::clone(&lasting.way)).collect();
         let mut failed = None;
         for some in ways.chunks(AT_ONCE) {
-            let start = |way: &Rc<Way>| spawn_local(undo(Rc::clone(&self.fleet), Rc::clone(way)));
+            let start = |way: &Rc<UndoMethod>| spawn_local(undo(Rc::clone(&self.fleet), Rc::clone(way)));
             let running: Vec<_> = some.iter().map(start).collect();
             for (way, one) in some.iter().zip(running) {
                 match one.await.expect("it does not panic") {
@@ -106,36 +106,36 @@ impl Faults {
 
     /// One line per affected machine: the fault's expiry and its undo command.
     pub fn still(&self) -> Vec<String> {
-        let line = |Lasting { way, until_unix_ms, .. }: &Lasting| match &**way {
-            Way::Marked(Begun { machine, undo, .. }) | Way::There(machine, undo) => {
+        let line = |ActiveFault { way, until_unix_ms, .. }: &ActiveFault| match &**way {
+            UndoMethod::Marked(RunningFault { machine, undo, .. }) | UndoMethod::There(machine, undo) => {
                 // Round up, because dates omit seconds.
                 let until = date(until_unix_ms + 59_999);
                 let now = self.fleet.line(machine, undo, None).unwrap_or_else(|_| undo.clone());
                 format!("{} until {until}; to undo it now: {now}", machine.host)
             }
-            Way::Here(machine, undo) => format!("{} until you run this locally: {undo}", machine.host),
+            UndoMethod::Here(machine, undo) => format!("{} until you run this locally: {undo}", machine.host),
         };
         self.lasting.iter().map(line).collect()
     }
 }
 
-async fn begin(fleet: Rc<Fleet>, step: Step, at_most: Duration) -> (Way, Result<(), FleetError>) {
+async fn begin(fleet: Rc<Fleet>, step: Step, at_most: Duration) -> (UndoMethod, Result<(), FleetError>) {
     let Step { machine, command, undo, is_off } = step;
     if is_off {
         let result = fleet.run(&machine, &command, None, DONE_WITHIN).await;
-        return (Way::Here(machine, undo), result.map(drop));
+        return (UndoMethod::Here(machine, undo), result.map(drop));
     }
     match fleet.run_for(&machine, &command, &undo, at_most).await {
-        Ok(begun) => (Way::Marked(begun), Ok(())),
-        Err(error) => (Way::There(machine, undo), Err(error)),
+        Ok(begun) => (UndoMethod::Marked(begun), Ok(())),
+        Err(error) => (UndoMethod::There(machine, undo), Err(error)),
     }
 }
 
-async fn undo(fleet: Rc<Fleet>, way: Rc<Way>) -> Result<(), FleetError> {
+async fn undo(fleet: Rc<Fleet>, way: Rc<UndoMethod>) -> Result<(), FleetError> {
     let once = async || match &*way {
-        Way::Marked(begun) => fleet.end(begun).await,
-        Way::There(machine, undo) => fleet.run(machine, undo, None, DONE_WITHIN).await.map(drop),
-        Way::Here(machine, undo) => fleet.run_here(machine, undo, DONE_WITHIN).await.map(drop),
+        UndoMethod::Marked(begun) => fleet.end(begun).await,
+        UndoMethod::There(machine, undo) => fleet.run(machine, undo, None, DONE_WITHIN).await.map(drop),
+        UndoMethod::Here(machine, undo) => fleet.run_here(machine, undo, DONE_WITHIN).await.map(drop),
     };
     for _ in 1..TRIES {
         if once().await.is_ok() {
@@ -213,9 +213,9 @@ mod tests {
     fn what_still_lasts_is_told_with_the_command_that_undoes_it() {
         let directory = tempfile::tempdir().unwrap();
         let mut faults = Faults::new(fleet(directory.path()));
-        let begun = Begun { machine: machine(), undo: "heal".to_owned(), mark: String::new() };
-        for way in [Way::Marked(begun), Way::Here(machine(), "wake db1".to_owned())] {
-            faults.lasting.push(Lasting { fault: 0, way: Rc::new(way), until_unix_ms: 60_001 });
+        let begun = RunningFault { machine: machine(), undo: "heal".to_owned(), mark: String::new() };
+        for way in [UndoMethod::Marked(begun), UndoMethod::Here(machine(), "wake db1".to_owned())] {
+            faults.lasting.push(ActiveFault { fault: 0, way: Rc::new(way), until_unix_ms: 60_001 });
         }
         let still = [
             "db1 until 1970-01-01 00:02 UTC; to undo it now: sh -c heal",

@@ -3,25 +3,25 @@
 //!
 //! This crate is independent of the tests' namespaces and machines.
 
-mod brake;
+mod abort;
+pub mod checker;
 mod clock;
-mod course;
 mod day;
+mod execution;
 mod faults;
 pub mod gaps;
-mod ground;
-pub mod judge;
-pub mod over_http;
+pub mod http_transport;
+mod intervals;
 mod plan;
+mod preflight;
 mod random;
 mod report;
 mod steps;
-mod turns;
 mod watch;
 pub mod workload;
 
 pub use clock::Clock;
-pub use day::{Day, GamedayError, run};
+pub use day::{GameDay, GamedayError, run};
 pub use plan::Plan;
 pub use random::Random;
 pub use steps::{Addresses, rehearse};

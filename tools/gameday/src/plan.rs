@@ -1,9 +1,9 @@
 //! The game day plan, a TOML file.
 
 use crate::Random;
-use crate::brake::Brake;
+use crate::abort::AbortCondition;
 use evenkeel_canary::Alarm;
-use evenkeel_machines::{Deed, Machine};
+use evenkeel_machines::{Action, Machine};
 use evenkeel_model::ClusterId;
 use evenkeel_units::duration;
 use serde::de::Error;
@@ -32,7 +32,7 @@ pub struct Plan {
     /// Requests per second of its clients.
     pub load: u32,
     /// The abort condition.
-    pub brake: Brake,
+    pub brake: AbortCondition,
     /// The faults, by start time.
     pub faults: Vec<Fault>,
 }
@@ -45,7 +45,7 @@ pub struct Fault {
     /// How long it lasts.
     pub lasts: Duration,
     /// What it is.
-    pub what: What,
+    pub what: FaultType,
     /// The machines that it hits, all in one zone.
     pub machines: Vec<Machine>,
     /// Additional requests per second.
@@ -61,7 +61,7 @@ pub struct Fault {
 /// A fault kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum What {
+pub enum FaultType {
     /// All services are killed.
     Kill,
     /// All services are stopped gracefully.
@@ -80,33 +80,33 @@ pub enum What {
     Load,
 }
 
-impl What {
+impl FaultType {
     /// The inject and undo actions.
-    pub fn deeds(self) -> Option<(Deed, Deed)> {
+    pub fn actions(self) -> Option<(Action, Action)> {
         match self {
-            What::Kill => Some((Deed::Kill, Deed::Start)),
-            What::Stop => Some((Deed::Stop, Deed::Start)),
-            What::Pause => Some((Deed::Pause, Deed::Resume)),
-            What::Cut => Some((Deed::Cut, Deed::Heal)),
-            What::Slow => Some((Deed::Slow, Deed::Fast)),
-            What::Fill => Some((Deed::Fill, Deed::Free)),
-            What::PowerOff => Some((Deed::PowerOff, Deed::PowerOn)),
-            What::Load => None,
+            FaultType::Kill => Some((Action::Kill, Action::Start)),
+            FaultType::Stop => Some((Action::Stop, Action::Start)),
+            FaultType::Pause => Some((Action::Pause, Action::Resume)),
+            FaultType::Cut => Some((Action::Cut, Action::Heal)),
+            FaultType::Slow => Some((Action::Slow, Action::Fast)),
+            FaultType::Fill => Some((Action::Fill, Action::Free)),
+            FaultType::PowerOff => Some((Action::PowerOff, Action::PowerOn)),
+            FaultType::Load => None,
         }
     }
 }
 
-impl fmt::Display for What {
+impl fmt::Display for FaultType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            What::Kill => "kill",
-            What::Stop => "stop",
-            What::Pause => "pause",
-            What::Cut => "cut off",
-            What::Slow => "slow disk of",
-            What::Fill => "full disk of",
-            What::PowerOff => "power off",
-            What::Load => "load",
+            FaultType::Kill => "kill",
+            FaultType::Stop => "stop",
+            FaultType::Pause => "pause",
+            FaultType::Cut => "cut off",
+            FaultType::Slow => "slow disk of",
+            FaultType::Fill => "full disk of",
+            FaultType::PowerOff => "power off",
+            FaultType::Load => "load",
         })
     }
 }
@@ -118,9 +118,9 @@ struct PlanFile {
     minutes: u32,
     load: u32,
     seed: Option<u64>,
-    kinds: Option<Vec<What>>,
+    kinds: Option<Vec<FaultType>>,
     #[serde(default, rename = "abort", alias = "brake")]
-    brake: Brake,
+    brake: AbortCondition,
     #[serde(default)]
     faults: Vec<FaultEntry>,
 }
@@ -132,7 +132,7 @@ struct FaultEntry {
     at: Duration,
     #[serde(deserialize_with = "time")]
     lasts: Duration,
-    what: What,
+    what: FaultType,
     zone: Option<String>,
     host: Option<String>,
     per_second: Option<u32>,
@@ -236,10 +236,12 @@ impl FaultEntry {
     fn read(self, machines: &[Machine], alarms: &[Alarm]) -> Result<Fault, String> {
         let FaultEntry { at, lasts, what, zone, host, per_second, alarms: must, may } = self;
         let (chosen, text): (Vec<Machine>, String) = match (what, zone, host, per_second) {
-            (What::Load, None, None, Some(more @ 1..)) => {
+            (FaultType::Load, None, None, Some(more @ 1..)) => {
                 (Vec::new(), format!("{more} more requests a second"))
             }
-            (What::Load, ..) => return Err("load takes per_second, and neither a zone nor a host".to_owned()),
+            (FaultType::Load, ..) => {
+                return Err("load takes per_second, and neither a zone nor a host".to_owned());
+            }
             (_, Some(zone), None, None) => {
                 let inside = machines.iter().filter(|machine| machine.zone == zone);
                 (inside.cloned().collect(), format!("{what} zone {zone}"))
@@ -250,10 +252,10 @@ impl FaultEntry {
             }
             _ => return Err(format!("{what}: give either a zone or a host, and no per_second")),
         };
-        if chosen.is_empty() && what != What::Load {
+        if chosen.is_empty() && what != FaultType::Load {
             return Err(format!("{text}: no match in the machine list"));
         }
-        if what == What::Cut && chosen.len() == machines.len() {
+        if what == FaultType::Cut && chosen.len() == machines.len() {
             return Err(format!("{text}: there is no other machine"));
         }
         if let Some(name) = must.iter().chain(&may).find(|name| !alarms.iter().any(|one| one.name == **name))
@@ -273,7 +275,7 @@ fn drawn(
     machines: &[Machine],
     alarms: &[Alarm],
 ) -> Result<Vec<FaultEntry>, String> {
-    let kinds = file.kinds.as_deref().unwrap_or(&[What::Kill, What::Pause, What::Cut]);
+    let kinds = file.kinds.as_deref().unwrap_or(&[FaultType::Kill, FaultType::Pause, FaultType::Cut]);
     if kinds.is_empty() || machines.is_empty() {
         return Err("cannot generate random faults: kinds or machines are missing".to_owned());
     }
@@ -283,7 +285,7 @@ fn drawn(
     while faults.len() < FAULTS_MAX {
         let what = kinds[between((0, kinds.len() as u64 - 1)) as usize];
         let machine = &machines[between((0, machines.len() as u64 - 1)) as usize];
-        let (is_zone, is_load) = (between((0, 1)) == 0, what == What::Load);
+        let (is_zone, is_load) = (between((0, 1)) == 0, what == FaultType::Load);
         let lasts = Duration::from_secs(between(DRAWN_LASTS_S));
         if at + lasts > day {
             break;
@@ -309,7 +311,7 @@ fn drawn(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_canary::{How, Severity, Shown, Value, When};
+    use evenkeel_canary::{Aggregation, DisplayUnit, Severity, Threshold, Value};
 
     const GOOD: &str = r#"
         cluster = "0123456789abcdef0123456789abcdef"
@@ -327,15 +329,15 @@ mod tests {
         zone = "b"
         alarms = ["EvenkeelDown"]
     "#;
-    const NOTHING: Value = Value { how: How::Each, by: &[], terms: &[] };
+    const NOTHING: Value = Value { how: Aggregation::Each, by: &[], terms: &[] };
     const DOWN: Alarm = Alarm {
         name: "EvenkeelDown",
         value: NOTHING,
         per: None,
-        when: When::Equals(0.0),
+        when: Threshold::Equals(0.0),
         lasts_s: 300,
         severity: Severity::Critical,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "",
         remedy: "",
         page: "",
@@ -361,7 +363,7 @@ mod tests {
         assert_eq!((&*cut.text, &*load.text), ("cut off zone b", "100 more requests a second"));
         let hosts: Vec<&str> = cut.machines.iter().map(|machine| machine.host.as_str()).collect();
         assert_eq!((hosts, cut.zone(), load.zone()), (vec!["db2", "db5"], Some("b"), None));
-        assert_eq!(plan.brake, Brake { lost: 1.0, seconds: 10 });
+        assert_eq!(plan.brake, AbortCondition { lost: 1.0, seconds: 10 });
     }
 
     #[test]
@@ -402,7 +404,7 @@ mod tests {
         let manual = include_str!("../../../docs/gamedays.md");
         let example = manual.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
         let plan = Plan::parse(example, &machines(), evenkeel_canary::ALARMS).unwrap();
-        assert_eq!(plan.brake, Brake::default());
+        assert_eq!(plan.brake, AbortCondition::default());
     }
 
     #[test]

@@ -5,10 +5,10 @@ pub mod differences;
 mod page;
 
 use crate::gaps::Gaps;
+use crate::intervals::{Intervals, Observer, Share, TURN};
 use crate::steps::shown;
-use crate::turns::{Observer, Share, TURN, Turns};
-use alarms::{Fired, Judged, Verdict};
-use differences::{FELT_AFTER, differences, failed, noticed_first};
+use alarms::{AlarmResult, Fired, Verdict};
+use differences::{OBSERVED_AFTER, differences, failed, noticed_first};
 use evenkeel_canary::Alarm;
 use evenkeel_report::plot::{self, Scale, Series, Span, Timeline};
 use evenkeel_units::date::date;
@@ -20,15 +20,15 @@ use std::time::Duration;
 
 /// A game day's observations. Times are relative to its start.
 #[derive(Clone, Default, Debug)]
-pub struct Seen {
+pub struct Observations {
     /// When it began, in seconds since 1970.
     pub began_s: u64,
     /// Results per observer and time bucket.
-    pub turns: Turns,
+    pub turns: Intervals,
     /// The longest times without a write of its clients.
     pub gaps: Option<Gaps>,
     /// The faults, in the order in which they began.
-    pub happened: Vec<Happened>,
+    pub happened: Vec<InjectedFault>,
     /// The alarms.
     pub fired: Vec<Fired>,
     /// Lost writes and other consistency violations.
@@ -41,7 +41,7 @@ pub struct Seen {
 
 /// An injected fault.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Happened {
+pub struct InjectedFault {
     /// What it was.
     pub text: String,
     /// When it began.
@@ -57,10 +57,10 @@ pub struct Happened {
 }
 
 #[cfg(test)]
-impl Happened {
+impl InjectedFault {
     /// A fault of a test.
-    pub fn planted(text: &str, from: Duration, until: Duration) -> Happened {
-        Happened { text: text.to_owned(), from, until, whole: Some(until), ..Happened::default() }
+    pub fn planted(text: &str, from: Duration, until: Duration) -> InjectedFault {
+        InjectedFault { text: text.to_owned(), from, until, whole: Some(until), ..InjectedFault::default() }
     }
 }
 
@@ -78,7 +78,7 @@ impl Report {
     ///
     /// # Errors
     /// If the plot cannot be drawn.
-    pub fn new(seen: &Seen, alarms: &[Alarm]) -> Result<Report, plot::PlotError> {
+    pub fn new(seen: &Observations, alarms: &[Alarm]) -> Result<Report, plot::PlotError> {
         let judged = alarms::judge(&seen.happened, &seen.fired, alarms);
         let differences = differences(&seen.turns, &seen.happened);
         let mut findings = [&seen.troubles[..], &seen.violations].concat();
@@ -86,7 +86,7 @@ impl Report {
         findings.extend(unexplained.map(|one| {
             format!("at {} only some observers saw failures, and no fault explains it", shown(one.from))
         }));
-        findings.extend(judged.iter().filter_map(|Judged { name, verdict, .. }| match verdict {
+        findings.extend(judged.iter().filter_map(|AlarmResult { name, verdict, .. }| match verdict {
             Verdict::Superfluous => Some(format!("{name} fired unexpectedly")),
             Verdict::Missing => Some(format!("{name} should have fired")),
             Verdict::Planned | Verdict::TooShort => None,
@@ -130,7 +130,7 @@ impl Report {
 }
 
 /// The section on request outcomes.
-fn requests(seen: &Seen) -> Part {
+fn requests(seen: &Observations) -> Part {
     let row = |observer: &Observer| {
         let mut all = Share::default();
         seen.turns.of(*observer).for_each(|(_, share)| all.add(share));
@@ -161,12 +161,12 @@ fn requests(seen: &Seen) -> Part {
 }
 
 /// Failed requests of each observer.
-fn costs(turns: &Turns, from: Duration, until: Duration) -> impl Iterator<Item = String> {
+fn costs(turns: &Intervals, from: Duration, until: Duration) -> impl Iterator<Item = String> {
     Observer::ALL.into_iter().map(move |observer| failed(turns, observer, from, until).to_string())
 }
 
-fn faults(seen: &Seen) -> Part {
-    let row = |fault: &Happened| {
+fn faults(seen: &Observations) -> Part {
+    let row = |fault: &InjectedFault| {
         let noticed = match noticed_first(&seen.turns, fault) {
             Some((who, after)) => {
                 let who: Vec<String> = who.iter().map(Observer::to_string).collect();
@@ -179,7 +179,7 @@ fn faults(seen: &Seen) -> Part {
             None => "not seen".to_owned(),
         };
         let begin = [shown(fault.from), shown(fault.until), fault.text.clone()].into_iter();
-        let costs = costs(&seen.turns, fault.from, fault.until + FELT_AFTER);
+        let costs = costs(&seen.turns, fault.from, fault.until + OBSERVED_AFTER);
         begin.chain(costs).chain([noticed, whole]).collect()
     };
     Part {
@@ -193,7 +193,7 @@ fn faults(seen: &Seen) -> Part {
 /// Column headers for [`costs`].
 const WHO: [&str; 4] = ["native", "HTTP", "canary", "routers"];
 
-fn table_of_differences(seen: &Seen, differences: &[differences::Difference]) -> Part {
+fn table_of_differences(seen: &Observations, differences: &[differences::Difference]) -> Part {
     let row = |one: &differences::Difference| {
         let because = one.because.map_or("unexplained", |number| &seen.happened[number].text);
         let costs = costs(&seen.turns, one.from, one.until);
@@ -207,8 +207,8 @@ fn table_of_differences(seen: &Seen, differences: &[differences::Difference]) ->
     }
 }
 
-fn table_of_alarms(seen: &Seen, judged: &[Judged]) -> Part {
-    let row = |Judged { name, at, fault, verdict }: &Judged| {
+fn table_of_alarms(seen: &Observations, judged: &[AlarmResult]) -> Part {
+    let row = |AlarmResult { name, at, fault, verdict }: &AlarmResult| {
         let verdict = match verdict {
             Verdict::Planned => "as planned",
             Verdict::Superfluous => "unexpected",
@@ -227,7 +227,7 @@ fn table_of_alarms(seen: &Seen, judged: &[Judged]) -> Part {
     }
 }
 
-fn violations(seen: &Seen) -> Part {
+fn violations(seen: &Observations) -> Part {
     let text = match seen.violations.is_empty() {
         true => format!(
             "None. The client history is linearizable, and {} keys hold their last written value.",
@@ -240,7 +240,7 @@ fn violations(seen: &Seen) -> Part {
 }
 
 /// Plots success rate and latency, with the faults shaded.
-fn picture(seen: &Seen) -> Result<String, plot::PlotError> {
+fn picture(seen: &Observations) -> Result<String, plot::PlotError> {
     let series = |value: fn(Share) -> Option<f64>| -> Vec<Series> {
         let line = |observer: &Observer| {
             let measured = seen.turns.of(*observer).filter_map(|(at, share)| Some((at, value(share)?)));
@@ -256,7 +256,7 @@ fn picture(seen: &Seen) -> Result<String, plot::PlotError> {
         panel("successful requests", "%", Scale::Linear, &answered[..]),
         panel("maximum latency per 10 s", "ms", Scale::Logarithmic, &slowest[..]),
     ];
-    let span = |fault: &Happened| Span {
+    let span = |fault: &InjectedFault| Span {
         from_seconds: fault.from.as_secs_f64(),
         until_seconds: fault.until.as_secs_f64(),
         label: fault.text.clone(),
@@ -278,9 +278,9 @@ mod tests {
     }
 
     /// Ten healthy minutes, except for router errors during a zone partition.
-    fn seen() -> Seen {
-        let fault = Happened::planted("cut off zone <b>", seconds(120), seconds(240));
-        let mut seen = Seen { happened: vec![fault], keys: 7, ..Seen::default() };
+    fn seen() -> Observations {
+        let fault = InjectedFault::planted("cut off zone <b>", seconds(120), seconds(240));
+        let mut seen = Observations { happened: vec![fault], keys: 7, ..Observations::default() };
         for at in (0..600).step_by(10) {
             for observer in Observer::ALL {
                 let is_hit = observer == Observer::Routers && (120..240).contains(&at);

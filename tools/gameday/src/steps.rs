@@ -1,6 +1,6 @@
 //! Translates faults into per-machine inject and undo commands.
 
-use crate::plan::{Fault, Plan, What};
+use crate::plan::{Fault, FaultType, Plan};
 use evenkeel_machines::{Fleet, FleetError, Machine};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, UdpSocket};
@@ -63,16 +63,16 @@ impl Addresses {
 /// # Errors
 /// The list of machines has no such command.
 pub fn steps(fleet: &Fleet, fault: &Fault, addresses: &Addresses) -> Result<Vec<Step>, FleetError> {
-    let Some((done, undone)) = fault.what.deeds() else { return Ok(Vec::new()) };
+    let Some((done, undone)) = fault.what.actions() else { return Ok(Vec::new()) };
     let step = |machine: &Machine, peers: &[IpAddr]| -> Result<Step, FleetError> {
         Ok(Step {
             machine: machine.clone(),
             command: fleet.command(done, machine, peers)?,
             undo: fleet.command(undone, machine, peers)?,
-            is_off: fault.what == What::PowerOff,
+            is_off: fault.what == FaultType::PowerOff,
         })
     };
-    if fault.what != What::Cut {
+    if fault.what != FaultType::Cut {
         return fault.machines.iter().map(|machine| step(machine, &[])).collect();
     }
     // Each side drops its packets to the other.

@@ -1,10 +1,10 @@
 //! Polls canary results, router counters and replication state during a game day.
 
 use crate::Clock;
-use crate::turns::{Observer, Share, TURN, Turns};
+use crate::intervals::{Intervals, Observer, Share, TURN};
 use evenkeel_canary::{CanaryHandle, Samples};
 use evenkeel_client::{Client, ClusterState};
-use evenkeel_machines::{Deed, Fleet, Machine};
+use evenkeel_machines::{Action, Fleet, Machine};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,7 +20,7 @@ const LOOK_PAUSE: Duration = Duration::from_secs(2);
 pub struct Watch {
     clock: Clock,
     /// Canary and router results.
-    pub turns: RefCell<Turns>,
+    pub turns: RefCell<Intervals>,
     /// Transitions into and out of full replication.
     copies: RefCell<Vec<(Duration, bool)>>,
 }
@@ -76,7 +76,7 @@ impl Watch {
     pub async fn follow_routers(self: Rc<Self>, fleet: Rc<Fleet>) {
         let with_router = fleet.machines().iter().filter(|machine| machine.has_router());
         let routers: Vec<Machine> = with_router.cloned().collect();
-        let mut counted: BTreeMap<String, Counted> = BTreeMap::new();
+        let mut counted: BTreeMap<String, RouterCounts> = BTreeMap::new();
         loop {
             let turn = self.end_of_turn().await;
             let ask = |machine: &Machine| spawn_local(counts(Rc::clone(&fleet), machine.clone()));
@@ -101,23 +101,23 @@ impl Watch {
 
 /// A router's counters since startup.
 #[derive(Clone, Copy, PartialEq, Debug)]
-struct Counted {
+struct RouterCounts {
     done: f64,
     failed: f64,
 }
 
-impl Counted {
+impl RouterCounts {
     /// Returns `None` if the router lacks these metrics.
-    fn of(samples: &Samples) -> Option<Counted> {
+    fn of(samples: &Samples) -> Option<RouterCounts> {
         const REQUESTS: &str = "evenkeel_router_table_requests_total";
         let sum = |outcome| samples.sum(REQUESTS, &[("outcome", outcome)]);
-        samples.has(REQUESTS).then(|| Counted { done: sum("done"), failed: sum("failed") })
+        samples.has(REQUESTS).then(|| RouterCounts { done: sum("done"), failed: sum("failed") })
     }
 
     /// The increase since `before`. A restart resets the counters.
-    fn since(self, before: Counted) -> Share {
+    fn since(self, before: RouterCounts) -> Share {
         let before = match self.done < before.done || self.failed < before.failed {
-            true => Counted { done: 0.0, failed: 0.0 },
+            true => RouterCounts { done: 0.0, failed: 0.0 },
             false => before,
         };
         let (done, failed) = ((self.done - before.done) as u64, (self.failed - before.failed) as u64);
@@ -125,10 +125,10 @@ impl Counted {
     }
 }
 
-async fn counts(fleet: Rc<Fleet>, machine: Machine) -> Option<Counted> {
-    let command = fleet.command(Deed::RouterMetrics, &machine, &[]).ok()?;
+async fn counts(fleet: Rc<Fleet>, machine: Machine) -> Option<RouterCounts> {
+    let command = fleet.command(Action::RouterMetrics, &machine, &[]).ok()?;
     let told = fleet.run(&machine, &command, None, TOLD_WITHIN).await.ok()?;
-    Counted::of(&Samples::parse(&told))
+    RouterCounts::of(&Samples::parse(&told))
 }
 
 #[cfg(test)]
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn routers_tell_what_came_since_they_were_asked_last() {
-        let counted = |text: &str| Counted::of(&Samples::parse(text)).unwrap();
+        let counted = |text: &str| RouterCounts::of(&Samples::parse(text)).unwrap();
         let requests = |table: &str, outcome: &str, count: u32| {
             format!(
                 "evenkeel_router_table_requests_total{{table=\"{table}\",way=\"read\",outcome=\"{outcome}\"}} {count}\n"
@@ -149,7 +149,7 @@ mod tests {
         let share = |done, failed| Share { done, failed, slowest: Duration::ZERO };
         assert_eq!(after.since(before), share(2, 1));
         assert_eq!(before.since(after), share(12, 0), "it was restarted");
-        assert_eq!(Counted::of(&Samples::parse("up 1\n")), None);
+        assert_eq!(RouterCounts::of(&Samples::parse("up 1\n")), None);
     }
 
     #[test]

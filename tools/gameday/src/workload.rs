@@ -7,7 +7,7 @@
 //!
 //! An item is a number (see `evenkeel_history::event`) plus padding. Every put writes a new number.
 
-use crate::over_http::OverHttp;
+use crate::http_transport::HttpTransport;
 use crate::{Clock, Random};
 use evenkeel_client::{Client, ClientConfig, Consistency as Reads, Error, PartitionDescription};
 use evenkeel_history::{Consistency, History, Image, Outcome, Request};
@@ -38,23 +38,23 @@ const PUT_STEP: i64 = 1_000_000;
 
 /// The clients' load settings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Habits {
+pub struct LoadProfile {
     /// Active keys per partition. More operations per key lengthen the checker's search.
     pub keys: usize,
     /// Maximum think time in milliseconds.
     pub thinks_ms_max: u64,
 }
 
-impl Default for Habits {
+impl Default for LoadProfile {
     /// About 30 operations per second per client.
-    fn default() -> Habits {
-        Habits { keys: 4, thinks_ms_max: 60 }
+    fn default() -> LoadProfile {
+        LoadProfile { keys: 4, thinks_ms_max: 60 }
     }
 }
 
 /// The component that sends requests to nodes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Asker {
+pub enum ClientKind {
     /// The client itself.
     Client,
     /// A router, for a client over HTTP.
@@ -63,13 +63,13 @@ pub enum Asker {
 
 /// A client-observed operation, including automatic retries.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Felt {
+pub struct ObservedOperation {
     /// Its id in the history.
     pub id: u64,
     /// The partition, counted from 0.
     pub partition: usize,
     /// The component that contacted the nodes.
-    pub asker: Asker,
+    pub asker: ClientKind,
     /// When it began.
     pub began: Duration,
     /// When it returned.
@@ -78,7 +78,7 @@ pub struct Felt {
     pub error: Option<String>,
 }
 
-impl Felt {
+impl ObservedOperation {
     /// How long it took.
     pub fn took(&self) -> Duration {
         self.ended.saturating_sub(self.began)
@@ -134,13 +134,13 @@ pub struct Record {
     /// Writes that succeeded.
     pub successes: RefCell<Vec<Success>>,
     /// All client-observed operations.
-    pub felt: RefCell<Vec<Felt>>,
+    pub observed: RefCell<Vec<ObservedOperation>>,
     /// Invalid responses, which no fault explains.
     pub wrong: RefCell<BTreeSet<String>>,
     /// Where keys belong.
     pub ranges: Ranges,
     /// The current load settings.
-    pub habits: Cell<Habits>,
+    pub habits: Cell<LoadProfile>,
     clock: Clock,
     put_last: Cell<i64>,
     /// When the clients were stopped, if they were.
@@ -149,11 +149,11 @@ pub struct Record {
 
 impl Record {
     /// Creates an empty record.
-    pub fn new(ranges: Ranges, habits: Habits, clock: Clock) -> Rc<Record> {
+    pub fn new(ranges: Ranges, habits: LoadProfile, clock: Clock) -> Rc<Record> {
         Rc::new(Record {
             history: RefCell::default(),
             successes: RefCell::default(),
-            felt: RefCell::default(),
+            observed: RefCell::default(),
             wrong: RefCell::default(),
             ranges,
             habits: Cell::new(habits),
@@ -180,7 +180,7 @@ impl Record {
     }
 
     /// Executes and records an operation.
-    pub async fn run<W: Way>(&self, client: u64, key: &str, request: Request, way: &mut W) -> Outcome {
+    pub async fn run<W: Transport>(&self, client: u64, key: &str, request: Request, way: &mut W) -> Outcome {
         let began = self.clock.now();
         let id = self.history.borrow_mut().invoke(micros(began), client, key, request);
         let (outcome, error) = match way.ask(key, request).await {
@@ -203,7 +203,14 @@ impl Record {
             let took = ended.saturating_sub(began);
             self.successes.borrow_mut().push(Success { at: ended, partition, took });
         }
-        self.felt.borrow_mut().push(Felt { id, partition, asker: W::ASKER, began, ended, error });
+        self.observed.borrow_mut().push(ObservedOperation {
+            id,
+            partition,
+            asker: W::ASKER,
+            began,
+            ended,
+            error,
+        });
         outcome
     }
 
@@ -234,9 +241,9 @@ pub enum Failure {
 }
 
 /// A transport to the cluster.
-pub trait Way {
+pub trait Transport {
     /// The component that contacts the nodes.
-    const ASKER: Asker;
+    const ASKER: ClientKind;
     /// Whether it supports conditions and increments.
     const CHANGES: bool;
 
@@ -250,7 +257,7 @@ pub async fn run_client(
     number: u64,
     partition: usize,
     mut random: Random,
-    mut way: impl Way,
+    mut way: impl Transport,
 ) {
     let mut seen: Option<(String, Image)> = None;
     while record.stopped.get().is_none() {
@@ -274,7 +281,7 @@ pub async fn run_client(
 pub fn start_clients(
     record: &Rc<Record>,
     natives: &[Native],
-    over_http: impl Fn(Random) -> OverHttp,
+    over_http: impl Fn(Random) -> HttpTransport,
     seed: u64,
 ) -> Vec<JoinHandle<()>> {
     let mut random = Random::from_seed(seed);
@@ -298,7 +305,7 @@ pub fn start_clients(
     clients
 }
 
-fn way_changes<W: Way>(_: &W) -> bool {
+fn way_changes<W: Transport>(_: &W) -> bool {
     W::CHANGES
 }
 
@@ -333,8 +340,8 @@ impl Native {
     }
 }
 
-impl Way for Native {
-    const ASKER: Asker = Asker::Client;
+impl Transport for Native {
+    const ASKER: ClientKind = ClientKind::Client;
     const CHANGES: bool = false;
 
     async fn ask(&mut self, key: &str, request: Request) -> Result<Outcome, Failure> {
@@ -447,7 +454,7 @@ mod tests {
 
     #[test]
     fn what_comes_after_the_clients_were_stopped_is_no_time_without_writes() {
-        let record = Record::new(Ranges(vec![vec![]]), Habits::default(), Clock::start());
+        let record = Record::new(Ranges(vec![vec![]]), LoadProfile::default(), Clock::start());
         record.stop();
         let lasted = record.lasted();
         while record.clock.now() <= lasted {}

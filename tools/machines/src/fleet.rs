@@ -1,6 +1,6 @@
 //! `machines.toml`: the machines, and the command for each action.
 
-use crate::deed::Deed;
+use crate::action::Action;
 use crate::run::{self, quoted};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -33,7 +33,7 @@ pub struct Fleet {
     #[serde(default = "data_default")]
     data: String,
     #[serde(default)]
-    commands: HashMap<Deed, String>,
+    commands: HashMap<Action, String>,
     machines: Vec<Machine>,
 }
 
@@ -56,7 +56,7 @@ pub struct Machine {
 
 /// An active fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Begun {
+pub struct RunningFault {
     /// The machine.
     pub machine: Machine,
     /// The shell command that undoes it there.
@@ -211,14 +211,14 @@ impl Fleet {
         self.machines.iter().filter(|machine| machine.has_router()).map(url).collect()
     }
 
-    /// An action's shell command, with placeholders expanded. `peers` are the addresses for [`Deed::Cut`] and
-    /// [`Deed::Heal`].
+    /// An action's shell command, with placeholders expanded. `peers` are the addresses for [`Action::Cut`] and
+    /// [`Action::Heal`].
     ///
     /// # Errors
     /// If the command is not configured, or a value is not shell-safe.
-    pub fn command(&self, deed: Deed, machine: &Machine, peers: &[IpAddr]) -> Result<String, FleetError> {
-        let (name, usual) = deed.usually();
-        let template = self.commands.get(&deed).map(String::as_str).or(usual);
+    pub fn command(&self, action: Action, machine: &Machine, peers: &[IpAddr]) -> Result<String, FleetError> {
+        let (name, usual) = action.usually();
+        let template = self.commands.get(&action).map(String::as_str).or(usual);
         let template = template.ok_or(FleetError::NoCommand { name })?;
         if !template.contains("{unit}") {
             return self.filled(template, machine, "", peers);
@@ -292,7 +292,7 @@ impl Fleet {
         run::said(&words, input, within).await.map_err(|reason| failed(machine, command, reason))
     }
 
-    /// Runs a shell command here, for a machine that is off: [`Deed::PowerOn`].
+    /// Runs a shell command here, for a machine that is off: [`Action::PowerOn`].
     ///
     /// # Errors
     /// As [`Fleet::run`].
@@ -317,19 +317,19 @@ impl Fleet {
         command: &str,
         undo: &str,
         at_most: Duration,
-    ) -> Result<Begun, FleetError> {
+    ) -> Result<RunningFault, FleetError> {
         let words = self.words(machine, &run::passing(command, undo, at_most))?;
         let said = run::said(&words, None, FAULT_WITHIN).await;
         let mark = said.map_err(|reason| failed(machine, command, reason))?.trim().to_owned();
-        Ok(Begun { machine: machine.clone(), undo: undo.to_owned(), mark })
+        Ok(RunningFault { machine: machine.clone(), undo: undo.to_owned(), mark })
     }
 
     /// Reverts the fault now. Idempotent.
     ///
     /// # Errors
     /// As [`Fleet::run`].
-    pub async fn end(&self, begun: &Begun) -> Result<(), FleetError> {
-        let Begun { machine, undo, mark } = begun;
+    pub async fn end(&self, begun: &RunningFault) -> Result<(), FleetError> {
+        let RunningFault { machine, undo, mark } = begun;
         let words = self.words(machine, &run::ending(undo, mark))?;
         let said = run::said(&words, None, FAULT_WITHIN).await;
         said.map(drop).map_err(|reason| failed(machine, undo, reason))

@@ -3,14 +3,14 @@
 //! The crate is independent of ssh and cloud providers, and knows services only by name. Everything site-specific is in
 //! the file, with defaults for the Debian package and `ssh`.
 
-mod deed;
+mod action;
 mod fleet;
 mod list;
 mod run;
 #[cfg(test)]
 mod tests;
 
-pub use deed::Deed;
-pub use fleet::{Begun, Fleet, FleetError, Machine};
+pub use action::Action;
+pub use fleet::{Fleet, FleetError, Machine, RunningFault};
 pub use list::written;
 pub use run::quoted;

@@ -1,6 +1,6 @@
 //! Writes `machines.toml` with every key and command documented, preserving the operator's edits.
 
-use crate::deed::Deed;
+use crate::action::Action;
 use crate::fleet::Machine;
 use serde::Serialize;
 use toml::Value;
@@ -46,7 +46,7 @@ pub fn written(data: &str, machines: &[Machine], former: Option<&str>) -> Result
 fn beginning(data: &str) -> String {
     let text = |text: &str| Value::String(text.to_owned()).to_string();
     let mut all = format!("{HEAD}data = {}\n{COMMANDS}", text(data));
-    for (name, command) in Deed::ALL.map(Deed::usually) {
+    for (name, command) in Action::ALL.map(Action::usually) {
         all += &match command {
             Some(command) => format!("# {name} = {}\n", text(command)),
             None => {

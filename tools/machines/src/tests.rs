@@ -37,18 +37,18 @@ fn commands_are_those_of_the_file_or_else_of_the_package() {
     let db1 = machine("db1", "a", &["evenkeel-node", "evenkeel-router"]);
     let own = "reach = [\"on\", \"{host}\"]\ndata = \"/data\"\n[commands]\nstop = \"halt {node} {zone}\"";
     let fleet = fleet(own, std::slice::from_ref(&db1));
-    let command = |deed| fleet.command(deed, &db1, &[]).unwrap();
-    assert_eq!(command(Deed::Stop), "halt 7 a");
-    assert_eq!(command(Deed::Start), "systemctl start evenkeel-node evenkeel-router");
+    let command = |action| fleet.command(action, &db1, &[]).unwrap();
+    assert_eq!(command(Action::Stop), "halt 7 a");
+    assert_eq!(command(Action::Start), "systemctl start evenkeel-node evenkeel-router");
     assert_eq!(
-        command(Deed::Restart),
+        command(Action::Restart),
         "( systemctl restart evenkeel-node ) && ( systemctl restart evenkeel-router )"
     );
-    assert_eq!(command(Deed::Free), "rm -f /data/gameday.fill");
+    assert_eq!(command(Action::Free), "rm -f /data/gameday.fill");
     let peers = ["10.0.0.2", "fd00::2"].map(|peer| peer.parse::<IpAddr>().unwrap());
-    let cut = fleet.command(Deed::Cut, &db1, &peers).unwrap();
+    let cut = fleet.command(Action::Cut, &db1, &peers).unwrap();
     assert!(cut.starts_with("for peer in 10.0.0.2 fd00::2; do "), "{cut}");
-    let missing = fleet.command(Deed::PowerOn, &db1, &[]).unwrap_err().to_string();
+    let missing = fleet.command(Action::PowerOn, &db1, &[]).unwrap_err().to_string();
     assert!(missing.contains("`power_on`"), "{missing}");
     let line = fleet.line(&db1, "cat > it's", Some(Path::new("a.deb"))).unwrap();
     assert_eq!(line, r"on db1 'cat > it'\''s' < a.deb");
@@ -73,8 +73,8 @@ fn a_value_that_means_more_to_a_shell_than_itself_is_refused() {
     // Zones and directories are refused only by commands that name them.
     let odd = machine("db1", "rack 1", &["evenkeel-node"]);
     let fleet = fleet("[commands]\nstop = \"halt {zone}\"", std::slice::from_ref(&odd));
-    assert!(fleet.command(Deed::Start, &odd, &[]).is_ok());
-    let error = fleet.command(Deed::Stop, &odd, &[]).unwrap_err().to_string();
+    assert!(fleet.command(Action::Start, &odd, &[]).is_ok());
+    let error = fleet.command(Action::Stop, &odd, &[]).unwrap_err().to_string();
     assert!(error.contains("{zone}, which is \"rack 1\""), "{error}");
 }
 
@@ -83,14 +83,14 @@ fn the_file_shows_every_command_and_keeps_what_its_owner_has_changed() {
     let machines = [machine("db1", "a", &["evenkeel-node"]), machine("db2", "b", &["evenkeel-node"])];
     let text = written("/data", &machines[..1], None).unwrap();
     let mut shown = text.replace("    has no default", "  # has no default");
-    for (name, _) in Deed::ALL.map(Deed::usually) {
+    for (name, _) in Action::ALL.map(Action::usually) {
         assert!(shown.contains(&format!("\n# {name} = ")), "{name} in {text}");
         shown = shown.replace(&format!("\n# {name} = "), &format!("\n{name} = "));
     }
     let [shown, usual] = [&shown, &text].map(|text| Fleet::parse(text).unwrap());
-    for deed in Deed::ALL {
-        let command = |fleet: &Fleet| fleet.command(deed, &machines[0], &[]);
-        assert_eq!(command(&shown).unwrap(), command(&usual).unwrap_or("...".to_owned()), "{deed:?}");
+    for action in Action::ALL {
+        let command = |fleet: &Fleet| fleet.command(action, &machines[0], &[]);
+        assert_eq!(command(&shown).unwrap(), command(&usual).unwrap_or("...".to_owned()), "{action:?}");
     }
     let line = |fleet: &Fleet| fleet.line(&machines[0], "true", None).unwrap();
     assert_eq!(line(&usual), line(&fleet("", &machines)));

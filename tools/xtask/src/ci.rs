@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::failure::Failure;
-use crate::run::{Call, Closing, TestCounts};
+use crate::run::{Call, SummaryFormat, TestCounts};
 use crate::workspace::Workspace;
 use crate::{deny, layers, package, scripts, tidy};
 
@@ -97,7 +97,7 @@ fn test(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
         let outcome = call.pass_on(&workspace.root, &mut std::io::stdout(), |line| {
             // Standard output stays empty until the build is done.
             background.get_or_insert_with(|| scope.spawn(|| background_checks(workspace)));
-            counts.add_line(line, Closing::Cargo);
+            counts.add_line(line, SummaryFormat::Cargo);
         });
         println!("{counts}");
         outcome.and(background.map_or(Ok(()), |checks| checks.join().expect("checks do not panic")))

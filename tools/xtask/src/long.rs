@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use crate::failure::Failure;
-use crate::run::{Call, Closing, TestCounts};
+use crate::run::{Call, SummaryFormat, TestCounts};
 use crate::workspace::Workspace;
 
 #[derive(clap::Args)]
@@ -99,7 +99,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     let mut counts = TestCounts::default();
     let mut outcome = Ok(());
     for call in calls {
-        let closing = if call.words[0] == "bash" { Closing::Plain } else { Closing::Cargo };
+        let closing = if call.words[0] == "bash" { SummaryFormat::Plain } else { SummaryFormat::Cargo };
         let (more, result) = call.run_counted(&workspace.root, closing);
         counts.passed += more.passed;
         counts.failed += more.failed;

@@ -3,13 +3,13 @@
 //! It lays out a tree for dpkg-deb. cargo-deb would be an extra install, and would not generate completions, manual
 //! pages or notices either.
 
-mod needs;
 mod notices;
+mod shared_libraries;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use self::needs::Needs;
+use self::shared_libraries::SharedLibraries;
 use crate::failure::Failure;
 use crate::run::Call;
 use crate::workspace::Workspace;
@@ -52,7 +52,7 @@ pub fn run(workspace: &Workspace) -> Result<(), Failure> {
     Call::new("cargo build --release").run(&workspace.root)?;
     let target = workspace.metadata()?.target_directory.into_std_path_buf();
     let binary = target.join("release/evenkeel");
-    let needs = Needs::of(&binary, &workspace.root)?;
+    let needs = SharedLibraries::of(&binary, &workspace.root)?;
     judge(&needs.missing())?;
     // What an earlier run has left must not get into the package, or be taken for it.
     let (tree, packages) = (Tree(target.join("debian-tree")), target.join("debian"));
@@ -87,7 +87,7 @@ pub fn run(workspace: &Workspace) -> Result<(), Failure> {
 /// Fails if the binary links libraries that a system may lack. Checks the test build, which links the same ones as a
 /// release. The required glibc depends on the build machine, so it is checked only for packages.
 pub fn check_libraries(workspace: &Workspace) -> Result<(), Failure> {
-    judge(&Needs::of(&workspace.program("debug")?, &workspace.root)?.foreign_libraries())
+    judge(&SharedLibraries::of(&workspace.program("debug")?, &workspace.root)?.foreign_libraries())
 }
 
 fn judge(missing: &[String]) -> Result<(), Failure> {

@@ -15,7 +15,7 @@ pub struct Call {
 
 /// The format of a test program's summary line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Closing {
+pub enum SummaryFormat {
     /// `test result: ok. 3 passed; 0 failed; …`, one for each test binary
     Cargo,
     /// `3 passed, 0 failed` alone on a line
@@ -87,7 +87,7 @@ impl Call {
 
     /// Runs to the end with the output passed through, and counts the tests in standard output.
     /// The counts are also given for a run that failed.
-    pub fn run_counted(&self, directory: &Path, closing: Closing) -> (TestCounts, Result<(), Failure>) {
+    pub fn run_counted(&self, directory: &Path, closing: SummaryFormat) -> (TestCounts, Result<(), Failure>) {
         println!("$ {}", self.line());
         let mut counts = TestCounts::default();
         let outcome = self.pass_on(directory, &mut std::io::stdout(), |line| counts.add_line(line, closing));
@@ -123,12 +123,14 @@ impl Call {
 
 impl TestCounts {
     /// Adds the counts of a summary line; ignores other lines.
-    pub fn add_line(&mut self, line: &str, closing: Closing) {
+    pub fn add_line(&mut self, line: &str, closing: SummaryFormat) {
         let line = line.trim();
         let (counts, separator) = match (closing, line.strip_prefix("test result: ")) {
-            (Closing::Cargo, Some(rest)) => (rest.split_once(". ").map_or("", |(_, counts)| counts), "; "),
-            (Closing::Plain, None) => (line, ", "),
-            (Closing::Cargo, None) | (Closing::Plain, Some(_)) => return,
+            (SummaryFormat::Cargo, Some(rest)) => {
+                (rest.split_once(". ").map_or("", |(_, counts)| counts), "; ")
+            }
+            (SummaryFormat::Plain, None) => (line, ", "),
+            (SummaryFormat::Cargo, None) | (SummaryFormat::Plain, Some(_)) => return,
         };
         let mut parts = counts.split(separator);
         let passed = parts.next().and_then(|part| part.strip_suffix(" passed"));
@@ -156,16 +158,16 @@ mod tests {
         let cargo_ok =
             "test result: ok. 12 passed; 0 failed; 1 ignored; 0 measured; 3 filtered out; in 0.1s\n";
         for (closing, line, passed, failed) in [
-            (Closing::Cargo, cargo_ok, 12, 0),
-            (Closing::Cargo, "test result: FAILED. 3 passed; 2 failed; 0 ignored; 0 measured", 3, 2),
-            (Closing::Cargo, "test result: ", 0, 0),
-            (Closing::Cargo, "test a ... ok", 0, 0),
-            (Closing::Cargo, "7 passed, 0 failed", 0, 0),
-            (Closing::Plain, "7 passed, 0 failed\n", 7, 0),
-            (Closing::Plain, "7 passed, 1 failed, 2 skipped", 7, 1),
-            (Closing::Plain, "all 7 passed, 0 failed", 0, 0),
-            (Closing::Plain, cargo_ok, 0, 0),
-            (Closing::Plain, "", 0, 0),
+            (SummaryFormat::Cargo, cargo_ok, 12, 0),
+            (SummaryFormat::Cargo, "test result: FAILED. 3 passed; 2 failed; 0 ignored; 0 measured", 3, 2),
+            (SummaryFormat::Cargo, "test result: ", 0, 0),
+            (SummaryFormat::Cargo, "test a ... ok", 0, 0),
+            (SummaryFormat::Cargo, "7 passed, 0 failed", 0, 0),
+            (SummaryFormat::Plain, "7 passed, 0 failed\n", 7, 0),
+            (SummaryFormat::Plain, "7 passed, 1 failed, 2 skipped", 7, 1),
+            (SummaryFormat::Plain, "all 7 passed, 0 failed", 0, 0),
+            (SummaryFormat::Plain, cargo_ok, 0, 0),
+            (SummaryFormat::Plain, "", 0, 0),
         ] {
             let mut counts = TestCounts::default();
             counts.add_line(line, closing);
@@ -189,7 +191,7 @@ mod tests {
     fn a_program_that_does_not_exist_is_not_run() {
         for outcome in [
             Call::new("no-such-program-here a").run(&std::env::temp_dir()),
-            Call::new("no-such-program-here a").run_counted(&std::env::temp_dir(), Closing::Cargo).1,
+            Call::new("no-such-program-here a").run_counted(&std::env::temp_dir(), SummaryFormat::Cargo).1,
         ] {
             assert!(outcome.unwrap_err().to_string().starts_with("NOT RUN: no-such-program-here a: "));
         }

@@ -1,7 +1,7 @@
 //! `cargo xtask test CRATE [FILTER]`: builds and runs the tests of one crate.
 
 use crate::failure::Failure;
-use crate::run::{Call, Closing};
+use crate::run::{Call, SummaryFormat};
 use crate::workspace::Workspace;
 
 #[derive(clap::Args)]
@@ -26,7 +26,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
         package => Call::new(&format!("cargo test -p {package}")),
     };
     call.words.extend_from_slice(rest);
-    let (counts, outcome) = call.run_counted(&workspace.root, Closing::Cargo);
+    let (counts, outcome) = call.run_counted(&workspace.root, SummaryFormat::Cargo);
     outcome?;
     println!("{counts}");
     if counts.passed == 0 { Err(Failure::not_run(call.line(), "no test matches")) } else { Ok(()) }

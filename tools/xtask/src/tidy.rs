@@ -44,11 +44,11 @@ const REGISTRY_HOSTS: [&str; 7] = [
 struct Finding {
     path: String,
     line: usize,
-    what: What,
+    what: FindingKind,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-enum What {
+enum FindingKind {
     #[error("the file does not begin with a `//!` module doc")]
     NoModuleDoc,
     #[error("{lines} lines without tests, {} {limit}", if *.fails { "hard limit" } else { "limit" })]
@@ -75,7 +75,10 @@ enum What {
 
 impl Finding {
     fn fails(&self) -> bool {
-        !matches!(self.what, What::LongFile { fails: false, .. } | What::LongFunction { fails: false, .. })
+        !matches!(
+            self.what,
+            FindingKind::LongFile { fails: false, .. } | FindingKind::LongFunction { fails: false, .. }
+        )
     }
 }
 
@@ -94,11 +97,11 @@ pub fn run(workspace: &Workspace) -> Result<(), Failure> {
             let mut add = |line, what| findings.push(Finding { path: path.clone(), line, what });
             foreign_sources(path.as_ref(), &text, &crates)
                 .into_iter()
-                .for_each(|line| add(line, What::ForeignSource));
+                .for_each(|line| add(line, FindingKind::ForeignSource));
             if let (Some(line), Some(root)) = (first_doctest(&text), crate_of(path.as_ref(), &crates))
                 && workspace.read(&root.join("Cargo.toml").to_string_lossy())?.contains("doctest = false")
             {
-                add(line, What::UntestedExample);
+                add(line, FindingKind::UntestedExample);
             }
             rust_files += 1;
             rust_lines += text.lines().count();
@@ -122,34 +125,34 @@ fn examine(path: &str, text: &str) -> Vec<Finding> {
         return Vec::new();
     }
     let mut found = Vec::new();
-    let mut add = |line: usize, what: What| found.push(Finding { path: path.to_owned(), line, what });
+    let mut add = |line: usize, what: FindingKind| found.push(Finding { path: path.to_owned(), line, what });
     for marker in MARKERS {
         for offset in source::word_offsets(text, marker) {
-            add(source::line_of(text, offset), What::Marker(marker));
+            add(source::line_of(text, offset), FindingKind::Marker(marker));
         }
     }
     for prefix in MACHINE_PATHS {
         for (offset, _) in text.match_indices(prefix).filter(|(offset, _)| begins_path(text, *offset)) {
-            add(source::line_of(text, offset), What::MachinePath(prefix));
+            add(source::line_of(text, offset), FindingKind::MachinePath(prefix));
         }
     }
     for host in REGISTRY_HOSTS {
         for (offset, _) in text.match_indices(host) {
-            add(source::line_of(text, offset), What::RegistryHost(host));
+            add(source::line_of(text, offset), FindingKind::RegistryHost(host));
         }
     }
     if path.ends_with(".rs") {
         if !text.starts_with("//!") {
-            add(1, What::NoModuleDoc);
+            add(1, FindingKind::NoModuleDoc);
         }
         let masked = source::mask(text);
         for leftover in LEFTOVERS {
             for (offset, _) in masked.match_indices(leftover) {
-                add(source::line_of(&masked, offset), What::Leftover(leftover));
+                add(source::line_of(&masked, offset), FindingKind::Leftover(leftover));
             }
         }
         for (offset, _) in text.match_indices("println!(\"not run") {
-            add(source::line_of(text, offset), What::SkippedTest);
+            add(source::line_of(text, offset), FindingKind::SkippedTest);
         }
         if !is_test_file(path) {
             lengths(&masked, &mut add);
@@ -209,19 +212,19 @@ fn is_test_file(path: &str) -> bool {
     path.split('/').any(|part| part == "tests" || part == "tests.rs" || part.ends_with("_tests.rs"))
 }
 
-fn lengths(masked: &str, add: &mut impl FnMut(usize, What)) {
+fn lengths(masked: &str, add: &mut impl FnMut(usize, FindingKind)) {
     let tests = source::test_lines(masked);
     let in_tests = |line: usize| tests.iter().any(|range: &Range<usize>| range.contains(&line));
     let lines = (1..=masked.lines().count()).filter(|line| !in_tests(*line)).count();
     if lines > FILE.soft_lines {
         let fails = lines > FILE.hard_lines;
-        add(1, What::LongFile { lines, limit: FILE.of(fails), fails });
+        add(1, FindingKind::LongFile { lines, limit: FILE.of(fails), fails });
     }
     for function in source::functions(masked).into_iter().filter(|function| !in_tests(function.line)) {
         let source::Function { name, line, lines } = function;
         if lines > FUNCTION.soft_lines {
             let fails = lines > FUNCTION.hard_lines;
-            add(line, What::LongFunction { name, lines, limit: FUNCTION.of(fails), fails });
+            add(line, FindingKind::LongFunction { name, lines, limit: FUNCTION.of(fails), fails });
         }
     }
 }

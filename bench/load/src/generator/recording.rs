@@ -2,7 +2,7 @@
 //!
 //! Memory is bounded: when there are too many time buckets, adjacent pairs are merged and the bucket width doubles.
 
-use super::Ended;
+use super::Completion;
 use crate::Backlog;
 use hdrhistogram::Histogram;
 use serde::Serialize;
@@ -128,7 +128,7 @@ impl Recording {
     }
 
     /// Records a completion, `took` after its scheduled time.
-    pub fn end(&mut self, due: Duration, took: Duration, Ended { kind, result }: Ended) {
+    pub fn end(&mut self, due: Duration, took: Duration, Completion { kind, result }: Completion) {
         let latencies = &mut self.turn_of(due)[kind];
         match result {
             Ok(()) => latencies.success(took),
@@ -238,8 +238,8 @@ mod tests {
         Recording::new(Instant::now(), &["get", "put"], SECOND)
     }
 
-    fn ended(kind: usize) -> Ended {
-        Ended { kind, result: Ok(()) }
+    fn ended(kind: usize) -> Completion {
+        Completion { kind, result: Ok(()) }
     }
 
     fn ms(ms: u64) -> Duration {
@@ -264,8 +264,8 @@ mod tests {
         let mut recording = recording();
         (1..=1_000).for_each(|took| recording.end(ms(0), ms(took), ended(0)));
         let fault = |message: &str| Err(Fault { code: "refused", message: message.to_owned() });
-        recording.end(ms(0), ms(5_000), Ended { kind: 0, result: fault("full") });
-        recording.end(ms(0), ms(1), Ended { kind: 0, result: fault("busy") });
+        recording.end(ms(0), ms(5_000), Completion { kind: 0, result: fault("full") });
+        recording.end(ms(0), ms(1), Completion { kind: 0, result: fault("busy") });
         let Figures { successes, failures, p50_ms, p99_ms, p999_ms, longest_ms } =
             recording.figures(0, ms(0)..SECOND);
         assert_eq!((successes, failures, longest_ms), (1_000, 2, 5_000.0));

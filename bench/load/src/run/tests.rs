@@ -3,7 +3,7 @@
 use super::*;
 use crate::memory::{self, Answer, Memory};
 use crate::operation::{Kind, Operation};
-use crate::plan::{Pace, Stretch};
+use crate::plan::{Pace, Stage};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -61,7 +61,7 @@ fn a_closed_loop_keeps_so_many_in_flight() {
 fn intervals_end_with_each_second_and_with_each_stretch() {
     let target = Memory::new(|_| Answer::Soon);
     let mut plan = plan(open(100.0), ms(300));
-    plan.stretches.push(Stretch { lasts: ms(900), pace: Pace::Closed, is_measured: true });
+    plan.stretches.push(Stage { lasts: ms(900), pace: Pace::Closed, is_measured: true });
     plan.in_flight_max = 2;
     let mut told = Vec::new();
     run(&target, &plan, &AtomicBool::new(false), |interval| {

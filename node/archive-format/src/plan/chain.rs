@@ -4,9 +4,9 @@
 //! overlaps are the last resort, and those found to diverge are excluded.
 
 use super::Plan;
-use crate::names::{BaseName, Folder, LogName};
-use crate::wanted::Until;
-use evenkeel_host::Stored;
+use crate::names::{Folder, LogName, SnapshotName};
+use crate::request::RebuildLimit;
+use evenkeel_host::ObjectInfo;
 use evenkeel_model::{Slot, Timestamp};
 use evenkeel_record::Position;
 use std::cmp::Reverse;
@@ -14,10 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// An entry (slot, checksum) and a log that has a different entry in that slot.
-pub type Joint = (Slot, u128, LogName);
+pub type Junction = (Slot, u128, LogName);
 
 /// An entry, by its slot and checksum, and whether it is known to be the last one because the partition was split.
-pub(super) type Place = (Slot, u128, bool);
+pub(super) type ChainPosition = (Slot, u128, bool);
 
 /// The cheapest path to a position.
 #[derive(Clone, Copy)]
@@ -27,7 +27,7 @@ struct Step {
     /// The greatest timestamp up to here.
     time: Timestamp,
     /// The previous position and the log that leads here from it.
-    from: Option<(Place, usize)>,
+    from: Option<(ChainPosition, usize)>,
 }
 
 struct Log {
@@ -47,13 +47,13 @@ pub(super) struct Names {
 /// All positions reachable through logs.
 pub(super) struct Chains<'a> {
     names: &'a Names,
-    until: Until,
-    steps: BTreeMap<Place, Step>,
+    until: RebuildLimit,
+    steps: BTreeMap<ChainPosition, Step>,
 }
 
 impl Names {
     /// Adds the next listed object. An unusable one still proves that its entries existed.
-    pub fn add(&mut self, object: &Stored, is_usable: bool) {
+    pub fn add(&mut self, object: &ObjectInfo, is_usable: bool) {
         let Some(name) = LogName::parse(&object.name) else { return };
         self.longest = self.longest.max(name.last.0 - name.first.0 + 1);
         self.logs.push(Log { name, bytes: object.bytes, is_usable });
@@ -61,7 +61,7 @@ impl Names {
 
     /// The positions reachable from the end of a plan. Except for the start, positions that satisfy the target are not
     /// expanded.
-    pub fn chains(&self, way: &Plan, until: Until, apart: &BTreeSet<Joint>) -> Chains<'_> {
+    pub fn chains(&self, way: &Plan, until: RebuildLimit, apart: &BTreeSet<Junction>) -> Chains<'_> {
         let begin = (way.end.slot, way.end.checksum, false);
         let step = Step { cost: (0, 0), time: way.time, from: None };
         let mut chains = Chains { names: self, until, steps: BTreeMap::from([(begin, step)]) };
@@ -81,7 +81,13 @@ impl Names {
     }
 
     /// Adds the positions one log away from `at`.
-    fn go_on(&self, at: Place, step: Step, apart: &BTreeSet<Joint>, steps: &mut BTreeMap<Place, Step>) {
+    fn go_on(
+        &self,
+        at: ChainPosition,
+        step: Step,
+        apart: &BTreeSet<Junction>,
+        steps: &mut BTreeMap<ChainPosition, Step>,
+    ) {
         let (slot, checksum, _) = at;
         let from = self.logs.partition_point(|log| log.name.last < slot);
         let end = slot.0.saturating_add(self.longest);
@@ -107,12 +113,12 @@ impl Names {
 impl Chains<'_> {
     /// The best position that satisfies the target, with `true`. For an ancestor (`whole`) that split earlier, its last
     /// position, with `false`.
-    pub fn goal(&self, whole: bool) -> Option<(Place, bool)> {
-        let is_end = |place: &Place, step: &Step| {
+    pub fn goal(&self, whole: bool) -> Option<(ChainPosition, bool)> {
+        let is_end = |place: &ChainPosition, step: &Step| {
             let is_before = match self.until {
-                Until::End => true,
-                Until::Slot(slot) => place.0 <= slot,
-                Until::Time(time) => step.time <= time,
+                RebuildLimit::End => true,
+                RebuildLimit::Slot(slot) => place.0 <= slot,
+                RebuildLimit::Time(time) => step.time <= time,
             };
             place.2 && is_before
         };
@@ -121,13 +127,13 @@ impl Chains<'_> {
     }
 
     /// The farthest reachable position.
-    pub fn farthest(&self) -> Place {
+    pub fn farthest(&self) -> ChainPosition {
         let last = self.steps.iter().max_by_key(|(place, step)| (place.0, Reverse(step.cost)));
         *last.expect("there is where it began").0
     }
 
     /// The missing slots after a position, if later entries exist.
-    pub fn missing(&self, behind: Place, bases: &[BaseName]) -> Option<(Slot, Slot)> {
+    pub fn missing(&self, behind: ChainPosition, bases: &[SnapshotName]) -> Option<(Slot, Slot)> {
         let next = behind.0.next();
         let logs = self.names.logs.iter().map(|log| &log.name).filter(|name| name.last >= next);
         // An unusable log counts as entirely missing.
@@ -137,7 +143,7 @@ impl Chains<'_> {
     }
 
     /// Extends the plan to a position.
-    pub fn way(&self, mut way: Plan, folder: Folder, to: Place) -> Plan {
+    pub fn way(&self, mut way: Plan, folder: Folder, to: ChainPosition) -> Plan {
         let (mut at, mut legs) = (to, Vec::new());
         while let Some((before, index)) = self.steps[&at].from {
             let log = &self.names.logs[index];
@@ -151,16 +157,16 @@ impl Chains<'_> {
         way
     }
 
-    fn is_there(&self, place: &Place, step: &Step) -> bool {
+    fn is_there(&self, place: &ChainPosition, step: &Step) -> bool {
         match self.until {
-            Until::End => false,
-            Until::Slot(slot) => place.0 >= slot,
+            RebuildLimit::End => false,
+            RebuildLimit::Slot(slot) => place.0 >= slot,
             // No entry follows a split.
-            Until::Time(time) => step.time > time || place.2,
+            RebuildLimit::Time(time) => step.time > time || place.2,
         }
     }
 
-    fn best(&self, is_wanted: impl Fn(&Place, &Step) -> bool) -> Option<Place> {
+    fn best(&self, is_wanted: impl Fn(&ChainPosition, &Step) -> bool) -> Option<ChainPosition> {
         let wanted = self.steps.iter().filter(|(place, step)| is_wanted(place, step));
         wanted.min_by_key(|(_, step)| step.cost).map(|(place, _)| *place)
     }

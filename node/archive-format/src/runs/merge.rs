@@ -1,8 +1,8 @@
 //! Merges sorted item sources, from oldest to newest: a snapshot, runs, memory.
 
 use super::{Images, first_items, open_piece};
-use crate::form::{Base, BasePart, FormFault, open_part, take_item};
-use crate::names::{BaseName, Folder};
+use crate::format::{FormatError, SnapshotManifest, SnapshotPart, open_part, take_item};
+use crate::names::{Folder, SnapshotName};
 use bytes::Bytes;
 use evenkeel_host::{ObjectError, Objects};
 use std::cmp::Reverse;
@@ -14,70 +14,70 @@ const MEMORY_PIECE_BYTES: usize = 256 * 1024;
 
 /// Why a merge failed.
 #[derive(Debug)]
-pub(crate) enum MergeFault {
+pub(crate) enum MergeError {
     /// The snapshot is not intact: its manifest's name, and the reason.
     Base(String, String),
     /// A store request failed.
     Store(ObjectError),
     /// A snapshot part was written by a newer version.
-    Later(FormFault),
+    Later(FormatError),
 }
 
-impl From<ObjectError> for MergeFault {
-    fn from(error: ObjectError) -> MergeFault {
-        MergeFault::Store(error)
+impl From<ObjectError> for MergeError {
+    fn from(error: ObjectError) -> MergeError {
+        MergeError::Store(error)
     }
 }
 
 /// The snapshot parts that cover a key range.
-pub(crate) struct BaseParts {
+pub(crate) struct SnapshotParts {
     folder: Folder,
     /// The name of its manifest.
     name: String,
-    parts: vec::IntoIter<BasePart>,
+    parts: vec::IntoIter<SnapshotPart>,
 }
 
-impl BaseParts {
+impl SnapshotParts {
     pub fn new(
         folder: Folder,
-        name: &BaseName,
-        base: &Base,
+        name: &SnapshotName,
+        base: &SnapshotManifest,
         lower: &[u8],
         upper: Option<&[u8]>,
-    ) -> BaseParts {
+    ) -> SnapshotParts {
         let ends = base.parts.iter().skip(1).map(|next| Some(&next.first[..])).chain([None]);
-        let has_some = |(part, end): &(&BasePart, Option<&[u8]>)| {
+        let has_some = |(part, end): &(&SnapshotPart, Option<&[u8]>)| {
             end.is_none_or(|end| lower < end) && upper.is_none_or(|upper| &part.first[..] < upper)
         };
         let parts = base.parts.iter().zip(ends).filter(has_some).map(|(part, _)| part.clone());
-        BaseParts { folder, name: name.in_folder(folder), parts: parts.collect::<Vec<_>>().into_iter() }
+        SnapshotParts { folder, name: name.in_folder(folder), parts: parts.collect::<Vec<_>>().into_iter() }
     }
 
     /// The next part's items; `None` after the last.
-    pub async fn next(&mut self, store: &impl Objects) -> Result<Option<Bytes>, MergeFault> {
+    pub async fn next(&mut self, store: &impl Objects) -> Result<Option<Bytes>, MergeError> {
         let Some(part) = self.parts.next() else { return Ok(None) };
         let name = part.name.in_folder(self.folder);
-        let spoilt =
-            |reason: String| MergeFault::Base(self.name.clone(), format!("its part {name}: {reason}"));
+        let corrupt =
+            |reason: String| MergeError::Base(self.name.clone(), format!("its part {name}: {reason}"));
         let object = match store.get(&name).await {
-            Err(error @ ObjectError::Absent(_)) => return Err(spoilt(error.to_string())),
+            Err(error @ ObjectError::Absent(_)) => return Err(corrupt(error.to_string())),
             object => object?,
         };
         match open_part(self.folder, &object) {
-            Err(fault @ FormFault::Later { .. }) => Err(MergeFault::Later(fault)),
-            items => items.map(Some).map_err(|fault| spoilt(fault.to_string())),
+            Err(fault @ FormatError::Later { .. }) => Err(MergeError::Later(fault)),
+            items => items.map(Some).map_err(|fault| corrupt(fault.to_string())),
         }
     }
 
     /// The error for a malformed part.
-    pub fn spoilt(&self, fault: FormFault) -> MergeFault {
-        MergeFault::Base(self.name.clone(), fault.to_string())
+    pub fn corrupt(&self, fault: FormatError) -> MergeError {
+        MergeError::Base(self.name.clone(), fault.to_string())
     }
 }
 
 /// Where more items of a source come from.
 enum Origin {
-    Base(BaseParts),
+    Base(SnapshotParts),
     Run(vec::IntoIter<String>),
     Memory(Images),
 }
@@ -104,10 +104,10 @@ impl<'a, O: Objects, S: Objects> Merge<'a, O, S> {
     pub async fn begin(
         store: &'a O,
         scratch: &'a S,
-        base: Option<BaseParts>,
+        base: Option<SnapshotParts>,
         runs: Vec<Vec<String>>,
         memory: Images,
-    ) -> Result<Merge<'a, O, S>, MergeFault> {
+    ) -> Result<Merge<'a, O, S>, MergeError> {
         let runs = runs.into_iter().map(|pieces| Origin::Run(pieces.into_iter()));
         let origins = base.map(Origin::Base).into_iter().chain(runs).chain([Origin::Memory(memory)]);
         let sources = origins.map(|origin| Source { origin, items: Bytes::new(), image: None }).collect();
@@ -119,7 +119,7 @@ impl<'a, O: Objects, S: Objects> Merge<'a, O, S> {
     }
 
     /// The next key with its newest image, or `None` for a tombstone.
-    pub async fn next(&mut self) -> Result<Option<(Bytes, Option<Bytes>)>, MergeFault> {
+    pub async fn next(&mut self) -> Result<Option<(Bytes, Option<Bytes>)>, MergeError> {
         let Some((Reverse(key), newest)) = self.next.pop() else { return Ok(None) };
         let image = self.sources[newest].image.take();
         self.go_on(newest).await?;
@@ -134,7 +134,7 @@ impl<'a, O: Objects, S: Objects> Merge<'a, O, S> {
     }
 
     /// Takes the next item of a source.
-    async fn go_on(&mut self, source: usize) -> Result<(), MergeFault> {
+    async fn go_on(&mut self, source: usize) -> Result<(), MergeError> {
         let Source { origin, items, image } = &mut self.sources[source];
         while items.is_empty() {
             let more = match origin {
@@ -155,7 +155,7 @@ impl<'a, O: Objects, S: Objects> Merge<'a, O, S> {
         let whole = items.clone();
         let mut rest = &whole[..];
         let (key, newest) = take_item(&mut rest).map_err(|fault| match origin {
-            Origin::Base(parts) => parts.spoilt(fault),
+            Origin::Base(parts) => parts.corrupt(fault),
             _ => ObjectError::Refused(fault.to_string()).into(),
         })?;
         *image = newest.map(|image| whole.slice_ref(image));

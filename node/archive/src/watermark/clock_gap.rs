@@ -5,7 +5,7 @@ use super::{Watermarks, folder};
 use crate::archiver::Archiver;
 use crate::gaps::lacking;
 use crate::names::{Folder, GapName};
-use crate::{RebuildError, Until, Wanted};
+use crate::{RebuildError, RebuildLimit, RebuildRequest};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{PartitionId, Timestamp};
@@ -21,7 +21,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         to: Timestamp,
     ) -> Result<(), RebuildError> {
         let now = Timestamp(self.shard.wall_ns());
-        let list = async |folder: String, after: String| self.courier.list(folder, after).await;
+        let list = async |folder: String, after: String| self.store_proxy.list(folder, after).await;
         let covers = |&(from_ms, to_ms): &(u64, u64)| {
             (1..=now.0).contains(&(from_ms * NS_PER_MS)) && to_ms * NS_PER_MS + FUTURE_AFTER_NS >= to.0
         };
@@ -30,8 +30,8 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         }
         let folder = Folder { cluster: self.cluster, table: row.table, partition: row.id };
         let mut times = self.closed_times(row.id).await?;
-        for until in [Until::Time(now), Until::End] {
-            match self.courier.plan(Wanted::all(folder, until)).await {
+        for until in [RebuildLimit::Time(now), RebuildLimit::End] {
+            match self.store_proxy.plan(RebuildRequest::all(folder, until)).await {
                 Ok(plan) => {
                     times.extend(plan.legs.iter().map(|(_, log)| log.time));
                     times.extend(plan.base.map(|(_, base)| base.time));
@@ -43,17 +43,17 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         // A gap from 0 would say that the archive begins at its end.
         let from = times.into_iter().filter(|time| *time <= now).fold(Timestamp(NS_PER_MS), Ord::max);
         let name = GapName { from, to, partition: row.id }.in_folder(folder);
-        Ok(self.courier.put(name, Default::default()).await?)
+        Ok(self.store_proxy.put(name, Default::default()).await?)
     }
 
     /// The partition's watermarks from before the error, which any shard may have written.
     async fn closed_times(&self, id: PartitionId) -> Result<Vec<Timestamp>, RebuildError> {
         let (mut times, mut after) = (Vec::new(), Some(String::new()));
         while let Some(cursor) = after {
-            let listed = self.courier.list(folder(self.cluster), cursor).await?;
+            let listed = self.store_proxy.list(folder(self.cluster), cursor).await?;
             after = listed.objects.last().filter(|_| listed.more).map(|last| last.name.clone());
             for object in listed.objects {
-                let shard = Watermarks::decode(&self.courier.get(object.name).await?).ok();
+                let shard = Watermarks::decode(&self.store_proxy.get(object.name).await?).ok();
                 let watermark = shard.and_then(|shard| shard.partitions.get(&id).copied());
                 times.extend(
                     watermark.filter(|watermark| !watermark.is_future).map(|watermark| watermark.time),

@@ -7,9 +7,9 @@ use super::{Watermark, Watermarks, object_name};
 use crate::archiver::Archiver;
 use crate::counts::add;
 use crate::limits::{PARTITIONS_AT_ONCE, WATERMARK_CLOCK_MARGIN, WATERMARK_RETENTION};
-use evenkeel_host::together::at_most;
+use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, ObjectError, Runtime};
-use evenkeel_model::{Generation, PartitionId, Place, Timestamp};
+use evenkeel_model::{Generation, PartitionId, ShardAddr, Timestamp};
 use evenkeel_partition::{FUTURE_AFTER_NS, Partition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -53,7 +53,7 @@ fn is_far_ahead(time: Timestamp, of: Timestamp) -> bool {
 
 impl<D: Disk, R: Runtime> Archiver<D, R> {
     /// Writes the watermarks of the shard at `place` until the archiver is closed.
-    pub fn start_watermarks(self: &Rc<Self>, place: Place) {
+    pub fn start_watermarks(self: &Rc<Self>, place: ShardAddr) {
         let archiver = Rc::clone(self);
         self.spawn(async move { Publisher::load(archiver, place).await.run().await });
     }
@@ -61,12 +61,12 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
 
 impl<D: Disk, R: Runtime> Publisher<D, R> {
     /// Continues from the stored object, which may hold the only watermark of a partition.
-    async fn load(archiver: Rc<Archiver<D, R>>, place: Place) -> Self {
+    async fn load(archiver: Rc<Archiver<D, R>>, place: ShardAddr) -> Self {
         let (name, runtime) = (object_name(archiver.cluster, place), &archiver.runtime);
         let clocks_ns = (runtime.now_ns(), archiver.shard.wall_ns());
         runtime.sleep(START_DELAY).await;
         let stored = loop {
-            match archiver.courier.get(name.clone()).await {
+            match archiver.store_proxy.get(name.clone()).await {
                 Ok(object) => {
                     let report =
                         |reason: &&str| tracing::warn!(name, reason, "replacing unreadable watermarks");
@@ -109,7 +109,7 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
     async fn scan_clocks(&mut self) {
         let previous = std::mem::take(&mut self.future);
         for partition in
-            self.archiver.shard.partitions().iter().filter(|partition| partition.reign().is_some())
+            self.archiver.shard.partitions().iter().filter(|partition| partition.term().is_some())
         {
             let (row, clock, now) =
                 (partition.row(), partition.last_timestamp(), Timestamp(partition.wall_ns()));
@@ -137,7 +137,7 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
             age < WATERMARK_RETENTION || archiver.engine.generation(*id).is_some()
         });
         let mut due = archiver.shard.partitions();
-        due.retain(|partition| partition.reign().is_some() && !self.sampled.contains(&partition.row().id));
+        due.retain(|partition| partition.term().is_some() && !self.sampled.contains(&partition.row().id));
         let future = &self.future;
         let sample = |partition: Rc<Partition<D, R>>| async move {
             let (row, clock) = (partition.row(), partition.last_timestamp());
@@ -196,7 +196,7 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
 
     async fn publish(&mut self) {
         if self.is_dirty {
-            let stored = self.archiver.courier.put(self.name.clone(), self.watermarks.encode()).await;
+            let stored = self.archiver.store_proxy.put(self.name.clone(), self.watermarks.encode()).await;
             self.is_dirty = stored.is_err();
             add(&self.archiver.counts.failures, self.is_dirty.into());
         }

@@ -6,56 +6,56 @@
 //! have led the catalogue. Storage replicas are rebuilt later ([`repair`](crate::repair)) or readmitted
 //! ([`orphans`](crate::agent::orphans)).
 
-use crate::agent::reconfiguration::{Change, Succession};
+use crate::agent::reconfiguration::{Change, Reconfigurator};
 use crate::limits::{MEMBER_LOST_AFTER, MEMBERS_LOOKED_AT_EVERY};
 use crate::placement::stand_in;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{MemberKind, Seat};
-use evenkeel_partition::Failing;
+use evenkeel_model::{MemberKind, ReplicaDescriptor};
+use evenkeel_partition::FailingMember;
 use evenkeel_paxos::MEMBERS_MAX;
 use std::future::pending;
 use std::rc::Rc;
 
 /// Replaces failed members of locally led groups with log replicas, for as long as it is polled.
-pub async fn stand_in_for_failed<D: Disk, R: Runtime>(succession: &Rc<Succession<D, R>>) {
+pub async fn stand_in_for_failed<D: Disk, R: Runtime>(reconfigurator: &Rc<Reconfigurator<D, R>>) {
     loop {
         // No member can time out sooner, unless a core has already failed.
-        let pause = succession.shard.supported_for(MEMBER_LOST_AFTER);
+        let pause = reconfigurator.shard.supported_for(MEMBER_LOST_AFTER);
         let replacing = async {
             if pause.is_none() {
-                replace(succession, &succession.shard.failing(MEMBER_LOST_AFTER)).await;
+                replace(reconfigurator, &reconfigurator.shard.failing(MEMBER_LOST_AFTER)).await;
             }
             pending::<()>().await
         };
         // By then the locally led groups may have changed, and members may have returned.
-        succession.runtime.within(pause.unwrap_or(MEMBERS_LOOKED_AT_EVERY), replacing).await;
+        reconfigurator.runtime.within(pause.unwrap_or(MEMBERS_LOOKED_AT_EVERY), replacing).await;
     }
 }
 
 /// Starts the most urgent replacements first, and another whenever one finishes.
-async fn replace<D: Disk, R: Runtime>(succession: &Rc<Succession<D, R>>, failing: &[Failing]) {
+async fn replace<D: Disk, R: Runtime>(reconfigurator: &Rc<Reconfigurator<D, R>>, failing: &[FailingMember]) {
     // Retry the last remaining node of a zone, even if it may have been too busy to respond.
-    let maps = [true, false].map(|avoids| succession.map_from_here(avoids));
-    for &Failing { partition: id, generation, seat } in failing {
-        succession.until_turn().await;
-        if succession.is_closing() {
+    let maps = [true, false].map(|avoids| reconfigurator.map_from_here(avoids));
+    for &FailingMember { partition: id, generation, descriptor } in failing {
+        reconfigurator.until_turn().await;
+        if reconfigurator.is_closing() {
             return;
         }
-        let Some(partition) = succession.shard.serving(id, generation) else { continue };
-        let seats: Vec<Seat> = partition.redirect().members.seats().collect();
-        if seats.len() < MEMBERS_MAX {
+        let Some(partition) = reconfigurator.shard.serving(id, generation) else { continue };
+        let descriptors: Vec<ReplicaDescriptor> = partition.redirect().members.descriptors().collect();
+        if descriptors.len() < MEMBERS_MAX {
             continue;
         }
-        if let Some(to) = maps.iter().find_map(|map| stand_in(map, id, seat, &seats)) {
-            // A log replica would evict an orphaned replica waiting there. So once found (`Succession::spare_copy`),
+        if let Some(to) = maps.iter().find_map(|map| stand_in(map, id, descriptor, &descriptors)) {
+            // A log replica would evict an orphaned replica waiting there. So once found (`Reconfigurator::spare_copy`),
             // the orphan is readmitted early. If it does not catch up within seconds, the log replica takes priority.
-            let kind = match succession.is_returning(id, to) {
+            let kind = match reconfigurator.is_returning(id, to) {
                 true => MemberKind::Storage,
                 false => MemberKind::Log,
             };
-            let change = Change::Replace { lost: seat.member, to, kind };
+            let change = Change::Replace { lost: descriptor.member, to, kind };
             // The change continues in the background, or is retried.
-            let _ = succession.change(id, generation, change);
+            let _ = reconfigurator.change(id, generation, change);
         }
     }
 }

@@ -13,18 +13,18 @@
 //!
 //! A parent has no row after a split, and its children have none before. Their replicas are kept.
 
-use crate::agent::missing::Laggards;
-use crate::agent::reconfiguration::Succession;
+use crate::agent::missing::LaggingFollowers;
+use crate::agent::reconfiguration::Reconfigurator;
+use crate::commands::partition_row;
 use crate::limits::{
-    FORLORN_AFTER, FORLORN_ROUNDS, MEMBER_ANSWERS_WITHIN, MEMBERS_IN_TURN, STRANGERS_ASK_EVERY,
-    STRANGERS_AT_ONCE,
+    MEMBER_ANSWERS_WITHIN, MEMBERS_IN_TURN, ORPHAN_CANDIDATE_AFTER, ORPHAN_CANDIDATE_ROUNDS,
+    ORPHANS_ASK_EVERY, ORPHANS_AT_ONCE,
 };
-use crate::mistakes;
-use crate::orders::partition_row;
-use evenkeel_host::together::at_most;
+use crate::mutants;
+use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{Generation, MemberKind, PartitionId, Seat};
+use evenkeel_model::{Generation, MemberKind, PartitionId, ReplicaDescriptor};
 use evenkeel_partition::{CreateError, Job, Partition, Redirect, Shard};
 use evenkeel_wire::message::{PartitionState, TakeBack};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -47,9 +47,9 @@ enum Answer {
 
 /// Why a replica is a suspected orphan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Doubt {
+enum OrphanReason {
     /// It knows that it is not a member.
-    Stranger,
+    Orphan,
     /// It has had no leader for a while, or is a log replica.
     Forlorn,
     /// It follows a leader whose core is alive, but has found neither that leader nor a row for a while.
@@ -58,48 +58,50 @@ enum Doubt {
 
 /// Cleans up a shard's orphaned replicas for as long as it is polled. Also drives locally led groups to release their
 /// orphans and to replace missing members (`agent/missing.rs`).
-pub async fn see_to_strangers<D: Disk, R: Runtime>(succession: &Rc<Succession<D, R>>) {
-    let (mut turn, mut refused, mut forlorn) = (None, Vec::new(), Forlorn::default());
-    let mut laggards = Laggards::default();
+pub async fn clean_up_orphans<D: Disk, R: Runtime>(reconfigurator: &Rc<Reconfigurator<D, R>>) {
+    let (mut turn, mut refused, mut orphan_candidates) = (None, Vec::new(), OrphanCandidates::default());
+    let mut lagging_followers = LaggingFollowers::default();
     for round in 0_u64.. {
-        succession.runtime.until_round(STRANGERS_ASK_EVERY).await;
-        if succession.is_closing() {
+        reconfigurator.runtime.until_round(ORPHANS_ASK_EVERY).await;
+        if reconfigurator.is_closing() {
             continue;
         }
-        succession.settle();
-        refused = drop_all(succession, refused).await;
-        let next = succession.shard.in_turn(turn, MEMBERS_IN_TURN);
+        reconfigurator.settle();
+        refused = drop_all(reconfigurator, refused).await;
+        let next = reconfigurator.shard.in_turn(turn, MEMBERS_IN_TURN);
         turn = next.last().filter(|_| next.len() == MEMBERS_IN_TURN).map(|last| last.row().id);
-        next.iter().for_each(|partition| laggards.look_at(partition, succession.runtime.now_ns()));
-        let believers = unsure(&succession.shard, next);
-        let looks = believers.iter().map(|partition| make_sure(succession, partition));
-        for (partition, is_deserted) in believers.iter().zip(at_most(STRANGERS_AT_ONCE, looks).await) {
-            forlorn.note(partition.row(), is_deserted);
+        next.iter()
+            .for_each(|partition| lagging_followers.look_at(partition, reconfigurator.runtime.now_ns()));
+        let believers = unsure(&reconfigurator.shard, next);
+        let looks = believers.iter().map(|partition| make_sure(reconfigurator, partition));
+        for (partition, is_deserted) in believers.iter().zip(at_most(ORPHANS_AT_ONCE, looks).await) {
+            orphan_candidates.note(partition.row(), is_deserted);
         }
-        let strangers = succession.shard.strangers().into_iter();
-        let mut doubting: Vec<_> = strangers.map(|partition| (partition, Doubt::Stranger)).collect();
-        if round.is_multiple_of(FORLORN_ROUNDS) {
-            doubting.extend(forlorn.take_due(&succession.shard, succession.runtime.now_ns()));
+        let orphans = reconfigurator.shard.orphans().into_iter();
+        let mut doubting: Vec<_> = orphans.map(|partition| (partition, OrphanReason::Orphan)).collect();
+        if round.is_multiple_of(ORPHAN_CANDIDATE_ROUNDS) {
+            doubting
+                .extend(orphan_candidates.take_due(&reconfigurator.shard, reconfigurator.runtime.now_ns()));
         }
         let mut seen = HashSet::new();
         doubting.retain(|(partition, _)| seen.insert(partition.row().id));
-        let looks = doubting.into_iter().map(|(partition, doubt)| see_to(succession, partition, doubt));
-        refused.extend(at_most(STRANGERS_AT_ONCE, looks).await.into_iter().flatten());
-        laggards.replace_missing(succession).await;
+        let looks = doubting.into_iter().map(|(partition, doubt)| see_to(reconfigurator, partition, doubt));
+        refused.extend(at_most(ORPHANS_AT_ONCE, looks).await.into_iter().flatten());
+        lagging_followers.replace_missing(reconfigurator).await;
     }
 }
 
 /// Replicas that may have missed their replacement or their table's deletion. They consider themselves members and
 /// would wait for a leader forever.
 #[derive(Default)]
-struct Forlorn {
+struct OrphanCandidates {
     /// When each became a candidate.
     since_ns: HashMap<PartitionId, u64>,
     /// Candidates that the shard itself does not detect.
     deserted: BTreeMap<PartitionId, Generation>,
 }
 
-impl Forlorn {
+impl OrphanCandidates {
     /// Records the result of a membership check.
     fn note(&mut self, row: &PartitionRow, is_deserted: bool) {
         match is_deserted {
@@ -113,19 +115,24 @@ impl Forlorn {
         &mut self,
         shard: &Shard<D, R>,
         now_ns: u64,
-    ) -> Vec<(Rc<Partition<D, R>>, Doubt)> {
-        let mut all = shard.forlorn();
+    ) -> Vec<(Rc<Partition<D, R>>, OrphanReason)> {
+        let mut all = shard.orphan_candidates();
         self.deserted.retain(|&id, &mut generation| {
-            let follower = shard.serving(id, generation).filter(|here| here.reign().is_none());
+            let follower = shard.serving(id, generation).filter(|here| here.term().is_none());
             follower.map(|follower| all.push(follower)).is_some()
         });
         let present: HashSet<PartitionId> = all.iter().map(|partition| partition.row().id).collect();
         self.since_ns.retain(|id, _| present.contains(id));
         let due = all.into_iter().filter_map(|partition| {
             let id = partition.row().id;
-            let is_due =
-                now_ns - *self.since_ns.entry(id).or_insert(now_ns) >= FORLORN_AFTER.as_nanos() as u64;
-            is_due.then(|| (partition, self.deserted.remove(&id).map_or(Doubt::Forlorn, |_| Doubt::Deserted)))
+            let is_due = now_ns - *self.since_ns.entry(id).or_insert(now_ns)
+                >= ORPHAN_CANDIDATE_AFTER.as_nanos() as u64;
+            is_due.then(|| {
+                (
+                    partition,
+                    self.deserted.remove(&id).map_or(OrphanReason::Forlorn, |_| OrphanReason::Deserted),
+                )
+            })
         });
         due.collect()
     }
@@ -139,37 +146,40 @@ fn unsure<D: Disk, R: Runtime>(
     let mut unsure = shard.doubted();
     unsure.extend(next);
     // A replaced leader has lost its lease, and learns why when it next runs for election.
-    unsure.retain(|partition| partition.reign().is_none() && !partition.is_removed());
+    unsure.retain(|partition| partition.term().is_none() && !partition.is_removed());
     unsure
 }
 
 /// Refreshes a replica's membership. If it is no longer a member, it polls as an orphan from now on. Returns whether it
 /// found neither a leader nor a row.
-async fn make_sure<D: Disk, R: Runtime>(succession: &Succession<D, R>, partition: &Partition<D, R>) -> bool {
-    if hear_members(succession, partition, &known(partition)).await {
+async fn make_sure<D: Disk, R: Runtime>(
+    reconfigurator: &Reconfigurator<D, R>,
+    partition: &Partition<D, R>,
+) -> bool {
+    if hear_members(reconfigurator, partition, &known(partition)).await {
         return false;
     }
     // All its known peers may be gone.
-    let row = succession.members.partition_row(partition.row().id).await;
+    let row = reconfigurator.members.partition_row(partition.row().id).await;
     if let Ok(Some(stored)) = &row {
-        hear_members(succession, partition, &listed(partition, stored)).await;
+        hear_members(reconfigurator, partition, &listed(partition, stored)).await;
     }
     matches!(row, Ok(None))
 }
 
 /// Queries these replicas in turn for the group's membership. Returns whether one responded authoritatively.
 async fn hear_members<D: Disk, R: Runtime>(
-    succession: &Succession<D, R>,
+    reconfigurator: &Reconfigurator<D, R>,
     partition: &Partition<D, R>,
-    others: &[Seat],
+    others: &[ReplicaDescriptor],
 ) -> bool {
     let question = PartitionState { partition: partition.row().id, generation: partition.row().generation };
-    for at in others.iter().map(|seat| seat.place) {
-        if at == succession.own || succession.shard.is_silent(at.node) {
+    for at in others.iter().map(|descriptor| descriptor.place) {
+        if at == reconfigurator.own || reconfigurator.shard.is_silent(at.node) {
             continue;
         }
-        let asking = succession.members.ask_member(at, &question);
-        let found = succession.runtime.within(MEMBER_ANSWERS_WITHIN, asking).await;
+        let asking = reconfigurator.members.ask_member(at, &question);
+        let found = reconfigurator.runtime.within(MEMBER_ANSWERS_WITHIN, asking).await;
         if let Some(Ok(Some(state))) = found {
             partition.membership().hear_members(state.members.configuration);
             if state.leased || partition.is_removed() {
@@ -181,15 +191,15 @@ async fn hear_members<D: Disk, R: Runtime>(
 }
 
 /// The peers known to a local replica. If the last leader still leads, no other needs to be queried.
-fn known<D: Disk, R: Runtime>(partition: &Partition<D, R>) -> Vec<Seat> {
+fn known<D: Disk, R: Runtime>(partition: &Partition<D, R>) -> Vec<ReplicaDescriptor> {
     let Redirect { leader, members } = partition.redirect();
-    let mut known: Vec<Seat> = members.seats().collect();
-    known.sort_by_key(|seat| Some(seat.member) != leader);
+    let mut known: Vec<ReplicaDescriptor> = members.descriptors().collect();
+    known.sort_by_key(|descriptor| Some(descriptor.member) != leader);
     known
 }
 
 /// The members listed in a partition's stored row, if the generation matches.
-fn listed<D: Disk, R: Runtime>(partition: &Partition<D, R>, stored: &[u8]) -> Vec<Seat> {
+fn listed<D: Disk, R: Runtime>(partition: &Partition<D, R>, stored: &[u8]) -> Vec<ReplicaDescriptor> {
     let row = partition_row(partition.row().id, stored).ok();
     let row = row.filter(|row| row.generation == partition.row().generation);
     row.map_or(Vec::new(), |row| row.replicas)
@@ -198,50 +208,53 @@ fn listed<D: Disk, R: Runtime>(partition: &Partition<D, R>, stored: &[u8]) -> Ve
 /// Retries drops that the WAL rejected, and returns those rejected again. These replicas no longer respond, so they
 /// would not be detected again.
 async fn drop_all<D: Disk, R: Runtime>(
-    succession: &Succession<D, R>,
+    reconfigurator: &Reconfigurator<D, R>,
     mut refused: Vec<Rc<Partition<D, R>>>,
 ) -> Vec<Rc<Partition<D, R>>> {
-    let drops = refused.iter().map(|partition| drop_member(succession, partition));
-    let mut dropped = at_most(STRANGERS_AT_ONCE, drops).await.into_iter();
+    let drops = refused.iter().map(|partition| drop_member(reconfigurator, partition));
+    let mut dropped = at_most(ORPHANS_AT_ONCE, drops).await.into_iter();
     refused.retain(|_| dropped.next().is_some_and(|dropped| dropped.is_err()));
     refused
 }
 
 async fn drop_member<D: Disk, R: Runtime>(
-    succession: &Succession<D, R>,
+    reconfigurator: &Reconfigurator<D, R>,
     partition: &Partition<D, R>,
 ) -> Result<(), CreateError> {
     let row = partition.row();
-    succession.shard.drop_partition(row.id, row.generation, Some(partition.member())).await
+    reconfigurator.shard.drop_partition(row.id, row.generation, Some(partition.member())).await
 }
 
 /// Drops a replica if it is not needed. Returns it if the WAL rejects the drop.
 async fn see_to<D: Disk, R: Runtime>(
-    succession: &Succession<D, R>,
+    reconfigurator: &Reconfigurator<D, R>,
     partition: Rc<Partition<D, R>>,
-    doubt: Doubt,
+    doubt: OrphanReason,
 ) -> Option<Rc<Partition<D, R>>> {
     let id = partition.row().id;
-    let is_needless = match ask(succession, &partition, &known(&partition)).await {
+    let is_needless = match ask(reconfigurator, &partition, &known(&partition)).await {
         Answer::Needless => true,
         Answer::Needed => false,
         // The group may have moved without notifying this replica, or its table may be deleted.
-        Answer::NoLeader { is_gone } => match succession.members.partition_row(id).await {
+        Answer::NoLeader { is_gone } => match reconfigurator.members.partition_row(id).await {
             Ok(None) if id == PartitionId::CATALOGUE => false,
-            Ok(None) => (doubt == Doubt::Stranger || is_gone) && !lives_on(succession, &partition).await,
+            Ok(None) => {
+                (doubt == OrphanReason::Orphan || is_gone) && !lives_on(reconfigurator, &partition).await
+            }
             Ok(Some(stored)) => {
-                ask(succession, &partition, &listed(&partition, &stored)).await == Answer::Needless
+                ask(reconfigurator, &partition, &listed(&partition, &stored)).await == Answer::Needless
             }
             Err(_) => false,
         },
     };
     // A group that has since elected a leader is alive. But a log replica reports its last leader forever.
-    let is_alone = doubt != Doubt::Forlorn || partition.kind() == MemberKind::Log || !partition.is_led();
-    if !is_needless || !is_alone || succession.is_closing() {
+    let is_alone =
+        doubt != OrphanReason::Forlorn || partition.kind() == MemberKind::Log || !partition.is_led();
+    if !is_needless || !is_alone || reconfigurator.is_closing() {
         return None;
     }
     tracing::debug!(partition = id.0, member = partition.member().0, "dropping an orphaned replica");
-    let dropped = drop_member(succession, &partition).await;
+    let dropped = drop_member(reconfigurator, &partition).await;
     let dropped = dropped.map_err(|error| format!("dropping an orphaned replica: {error}"));
     partition.health().record(Job::Membership, id, &dropped);
     dropped.is_err().then_some(partition)
@@ -249,8 +262,11 @@ async fn see_to<D: Disk, R: Runtime>(
 
 /// Whether a partition's row is absent because of a split rather than a table deletion. True if that cannot be
 /// determined now.
-async fn lives_on<D: Disk, R: Runtime>(succession: &Succession<D, R>, partition: &Partition<D, R>) -> bool {
-    let members = &succession.members;
+async fn lives_on<D: Disk, R: Runtime>(
+    reconfigurator: &Reconfigurator<D, R>,
+    partition: &Partition<D, R>,
+) -> bool {
+    let members = &reconfigurator.members;
     // The children get their rows when the parent loses its own.
     if let Some(whole) = partition.row().parent {
         // That may have just happened, so read the child's row again.
@@ -261,15 +277,15 @@ async fn lives_on<D: Disk, R: Runtime>(succession: &Succession<D, R>, partition:
         }
     }
     // It may be split itself and not know it yet. Either child may have been split again.
-    for (child, generation) in partition.halves_in_log().into_iter().flatten() {
+    for (child, generation) in partition.children_in_log().into_iter().flatten() {
         let Ok(stored) = members.partition_row(child).await else { return true };
         if stored
             .is_some_and(|stored| partition_row(child, &stored).is_ok_and(|row| row.generation == generation))
         {
             // The row proves that the split was chosen, and looking the child up applies it. Children that have replaced
             // this replica would never contact it.
-            if !succession.runtime.errs(mistakes::LOGGED_SPLIT_NOT_APPLIED) {
-                succession.shard.serving(child, generation);
+            if !reconfigurator.runtime.mutant_enabled(mutants::LOGGED_SPLIT_NOT_APPLIED) {
+                reconfigurator.shard.serving(child, generation);
             }
             return true;
         }
@@ -279,16 +295,16 @@ async fn lives_on<D: Disk, R: Runtime>(succession: &Succession<D, R>, partition:
 
 /// Queries these peers whether a replica is still needed.
 async fn ask<D: Disk, R: Runtime>(
-    succession: &Succession<D, R>,
+    reconfigurator: &Reconfigurator<D, R>,
     partition: &Partition<D, R>,
-    others: &[Seat],
+    others: &[ReplicaDescriptor],
 ) -> Answer {
-    let (row, own) = (partition.row(), succession.own);
+    let (row, own) = (partition.row(), reconfigurator.own);
     let (id, generation, member) = (row.id, row.generation, partition.member());
     let question = PartitionState { partition: id, generation };
     let (mut absent, mut present, mut unheard) = (0, 0, 0);
-    for at in others.iter().map(|seat| seat.place).filter(|place| *place != own) {
-        match succession.members.ask_member(at, &question).await {
+    for at in others.iter().map(|descriptor| descriptor.place).filter(|place| *place != own) {
+        match reconfigurator.members.ask_member(at, &question).await {
             Ok(Some(state)) if state.leased => {
                 let members = state.members.configuration;
                 let is_needless = if members.contains(member) {
@@ -300,17 +316,17 @@ async fn ask<D: Disk, R: Runtime>(
                     // A replica without space for the snapshot has no more data than a log replica.
                     let kind = if partition.lacks_room() { MemberKind::Log } else { partition.kind() };
                     let asked = TakeBack { partition: id, generation, member, kind, at: own };
-                    succession.members.take_back(at, &asked).await.is_ok()
+                    reconfigurator.members.take_back(at, &asked).await.is_ok()
                 };
                 return if is_needless { Answer::Needless } else { Answer::Needed };
             }
             Ok(None) => absent += 1,
             // Its replicas are gone with it.
-            Err(_) if succession.nodes.is_gone(at.node) => {}
+            Err(_) if reconfigurator.nodes.is_gone(at.node) => {}
             Ok(Some(_)) => present += 1,
             Err(_) => unheard += 1,
         }
     }
-    let is_kept = present > 0 && succession.runtime.errs(mistakes::ORPHAN_KEEPS_ORPHAN);
+    let is_kept = present > 0 && reconfigurator.runtime.mutant_enabled(mutants::ORPHAN_KEEPS_ORPHAN);
     Answer::NoLeader { is_gone: !is_kept && (unheard == 0 || 2 * absent > others.len()) }
 }

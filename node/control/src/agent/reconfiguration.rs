@@ -16,19 +16,20 @@
 pub(crate) mod readmission;
 
 use crate::DropGuard;
+use crate::commands::swap_fault;
 use crate::limits::{
     CHANGE_AGAIN_AFTER, CHANGE_AGAIN_AFTER_MAX, JOIN_ASKED_EVERY, JOIN_LOOK_PAUSE, JOIN_LOOK_PAUSE_MAX,
     JOIN_SILENCE_MAX, NODE_AVOIDED_FOR, STAND_IN_JOINS_WITHIN, STAND_INS_AT_ONCE,
 };
 use crate::members::{CallError, Members};
 use crate::nodes::Nodes;
-use crate::orders::swap_fault;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{
-    Generation, MemberId, MemberKind, NodeId, NodeLife, PartitionId, Place, Seat, Slot, encode_item,
+    Generation, MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, Slot,
+    encode_item,
 };
 use evenkeel_partition::{Job, Membership, Partition, Redirect, Shard};
-use evenkeel_paxos::{Configuration, Refused};
+use evenkeel_paxos::{Configuration, ProposeError};
 use evenkeel_wire::message::{
     ClusterMap, CreatePartition, DropPartition, GrowGroup, PartitionState, PassLead, ReplaceMember,
 };
@@ -39,7 +40,7 @@ use tokio::sync::Notify;
 
 /// Why a membership command has not completed.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum Unfinished {
+pub enum ReconfigureError {
     /// This shard has no replica of the partition.
     #[error("the partition is not on this shard")]
     NotHere,
@@ -51,7 +52,7 @@ pub enum Unfinished {
     Forbidden(String),
     /// The command is in progress, or must be retried later.
     #[error("{0}")]
-    UnderWay(String),
+    InProgress(String),
     /// The last attempt failed. The same command is retried, but a different one may do better.
     #[error("{0}")]
     Failed(String),
@@ -61,15 +62,15 @@ pub enum Unfinished {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     /// A new member replaces another.
-    Replace { lost: MemberId, to: Place, kind: MemberKind },
+    Replace { lost: MemberId, to: ShardAddr, kind: MemberKind },
     /// Two members join a single-member group.
-    Grow([Place; 2]),
+    Grow([ShardAddr; 2]),
     /// Membership stays the same. One more entry proves that the last change was chosen.
     Settle,
 }
 
 /// A started membership change.
-struct UnderWay {
+struct ActiveChange {
     /// Identifies the change.
     number: u64,
     change: Change,
@@ -85,17 +86,17 @@ struct UnderWay {
 }
 
 /// At most one shard address per group, with its expiry time.
-type Remembered = RefCell<HashMap<PartitionId, (Place, u64)>>;
+type ExpiringAddresses = RefCell<HashMap<PartitionId, (ShardAddr, u64)>>;
 
 /// Runs the membership changes of the groups led by one shard.
-pub struct Succession<D: Disk, R: Runtime> {
+pub struct Reconfigurator<D: Disk, R: Runtime> {
     pub(crate) runtime: R,
     pub(crate) shard: Rc<Shard<D, R>>,
     pub(crate) members: Rc<dyn Members>,
     pub(crate) nodes: Rc<Nodes>,
     /// This shard's address.
-    pub(crate) own: Place,
-    under_way: RefCell<HashMap<PartitionId, UnderWay>>,
+    pub(crate) own: ShardAddr,
+    in_flight: RefCell<HashMap<PartitionId, ActiveChange>>,
     begun: Cell<u64>,
     /// The number of changes in progress.
     working: Cell<usize>,
@@ -103,13 +104,13 @@ pub struct Succession<D: Disk, R: Runtime> {
     /// Nodes where creating a replica recently failed, and until when they are avoided.
     avoided: RefCell<HashMap<NodeId, u64>>,
     /// Shards whose orphans must be readmitted early, with the deadline.
-    returning: Remembered,
+    returning: ExpiringAddresses,
     /// The same shards, and until when log replicas do not wait for these orphans again. Cleared on readmission.
-    spared: Remembered,
+    spared: ExpiringAddresses,
     /// Shards where a new replica ran out of space, and until when they are avoided.
-    full: Remembered,
+    full: ExpiringAddresses,
     /// Shards whose returning replica preempted a rebuild, and until when it may not do so again.
-    overtook: Remembered,
+    overtook: ExpiringAddresses,
     /// Notified whenever a change ends.
     ended: Notify,
 }
@@ -124,7 +125,7 @@ impl Change {
     }
 
     /// The addresses of the new members.
-    fn places(&self) -> &[Place] {
+    fn places(&self) -> &[ShardAddr] {
         match self {
             Change::Replace { to, .. } => std::slice::from_ref(to),
             Change::Grow(to) => to,
@@ -143,11 +144,11 @@ impl Change {
     /// The nodes required for success: those of the new members and, for a log replica, those of the remaining storage
     /// replicas, which must hold everything before the start of its log.
     fn needs(&self, members: &Membership) -> Vec<NodeId> {
-        let stays = |seat: &Seat| {
-            let is_lost = matches!(self, Change::Replace { lost, .. } if *lost == seat.member);
-            self.is_urgent() && seat.kind == MemberKind::Storage && !is_lost
+        let stays = |descriptor: &ReplicaDescriptor| {
+            let is_lost = matches!(self, Change::Replace { lost, .. } if *lost == descriptor.member);
+            self.is_urgent() && descriptor.kind == MemberKind::Storage && !is_lost
         };
-        let staying = members.seats().filter(stays).map(|seat| seat.place.node);
+        let staying = members.descriptors().filter(stays).map(|descriptor| descriptor.place.node);
         self.places().iter().map(|place| place.node).chain(staying).collect()
     }
 
@@ -157,24 +158,24 @@ impl Change {
     }
 }
 
-impl<D: Disk, R: Runtime> Succession<D, R> {
+impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     /// Creates the reconfigurator of the shard `own`.
     pub fn new(
         runtime: R,
         shard: Rc<Shard<D, R>>,
         members: Rc<dyn Members>,
         nodes: Rc<Nodes>,
-        own: Place,
+        own: ShardAddr,
     ) -> Self {
-        let (under_way, begun, working, closing, avoided, returning, spared, full, overtook, ended) =
+        let (in_flight, begun, working, closing, avoided, returning, spared, full, overtook, ended) =
             Default::default();
-        Succession {
+        Reconfigurator {
             runtime,
             shard,
             members,
             nodes,
             own,
-            under_way,
+            in_flight,
             begun,
             working,
             closing,
@@ -205,29 +206,29 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     /// Replaces a member. Succeeds if the replacement is complete, and otherwise reports its progress.
     ///
     /// # Errors
-    /// See [`Unfinished`].
-    pub fn replace(self: &Rc<Self>, order: &ReplaceMember) -> Result<(), Unfinished> {
+    /// See [`ReconfigureError`].
+    pub fn replace(self: &Rc<Self>, order: &ReplaceMember) -> Result<(), ReconfigureError> {
         let ReplaceMember { partition, generation, lost, to, kind } = *order;
         self.change(partition, generation, Change::Replace { lost, to, kind })
     }
 
-    /// Adds two members to a single-member group. See [`Succession::replace`].
+    /// Adds two members to a single-member group. See [`Reconfigurator::replace`].
     ///
     /// # Errors
-    /// See [`Unfinished`].
-    pub fn grow(self: &Rc<Self>, order: &GrowGroup) -> Result<(), Unfinished> {
+    /// See [`ReconfigureError`].
+    pub fn grow(self: &Rc<Self>, order: &GrowGroup) -> Result<(), ReconfigureError> {
         self.change(order.partition, order.generation, Change::Grow(order.to))
     }
 
     /// Transfers leadership to another member.
     ///
     /// # Errors
-    /// [`Unfinished::Failed`] if that member cannot lead now; otherwise as for other commands.
-    pub fn pass_lead(&self, order: &PassLead) -> Result<(), Unfinished> {
+    /// [`ReconfigureError::Failed`] if that member cannot lead now; otherwise as for other commands.
+    pub fn pass_lead(&self, order: &PassLead) -> Result<(), ReconfigureError> {
         let partition = self.led(order.partition, order.generation)?;
         match partition.member() == order.to || partition.pass_lead(order.to) {
             true => Ok(()),
-            false => Err(Unfinished::Failed(format!("replica {} cannot become leader now", order.to))),
+            false => Err(ReconfigureError::Failed(format!("replica {} cannot become leader now", order.to))),
         }
     }
 
@@ -241,17 +242,17 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     }
 
     /// The local replica of a partition, if it is the confirmed leader.
-    fn led(&self, id: PartitionId, generation: Generation) -> Result<Rc<Partition<D, R>>, Unfinished> {
-        let partition = self.shard.serving(id, generation).ok_or(Unfinished::NotHere)?;
+    fn led(&self, id: PartitionId, generation: Generation) -> Result<Rc<Partition<D, R>>, ReconfigureError> {
+        let partition = self.shard.serving(id, generation).ok_or(ReconfigureError::NotHere)?;
         match partition.serves() {
             true => Ok(partition),
-            false => Err(Unfinished::NotLeader(Box::new(partition.redirect()))),
+            false => Err(ReconfigureError::NotLeader(Box::new(partition.redirect()))),
         }
     }
 
     /// Waits until the concurrency limit allows another log replica.
     pub(super) async fn until_turn(&self) {
-        while stand_ins(&self.under_way.borrow()) >= STAND_INS_AT_ONCE {
+        while stand_ins(&self.in_flight.borrow()) >= STAND_INS_AT_ONCE {
             self.ended.notified().await;
         }
     }
@@ -262,68 +263,69 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         id: PartitionId,
         generation: Generation,
         change: Change,
-    ) -> Result<(), Unfinished> {
+    ) -> Result<(), ReconfigureError> {
         let partition = self.led(id, generation)?;
         let members = partition.redirect().members;
         if change.is_done(&members.configuration) {
             return Ok(());
         }
         if matches!(change, Change::Replace { lost, .. } if lost == partition.member()) {
-            return Err(Unfinished::Forbidden(
+            return Err(ReconfigureError::Forbidden(
                 "the leader is transferring leadership before its removal".to_owned(),
             ));
         }
         self.check_zones(&members, &change)?;
-        self.check_room(id, &change).map_err(Unfinished::Failed)?;
+        self.check_room(id, &change).map_err(ReconfigureError::Failed)?;
         let away = change.needs(&members).into_iter().find(|node| self.shard.is_silent(*node));
         if let Some(node) = away.filter(|_| change.is_urgent()) {
             // A storage replica may be needed first, and this change must not block it.
-            return Err(Unfinished::UnderWay(format!("node {node} is unreachable")));
+            return Err(ReconfigureError::InProgress(format!("node {node} is unreachable")));
         }
         let now_ns = self.runtime.now_ns();
-        let mut under_way = self.under_way.borrow_mut();
-        let (mut failures, mut report) = (0, Unfinished::UnderWay("it has started".to_owned()));
-        if let Some(former) = under_way.get(&id) {
+        let mut in_flight = self.in_flight.borrow_mut();
+        let (mut failures, mut report) = (0, ReconfigureError::InProgress("it has started".to_owned()));
+        if let Some(former) = in_flight.get(&id) {
             let is_same = former.change == change;
             match &former.failure {
                 Some(failure) if is_same && now_ns < former.again_at_ns => {
-                    return Err(Unfinished::Failed(failure.clone()));
+                    return Err(ReconfigureError::Failed(failure.clone()));
                 }
                 Some(failure) if is_same => {
-                    (failures, report) = (former.failures, Unfinished::Failed(failure.clone()));
+                    (failures, report) = (former.failures, ReconfigureError::Failed(failure.clone()));
                 }
                 Some(_) => {}
                 None if change.is_urgent() && !former.change.is_urgent() => {}
-                None => return Err(Unfinished::UnderWay(former.stage.to_owned())),
+                None => return Err(ReconfigureError::InProgress(former.stage.to_owned())),
             }
         }
-        if self.closing.get() || change.is_urgent() && stand_ins(&under_way) >= STAND_INS_AT_ONCE {
-            return Err(Unfinished::UnderWay("queued behind other membership changes".to_owned()));
+        if self.closing.get() || change.is_urgent() && stand_ins(&in_flight) >= STAND_INS_AT_ONCE {
+            return Err(ReconfigureError::InProgress("queued behind other membership changes".to_owned()));
         }
         let number = self.begun.replace(self.begun.get() + 1);
         let (stage, made) = ("reserving an id for the new replica", Vec::new());
-        let begun = UnderWay { number, change, stage, made, failure: None, failures, again_at_ns: 0 };
-        under_way.insert(id, begun);
-        drop(under_way);
+        let begun = ActiveChange { number, change, stage, made, failure: None, failures, again_at_ns: 0 };
+        in_flight.insert(id, begun);
+        drop(in_flight);
         self.runtime.spawn(Rc::clone(self).carry_out(partition, change, number));
         Err(report)
     }
 
     /// Rejects a change that would put two members in one zone.
-    fn check_zones(&self, members: &Membership, change: &Change) -> Result<(), Unfinished> {
-        let zone_of = |place: &Place| {
-            let unknown = || Unfinished::UnderWay(format!("node {} is not known here yet", place.node));
+    fn check_zones(&self, members: &Membership, change: &Change) -> Result<(), ReconfigureError> {
+        let zone_of = |place: &ShardAddr| {
+            let unknown =
+                || ReconfigureError::InProgress(format!("node {} is not known here yet", place.node));
             self.nodes.get(place.node).map(|node| node.zone).ok_or_else(unknown)
         };
-        let leaves = |seat: &Seat| matches!(change, Change::Replace { lost, .. } if *lost == seat.member);
+        let leaves = |descriptor: &ReplicaDescriptor| matches!(change, Change::Replace { lost, .. } if *lost == descriptor.member);
         let mut zones = Vec::new();
         for to in change.places() {
             let zone = zone_of(to)?;
-            let mut others = members.seats().filter(|seat| !leaves(seat));
+            let mut others = members.descriptors().filter(|descriptor| !leaves(descriptor));
             if zones.contains(&zone)
-                || others.any(|seat| zone_of(&seat.place).is_ok_and(|other| other == zone))
+                || others.any(|descriptor| zone_of(&descriptor.place).is_ok_and(|other| other == zone))
             {
-                return Err(Unfinished::Forbidden(format!(
+                return Err(ReconfigureError::Forbidden(format!(
                     "zone {zone} would have two replicas of the partition"
                 )));
             }
@@ -355,8 +357,8 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             // The orphan was readmitted or is gone.
             self.spared.borrow_mut().remove(&id);
         }
-        let mut under_way = self.under_way.borrow_mut();
-        let Some(present) = under_way.get_mut(&id).filter(|present| present.number == number) else { return };
+        let mut in_flight = self.in_flight.borrow_mut();
+        let Some(present) = in_flight.get_mut(&id).filter(|present| present.number == number) else { return };
         self.shard.health().record(Job::Membership, id, &done);
         match done {
             Err(failure) if self.is_here(&partition) => {
@@ -368,7 +370,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
                 present.failure = Some(failure);
             }
             // This change will not be requested again.
-            _ => drop(under_way.remove(&id)),
+            _ => drop(in_flight.remove(&id)),
         }
     }
 
@@ -377,7 +379,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     /// # Errors
     /// A human-readable reason.
     async fn bring_in(&self, partition: &Partition<D, R>, change: Change, number: u64) -> Result<(), String> {
-        let (id, reign) = (partition.row().id, partition.reign());
+        let (id, term) = (partition.row().id, partition.term());
         let reserve =
             async || partition.membership().reserve_number().await.map_err(|error| error.to_string());
         if change == Change::Settle {
@@ -387,45 +389,46 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         // A preempted change may have created a replica on the same shard, which creating the new one drops. So it must
         // no longer be admitted. If its admission was already proposed, that is chosen before the new ids are.
         partition.membership().abandon(&[]);
-        let mut seats = Vec::new();
+        let mut descriptors = Vec::new();
         for &place in change.places() {
-            seats.push(Seat { member: reserve().await?, kind: change.kind(), place });
+            descriptors.push(ReplicaDescriptor { member: reserve().await?, kind: change.kind(), place });
         }
         if change.is_done(&partition.redirect().members.configuration) {
             return Ok(());
         }
         if let Change::Replace { lost, to, .. } = change {
-            let lost = partition.redirect().members.seats().find(|seat| seat.member == lost);
+            let lost =
+                partition.redirect().members.descriptors().find(|descriptor| descriptor.member == lost);
             if let Some(lost) = lost.filter(|lost| lost.kind == MemberKind::Log && lost.place == to) {
                 self.make_room(partition, lost, number).await?;
             }
         }
         self.note_stage(id, number, "creating the new replica");
-        for seat in &seats {
-            self.make(partition, seat).await?;
+        for descriptor in &descriptors {
+            self.make(partition, descriptor).await?;
         }
-        self.note_made(id, number, &seats);
+        self.note_made(id, number, &descriptors);
         let is_unmade = self.moves_unmade(partition, &change);
         self.note_stage(id, number, "the new replica is receiving the log and a snapshot");
         loop {
             // Creating replicas takes time. Do not undo a change that has started since.
             self.check_current(partition, number)?;
-            let begun = match (change, &seats[..]) {
+            let begun = match (change, &descriptors[..]) {
                 (Change::Replace { lost, .. }, &[add]) => partition.membership().swap(lost, add),
                 (Change::Grow(_), &[one, other]) => partition.membership().grow([one, other]),
                 _ => unreachable!("each change has as many new members as places"),
             };
             match begun {
                 Ok(()) => break,
-                Err(Refused::SwapPending | Refused::Full) if partition.reign() == reign => {
+                Err(ProposeError::SwapPending | ProposeError::Full) if partition.term() == term => {
                     self.runtime.sleep(JOIN_LOOK_PAUSE).await;
                 }
                 Err(refused) => return Err(swap_fault(&refused).to_owned()),
             }
         }
         let needed = change.needs(&partition.redirect().members);
-        let taken_in = self.until_taken_in(partition, &seats, &needed, reign, number).await;
-        taken_in.inspect_err(|_| partition.membership().abandon(&seats))?;
+        let taken_in = self.until_taken_in(partition, &descriptors, &needed, term, number).await;
+        taken_in.inspect_err(|_| partition.membership().abandon(&descriptors))?;
         if is_unmade {
             // Until the change is proven chosen, the group needs the old member to survive a failure, and it will never
             // be created now.
@@ -438,8 +441,9 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     /// split.
     fn moves_unmade(&self, partition: &Partition<D, R>, change: &Change) -> bool {
         let &Change::Replace { lost, to, .. } = change else { return false };
-        let seat = partition.redirect().members.seats().find(|seat| seat.member == lost);
-        seat.is_some_and(|Seat { place, .. }| {
+        let descriptor =
+            partition.redirect().members.descriptors().find(|descriptor| descriptor.member == lost);
+        descriptor.is_some_and(|ReplicaDescriptor { place, .. }| {
             let is_unheard = partition.progress().durable.contains(&(place, Slot(0)));
             place != to && is_unheard && self.shard.hears(place.node)
         })
@@ -447,7 +451,12 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
 
     /// Drops the log replica on a zone's last shard so that a storage replica can be created there. The group has two
     /// voters meanwhile, so both must be up and nothing may still depend on the log replica.
-    async fn make_room(&self, partition: &Partition<D, R>, lost: Seat, number: u64) -> Result<(), String> {
+    async fn make_room(
+        &self,
+        partition: &Partition<D, R>,
+        lost: ReplicaDescriptor,
+        number: u64,
+    ) -> Result<(), String> {
         let row = partition.row();
         let until_ns = self.runtime.now_ns() + JOIN_SILENCE_MAX.as_nanos() as u64;
         let is_needed = || {
@@ -473,24 +482,28 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     }
 
     /// Creates a replica on its shard.
-    async fn make(&self, partition: &Partition<D, R>, seat: &Seat) -> Result<(), String> {
+    async fn make(&self, partition: &Partition<D, R>, descriptor: &ReplicaDescriptor) -> Result<(), String> {
         let (row, map) = (partition.row(), self.nodes.map());
-        let node = map.nodes.iter().find(|node| node.address.id == seat.place.node);
-        let store = node.ok_or_else(|| format!("node {} is not known here yet", seat.place.node))?.store;
+        let node = map.nodes.iter().find(|node| node.address.id == descriptor.place.node);
+        let store =
+            node.ok_or_else(|| format!("node {} is not known here yet", descriptor.place.node))?.store;
         let stored = encode_item(&row.to_attributes());
         let order = CreatePartition {
             partition: row.id,
             generation: row.generation,
-            member: seat.member,
-            kind: seat.kind,
+            member: descriptor.member,
+            kind: descriptor.kind,
             store,
             row: &stored,
         };
-        self.members.make_member(seat.place, &order).await.map_err(|error| self.unreached(seat.place, &error))
+        self.members
+            .make_member(descriptor.place, &order)
+            .await
+            .map_err(|error| self.unreached(descriptor.place, &error))
     }
 
     /// Handles a failure to create a replica: avoids the node unless it responded, and returns a human-readable reason.
-    fn unreached(&self, at: Place, error: &CallError) -> String {
+    fn unreached(&self, at: ShardAddr, error: &CallError) -> String {
         if !matches!(error, CallError::Refused { .. }) {
             self.avoid(at.node);
         }
@@ -501,21 +514,21 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     async fn until_taken_in(
         &self,
         partition: &Partition<D, R>,
-        seats: &[Seat],
+        descriptors: &[ReplicaDescriptor],
         needed: &[NodeId],
-        reign: Option<u64>,
+        term: Option<u64>,
         number: u64,
     ) -> Result<(), String> {
         let (mut pause, mut heard_ns) = (JOIN_LOOK_PAUSE, self.runtime.now_ns());
         let (began_ns, mut asked_ns) = (heard_ns, heard_ns);
-        let is_log = seats.iter().any(|seat| seat.kind == MemberKind::Log);
+        let is_log = descriptors.iter().any(|descriptor| descriptor.kind == MemberKind::Log);
         loop {
             let applied = partition.applied();
             let members = partition.redirect().members.configuration;
-            if seats.iter().all(|seat| members.contains(seat.member)) {
+            if descriptors.iter().all(|descriptor| members.contains(descriptor.member)) {
                 return Ok(());
             }
-            if partition.reign() != reign {
+            if partition.term() != term {
                 return Err("the group's leader has changed".to_owned());
             }
             self.check_current(partition, number)?;
@@ -531,7 +544,7 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             }
             if now_ns - asked_ns >= JOIN_ASKED_EVERY.as_nanos() as u64 {
                 asked_ns = now_ns;
-                self.check_presence(partition, seats).await?;
+                self.check_presence(partition, descriptors).await?;
             }
             if is_log {
                 // Other changes are queued behind this one. The member is admitted once the group applies the
@@ -545,10 +558,14 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     }
 
     /// Fails if a new replica is missing from its shard, which may have lost it with part of its WAL.
-    async fn check_presence(&self, partition: &Partition<D, R>, seats: &[Seat]) -> Result<(), String> {
-        for seat in seats {
-            if self.is_missing(partition, seat).await {
-                return Err(format!("replica {} is no longer on {}", seat.member, seat.place));
+    async fn check_presence(
+        &self,
+        partition: &Partition<D, R>,
+        descriptors: &[ReplicaDescriptor],
+    ) -> Result<(), String> {
+        for descriptor in descriptors {
+            if self.is_missing(partition, descriptor).await {
+                return Err(format!("replica {} is no longer on {}", descriptor.member, descriptor.place));
             }
         }
         Ok(())
@@ -556,35 +573,39 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
 
     /// Whether a group has a membership change in progress.
     pub(super) fn is_changing(&self, id: PartitionId) -> bool {
-        self.under_way.borrow().get(&id).is_some_and(|present| present.failure.is_none())
+        self.in_flight.borrow().get(&id).is_some_and(|present| present.failure.is_none())
     }
 
     /// Whether a member's shard reports that it lacks the replica. An unreachable shard is left to failure detection.
-    pub(super) async fn is_missing(&self, partition: &Partition<D, R>, seat: &Seat) -> bool {
+    pub(super) async fn is_missing(
+        &self,
+        partition: &Partition<D, R>,
+        descriptor: &ReplicaDescriptor,
+    ) -> bool {
         let row = partition.row();
         let question = PartitionState { partition: row.id, generation: row.generation };
-        let found = self.members.ask_member(seat.place, &question).await;
-        found.is_ok_and(|found| found.is_none_or(|found| found.member != seat.member))
+        let found = self.members.ask_member(descriptor.place, &question).await;
+        found.is_ok_and(|found| found.is_none_or(|found| found.member != descriptor.member))
     }
 
     fn note_stage(&self, id: PartitionId, number: u64, stage: &'static str) {
-        let mut under_way = self.under_way.borrow_mut();
-        let present = under_way.get_mut(&id).filter(|present| present.number == number);
+        let mut in_flight = self.in_flight.borrow_mut();
+        let present = in_flight.get_mut(&id).filter(|present| present.number == number);
         present.into_iter().for_each(|present| present.stage = stage);
     }
 
-    fn note_made(&self, id: PartitionId, number: u64, seats: &[Seat]) {
-        let mut under_way = self.under_way.borrow_mut();
-        if let Some(present) = under_way.get_mut(&id).filter(|present| present.number == number) {
-            present.made = seats.iter().map(|seat| seat.member).collect();
+    fn note_made(&self, id: PartitionId, number: u64, descriptors: &[ReplicaDescriptor]) {
+        let mut in_flight = self.in_flight.borrow_mut();
+        if let Some(present) = in_flight.get_mut(&id).filter(|present| present.number == number) {
+            present.made = descriptors.iter().map(|descriptor| descriptor.member).collect();
         }
     }
 
     /// Fails if this change was preempted, its partition is gone, the shard is shutting down, or the new member is out
     /// of space.
     fn check_current(&self, partition: &Partition<D, R>, number: u64) -> Result<(), String> {
-        let (id, under_way) = (partition.row().id, self.under_way.borrow());
-        let present = under_way.get(&id).filter(|present| present.number == number);
+        let (id, in_flight) = (partition.row().id, self.in_flight.borrow());
+        let present = in_flight.get(&id).filter(|present| present.number == number);
         match present.filter(|_| self.is_here(partition) && !self.closing.get()) {
             Some(present) => self.check_room(id, &present.change),
             None => Err("preempted by a more urgent change".to_owned()),
@@ -614,8 +635,8 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
             let id = node.address.id;
             let is_avoided = avoids && self.avoided.borrow().contains_key(&id);
             node.life = match node.life {
-                NodeLife::Up if is_avoided || self.shard.is_silent(id) => NodeLife::Suspect,
-                NodeLife::Suspect if !is_avoided && self.shard.hears(id) => NodeLife::Up,
+                NodeStatus::Up if is_avoided || self.shard.is_silent(id) => NodeStatus::Suspect,
+                NodeStatus::Suspect if !is_avoided && self.shard.hears(id) => NodeStatus::Up,
                 life => life,
             };
         }
@@ -624,6 +645,6 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
 }
 
 /// The number of log replicas being created.
-fn stand_ins(under_way: &HashMap<PartitionId, UnderWay>) -> usize {
-    under_way.values().filter(|other| other.failure.is_none() && other.change.is_urgent()).count()
+fn stand_ins(in_flight: &HashMap<PartitionId, ActiveChange>) -> usize {
+    in_flight.values().filter(|other| other.failure.is_none() && other.change.is_urgent()).count()
 }

@@ -11,10 +11,10 @@ use crate::members::{CallError, MemberState};
 use crate::tables::validation::table_name;
 use crate::{ControlError, StepError};
 use evenkeel_host::Runtime;
-use evenkeel_host::together::at_most;
+use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::{PartitionRow, TableRow};
 use evenkeel_model::{Part, Source, TableId, Timestamp, encode_item};
-use evenkeel_wire::message::{ArchiveUpTo, TableCut};
+use evenkeel_wire::message::{ArchiveUpTo, TableRestorePoint};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,9 +24,9 @@ const AHEAD_MAX: Duration = Duration::from_secs(1);
 
 /// The parts of a restore point, by lower bound.
 #[derive(Default)]
-struct Cut(BTreeMap<Vec<u8>, Part>);
+struct RestorePoint(BTreeMap<Vec<u8>, Part>);
 
-impl Cut {
+impl RestorePoint {
     /// Whether a partition's key range is already covered.
     fn has(&self, row: &PartitionRow) -> bool {
         let before = self.0.range(..=row.lower.clone()).next_back();
@@ -56,8 +56,8 @@ impl BackupController<'_> {
         self,
         table: &str,
         time: Option<Timestamp>,
-        patience: Duration,
-    ) -> Result<TableCut, ControlError> {
+        max_wait: Duration,
+    ) -> Result<TableRestorePoint, ControlError> {
         let table = self.control.tables().active_table(table_name(table)?).await?;
         self.need_archive().await?;
         let (began_ns, now_ns) = (self.runtime.now_ns(), self.control.shard.wall_ns());
@@ -66,12 +66,12 @@ impl BackupController<'_> {
         }
         let time = match time {
             Some(time) => time,
-            None if self.runtime.errs(crate::mistakes::CUT_BY_WALL_CLOCK) => Timestamp(now_ns),
-            None => self.latest_time(&table, patience).await?,
+            None if self.runtime.mutant_enabled(crate::mutants::CUT_BY_WALL_CLOCK) => Timestamp(now_ns),
+            None => self.latest_time(&table, max_wait).await?,
         };
         let elapsed = Duration::from_nanos(self.runtime.now_ns() - began_ns);
-        let parts = self.cut(&table, time, patience.saturating_sub(elapsed)).await?;
-        Ok(TableCut { row: encode_item(&table.to_attributes()), time, parts })
+        let parts = self.cut(&table, time, max_wait.saturating_sub(elapsed)).await?;
+        Ok(TableRestorePoint { row: encode_item(&table.to_attributes()), time, parts })
     }
 
     /// A time that includes every write acknowledged so far, whatever the clocks did.
@@ -99,20 +99,20 @@ impl BackupController<'_> {
         self,
         table: &TableRow,
         time: Timestamp,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Result<Vec<Part>, ControlError> {
         let archive = async |row: &PartitionRow| self.archive_group(row, time).await.map(|()| time);
-        self.cover(table, patience, archive).await
+        self.cover(table, max_wait, archive).await
     }
 
     /// Retries a step until it has succeeded on partitions that together hold every key of the table.
     async fn cover(
         self,
         table: &TableRow,
-        patience: Duration,
+        max_wait: Duration,
         step: impl AsyncFn(&PartitionRow) -> Result<Timestamp, StepError>,
     ) -> Result<Vec<Part>, ControlError> {
-        let (mut cut, began_ns) = (Cut::default(), self.runtime.now_ns());
+        let (mut cut, began_ns) = (RestorePoint::default(), self.runtime.now_ns());
         loop {
             let mut waits = "its partitions are being split".to_owned();
             let rows = self.uncovered(table, &cut).await?;
@@ -126,10 +126,10 @@ impl BackupController<'_> {
             if tile(cut.0.values()) {
                 return Ok(cut.0.into_values().collect());
             }
-            let is_late = self.runtime.now_ns() - began_ns >= patience.as_nanos() as u64;
+            let is_late = self.runtime.now_ns() - began_ns >= max_wait.as_nanos() as u64;
             if is_late || self.control.is_closing() {
                 let text = format!("table {} is not archived up to that time yet: {waits}", table.name);
-                return Err(ControlError::UnderWay(text));
+                return Err(ControlError::InProgress(text));
             }
             self.runtime.sleep(RETRY_PAUSE).await;
         }
@@ -141,7 +141,11 @@ impl BackupController<'_> {
     }
 
     /// The table's partitions that the restore point does not cover yet.
-    async fn uncovered(self, table: &TableRow, cut: &Cut) -> Result<Vec<PartitionRow>, ControlError> {
+    async fn uncovered(
+        self,
+        table: &TableRow,
+        cut: &RestorePoint,
+    ) -> Result<Vec<PartitionRow>, ControlError> {
         // Read again each time: its first split changes where its partitions are found.
         let now = self.catalogue.table(&table.name).await?.filter(|now| now.id == table.id);
         let now = now.ok_or_else(|| ControlError::NotFound(table.name.clone()))?;
@@ -159,7 +163,7 @@ impl BackupController<'_> {
             match self.control.members.archive_up_to(at, &order).await {
                 Ok(()) => return Ok(()),
                 // The leader has received the request.
-                Err(error @ CallError::UnderWay { .. }) => return Err(error.into()),
+                Err(error @ CallError::InProgress { .. }) => return Err(error.into()),
                 Err(error) => last = error.into(),
             }
         }
@@ -200,12 +204,12 @@ mod tests {
     }
 
     #[test]
-    fn the_halves_of_a_partition_that_was_cut_are_in_the_cut() {
+    fn the_children_of_a_partition_that_was_cut_are_in_the_cut() {
         let row = |lower: &[u8], upper: Option<&[u8]>| {
             let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
             PartitionRow { lower, upper, ..PartitionRow::catalogue(Vec::new()) }
         };
-        let mut cut = Cut::default();
+        let mut cut = RestorePoint::default();
         assert!(!cut.has(&row(&[], Some(&[5]))));
         for part in [part(&[], Some(&[5])), part(&[7], None)] {
             cut.0.insert(part.lower.clone(), part);

@@ -4,7 +4,7 @@
 //! which it was acquired.
 
 use crate::ControlError;
-use crate::catalogue::{Catalogue, Reign};
+use crate::catalogue::{Catalogue, Term};
 use crate::tables::indexes::table_of;
 use evenkeel_model::catalogue::SequenceRow;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -18,7 +18,7 @@ const IDS_AT_ONCE: u64 = 1000;
 const IDS_LOST_MAX: u64 = 1 << 32;
 
 /// The locks of one control plane.
-pub(crate) struct Turns {
+pub(crate) struct CatalogueLocks {
     /// Shared by changes to single tables; exclusive for all other changes.
     whole: RwLock<()>,
     names: [Mutex<()>; NAME_MARKS],
@@ -28,26 +28,26 @@ pub(crate) struct Turns {
 /// Ids reserved from the catalogue but not yet assigned.
 #[derive(Default)]
 struct Ids {
-    reign: Option<Reign>,
+    term: Option<Term>,
     next: u64,
     left: u64,
 }
 
 /// A lock guard for the entire catalogue or for one table.
-pub(crate) struct Turn<'a> {
+pub(crate) struct CatalogueGuard<'a> {
     /// The leader term of all operations under this lock.
-    pub reign: Reign,
-    _held: Held<'a>,
+    pub term: Term,
+    _held: LockScope<'a>,
 }
 
-enum Held<'a> {
+enum LockScope<'a> {
     Whole(#[expect(dead_code, reason = "held")] RwLockWriteGuard<'a, ()>),
     Table(#[expect(dead_code, reason = "held")] (RwLockReadGuard<'a, ()>, MutexGuard<'a, ()>)),
 }
 
-impl Default for Turns {
-    fn default() -> Turns {
-        Turns {
+impl Default for CatalogueLocks {
+    fn default() -> CatalogueLocks {
+        CatalogueLocks {
             whole: RwLock::default(),
             names: std::array::from_fn(|_| Mutex::default()),
             ids: Mutex::default(),
@@ -57,25 +57,25 @@ impl Default for Turns {
 
 impl Catalogue {
     /// Locks the entire catalogue.
-    pub(crate) async fn turn(&self) -> Result<Turn<'_>, ControlError> {
-        let held = Held::Whole(self.turns.whole.write().await);
-        Ok(Turn { reign: self.reign()?, _held: held })
+    pub(crate) async fn turn(&self) -> Result<CatalogueGuard<'_>, ControlError> {
+        let held = LockScope::Whole(self.turns.whole.write().await);
+        Ok(CatalogueGuard { term: self.term()?, _held: held })
     }
 
     /// Locks the named table for creation, update or deletion. Its indexes share the lock.
-    pub(crate) async fn turn_of(&self, name: &str) -> Result<Turn<'_>, ControlError> {
+    pub(crate) async fn turn_of(&self, name: &str) -> Result<CatalogueGuard<'_>, ControlError> {
         let whole = self.turns.whole.read().await;
         let mut hasher = DefaultHasher::new();
         table_of(name).hash(&mut hasher);
         let mark = hasher.finish() as usize % NAME_MARKS;
-        let held = Held::Table((whole, self.turns.names[mark].lock().await));
-        Ok(Turn { reign: self.reign()?, _held: held })
+        let held = LockScope::Table((whole, self.turns.names[mark].lock().await));
+        Ok(CatalogueGuard { term: self.term()?, _held: held })
     }
 
     /// Allocates `count` consecutive unused ids and returns the first.
-    pub(crate) async fn take_ids(&self, reign: Reign, count: u64) -> Result<u64, ControlError> {
+    pub(crate) async fn take_ids(&self, term: Term, count: u64) -> Result<u64, ControlError> {
         let lost = if self.may_have_lost_ids() { IDS_LOST_MAX } else { 0 };
-        self.turns.ids.lock().await.take(self, reign, count, lost).await
+        self.turns.ids.lock().await.take(self, term, count, lost).await
     }
 
     /// Whether the catalogue's only replica has lost writes. Partitions it has forgotten may then still exist on their
@@ -90,15 +90,15 @@ impl Ids {
     async fn take(
         &mut self,
         catalogue: &Catalogue,
-        reign: Reign,
+        term: Term,
         count: u64,
         lost: u64,
     ) -> Result<u64, ControlError> {
-        if self.reign != Some(reign) || self.left < count {
+        if self.term != Some(term) || self.left < count {
             let last = catalogue.sequence().await?.last + lost;
             let taken = IDS_AT_ONCE.max(count);
-            catalogue.put_sequence(reign, SequenceRow { last: last + taken }).await?;
-            *self = Ids { reign: Some(reign), next: last + 1, left: taken };
+            catalogue.put_sequence(term, SequenceRow { last: last + taken }).await?;
+            *self = Ids { term: Some(term), next: last + 1, left: taken };
         }
         let first = self.next;
         (self.next, self.left) = (first + count, self.left - count);

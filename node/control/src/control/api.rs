@@ -5,12 +5,12 @@
 use crate::host::BoxFuture;
 use crate::{Control, ControlError, Overview};
 use evenkeel_model::catalogue::SettingsChange;
-use evenkeel_model::{NodeId, Place, Timestamp};
+use evenkeel_model::{NodeId, ShardAddr, Timestamp};
 use evenkeel_wire::message::{
     ArchivedChangeUser, ArchivedCreateFullTable, ArchivedCreateTable, ArchivedRegisterNode,
     ArchivedRestoreTable, ArchivedSetUser, ArchivedUpdateFullTable, ArchivedUpdateTable, ClusterHealth,
-    ClusterState, HealthHeard, HealthReport, Heard, NodeChange, Recovery, RecoveryChange, Restoring,
-    ShardReport, ShardWishes, TableCut,
+    ClusterState, HealthReport, HealthReportAck, NodeChange, Recovery, RecoveryChange, Restoring,
+    ShardReport, ShardReportAck, ShardWishes, TableRestorePoint,
 };
 use std::rc::Rc;
 use std::time::Duration;
@@ -30,26 +30,26 @@ macro_rules! requests {
 }
 
 requests! {
-    /// Creates a table. Returns its row as a stored item: ACTIVE, or CREATING if that takes longer than `patience`.
-    tables.create_table(asked: &'a ArchivedCreateTable, settings: SettingsChange, patience: Duration)
+    /// Creates a table. Returns its row as a stored item: ACTIVE, or CREATING if that takes longer than `max_wait`.
+    tables.create_table(asked: &'a ArchivedCreateTable, settings: SettingsChange, max_wait: Duration)
         -> Vec<u8>;
 
     /// Updates a table's settings and returns its row as a stored item. Its partitions are notified asynchronously.
     tables.update_table(asked: &'a ArchivedUpdateTable, settings: SettingsChange) -> Vec<u8>;
 
-    /// Deletes a table and returns its DELETING row as a stored item. Waits up to `patience` for the deletion to
+    /// Deletes a table and returns its DELETING row as a stored item. Waits up to `max_wait` for the deletion to
     /// complete.
-    tables.delete_table(name: &'a str, patience: Duration) -> Vec<u8>;
+    tables.delete_table(name: &'a str, max_wait: Duration) -> Vec<u8>;
 
     /// Like [`Control::create_table`], with table features.
-    tables.create_full_table(asked: &'a ArchivedCreateFullTable<'_>, patience: Duration) -> Vec<u8>;
+    tables.create_full_table(asked: &'a ArchivedCreateFullTable<'_>, max_wait: Duration) -> Vec<u8>;
 
-    /// Like [`Control::update_table`], with table features. Waits up to `patience` for the partitions to acknowledge,
+    /// Like [`Control::update_table`], with table features. Waits up to `max_wait` for the partitions to acknowledge,
     /// except for index changes.
-    tables.update_full_table(asked: &'a ArchivedUpdateFullTable, patience: Duration) -> Vec<u8>;
+    tables.update_full_table(asked: &'a ArchivedUpdateFullTable, max_wait: Duration) -> Vec<u8>;
 
     /// Creates the ledger if it does not exist. Returns its row as [`Control::create_table`] does.
-    tables.make_ledger(patience: Duration) -> Vec<u8>;
+    tables.make_ledger(max_wait: Duration) -> Vec<u8>;
 
     /// Registers a node; durable on return.
     ///
@@ -63,7 +63,7 @@ requests! {
     /// # Errors
     /// [`ControlError::Removed`] if the node does not belong to the cluster any more; others if this member does not
     /// lead the catalogue.
-    registry.hear(report: &'a ShardReport) -> Heard;
+    registry.hear(report: &'a ShardReport) -> ShardReportAck;
 
     /// Changes a node's state at an operator's request. Idempotent, and durable on return.
     ///
@@ -76,28 +76,28 @@ requests! {
     ///
     /// # Errors
     /// If this member does not lead the catalogue.
-    rejoins.rejoin(at: Place, incarnation: u64) -> bool;
+    rejoins.rejoin(at: ShardAddr, incarnation: u64) -> bool;
 
     /// Creates a table from archived data. Returns its row as a stored item: ACTIVE, or CREATING if that takes longer
-    /// than `patience`.
-    restores.restore_table(asked: &'a ArchivedRestoreTable, patience: Duration) -> Vec<u8>;
+    /// than `max_wait`.
+    restores.restore_table(asked: &'a ArchivedRestoreTable, max_wait: Duration) -> Vec<u8>;
 
     /// Returns the progress of a table restore.
     restores.ask_restore(table: &'a str) -> Restoring;
 
-    /// Optionally changes a table's point-in-time recovery, and returns its state. Waits up to `patience` for all
+    /// Optionally changes a table's point-in-time recovery, and returns its state. Waits up to `max_wait` for all
     /// partitions to be archived.
-    backups.change_recovery(table: &'a str, change: Option<RecoveryChange>, patience: Duration) -> Recovery;
+    backups.change_recovery(table: &'a str, change: Option<RecoveryChange>, max_wait: Duration) -> Recovery;
 
-    /// Archives a table as of a given time, or now, and returns the restore point. Times out after `patience`; a retry
+    /// Archives a table as of a given time, or now, and returns the restore point. Times out after `max_wait`; a retry
     /// resumes the work.
-    backups.cut_table(table: &'a str, time: Option<Timestamp>, patience: Duration) -> TableCut;
+    backups.cut_table(table: &'a str, time: Option<Timestamp>, max_wait: Duration) -> TableRestorePoint;
 
     /// Handles a shard's heartbeat with its health report.
     ///
     /// # Errors
     /// Those of [`Control::hear`].
-    health.hear_health(message: &'a HealthReport) -> HealthHeard;
+    health.hear_health(message: &'a HealthReport) -> HealthReportAck;
 
     /// The state of the cluster and its problems.
     ///
@@ -128,8 +128,8 @@ impl Control {
     ///
     /// # Errors
     /// If this member does not lead the catalogue.
-    pub fn hear_wishes(self: &Rc<Self>, wishes: &ShardWishes) -> Result<(), ControlError> {
-        self.splits().hear_wishes(wishes)
+    pub fn handle_split_requests(self: &Rc<Self>, wishes: &ShardWishes) -> Result<(), ControlError> {
+        self.splits().handle_split_requests(wishes)
     }
 
     /// Summary counts of the cluster. `None` if this member does not lead the catalogue or has no census yet.

@@ -5,14 +5,14 @@
 //! deletion. Leaders replace lost members with log replicas independently.
 
 use super::GroupController;
-use crate::agent::reconfiguration::Unfinished;
-use crate::catalogue::Reign;
+use crate::agent::reconfiguration::ReconfigureError;
+use crate::catalogue::Term;
 use crate::limits::{ORDER_AGAIN_AFTER, ORDER_AGAIN_AFTER_MAX, ORDER_FAILURES_MAX};
 use crate::members::{CallError, MemberState};
 use crate::placement::Step;
 use crate::{Control, StepError};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{MemberKind, PartitionId, Place, Seat};
+use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_partition::Membership;
 use evenkeel_wire::message::{GrowGroup, PassLead, ReplaceMember};
 use std::cell::{Cell, RefCell};
@@ -21,10 +21,10 @@ use std::rc::Rc;
 
 /// The groups with a control plane operation in progress.
 #[derive(Default)]
-pub(crate) struct Changes(RefCell<BTreeMap<PartitionId, Rc<Busy>>>);
+pub(crate) struct Changes(RefCell<BTreeMap<PartitionId, Rc<GroupActivity>>>);
 
 /// The operation in progress on one group.
-struct Busy {
+struct GroupActivity {
     /// The placement step, if it is one.
     step: Option<Step>,
     /// Cancellation flag: another operation needs the group.
@@ -32,13 +32,13 @@ struct Busy {
 }
 
 /// An exclusive lock on a group, released on drop.
-pub(crate) struct Hold {
+pub(crate) struct GroupGuard {
     control: Rc<Control>,
     id: PartitionId,
-    busy: Rc<Busy>,
+    busy: Rc<GroupActivity>,
 }
 
-impl Drop for Hold {
+impl Drop for GroupGuard {
     fn drop(&mut self) {
         self.control.changes.0.borrow_mut().remove(&self.id);
     }
@@ -46,7 +46,7 @@ impl Drop for Hold {
 
 /// A command to a group's leader.
 #[derive(Clone, Debug)]
-pub(crate) enum Order {
+pub(crate) enum Command {
     Replace(ReplaceMember),
     Grow(GrowGroup),
     Lead(PassLead),
@@ -71,52 +71,52 @@ impl Changes {
 
 impl GroupController<'_> {
     /// Locks a group. `None` if it is busy.
-    pub(crate) fn hold(self, id: PartitionId, step: Option<Step>) -> Option<Hold> {
+    pub(crate) fn hold(self, id: PartitionId, step: Option<Step>) -> Option<GroupGuard> {
         let mut groups = self.changes.0.borrow_mut();
         if groups.contains_key(&id) {
             return None;
         }
-        let busy = Rc::new(Busy { step, is_unwanted: Cell::new(false) });
+        let busy = Rc::new(GroupActivity { step, is_unwanted: Cell::new(false) });
         groups.insert(id, busy.clone());
-        Some(Hold { control: Rc::clone(self.control), id, busy })
+        Some(GroupGuard { control: Rc::clone(self.control), id, busy })
     }
 
     /// Replaces an unrepairable member with a new storage replica, and updates the partition row.
     pub(crate) async fn replace(
         self,
-        reign: Reign,
+        term: Term,
         row: &PartitionRow,
-        lost: Seat,
-        to: Place,
+        lost: ReplicaDescriptor,
+        to: ShardAddr,
     ) -> Result<(), StepError> {
         let (partition, generation, kind) = (row.id, row.generation, MemberKind::Storage);
-        let order = Order::Replace(ReplaceMember { partition, generation, lost: lost.member, to, kind });
+        let order = Command::Replace(ReplaceMember { partition, generation, lost: lost.member, to, kind });
         if row.unmade.iter().any(|member| *member != lost.member) {
             // The group may lack a majority until that initial member is created, which this lock would block.
             self.leader_of(row).await?;
         }
         let hold = self.hold(partition, None).ok_or_else(|| waiting(row, "its membership is changing"))?;
-        self.carry_out(reign, row, &order, &hold).await
+        self.carry_out(term, row, &order, &hold).await
     }
 
     /// Runs a command on a group's leader, then updates the partition row.
     pub(crate) async fn carry_out(
         self,
-        reign: Reign,
+        term: Term,
         row: &PartitionRow,
-        order: &Order,
-        hold: &Hold,
+        order: &Command,
+        hold: &GroupGuard,
     ) -> Result<(), StepError> {
         let (mut failures, mut pause) = (0, ORDER_AGAIN_AFTER);
         loop {
             let error = match self.give(row, order).await {
                 Ok(None) => return Ok(()),
-                Ok(Some(members)) => return self.follow(reign, row, members.seats().collect()).await,
+                Ok(Some(members)) => return self.follow(term, row, members.descriptors().collect()).await,
                 Err(error) => error,
             };
             // A command that is still in progress has not failed.
-            failures += u32::from(!matches!(error, StepError::Call(CallError::UnderWay { .. })));
-            self.catalogue.check(reign)?;
+            failures += u32::from(!matches!(error, StepError::Call(CallError::InProgress { .. })));
+            self.catalogue.check(term)?;
             // A split group has no leader, and this lock keeps its children from getting rows.
             let may_be_split = row.split.is_some() && matches!(error, StepError::Waiting(_));
             if failures >= ORDER_FAILURES_MAX
@@ -132,19 +132,19 @@ impl GroupController<'_> {
     }
 
     /// Sends a command once. On completion, returns the membership if it changed.
-    async fn give(self, row: &PartitionRow, order: &Order) -> Result<Option<Membership>, StepError> {
+    async fn give(self, row: &PartitionRow, order: &Command) -> Result<Option<Membership>, StepError> {
         let (leader, _) = self.leader_of(row).await?;
         if leader == self.control.own {
             self.control.shard.reconfigure(order).map_err(|unfinished| unfinished.at(leader))?;
         } else {
             match order {
-                Order::Replace(order) => self.control.members.replace_member(leader, order).await?,
-                Order::Grow(order) => self.control.members.grow_group(leader, order).await?,
-                Order::Lead(order) => self.control.members.pass_lead(leader, order).await?,
+                Command::Replace(order) => self.control.members.replace_member(leader, order).await?,
+                Command::Grow(order) => self.control.members.grow_group(leader, order).await?,
+                Command::Lead(order) => self.control.members.pass_lead(leader, order).await?,
             }
         }
         match order {
-            Order::Lead(order) => {
+            Command::Lead(order) => {
                 self.reports.note_leader(row.id, order.to);
                 Ok(None)
             }
@@ -153,7 +153,7 @@ impl GroupController<'_> {
     }
 
     /// The group's confirmed leader and its membership.
-    pub(crate) async fn leader_of(self, row: &PartitionRow) -> Result<(Place, Membership), StepError> {
+    pub(crate) async fn leader_of(self, row: &PartitionRow) -> Result<(ShardAddr, Membership), StepError> {
         for at in self.may_lead(row) {
             if let Ok(Some(MemberState { leased: true, members, .. })) = self.state_at(at, row).await {
                 return Ok((at, members));
@@ -166,7 +166,7 @@ impl GroupController<'_> {
     pub(crate) async fn ask_leader<T>(
         self,
         row: &PartitionRow,
-        ask: impl AsyncFn(Place) -> Result<T, StepError>,
+        ask: impl AsyncFn(ShardAddr) -> Result<T, StepError>,
     ) -> Result<T, StepError> {
         let mut last = waiting(row, "none of its nodes is up");
         for at in self.may_lead(row) {
@@ -180,14 +180,15 @@ impl GroupController<'_> {
     }
 
     /// Possible addresses of a group's leader, likeliest first. Omits unreachable nodes.
-    pub(crate) fn may_lead(self, row: &PartitionRow) -> impl Iterator<Item = Place> {
+    pub(crate) fn may_lead(self, row: &PartitionRow) -> impl Iterator<Item = ShardAddr> {
         let known = self.reports.group(row.id).filter(|known| known.generation == row.generation);
         let leader = known.as_ref().map(|known| known.leader);
-        let reported = known.map_or(Vec::new(), |known| known.seats);
-        let mut seats: Vec<Seat> = reported.into_iter().chain(row.replicas.iter().copied()).collect();
-        seats.sort_by_key(|seat| Some(seat.member) != leader);
-        let mut places: Vec<Place> = Vec::new();
-        for Seat { place, .. } in seats {
+        let reported = known.map_or(Vec::new(), |known| known.descriptors);
+        let mut descriptors: Vec<ReplicaDescriptor> =
+            reported.into_iter().chain(row.replicas.iter().copied()).collect();
+        descriptors.sort_by_key(|descriptor| Some(descriptor.member) != leader);
+        let mut places: Vec<ShardAddr> = Vec::new();
+        for ReplicaDescriptor { place, .. } in descriptors {
             if !places.contains(&place) {
                 places.push(place);
             }
@@ -196,12 +197,12 @@ impl GroupController<'_> {
     }
 }
 
-impl Unfinished {
+impl ReconfigureError {
     /// The error that a remote call to this shard would have returned.
-    pub fn at(self, place: Place) -> CallError {
+    pub fn at(self, place: ShardAddr) -> CallError {
         let message = self.to_string();
         match self {
-            Unfinished::UnderWay(_) => CallError::UnderWay { place, message },
+            ReconfigureError::InProgress(_) => CallError::InProgress { place, message },
             _ => CallError::Refused { place, message },
         }
     }

@@ -2,14 +2,14 @@
 
 use super::HealthController;
 use crate::ControlError;
-use crate::catalogue::Reign;
+use crate::catalogue::Term;
 use crate::health::ReplicaIndex;
 use crate::limits::{ENDANGERED_MAX, PART_TO_COUNT};
 use crate::placement::is_full;
 use crate::registry::reports::{KnownNode, address_of};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
-use evenkeel_model::{MemberKind, NodeId, NodeLife, PartitionId, Seat, Slot, TableId};
+use evenkeel_model::{MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, Slot, TableId};
 use evenkeel_paxos::MEMBERS_MAX;
 use evenkeel_wire::message::{
     ClusterState, EndangeredPartition, HealingState, NodeState, Problems, ReplicaCondition, ShardLoad,
@@ -21,8 +21,8 @@ use std::time::Duration;
 
 /// The last census and the repair progress.
 #[derive(Default)]
-pub(crate) struct Counted {
-    census: RefCell<Option<(Basis, Rc<Census>)>>,
+pub(crate) struct CachedCensus {
+    census: RefCell<Option<(InputVersion, Rc<Census>)>>,
     progress: Cell<Progress>,
     /// No new census before this time, except on request.
     rests_until_ns: Cell<u64>,
@@ -30,8 +30,8 @@ pub(crate) struct Counted {
 
 /// The inputs of a census. While they are unchanged, so is its result.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Basis {
-    reign: Reign,
+struct InputVersion {
+    term: Term,
     applied: Slot,
     map_version: u64,
     /// The number of nodes shut down while draining, which the cluster map does not show.
@@ -50,7 +50,7 @@ pub(crate) struct Census {
     stand_ins: u64,
     /// Replicas still to be created.
     left: u64,
-    on_nodes: HashMap<NodeId, CopiesOnNode>,
+    on_nodes: HashMap<NodeId, ReplicasOnNode>,
     endangered: Vec<EndangeredPartition>,
     /// Out-of-sync replicas on running nodes.
     pub(super) problems: Problems,
@@ -66,13 +66,13 @@ pub struct Overview {
     pub copies_missing: u64,
     /// Out-of-sync replicas on running nodes.
     pub replicas_out_of_sync: u64,
-    /// The node count per state, in the order of [`NodeLife::ALL`].
-    pub nodes: [u64; NodeLife::ALL.len()],
+    /// The node count per state, in the order of [`NodeStatus::ALL`].
+    pub nodes: [u64; NodeStatus::ALL.len()],
 }
 
 /// The replica counts of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct CopiesOnNode {
+pub(crate) struct ReplicasOnNode {
     /// All replicas.
     pub all: u64,
     /// Those that are their partition's last storage replica.
@@ -92,7 +92,7 @@ struct Progress {
 }
 
 impl Census {
-    pub(crate) fn on_node(&self, id: NodeId) -> CopiesOnNode {
+    pub(crate) fn on_node(&self, id: NodeId) -> ReplicasOnNode {
         self.on_nodes.get(&id).copied().unwrap_or_default()
     }
 
@@ -100,19 +100,23 @@ impl Census {
     fn count(
         &mut self,
         row: &PartitionRow,
-        seats: &[Seat],
+        descriptors: &[ReplicaDescriptor],
         index: &ReplicaIndex,
-        life: impl Fn(NodeId) -> Option<NodeLife>,
+        life: impl Fn(NodeId) -> Option<NodeStatus>,
     ) {
-        let life = |seat: &Seat| life(seat.place.node).unwrap_or(NodeLife::Gone);
-        let runs = |seat: &&Seat| !matches!(life(seat), NodeLife::Down | NodeLife::Gone);
+        let life = |descriptor: &ReplicaDescriptor| life(descriptor.place.node).unwrap_or(NodeStatus::Gone);
+        let runs = |descriptor: &&ReplicaDescriptor| {
+            !matches!(life(descriptor), NodeStatus::Down | NodeStatus::Gone)
+        };
         // An existing group has a majority. A child partition lists all its members as uncreated until their cores have
         // been queried.
         let unmade = if row.unmade.len() * 2 < row.replicas.len() { row.unmade.as_slice() } else { &[] };
-        let is_made = |seat: &&Seat| seat.kind == MemberKind::Storage && !unmade.contains(&seat.member);
-        let present = || seats.iter().filter(runs).filter(is_made);
-        let mut problems = index.problems(row.id, seats);
-        problems.retain(|problem| present().any(|seat| seat.place == problem.place));
+        let is_made = |descriptor: &&ReplicaDescriptor| {
+            descriptor.kind == MemberKind::Storage && !unmade.contains(&descriptor.member)
+        };
+        let present = || descriptors.iter().filter(runs).filter(is_made);
+        let mut problems = index.problems(row.id, descriptors);
+        problems.retain(|problem| present().any(|descriptor| descriptor.place == problem.place));
         // If all remaining replicas have just restarted, one of them is the most recent.
         if problems.len() == present().count()
             && let Some(at) =
@@ -120,50 +124,65 @@ impl Census {
         {
             problems.remove(at);
         }
-        let condition =
-            |seat: &Seat| problems.iter().find(|one| one.place == seat.place).map(|one| one.condition);
-        let is_whole = |seat: &&Seat| is_made(seat) && condition(seat).is_none();
-        let votes = |seat: &&Seat| {
-            !matches!(condition(seat), Some(ReplicaCondition::Quarantined | ReplicaCondition::Snapshot))
+        let condition = |descriptor: &ReplicaDescriptor| {
+            problems.iter().find(|one| one.place == descriptor.place).map(|one| one.condition)
         };
-        let stays = |seat: &&Seat| is_whole(seat) && runs(seat) && life(seat) != NodeLife::Draining;
-        let voters = seats.iter().filter(runs).filter(votes).count();
-        let copies = seats.iter().filter(runs).filter(is_whole).count();
-        let staying = seats.iter().filter(stays).count();
-        let kept: Vec<&Seat> =
-            seats.iter().filter(is_whole).filter(|seat| life(seat) != NodeLife::Gone).collect();
-        for seat in seats {
-            let here = self.on_nodes.entry(seat.place.node).or_default();
+        let is_whole =
+            |descriptor: &&ReplicaDescriptor| is_made(descriptor) && condition(descriptor).is_none();
+        let votes = |descriptor: &&ReplicaDescriptor| {
+            !matches!(condition(descriptor), Some(ReplicaCondition::Quarantined | ReplicaCondition::Snapshot))
+        };
+        let stays = |descriptor: &&ReplicaDescriptor| {
+            is_whole(descriptor) && runs(descriptor) && life(descriptor) != NodeStatus::Draining
+        };
+        let voters = descriptors.iter().filter(runs).filter(votes).count();
+        let copies = descriptors.iter().filter(runs).filter(is_whole).count();
+        let staying = descriptors.iter().filter(stays).count();
+        let kept: Vec<&ReplicaDescriptor> = descriptors
+            .iter()
+            .filter(is_whole)
+            .filter(|descriptor| life(descriptor) != NodeStatus::Gone)
+            .collect();
+        for descriptor in descriptors {
+            let here = self.on_nodes.entry(descriptor.place.node).or_default();
             here.all += 1;
-            here.last += u64::from(kept == [seat]);
+            here.last += u64::from(kept == [descriptor]);
         }
         self.partitions[copies.min(MEMBERS_MAX)] += 1;
-        self.stand_ins += u64::from(seats.iter().any(|seat| seat.kind == MemberKind::Log));
+        self.stand_ins += u64::from(descriptors.iter().any(|descriptor| descriptor.kind == MemberKind::Log));
         // A partition keeps its three members if a zone has lost all its nodes.
-        let wanted = if seats.len() > 1 { MEMBERS_MAX } else { self.wanted };
+        let wanted = if descriptors.len() > 1 { MEMBERS_MAX } else { self.wanted };
         let missing = wanted.saturating_sub(staying);
         self.left += missing as u64;
         if missing > 0 {
-            let lost = seats.iter().filter(|seat| seat.kind == MemberKind::Storage && !stays(seat));
+            let lost = descriptors
+                .iter()
+                .filter(|descriptor| descriptor.kind == MemberKind::Storage && !stays(descriptor));
             self.name(EndangeredPartition {
                 partition: row.id,
                 copies: copies as u8,
                 voters: voters as u8,
-                lost: lost.map(|seat| seat.place.node).collect(),
+                lost: lost.map(|descriptor| descriptor.place.node).collect(),
             });
         }
         problems.into_iter().for_each(|problem| self.problems.add_replica(problem));
     }
 
     /// Counts the members without which a group would permanently lose its majority.
-    fn count_deciding(&mut self, seats: &[Seat], life: impl Fn(NodeId) -> Option<NodeLife>) {
-        let may_return = |seat: &&Seat| life(seat.place.node).is_some_and(|life| life != NodeLife::Gone);
-        let left: Vec<&Seat> = seats.iter().filter(may_return).collect();
-        if left.len().saturating_sub(1) * 2 > seats.len() {
+    fn count_deciding(
+        &mut self,
+        descriptors: &[ReplicaDescriptor],
+        life: impl Fn(NodeId) -> Option<NodeStatus>,
+    ) {
+        let may_return = |descriptor: &&ReplicaDescriptor| {
+            life(descriptor.place.node).is_some_and(|life| life != NodeStatus::Gone)
+        };
+        let left: Vec<&ReplicaDescriptor> = descriptors.iter().filter(may_return).collect();
+        if left.len().saturating_sub(1) * 2 > descriptors.len() {
             return;
         }
-        for seat in left {
-            self.on_nodes.entry(seat.place.node).or_default().deciding += 1;
+        for descriptor in left {
+            self.on_nodes.entry(descriptor.place.node).or_default().deciding += 1;
         }
     }
 
@@ -208,10 +227,10 @@ impl HealthController<'_> {
 
     /// A census that rests on reports from all running nodes.
     pub(super) async fn current_census(self) -> Result<Rc<Census>, ControlError> {
-        let reign = self.catalogue.reign()?;
-        self.control.registry().is_heard_in(reign)?;
+        let term = self.catalogue.term()?;
+        self.control.registry().is_heard_in(term)?;
         self.until_reported().await;
-        self.count_copies(reign).await
+        self.count_copies(term).await
     }
 
     pub(super) fn state_of(self, census: &Census) -> ClusterState {
@@ -252,26 +271,26 @@ impl HealthController<'_> {
 
     /// See [`crate::Control::overview`].
     pub(crate) fn overview(self) -> Option<Overview> {
-        let reign = self.catalogue.reign().ok()?;
+        let term = self.catalogue.term().ok()?;
         let counted = self.counted.census.borrow();
-        let (_, census) = counted.as_ref().filter(|(basis, _)| basis.reign == reign)?;
+        let (_, census) = counted.as_ref().filter(|(basis, _)| basis.term == term)?;
         let nodes = self.reports.nodes(self.runtime.now_ns());
-        let living = |life: NodeLife| nodes.iter().filter(|node| node.life == life).count() as u64;
+        let living = |life: NodeStatus| nodes.iter().filter(|node| node.life == life).count() as u64;
         Some(Overview {
             partitions: census.partitions,
             copies_missing: census.left,
             replicas_out_of_sync: census.problems.replica_count,
-            nodes: NodeLife::ALL.map(living),
+            nodes: NodeStatus::ALL.map(living),
         })
     }
 
     /// Takes a periodic census to measure the repair rate.
-    pub(crate) async fn keep_count(self, reign: Reign) -> Result<(), ControlError> {
+    pub(crate) async fn keep_count(self, term: Term) -> Result<(), ControlError> {
         let began_ns = self.runtime.now_ns();
         if began_ns < self.counted.rests_until_ns.get() || self.awaits_reports() {
             return Ok(());
         }
-        self.count_copies(reign).await?;
+        self.count_copies(term).await?;
         let now_ns = self.runtime.now_ns();
         let rest = Duration::from_nanos(now_ns - began_ns) * PART_TO_COUNT;
         self.counted.rests_until_ns.set(now_ns + rest.as_nanos() as u64);
@@ -279,20 +298,20 @@ impl HealthController<'_> {
     }
 
     /// Returns the census, recomputing it if its inputs have changed.
-    pub(crate) async fn count_copies(self, reign: Reign) -> Result<Rc<Census>, ControlError> {
+    pub(crate) async fn count_copies(self, term: Term) -> Result<Rc<Census>, ControlError> {
         let partition = self.catalogue.partition();
         let (applied, map_version) = (partition.applied(), self.reports.map().version);
         let nodes = self.reports.nodes(self.runtime.now_ns());
         let off = nodes.iter().filter(|node| node.is_off()).count();
         let health_version = self.health.refresh(self.runtime.now_ns());
-        let basis = Basis { reign, applied, map_version, off, health_version };
+        let basis = InputVersion { term, applied, map_version, off, health_version };
         let known = self.counted.census.borrow().clone().filter(|(known, _)| *known == basis);
         let census = match known {
             Some((_, census)) => census,
             None => Rc::new(self.count_anew().await?),
         };
         // The census may be stale if another leader's term has begun.
-        self.catalogue.check(reign)?;
+        self.catalogue.check(term)?;
         self.counted.census.replace(Some((basis, census.clone())));
         let mut progress = self.counted.progress.get();
         progress.note(census.left, self.runtime.now_ns());
@@ -307,20 +326,20 @@ impl HealthController<'_> {
         stays.insert(TableId::CATALOGUE, TableStatus::Active);
         let rows = self.catalogue.partitions().await?;
         let nodes = self.reports.nodes(self.runtime.now_ns());
-        let life = |node: &KnownNode| if node.is_off() { NodeLife::Down } else { node.life };
-        let lives: HashMap<NodeId, NodeLife> = nodes.iter().map(|node| (node.row.id, life(node))).collect();
+        let life = |node: &KnownNode| if node.is_off() { NodeStatus::Down } else { node.life };
+        let lives: HashMap<NodeId, NodeStatus> = nodes.iter().map(|node| (node.row.id, life(node))).collect();
         let mut census = Census { wanted: copies_wanted(&nodes), ..Census::default() };
-        let changed = self.reports.changed().into_iter().map(|group| (group.partition, group.seats));
-        let changed: HashMap<PartitionId, Vec<Seat>> = changed.collect();
+        let changed = self.reports.changed().into_iter().map(|group| (group.partition, group.descriptors));
+        let changed: HashMap<PartitionId, Vec<ReplicaDescriptor>> = changed.collect();
         let index = self.health.index();
         census.table_names = tables.into_iter().map(|table| (table.id, table.name)).collect();
         for row in &rows {
             let Some(status) = stays.get(&row.table) else { continue };
-            let seats = changed.get(&row.id).unwrap_or(&row.replicas);
-            census.count(row, seats, &index, |id| lives.get(&id).copied());
+            let descriptors = changed.get(&row.id).unwrap_or(&row.replicas);
+            census.count(row, descriptors, &index, |id| lives.get(&id).copied());
             // A table being created has no data yet, and is placed again if it loses too many replicas.
             if *status == TableStatus::Active {
-                census.count_deciding(seats, |id| lives.get(&id).copied());
+                census.count_deciding(descriptors, |id| lives.get(&id).copied());
             }
         }
         census.choose();
@@ -335,13 +354,13 @@ fn without_room(node: &KnownNode) -> Option<String> {
     let full = node.shards.iter().filter(|load| is_full(load)).count();
     let (id, all) = (node.row.id, node.shards.len());
     let where_so = if full < all { format!(" on {full} of its {all} shards") } else { String::new() };
-    let is_so = full > 0 && node.life == NodeLife::Up;
+    let is_so = full > 0 && node.life == NodeStatus::Up;
     is_so.then(|| format!("node {id} has no space for more replicas{where_so}"))
 }
 
 /// The replica count of a partition on these nodes, including joining ones.
 pub(crate) fn copies_wanted(nodes: &[KnownNode]) -> usize {
-    let there = nodes.iter().filter(|node| node.life != NodeLife::Gone);
+    let there = nodes.iter().filter(|node| node.life != NodeStatus::Gone);
     let zones: HashSet<&str> = there.map(|node| node.row.zone.as_str()).collect();
     if zones.len() < MEMBERS_MAX { 1 } else { MEMBERS_MAX }
 }
@@ -349,26 +368,26 @@ pub(crate) fn copies_wanted(nodes: &[KnownNode]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_model::{MemberId, Place, ShardId};
+    use evenkeel_model::{MemberId, ShardAddr, ShardId};
 
     /// A partition with members on these nodes. With `stands_in`, the last is a log replica.
     fn row(id: u64, nodes: &[u32], stands_in: bool) -> PartitionRow {
-        let seat = |(at, &node): (usize, &u32)| Seat {
+        let descriptor = |(at, &node): (usize, &u32)| ReplicaDescriptor {
             member: MemberId(at as u32 + 1),
             kind: if stands_in && at + 1 == nodes.len() { MemberKind::Log } else { MemberKind::Storage },
-            place: Place { node: NodeId(node), shard: ShardId(0) },
+            place: ShardAddr { node: NodeId(node), shard: ShardId(0) },
         };
-        let seats = nodes.iter().enumerate().map(seat).collect();
-        PartitionRow { id: PartitionId(id), ..PartitionRow::catalogue(seats) }
+        let descriptors = nodes.iter().enumerate().map(descriptor).collect();
+        PartitionRow { id: PartitionId(id), ..PartitionRow::catalogue(descriptors) }
     }
 
     /// Nodes 1 to 4 are up, 5 is down, 6 is drained, 7 is gone, and 8 unknown.
-    fn life(node: NodeId) -> Option<NodeLife> {
+    fn life(node: NodeId) -> Option<NodeStatus> {
         match node.0 {
-            1..=4 => Some(NodeLife::Up),
-            5 => Some(NodeLife::Down),
-            6 => Some(NodeLife::Draining),
-            7 => Some(NodeLife::Gone),
+            1..=4 => Some(NodeStatus::Up),
+            5 => Some(NodeStatus::Down),
+            6 => Some(NodeStatus::Draining),
+            7 => Some(NodeStatus::Gone),
             _ => None,
         }
     }
@@ -398,8 +417,8 @@ mod tests {
         assert_eq!(named, [(6, 0, 0), (4, 1, 2), (2, 2, 2), (5, 2, 3), (3, 3, 3)]);
         assert_eq!(found.endangered[0].lost, [NodeId(7), NodeId(5), NodeId(8)]);
         assert_eq!(found.endangered[1].lost, [NodeId(5)]);
-        assert_eq!(found.on_node(NodeId(5)), CopiesOnNode { all: 3, last: 1, deciding: 0 });
-        assert_eq!((found.on_node(NodeId(1)).last, found.on_node(NodeId(9))), (0, CopiesOnNode::default()));
+        assert_eq!(found.on_node(NodeId(5)), ReplicasOnNode { all: 3, last: 1, deciding: 0 });
+        assert_eq!((found.on_node(NodeId(1)).last, found.on_node(NodeId(9))), (0, ReplicasOnNode::default()));
     }
 
     #[test]
@@ -413,9 +432,9 @@ mod tests {
     }
 
     #[test]
-    fn the_halves_of_a_partition_lack_nothing_because_nobody_has_asked_for_their_members_yet() {
+    fn the_children_of_a_partition_lack_nothing_because_nobody_has_asked_for_their_members_yet() {
         let whole = row(1, &[1, 2, 3], false);
-        let unmade = whole.replicas.iter().map(|seat| seat.member).collect();
+        let unmade = whole.replicas.iter().map(|descriptor| descriptor.member).collect();
         assert_eq!(census(&[PartitionRow { unmade, ..whole }]).partitions, [0, 0, 0, 1]);
     }
 

@@ -3,7 +3,7 @@
 //! Lag is measured in time, so the write rate does not matter. A follower falls out of sync at five seconds of lag and
 //! returns at one second; the gap keeps a busy follower from flapping.
 
-use evenkeel_model::{Place, Slot};
+use evenkeel_model::{ShardAddr, Slot};
 use evenkeel_partition::FollowerProgress;
 use evenkeel_wire::message::ReplicaCondition;
 
@@ -17,7 +17,7 @@ const HANDOVER_SAMPLES: u32 = 4;
 pub(super) struct LagTracker {
     /// The chosen slot at the latest samples, newest first.
     chosen: Option<[Slot; LAG_SAMPLES]>,
-    followers: Vec<(Place, State)>,
+    followers: Vec<(ShardAddr, State)>,
     /// Consecutive samples without the lease.
     missed: u32,
     /// Whether every follower had every chosen entry at the last sample.
@@ -77,7 +77,7 @@ impl LagTracker {
     }
 
     /// The followers that are out of sync.
-    pub fn out_of_sync(&self) -> impl Iterator<Item = (Place, ReplicaCondition)> {
+    pub fn out_of_sync(&self) -> impl Iterator<Item = (ShardAddr, ReplicaCondition)> {
         self.followers.iter().filter_map(|&(place, state)| match state {
             State::OutOfSync(condition) => Some((place, condition)),
             State::InSync | State::Doubtful => None,
@@ -96,7 +96,7 @@ mod tests {
     fn counted(tracker: &mut LagTracker, is_streaming: bool, lags_ms: &[u64]) -> String {
         let sample = |lag_ms: &u64| {
             let chosen = Slot(tracker.chosen.map_or(100 * RATE, |history| history[0].0 + RATE));
-            let (place, durable) = (Place::default(), Slot(chosen.0 - lag_ms * RATE / 1000));
+            let (place, durable) = (ShardAddr::default(), Slot(chosen.0 - lag_ms * RATE / 1000));
             tracker.sample(chosen, &[FollowerProgress { place, durable, is_streaming, is_reachable: true }]);
             if tracker.out_of_sync().count() == 0 { '+' } else { '-' }
         };

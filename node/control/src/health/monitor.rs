@@ -3,10 +3,11 @@
 use super::lag::LagTracker;
 use crate::limits::NODE_SUSPECT_AFTER;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{NodeId, PartitionId, Place};
-use evenkeel_partition::{Job, JobFailure, LedNews, ReplicaHealth, Shard};
+use evenkeel_model::{NodeId, PartitionId, ShardAddr};
+use evenkeel_partition::{Job, JobFailure, LeadershipWatch, ReplicaHealth, Shard};
 use evenkeel_wire::message::{
-    FailingJob, HealthHeard, Heard, PreparedTransaction, ReplicaCondition, ReplicaProblem, ShardHealth,
+    FailingJob, HealthReportAck, PreparedTransaction, ReplicaCondition, ReplicaProblem, ShardHealth,
+    ShardReportAck,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -39,8 +40,8 @@ pub struct Sample {
 
 /// The monitor of one shard.
 pub struct Monitor {
-    own: Place,
-    news: LedNews,
+    own: ShardAddr,
+    news: LeadershipWatch,
     trackers: BTreeMap<PartitionId, LagTracker>,
     /// Partitions that the next sample must include.
     pending: BTreeSet<PartitionId>,
@@ -56,14 +57,14 @@ pub struct Monitor {
 
 impl Monitor {
     /// The monitor of a shard that has just been opened.
-    pub fn new<D: Disk, R: Runtime>(own: Place, shard: &Shard<D, R>, now_ns: u64) -> Monitor {
+    pub fn new<D: Disk, R: Runtime>(own: ShardAddr, shard: &Shard<D, R>, now_ns: u64) -> Monitor {
         let (trackers, pending, cursor, log_due_ns, latest) = Default::default();
         let (news, restarted_ns) = (shard.led_news(), shard.has_replicated_data().then_some(now_ns));
         Monitor { own, news, trackers, pending, cursor, restarted_ns, is_behind: false, log_due_ns, latest }
     }
 
     /// Handles the response to a health report, and returns the heartbeat response within it.
-    pub fn hear(&mut self, answer: HealthHeard) -> Heard {
+    pub fn hear(&mut self, answer: HealthReportAck) -> ShardReportAck {
         self.is_behind = answer.is_behind;
         answer.heard
     }
@@ -174,7 +175,7 @@ impl Monitor {
     }
 }
 
-fn problem(partition: PartitionId, place: Place, condition: ReplicaCondition) -> ReplicaProblem {
+fn problem(partition: PartitionId, place: ShardAddr, condition: ReplicaCondition) -> ReplicaProblem {
     ReplicaProblem { partition, place, condition, reason: String::new() }
 }
 
@@ -189,22 +190,30 @@ fn truncate(health: &mut ShardHealth) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::Reported;
-    use evenkeel_model::{MemberId, MemberKind, Seat, ShardId};
+    use crate::health::HealthReports;
+    use evenkeel_model::{MemberId, MemberKind, ReplicaDescriptor, ShardId};
 
     #[test]
     fn replicas_that_do_not_fit_into_a_report_do_not_count_either() {
-        let place = |node| Place { node: NodeId(node), shard: ShardId(0) };
-        let seat = |node| Seat { member: MemberId(node), kind: MemberKind::Storage, place: place(node) };
+        let place = |node| ShardAddr { node: NodeId(node), shard: ShardId(0) };
+        let descriptor = |node| ReplicaDescriptor {
+            member: MemberId(node),
+            kind: MemberKind::Storage,
+            place: place(node),
+        };
         let lagging = (1..=5000).map(|id| problem(PartitionId(id), place(3), ReplicaCondition::Behind));
         let mut health = ShardHealth { replicas: lagging.collect(), ..ShardHealth::default() };
         truncate(&mut health);
         assert_eq!((health.replicas.len(), &health.overflow[..]), (REPORTED_REPLICAS_MAX, &[NodeId(3)][..]));
-        let reported = Reported::default();
+        let reported = HealthReports::default();
         reported.insert(place(1), Some(&health), 0);
         let index = reported.index();
-        let found = |nodes: [u32; 3]| -> Vec<Place> {
-            index.problems(PartitionId(5000), &nodes.map(seat)).iter().map(|replica| replica.place).collect()
+        let found = |nodes: [u32; 3]| -> Vec<ShardAddr> {
+            index
+                .problems(PartitionId(5000), &nodes.map(descriptor))
+                .iter()
+                .map(|replica| replica.place)
+                .collect()
         };
         assert_eq!((found([1, 2, 3]), found([4, 2, 3])), (vec![place(3)], vec![]));
     }

@@ -1,12 +1,12 @@
 //! Determines each group's deficit and its urgency.
 
 use super::COPIES;
-use super::ledger::{Group, Ledger, Standing, Zone};
+use super::accounting::{Accounting, Eligibility, Group, Zone};
 use evenkeel_model::{MemberKind, NodeId};
 
 /// Why a member must be replaced, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Fault {
+pub(super) enum ReplaceReason {
     /// Its node will not return, or there is no time to wait for it.
     Lost,
     /// It is a log replica, and the replica it replaced will not return in time.
@@ -19,11 +19,11 @@ pub(super) enum Fault {
 
 /// A group's deficit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lack {
+pub(super) enum Deficit {
     /// Two more members for a single-member group.
     Members,
     /// A replacement for the member with this index.
-    Successor(usize, Fault),
+    Successor(usize, ReplaceReason),
 }
 
 /// A group with a deficit.
@@ -32,7 +32,7 @@ pub(super) struct Need {
     /// Its storage replicas and members on working nodes. Fewer means higher risk.
     pub left: (usize, usize),
     /// What it lacks.
-    pub lack: Lack,
+    pub lack: Deficit,
 }
 
 /// Why a group cannot be repaired.
@@ -73,30 +73,31 @@ impl Reason {
     }
 }
 
-impl Ledger<'_> {
+impl Accounting<'_> {
     /// A group's deficit, if any.
     ///
     /// # Errors
     /// Why it cannot be repaired now, regardless of other nodes' capacity.
     pub fn need(&self, group: &Group<'_>) -> Result<Option<Need>, Reason> {
-        let seats = &group.view.seats;
-        if seats.len() == 1 {
+        let descriptors = &group.view.descriptors;
+        if descriptors.len() == 1 {
             return self.growth(group);
         }
         let works = |at: &usize| self.accounts[group.nodes[*at]].standing.works();
-        let members = (0..seats.len()).filter(works).count();
-        let is_copy = |at: &usize| works(at) && seats[*at].kind == MemberKind::Storage;
-        let copies = (0..seats.len()).filter(is_copy).count();
+        let members = (0..descriptors.len()).filter(works).count();
+        let is_copy = |at: &usize| works(at) && descriptors[*at].kind == MemberKind::Storage;
+        let copies = (0..descriptors.len()).filter(is_copy).count();
         // A lagging replica does not count.
         let copies = if group.view.needs_copy_soon { copies.min(1) } else { copies };
         // On a tie the leader is replaced last, because another member must first be able to lead.
         let leads = |at: usize| group.leader(self) == Some(at);
-        let faults = (0..seats.len()).filter_map(|at| Some((self.fault(group, at, copies)?, leads(at), at)));
+        let faults =
+            (0..descriptors.len()).filter_map(|at| Some((self.fault(group, at, copies)?, leads(at), at)));
         match faults.min() {
             None => Ok(None),
-            Some(_) if members * 2 <= seats.len() => Err(Reason::NoMajority),
+            Some(_) if members * 2 <= descriptors.len() => Err(Reason::NoMajority),
             Some((fault, _, at)) => {
-                Ok(Some(Need { left: (copies, members), lack: Lack::Successor(at, fault) }))
+                Ok(Some(Need { left: (copies, members), lack: Deficit::Successor(at, fault) }))
             }
         }
     }
@@ -106,28 +107,30 @@ impl Ledger<'_> {
         let node = &self.accounts[group.nodes[0]];
         let has_zones = self.zones.iter().filter(|zone| zone.is_there).count() >= COPIES;
         match node.standing {
-            Standing::Away | Standing::Lost => Err(Reason::OnlyCopy(node.id)),
-            Standing::Leaving if !has_zones => Err(Reason::Alone(node.id)),
-            _ if has_zones => Ok(Some(Need { left: (1, 1), lack: Lack::Members })),
+            Eligibility::Away | Eligibility::Lost => Err(Reason::OnlyCopy(node.id)),
+            Eligibility::Leaving if !has_zones => Err(Reason::Alone(node.id)),
+            _ if has_zones => Ok(Some(Need { left: (1, 1), lack: Deficit::Members })),
             _ => Ok(None),
         }
     }
 
     /// Why a member must be replaced, if at all, in a group with `copies` working storage replicas.
-    fn fault(&self, group: &Group<'_>, at: usize, copies: usize) -> Option<Fault> {
+    fn fault(&self, group: &Group<'_>, at: usize, copies: usize) -> Option<ReplaceReason> {
         let (node, view) = (&self.accounts[group.nodes[at]], group.view);
-        let seat = view.seats[at];
-        let is_log = seat.kind == MemberKind::Log;
+        let descriptor = view.descriptors[at];
+        let is_log = descriptor.kind == MemberKind::Log;
         match node.standing {
-            Standing::Lost => Some(Fault::Lost),
+            Eligibility::Lost => Some(ReplaceReason::Lost),
             // The next failure would leave none, so the node is not waited for.
-            Standing::Away if copies < 2 && !is_log => Some(Fault::Lost),
-            _ if is_log && (view.needs_copy_soon || !self.may_return(view, seat.place, node.zone)) => {
-                Some(Fault::LogOnly)
+            Eligibility::Away if copies < 2 && !is_log => Some(ReplaceReason::Lost),
+            _ if is_log && (view.needs_copy_soon || !self.may_return(view, descriptor.place, node.zone)) => {
+                Some(ReplaceReason::LogOnly)
             }
-            Standing::Leaving => Some(Fault::Leaving),
-            Standing::Away => None,
-            Standing::Up | Standing::Unsure => self.is_crowded(group, at).then_some(Fault::Crowded),
+            Eligibility::Leaving => Some(ReplaceReason::Leaving),
+            Eligibility::Away => None,
+            Eligibility::Up | Eligibility::Unsure => {
+                self.is_crowded(group, at).then_some(ReplaceReason::Crowded)
+            }
         }
     }
 

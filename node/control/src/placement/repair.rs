@@ -1,10 +1,10 @@
 //! Plans replacements for missing members, groups most at risk first, and empties draining nodes.
 
 use super::Planner;
-use super::ledger::{Group, Obstacle, Site};
-use super::needs::{Fault, Lack, Reason};
+use super::accounting::{Candidate, Group, Obstacle};
+use super::needs::{Deficit, Reason, ReplaceReason};
 use super::view::Step;
-use evenkeel_model::{MemberKind, Place};
+use evenkeel_model::{MemberKind, ShardAddr};
 
 impl Planner<'_> {
     /// Plans repairs.
@@ -26,8 +26,8 @@ impl Planner<'_> {
         for (.., at, lack) in needs {
             let Ok(group) = self.ledger.group(&view.groups[at]) else { continue };
             let step = match lack {
-                Lack::Members => self.grow(&group),
-                Lack::Successor(seat, fault) => self.replace(&group, seat, fault),
+                Deficit::Members => self.grow(&group),
+                Deficit::Successor(descriptor, fault) => self.replace(&group, descriptor, fault),
             };
             match step {
                 Ok(Some(step)) => self.take(at, step),
@@ -38,15 +38,20 @@ impl Planner<'_> {
     }
 
     /// Plans a member's replacement. `None` if it must wait for other steps.
-    fn replace(&mut self, group: &Group<'_>, seat: usize, fault: Fault) -> Result<Option<Step>, Reason> {
+    fn replace(
+        &mut self,
+        group: &Group<'_>,
+        descriptor: usize,
+        fault: ReplaceReason,
+    ) -> Result<Option<Step>, Reason> {
         let Some(leader) = group.leader(&self.ledger) else { return Ok(None) };
-        if leader == seat {
+        if leader == descriptor {
             return Ok(self.hand_over(group, leader));
         }
-        let (lost, node) = (group.view.seats[seat], group.nodes[seat]);
+        let (lost, node) = (group.view.descriptors[descriptor], group.nodes[descriptor]);
         let is_log = lost.kind == MemberKind::Log;
         // These are not urgent.
-        let is_move = matches!(fault, Fault::Crowded | Fault::Leaving);
+        let is_move = matches!(fault, ReplaceReason::Crowded | ReplaceReason::Leaving);
         let busy_max = if is_move { self.limits.moves_at_once } else { self.limits.repairs_at_once };
         if is_move && self.ledger.accounts[node].busy >= busy_max {
             return Ok(None);
@@ -58,16 +63,16 @@ impl Planner<'_> {
         // A replica that did not return is not rebuilt on the same node. If the zone has no other option, the new one
         // goes on the log replica's shard.
         let former = group.view.former.filter(|_| is_log).map(|former| former.node);
-        let is_other = |place: Place| Some(place.node) != former;
-        let choices: [&dyn Fn(Place) -> bool; 4] = [
-            &|place: Place| Some(place) == back,
-            &|place: Place| is_other(place) && place != lost.place,
+        let is_other = |place: ShardAddr| Some(place.node) != former;
+        let choices: [&dyn Fn(ShardAddr) -> bool; 4] = [
+            &|place: ShardAddr| Some(place) == back,
+            &|place: ShardAddr| is_other(place) && place != lost.place,
             &is_other,
             &|_| true,
         ];
         let mut site = Err(Obstacle::NoNode);
         for may in choices.into_iter().skip(usize::from(back.is_none())) {
-            site = self.ledger.site(group, seat, &burden, busy_max, may);
+            site = self.ledger.site(group, descriptor, &burden, busy_max, may);
             if !matches!(site, Err(Obstacle::NoNode | Obstacle::NoRoom)) {
                 break;
             }
@@ -100,7 +105,7 @@ impl Planner<'_> {
                 Err(obstacle) => is_busy |= obstacle == Obstacle::Busy,
             }
         }
-        sites.sort_by(Site::order);
+        sites.sort_by(Candidate::order);
         let [one, other, ..] = sites.as_slice() else {
             return if is_busy { Ok(None) } else { Err(Reason::NoZones) };
         };

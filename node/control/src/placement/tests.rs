@@ -4,7 +4,7 @@ mod world;
 
 use super::*;
 use evenkeel_host::memory::{Random, seeds};
-use evenkeel_model::{MemberId, MemberKind, NodeId, NodeLife, Place, Seat, ShardId};
+use evenkeel_model::{MemberId, MemberKind, NodeId, NodeStatus, ReplicaDescriptor, ShardAddr, ShardId};
 use std::collections::BTreeSet;
 use world::{DOWN, SPACE, UP, World};
 
@@ -145,7 +145,7 @@ fn a_copy_of_which_nobody_knows_more_is_waited_for_unless_its_zone_has_lost_a_no
     world.stand_ins();
     // A new catalogue leader takes over and finds log replicas.
     world.view.groups.iter_mut().for_each(|group| group.is_lost_lately = group.former.take().is_some());
-    world.turn(3, NodeLife::Gone);
+    world.turn(3, NodeStatus::Gone);
     assert!(!copying(&world.plan().steps).is_empty());
     (world.view.nodes[2].life, world.view.nodes[2].since_ms) = (UP, 0);
     let steps = copying(&world.settle());
@@ -189,7 +189,8 @@ fn a_part_of_the_groups_is_enough_to_see_who_carries_much() {
     world.found(600, 1 << 20);
     world.plan();
     // Of the groups that are left, all have their third member on node 3. The reports show that node 6 has as many.
-    let is_seen = |group: &GroupView| group.seats.iter().any(|seat| seat.place.node == NodeId(3));
+    let is_seen =
+        |group: &GroupView| group.descriptors.iter().any(|descriptor| descriptor.place.node == NodeId(3));
     world.view.groups.retain(is_seen);
     world.view.is_partial = true;
     assert_eq!(plan(&world.view, &world.limits), Plan::default());
@@ -208,7 +209,8 @@ fn a_group_with_one_copy_left_does_not_wait() {
     world.stand_ins();
     world.turn(2, DOWN);
     let is_endangered = |group: &&GroupView| {
-        group.former.is_some() && group.seats.iter().any(|seat| seat.place.node == NodeId(2))
+        group.former.is_some()
+            && group.descriptors.iter().any(|descriptor| descriptor.place.node == NodeId(2))
     };
     let endangered: BTreeSet<PartitionId> =
         world.view.groups.iter().filter(is_endangered).map(|group| group.id).collect();
@@ -221,23 +223,23 @@ fn a_group_with_one_copy_left_does_not_wait() {
 #[test]
 fn the_most_endangered_groups_come_first() {
     let mut world = World::new(&["a", "b", "c", "a", "b", "c"]);
-    world.turn(2, NodeLife::Gone);
-    world.turn(3, NodeLife::Gone);
-    let place = |node| Place { node: NodeId(node), shard: ShardId(0) };
+    world.turn(2, NodeStatus::Gone);
+    world.turn(3, NodeStatus::Gone);
+    let place = |node| ShardAddr { node: NodeId(node), shard: ShardId(0) };
     let (storage, log) = (MemberKind::Storage, MemberKind::Log);
-    for (id, seats) in [
+    for (id, descriptors) in [
         (10, [(1, storage), (5, storage), (3, storage)]),
         (11, [(1, storage), (5, storage), (6, log)]),
         (12, [(1, storage), (2, storage), (6, log)]),
     ] {
-        let seat = |(at, (node, kind)): (usize, (u32, MemberKind))| Seat {
+        let descriptor = |(at, (node, kind)): (usize, (u32, MemberKind))| ReplicaDescriptor {
             member: MemberId(at as u32 + 1),
             kind,
             place: place(node),
         };
         world.view.groups.push(GroupView {
             id: PartitionId(id),
-            seats: seats.into_iter().enumerate().map(seat).collect(),
+            descriptors: descriptors.into_iter().enumerate().map(descriptor).collect(),
             leader: Some(MemberId(1)),
             former: Some(place(3)),
             ..GroupView::default()
@@ -254,12 +256,12 @@ fn what_cannot_be_done_is_said_in_words() {
     let said = |world: &mut World| {
         let plan = world.plan();
         assert!(copying(&plan.steps).is_empty(), "{plan:?}");
-        plan.waiting.iter().map(Waiting::to_string).collect::<Vec<_>>()
+        plan.waiting.iter().map(BlockedPartitions::to_string).collect::<Vec<_>>()
     };
     let mut world = World::new(&["a", "b", "c"]);
     world.found(6, 1 << 20);
     assert_eq!(said(&mut world), Vec::<String>::new());
-    world.turn(3, NodeLife::Draining);
+    world.turn(3, NodeStatus::Draining);
     world.settle();
     let alone = "partition 1 and 5 more are waiting: zone c has no other node that is up";
     assert_eq!(said(&mut world), [alone]);
@@ -273,13 +275,13 @@ fn what_cannot_be_done_is_said_in_words() {
 
     let mut world = World::new(&["a", "b", "c", "a", "b", "c"]);
     world.found(4, SPACE / 5 * 2);
-    world.turn(3, NodeLife::Gone);
+    world.turn(3, NodeStatus::Gone);
     let full = "partition 1 and 1 more are waiting: no other node in zone c has space for a replica";
     assert_eq!(said(&mut world), [full]);
 
     let mut world = World::new(&["a"]);
     world.found(1, 1 << 20);
-    world.turn(1, NodeLife::Draining);
+    world.turn(1, NodeStatus::Draining);
     let only = "partition 1 is waiting: its only replica is on node 1, and replication requires 3 zones";
     assert_eq!(said(&mut world), [only]);
     world.turn(1, DOWN);
@@ -306,7 +308,7 @@ fn single_copies_get_company_when_there_is_a_third_zone() {
 fn a_drained_node_is_emptied_and_nothing_else_moves() {
     let mut world = six_nodes();
     let copies = world.copies_on(3);
-    world.turn(3, NodeLife::Draining);
+    world.turn(3, NodeStatus::Draining);
     assert_eq!(copying(&world.settle()).len(), copies);
     assert_eq!((world.copies_on(3), world.leads_on(3)), (0, 0));
     world.assert_whole();
@@ -315,23 +317,23 @@ fn a_drained_node_is_emptied_and_nothing_else_moves() {
 #[test]
 fn a_drained_leader_asks_another_member_if_one_could_not_lead() {
     let mut world = six_nodes();
-    let GroupView { id, seats, leader, .. } = world.view.groups[0].clone();
-    let leads = seats.iter().find(|seat| Some(seat.member) == leader).unwrap();
-    world.turn(leads.place.node.0, NodeLife::Draining);
+    let GroupView { id, descriptors, leader, .. } = world.view.groups[0].clone();
+    let leads = descriptors.iter().find(|descriptor| Some(descriptor.member) == leader).unwrap();
+    world.turn(leads.place.node.0, NodeStatus::Draining);
     let asked = |world: &mut World| {
-        let heir = |step: &Step| match *step {
+        let successor = |step: &Step| match *step {
             Step::Lead { partition, member } => Some(member).filter(|_| partition == id),
             _ => None,
         };
-        world.plan().steps.iter().find_map(heir)
+        world.plan().steps.iter().find_map(successor)
     };
     let first = asked(&mut world);
     world.view.groups[0].unready = first;
     let second = asked(&mut world);
     assert!(first.is_some() && second.is_some() && first != second, "{first:?}, {second:?}");
     // No other candidate is left.
-    let other = seats.iter().find(|seat| Some(seat.member) == second).unwrap();
-    world.turn(other.place.node.0, NodeLife::Suspect);
+    let other = descriptors.iter().find(|descriptor| Some(descriptor.member) == second).unwrap();
+    world.turn(other.place.node.0, NodeStatus::Suspect);
     assert_eq!(asked(&mut world), first);
 }
 
@@ -373,11 +375,11 @@ fn a_group_that_cannot_be_helped_holds_up_no_other() {
     let mut world = six_nodes();
     let [one, other] = ["b", "c"].map(|zone| world.join(zone));
     let mut group = GroupView { id: PartitionId(1000), ..world.view.groups[0].clone() };
-    for (seat, node) in group.seats.iter_mut().zip([1, one, other]) {
-        seat.place.node = NodeId(node);
+    for (descriptor, node) in group.descriptors.iter_mut().zip([1, one, other]) {
+        descriptor.place.node = NodeId(node);
     }
     world.view.groups.push(group);
-    [one, other].into_iter().for_each(|node| world.turn(node, NodeLife::Gone));
+    [one, other].into_iter().for_each(|node| world.turn(node, NodeStatus::Gone));
     let new = world.join("a");
     world.pass(world.limits.replace_after_ms);
     assert_eq!(world.plan().waiting.len(), 1, "most of its members are gone");
@@ -391,7 +393,7 @@ fn leads_are_evened_out_after_one_node_has_led_everything() {
     let mut world = World::new(&["a", "b", "c"]);
     world.found(40, 1 << 20);
     for group in &mut world.view.groups {
-        let first = group.seats.iter().find(|seat| seat.place.node == NodeId(1)).unwrap();
+        let first = group.descriptors.iter().find(|descriptor| descriptor.place.node == NodeId(1)).unwrap();
         group.leader = Some(first.member);
     }
     assert!(copying(&world.settle()).is_empty());
@@ -400,7 +402,7 @@ fn leads_are_evened_out_after_one_node_has_led_everything() {
 }
 
 #[test]
-fn two_hot_halves_do_not_stay_on_one_core_while_others_are_idle() {
+fn two_hot_children_do_not_stay_on_one_core_while_others_are_idle() {
     for (nodes, shards) in [(3, 2), (3, 4), (6, 1), (6, 2)] {
         let mut world = World::new(&["a", "b", "c"].repeat(nodes / 3));
         world.set_shards(shards);
@@ -414,7 +416,7 @@ fn two_hot_halves_do_not_stay_on_one_core_while_others_are_idle() {
         let copies = world.copies();
         let [left, right] = ids.map(|half| {
             let own = copies.iter().filter(|(id, _)| *id == half);
-            own.map(|(_, place)| *place).collect::<BTreeSet<Place>>()
+            own.map(|(_, place)| *place).collect::<BTreeSet<ShardAddr>>()
         });
         assert!(left.is_disjoint(&right), "{nodes} nodes with {shards} shards: {left:?}, {right:?}");
         assert_eq!(steps.len(), 3, "nothing else moves: {steps:?}");
@@ -422,14 +424,14 @@ fn two_hot_halves_do_not_stay_on_one_core_while_others_are_idle() {
 }
 
 #[test]
-fn steps_under_way_count_and_their_groups_are_left_alone() {
+fn steps_in_flight_count_and_their_groups_are_left_alone() {
     let mut world = six_nodes();
     world.limits.repairs_at_once = 2;
     world.limits.moves_at_once = 2;
-    world.turn(3, NodeLife::Gone);
+    world.turn(3, NodeStatus::Gone);
     let first = copying(&world.plan().steps);
     assert_eq!(first.len(), 2);
-    world.view.under_way = first.clone();
+    world.view.in_flight = first.clone();
     assert!(copying(&world.plan().steps).is_empty(), "node 6 is busy");
     world.limits.repairs_at_once = 3;
     let next = copying(&world.plan().steps);
@@ -445,11 +447,11 @@ fn steps_under_way_count_and_their_groups_are_left_alone() {
 fn two_members_that_have_come_into_one_zone_are_parted() {
     let mut world = six_nodes();
     let group = &mut world.view.groups[0];
-    for (seat, node) in group.seats.iter_mut().zip([1, 4, 2]) {
-        seat.place.node = NodeId(node);
+    for (descriptor, node) in group.descriptors.iter_mut().zip([1, 4, 2]) {
+        descriptor.place.node = NodeId(node);
     }
-    group.leader = Some(group.seats[1].member);
-    let (partition, lost) = (group.id, group.seats[0].member);
+    group.leader = Some(group.descriptors[1].member);
+    let (partition, lost) = (group.id, group.descriptors[0].member);
     let steps = copying(&world.settle());
     let parts = |step: &Step| match *step {
         Step::Replace { partition: of, lost: leaves, .. } => (of, leaves) == (partition, lost),
@@ -470,7 +472,7 @@ fn disturb(world: &mut World, random: &mut Random) {
         others.any(|node| node.zone == *zone && node.life == UP)
     };
     match (random.below(6), down) {
-        (0, None) if world.life(one) != NodeLife::Gone => world.turn(one, DOWN),
+        (0, None) if world.life(one) != NodeStatus::Gone => world.turn(one, DOWN),
         (1, Some(down)) => {
             world.turn(down, UP);
             world.take_back(down);
@@ -479,9 +481,9 @@ fn disturb(world: &mut World, random: &mut Random) {
             world.pass(world.limits.replace_after_ms);
             world.settle();
             assert_eq!(world.copies_on(down), 0, "all that it had is elsewhere");
-            world.turn(down, NodeLife::Gone);
+            world.turn(down, NodeStatus::Gone);
         }
-        (3, _) if world.life(one) == UP && is_spare(world, one) => world.turn(one, NodeLife::Draining),
+        (3, _) if world.life(one) == UP && is_spare(world, one) => world.turn(one, NodeStatus::Draining),
         (4, _) if count < 12 => {
             let zone = world.view.nodes[one as usize - 1].zone.clone();
             world.join(&zone);

@@ -1,7 +1,7 @@
 //! The input and output types of the planner.
 
 use crate::registry::reports::KnownNode;
-use evenkeel_model::{MemberId, MemberKind, NodeId, NodeLife, PartitionId, Place, Seat};
+use evenkeel_model::{MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr};
 use std::fmt;
 
 pub use evenkeel_wire::message::ShardLoad;
@@ -17,7 +17,7 @@ pub struct View {
     /// stale and include replicas about to be dropped.
     pub is_partial: bool,
     /// Unfinished steps of earlier plans. Without them, a node's headroom would be allocated twice.
-    pub under_way: Vec<Step>,
+    pub in_flight: Vec<Step>,
     /// Milliseconds since the Unix epoch.
     pub now_ms: u64,
 }
@@ -32,7 +32,7 @@ pub struct NodeView {
     /// Its shards by number, each as it reported last; the default for one that has not reported.
     pub shards: Vec<ShardLoad>,
     /// Its state. A degraded node is shown as suspect, so it receives nothing.
-    pub life: NodeLife,
+    pub life: NodeStatus,
     /// Since when, in milliseconds since the Unix epoch.
     pub since_ms: u64,
 }
@@ -41,8 +41,8 @@ impl NodeView {
     /// Whether it is permanently gone, or has been down past the grace period.
     pub fn is_given_up(&self, now_ms: u64, replace_after_ms: u64) -> bool {
         match self.life {
-            NodeLife::Down => now_ms.saturating_sub(self.since_ms) >= replace_after_ms,
-            life => life == NodeLife::Gone,
+            NodeStatus::Down => now_ms.saturating_sub(self.since_ms) >= replace_after_ms,
+            life => life == NodeStatus::Gone,
         }
     }
 }
@@ -50,7 +50,7 @@ impl NodeView {
 impl From<KnownNode> for NodeView {
     fn from(known: KnownNode) -> NodeView {
         // A node shut down before its drain finished gets no grace period.
-        let life = if known.is_off() { NodeLife::Gone } else { known.life };
+        let life = if known.is_off() { NodeStatus::Gone } else { known.life };
         let KnownNode { row, shards, .. } = known;
         NodeView { id: row.id, zone: row.zone, shards, life, since_ms: row.since_ms }
     }
@@ -64,7 +64,7 @@ pub struct GroupView {
     /// Size of one replica.
     pub bytes: u64,
     /// The members.
-    pub seats: Vec<Seat>,
+    pub descriptors: Vec<ReplicaDescriptor>,
     /// The member that leads, if one is known to.
     pub leader: Option<MemberId>,
     /// A member with a recent failed leadership transfer, due to a slow core or disk.
@@ -78,7 +78,7 @@ pub struct GroupView {
     /// The address of the replica that a log replica replaced. It may return unless the log replica took its shard. If
     /// the address is unknown, the planner waits for any node of the zone that may return. If none is down, the replica
     /// was lost in a brief outage, and is awaited if that was recent.
-    pub former: Option<Place>,
+    pub former: Option<ShardAddr>,
     /// Whether that replica was lost so recently that it may return regardless of its node's uptime. A brief outage
     /// does not change the node state.
     pub is_lost_lately: bool,
@@ -120,7 +120,7 @@ pub enum Step {
         /// The member to remove.
         lost: MemberId,
         /// The new member's address.
-        to: Place,
+        to: ShardAddr,
         /// The new member's kind.
         kind: MemberKind,
     },
@@ -129,7 +129,7 @@ pub enum Step {
         /// The group.
         partition: PartitionId,
         /// Their addresses.
-        to: [Place; 2],
+        to: [ShardAddr; 2],
     },
     /// A leadership transfer.
     Lead {
@@ -151,7 +151,7 @@ impl Step {
     }
 
     /// The shards on which it creates storage replicas.
-    pub fn copies_to(&self) -> &[Place] {
+    pub fn copies_to(&self) -> &[ShardAddr] {
         match self {
             Step::Replace { kind: MemberKind::Log, .. } | Step::Lead { .. } => &[],
             Step::Replace { to, .. } => std::slice::from_ref(to),
@@ -162,7 +162,7 @@ impl Step {
 
 /// Partitions whose next step is blocked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Waiting {
+pub struct BlockedPartitions {
     /// The human-readable reason.
     pub reason: String,
     /// How many partitions wait for this reason.
@@ -171,7 +171,7 @@ pub struct Waiting {
     pub example: PartitionId,
 }
 
-impl fmt::Display for Waiting {
+impl fmt::Display for BlockedPartitions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.partitions {
             1 => write!(f, "partition {} is waiting: {}", self.example, self.reason),
@@ -188,7 +188,7 @@ pub struct Plan {
     /// The steps, groups most at risk first. All may run concurrently.
     pub steps: Vec<Step>,
     /// Blocked partitions, one entry per reason.
-    pub waiting: Vec<Waiting>,
+    pub waiting: Vec<BlockedPartitions>,
 }
 
 #[cfg(test)]
@@ -206,11 +206,11 @@ mod tests {
             shards: 1,
             store: 1,
             replaces: None,
-            life: NodeLife::Draining,
+            life: NodeStatus::Draining,
             since_ms: 5,
         };
         let shards = vec![ShardLoad::default()];
-        for (seconds, life) in [(9, NodeLife::Draining), (10, NodeLife::Gone)] {
+        for (seconds, life) in [(9, NodeStatus::Draining), (10, NodeStatus::Gone)] {
             let silent_ns = seconds * 1_000_000_000;
             let known = KnownNode { row: row.clone(), life: row.life, silent_ns, shards: shards.clone() };
             let view = NodeView::from(known);

@@ -2,19 +2,19 @@
 
 use super::NodeController;
 use crate::ControlError;
-use crate::catalogue::Reign;
+use crate::catalogue::Term;
 use crate::limits::{NODE_DOWN_AFTER, NODE_SUSPECT_AFTER, NODES_LOOKED_AT_EVERY};
 use crate::registry::reports::{KnownNode, lists};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::NodeRow;
-use evenkeel_model::{NodeId, NodeLife};
+use evenkeel_model::{NodeId, NodeStatus};
 use evenkeel_partition::ReadError;
-use evenkeel_wire::message::{ClusterMap, Heard, NodeChange, ShardHealth, ShardReport};
+use evenkeel_wire::message::{ClusterMap, NodeChange, ShardHealth, ShardReport, ShardReportAck};
 use std::rc::Rc;
 
 impl NodeController<'_> {
     /// See [`crate::Control::hear`].
-    pub(crate) async fn hear(self, report: &ShardReport) -> Result<Heard, ControlError> {
+    pub(crate) async fn hear(self, report: &ShardReport) -> Result<ShardReportAck, ControlError> {
         self.take_report(report, None).await
     }
 
@@ -23,12 +23,12 @@ impl NodeController<'_> {
         self,
         report: &ShardReport,
         health: Option<&ShardHealth>,
-    ) -> Result<Heard, ControlError> {
-        let reign = self.catalogue.reign()?;
-        self.is_heard_in(reign)?;
+    ) -> Result<ShardReportAck, ControlError> {
+        let term = self.catalogue.term()?;
+        self.is_heard_in(term)?;
         let id = report.place.node;
         let known = self.reports.node(id, self.runtime.now_ns());
-        if known.as_ref().is_some_and(|known| known.life == NodeLife::Gone) {
+        if known.as_ref().is_some_and(|known| known.life == NodeStatus::Gone) {
             return Err(ControlError::Removed(id));
         }
         let mut is_listed = true;
@@ -37,7 +37,7 @@ impl NodeController<'_> {
             let is_awaited = self.control.splits.is_awaited(group.partition);
             // No row needs updating if the partition is gone or has another generation.
             let listed = match self.catalogue.partition_row(group.partition).await? {
-                Some(row) => row.generation != group.generation || lists(&row, &group.seats),
+                Some(row) => row.generation != group.generation || lists(&row, &group.descriptors),
                 None => !is_awaited,
             };
             self.reports.note_group(group, listed);
@@ -45,51 +45,51 @@ impl NodeController<'_> {
         }
         self.control.health.insert(report.place, health, self.runtime.now_ns());
         self.reports.hear(report, self.runtime.now_ns());
-        if known.is_some_and(|known| known.life == NodeLife::Joining) {
-            self.note_lives(reign, &[id]).await?;
+        if known.is_some_and(|known| known.life == NodeStatus::Joining) {
+            self.note_lives(term, &[id]).await?;
         }
         let map = self.reports.map();
         let is_new = map.version != report.map_version;
         let upto = if is_listed { report.upto } else { 0 };
-        Ok(Heard { upto, map: is_new.then(|| ClusterMap::clone(&map)) })
+        Ok(ShardReportAck { upto, map: is_new.then(|| ClusterMap::clone(&map)) })
     }
 
     /// Checks that this member accepts heartbeats in this term.
     ///
     /// # Errors
     /// It leads, but does not know the nodes yet.
-    pub(crate) fn is_heard_in(self, reign: Reign) -> Result<(), ControlError> {
-        match self.reports.are_of(reign) {
+    pub(crate) fn is_heard_in(self, term: Term) -> Result<(), ControlError> {
+        match self.reports.are_of(term) {
             true => Ok(()),
             false => Err(ReadError::NotLeader(Box::new(self.catalogue.partition().redirect())).into()),
         }
     }
 
     /// Starts accepting heartbeats, with the nodes in the catalogue.
-    pub(crate) fn begin_reports(self, reign: Reign, rows: Vec<NodeRow>) {
-        self.reports.begin(reign, rows, self.runtime.now_ns());
+    pub(crate) fn begin_reports(self, term: Term, rows: Vec<NodeRow>) {
+        self.reports.begin(term, rows, self.runtime.now_ns());
         self.draw_map();
         let control = Rc::clone(self.control);
         self.runtime.spawn(async move {
             let _end = control.begin_work();
-            control.registry().keep_lives(reign).await;
+            control.registry().keep_lives(term).await;
         });
     }
 
     /// Persists node state changes until the term ends.
-    async fn keep_lives(self, reign: Reign) {
+    async fn keep_lives(self, term: Term) {
         let (recording, counting) = (self.control.retry(), self.control.retry());
-        while !self.control.is_closing() && self.catalogue.check(reign).is_ok() {
+        while !self.control.is_closing() && self.catalogue.check(term).is_ok() {
             let nodes: Vec<NodeId> =
                 self.reports.nodes(self.runtime.now_ns()).iter().map(|node| node.row.id).collect();
-            let recorded = self.note_lives(reign, &nodes).await;
+            let recorded = self.note_lives(term, &nodes).await;
             recording.record(&recorded.map_err(|error| format!("recording node states: {error}")));
             self.draw_map();
             counting.record(
                 &self
                     .control
                     .health()
-                    .keep_count(reign)
+                    .keep_count(term)
                     .await
                     .map_err(|error| format!("counting replicas: {error}")),
             );
@@ -105,31 +105,31 @@ impl NodeController<'_> {
     }
 
     /// Persists the state changes of these nodes.
-    async fn note_lives(self, reign: Reign, nodes: &[NodeId]) -> Result<(), ControlError> {
+    async fn note_lives(self, term: Term, nodes: &[NodeId]) -> Result<(), ControlError> {
         let next = |id: &NodeId| self.reports.next_life(*id, self.runtime.now_ns());
         if !nodes.iter().any(|id| next(id).is_some()) {
             return Ok(());
         }
         let turn = self.catalogue.turn().await?;
-        self.catalogue.check(reign)?;
+        self.catalogue.check(term)?;
         for id in nodes {
             let known = self.reports.node(*id, self.runtime.now_ns());
             // Another task may have written it meanwhile.
             let Some((life, KnownNode { row, silent_ns, .. })) = next(id).zip(known) else { continue };
             match life {
-                NodeLife::Down => {
+                NodeStatus::Down => {
                     tracing::warn!("node {id} is down: no heartbeat for {} s", silent_ns / 1_000_000_000);
                 }
                 _ => tracing::info!("node {id} is {life}"),
             }
-            self.put_node(turn.reign, NodeRow { life, since_ms: self.control.now_ms(), ..row }).await?;
+            self.put_node(turn.term, NodeRow { life, since_ms: self.control.now_ms(), ..row }).await?;
         }
         Ok(())
     }
 
     /// Writes a node's row and publishes it to the shards.
-    pub(super) async fn put_node(self, reign: Reign, row: NodeRow) -> Result<(), ControlError> {
-        self.catalogue.put_node(reign, &row).await?;
+    pub(super) async fn put_node(self, term: Term, row: NodeRow) -> Result<(), ControlError> {
+        self.catalogue.put_node(term, &row).await?;
         self.reports.note_node(row);
         self.draw_map();
         Ok(())
@@ -142,41 +142,41 @@ impl NodeController<'_> {
 
     /// See [`crate::Control::change_node`].
     pub(crate) async fn change_node(self, id: NodeId, change: NodeChange) -> Result<(), ControlError> {
-        self.is_heard_in(self.catalogue.reign()?)?;
+        self.is_heard_in(self.catalogue.term()?)?;
         let turn = self.catalogue.turn().await?;
-        self.is_heard_in(turn.reign)?;
+        self.is_heard_in(turn.term)?;
         if change == NodeChange::Remove {
             // The lock prevents a concurrent removal that would make this node necessary.
-            self.check_removal(turn.reign, id).await?;
+            self.check_removal(turn.term, id).await?;
         }
         let known = self.reports.node(id, self.runtime.now_ns());
         let row = known.ok_or(ControlError::NodeNotFound(id))?.row;
         let life = match change {
-            NodeChange::Remove => NodeLife::Gone,
-            _ if row.life == NodeLife::Gone => return Err(ControlError::Removed(id)),
-            NodeChange::Drain => NodeLife::Draining,
+            NodeChange::Remove => NodeStatus::Gone,
+            _ if row.life == NodeStatus::Gone => return Err(ControlError::Removed(id)),
+            NodeChange::Drain => NodeStatus::Draining,
             // If it is not up, heartbeats will soon show that.
-            NodeChange::KeepOn if row.life == NodeLife::Draining => NodeLife::Up,
+            NodeChange::KeepOn if row.life == NodeStatus::Draining => NodeStatus::Up,
             NodeChange::KeepOn => row.life,
         };
         if life == row.life {
             return Ok(());
         }
         tracing::info!("node {id} is {life}");
-        self.put_node(turn.reign, NodeRow { life, since_ms: self.control.now_ms(), ..row }).await
+        self.put_node(turn.term, NodeRow { life, since_ms: self.control.now_ms(), ..row }).await
     }
 
     /// Checks whether a node may be permanently removed.
-    async fn check_removal(self, reign: Reign, id: NodeId) -> Result<(), ControlError> {
+    async fn check_removal(self, term: Term, id: NodeId) -> Result<(), ControlError> {
         let known = self.reports.node(id, self.runtime.now_ns());
         let known = known.ok_or(ControlError::NodeNotFound(id))?;
-        if known.life == NodeLife::Gone {
+        if known.life == NodeStatus::Gone {
             return Ok(());
         }
         self.control.health().until_reported().await;
-        let copies = self.control.health().count_copies(reign).await?.on_node(id);
+        let copies = self.control.health().count_copies(term).await?.on_node(id);
         // A draining node is never marked as down.
-        let is_down = known.life == NodeLife::Down || known.silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64;
+        let is_down = known.life == NodeStatus::Down || known.silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64;
         let reason = if copies.all > 0 && !is_down {
             format!(
                 "it holds {}; run `evenkeel node drain {id}` to move its replicas to other nodes",

@@ -4,21 +4,21 @@
 //! catalogue lists there is checked and, unless intact, replaced in place, group by group. A single-replica partition
 //! is skipped, because no other replica has its data.
 
-use crate::catalogue::Reign;
+use crate::catalogue::Term;
 use crate::control::controller;
 use crate::groups::reconfiguration::waiting;
 use crate::limits::GROUPS_AT_ONCE;
 use crate::{ControlError, StepError};
-use evenkeel_host::together::at_most;
+use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
-use evenkeel_model::{Generation, PartitionId, Place, TableId};
+use evenkeel_model::{Generation, PartitionId, ShardAddr, TableId};
 use std::cell::{RefCell, RefMut};
 use std::collections::{HashMap, HashSet};
 
 /// Repair progress for a shard's replicas, in one incarnation of its node.
 #[derive(Clone, Copy)]
-pub(crate) struct Rejoining {
-    reign: Reign,
+pub(crate) struct RejoinProgress {
+    term: Term,
     incarnation: u64,
     /// Partitions from this id on postdate the loss, so the shard cannot have lost them. `None` until known.
     fresh: Option<PartitionId>,
@@ -26,7 +26,7 @@ pub(crate) struct Rejoining {
 }
 
 /// The outcome for one member.
-enum Found {
+enum MemberOutcome {
     /// It is intact, or does not belong here.
     Whole,
     /// It was replaced.
@@ -37,33 +37,33 @@ enum Found {
 
 controller! {
     /// Replaces the replicas of shards that have lost WAL records.
-    struct RejoinController { rejoining: RefCell<HashMap<Place, Rejoining>> }
+    struct RejoinController { rejoining: RefCell<HashMap<ShardAddr, RejoinProgress>> }
 }
 
 impl<'a> RejoinController<'a> {
     /// See [`crate::Control::rejoin`].
-    pub(crate) async fn rejoin(self, at: Place, incarnation: u64) -> Result<bool, ControlError> {
-        let reign = self.catalogue.reign()?;
-        if let Some(known) = self.rejoining(at, reign, incarnation) {
+    pub(crate) async fn rejoin(self, at: ShardAddr, incarnation: u64) -> Result<bool, ControlError> {
+        let term = self.catalogue.term()?;
+        if let Some(known) = self.rejoining(at, term, incarnation) {
             return Ok(known.is_done);
         }
-        let begun = Rejoining { reign, incarnation, fresh: None, is_done: false };
+        let begun = RejoinProgress { term, incarnation, fresh: None, is_done: false };
         self.rejoining.borrow_mut().insert(at, begun);
         self.control.in_background(
-            reign,
+            term,
             format!("replacing lost replicas on {at}"),
             move |control| async move {
-                let known = control.rejoins().rejoining(at, reign, incarnation).and_then(|known| known.fresh);
+                let known = control.rejoins().rejoining(at, term, incarnation).and_then(|known| known.fresh);
                 let fresh = match known {
                     Some(fresh) => fresh,
                     // If the catalogue has lost partitions, this also prevents reuse of their ids.
-                    None => PartitionId(control.catalogue.take_ids(reign, 1).await?),
+                    None => PartitionId(control.catalogue.take_ids(term, 1).await?),
                 };
-                if let Some(mut known) = control.rejoins().rejoining(at, reign, incarnation) {
+                if let Some(mut known) = control.rejoins().rejoining(at, term, incarnation) {
                     known.fresh = Some(fresh);
                 }
-                while control.rejoins().replace_lost(reign, at, fresh).await? {}
-                if let Some(mut known) = control.rejoins().rejoining(at, reign, incarnation) {
+                while control.rejoins().replace_lost(term, at, fresh).await? {}
+                if let Some(mut known) = control.rejoins().rejoining(at, term, incarnation) {
                     known.is_done = true;
                 }
                 Ok(())
@@ -73,20 +73,20 @@ impl<'a> RejoinController<'a> {
     }
 
     /// The shard's repair progress for this incarnation, if repair has started.
-    fn rejoining(self, at: Place, reign: Reign, incarnation: u64) -> Option<RefMut<'a, Rejoining>> {
-        let is_this = |known: &&mut Rejoining| (known.reign, known.incarnation) == (reign, incarnation);
+    fn rejoining(self, at: ShardAddr, term: Term, incarnation: u64) -> Option<RefMut<'a, RejoinProgress>> {
+        let is_this = |known: &&mut RejoinProgress| (known.term, known.incarnation) == (term, incarnation);
         RefMut::filter_map(self.rejoining.borrow_mut(), |all| all.get_mut(&at).filter(is_this)).ok()
     }
 
     /// Whether a shard rejects an initial member of this partition because it may have lost an earlier one.
-    pub(crate) fn may_be_forgotten(self, at: Place, id: PartitionId) -> bool {
+    pub(crate) fn may_be_forgotten(self, at: ShardAddr, id: PartitionId) -> bool {
         let rejoining = self.rejoining.borrow();
         let known = rejoining.get(&at).filter(|known| !known.is_done);
         known.and_then(|known| known.fresh).is_some_and(|fresh| id < fresh)
     }
 
     /// Replaces a shard's damaged or missing replicas of partitions below `fresh`. Returns whether there were any.
-    async fn replace_lost(self, reign: Reign, at: Place, fresh: PartitionId) -> Result<bool, StepError> {
+    async fn replace_lost(self, term: Term, at: ShardAddr, fresh: PartitionId) -> Result<bool, StepError> {
         let orphans: HashSet<PartitionId> =
             self.control.cleanup().orphans().await?.iter().map(|row| row.id).collect();
         let tables = self.catalogue.tables().await?;
@@ -97,12 +97,12 @@ impl<'a> RejoinController<'a> {
         let is_later = |row: &PartitionRow| fresh <= row.id && unfinished.contains(&row.table);
         rows.retain(|row| !(orphans.contains(&row.id) || is_later(row)));
         let (mut waits, mut replaced, mut gone) = (Ok(()), false, Vec::new());
-        let looks = rows.iter().map(|row| self.replace_member(reign, row, at, &unfinished));
+        let looks = rows.iter().map(|row| self.replace_member(term, row, at, &unfinished));
         for (row, found) in rows.iter().zip(at_most(GROUPS_AT_ONCE, looks).await) {
             match found {
-                Ok(Found::Whole) => {}
-                Ok(Found::Replaced) => replaced = true,
-                Ok(Found::Gone) => gone.push(row.id),
+                Ok(MemberOutcome::Whole) => {}
+                Ok(MemberOutcome::Replaced) => replaced = true,
+                Ok(MemberOutcome::Gone) => gone.push(row.id),
                 Err(error @ StepError::Catalogue(_)) => return Err(error),
                 // One blocked group delays no other.
                 Err(error) => waits = Err(error),
@@ -123,30 +123,30 @@ impl<'a> RejoinController<'a> {
     /// Checks a group's replica on a shard, and replaces it unless it is intact.
     async fn replace_member(
         self,
-        reign: Reign,
+        term: Term,
         row: &PartitionRow,
-        at: Place,
+        at: ShardAddr,
         unfinished: &HashSet<TableId>,
-    ) -> Result<Found, StepError> {
-        let lost = row.replicas.iter().copied().find(|seat| seat.place == at);
-        let Some(lost) = lost else { return Ok(Found::Whole) };
-        self.catalogue.check(reign)?;
+    ) -> Result<MemberOutcome, StepError> {
+        let lost = row.replicas.iter().copied().find(|descriptor| descriptor.place == at);
+        let Some(lost) = lost else { return Ok(MemberOutcome::Whole) };
+        self.catalogue.check(term)?;
         let found = self.control.groups().state_at(at, row).await?;
         if found.is_some_and(|found| found.member == lost.member) {
-            return Ok(Found::Whole);
+            return Ok(MemberOutcome::Whole);
         }
         if row.replicas.len() == 1 {
-            return Ok(Found::Gone);
+            return Ok(MemberOutcome::Gone);
         }
         // A restored group that has grown has a leader, and restoring its table may take hours.
         if unfinished.contains(&row.table) && row.generation != Generation::WITH_CONTENT {
             return Err(waiting(row, "its table is being created"));
         }
-        let replaced = self.control.groups().replace(reign, row, lost, at).await;
+        let replaced = self.control.groups().replace(term, row, lost, at).await;
         if replaced.is_err() && unfinished.contains(&row.table) && row.founders.len() > 1 {
             // Its data was to be restored here and on one other core, so the group may never elect a leader.
             self.control.restores().begin_anew(&mut vec![row.id]).await?;
         }
-        replaced.map(|()| Found::Replaced)
+        replaced.map(|()| MemberOutcome::Replaced)
     }
 }

@@ -1,16 +1,16 @@
 //! Shard heartbeats, and the node states derived from them.
 //!
-//! A shard reports once per second. Without heartbeats a node is [suspect](NodeLife::Suspect) after
-//! [`NODE_SUSPECT_AFTER`] and [down](NodeLife::Down) after [`NODE_DOWN_AFTER`], measured by its least recently seen
+//! A shard reports once per second. Without heartbeats a node is [suspect](NodeStatus::Suspect) after
+//! [`NODE_SUSPECT_AFTER`] and [down](NodeStatus::Down) after [`NODE_DOWN_AFTER`], measured by its least recently seen
 //! shard. Only the states in the node rows are durable. A new catalogue leader starts from those rows and restarts the
 //! timeouts.
 //!
 //! This module does no IO, and time is an argument.
 
-use crate::catalogue::Reign;
+use crate::catalogue::Term;
 use crate::limits::{NODE_DOWN_AFTER, NODE_SUSPECT_AFTER};
 use evenkeel_model::catalogue::{NodeRow, PartitionRow};
-use evenkeel_model::{MemberId, NodeId, NodeLife, PartitionId, Place, Seat, ShardId};
+use evenkeel_model::{MemberId, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId};
 use evenkeel_wire::message::{ClusterMap, GroupReport, MapNode, NodeAddress, ShardLoad, ShardReport};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
@@ -23,7 +23,7 @@ pub struct KnownNode {
     /// Its row, whose state does not reflect brief outages.
     pub row: NodeRow,
     /// Its current state.
-    pub life: NodeLife,
+    pub life: NodeStatus,
     /// Time since its last heartbeat.
     pub silent_ns: u64,
     /// The last reported load of each shard, by number; zeros before the first report.
@@ -33,7 +33,7 @@ pub struct KnownNode {
 impl KnownNode {
     /// Whether it was shut down while draining. Such a node is never recorded as down.
     pub fn is_off(&self) -> bool {
-        self.life == NodeLife::Draining && self.silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64
+        self.life == NodeStatus::Draining && self.silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64
     }
 }
 
@@ -43,11 +43,11 @@ pub struct Reports(RefCell<State>);
 
 #[derive(Default)]
 struct State {
-    reign: Option<Reign>,
+    term: Option<Term>,
     /// Heartbeat timeouts start no earlier than this.
     since_ns: u64,
     nodes: BTreeMap<NodeId, NodeRow>,
-    shards: HashMap<Place, Last>,
+    shards: HashMap<ShardAddr, LastReport>,
     groups: HashMap<PartitionId, GroupReport>,
     /// Groups whose members are not those of their rows.
     changed: BTreeMap<PartitionId, GroupReport>,
@@ -56,7 +56,7 @@ struct State {
 }
 
 /// The last report of a shard.
-struct Last {
+struct LastReport {
     at_ns: u64,
     load: ShardLoad,
 }
@@ -68,8 +68,9 @@ pub(crate) fn address_of(row: &NodeRow) -> NodeAddress {
 }
 
 /// Whether a partition's row lists the members of its group, in whatever order.
-pub(crate) fn lists(row: &PartitionRow, seats: &[Seat]) -> bool {
-    row.replicas.len() == seats.len() && row.replicas.iter().all(|seat| seats.contains(seat))
+pub(crate) fn lists(row: &PartitionRow, descriptors: &[ReplicaDescriptor]) -> bool {
+    row.replicas.len() == descriptors.len()
+        && row.replicas.iter().all(|descriptor| descriptors.contains(descriptor))
 }
 
 impl Reports {
@@ -105,15 +106,15 @@ impl Reports {
     }
 
     /// Starts a catalogue leader term with these nodes.
-    pub(crate) fn begin(&self, reign: Reign, rows: Vec<NodeRow>, now_ns: u64) {
-        let mut state = State { reign: Some(reign), since_ns: now_ns, ..State::default() };
+    pub(crate) fn begin(&self, term: Term, rows: Vec<NodeRow>, now_ns: u64) {
+        let mut state = State { term: Some(term), since_ns: now_ns, ..State::default() };
         rows.into_iter().for_each(|row| state.note(row));
         *self.0.borrow_mut() = state;
     }
 
     /// Whether these reports belong to this term.
-    pub(super) fn are_of(&self, reign: Reign) -> bool {
-        self.0.borrow().reign == Some(reign)
+    pub(super) fn are_of(&self, term: Term) -> bool {
+        self.0.borrow().term == Some(term)
     }
 
     /// A node's row was written.
@@ -124,7 +125,7 @@ impl Reports {
     /// Records a shard's heartbeat.
     pub(crate) fn hear(&self, report: &ShardReport, now_ns: u64) {
         let state = &mut *self.0.borrow_mut();
-        state.shards.insert(report.place, Last { at_ns: now_ns, load: report.load });
+        state.shards.insert(report.place, LastReport { at_ns: now_ns, load: report.load });
         for group in report.changed.iter().chain(&report.led) {
             let age = |group: &GroupReport| (group.generation, group.version);
             let known = state.groups.get(&group.partition);
@@ -162,7 +163,7 @@ impl Reports {
     }
 
     /// A node's new state, if its row must be updated.
-    pub(super) fn next_life(&self, id: NodeId, now_ns: u64) -> Option<NodeLife> {
+    pub(super) fn next_life(&self, id: NodeId, now_ns: u64) -> Option<NodeStatus> {
         let state = self.0.borrow();
         state.nodes.get(&id).and_then(|row| state.next_life(row, now_ns))
     }
@@ -185,7 +186,7 @@ impl Reports {
     }
 
     /// Rebuilds the cluster map if it has changed.
-    pub(super) fn draw_map(&self, catalogue: Vec<Place>, now_ns: u64) {
+    pub(super) fn draw_map(&self, catalogue: Vec<ShardAddr>, now_ns: u64) {
         let mut state = self.0.borrow_mut();
         let node = |row: &NodeRow| MapNode {
             address: address_of(row),
@@ -205,21 +206,21 @@ impl Reports {
 impl State {
     fn note(&mut self, row: NodeRow) {
         // A replaced node's own row does not record the replacement.
-        if self.nodes.values().any(|heir| heir.replaces == Some(row.id)) {
-            self.nodes.insert(row.id, NodeRow { life: NodeLife::Gone, ..row });
+        if self.nodes.values().any(|successor| successor.replaces == Some(row.id)) {
+            self.nodes.insert(row.id, NodeRow { life: NodeStatus::Gone, ..row });
             return;
         }
         if let Some(old) = row.replaces.and_then(|old| self.nodes.get_mut(&old)) {
-            old.life = NodeLife::Gone;
+            old.life = NodeStatus::Gone;
         }
         self.nodes.insert(row.id, row);
     }
 
     fn known(&self, row: &NodeRow, now_ns: u64) -> KnownNode {
         let silent_ns = self.silent_ns(row, now_ns);
-        let is_suspect = row.life == NodeLife::Up && silent_ns >= NODE_SUSPECT_AFTER.as_nanos() as u64;
-        let life = if is_suspect { NodeLife::Suspect } else { row.life };
-        let load = |place: Place| self.shards.get(&place).map(|last| last.load).unwrap_or_default();
+        let is_suspect = row.life == NodeStatus::Up && silent_ns >= NODE_SUSPECT_AFTER.as_nanos() as u64;
+        let life = if is_suspect { NodeStatus::Suspect } else { row.life };
+        let load = |place: ShardAddr| self.shards.get(&place).map(|last| last.load).unwrap_or_default();
         let shards = places(row.id, row.shards).map(load).collect();
         KnownNode { row: row.clone(), life, silent_ns, shards }
     }
@@ -229,24 +230,25 @@ impl State {
     }
 
     fn silent_ns(&self, row: &NodeRow, now_ns: u64) -> u64 {
-        let heard = |place: Place| self.shards.get(&place).map_or(0, |last| last.at_ns).max(self.since_ns);
+        let heard =
+            |place: ShardAddr| self.shards.get(&place).map_or(0, |last| last.at_ns).max(self.since_ns);
         let first = places(row.id, row.shards).map(heard).min();
         now_ns.saturating_sub(first.unwrap_or(self.since_ns))
     }
 
-    fn next_life(&self, row: &NodeRow, now_ns: u64) -> Option<NodeLife> {
+    fn next_life(&self, row: &NodeRow, now_ns: u64) -> Option<NodeStatus> {
         let silent_ns = self.silent_ns(row, now_ns);
         let speaks = self.is_heard(row.id, row.shards) && silent_ns < NODE_SUSPECT_AFTER.as_nanos() as u64;
         match row.life {
-            NodeLife::Joining | NodeLife::Down if speaks => Some(NodeLife::Up),
-            NodeLife::Up if silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64 => Some(NodeLife::Down),
+            NodeStatus::Joining | NodeStatus::Down if speaks => Some(NodeStatus::Up),
+            NodeStatus::Up if silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64 => Some(NodeStatus::Down),
             _ => None,
         }
     }
 }
 
-fn places(node: NodeId, shards: u16) -> impl Iterator<Item = Place> {
-    (0..shards).map(move |shard| Place { node, shard: ShardId(shard) })
+fn places(node: NodeId, shards: u16) -> impl Iterator<Item = ShardAddr> {
+    (0..shards).map(move |shard| ShardAddr { node, shard: ShardId(shard) })
 }
 
 #[cfg(test)]
@@ -255,9 +257,9 @@ mod tests {
     use evenkeel_model::{Generation, MemberKind};
 
     const SECOND: u64 = 1_000_000_000;
-    const REIGN: Reign = Reign(3);
+    const TERM: Term = Term(3);
 
-    fn row(id: u32, life: NodeLife) -> NodeRow {
+    fn row(id: u32, life: NodeStatus) -> NodeRow {
         NodeRow {
             id: NodeId(id),
             zone: "a".to_owned(),
@@ -273,7 +275,7 @@ mod tests {
 
     fn report(node: u32, shard: u16, changed: Vec<GroupReport>) -> ShardReport {
         ShardReport {
-            place: Place { node: NodeId(node), shard: ShardId(shard) },
+            place: ShardAddr { node: NodeId(node), shard: ShardId(shard) },
             incarnation: 1,
             load: ShardLoad { partitions: 7, ..ShardLoad::default() },
             map_version: 0,
@@ -284,13 +286,13 @@ mod tests {
     }
 
     fn group(version: u32, node: u32) -> GroupReport {
-        let place = Place { node: NodeId(node), shard: ShardId(0) };
+        let place = ShardAddr { node: NodeId(node), shard: ShardId(0) };
         GroupReport {
             partition: PartitionId(4),
             generation: Generation(1),
             leader: MemberId(1),
             version,
-            seats: vec![Seat { member: MemberId(1), kind: MemberKind::Storage, place }],
+            descriptors: vec![ReplicaDescriptor { member: MemberId(1), kind: MemberKind::Storage, place }],
             bytes: 0,
             traffic: 0,
             needs_copy_soon: false,
@@ -300,45 +302,49 @@ mod tests {
     #[test]
     fn a_node_is_up_once_all_its_shards_have_reported() {
         let reports = Reports::default();
-        reports.begin(REIGN, vec![row(1, NodeLife::Joining)], 0);
+        reports.begin(TERM, vec![row(1, NodeStatus::Joining)], 0);
         reports.hear(&report(1, 0, Vec::new()), SECOND);
         assert_eq!((reports.is_heard(NodeId(1), 2), reports.next_life(NodeId(1), SECOND)), (false, None));
         reports.hear(&report(1, 1, Vec::new()), SECOND);
-        assert_eq!(reports.next_life(NodeId(1), SECOND), Some(NodeLife::Up));
+        assert_eq!(reports.next_life(NodeId(1), SECOND), Some(NodeStatus::Up));
         let known = reports.node(NodeId(1), SECOND).unwrap();
-        assert_eq!(known.life, NodeLife::Joining, "until its row says so");
+        assert_eq!(known.life, NodeStatus::Joining, "until its row says so");
         assert_eq!(known.shards.iter().map(|shard| shard.partitions).collect::<Vec<_>>(), [7, 7]);
     }
 
     #[test]
     fn silence_makes_a_node_suspect_and_then_down_and_counts_for_each_shard() {
         let reports = Reports::default();
-        reports.begin(REIGN, vec![row(1, NodeLife::Up), row(2, NodeLife::Draining)], 100 * SECOND);
+        reports.begin(TERM, vec![row(1, NodeStatus::Up), row(2, NodeStatus::Draining)], 100 * SECOND);
         let life = |at: u64| reports.node(NodeId(1), at * SECOND).unwrap().life;
         let next = |at: u64| reports.next_life(NodeId(1), at * SECOND);
         assert_eq!(
             (life(101), next(101)),
-            (NodeLife::Up, None),
+            (NodeStatus::Up, None),
             "silence from before this reign does not count"
         );
         for at in 102..120 {
             reports.hear(&report(1, 1, Vec::new()), at * SECOND);
         }
-        assert_eq!((life(103), next(103)), (NodeLife::Suspect, None));
-        assert_eq!((life(110), next(110)), (NodeLife::Suspect, Some(NodeLife::Down)), "shard 0 says nothing");
+        assert_eq!((life(103), next(103)), (NodeStatus::Suspect, None));
+        assert_eq!(
+            (life(110), next(110)),
+            (NodeStatus::Suspect, Some(NodeStatus::Down)),
+            "shard 0 says nothing"
+        );
         reports.forgive(109 * SECOND);
-        assert_eq!(life(110), NodeLife::Up);
-        reports.note_node(row(1, NodeLife::Down));
-        assert_eq!((life(120), next(120)), (NodeLife::Down, None));
+        assert_eq!(life(110), NodeStatus::Up);
+        reports.note_node(row(1, NodeStatus::Down));
+        assert_eq!((life(120), next(120)), (NodeStatus::Down, None));
         reports.hear(&report(1, 0, Vec::new()), 120 * SECOND);
-        assert_eq!(next(120), Some(NodeLife::Up));
+        assert_eq!(next(120), Some(NodeStatus::Up));
         assert_eq!(reports.next_life(NodeId(2), 200 * SECOND), None, "it may be switched off");
     }
 
     #[test]
     fn only_a_node_that_was_heard_before_is_said_to_be_silent() {
         let reports = Reports::default();
-        reports.begin(REIGN, vec![row(1, NodeLife::Up)], 0);
+        reports.begin(TERM, vec![row(1, NodeStatus::Up)], 0);
         assert!(!reports.is_silent(NodeId(1), 9 * SECOND));
         (0..2).for_each(|shard| reports.hear(&report(1, shard, Vec::new()), SECOND));
         assert!(!reports.is_silent(NodeId(1), 2 * SECOND));
@@ -347,12 +353,14 @@ mod tests {
 
     #[test]
     fn a_node_that_was_replaced_is_gone_in_whatever_order_rows_come() {
-        let heir = |id, old| NodeRow { replaces: Some(NodeId(old)), ..row(id, NodeLife::Up) };
-        for rows in [vec![row(1, NodeLife::Up), heir(2, 1)], vec![heir(2, 3), row(3, NodeLife::Up)]] {
+        let successor = |id, old| NodeRow { replaces: Some(NodeId(old)), ..row(id, NodeStatus::Up) };
+        for rows in
+            [vec![row(1, NodeStatus::Up), successor(2, 1)], vec![successor(2, 3), row(3, NodeStatus::Up)]]
+        {
             let reports = Reports::default();
-            reports.begin(REIGN, rows, 0);
-            let lives: Vec<NodeLife> = reports.nodes(0).iter().map(|node| node.life).collect();
-            assert!(lives.contains(&NodeLife::Gone) && lives.contains(&NodeLife::Up), "{lives:?}");
+            reports.begin(TERM, rows, 0);
+            let lives: Vec<NodeStatus> = reports.nodes(0).iter().map(|node| node.life).collect();
+            assert!(lives.contains(&NodeStatus::Gone) && lives.contains(&NodeStatus::Up), "{lives:?}");
         }
     }
 
@@ -373,9 +381,9 @@ mod tests {
     #[test]
     fn a_map_with_the_same_content_has_the_same_version() {
         let (one, other) = (Reports::default(), Reports::default());
-        let catalogue = vec![Place::default()];
-        one.begin(REIGN, vec![row(1, NodeLife::Up)], 0);
-        other.begin(Reign(9), vec![row(1, NodeLife::Up)], 77);
+        let catalogue = vec![ShardAddr::default()];
+        one.begin(TERM, vec![row(1, NodeStatus::Up)], 0);
+        other.begin(Term(9), vec![row(1, NodeStatus::Up)], 77);
         assert_eq!(one.map().version, 0);
         one.draw_map(catalogue.clone(), 0);
         other.draw_map(catalogue.clone(), 77);

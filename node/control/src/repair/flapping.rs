@@ -7,7 +7,7 @@
 //! Other nodes pause for a few seconds, too briefly to be declared down, and lose their members each time. One or two
 //! pauses count as restarts. A node that keeps pausing receives no new replicas but keeps its existing ones.
 
-use evenkeel_model::{NodeId, NodeLife};
+use evenkeel_model::{NodeId, NodeStatus};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -23,20 +23,20 @@ const GIVEN_UP_AFTER_MS: u64 = 300_000;
 const MOMENTS_MIN: u32 = 3;
 
 /// Recent member losses, by node.
-type Spells = BTreeMap<NodeId, Spell>;
+type FlapHistory = BTreeMap<NodeId, FlapPeriod>;
 
 /// Nodes that recently lost members without being down.
 #[derive(Debug, Default)]
-pub(crate) struct Ailing {
+pub(crate) struct FlappingNodes {
     /// Those that were up all the time.
-    weak: Spells,
+    weak: FlapHistory,
     /// Those that were briefly unreachable.
-    stopped: Spells,
+    stopped: FlapHistory,
 }
 
 /// When a node lost members first and last, in milliseconds.
 #[derive(Clone, Copy, Debug)]
-struct Spell {
+struct FlapPeriod {
     first_ms: u64,
     last_ms: u64,
     /// The number of episodes, and when the last began.
@@ -44,7 +44,7 @@ struct Spell {
     moment_ms: u64,
 }
 
-impl Ailing {
+impl FlappingNodes {
     /// A group has replaced its member on a node, which is up.
     pub fn note(&mut self, node: NodeId, now_ms: u64) {
         self.forget(now_ms);
@@ -77,13 +77,14 @@ impl Ailing {
         since_ms: u64,
         now_ms: u64,
         replace_after: Duration,
-    ) -> (NodeLife, u64) {
+    ) -> (NodeStatus, u64) {
         self.forget(now_ms);
-        let goes_on =
-            |spell: &&Spell| spell.moments >= MOMENTS_MIN && now_ms.saturating_sub(spell.last_ms) < REST_MS;
+        let goes_on = |spell: &&FlapPeriod| {
+            spell.moments >= MOMENTS_MIN && now_ms.saturating_sub(spell.last_ms) < REST_MS
+        };
         let stops = self.stopped.get(&node).filter(goes_on);
         match (self.life_of_weak(node, since_ms, now_ms, replace_after), stops) {
-            ((NodeLife::Up, _), Some(spell)) => (NodeLife::Suspect, spell.first_ms),
+            ((NodeStatus::Up, _), Some(spell)) => (NodeStatus::Suspect, spell.first_ms),
             (found, _) => found,
         }
     }
@@ -94,27 +95,27 @@ impl Ailing {
         since_ms: u64,
         now_ms: u64,
         replace_after: Duration,
-    ) -> (NodeLife, u64) {
+    ) -> (NodeStatus, u64) {
         let given_up_after_ms = GIVEN_UP_AFTER_MS.max(replace_after.as_millis() as u64);
         match self.weak.get(&node) {
             Some(spell)
                 if spell.last_ms - spell.first_ms >= given_up_after_ms && spell.moments >= MOMENTS_MIN =>
             {
-                (NodeLife::Down, spell.first_ms)
+                (NodeStatus::Down, spell.first_ms)
             }
             Some(spell) if spell.last_ms - spell.first_ms < MOMENT_MS => {
-                (NodeLife::Up, spell.last_ms.max(since_ms))
+                (NodeStatus::Up, spell.last_ms.max(since_ms))
             }
             Some(spell) if now_ms.saturating_sub(spell.last_ms) < REST_MS => {
-                (NodeLife::Suspect, spell.first_ms)
+                (NodeStatus::Suspect, spell.first_ms)
             }
-            _ => (NodeLife::Up, since_ms),
+            _ => (NodeStatus::Up, since_ms),
         }
     }
 }
 
-fn note_in(spells: &mut Spells, node: NodeId, now_ms: u64) {
-    let first = Spell { first_ms: now_ms, last_ms: now_ms, moments: 1, moment_ms: now_ms };
+fn note_in(spells: &mut FlapHistory, node: NodeId, now_ms: u64) {
+    let first = FlapPeriod { first_ms: now_ms, last_ms: now_ms, moments: 1, moment_ms: now_ms };
     let spell = spells.entry(node).or_insert(first);
     spell.last_ms = now_ms;
     if now_ms - spell.moment_ms >= MOMENT_MS {
@@ -129,63 +130,63 @@ mod tests {
     const NODE: NodeId = NodeId(3);
     const REPLACE_AFTER: Duration = Duration::from_secs(10);
 
-    fn life(ailing: &mut Ailing, now_ms: u64) -> NodeLife {
-        ailing.life(NODE, 5, now_ms, REPLACE_AFTER).0
+    fn life(flapping: &mut FlappingNodes, now_ms: u64) -> NodeStatus {
+        flapping.life(NODE, 5, now_ms, REPLACE_AFTER).0
     }
 
     #[test]
     fn a_node_that_loses_members_again_is_left_alone_for_a_while() {
-        let mut ailing = Ailing::default();
-        assert_eq!(ailing.life(NODE, 5, 1000, REPLACE_AFTER), (NodeLife::Up, 5));
-        ailing.note(NODE, 1000);
-        ailing.note(NODE, 2000);
-        assert_eq!(ailing.life(NODE, 5, 3000, REPLACE_AFTER), (NodeLife::Up, 2000));
-        ailing.note(NODE, 1000 + MOMENT_MS);
-        assert_eq!(life(&mut ailing, MOMENT_MS + REST_MS), NodeLife::Suspect);
-        assert_eq!(life(&mut ailing, 1000 + MOMENT_MS + REST_MS), NodeLife::Up);
+        let mut flapping = FlappingNodes::default();
+        assert_eq!(flapping.life(NODE, 5, 1000, REPLACE_AFTER), (NodeStatus::Up, 5));
+        flapping.note(NODE, 1000);
+        flapping.note(NODE, 2000);
+        assert_eq!(flapping.life(NODE, 5, 3000, REPLACE_AFTER), (NodeStatus::Up, 2000));
+        flapping.note(NODE, 1000 + MOMENT_MS);
+        assert_eq!(life(&mut flapping, MOMENT_MS + REST_MS), NodeStatus::Suspect);
+        assert_eq!(life(&mut flapping, 1000 + MOMENT_MS + REST_MS), NodeStatus::Up);
     }
 
     #[test]
     fn a_node_that_was_restarted_twice_is_not_given_up() {
-        let mut ailing = Ailing::default();
+        let mut flapping = FlappingNodes::default();
         for restart_ms in [1000, 1000 + GIVEN_UP_AFTER_MS] {
-            (0..10).for_each(|second| ailing.note(NODE, restart_ms + second * 1000));
+            (0..10).for_each(|second| flapping.note(NODE, restart_ms + second * 1000));
         }
-        assert_eq!(life(&mut ailing, 20_000 + GIVEN_UP_AFTER_MS), NodeLife::Suspect);
-        assert_eq!(life(&mut ailing, 20_000 + GIVEN_UP_AFTER_MS + REST_MS), NodeLife::Up);
+        assert_eq!(life(&mut flapping, 20_000 + GIVEN_UP_AFTER_MS), NodeStatus::Suspect);
+        assert_eq!(life(&mut flapping, 20_000 + GIVEN_UP_AFTER_MS + REST_MS), NodeStatus::Up);
     }
 
     #[test]
     fn a_node_that_stops_for_seconds_again_and_again_is_given_nothing_new_and_not_given_up() {
-        let mut ailing = Ailing::default();
+        let mut flapping = FlappingNodes::default();
         let stops = (0..20).map(|stop| 1000 + stop * MOMENT_MS);
         let lives = stops.map(|now_ms| {
-            ailing.note_stop(NODE, now_ms);
-            life(&mut ailing, now_ms)
+            flapping.note_stop(NODE, now_ms);
+            life(&mut flapping, now_ms)
         });
-        let lives: Vec<NodeLife> = lives.collect();
-        assert_eq!(lives[..2], [NodeLife::Up; 2], "these may be restarts");
-        assert_eq!(lives[2..], [NodeLife::Suspect; 18]);
-        assert_eq!(life(&mut ailing, 1000 + 19 * MOMENT_MS + REST_MS), NodeLife::Up);
+        let lives: Vec<NodeStatus> = lives.collect();
+        assert_eq!(lives[..2], [NodeStatus::Up; 2], "these may be restarts");
+        assert_eq!(lives[2..], [NodeStatus::Suspect; 18]);
+        assert_eq!(life(&mut flapping, 1000 + 19 * MOMENT_MS + REST_MS), NodeStatus::Up);
     }
 
     #[test]
     fn a_clock_that_is_set_back_prolongs_nothing() {
-        let mut ailing = Ailing::default();
-        ailing.note(NODE, 900_000);
-        assert_eq!(ailing.life(NODE, 5, 1000, REPLACE_AFTER), (NodeLife::Up, 1000));
-        assert_eq!(ailing.life(NODE, 5, 2000, REPLACE_AFTER), (NodeLife::Up, 1000));
+        let mut flapping = FlappingNodes::default();
+        flapping.note(NODE, 900_000);
+        assert_eq!(flapping.life(NODE, 5, 1000, REPLACE_AFTER), (NodeStatus::Up, 1000));
+        assert_eq!(flapping.life(NODE, 5, 2000, REPLACE_AFTER), (NodeStatus::Up, 1000));
     }
 
     #[test]
     fn a_node_that_goes_on_losing_members_is_given_up_and_later_tried_again() {
-        let (mut ailing, mut now_ms) = (Ailing::default(), 1000);
-        while life(&mut ailing, now_ms) != NodeLife::Down {
+        let (mut flapping, mut now_ms) = (FlappingNodes::default(), 1000);
+        while life(&mut flapping, now_ms) != NodeStatus::Down {
             assert!(now_ms <= 1000 + GIVEN_UP_AFTER_MS);
-            ailing.note(NODE, now_ms);
+            flapping.note(NODE, now_ms);
             now_ms += 100_000;
         }
-        assert_eq!(ailing.life(NODE, 5, now_ms, REPLACE_AFTER), (NodeLife::Down, 1000));
-        assert_eq!(life(&mut ailing, now_ms + FORGOTTEN_AFTER_MS), NodeLife::Up);
+        assert_eq!(flapping.life(NODE, 5, now_ms, REPLACE_AFTER), (NodeStatus::Down, 1000));
+        assert_eq!(life(&mut flapping, now_ms + FORGOTTEN_AFTER_MS), NodeStatus::Up);
     }
 }

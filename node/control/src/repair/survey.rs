@@ -5,11 +5,12 @@ use crate::ControlError;
 use crate::limits::{COPY_EXPECTED_FOR, GROUPS_PLANNED_MAX, HEAL_EVERY_AT_REST, LEAD_AGAIN_AFTER};
 use crate::placement::{GroupView, NodeView, Step, View};
 use crate::registry::reports::KnownNode;
-use crate::repair::flapping::Ailing;
+use crate::repair::flapping::FlappingNodes;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
 use evenkeel_model::{
-    Generation, MemberId, MemberKind, NodeId, NodeLife, PartitionId, Place, Seat, Slot, TableId,
+    Generation, MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, Slot,
+    TableId,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
@@ -18,19 +19,19 @@ use std::time::Duration;
 /// State kept between planning rounds.
 #[derive(Default)]
 pub(crate) struct Survey {
-    ailing: RefCell<Ailing>,
+    flapping: RefCell<FlappingNodes>,
     /// The replicas that log replicas have replaced.
-    formers: RefCell<HashMap<PartitionId, Former>>,
+    formers: RefCell<HashMap<PartitionId, FormerReplica>>,
     /// Members with a failed leadership transfer, and its time in milliseconds since the Unix epoch.
     unready: RefCell<HashMap<PartitionId, (MemberId, u64)>>,
     /// If a view cannot hold all groups, the next one continues after this id.
     turn: Cell<PartitionId>,
-    rest: RefCell<Option<Rest>>,
+    rest: RefCell<Option<IdleSurvey>>,
 }
 
 /// The result of the last survey that found nothing to do.
-struct Rest {
-    basis: Basis,
+struct IdleSurvey {
+    basis: InputVersion,
     /// When the next survey is due regardless.
     until_ns: u64,
     /// Groups whose leaders had not reported. Each shard reports a few per second, so that may take minutes.
@@ -39,21 +40,21 @@ struct Rest {
 
 /// A replica that a log replica has replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Former {
+struct FormerReplica {
     /// Its address, which a new catalogue leader does not know.
-    place: Option<Place>,
+    place: Option<ShardAddr>,
     /// When its loss was detected, in milliseconds since the Unix epoch.
     lost_ms: u64,
 }
 
 /// The catalogue's applied slot and the cluster map version.
-type Basis = (Slot, u64);
+type InputVersion = (Slot, u64);
 
 impl Survey {
     /// Starts a new term. Replicas lost long ago may have returned and been lost again under other leaders.
     pub(crate) fn begin(&self, now_ms: u64) {
         let expected_ms = COPY_EXPECTED_FOR.as_millis() as u64;
-        let is_recent = |former: &Former| now_ms.saturating_sub(former.lost_ms) < expected_ms;
+        let is_recent = |former: &FormerReplica| now_ms.saturating_sub(former.lost_ms) < expected_ms;
         self.formers.borrow_mut().retain(|_, former| is_recent(former));
     }
 
@@ -61,23 +62,26 @@ impl Survey {
     pub(crate) fn note_members(
         &self,
         row: &PartitionRow,
-        seats: &[Seat],
+        descriptors: &[ReplicaDescriptor],
         node: impl Fn(NodeId) -> Option<NodeView>,
         now_ms: u64,
     ) {
         let mut formers = self.formers.borrow_mut();
-        let Some(log) = seats.iter().find(|seat| seat.kind == MemberKind::Log) else {
+        let Some(log) = descriptors.iter().find(|descriptor| descriptor.kind == MemberKind::Log) else {
             formers.remove(&row.id);
             return;
         };
         // The row may have missed a move too. A log replica replaces a member of its own zone.
-        let zone = |seat: &Seat| node(seat.place.node).map(|node| node.zone);
-        let lost = row.replicas.iter().find(|seat| !seats.contains(seat) && zone(seat) == zone(log));
+        let zone = |descriptor: &ReplicaDescriptor| node(descriptor.place.node).map(|node| node.zone);
+        let lost = row
+            .replicas
+            .iter()
+            .find(|descriptor| !descriptors.contains(descriptor) && zone(descriptor) == zone(log));
         if let Some(lost) = lost.filter(|lost| lost.kind == MemberKind::Storage) {
-            formers.insert(row.id, Former { place: Some(lost.place), lost_ms: now_ms });
+            formers.insert(row.id, FormerReplica { place: Some(lost.place), lost_ms: now_ms });
             match node(lost.place.node).map(|node| node.life) {
-                Some(NodeLife::Up) => self.ailing.borrow_mut().note(lost.place.node, now_ms),
-                Some(NodeLife::Suspect) => self.ailing.borrow_mut().note_stop(lost.place.node, now_ms),
+                Some(NodeStatus::Up) => self.flapping.borrow_mut().note(lost.place.node, now_ms),
+                Some(NodeStatus::Suspect) => self.flapping.borrow_mut().note_stop(lost.place.node, now_ms),
                 _ => {}
             }
         }
@@ -91,9 +95,9 @@ impl Survey {
     }
 
     /// The replica that this group's log replica has replaced, if any.
-    fn former(&self, row: &PartitionRow, now_ms: u64) -> Option<Former> {
-        let has_log = row.replicas.iter().any(|seat| seat.kind == MemberKind::Log);
-        let unknown = Former { place: None, lost_ms: now_ms };
+    fn former(&self, row: &PartitionRow, now_ms: u64) -> Option<FormerReplica> {
+        let has_log = row.replicas.iter().any(|descriptor| descriptor.kind == MemberKind::Log);
+        let unknown = FormerReplica { place: None, lost_ms: now_ms };
         has_log.then(|| *self.formers.borrow_mut().entry(row.id).or_insert(unknown))
     }
 
@@ -101,7 +105,7 @@ impl Survey {
     /// change.
     pub(super) fn is_at_rest(
         &self,
-        basis: Basis,
+        basis: InputVersion,
         now_ns: u64,
         is_heard: impl Fn(PartitionId) -> bool,
     ) -> bool {
@@ -118,10 +122,10 @@ impl Survey {
     }
 
     /// Records that the cluster is healthy, as far as these groups show.
-    pub(super) fn rest(&self, basis: Basis, now_ns: u64, groups: &[GroupView]) {
+    pub(super) fn rest(&self, basis: InputVersion, now_ns: u64, groups: &[GroupView]) {
         let unheard = groups.iter().filter(|group| group.leader.is_none()).map(|group| group.id).collect();
         let until_ns = now_ns + HEAL_EVERY_AT_REST.as_nanos() as u64;
-        self.rest.replace(Some(Rest { basis, until_ns, unheard }));
+        self.rest.replace(Some(IdleSurvey { basis, until_ns, unheard }));
     }
 
     /// Limits the groups in one plan. Those with a possible deficit stay; the others rotate, so each is eventually
@@ -152,10 +156,10 @@ impl RepairController<'_> {
     /// The planner's view of a node, downgraded if it is flapping.
     pub(crate) fn node_view(self, known: KnownNode) -> NodeView {
         let mut view = NodeView::from(known);
-        if view.life == NodeLife::Up {
-            let mut ailing = self.survey.ailing.borrow_mut();
+        if view.life == NodeStatus::Up {
+            let mut flapping = self.survey.flapping.borrow_mut();
             (view.life, view.since_ms) =
-                ailing.life(view.id, view.since_ms, self.control.now_ms(), (self.control.replace_after)());
+                flapping.life(view.id, view.since_ms, self.control.now_ms(), (self.control.replace_after)());
         }
         view
     }
@@ -169,8 +173,8 @@ impl RepairController<'_> {
         let rows = self.catalogue.partitions().await?;
         let (now_ms, survey) = (self.control.now_ms(), self.survey);
         let overdue_after = (self.control.replace_after)().saturating_add(COPY_EXPECTED_FOR);
-        let under_way = self.control.changes.steps();
-        let steps: HashSet<PartitionId> = under_way.iter().map(|step| step.partition()).collect();
+        let in_flight = self.control.changes.steps();
+        let steps: HashSet<PartitionId> = in_flight.iter().map(|step| step.partition()).collect();
         let is_recent = |at_ms: u64| now_ms.saturating_sub(at_ms) < LEAD_AGAIN_AFTER.as_millis() as u64;
         survey.unready.borrow_mut().retain(|_, (_, at_ms)| is_recent(*at_ms));
         // A new replica of these might crash its node too.
@@ -195,21 +199,23 @@ impl RepairController<'_> {
                 former: former.and_then(|former| former.place),
                 is_lost_lately: lost_for.is_some_and(|lost_for| lost_for < COPY_EXPECTED_FOR),
                 is_overdue: lost_for.is_some_and(|lost_for| lost_for >= overdue_after),
-                seats: row.replicas,
+                descriptors: row.replicas,
             })
         };
         let mut groups: Vec<GroupView> = rows.into_iter().filter_map(group).collect();
         let there: HashSet<PartitionId> = groups.iter().map(|group| group.id).collect();
         survey.formers.borrow_mut().retain(|id, _| there.contains(id));
         let nodes = self.node_views();
-        let is_up = |node: &&NodeView| node.life == NodeLife::Up;
+        let is_up = |node: &&NodeView| node.life == NodeStatus::Up;
         let up: HashSet<NodeId> = nodes.iter().filter(is_up).map(|node| node.id).collect();
         let is_partial = groups.len() > GROUPS_PLANNED_MAX;
         survey.choose(&mut groups, GROUPS_PLANNED_MAX, |group| {
-            let is_well = |seat: &Seat| seat.kind == MemberKind::Storage && up.contains(&seat.place.node);
-            group.seats.len() == 1 || !group.seats.iter().all(is_well)
+            let is_well = |descriptor: &ReplicaDescriptor| {
+                descriptor.kind == MemberKind::Storage && up.contains(&descriptor.place.node)
+            };
+            group.descriptors.len() == 1 || !group.descriptors.iter().all(is_well)
         });
-        Ok(View { nodes, groups, is_partial, under_way, now_ms })
+        Ok(View { nodes, groups, is_partial, in_flight, now_ms })
     }
 }
 
@@ -218,27 +224,27 @@ mod tests {
     use super::*;
     use evenkeel_model::ShardId;
 
-    fn seat(member: u32, node: u32, kind: MemberKind) -> Seat {
-        let place = Place { node: NodeId(node), shard: ShardId(0) };
-        Seat { member: MemberId(member), kind, place }
+    fn descriptor(member: u32, node: u32, kind: MemberKind) -> ReplicaDescriptor {
+        let place = ShardAddr { node: NodeId(node), shard: ShardId(0) };
+        ReplicaDescriptor { member: MemberId(member), kind, place }
     }
 
-    fn row(seats: Vec<Seat>) -> PartitionRow {
-        PartitionRow { id: PartitionId(7), ..PartitionRow::catalogue(seats) }
+    fn row(descriptors: Vec<ReplicaDescriptor>) -> PartitionRow {
+        PartitionRow { id: PartitionId(7), ..PartitionRow::catalogue(descriptors) }
     }
 
     fn up(id: NodeId, zone: u32) -> Option<NodeView> {
-        Some(NodeView { id, zone: zone.to_string(), shards: Vec::new(), life: NodeLife::Up, since_ms: 0 })
+        Some(NodeView { id, zone: zone.to_string(), shards: Vec::new(), life: NodeStatus::Up, since_ms: 0 })
     }
 
     #[test]
     fn a_copy_that_has_moved_is_not_taken_for_the_one_that_is_lost() {
         let survey = Survey::default();
-        let copies = [1, 2, 3].map(|id| seat(id, id, MemberKind::Storage));
-        let (moved, log) = (seat(4, 4, MemberKind::Storage), seat(5, 5, MemberKind::Log));
+        let copies = [1, 2, 3].map(|id| descriptor(id, id, MemberKind::Storage));
+        let (moved, log) = (descriptor(4, 4, MemberKind::Storage), descriptor(5, 5, MemberKind::Log));
         survey.note_members(&row(copies.to_vec()), &[moved, log, copies[2]], |id| up(id, id.0 % 3), 1000);
         let former = survey.former(&row(vec![moved, log, copies[2]]), 2000);
-        assert_eq!(former, Some(Former { place: Some(copies[1].place), lost_ms: 1000 }));
+        assert_eq!(former, Some(FormerReplica { place: Some(copies[1].place), lost_ms: 1000 }));
     }
 
     #[test]
@@ -248,24 +254,24 @@ mod tests {
             let former = survey.formers.borrow().get(&PartitionId(7)).copied();
             former.map(|former| (former.place.map(|place| place.node.0), former.lost_ms))
         };
-        let copies = [1, 2, 3].map(|id| seat(id, id, MemberKind::Storage));
+        let copies = [1, 2, 3].map(|id| descriptor(id, id, MemberKind::Storage));
         let with = |third| vec![copies[0], copies[1], third];
-        let (log, moved) = (seat(4, 4, MemberKind::Log), seat(5, 5, MemberKind::Log));
+        let (log, moved) = (descriptor(4, 4, MemberKind::Log), descriptor(5, 5, MemberKind::Log));
         let up = |id: NodeId| up(id, id.0.min(3));
         survey.note_members(&row(copies.to_vec()), &with(log), up, 1000);
         assert_eq!(former(), Some((Some(3), 1000)));
         survey.note_members(&row(with(log)), &with(moved), up, 2000);
         assert_eq!(former(), Some((Some(3), 1000)), "a log replica that moves on is no copy");
         let since_ms = |node| {
-            let mut ailing = survey.ailing.borrow_mut();
-            ailing.life(NodeId(node), 0, 3000, Duration::ZERO).1
+            let mut flapping = survey.flapping.borrow_mut();
+            flapping.life(NodeId(node), 0, 3000, Duration::ZERO).1
         };
         assert_eq!((since_ms(3), since_ms(4)), (1000, 0), "one has lost a copy although it was up");
-        survey.note_members(&row(with(moved)), &with(seat(6, 6, MemberKind::Storage)), up, 3000);
+        survey.note_members(&row(with(moved)), &with(descriptor(6, 6, MemberKind::Storage)), up, 3000);
         assert_eq!(former(), None);
 
         let successor = Survey::default();
-        let unknown = Some(Former { place: None, lost_ms: 4000 });
+        let unknown = Some(FormerReplica { place: None, lost_ms: 4000 });
         let found = [4000, 5000].map(|now_ms| successor.former(&row(with(log)), now_ms));
         assert_eq!(found, [unknown; 2], "the next leader of the catalogue has to find out");
         assert_eq!(successor.former(&row(copies.to_vec()), 5000), None);
@@ -273,7 +279,11 @@ mod tests {
         for (begins_ms, lost_ms) in [(later_ms - 1, 4000), (later_ms, later_ms)] {
             successor.begin(begins_ms);
             let found = successor.former(&row(with(log)), begins_ms);
-            assert_eq!(found, Some(Former { place: None, lost_ms }), "another reign begins at {begins_ms}");
+            assert_eq!(
+                found,
+                Some(FormerReplica { place: None, lost_ms }),
+                "another reign begins at {begins_ms}"
+            );
         }
     }
 

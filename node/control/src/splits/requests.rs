@@ -5,23 +5,23 @@
 use super::SplitController;
 use crate::ControlError;
 use crate::DropGuard;
-use crate::catalogue::Reign;
+use crate::catalogue::Term;
 use crate::limits::{PARTITIONS_A_SHARD_MAX, SPLITS_AT_ONCE};
 use crate::placement::shard_count;
 use evenkeel_host::Runtime;
-use evenkeel_model::aside::split_key;
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableRow, TableStatus};
 use evenkeel_model::limits::INDEX_KEY_BYTES_MAX;
-use evenkeel_model::{MemberKind, PartitionId, Seat};
+use evenkeel_model::system_rows::split_key;
+use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor};
 use evenkeel_partition::Job;
-use evenkeel_wire::message::{ShardWishes, SplitReason, SplitWish};
+use evenkeel_wire::message::{ShardWishes, SplitReason, SplitRequest};
 use std::rc::Rc;
 
 impl SplitController<'_> {
-    /// See [`crate::Control::hear_wishes`].
-    pub(crate) fn hear_wishes(self, wishes: &ShardWishes) -> Result<(), ControlError> {
-        let reign = self.catalogue.reign()?;
-        self.control.registry().is_heard_in(reign)?;
+    /// See [`crate::Control::handle_split_requests`].
+    pub(crate) fn handle_split_requests(self, wishes: &ShardWishes) -> Result<(), ControlError> {
+        let term = self.catalogue.term()?;
+        self.control.registry().is_heard_in(term)?;
         // Handle one shard at a time: a decision may scan the entire catalogue.
         if self.control.is_closing() || self.splits.is_choosing.replace(true) {
             return Ok(());
@@ -29,14 +29,14 @@ impl SplitController<'_> {
         let (control, wishes) = (Rc::clone(self.control), wishes.wishes.clone());
         self.runtime.spawn(async move {
             let _end = (control.begin_work(), DropGuard(|| control.splits.is_choosing.set(false)));
-            let planned = control.splits().choose(reign, &wishes).await;
+            let planned = control.splits().choose(term, &wishes).await;
             control.shard.health().record(Job::Split, None, &planned);
         });
         Ok(())
     }
 
     /// Starts the splits that are possible and useful, in request order.
-    async fn choose(self, reign: Reign, wishes: &[SplitWish]) -> Result<(), ControlError> {
+    async fn choose(self, term: Term, wishes: &[SplitRequest]) -> Result<(), ControlError> {
         let tables = self.catalogue.tables().await?;
         for wish in wishes {
             if self.control.is_closing() || self.splits.count() >= SPLITS_AT_ONCE {
@@ -49,8 +49,8 @@ impl SplitController<'_> {
                 continue;
             }
             let Some(hold) = self.control.groups().hold(row.id, None) else { continue };
-            if let Some(split) = self.plan_split(reign, &table.name, wish).await? {
-                self.split_in_background(reign, &table.name, row.id, &split, Some(hold));
+            if let Some(split) = self.plan_split(term, &table.name, wish).await? {
+                self.split_in_background(term, &table.name, row.id, &split, Some(hold));
             }
         }
         Ok(())
@@ -59,15 +59,15 @@ impl SplitController<'_> {
     /// Persists a split plan, unless the split is impossible or useless.
     async fn plan_split(
         self,
-        reign: Reign,
+        term: Term,
         table: &str,
-        wish: &SplitWish,
+        wish: &SplitRequest,
     ) -> Result<Option<PlannedSplit>, ControlError> {
         if wish.reason == SplitReason::Traffic && !self.may_spread(table).await? {
             return Ok(None);
         }
         let _turn = self.catalogue.turn_of(table).await?;
-        self.catalogue.check(reign)?;
+        self.catalogue.check(term)?;
         let table = self.catalogue.table(table).await?.filter(|table| table.status == TableStatus::Active);
         let row = self.catalogue.partition_row(wish.partition).await?;
         let Some((table, row)) = table.zip(row).filter(|(table, row)| table.id == row.table) else {
@@ -76,13 +76,13 @@ impl SplitController<'_> {
         let Some(key) = self.split_at(&table, &row, wish) else { return Ok(None) };
         if !table.is_split {
             // From now on the table's partition ids are not consecutive.
-            self.catalogue.put_table(reign, &TableRow { is_split: true, ..table }).await?;
+            self.catalogue.put_table(term, &TableRow { is_split: true, ..table }).await?;
         }
-        let left = self.catalogue.take_ids(reign, 2).await?;
+        let left = self.catalogue.take_ids(term, 2).await?;
         let (left, right) = (PartitionId(left), PartitionId(left + 1));
         let split = PlannedSplit { key, left, right };
         let planned = PartitionRow { split: Some(split.clone()), ..row };
-        self.catalogue.put_partition(reign, &planned).await?;
+        self.catalogue.put_partition(term, &planned).await?;
         Ok(Some(split))
     }
 
@@ -96,9 +96,10 @@ impl SplitController<'_> {
 
     /// The split key, at or near the requested one, if the split is possible. An under-replicated group would need
     /// repair first, and the key might be stale by then.
-    fn split_at(self, table: &TableRow, row: &PartitionRow, wish: &SplitWish) -> Option<Vec<u8>> {
-        let is_there =
-            |seat: &Seat| seat.kind == MemberKind::Storage && !self.control.is_away(seat.place.node);
+    fn split_at(self, table: &TableRow, row: &PartitionRow, wish: &SplitRequest) -> Option<Vec<u8>> {
+        let is_there = |descriptor: &ReplicaDescriptor| {
+            descriptor.kind == MemberKind::Storage && !self.control.is_away(descriptor.place.node)
+        };
         let may_split = row.generation == wish.generation
             && row.split.is_none()
             && row.unmade.is_empty()

@@ -9,24 +9,24 @@
 //!
 //! The children of a splitting partition are dropped too. They have no rows yet, but the parent's row lists them.
 
-use crate::background::Chore;
-use crate::catalogue::Reign;
+use crate::background::BackgroundTask;
+use crate::catalogue::Term;
 use crate::control::controller;
 use crate::groups::members_of;
-use crate::groups::reconfiguration::{Hold, waiting};
+use crate::groups::reconfiguration::{GroupGuard, waiting};
 use crate::groups::row_sync::is_newer;
 use crate::limits::GROUPS_AT_ONCE;
 use crate::placement::NodeView;
 use crate::{Control, ControlError, StepError};
-use evenkeel_host::together::all;
+use evenkeel_host::join::all;
 use evenkeel_model::catalogue::{PartitionRow, TableRow, partition_key, recovery_key, table_key, told_key};
-use evenkeel_model::{MemberId, NodeId, NodeLife, PartitionId, TableId};
+use evenkeel_model::{MemberId, NodeId, NodeStatus, PartitionId, TableId};
 use std::collections::HashSet;
 use std::rc::Rc;
 
 /// Progress of dropping groups.
 #[derive(Default)]
-struct Dropped {
+struct DropProgress {
     /// The fully dropped groups.
     whole: Vec<PartitionId>,
     /// Why some other group is not fully dropped.
@@ -37,16 +37,16 @@ struct Dropped {
 
 controller! {
     /// Drops the replicas of deleted tables.
-    struct CleanupController { sweeping: Chore }
+    struct CleanupController { sweeping: BackgroundTask }
 }
 
 impl CleanupController<'_> {
     /// Drops the groups of a table, and then the table. Fails as long as a group has not lost its majority.
-    pub(super) async fn remove_table(self, reign: Reign, table: &TableRow) -> Result<(), StepError> {
+    pub(super) async fn remove_table(self, term: Term, table: &TableRow) -> Result<(), StepError> {
         // Reread the rows: a node may have been replaced since the deletion began.
         let rows = self.catalogue.partitions_of(table).await?;
-        let (rows, _holds) = self.seize(reign, rows).await?;
-        let dropped = self.drop_groups(reign, rows).await?;
+        let (rows, _holds) = self.seize(term, rows).await?;
+        let dropped = self.drop_groups(term, rows).await?;
         let is_left = dropped.left.is_some();
         if let Some(error) = dropped.left.filter(|_| dropped.is_alive) {
             return Err(error);
@@ -54,35 +54,35 @@ impl CleanupController<'_> {
         let partitions = dropped.whole.iter().map(|&id| partition_key(id));
         let recovery = self.control.backups().need_archive().await.ok().map(|()| recovery_key(table.id));
         let keys = [table_key(&table.name), told_key(table.id)].into_iter().chain(recovery).chain(partitions);
-        let mut removed = all(keys.map(|key| self.catalogue.delete(reign, key))).await.into_iter();
+        let mut removed = all(keys.map(|key| self.catalogue.delete(term, key))).await.into_iter();
         // Once the table's row is gone, its name may be given to another table. So the groups' rows must not make this
         // step fail and run again.
         removed.next().expect("that of the table")?;
         if is_left || removed.any(|removed| removed.is_err()) {
-            self.sweep_in_background(reign);
+            self.sweep_in_background(term);
         }
         Ok(())
     }
 
     /// Drops what is left of groups without a table, until nothing is left.
-    pub(crate) fn sweep_in_background(self, reign: Reign) {
+    pub(crate) fn sweep_in_background(self, term: Term) {
         let work = move |control: Rc<Control>| async move {
-            control.at_leisure(control.cleanup().sweep(reign)).await
+            control.at_leisure(control.cleanup().sweep(term)).await
         };
-        self.control.chore(
-            reign,
+        self.control.background_task(
+            term,
             |control| control.cleanup().sweeping,
             "dropping replicas of deleted tables",
             work,
         );
     }
 
-    async fn sweep(self, reign: Reign) -> Result<(), StepError> {
+    async fn sweep(self, term: Term) -> Result<(), StepError> {
         let mut orphans = self.orphans().await?;
         let mut last = Ok(());
         while !orphans.is_empty() {
             let rest = orphans.split_off(GROUPS_AT_ONCE.min(orphans.len()));
-            let (rows, _holds) = match self.seize(reign, std::mem::replace(&mut orphans, rest)).await {
+            let (rows, _holds) = match self.seize(term, std::mem::replace(&mut orphans, rest)).await {
                 Ok(seized) => seized,
                 Err(error @ StepError::Catalogue(_)) => return Err(error),
                 Err(error) => {
@@ -90,9 +90,9 @@ impl CleanupController<'_> {
                     continue;
                 }
             };
-            let dropped = self.drop_groups(reign, rows).await?;
+            let dropped = self.drop_groups(term, rows).await?;
             let keys = dropped.whole.into_iter().map(partition_key);
-            let removed = all(keys.map(|key| self.catalogue.delete(reign, key))).await;
+            let removed = all(keys.map(|key| self.catalogue.delete(term, key))).await;
             removed.into_iter().collect::<Result<(), _>>()?;
             last = dropped.left.map_or(last, Err);
         }
@@ -114,7 +114,7 @@ impl CleanupController<'_> {
     /// Nodes that are permanently gone, with all their data.
     pub(super) async fn gone(self) -> Result<HashSet<NodeId>, ControlError> {
         let rows = self.catalogue.nodes().await?;
-        let removed = rows.iter().filter(|row| row.life == NodeLife::Gone).map(|row| row.id);
+        let removed = rows.iter().filter(|row| row.life == NodeStatus::Gone).map(|row| row.id);
         Ok(rows.iter().filter_map(|row| row.replaces).chain(removed).collect())
     }
 
@@ -122,9 +122,9 @@ impl CleanupController<'_> {
     /// known members.
     async fn seize(
         self,
-        reign: Reign,
+        term: Term,
         mut rows: Vec<PartitionRow>,
-    ) -> Result<(Vec<PartitionRow>, Vec<Hold>), StepError> {
+    ) -> Result<(Vec<PartitionRow>, Vec<GroupGuard>), StepError> {
         let mut holds = Vec::with_capacity(rows.len());
         // All at once: each may take a moment to end.
         rows.iter().for_each(|row| self.control.changes.stop(row.id));
@@ -136,12 +136,12 @@ impl CleanupController<'_> {
             // A replica dropped now must not be recreated.
             let unmade = std::mem::take(&mut row.unmade);
             if !unmade.is_empty() {
-                self.control.groups().strike_unmade(reign, row.id, &unmade).await?;
+                self.control.groups().strike_unmade(term, row.id, &unmade).await?;
             }
             let known = self.reports.group(row.id).filter(|known| known.generation == row.generation);
-            if let Some(known) = known.filter(|known| is_newer(&known.seats, &row.replicas)) {
-                self.control.groups().follow(reign, row, known.seats.clone()).await?;
-                row.replicas = known.seats;
+            if let Some(known) = known.filter(|known| is_newer(&known.descriptors, &row.replicas)) {
+                self.control.groups().follow(term, row, known.descriptors.clone()).await?;
+                row.replicas = known.descriptors;
             }
         }
         Ok((rows, holds))
@@ -164,16 +164,17 @@ impl CleanupController<'_> {
     }
 
     /// Drops the members of groups, all at the same time.
-    async fn drop_groups(self, reign: Reign, rows: Vec<PartitionRow>) -> Result<Dropped, ControlError> {
+    async fn drop_groups(self, term: Term, rows: Vec<PartitionRow>) -> Result<DropProgress, ControlError> {
         let gone = self.gone().await?;
         let rows: Vec<Rc<PartitionRow>> = rows.into_iter().map(Rc::new).collect();
-        let present = rows.iter().flat_map(members_of).filter(|(_, seat)| !gone.contains(&seat.place.node));
-        let drop = move |control: Rc<Control>, row: Rc<PartitionRow>, seat| async move {
-            control.groups().drop_member(reign, &row, &seat).await
+        let present =
+            rows.iter().flat_map(members_of).filter(|(_, descriptor)| !gone.contains(&descriptor.place.node));
+        let drop = move |control: Rc<Control>, row: Rc<PartitionRow>, descriptor| async move {
+            control.groups().drop_member(term, &row, &descriptor).await
         };
         let mut left = self.control.groups().for_members(present, drop).await;
         let given_up = self.given_up();
-        let mut dropped = Dropped::default();
+        let mut dropped = DropProgress::default();
         for row in rows {
             let mut left = left.remove(&row.id).unwrap_or_default();
             // Members that the row did not list are not dropped yet.
@@ -181,8 +182,11 @@ impl CleanupController<'_> {
             let is_alive = has_others || left.len() * 2 >= row.replicas.len();
             // A majority could return and resume, so wait for it even on lost nodes.
             let is_awaited = |member: MemberId| {
-                let mut seats = row.replicas.iter();
-                is_alive || !seats.any(|seat| seat.member == member && given_up.contains(&seat.place.node))
+                let mut descriptors = row.replicas.iter();
+                is_alive
+                    || !descriptors.any(|descriptor| {
+                        descriptor.member == member && given_up.contains(&descriptor.place.node)
+                    })
             };
             left.retain(|(member, _)| is_awaited(*member));
             dropped.is_alive |= is_alive;

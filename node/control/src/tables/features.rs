@@ -4,14 +4,14 @@
 
 use super::TableController;
 use crate::ControlError;
-use crate::catalogue::Reign;
+use crate::catalogue::Term;
 use crate::limits::RETRY_PAUSE;
-use crate::tables::indexes::has_index_under_way;
-use crate::tables::validation::{check_duties, throughput};
+use crate::tables::indexes::has_index_in_flight;
+use crate::tables::validation::{check_features, throughput};
 use evenkeel_host::Runtime;
 use evenkeel_model::TableId;
-use evenkeel_model::catalogue::duties::{Expiry, GlobalIndex, IndexStatus, Stream};
-use evenkeel_model::catalogue::{Duties, FIRST_VERSION, RowError, TableRow, Throughput};
+use evenkeel_model::catalogue::features::{Expiry, GlobalIndex, IndexStatus, Stream};
+use evenkeel_model::catalogue::{FIRST_VERSION, RowError, TableFeatures, TableRow, Throughput};
 use evenkeel_model::encode_item;
 use evenkeel_wire::message::{
     ArchivedBillings, ArchivedCreateFullTable, ArchivedExpiryChange, ArchivedIndexChange,
@@ -28,33 +28,34 @@ impl TableController<'_> {
     pub(crate) async fn create_full_table(
         self,
         asked: &ArchivedCreateFullTable<'_>,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let mut table = self.asked_table(&asked.table, (&asked.settings).into())?;
-        table.duties = first_duties(Duties::decode(&asked.duties).map_err(malformed)?, table.created_ms);
-        check_duties(&table)?;
+        table.duties =
+            first_features(TableFeatures::decode(&asked.duties).map_err(malformed)?, table.created_ms);
+        check_features(&table)?;
         let throughputs = throughputs(&asked.billings, &table)?;
         if !table.duties.is_none() {
-            self.until_duties_are_read(patience).await?;
+            self.until_features_are_read(max_wait).await?;
         }
-        self.make_table(table, &throughputs, None, patience).await
+        self.make_table(table, &throughputs, None, max_wait).await
     }
 
     /// See [`crate::Control::update_full_table`].
     pub(crate) async fn update_full_table(
         self,
         asked: &ArchivedUpdateFullTable,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let began_ns = self.runtime.now_ns();
         if asked.index.is_some() || asked.stream.is_some() || asked.expiry.is_some() {
-            self.until_duties_are_read(patience).await?;
+            self.until_features_are_read(max_wait).await?;
         }
         let changed = self.change_table(&asked.change, (&asked.settings).into(), Some(asked)).await?;
         let (mut table, told) = changed;
         if table.duties.told < table.duties.version
             && let Some(told) = told
-            && self.is_finished(told, began_ns, patience).await
+            && self.is_finished(told, began_ns, max_wait).await
         {
             table.duties.told = table.duties.version;
         }
@@ -63,11 +64,11 @@ impl TableController<'_> {
 
     /// Waits until all catalogue replicas support table features, which an older leader would lose. An unreachable
     /// replica is soon replaced.
-    pub(crate) async fn until_duties_are_read(self, patience: Duration) -> Result<(), ControlError> {
+    pub(crate) async fn until_features_are_read(self, max_wait: Duration) -> Result<(), ControlError> {
         let began_ns = self.runtime.now_ns();
-        while !self.catalogue.partition().reads_duties() {
-            self.catalogue.reign()?;
-            if self.runtime.now_ns() - began_ns >= patience.as_nanos() as u64 {
+        while !self.catalogue.partition().reads_features() {
+            self.catalogue.term()?;
+            if self.runtime.now_ns() - began_ns >= max_wait.as_nanos() as u64 {
                 let text = "indexes, streams, TTL and transactions require all nodes to be up on this version; \
                      upgrade them, then run `evenkeel rollout --finish`";
                 return Err(ControlError::Invalid(text.to_owned()));
@@ -78,9 +79,9 @@ impl TableController<'_> {
     }
 
     /// Updates the features in a table's row. Returns the index rows that change with it.
-    pub(super) async fn change_duties(
+    pub(super) async fn change_features(
         self,
-        reign: Reign,
+        term: Term,
         table: &mut TableRow,
         asked: Option<&ArchivedUpdateFullTable>,
     ) -> Result<Vec<TableRow>, ControlError> {
@@ -97,11 +98,11 @@ impl TableController<'_> {
         if let Some(change) = asked.index.as_ref() {
             change_indexes(table, change, now_ms)?;
         }
-        check_duties(table)?;
+        check_features(table)?;
         let throughputs = throughputs(&asked.billings, table)?;
         let mut rows = self.control.indexes().pay_for_indexes(table, &throughputs).await?;
         rows.extend(
-            self.or_sweep(reign, self.control.indexes().lay_out_indexes(reign, table, &throughputs)).await?,
+            self.or_sweep(term, self.control.indexes().lay_out_indexes(term, table, &throughputs)).await?,
         );
         Ok(rows)
     }
@@ -116,8 +117,8 @@ pub(crate) fn malformed(error: RowError) -> ControlError {
 }
 
 /// The initial features of a table.
-fn first_duties(asked: Duties, now_ms: u64) -> Duties {
-    let Duties { mut local, global, stream, expiry, .. } = asked;
+fn first_features(asked: TableFeatures, now_ms: u64) -> TableFeatures {
+    let TableFeatures { mut local, global, stream, expiry, .. } = asked;
     for (at, index) in local.iter_mut().enumerate() {
         // There are far fewer, or the table is rejected.
         index.id = u8::try_from(at + 1).unwrap_or(u8::MAX);
@@ -126,19 +127,19 @@ fn first_duties(asked: Duties, now_ms: u64) -> Duties {
     let stream = stream.map(|asked| Stream { since: FIRST_VERSION, made_ms: now_ms, is_on: true, ..asked });
     let has_any = !local.is_empty() || !global.is_empty() || stream.is_some() || expiry.is_some();
     let version = if has_any { FIRST_VERSION } else { 0 };
-    Duties { version, local, global, stream, expiry, ..Duties::default() }
+    TableFeatures { version, local, global, stream, expiry, ..TableFeatures::default() }
 }
 
 /// The initial features of a restored table. Local indexes are part of its data and keep their ids; global indexes are
 /// backfilled.
-pub(crate) fn restored_duties(asked: Duties, now_ms: u64) -> Duties {
-    let Duties { local, global, .. } = asked;
+pub(crate) fn restored_features(asked: TableFeatures, now_ms: u64) -> TableFeatures {
+    let TableFeatures { local, global, .. } = asked;
     let global: Vec<_> = global
         .into_iter()
         .map(|index| GlobalIndex { status: IndexStatus::Backfilling, ..first_index(index, now_ms) })
         .collect();
     let version = if local.is_empty() && global.is_empty() { 0 } else { FIRST_VERSION };
-    Duties { version, local, global, ..Duties::default() }
+    TableFeatures { version, local, global, ..TableFeatures::default() }
 }
 
 /// A new global index, without a hidden table yet.
@@ -206,11 +207,11 @@ fn change_indexes(
     change: &ArchivedIndexChange,
     now_ms: u64,
 ) -> Result<(), ControlError> {
-    let is_under_way = has_index_under_way(table);
+    let is_in_flight = has_index_in_flight(table);
     let indexes = &mut table.duties.global;
     match change {
-        ArchivedIndexChange::Create(_) if is_under_way => {
-            return Err(ControlError::IndexUnderWay(table.name.clone()));
+        ArchivedIndexChange::Create(_) if is_in_flight => {
+            return Err(ControlError::IndexInProgress(table.name.clone()));
         }
         ArchivedIndexChange::Create(asked) => {
             let index = first_index(GlobalIndex::decode(asked).map_err(malformed)?, now_ms);
@@ -224,8 +225,8 @@ fn change_indexes(
             let Some(index) = indexes.iter_mut().find(|index| index.name == name) else {
                 return invalid(format!("Cannot delete an index that is not a GlobalSecondaryIndex: {name}"));
             };
-            if is_under_way && index.status != IndexStatus::Backfilling {
-                return Err(ControlError::IndexUnderWay(table.name.clone()));
+            if is_in_flight && index.status != IndexStatus::Backfilling {
+                return Err(ControlError::IndexInProgress(table.name.clone()));
             }
             index.status = IndexStatus::Deleting;
         }

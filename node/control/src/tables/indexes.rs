@@ -12,17 +12,19 @@
 //! A new catalogue leader resumes at the step in the table's row.
 
 use crate::DropGuard;
-use crate::catalogue::Reign;
+use crate::catalogue::Term;
 use crate::control::controller;
 use crate::groups::reconfiguration::waiting;
 use crate::limits::{GROUPS_AT_ONCE, ORDER_AGAIN_AFTER, ORDER_AGAIN_AFTER_MAX};
 use crate::tables::features::Throughputs;
 use crate::tables::new_table;
 use crate::{ControlError, StepError};
-use evenkeel_host::together::all;
-use evenkeel_model::catalogue::duties::{GlobalIndex, IndexStatus, Role, index_table};
-use evenkeel_model::catalogue::{Duties, FIRST_VERSION, PartitionRow, TableRow, TableStatus, Throughput};
-use evenkeel_model::{KeySchema, PartitionId, Place, TableId};
+use evenkeel_host::join::all;
+use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, Role, index_table};
+use evenkeel_model::catalogue::{
+    FIRST_VERSION, PartitionRow, TableFeatures, TableRow, TableStatus, Throughput,
+};
+use evenkeel_model::{KeySchema, PartitionId, ShardAddr, TableId};
 use evenkeel_partition::Job;
 use evenkeel_wire::message::AskFeed;
 use std::cell::RefCell;
@@ -42,7 +44,7 @@ enum Need {
 
 /// The backfill progress of an index.
 #[derive(Default)]
-struct Filling {
+struct BackfillProgress {
     /// The hidden table.
     index: TableId,
     /// Partitions that have finished their backfill.
@@ -54,7 +56,7 @@ struct Filling {
 
 controller! {
     /// Creates, backfills and deletes global indexes.
-    struct IndexController { indexing: RefCell<BTreeSet<(Reign, TableId)>> }
+    struct IndexController { indexing: RefCell<BTreeSet<(Term, TableId)>> }
 }
 
 impl IndexController<'_> {
@@ -97,7 +99,7 @@ impl IndexController<'_> {
     /// Places the hidden tables of new indexes. Returns their rows, which the caller writes with the base table's.
     pub(super) async fn lay_out_indexes(
         self,
-        reign: Reign,
+        term: Term,
         table: &mut TableRow,
         throughputs: &Throughputs,
     ) -> Result<Vec<TableRow>, ControlError> {
@@ -112,7 +114,7 @@ impl IndexController<'_> {
                 // It is left over from a deleted table.
                 return Err(ControlError::InUse { name: former.name, status: former.status });
             }
-            let (row, _) = self.control.tables().lay_out(reign, row).await?;
+            let (row, _) = self.control.tables().lay_out(term, row).await?;
             table.duties.global[at].table = row.id;
             rows.push(row);
         }
@@ -120,13 +122,13 @@ impl IndexController<'_> {
     }
 
     /// Creates or deletes a hidden table according to its row.
-    pub(super) async fn finish_index(self, reign: Reign, name: String) -> Result<(), StepError> {
+    pub(super) async fn finish_index(self, term: Term, name: String) -> Result<(), StepError> {
         let is_begun = |row: &TableRow| row.status != TableStatus::Active;
         while let Some(row) = self.catalogue.table(&name).await?.filter(is_begun) {
             let partitions = self.catalogue.partitions_of(&row).await?;
             let partitions: Vec<_> = partitions.into_iter().map(Rc::new).collect();
-            match self.control.tables().finish_alone(reign, &row, &partitions).await {
-                Err(StepError::Lost(_)) => drop(self.control.tables().lay_out_again(reign, &row).await?),
+            match self.control.tables().finish_alone(term, &row, &partitions).await {
+                Err(StepError::Lost(_)) => drop(self.control.tables().lay_out_again(term, &row).await?),
                 finished => return finished,
             }
         }
@@ -134,28 +136,28 @@ impl IndexController<'_> {
     }
 
     /// Drives a table's indexes to their final status. One task per table.
-    pub(crate) fn see_to_indexes_in_background(self, reign: Reign, table: &TableRow) {
+    pub(crate) fn see_to_indexes_in_background(self, term: Term, table: &TableRow) {
         let id = table.id;
-        if !self.indexing.borrow_mut().insert((reign, id)) {
+        if !self.indexing.borrow_mut().insert((term, id)) {
             return;
         }
         let control = Rc::clone(self.control);
         let end = DropGuard(move || {
-            control.indexes().indexing.borrow_mut().remove(&(reign, id));
+            control.indexes().indexing.borrow_mut().remove(&(term, id));
         });
         let name = Rc::<str>::from(table.name.as_str());
-        self.control.in_background(reign, format!("indexes of table {name}"), move |control| {
+        self.control.in_background(term, format!("indexes of table {name}"), move |control| {
             let (name, _until_done) = (Rc::clone(&name), &end);
-            async move { control.indexes().see_to_indexes(reign, id, &name).await }
+            async move { control.indexes().see_to_indexes(term, id, &name).await }
         });
     }
 
-    async fn see_to_indexes(self, reign: Reign, id: TableId, name: &str) -> Result<(), StepError> {
-        let mut filling = Filling::default();
-        while let Some(need) = self.next_need(reign, id, name, &mut filling).await? {
+    async fn see_to_indexes(self, term: Term, id: TableId, name: &str) -> Result<(), StepError> {
+        let mut filling = BackfillProgress::default();
+        while let Some(need) = self.next_need(term, id, name, &mut filling).await? {
             match need {
-                Need::Tell => self.control.tables().tell_settings(reign, id, name).await?,
-                Need::Finish(hidden) => self.finish_index(reign, hidden).await?,
+                Need::Tell => self.control.tables().tell_settings(term, id, name).await?,
+                Need::Finish(hidden) => self.finish_index(term, hidden).await?,
                 Need::Fill => self.ask_for_items(&mut filling).await?,
             }
         }
@@ -166,13 +168,13 @@ impl IndexController<'_> {
     /// Decides under the table lock, so no new change is missed.
     async fn next_need(
         self,
-        reign: Reign,
+        term: Term,
         id: TableId,
         name: &str,
-        filling: &mut Filling,
+        filling: &mut BackfillProgress,
     ) -> Result<Option<Need>, StepError> {
         let _turn = self.catalogue.turn_of(name).await?;
-        self.catalogue.check(reign)?;
+        self.catalogue.check(term)?;
         let is_open = |table: &TableRow| table.id == id && table.status == TableStatus::Active;
         let Some(mut table) = self.catalogue.table(name).await?.filter(is_open) else { return Ok(None) };
         if table.duties.told < table.duties.version {
@@ -199,13 +201,13 @@ impl IndexController<'_> {
             }
             (IndexStatus::Deleting, Some(row)) if row.status != TableStatus::Deleting => {
                 let row = TableRow { status: TableStatus::Deleting, ..row };
-                self.catalogue.put_table(reign, &row).await?;
+                self.catalogue.put_table(term, &row).await?;
                 return Ok(Some(Need::Finish(hidden)));
             }
             _ => return Ok(Some(Need::Finish(hidden))),
         }
         table.count_change(before, &were, self.control.now_ms());
-        self.catalogue.put_table(reign, &table).await?;
+        self.catalogue.put_table(term, &table).await?;
         Ok(Some(Need::Tell))
     }
 
@@ -215,10 +217,10 @@ impl IndexController<'_> {
         self,
         table: &TableRow,
         index: TableId,
-        filling: &mut Filling,
+        filling: &mut BackfillProgress,
     ) -> Result<bool, ControlError> {
         if filling.index != index {
-            *filling = Filling { index, pause: ORDER_AGAIN_AFTER, ..Filling::default() };
+            *filling = BackfillProgress { index, pause: ORDER_AGAIN_AFTER, ..BackfillProgress::default() };
         }
         if filling.left.is_empty() {
             filling.left = self.catalogue.partitions_of(table).await?;
@@ -228,7 +230,7 @@ impl IndexController<'_> {
     }
 
     /// Polls some partitions for backfill completion, and sleeps if one is unfinished.
-    async fn ask_for_items(self, filling: &mut Filling) -> Result<(), StepError> {
+    async fn ask_for_items(self, filling: &mut BackfillProgress) -> Result<(), StepError> {
         let first = filling.left.len().saturating_sub(GROUPS_AT_ONCE);
         let asked = filling.left.split_off(first);
         let answers = all(asked.iter().map(|row| self.has_sent_items(row, filling.index))).await;
@@ -259,7 +261,7 @@ impl IndexController<'_> {
 
     async fn has_sent_items(self, row: &PartitionRow, index: TableId) -> Result<bool, StepError> {
         let asked = AskFeed { partition: row.id, generation: row.generation };
-        let ask = async |at: Place| match at == self.control.own {
+        let ask = async |at: ShardAddr| match at == self.control.own {
             true => self.control.shard.feed_state(&asked).map_err(|error| waiting(row, &error.to_string())),
             false => self.control.members.ask_feed(at, &asked).await.map_err(StepError::from),
         };
@@ -269,7 +271,7 @@ impl IndexController<'_> {
 }
 
 /// Whether a global index is being created, backfilled or deleted. Only a new table has several at once.
-pub(crate) fn has_index_under_way(table: &TableRow) -> bool {
+pub(crate) fn has_index_in_flight(table: &TableRow) -> bool {
     table.duties.global.iter().any(|index| index.status != IndexStatus::Active)
 }
 
@@ -296,6 +298,6 @@ fn hidden_table(table: &TableRow, index: &GlobalIndex, throughputs: &Throughputs
     let partition = index.key.partition.first().expect("an index has a partition key").clone();
     let schema = KeySchema { partition, sort: index.key.sort.first().cloned() };
     let throughput = throughput_of(table, index, throughputs, None);
-    let duties = Duties { version: FIRST_VERSION, role: Role::Index, ..Duties::default() };
+    let duties = TableFeatures { version: FIRST_VERSION, role: Role::Index, ..TableFeatures::default() };
     TableRow { duties, ..new_table(name, schema, throughput, index.made_ms) }
 }

@@ -2,31 +2,31 @@
 //! leader to replace members, so the table is then placed again.
 
 use super::TableController;
-use crate::catalogue::Reign;
+use crate::catalogue::Term;
 use crate::limits::PARTITIONS_AT_CREATION_MAX;
 use crate::members::CallError;
 use crate::placement::NodeView;
 use crate::tables::indexes::table_of;
 use crate::{ControlError, StepError, placement};
-use evenkeel_host::together::all;
-use evenkeel_model::catalogue::duties::Role;
+use evenkeel_host::join::all;
+use evenkeel_model::catalogue::features::Role;
 use evenkeel_model::catalogue::{PartitionRow, TableRow, TableStatus};
-use evenkeel_model::{MemberId, NodeLife, TableId};
+use evenkeel_model::{MemberId, NodeStatus, TableId};
 
 impl TableController<'_> {
     /// Allocates a fresh id for a new table and writes its partition rows. The caller then writes the table row, and
     /// does both within [`Self::or_sweep`].
     pub(super) async fn lay_out(
         self,
-        reign: Reign,
+        term: Term,
         table: TableRow,
     ) -> Result<(TableRow, Vec<PartitionRow>), ControlError> {
         let nodes = self.control.registry().nodes_to_place_on().await?;
         let count = placement::shard_count(&nodes).min(PARTITIONS_AT_CREATION_MAX);
-        let first = self.catalogue.take_ids(reign, count as u64 + 1).await?;
+        let first = self.catalogue.take_ids(term, count as u64 + 1).await?;
         let table = TableRow { id: TableId(first), ..table };
         let partitions = placement::place(&nodes, table.id, first + 1, count);
-        let written = partitions.iter().map(|partition| self.catalogue.put_partition(reign, partition));
+        let written = partitions.iter().map(|partition| self.catalogue.put_partition(term, partition));
         all(written).await.into_iter().collect::<Result<(), _>>()?;
         Ok((table, partitions))
     }
@@ -34,37 +34,37 @@ impl TableController<'_> {
     /// Runs placement writes. On failure, garbage-collects any partition rows left without a table row.
     pub(super) async fn or_sweep<T>(
         self,
-        reign: Reign,
+        term: Term,
         writes: impl Future<Output = Result<T, ControlError>>,
     ) -> Result<T, ControlError> {
-        writes.await.inspect_err(|_| self.control.cleanup().sweep_in_background(reign))
+        writes.await.inspect_err(|_| self.control.cleanup().sweep_in_background(term))
     }
 
     /// Places a table again while it is being created and so has no data. Its old partitions are garbage-collected.
     /// Returns `None` if the table has since been replaced.
     pub(super) async fn lay_out_again(
         self,
-        reign: Reign,
+        term: Term,
         table: &TableRow,
     ) -> Result<Option<(TableRow, Vec<PartitionRow>)>, ControlError> {
         let turn = self.catalogue.turn_of(&table.name).await?;
         let is_same = |now: &TableRow| now.id == table.id && now.status == TableStatus::Creating;
         let Some(now) = self.catalogue.table(&table.name).await?.filter(is_same) else { return Ok(None) };
         let writes = async {
-            let (again, partitions) = self.lay_out(reign, now).await?;
+            let (again, partitions) = self.lay_out(term, now).await?;
             let mut rows = vec![again.clone()];
             if again.duties.role == Role::Index {
                 // The base table refers to it by id.
                 let indexed = self.catalogue.table(table_of(&again.name)).await?;
                 rows.extend(indexed.map(|indexed| with_other_id(indexed, table.id, again.id)));
             }
-            self.catalogue.put_tables(reign, &rows).await?;
+            self.catalogue.put_tables(term, &rows).await?;
             Ok((again, partitions))
         };
-        let (again, partitions) = self.or_sweep(reign, writes).await?;
+        let (again, partitions) = self.or_sweep(term, writes).await?;
         drop(turn);
         tracing::info!("placing table {} again: nodes were lost during its creation", again.name);
-        self.control.cleanup().sweep_in_background(reign);
+        self.control.cleanup().sweep_in_background(term);
         Ok(Some((again, partitions)))
     }
 
@@ -79,20 +79,23 @@ impl TableController<'_> {
     ) -> Result<bool, ControlError> {
         let mut gone = self.control.cleanup().gone().await?;
         let nodes = self.control.repair().node_views();
-        let has_heir = |lost: &&NodeView| {
+        let has_successor = |lost: &&NodeView| {
             self.control.cleanup().is_given_up(lost)
-                && nodes.iter().any(|node| node.zone == lost.zone && node.life == NodeLife::Up)
+                && nodes.iter().any(|node| node.zone == lost.zone && node.life == NodeStatus::Up)
         };
-        gone.extend(nodes.iter().filter(has_heir).map(|lost| lost.id));
+        gone.extend(nodes.iter().filter(has_successor).map(|lost| lost.id));
         let is_gone = |member: MemberId| {
-            row.replicas.iter().any(|seat| seat.member == member && gone.contains(&seat.place.node))
+            row.replicas
+                .iter()
+                .any(|descriptor| descriptor.member == member && gone.contains(&descriptor.place.node))
         };
         let is_refused = |error: &StepError| {
             matches!(error, StepError::Call(CallError::Refused { .. }) | StepError::Local(_))
         };
         let is_forgotten = |member: MemberId| {
-            let seat = row.replicas.iter().find(|seat| seat.member == member);
-            seat.is_some_and(|seat| self.control.rejoins().may_be_forgotten(seat.place, row.id))
+            let descriptor = row.replicas.iter().find(|descriptor| descriptor.member == member);
+            descriptor
+                .is_some_and(|descriptor| self.control.rejoins().may_be_forgotten(descriptor.place, row.id))
         };
         let is_lost = |(member, error): &&(MemberId, StepError)| {
             is_gone(*member) || is_refused(error) || matches!(error, StepError::Away(_))

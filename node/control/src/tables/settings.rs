@@ -5,51 +5,53 @@
 //! Resending is idempotent.
 
 use super::TableController;
-use crate::catalogue::Reign;
+use crate::catalogue::Term;
 use crate::groups::reconfiguration::waiting;
 use crate::limits::{GROUPS_AT_ONCE, TABLES_AT_ONCE};
-use crate::{ControlError, Finished, StepError};
-use evenkeel_host::together::{all, at_most};
-use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, TableRow, TableStatus, ToldRow, told_key};
-use evenkeel_model::{Place, TableId, encode_item};
+use crate::{Completion, ControlError, StepError};
+use evenkeel_host::join::{all, at_most};
+use evenkeel_model::catalogue::{
+    PartitionRow, PartitionSettings, SettingsAckRow, TableRow, TableStatus, told_key,
+};
+use evenkeel_model::{ShardAddr, TableId, encode_item};
 use evenkeel_partition::WriteError;
 use evenkeel_wire::message::{RenewDuties, RenewSettings};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The update sent to a table's partitions.
-struct News {
+struct SettingsUpdate {
     settings: PartitionSettings,
     /// The row of a table with features, as in [`RenewDuties`].
     row: Option<Vec<u8>>,
 }
 
-impl From<&TableRow> for News {
-    fn from(table: &TableRow) -> News {
+impl From<&TableRow> for SettingsUpdate {
+    fn from(table: &TableRow) -> SettingsUpdate {
         let row = || encode_item(&TableRow { tags: BTreeMap::new(), ..table.clone() }.to_attributes());
-        News { settings: table.for_partitions(), row: (!table.duties.is_none()).then(row) }
+        SettingsUpdate { settings: table.for_partitions(), row: (!table.duties.is_none()).then(row) }
     }
 }
 
 impl TableController<'_> {
     /// Sends a table's latest row to its partitions. The returned future resolves once all have acknowledged.
-    pub(super) fn tell_settings_in_background(self, reign: Reign, table: &TableRow) -> Finished {
+    pub(super) fn tell_settings_in_background(self, term: Term, table: &TableRow) -> Completion {
         let (id, name) = (table.id, Rc::<str>::from(table.name.as_str()));
-        self.control.in_background(reign, format!("settings of table {name}"), move |control| {
+        self.control.in_background(term, format!("settings of table {name}"), move |control| {
             let name = Rc::clone(&name);
-            async move { control.tables().tell_settings(reign, id, &name).await }
+            async move { control.tables().tell_settings(term, id, &name).await }
         })
     }
 
     /// Updates all partitions that may have outdated settings.
-    pub(crate) fn tell_all_settings_in_background(self, reign: Reign) {
+    pub(crate) fn tell_all_settings_in_background(self, term: Term) {
         let what = "sending table settings to partitions".to_owned();
-        self.control.in_background(reign, what, move |control| async move {
-            control.tables().tell_all_settings(reign).await
+        self.control.in_background(term, what, move |control| async move {
+            control.tables().tell_all_settings(term).await
         });
     }
 
-    async fn tell_all_settings(self, reign: Reign) -> Result<(), StepError> {
+    async fn tell_all_settings(self, term: Term) -> Result<(), StepError> {
         let told = self.catalogue.told().await?;
         let mut told: BTreeMap<TableId, u64> = told.into_iter().map(|row| (row.table, row.version)).collect();
         // In a single-replica cluster, a partition may have resumed without its last entries.
@@ -60,20 +62,19 @@ impl TableController<'_> {
             table.status == TableStatus::Active && (may_forget || !is_told)
         });
         // What is left belongs to tables that are gone.
-        let forgotten =
-            all(told.into_keys().map(|table| self.catalogue.delete(reign, told_key(table)))).await;
+        let forgotten = all(told.into_keys().map(|table| self.catalogue.delete(term, told_key(table)))).await;
         forgotten.into_iter().collect::<Result<(), ControlError>>()?;
-        let telling = tables.iter().map(|table| self.tell_settings(reign, table.id, &table.name));
+        let telling = tables.iter().map(|table| self.tell_settings(term, table.id, &table.name));
         let ended = at_most(TABLES_AT_ONCE, telling).await;
         // One blocked table delays no other.
         let waiting = tables.iter().zip(ended).filter(|(_, ended)| ended.is_err());
-        waiting.for_each(|(table, _)| drop(self.tell_settings_in_background(reign, table)));
+        waiting.for_each(|(table, _)| drop(self.tell_settings_in_background(term, table)));
         Ok(())
     }
 
     /// Sends a table's row to its partitions and records the acknowledgement. A concurrent update propagates its own
     /// change.
-    pub(super) async fn tell_settings(self, reign: Reign, id: TableId, name: &str) -> Result<(), StepError> {
+    pub(super) async fn tell_settings(self, term: Term, id: TableId, name: &str) -> Result<(), StepError> {
         let is_open = |table: &TableRow| table.id == id && table.status == TableStatus::Active;
         let Some(table) = self.catalogue.table(name).await?.filter(is_open) else { return Ok(()) };
         let told = self.tell_groups(&table).await;
@@ -91,39 +92,39 @@ impl TableController<'_> {
         if now.duties.told < now.duties.version {
             // Write this first: once the acknowledgement row exists, nothing is resent.
             now.duties.told = now.duties.version;
-            self.catalogue.put_table(reign, &now).await?;
+            self.catalogue.put_table(term, &now).await?;
         }
-        let row = ToldRow { table: id, version: table.version };
+        let row = SettingsAckRow { table: id, version: table.version };
         if self.catalogue.told_of(id).await? != Some(row) {
-            self.catalogue.put_told(reign, row).await?;
+            self.catalogue.put_told(term, row).await?;
         }
         Ok(())
     }
 
     /// Sends this table row to all its partitions.
     pub(super) async fn tell_groups(self, table: &TableRow) -> Result<(), StepError> {
-        let (news, rows) = (News::from(table), self.catalogue.partitions_of(table).await?);
+        let (news, rows) = (SettingsUpdate::from(table), self.catalogue.partitions_of(table).await?);
         let told = at_most(GROUPS_AT_ONCE, rows.iter().map(|row| self.tell_group(row, &news))).await;
         told.into_iter().collect()
     }
 
     /// Sends the update to one group's leader.
-    async fn tell_group(self, row: &PartitionRow, news: &News) -> Result<(), StepError> {
+    async fn tell_group(self, row: &PartitionRow, news: &SettingsUpdate) -> Result<(), StepError> {
         let (partition, generation) = (row.id, row.generation);
         let settings = RenewSettings { partition, generation, settings: news.settings };
         let duties = news.row.as_deref().map(|row| RenewDuties { partition, generation, row });
-        let tell = async |at: Place| -> Result<(), StepError> {
+        let tell = async |at: ShardAddr| -> Result<(), StepError> {
             if at != self.control.own {
                 self.control.members.renew_settings(at, &settings).await?;
                 if let Some(duties) = &duties {
-                    self.control.members.renew_duties(at, duties).await?;
+                    self.control.members.renew_features(at, duties).await?;
                 }
                 return Ok(());
             }
             let failed = |error: WriteError| waiting(row, &error.to_string());
             self.control.shard.renew_settings(&settings).await.map_err(failed)?;
             if let Some(duties) = &duties {
-                self.control.shard.renew_duties(duties).await.map_err(failed)?;
+                self.control.shard.renew_features(duties).await.map_err(failed)?;
             }
             Ok(())
         };

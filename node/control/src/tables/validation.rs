@@ -2,7 +2,7 @@
 
 pub(crate) mod features;
 
-pub(crate) use features::check_duties;
+pub(crate) use features::check_features;
 
 use crate::ControlError;
 use evenkeel_model::catalogue::Throughput;

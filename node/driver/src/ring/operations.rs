@@ -48,7 +48,7 @@ impl Drop for RingFile {
 #[derive(Debug, Default)]
 pub struct Owned {
     buffer: Option<RingBuffer>,
-    several: Option<Box<Several>>,
+    several: Option<Box<VectoredBuffers>>,
     /// Never read: it keeps the file open, because the kernel looks up the file of a linked operation only when that
     /// operation starts.
     _file: Option<Rc<RingFile>>,
@@ -56,7 +56,7 @@ pub struct Owned {
 
 /// The buffers and iovecs of a vectored read.
 #[derive(Debug)]
-struct Several {
+struct VectoredBuffers {
     buffers: Vec<RingBuffer>,
     places: Vec<libc::iovec>,
 }
@@ -144,7 +144,7 @@ impl Ring {
     /// every other operation submits the queue.
     fn submit_read(self: &Rc<Self>, read: squeue::Entry, owned: Owned) -> Submission {
         let waiting = self.uring.borrow_mut().submission().len();
-        match self.reads.under_way() > 1 && waiting + 1 < READS_TOGETHER {
+        match self.reads.in_flight() > 1 && waiting + 1 < READS_TOGETHER {
             true => self.submit_later(read, owned),
             false => self.submit([read], owned),
         }
@@ -160,7 +160,7 @@ impl Ring {
         let bytes = buffers.iter().map(|buffer| buffer.len()).sum();
         let place =
             |buffer: &RingBuffer| libc::iovec { iov_base: buffer.address().cast(), iov_len: buffer.len() };
-        let several = Box::new(Several { places: buffers.iter().map(place).collect(), buffers });
+        let several = Box::new(VectoredBuffers { places: buffers.iter().map(place).collect(), buffers });
         let (places, count) = (several.places.as_ptr(), several.places.len() as u32);
         let read = match file.registered {
             Some(index) => opcode::Readv::new(types::Fixed(index), places, count).offset(offset).build(),

@@ -1,6 +1,6 @@
 //! Counts allocations and allocated bytes, so that tests catch regressions.
 //!
-//! A test binary installs [`Counting`] as its global allocator. Counts are per thread, so parallel tests do not
+//! A test binary installs [`CountingAllocator`] as its global allocator. Counts are per thread, so parallel tests do not
 //! interfere.
 #![expect(unsafe_code, reason = "an allocator hands raw memory on")]
 
@@ -17,15 +17,15 @@ thread_local! {
 
 /// The system allocator with per-thread counters.
 #[derive(Debug)]
-pub struct Counting;
+pub struct CountingAllocator;
 
-/// This thread's allocations and reallocations so far. 0 unless the global allocator is [`Counting`].
+/// This thread's allocations and reallocations so far. 0 unless the global allocator is [`CountingAllocator`].
 pub fn allocations() -> u64 {
     COUNT.get()
 }
 
 /// Runs `work` and also returns its peak memory use on this thread, in bytes. 0 unless the global allocator is
-/// [`Counting`].
+/// [`CountingAllocator`].
 pub fn most_bytes<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let (before, _) = HELD.get();
     HELD.set((before, before));
@@ -45,7 +45,7 @@ fn hold(bytes: i64) {
 }
 
 // SAFETY: every call is forwarded unchanged to the system allocator.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
         // SAFETY: the caller upholds the contract for `layout`.

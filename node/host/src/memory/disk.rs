@@ -6,7 +6,7 @@
 //! [`MemoryDisk::faulty`] disk makes these choices from a seed and injects [`Faults`].
 
 use super::{
-    faults::{Damage, DamageKind, Fate, FaultCounts, FaultState, Faults, Landing},
+    faults::{Damage, DamageKind, FaultCounts, FaultState, Faults, SectorOutcome, WriteOutcome},
     media::{File, SECTOR_BYTES},
     operations::{State, Work, failure},
 };
@@ -139,8 +139,8 @@ impl MemoryDisk {
     /// [`rot`](Self::rot).
     pub fn damage_next(&self, append: bool, kind: DamageKind, random: u64) {
         let fate = match kind {
-            DamageKind::Lost => Fate::Lost,
-            DamageKind::Misdirected => Fate::Misdirected(random),
+            DamageKind::Lost => WriteOutcome::Lost,
+            DamageKind::Misdirected => WriteOutcome::Misdirected(random),
             DamageKind::Rot => return,
         };
         let faults = &mut self.state.borrow_mut().faults;
@@ -149,7 +149,7 @@ impl MemoryDisk {
 
     /// Makes the next append fail; any of its sectors may have been written.
     pub fn fail_next_append(&self) {
-        self.state.borrow_mut().faults.next_append = Some(Fate::Failed);
+        self.state.borrow_mut().faults.next_append = Some(WriteOutcome::Failed);
     }
 
     /// Makes every operation, of whatever kind, wait for [`complete_operation`](Self::complete_operation).
@@ -281,7 +281,7 @@ impl MemoryDisk {
         let mood = faults.mood();
         let mut files = state.files_after_power_off(|write, cached| {
             let landings = faults.landings(mood, write.bytes.len() / SECTOR_BYTES, SECTOR_BYTES);
-            let lost = landings.iter().filter(|landing| **landing == Landing::Nothing).count() as u64;
+            let lost = landings.iter().filter(|landing| **landing == SectorOutcome::Nothing).count() as u64;
             faults.counts.cache_sectors_lost += if cached { lost } else { 0 };
             landings
         });
@@ -302,27 +302,28 @@ impl MemoryDisk {
         MemoryDisk { state: Rc::new(RefCell::new(state)) }
     }
 
-    fn submit(&self, work: Work, buffer: Option<MemoryBuffer>) -> Running {
+    fn submit(&self, work: Work, buffer: Option<MemoryBuffer>) -> PendingOperation {
         let id = self.state.borrow_mut().submit(work);
-        Running { state: Rc::clone(&self.state), id, polled: false, buffer }
+        PendingOperation { state: Rc::clone(&self.state), id, polled: false, buffer }
     }
 }
 
-fn picked(write: &Append, lands: &mut impl FnMut(&Append, usize, usize) -> bool) -> Vec<Landing> {
+fn picked(write: &Append, lands: &mut impl FnMut(&Append, usize, usize) -> bool) -> Vec<SectorOutcome> {
     let count = write.bytes.len() / SECTOR_BYTES;
-    let landing = |index| if lands(write, index, count) { Landing::Whole } else { Landing::Nothing };
+    let landing =
+        |index| if lands(write, index, count) { SectorOutcome::Whole } else { SectorOutcome::Nothing };
     (0..count).map(landing).collect()
 }
 
 /// Waits for an operation. Dropping it does not cancel the operation.
-struct Running {
+struct PendingOperation {
     state: Rc<RefCell<State>>,
     id: u64,
     polled: bool,
     buffer: Option<MemoryBuffer>,
 }
 
-impl Future for Running {
+impl Future for PendingOperation {
     type Output = Result<MemoryBuffer, DiskError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -361,7 +362,7 @@ impl Future for Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for PendingOperation {
     fn drop(&mut self) {
         let mut state = self.state.borrow_mut();
         let Some(operation) = state.operations.get_mut(&self.id) else { return };

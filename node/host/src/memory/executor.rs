@@ -1,7 +1,7 @@
 //! The executor: one thread that runs tasks in the order in which they become ready, on virtual time.
 
 use super::{MemoryDisk, Random};
-use crate::runtime::{Mistake, Runtime};
+use crate::runtime::{Mutant, Runtime};
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, VecDeque},
@@ -37,7 +37,7 @@ struct Executor {
     wall_ahead_ns: Cell<i64>,
     next_id: Cell<u64>,
     random: RefCell<Random>,
-    mistakes: Cell<&'static [Mistake]>,
+    mutants: Cell<&'static [Mutant]>,
 }
 
 /// A deterministic executor, scoped to one incarnation of a core. Clones share both.
@@ -76,7 +76,7 @@ impl TestRuntime {
                 wall_ahead_ns: Cell::new(0),
                 next_id: Cell::new(0),
                 random: RefCell::new(Random::new(seed)),
-                mistakes: Cell::default(),
+                mutants: Cell::default(),
             }),
             is_over: Rc::default(),
         }
@@ -93,8 +93,8 @@ impl TestRuntime {
     }
 
     /// Enables exactly these mutants.
-    pub fn set_mistakes(&self, mistakes: &'static [Mistake]) {
-        self.executor.mistakes.set(mistakes);
+    pub fn set_mutants(&self, mutants: &'static [Mutant]) {
+        self.executor.mutants.set(mutants);
     }
 
     /// Runs tasks until none is ready. Neither time nor the disk moves on.
@@ -237,8 +237,8 @@ impl Runtime for TestRuntime {
         self.executor.random.borrow_mut().bits()
     }
 
-    fn errs(&self, mistake: Mistake) -> bool {
-        self.executor.mistakes.get().contains(&mistake)
+    fn mutant_enabled(&self, mutant: Mutant) -> bool {
+        self.executor.mutants.get().contains(&mutant)
     }
 }
 

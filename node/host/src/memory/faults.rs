@@ -74,7 +74,7 @@ pub struct FaultCounts {
     /// Misdirected writes.
     pub misdirected_writes: u64,
     /// Bits that changed on the medium.
-    pub rotten_bits: u64,
+    pub corrupt_bits: u64,
     /// Reads that failed.
     pub read_errors: u64,
     /// Writes that failed.
@@ -115,7 +115,7 @@ pub struct Damage {
 
 /// The outcome of a write, chosen at submission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum WriteOutcome {
     Normal,
     Lost,
     /// Goes to another offset, drawn from this number.
@@ -125,7 +125,7 @@ pub(super) enum Fate {
 
 /// How much of a sector is stored at a power-off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Landing {
+pub(super) enum SectorOutcome {
     Nothing,
     Whole,
     /// This many bytes from its beginning.
@@ -134,7 +134,7 @@ pub(super) enum Landing {
 
 /// How one power-off treats the writes that are not durable.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Mood {
+pub(super) enum PowerLossMode {
     NothingLands,
     EverythingLands,
     Mixed,
@@ -148,8 +148,8 @@ pub(super) struct FaultState {
     pub(super) damage: Vec<Damage>,
     pub(super) random: Random,
     /// Outcomes that a test has forced for the next append and the next plain write.
-    pub(super) next_append: Option<Fate>,
-    pub(super) next_write: Option<Fate>,
+    pub(super) next_append: Option<WriteOutcome>,
+    pub(super) next_write: Option<WriteOutcome>,
 }
 
 impl FaultState {
@@ -165,31 +165,31 @@ impl FaultState {
     }
 
     /// Chooses the outcome of an append or plain write.
-    pub(super) fn fate(&mut self, append: bool) -> Fate {
+    pub(super) fn fate(&mut self, append: bool) -> WriteOutcome {
         let chosen = if append { self.next_append.take() } else { self.next_write.take() };
         if let Some(fate) = chosen {
             match fate {
-                Fate::Lost => self.counts.lost_writes += 1,
-                Fate::Misdirected(_) => self.counts.misdirected_writes += 1,
-                Fate::Failed => self.counts.write_errors += 1,
-                Fate::Normal => {}
+                WriteOutcome::Lost => self.counts.lost_writes += 1,
+                WriteOutcome::Misdirected(_) => self.counts.misdirected_writes += 1,
+                WriteOutcome::Failed => self.counts.write_errors += 1,
+                WriteOutcome::Normal => {}
             }
             return fate;
         }
         let config = self.config;
         if self.happens(config.write_error_ppm) {
             self.counts.write_errors += 1;
-            return Fate::Failed;
+            return WriteOutcome::Failed;
         }
         if self.happens(config.lost_write_ppm) {
             self.counts.lost_writes += 1;
-            return Fate::Lost;
+            return WriteOutcome::Lost;
         }
         if self.happens(config.misdirected_write_ppm) {
             self.counts.misdirected_writes += 1;
-            return Fate::Misdirected(self.random.bits());
+            return WriteOutcome::Misdirected(self.random.bits());
         }
-        Fate::Normal
+        WriteOutcome::Normal
     }
 
     /// Number of timers that must fire before an operation submitted now can complete.
@@ -201,36 +201,41 @@ impl FaultState {
         1 + self.random.below(4)
     }
 
-    pub(super) fn mood(&mut self) -> Mood {
+    pub(super) fn mood(&mut self) -> PowerLossMode {
         match self.random.below(6) {
-            0 => Mood::NothingLands,
-            1 => Mood::EverythingLands,
-            _ => Mood::Mixed,
+            0 => PowerLossMode::NothingLands,
+            1 => PowerLossMode::EverythingLands,
+            _ => PowerLossMode::Mixed,
         }
     }
 
     /// How much of each sector is stored for a write that is not durable.
-    pub(super) fn landings(&mut self, mood: Mood, sectors: usize, sector_bytes: usize) -> Vec<Landing> {
-        let torn = matches!(mood, Mood::Mixed) && self.happens(self.config.torn_write_ppm);
+    pub(super) fn landings(
+        &mut self,
+        mood: PowerLossMode,
+        sectors: usize,
+        sector_bytes: usize,
+    ) -> Vec<SectorOutcome> {
+        let torn = matches!(mood, PowerLossMode::Mixed) && self.happens(self.config.torn_write_ppm);
         let whole = match mood {
-            Mood::NothingLands => false,
-            Mood::EverythingLands => true,
-            Mood::Mixed => self.random.once_in(2),
+            PowerLossMode::NothingLands => false,
+            PowerLossMode::EverythingLands => true,
+            PowerLossMode::Mixed => self.random.once_in(2),
         };
-        let landings: Vec<Landing> = (0..sectors)
+        let landings: Vec<SectorOutcome> = (0..sectors)
             .map(|_| {
                 let lands = if torn { self.random.once_in(2) } else { whole };
                 if !lands {
-                    Landing::Nothing
-                } else if matches!(mood, Mood::Mixed) && self.happens(self.config.torn_sector_ppm) {
+                    SectorOutcome::Nothing
+                } else if matches!(mood, PowerLossMode::Mixed) && self.happens(self.config.torn_sector_ppm) {
                     self.counts.torn_sectors += 1;
-                    Landing::Beginning(1 + self.random.below(sector_bytes as u64 - 1) as usize)
+                    SectorOutcome::Beginning(1 + self.random.below(sector_bytes as u64 - 1) as usize)
                 } else {
-                    Landing::Whole
+                    SectorOutcome::Whole
                 }
             })
             .collect();
-        let landed = landings.iter().filter(|landing| **landing == Landing::Whole).count();
+        let landed = landings.iter().filter(|landing| **landing == SectorOutcome::Whole).count();
         self.counts.torn_writes += u64::from(landed > 0 && landed < sectors);
         landings
     }

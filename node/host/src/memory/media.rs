@@ -1,6 +1,6 @@
 //! A file on the in-memory disk, with durable and cached sectors.
 
-use super::faults::Landing;
+use super::faults::SectorOutcome;
 use std::{collections::BTreeMap, ops::Range, rc::Rc};
 
 /// Size of a sector, the unit of atomic writes.
@@ -95,13 +95,13 @@ impl File {
 }
 
 /// Stores the sectors of a write in `bytes`, the whole file, as far as `landings` allows.
-pub(super) fn land(bytes: &mut [u8], offset: u64, written: &[u8], landings: &[Landing]) {
+pub(super) fn land(bytes: &mut [u8], offset: u64, written: &[u8], landings: &[SectorOutcome]) {
     let start = position(offset);
     for (index, landing) in landings.iter().enumerate() {
         let count = match landing {
-            Landing::Nothing => 0,
-            Landing::Whole => SECTOR_BYTES,
-            Landing::Beginning(count) => *count,
+            SectorOutcome::Nothing => 0,
+            SectorOutcome::Whole => SECTOR_BYTES,
+            SectorOutcome::Beginning(count) => *count,
         };
         let sector = index * SECTOR_BYTES..index * SECTOR_BYTES + count;
         bytes[start + sector.start..start + sector.end].copy_from_slice(&written[sector]);

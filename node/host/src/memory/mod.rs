@@ -15,7 +15,7 @@ mod operations;
 #[cfg(test)]
 mod tests;
 
-pub use allocations::{Counting, allocations, most_bytes};
+pub use allocations::{CountingAllocator, allocations, most_bytes};
 pub use disk::{Append, MemoryBuffer, MemoryDisk};
 pub use executor::TestRuntime;
 pub use faults::{CERTAIN_PPM, Damage, DamageKind, FaultCounts, Faults};

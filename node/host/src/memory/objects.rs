@@ -3,7 +3,7 @@
 //! It has its own RNG, so using it does not perturb the rest of a seeded run.
 
 use super::{CERTAIN_PPM, Random};
-use crate::objects::{Listed, NAMES_MAX, ObjectError, Objects, Stored};
+use crate::objects::{NAMES_MAX, ObjectError, ObjectInfo, ObjectListing, Objects};
 use crate::runtime::Runtime;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -63,7 +63,7 @@ pub struct MemoryObjects<R: Runtime> {
 }
 
 /// The outcome of a call.
-enum Fate {
+enum CallOutcome {
     Answered,
     /// It has no effect.
     Lost,
@@ -130,7 +130,7 @@ impl<R: Runtime> MemoryObjects<R> {
     }
 
     /// Counts a call, applies its latency and chooses its outcome.
-    async fn call(&self, count: impl Fn(&mut StoreCalls)) -> Fate {
+    async fn call(&self, count: impl Fn(&mut StoreCalls)) -> CallOutcome {
         let mut calls = self.shared.calls.get();
         count(&mut calls);
         self.shared.calls.set(calls);
@@ -140,14 +140,14 @@ impl<R: Runtime> MemoryObjects<R> {
         }
         let StoreFaults { failed_ppm, is_away, .. } = self.shared.faults.get();
         if is_away {
-            return Fate::Lost;
+            return CallOutcome::Lost;
         }
         let mut random = self.shared.random.borrow_mut();
         // Without this fault no number is drawn.
         if failed_ppm == 0 || random.below(u64::from(CERTAIN_PPM)) >= u64::from(failed_ppm) {
-            return Fate::Answered;
+            return CallOutcome::Answered;
         }
-        if random.once_in(2) { Fate::Lost } else { Fate::Unanswered }
+        if random.once_in(2) { CallOutcome::Lost } else { CallOutcome::Unanswered }
     }
 
     /// Stores an object within a second.
@@ -168,45 +168,47 @@ fn no_answer<T>(name: &str) -> Result<T, ObjectError> {
 impl<R: Runtime> Objects for MemoryObjects<R> {
     async fn put(&self, name: &str, content: Bytes) -> Result<(), ObjectError> {
         match self.call(|calls| calls.puts += 1).await {
-            Fate::Answered => {
+            CallOutcome::Answered => {
                 self.shared.store(name, content);
                 return Ok(());
             }
-            Fate::Unanswered => self.store_late(name, content),
-            Fate::Lost => {}
+            CallOutcome::Unanswered => self.store_late(name, content),
+            CallOutcome::Lost => {}
         }
         no_answer(name)
     }
 
     async fn get(&self, name: &str) -> Result<Bytes, ObjectError> {
-        let Fate::Answered = self.call(|calls| calls.gets += 1).await else { return no_answer(name) };
+        let CallOutcome::Answered = self.call(|calls| calls.gets += 1).await else { return no_answer(name) };
         let objects = self.shared.objects.borrow();
         let found = objects.get(name).map(|object| object.content.clone());
         found.ok_or_else(|| ObjectError::Absent(name.to_owned()))
     }
 
-    async fn list(&self, folder: &str, after: &str) -> Result<Listed, ObjectError> {
-        let Fate::Answered = self.call(|calls| calls.lists += 1).await else { return no_answer(folder) };
+    async fn list(&self, folder: &str, after: &str) -> Result<ObjectListing, ObjectError> {
+        let CallOutcome::Answered = self.call(|calls| calls.lists += 1).await else {
+            return no_answer(folder);
+        };
         let objects = self.shared.objects.borrow();
         let behind = objects.range::<str, _>((Excluded(after.max(folder)), Unbounded));
         let inside = behind.take_while(|(name, _)| name.starts_with(folder));
-        let stored = |(name, object): (&String, &Object)| Stored {
+        let stored = |(name, object): (&String, &Object)| ObjectInfo {
             name: name.clone(),
             bytes: object.content.len() as u64,
             modified_ms: object.modified_ms,
         };
-        let mut listed: Vec<Stored> = inside.take(NAMES_MAX + 1).map(stored).collect();
+        let mut listed: Vec<ObjectInfo> = inside.take(NAMES_MAX + 1).map(stored).collect();
         let more = listed.len() > NAMES_MAX;
         listed.truncate(NAMES_MAX);
-        Ok(Listed { objects: listed, more })
+        Ok(ObjectListing { objects: listed, more })
     }
 
     async fn delete(&self, name: &str) -> Result<(), ObjectError> {
         let fate = self.call(|calls| calls.deletes += 1).await;
-        if !matches!(fate, Fate::Lost) {
+        if !matches!(fate, CallOutcome::Lost) {
             self.lose(name);
         }
-        if matches!(fate, Fate::Answered) { Ok(()) } else { no_answer(name) }
+        if matches!(fate, CallOutcome::Answered) { Ok(()) } else { no_answer(name) }
     }
 }
 
@@ -237,7 +239,7 @@ mod tests {
             let rest = store.list("a/", &first.objects[NAMES_MAX - 1].name).await.unwrap();
             let names: Vec<&str> = rest.objects.iter().map(|object| object.name.as_str()).collect();
             assert_eq!((names, rest.more), (vec!["a/1000", "a/1001", "a/1002"], false));
-            assert_eq!(store.list("b/", "b/1").await, Ok(Listed::default()));
+            assert_eq!(store.list("b/", "b/1").await, Ok(ObjectListing::default()));
             store.delete("b/1").await.unwrap();
             store.delete("b/1").await.unwrap();
             assert_eq!(store.get("b/1").await, Err(ObjectError::Absent("b/1".to_owned())));

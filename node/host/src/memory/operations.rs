@@ -2,7 +2,7 @@
 
 use super::{
     disk::Append,
-    faults::{Damage, DamageKind, Fate, FaultState, Landing, Mood},
+    faults::{Damage, DamageKind, FaultState, PowerLossMode, SectorOutcome, WriteOutcome},
     media::{File, SECTOR_BYTES, Sectors, land, position},
 };
 use crate::disk::{BLOCK_BYTES, DiskError, FileId};
@@ -13,13 +13,13 @@ pub(super) enum Work {
     /// A write that is durable when it completes, by its index in the history.
     Append {
         index: usize,
-        fate: Fate,
+        fate: WriteOutcome,
     },
     Write {
         file: FileId,
         offset: u64,
         bytes: Rc<[u8]>,
-        fate: Fate,
+        fate: WriteOutcome,
     },
     Read {
         file: FileId,
@@ -164,26 +164,33 @@ impl State {
     }
 
     /// Applies a write to its file according to its chosen outcome.
-    fn land(&mut self, file: FileId, offset: u64, bytes: &[u8], fate: Fate, through: bool) -> Outcome {
+    fn land(
+        &mut self,
+        file: FileId,
+        offset: u64,
+        bytes: &[u8],
+        fate: WriteOutcome,
+        through: bool,
+    ) -> Outcome {
         let operation = if through { "append" } else { "write" };
         let room = self.file(operation, file, offset)?.durable.len() as u64 - bytes.len() as u64;
         let mut to = offset;
         match fate {
-            Fate::Normal => {}
-            Fate::Lost => {
+            WriteOutcome::Normal => {}
+            WriteOutcome::Lost => {
                 self.damaged(DamageKind::Lost, file, offset, bytes.len());
                 return Ok(Vec::new());
             }
-            Fate::Misdirected(random) => {
+            WriteOutcome::Misdirected(random) => {
                 to = random % (room / BLOCK_BYTES as u64 + 1) * BLOCK_BYTES as u64;
                 if to != offset {
                     self.damaged(DamageKind::Lost, file, offset, bytes.len());
                     self.damaged(DamageKind::Misdirected, file, to, bytes.len());
                 }
             }
-            Fate::Failed => {
+            WriteOutcome::Failed => {
                 let sectors = bytes.len() / SECTOR_BYTES;
-                let landings = self.faults.landings(Mood::Mixed, sectors, SECTOR_BYTES);
+                let landings = self.faults.landings(PowerLossMode::Mixed, sectors, SECTOR_BYTES);
                 let found = self.file(operation, file, offset)?;
                 let mut whole = vec![0; bytes.len()];
                 found.read(position(offset), &mut whole);
@@ -221,7 +228,7 @@ impl State {
     }
 
     pub(super) fn rot(&mut self, file: FileId, at: u64, bit: u32) {
-        self.faults.counts.rotten_bits += 1;
+        self.faults.counts.corrupt_bits += 1;
         self.damaged(DamageKind::Rot, file, at, 1);
         self.files.get_mut(&file).expect("only files that exist rot").flip(at, bit);
     }
@@ -295,7 +302,7 @@ impl State {
     /// cache that `landings` gives.
     pub(super) fn files_after_power_off(
         &self,
-        mut landings: impl FnMut(&Append, bool) -> Vec<Landing>,
+        mut landings: impl FnMut(&Append, bool) -> Vec<SectorOutcome>,
     ) -> BTreeMap<FileId, File> {
         let mut files = self.files.clone();
         for (&id, file) in &mut files {
@@ -318,7 +325,7 @@ impl State {
     /// cached.
     pub(super) fn files_after_kill(
         &self,
-        mut landings: impl FnMut(&Append) -> Vec<Landing>,
+        mut landings: impl FnMut(&Append) -> Vec<SectorOutcome>,
     ) -> BTreeMap<FileId, File> {
         let mut files = self.files.clone();
         for write in self.writes_in_flight() {

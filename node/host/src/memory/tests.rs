@@ -130,11 +130,11 @@ fn a_misdirected_write_is_found_where_it_was_not_sent() {
 #[test]
 fn rot_changes_one_bit_for_good() {
     let (runtime, disk) = made(Faults { rot_ppm: CERTAIN_PPM, ..Faults::default() });
-    let rotten = runtime.block_on(&disk, read(&disk, 2)).unwrap();
-    assert_eq!(rotten.iter().map(|byte| byte.count_ones()).sum::<u32>(), 1);
+    let corrupt = runtime.block_on(&disk, read(&disk, 2)).unwrap();
+    assert_eq!(corrupt.iter().map(|byte| byte.count_ones()).sum::<u32>(), 1);
     disk.set_faults(Faults::default());
-    assert_eq!(runtime.block_on(&disk, read(&disk, 2)), Ok(rotten));
-    assert_eq!((disk.fault_counts().rotten_bits, disk.damage()[0].kind), (1, DamageKind::Rot));
+    assert_eq!(runtime.block_on(&disk, read(&disk, 2)), Ok(corrupt));
+    assert_eq!((disk.fault_counts().corrupt_bits, disk.damage()[0].kind), (1, DamageKind::Rot));
 }
 
 #[test]

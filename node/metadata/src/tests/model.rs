@@ -4,7 +4,7 @@ use super::{PARTS, follow, place, put_partition, put_table};
 use crate::Map;
 use evenkeel_model::catalogue::{partition_key, table_key};
 use evenkeel_model::{Ballot, PartitionId, TableId};
-use evenkeel_wire::message::Whereabouts;
+use evenkeel_wire::message::PartitionLocation;
 use proptest::prelude::*;
 
 const NAMES: [&str; 4] = ["berths", "boats", "buoys", "captains"];
@@ -19,7 +19,7 @@ enum Event {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-struct Listed {
+struct ModelEntry {
     table: u64,
     id: u64,
     lower: Vec<u8>,
@@ -30,13 +30,13 @@ struct Listed {
 #[derive(Default)]
 struct List {
     tables: [Option<u64>; NAMES.len()],
-    partitions: Vec<Listed>,
+    partitions: Vec<ModelEntry>,
     last_id: u64,
 }
 
 impl List {
     /// The last partition of a table that matches the predicate.
-    fn last(&self, table: u64, is_wanted: impl Fn(&[u8]) -> bool) -> Option<&Listed> {
+    fn last(&self, table: u64, is_wanted: impl Fn(&[u8]) -> bool) -> Option<&ModelEntry> {
         let own = self.partitions.iter().filter(|listed| listed.table == table && is_wanted(&listed.lower));
         own.max_by(|one, other| one.lower.cmp(&other.lower))
     }
@@ -49,10 +49,10 @@ impl List {
     fn add(&mut self, map: &mut Map, table: u64, lower: &[u8]) {
         let (id, version) = (self.fresh_id(), 0);
         put_partition(map, table, id, lower);
-        self.partitions.push(Listed { table, id, lower: lower.to_vec(), version });
+        self.partitions.push(ModelEntry { table, id, lower: lower.to_vec(), version });
     }
 
-    fn remove(&mut self, map: &mut Map, is_over: impl Fn(&Listed) -> bool) {
+    fn remove(&mut self, map: &mut Map, is_over: impl Fn(&ModelEntry) -> bool) {
         let over = self.partitions.extract_if(.., |listed| is_over(listed));
         over.for_each(|listed| map.remove(&partition_key(PartitionId(listed.id))));
     }
@@ -83,7 +83,7 @@ impl List {
                 let known = map.owner(TableId(owner.table), key).unwrap();
                 let mut word = known.word;
                 (word.version, word.ballot) = (version, Ballot { round: 1, replica: 2 });
-                let is_news = map.hear(&Whereabouts { word, copies: vec![place(version)], ..known });
+                let is_news = map.hear(&PartitionLocation { word, copies: vec![place(version)], ..known });
                 assert_eq!(is_news, version > owner.version);
                 let listed = self.partitions.iter_mut().find(|listed| listed.id == owner.id);
                 listed.unwrap().version = version.max(owner.version);
@@ -93,8 +93,8 @@ impl List {
     }
 
     fn check(&self, map: &Map, keys: &[Vec<u8>]) {
-        let found = |found: Option<Whereabouts>| {
-            found.map(|Whereabouts { table, lower, word, .. }| Listed {
+        let found = |found: Option<PartitionLocation>| {
+            found.map(|PartitionLocation { table, lower, word, .. }| ModelEntry {
                 table: table.0,
                 id: word.partition.0,
                 lower,
@@ -120,7 +120,7 @@ impl List {
         let own = self.partitions.iter().filter(|listed| listed.table == table);
         let mut begins: Vec<&[u8]> = own.map(|listed| listed.lower.as_slice()).collect();
         begins.sort_unstable();
-        let (table, begin) = (TableId(table), |found: Whereabouts| found.lower);
+        let (table, begin) = (TableId(table), |found: PartitionLocation| found.lower);
         for (key, upper) in keys.iter().zip(keys.iter().skip(1)).step_by(8) {
             let at = begins.partition_point(|begin| *begin < key.as_slice());
             let is_there = begins.get(at) == Some(&key.as_slice());

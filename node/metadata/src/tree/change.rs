@@ -1,6 +1,6 @@
 //! Tree updates: node splits and merges that keep all leaves at the same depth.
 
-use super::{Fork, Node, Total, Tree, WIDTH};
+use super::{Branch, Node, Total, Tree, WIDTH};
 use crate::page::{Entry, Hash, Page, Sum};
 
 /// Neighbours with at most this many entries together are merged. Well below capacity, so that the next insert does not
@@ -8,7 +8,7 @@ use crate::page::{Entry, Hash, Page, Sum};
 const JOINED_MAX: usize = WIDTH / 2;
 
 /// The new right node of a split, and its lower bound.
-type Parted = (Vec<u8>, (Node, Total));
+type SplitNode = (Vec<u8>, (Node, Total));
 
 /// An upsert or delete of an entry.
 struct Change<'a> {
@@ -56,7 +56,7 @@ impl Node {
     fn fork(bounds: Page, below: impl IntoIterator<Item = (Node, Total)>) -> (Node, Total) {
         let mut parts = (Vec::with_capacity(WIDTH + 1), Vec::with_capacity(WIDTH + 1));
         parts.extend(below);
-        let fork = Fork { bounds, nodes: parts.0, totals: parts.1 };
+        let fork = Branch { bounds, nodes: parts.0, totals: parts.1 };
         let total = fork.total();
         (Node::Fork(Box::new(fork)), total)
     }
@@ -70,7 +70,7 @@ impl Node {
     }
 
     /// Applies a change. Returns the split-off node on overflow.
-    fn change(&mut self, total: &mut Total, change: &Change<'_>) -> Option<Parted> {
+    fn change(&mut self, total: &mut Total, change: &Change<'_>) -> Option<SplitNode> {
         match self {
             Node::Page(page) => {
                 if let Some(sum) = change.apply_in_place(page, total.sum) {
@@ -123,7 +123,7 @@ impl Change<'_> {
     }
 
     /// The page with the change, as a node, and another one if one does not hold all entries.
-    fn apply(&self, page: &Page, mut sum: Sum) -> ((Node, Total), Option<Parted>) {
+    fn apply(&self, page: &Page, mut sum: Sum) -> ((Node, Total), Option<SplitNode>) {
         let (place, mut entries) = (page.seek(self.key), Vec::with_capacity(WIDTH + 1));
         entries.extend(page.entries());
         let (Ok(at) | Err(at)) = place;
@@ -145,20 +145,20 @@ impl Change<'_> {
     }
 }
 
-impl Fork {
+impl Branch {
     fn total(&self) -> Total {
         let nodes = self.nodes.capacity() * size_of::<Node>() + self.totals.capacity() * size_of::<Total>();
-        let own = Total { sum: Sum::default(), bytes: size_of::<Fork>() + nodes + self.bounds.bytes() };
+        let own = Total { sum: Sum::default(), bytes: size_of::<Branch>() + nodes + self.bounds.bytes() };
         self.totals
             .iter()
             .fold(own, |all, total| Total { sum: all.sum + total.sum, bytes: all.bytes + total.bytes })
     }
 
-    fn change(&mut self, change: &Change<'_>) -> Option<Parted> {
+    fn change(&mut self, change: &Change<'_>) -> Option<SplitNode> {
         let at = self.place(change.key);
         let Some((bound, (node, total))) = self.nodes[at].change(&mut self.totals[at], change) else {
             if change.value.is_none() {
-                self.tidy(at);
+                self.collect_garbage(at);
             }
             return None;
         };
@@ -179,7 +179,7 @@ impl Fork {
     }
 
     /// Removes an empty node, or merges it with a neighbour if both are small.
-    fn tidy(&mut self, at: usize) {
+    fn collect_garbage(&mut self, at: usize) {
         let before = at.saturating_sub(1);
         if self.totals[at].sum.entries == 0 {
             self.nodes.remove(at);

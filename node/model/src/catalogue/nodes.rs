@@ -3,7 +3,7 @@
 use super::{Reader, RowError, integer, text};
 use crate::ids::NodeId;
 use crate::key::{KeyValue, collection_prefix};
-use crate::place::NodeLife;
+use crate::place::NodeStatus;
 use crate::value::{AttributeValue, Attributes};
 
 const NODE: &str = "node";
@@ -26,8 +26,8 @@ pub struct NodeRow {
     pub store: u128,
     /// The node that it has replaced.
     pub replaces: Option<NodeId>,
-    /// Its state. Brief unreachability is not persisted, so this is never [`NodeLife::Suspect`].
-    pub life: NodeLife,
+    /// Its state. Brief unreachability is not persisted, so this is never [`NodeStatus::Suspect`].
+    pub life: NodeStatus,
     /// When it entered that state, in Unix milliseconds; 0 if not recorded.
     pub since_ms: u64,
 }
@@ -70,7 +70,7 @@ impl NodeRow {
     pub fn from_attributes(attributes: &Attributes) -> Result<NodeRow, RowError> {
         let row = Reader(attributes);
         let store = row.binary("store")?.try_into().map_err(|_| RowError { attribute: "store" })?;
-        let life = |name: String| NodeLife::from_name(&name).ok_or(RowError { attribute: "life" });
+        let life = |name: String| NodeStatus::from_name(&name).ok_or(RowError { attribute: "life" });
         Ok(NodeRow {
             id: NodeId(row.integer("id")?),
             zone: row.text("zone")?,
@@ -102,7 +102,7 @@ mod tests {
             shards: 4,
             store: 5 << 100,
             replaces: None,
-            life: NodeLife::Up,
+            life: NodeStatus::Up,
             since_ms: 0,
         }
     }
@@ -111,7 +111,7 @@ mod tests {
     fn rows_come_back_from_their_items_and_stand_under_their_prefix() {
         let later = NodeRow {
             replaces: Some(NodeId(1)),
-            life: NodeLife::Draining,
+            life: NodeStatus::Draining,
             since_ms: 1_700_000_000_123,
             ..row()
         };

@@ -2,7 +2,7 @@
 //!
 //! All replicas must behave alike, so each group receives the settings through its own log. The higher version wins.
 
-use super::{Duties, Rates, Reader, RowError, TableRow, Throughput, integer, row_key, text};
+use super::{Rates, Reader, RowError, TableFeatures, TableRow, Throughput, integer, row_key, text};
 use crate::ids::TableId;
 use crate::key::{KeyValue, collection_prefix};
 use crate::value::Attributes;
@@ -26,7 +26,7 @@ pub struct PartitionSettings {
 
 /// The settings version that all of a table's partitions have received. Absent until they have the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ToldRow {
+pub struct SettingsAckRow {
     /// The table.
     pub table: TableId,
     /// The version.
@@ -61,14 +61,14 @@ impl TableRow {
 
     /// Bumps the row's version if the partition settings differ from `before` or the features from `were`. Returns
     /// whether it did.
-    pub fn count_change(&mut self, before: PartitionSettings, were: &Duties, now_ms: u64) -> bool {
-        let has_new_duties = Duties { told: were.told, ..self.duties.clone() } != *were;
-        let is_changed = has_new_duties || self.for_partitions() != before;
+    pub fn count_change(&mut self, before: PartitionSettings, were: &TableFeatures, now_ms: u64) -> bool {
+        let has_new_features = TableFeatures { told: were.told, ..self.duties.clone() } != *were;
+        let is_changed = has_new_features || self.for_partitions() != before;
         if is_changed {
             // Time-based, so that a catalogue that lost its last writes never reuses a version.
             self.version = now_ms.max(self.version + 1);
         }
-        if has_new_duties {
+        if has_new_features {
             self.duties.version = self.version;
         }
         is_changed
@@ -89,7 +89,7 @@ fn sort_key(table: TableId) -> String {
     format!("{:020}", table.0)
 }
 
-impl ToldRow {
+impl SettingsAckRow {
     /// Encodes the row as an item.
     pub fn to_attributes(&self) -> Attributes {
         let pairs = [
@@ -105,15 +105,15 @@ impl ToldRow {
     ///
     /// # Errors
     /// The first attribute that is absent or malformed.
-    pub fn from_attributes(attributes: &Attributes) -> Result<ToldRow, RowError> {
+    pub fn from_attributes(attributes: &Attributes) -> Result<SettingsAckRow, RowError> {
         let row = Reader(attributes);
-        Ok(ToldRow { table: TableId(row.integer("table")?), version: row.integer("version")? })
+        Ok(SettingsAckRow { table: TableId(row.integer("table")?), version: row.integer("version")? })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::duties::Expiry;
+    use super::super::features::Expiry;
     use super::super::tests::table;
     use super::*;
 
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_row_gets_another_version_only_with_what_partitions_must_know() {
-        let (mut row, none) = (table(), Duties::default());
+        let (mut row, none) = (table(), TableFeatures::default());
         let before = row.for_partitions();
         row.deletion_protection = !row.deletion_protection;
         assert!(!row.count_change(before, &none, 9));
@@ -161,8 +161,8 @@ mod tests {
 
     #[test]
     fn what_was_told_comes_back_from_its_item() {
-        let row = ToldRow { table: TableId(7), version: 1 << 50 };
-        assert_eq!(ToldRow::from_attributes(&row.to_attributes()), Ok(row));
+        let row = SettingsAckRow { table: TableId(7), version: 1 << 50 };
+        assert_eq!(SettingsAckRow::from_attributes(&row.to_attributes()), Ok(row));
         assert!(told_key(row.table).starts_with(&told_prefix()));
         let schema = super::super::schema();
         assert_eq!(crate::key::encode_item_key(&schema, &row.to_attributes()), Some(told_key(row.table)));

@@ -2,7 +2,7 @@
 
 use super::{PartitionRow, Reader, RowError, integer, integer_in};
 use crate::ids::{Generation, MemberId, PartitionId};
-use crate::place::Seat;
+use crate::place::ReplicaDescriptor;
 use crate::value::AttributeValue;
 
 const SPLIT_AT: &str = "split_at";
@@ -36,15 +36,23 @@ impl PlannedSplit {
 }
 
 impl PartitionRow {
-    /// The rows of the two children, both with this generation. `seats`, the parent's members at the split, become
+    /// The rows of the two children, both with this generation. `descriptors`, the parent's members at the split, become
     /// their initial members in this order, with new ids and not yet known to be created.
     ///
     /// # Panics
     /// If the partition does not own the split key, or the left child's range would be empty.
-    pub fn halves(&self, split: &PlannedSplit, generation: Generation, seats: &[Seat]) -> [PartitionRow; 2] {
+    pub fn halves(
+        &self,
+        split: &PlannedSplit,
+        generation: Generation,
+        descriptors: &[ReplicaDescriptor],
+    ) -> [PartitionRow; 2] {
         assert!(self.owns(&split.key) && self.lower < split.key, "a partition is split inside its range");
-        let founder = |(number, seat): (u32, &Seat)| Seat { member: MemberId(number), ..*seat };
-        let founders: Vec<Seat> = (1..).zip(seats).map(founder).collect();
+        let founder = |(number, descriptor): (u32, &ReplicaDescriptor)| ReplicaDescriptor {
+            member: MemberId(number),
+            ..*descriptor
+        };
+        let founders: Vec<ReplicaDescriptor> = (1..).zip(descriptors).map(founder).collect();
         let half = |id, lower: &[u8], upper: Option<&[u8]>| PartitionRow {
             table: self.table,
             lower: lower.to_vec(),
@@ -66,30 +74,31 @@ impl PartitionRow {
 mod tests {
     use super::*;
     use crate::ids::{NodeId, ShardId};
-    use crate::place::{MemberKind, Place};
+    use crate::place::{MemberKind, ShardAddr};
     use crate::value::Attributes;
 
-    fn seat(member: u32, node: u32) -> Seat {
-        let place = Place { node: NodeId(node), shard: ShardId(0) };
-        Seat { member: MemberId(member), kind: MemberKind::Storage, place }
+    fn descriptor(member: u32, node: u32) -> ReplicaDescriptor {
+        let place = ShardAddr { node: NodeId(node), shard: ShardId(0) };
+        ReplicaDescriptor { member: MemberId(member), kind: MemberKind::Storage, place }
     }
 
     #[test]
-    fn halves_own_what_the_whole_owned_and_have_new_members() {
+    fn children_own_what_the_whole_owned_and_have_new_members() {
         let whole = PartitionRow {
             id: PartitionId(9),
             lower: vec![10],
             upper: Some(vec![20]),
-            ..PartitionRow::catalogue(vec![seat(1, 1), seat(4, 2), seat(7, 3)])
+            ..PartitionRow::catalogue(vec![descriptor(1, 1), descriptor(4, 2), descriptor(7, 3)])
         };
         let split = PlannedSplit { key: vec![15], left: PartitionId(11), right: PartitionId(12) };
-        let [left, right] = whole.halves(&split, Generation(5), &[seat(7, 3), seat(1, 1), seat(4, 2)]);
+        let [left, right] =
+            whole.halves(&split, Generation(5), &[descriptor(7, 3), descriptor(1, 1), descriptor(4, 2)]);
         for key in [[9], [10], [14], [15], [19], [20]] {
             let owners = [&left, &right].map(|half| half.owns(&key));
             assert_eq!(owners, [whole.owns(&key) && key < [15], whole.owns(&key) && key >= [15]]);
         }
         for half in [left, right] {
-            assert_eq!(half.founders, [seat(1, 3), seat(2, 1), seat(3, 2)]);
+            assert_eq!(half.founders, [descriptor(1, 3), descriptor(2, 1), descriptor(3, 2)]);
             assert_eq!((half.unmade.len(), half.parent), (3, Some(PartitionId(9))));
             assert_eq!(half.generation, Generation(5));
             assert_eq!(PartitionRow::from_attributes(&half.to_attributes()), Ok(half));
@@ -99,7 +108,7 @@ mod tests {
     #[test]
     fn a_split_into_anything_but_two_is_refused_by_name() {
         let split = PlannedSplit { key: vec![15], left: PartitionId(11), right: PartitionId(12) };
-        let row = PartitionRow { split: Some(split), ..PartitionRow::catalogue(vec![seat(1, 1)]) };
+        let row = PartitionRow { split: Some(split), ..PartitionRow::catalogue(vec![descriptor(1, 1)]) };
         let mut attributes = row.to_attributes().into_vec();
         let halves = attributes.iter_mut().find(|attribute| attribute.name == SPLIT_INTO);
         halves.expect("it was written").value = AttributeValue::L(vec![integer(11)]);

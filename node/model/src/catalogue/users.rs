@@ -1,6 +1,6 @@
 //! API users and their access keys. Secrets arrive here already encrypted.
 
-use super::{Grant, Reader, Rights, RowError, USER, integer, row_key, text};
+use super::{Grant, Permissions, Reader, RowError, USER, integer, row_key, text};
 use crate::key::{KeyValue, collection_prefix};
 use crate::value::{Attribute, AttributeValue, Attributes, sorted_by_name};
 use std::collections::BTreeSet;
@@ -28,13 +28,13 @@ pub struct UserRow {
     /// Its access keys, the newest first.
     pub keys: Vec<AccessKeyRow>,
     /// Its permissions.
-    pub rights: Rights,
+    pub rights: Permissions,
     /// SHA-256 of its password for admin endpoints.
-    pub pass: Option<PassHash>,
+    pub pass: Option<PasswordHash>,
 }
 
 /// SHA-256 of a password.
-pub type PassHash = [u8; 32];
+pub type PasswordHash = [u8; 32];
 
 /// An access key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ impl AccessKeyRow {
 impl UserRow {
     /// A user with all permissions, the default.
     pub fn new(name: &str, key: AccessKeyRow) -> UserRow {
-        UserRow { name: name.to_owned(), keys: vec![key], rights: Rights::All, pass: None }
+        UserRow { name: name.to_owned(), keys: vec![key], rights: Permissions::All, pass: None }
     }
 
     /// Encodes the row as an item.
@@ -97,8 +97,8 @@ impl UserRow {
         let keys = AttributeValue::L(self.keys.iter().map(AccessKeyRow::to_value).collect());
         let mut pairs = vec![("pk", text(USER)), ("sk", text(&self.name))];
         match &self.rights {
-            Rights::All => pairs.push((KEYS, keys)),
-            Rights::Only(grants) => {
+            Permissions::All => pairs.push((KEYS, keys)),
+            Permissions::Only(grants) => {
                 let words = grants.iter().map(|grant| text(&grant.to_string())).collect();
                 pairs.extend([(LIMITED_KEYS, keys), ("rights", AttributeValue::L(words))]);
             }
@@ -125,8 +125,8 @@ impl UserRow {
             _ => None,
         };
         let rights = match limited {
-            true => Rights::Only(BTreeSet::from_iter(row.list("rights", word)?.into_iter().flatten())),
-            false => Rights::All,
+            true => Permissions::Only(BTreeSet::from_iter(row.list("rights", word)?.into_iter().flatten())),
+            false => Permissions::All,
         };
         let pass = row.has("pass").then(|| row.binary("pass")).transpose()?;
         Ok(UserRow {
@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn a_user_comes_back_from_its_item() {
         let key = |id: &str| AccessKeyRow { id: id.into(), sealed_secret: vec![0, 255], created_ms: 7 };
-        let rights = |words: &[&str]| Rights::parse(words.iter().copied()).unwrap();
+        let rights = |words: &[&str]| Permissions::parse(words.iter().copied()).unwrap();
         let kinds = [
             (vec![], rights(&["all"]), None),
             (vec![key("a")], rights(&["nothing"]), Some([7; 32])),
@@ -165,7 +165,7 @@ mod tests {
         // The only attribute that those versions read.
         let reads = |row: &UserRow| row.to_attributes().get("keys").is_some();
         assert!(reads(&row));
-        row.rights = Rights::parse(["read"]).unwrap();
+        row.rights = Permissions::parse(["read"]).unwrap();
         assert!(!reads(&row));
     }
 
@@ -173,7 +173,7 @@ mod tests {
     fn a_right_of_a_later_version_allows_nothing() {
         let mut row =
             UserRow::new("ann", AccessKeyRow { id: "a".into(), sealed_secret: vec![], created_ms: 7 });
-        row.rights = Rights::parse(["read:orders"]).unwrap();
+        row.rights = Permissions::parse(["read:orders"]).unwrap();
         let mut attributes = row.to_attributes().into_vec();
         let rights = attributes.iter_mut().find(|attribute| attribute.name == "rights").unwrap();
         rights.value = AttributeValue::L(["dream", "read:orders"].map(text).to_vec());

@@ -5,7 +5,7 @@
 
 use super::found;
 use evenkeel_host::objects::NAMES_MAX;
-use evenkeel_host::{Listed, Stored};
+use evenkeel_host::{ObjectInfo, ObjectListing};
 use std::collections::VecDeque;
 use std::fs::{self, File, Metadata};
 use std::io;
@@ -49,20 +49,20 @@ fn is_staging(name: &str) -> bool {
     name.split_once('#').is_some_and(|(_, rest)| !rest.is_empty() && rest.bytes().all(|b| b.is_ascii_digit()))
 }
 
-fn stored(name: String, metadata: &Metadata) -> io::Result<Stored> {
+fn stored(name: String, metadata: &Metadata) -> io::Result<ObjectInfo> {
     let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
-    Ok(Stored { name, bytes: metadata.len(), modified_ms: modified.as_millis() as u64 })
+    Ok(ObjectInfo { name, bytes: metadata.len(), modified_ms: modified.as_millis() as u64 })
 }
 
 impl Lister {
     /// As [`evenkeel_host::Objects::list`].
-    pub fn page(&self, root: &Path, folder: &str, after: &str) -> io::Result<Listed> {
-        let mut page = Listed::default();
+    pub fn page(&self, root: &Path, folder: &str, after: &str) -> io::Result<ObjectListing> {
+        let mut page = ObjectListing::default();
         self.visit(root, folder, after, &mut page)?;
         Ok(page)
     }
 
-    fn visit(&self, root: &Path, folder: &str, after: &str, page: &mut Listed) -> io::Result<()> {
+    fn visit(&self, root: &Path, folder: &str, after: &str, page: &mut ObjectListing) -> io::Result<()> {
         let start = match after.strip_prefix(folder) {
             Some(rest) => rest.split_inclusive('/').next().unwrap_or_default(),
             None if after < folder => "",

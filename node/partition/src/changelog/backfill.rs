@@ -5,16 +5,16 @@
 
 use super::ChangeLog;
 use crate::error::{ReadError, WriteError};
-use crate::mistakes;
+use crate::mutants;
 use crate::partition::Image;
-use crate::partition::multi_write::Beside;
-use crate::ttl::{DUE_SINCE_MS_MAX, Due, due_ms, kept_until_ms};
+use crate::partition::multi_write::ExtraRows;
+use crate::ttl::{DUE_SINCE_MS_MAX, ExpiredRow, due_ms, kept_until_ms};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::aside::{Aside, behind_item, is_item};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::changes::{Cause, Change, Walk};
+use evenkeel_model::changes::{Backfill, Cause, Change};
 use evenkeel_model::index::project;
-use evenkeel_model::item::aside_image;
+use evenkeel_model::item::system_row_image;
+use evenkeel_model::system_rows::{SystemRow, behind_item, is_item};
 use evenkeel_model::{ItemView, Slot, StoredHeader, TableId};
 use evenkeel_storage::{Page, RangeQuery};
 use std::rc::Rc;
@@ -29,7 +29,7 @@ type RowFilter<'a> = &'a dyn Fn(&[u8], &[u8]) -> bool;
 
 /// The progress of a backfill.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Walked {
+pub struct BackfillProgress {
     /// The first key not yet scanned; `None` when finished.
     pub next: Option<Vec<u8>>,
     /// The number of rows scanned.
@@ -41,11 +41,11 @@ pub struct Walked {
 }
 
 /// The backfill action for a row.
-enum Found {
+enum BackfillAction {
     /// The image of a change that adds it to an index.
     Refill(Vec<u8>),
     /// It has an expiry time.
-    Due(Due),
+    Due(ExpiredRow),
 }
 
 impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
@@ -53,28 +53,33 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     ///
     /// # Errors
     /// See [`WriteError`].
-    pub async fn walk(self, reign: u64, walk: &Walk, items_max: usize) -> Result<Walked, WriteError> {
-        self.walk_filtered(reign, walk, items_max, &|key, _| is_wanted(walk.index, key)).await
+    pub async fn walk(
+        self,
+        term: u64,
+        walk: &Backfill,
+        items_max: usize,
+    ) -> Result<BackfillProgress, WriteError> {
+        self.walk_filtered(term, walk, items_max, &|key, _| is_wanted(walk.index, key)).await
     }
 
     /// The same for the rows that `filter` accepts.
     pub(crate) async fn walk_filtered(
         self,
-        reign: u64,
-        walk: &Walk,
+        term: u64,
+        walk: &Backfill,
         items_max: usize,
         filter: RowFilter<'_>,
-    ) -> Result<Walked, WriteError> {
+    ) -> Result<BackfillProgress, WriteError> {
         self.partition.catch_up().delay_write().await;
         let (page, next) = self.rows_from(&walk.from, items_max).await.map_err(WriteError::from_read)?;
         let bytes = page.items.iter().map(|(key, image)| key.len() + image.len()).sum::<usize>() as u64;
-        let mut walked = Walked { next, rows: page.items.len(), bytes, slot: Slot(0) };
+        let mut walked = BackfillProgress { next, rows: page.items.len(), bytes, slot: Slot(0) };
         let rows: Vec<(Rc<[u8]>, Image)> =
             page.items.into_iter().filter(|(key, image)| filter(key, image)).collect();
-        let careless = self.errs(mistakes::REFILL_WITHOUT_LATCH);
+        let careless = self.mutant_enabled(mutants::REFILL_WITHOUT_LATCH);
         let keys: Vec<Rc<[u8]>> = rows.iter().map(|(key, _)| key.clone()).filter(|_| !careless).collect();
         let latches = self.partition.latches.hold_all(&keys).await;
-        let (mut beside, mut entry_bytes) = (Beside::default(), 0);
+        let (mut beside, mut entry_bytes) = (ExtraRows::default(), 0);
         for (key, read) in rows {
             let image = match careless {
                 true => Some(read),
@@ -90,12 +95,14 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             }
             entry_bytes += found_bytes;
             match found {
-                Found::Refill(change) => beside.changes.push(change),
-                Found::Due(due) => beside.put.push((due.row(&self.partition.margin), aside_image(&[]))),
+                BackfillAction::Refill(change) => beside.changes.push(change),
+                BackfillAction::Due(due) => {
+                    beside.put.push((due.row(&self.partition.margin), system_row_image(&[])))
+                }
             }
         }
         if entry_bytes > 0 {
-            let proposal = self.partition.propose_many(&[], beside, reign)?;
+            let proposal = self.partition.propose_many(&[], beside, term)?;
             drop(latches);
             self.partition.life.chosen(proposal).await?;
             walked.slot = proposal.slot;
@@ -133,7 +140,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         index: TableId,
         key: &[u8],
         image: &[u8],
-    ) -> Result<Option<Found>, WriteError> {
+    ) -> Result<Option<BackfillAction>, WriteError> {
         if index == TableId(0) {
             return self.found_due(table, key, image);
         }
@@ -154,7 +161,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             new: Some(&new),
             new_is_whole: held.is_none(),
         };
-        Ok(Some(Found::Refill(change.encode())))
+        Ok(Some(BackfillAction::Refill(change.encode())))
     }
 
     /// A row's expiry time, if any.
@@ -163,7 +170,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         table: Option<&TableRow>,
         key: &[u8],
         image: &[u8],
-    ) -> Result<Option<Found>, WriteError> {
+    ) -> Result<Option<BackfillAction>, WriteError> {
         let at_ms = if is_item(key) {
             let expiry = table.and_then(|table| table.duties.expiry.as_ref());
             let Some(expiry) = expiry else { return Ok(None) };
@@ -173,22 +180,22 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         } else {
             Some(kept_until_ms(StoredHeader::read(image)?))
         };
-        Ok(at_ms.map(|at_ms| Found::Due(Due { at_ms, key: key.to_vec() })))
+        Ok(at_ms.map(|at_ms| BackfillAction::Due(ExpiredRow { at_ms, key: key.to_vec() })))
     }
 }
 
-impl Found {
+impl BackfillAction {
     fn bytes(&self) -> usize {
         match self {
-            Found::Refill(change) => change.len(),
-            Found::Due(due) => size_of::<u64>() + due.key.len(),
+            BackfillAction::Refill(change) => change.len(),
+            BackfillAction::Due(due) => size_of::<u64>() + due.key.len(),
         }
     }
 }
 
 /// Whether a backfill covers this key: items for an index, plus their transaction tokens for TTL.
 fn is_wanted(index: TableId, key: &[u8]) -> bool {
-    let token = behind_item(&[], Aside::Token, &[]);
+    let token = behind_item(&[], SystemRow::Token, &[]);
     let is_token =
         || key.len().checked_sub(size_of::<u128>()).is_some_and(|end| key[..end].ends_with(&token));
     is_item(key) || index == TableId(0) && is_token()
@@ -205,7 +212,7 @@ mod tests {
     fn a_walk_looks_at_items_and_only_one_for_what_is_due_at_names_of_transactions() {
         let text = |text: &str| KeyValue::S(text.to_owned());
         let item = encode_key(&text("p"), Some(&KeyValue::N(Number::from(300))));
-        let token = behind_item(&item, Aside::Token, &[0; 16]);
+        let token = behind_item(&item, SystemRow::Token, &[0; 16]);
         let local = local_key(2, &text("a long enough sort key"), &item).unwrap();
         let wanted = |index| [&item, &token, &local].map(|key| is_wanted(TableId(index), key));
         assert_eq!((wanted(0), wanted(9)), ([true, true, false], [true, false, false]));

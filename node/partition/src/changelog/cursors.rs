@@ -4,14 +4,14 @@
 //! its sender does not know the cursor. It changes nothing, and the response returns the cursor.
 
 use crate::error::{ReadError, WriteError};
-use crate::mistakes;
-use crate::partition::batch::Checked;
+use crate::mutants;
+use crate::partition::batch::ValidatedWrite;
 use crate::partition::component;
 use crate::partition::write::{Proposal, stamped};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::aside::{Aside, Margin};
-use evenkeel_model::catalogue::duties::Role;
-use evenkeel_model::item::{HEADER_BYTES, aside_image};
+use evenkeel_model::catalogue::features::Role;
+use evenkeel_model::item::{HEADER_BYTES, system_row_image};
+use evenkeel_model::system_rows::{SystemRange, SystemRow};
 use evenkeel_model::{ItemError, Slot, StoredHeader, Timestamp};
 use evenkeel_storage::{Operation, RangeQuery, Refused};
 use std::cell::RefCell;
@@ -52,7 +52,7 @@ pub struct Batch<'a> {
 
 impl Cursors {
     /// Clears the cache at the start of a term.
-    pub fn begin_reign(&self) {
+    pub fn begin_term(&self) {
         self.known.take();
     }
 
@@ -74,12 +74,12 @@ impl Cursors {
 }
 
 /// The key and the image of a cursor.
-fn row(margin: &Margin, feed: u64, upto: Slot) -> (Rc<[u8]>, Vec<u8>) {
-    (Rc::from(margin.key(Aside::Cursor, &feed.to_be_bytes())), aside_image(&upto.0.to_le_bytes()))
+fn row(margin: &SystemRange, feed: u64, upto: Slot) -> (Rc<[u8]>, Vec<u8>) {
+    (Rc::from(margin.key(SystemRow::Cursor, &feed.to_be_bytes())), system_row_image(&upto.0.to_le_bytes()))
 }
 
 /// The feed and the slot that such a row names.
-fn parse(margin: &Margin, key: &[u8], image: &[u8]) -> Result<(u64, Slot), ItemError> {
+fn parse(margin: &SystemRange, key: &[u8], image: &[u8]) -> Result<(u64, Slot), ItemError> {
     let feed = margin.parse(key).and_then(|(_, feed)| feed.try_into().ok()).map(u64::from_be_bytes);
     let upto = image.get(HEADER_BYTES..).and_then(|slot| slot.try_into().ok()).map(u64::from_le_bytes);
     let malformed = || ItemError::Malformed("invalid change feed cursor".to_owned());
@@ -112,18 +112,18 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         }
         self.know_cursors().await?;
         // Nothing is awaited from here to the proposal.
-        let known = self.partition.reign().zip(self.cursors.of(batch.feed));
-        let Some((reign, cursor)) = known else { return Err(self.partition.redirect().into()) };
+        let known = self.partition.term().zip(self.cursors.of(batch.feed));
+        let Some((term, cursor)) = known else { return Err(self.partition.redirect().into()) };
         let is_next = cursor.upto == batch.after && batch.upto > batch.after;
-        if !is_next && !self.errs(mistakes::CURSOR_IGNORED) {
-            if !self.errs(mistakes::CURSOR_BEFORE_CHOSEN) {
-                self.partition.settled(Some(cursor.at), reign).await?;
+        if !is_next && !self.mutant_enabled(mutants::CURSOR_IGNORED) {
+            if !self.mutant_enabled(mutants::CURSOR_BEFORE_CHOSEN) {
+                self.partition.settled(Some(cursor.at), term).await?;
             }
             return Ok(cursor.upto);
         }
-        let proposal = self.propose_batch(rows, batch, reign)?;
+        let proposal = self.propose_batch(rows, batch, term)?;
         self.cursors.note(batch.feed, Cursor { upto: batch.upto, at: proposal.slot });
-        if !self.errs(mistakes::CURSOR_BEFORE_CHOSEN) {
+        if !self.mutant_enabled(mutants::CURSOR_BEFORE_CHOSEN) {
             self.partition.life.chosen(proposal).await?;
         }
         Ok(batch.upto)
@@ -132,18 +132,18 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
     /// Proposes a batch's rows and the new cursor in one entry.
     fn propose_batch(
         self,
-        rows: Vec<Checked<'_>>,
+        rows: Vec<ValidatedWrite<'_>>,
         batch: &Batch<'_>,
-        reign: u64,
+        term: u64,
     ) -> Result<Proposal, WriteError> {
         let (key, image) = row(&self.partition.margin, batch.feed, batch.upto);
         let cursor = (key, Some((&image[..], header_of(&image))));
-        if self.errs(mistakes::CURSOR_APART) {
-            self.partition.propose_all(&rows, reign)?;
-            return self.partition.propose_all(&[cursor], reign);
+        if self.mutant_enabled(mutants::CURSOR_APART) {
+            self.partition.propose_all(&rows, term)?;
+            return self.partition.propose_all(&[cursor], term);
         }
-        let all: Vec<Checked<'_>> = rows.into_iter().chain([cursor]).collect();
-        self.partition.propose_all(&all, reign)
+        let all: Vec<ValidatedWrite<'_>> = rows.into_iter().chain([cursor]).collect();
+        self.partition.propose_all(&all, term)
     }
 
     /// Loads the cursors once per term, after all adopted entries are applied.
@@ -154,24 +154,24 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         if self.cursors.are_known() {
             return Ok(());
         }
-        let reading: Rc<[u8]> = Rc::from(self.partition.margin.key(Aside::Cursor, &[]));
+        let reading: Rc<[u8]> = Rc::from(self.partition.margin.key(SystemRow::Cursor, &[]));
         let _one_at_a_time = self.partition.latches.hold(&reading).await;
         if self.cursors.are_known() {
             return Ok(());
         }
-        let reign = self.partition.leader_term()?;
+        let term = self.partition.leader_term()?;
         let end = self.partition.group.borrow().replica.end().slot;
-        if !self.errs(mistakes::CURSORS_READ_EARLY) {
-            self.partition.life.chosen(Proposal { slot: end, reign }).await?;
+        if !self.mutant_enabled(mutants::CURSORS_READ_EARLY) {
+            self.partition.life.chosen(Proposal { slot: end, term }).await?;
         }
         let known = self.read_cursors().await.map_err(WriteError::from_read)?;
-        self.partition.check_term(reign)?;
+        self.partition.check_term(term)?;
         self.cursors.known.replace(Some(known));
         Ok(())
     }
 
     async fn read_cursors(self) -> Result<BTreeMap<u64, Cursor>, ReadError> {
-        let (mut lower, upper) = self.partition.margin.rows(Aside::Cursor);
+        let (mut lower, upper) = self.partition.margin.rows(SystemRow::Cursor);
         let mut known = BTreeMap::new();
         loop {
             let (items_max, bytes_max) = (READ_AT_ONCE, usize::MAX);
@@ -189,8 +189,13 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
     }
 
     /// The cursors as last proposed, as rows of another system range.
-    pub(super) fn cursor_rows(self, margin: &Margin, slot: Slot, timestamp: Timestamp) -> Vec<Operation> {
-        if self.errs(mistakes::CURSORS_LOST_IN_SPLIT) {
+    pub(super) fn cursor_rows(
+        self,
+        margin: &SystemRange,
+        slot: Slot,
+        timestamp: Timestamp,
+    ) -> Vec<Operation> {
+        if self.mutant_enabled(mutants::CURSORS_LOST_IN_SPLIT) {
             return Vec::new();
         }
         let known = self.cursors.known.borrow();
@@ -209,7 +214,7 @@ mod tests {
 
     #[test]
     fn the_bytes_of_a_cursor_are_frozen() {
-        let margin = Margin::of(&[7; 8]);
+        let margin = SystemRange::of(&[7; 8]);
         let (key, image) = row(&margin, 0x0102, Slot(0x0304));
         assert_eq!(Hex(&key).to_string(), "0707070707070707000000030000000000000102");
         assert_eq!(Hex(&image[HEADER_BYTES..]).to_string(), "0403000000000000");

@@ -4,25 +4,25 @@
 use super::ChangeLog;
 use super::features::Task;
 use crate::error::WriteError;
-use crate::mistakes;
+use crate::mutants;
 use crate::partition::entry_size::{check_item_key, check_row_bytes};
 use crate::partition::write::stamped;
 use crate::partition::{Change as Wish, Image};
 use crate::ttl::{DUE_SINCE_MS_MAX, due_key, due_ms};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::aside::{Aside, Margin, is_item};
-use evenkeel_model::catalogue::duties::{Duties, GlobalIndex, LocalIndex};
-use evenkeel_model::changes::{Cause, Change, Turn};
+use evenkeel_model::catalogue::features::{GlobalIndex, LocalIndex, TableFeatures};
+use evenkeel_model::changes::{Cause, Change, FeedPosition};
 use evenkeel_model::index::{IndexFault, Projection, local_key, project, projected};
-use evenkeel_model::item::{aside_image, set_aside, stored_item_bytes};
+use evenkeel_model::item::{set_aside, stored_item_bytes, system_row_image};
 use evenkeel_model::limits::{COLLECTION_BYTES_MAX, ITEM_BYTES_MAX, SORT_KEY_BYTES_MAX};
+use evenkeel_model::system_rows::{SystemRange, SystemRow, is_item};
 use evenkeel_model::{ItemError, ItemView, KeyValue, Slot, StoredHeader, TableId, Timestamp, stamp_item};
 use evenkeel_storage::{Operation, Operations};
 use std::rc::Rc;
 
 /// The rows derived from a write. Does not allocate while empty.
 #[derive(Default)]
-pub(crate) struct Consequences {
+pub(crate) struct DerivedRows {
     /// Keys with their images, or `None` for deletes.
     rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     /// Images of changes, which get the next feed positions.
@@ -85,7 +85,7 @@ pub(crate) fn row_key(index: &LocalIndex, item: &ItemView<'_>, key: &[u8]) -> Op
 
 /// Why an item is invalid for an index, with type errors first. A pre-existing violation is ignored, because the index
 /// may be newer than the item.
-fn fault(duties: &Duties, old: Option<ItemView<'_>>, new: ItemView<'_>) -> Option<IndexFault> {
+fn fault(duties: &TableFeatures, old: Option<ItemView<'_>>, new: ItemView<'_>) -> Option<IndexFault> {
     let local = duties.local.iter().filter_map(|index| {
         let fault = |item: &ItemView<'_>| sort_value(index, item).err();
         new_fault(old, new, fault)
@@ -155,21 +155,21 @@ fn change_of(
     Some(change.encode())
 }
 
-impl Consequences {
+impl DerivedRows {
     /// Appends the rows to an entry's operations, after its items.
-    pub(crate) fn add_to(self, margin: &Margin, slot: Slot, timestamp: Timestamp, to: &mut Operations) {
+    pub(crate) fn add_to(self, margin: &SystemRange, slot: Slot, timestamp: Timestamp, to: &mut Operations) {
         to.extend(self.rows.into_iter().map(|(key, image)| match image {
             Some(image) => put_aside(key, &image, slot, timestamp),
             None => Operation::Delete { key: Rc::from(key) },
         }));
         to.extend((0..).zip(self.changes).map(|(ordinal, image)| {
-            let key = margin.key(Aside::Change, &Turn { slot, ordinal }.to_bytes());
+            let key = margin.key(SystemRow::Change, &FeedPosition { slot, ordinal }.to_bytes());
             put_aside(key, &image, slot, timestamp)
         }));
     }
 
     /// Merges in other derived rows of the same entry.
-    pub(crate) fn join(&mut self, other: Consequences) {
+    pub(crate) fn join(&mut self, other: DerivedRows) {
         self.rows.extend(other.rows);
         self.changes.extend(other.changes);
     }
@@ -207,7 +207,7 @@ impl Consequences {
     /// Moves an item's TTL row from its old expiry time to the new one.
     fn add_due(
         &mut self,
-        margin: &Margin,
+        margin: &SystemRange,
         key: &[u8],
         old_ms: Option<u64>,
         new_ms: Option<u64>,
@@ -219,7 +219,7 @@ impl Consequences {
         let row = |ms: u64| due_key(margin, ms, key);
         self.rows.extend(old_ms.map(|ms| (row(ms), None)));
         let expires = new_ms.filter(|ms| ms.saturating_add(DUE_SINCE_MS_MAX) >= now_ms);
-        self.rows.extend(expires.map(|ms| (row(ms), Some(aside_image(&[])))));
+        self.rows.extend(expires.map(|ms| (row(ms), Some(system_row_image(&[])))));
     }
 }
 
@@ -235,7 +235,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         old: Option<&Image>,
         new: Option<&[u8]>,
         cause: Cause,
-    ) -> Result<Consequences, WriteError> {
+    ) -> Result<DerivedRows, WriteError> {
         self.follow(task, key, old, new, cause, cause != Cause::Request)
     }
 
@@ -249,8 +249,8 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         new: Option<&[u8]>,
         cause: Cause,
         is_checked: bool,
-    ) -> Result<Consequences, WriteError> {
-        let mut found = Consequences::default();
+    ) -> Result<DerivedRows, WriteError> {
+        let mut found = DerivedRows::default();
         if !task.has_consequences() {
             return Ok(found);
         }
@@ -269,8 +269,8 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         if new.is_some() && !is_checked {
             check_row_bytes(change.as_ref().map_or(0, Vec::len))?;
         }
-        let change = change.filter(|_| !self.errs(mistakes::CHANGE_LEFT_OUT));
-        if self.errs(mistakes::CHANGE_DOUBLED) {
+        let change = change.filter(|_| !self.mutant_enabled(mutants::CHANGE_LEFT_OUT));
+        if self.mutant_enabled(mutants::CHANGE_DOUBLED) {
             found.changes.extend(change.clone());
         }
         found.changes.extend(change);

@@ -5,8 +5,8 @@ use super::FeedReport;
 use super::lag::Lag;
 use crate::format::features::KnownTable;
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::catalogue::duties::{GlobalIndex, Role};
-use evenkeel_model::changes::{Head, Turn};
+use evenkeel_model::catalogue::features::{GlobalIndex, Role};
+use evenkeel_model::changes::{FeedPosition, Head};
 use evenkeel_model::index::{Projection, projected};
 use evenkeel_model::{KeyAttribute, Slot, TableId};
 use std::cell::{Cell, RefCell};
@@ -15,14 +15,14 @@ use std::rc::Rc;
 
 /// The features active in this term.
 #[derive(Default)]
-pub(crate) struct Work {
+pub(crate) struct ActiveFeatures {
     newest: RefCell<Option<Rc<Task>>>,
     /// Boxed, because few partitions have one.
     feed: RefCell<Option<Box<Feed>>>,
     /// Changes before this position are trimmed.
-    pub(super) trimmed: Cell<Turn>,
+    pub(super) trimmed: Cell<FeedPosition>,
     /// Stream records before this position have expired.
-    pub(super) outdated: Cell<Turn>,
+    pub(super) outdated: Cell<FeedPosition>,
 }
 
 /// A table's features, prepared for the write path.
@@ -116,7 +116,7 @@ impl Feed {
     }
 }
 
-impl Work {
+impl ActiveFeatures {
     /// Whether the table has any features.
     pub fn is_any(&self) -> bool {
         self.newest.borrow().is_some()
@@ -134,7 +134,7 @@ impl Work {
     }
 
     /// Starts a term. `newest` is the last table row in the log with its slot, and `end` is the log's last slot.
-    pub fn begin_reign(&self, newest: Option<(Slot, Rc<KnownTable>)>, end: Slot) {
+    pub fn begin_term(&self, newest: Option<(Slot, Rc<KnownTable>)>, end: Slot) {
         self.feed.replace(newest.is_some().then(|| Box::new(Feed { end, ..Feed::default() })));
         self.newest.replace(None);
         if let Some((slot, known)) = newest {
@@ -200,9 +200,9 @@ impl Work {
 mod tests {
     use super::*;
     use crate::format::features::tests::table;
-    use evenkeel_model::catalogue::duties::{IndexStatus, LocalIndex};
+    use evenkeel_model::catalogue::features::{IndexStatus, LocalIndex};
     use evenkeel_model::index::IndexKey;
-    use evenkeel_model::{KeyType, changes::Sent};
+    use evenkeel_model::{KeyType, changes::IndexCursor};
 
     fn attribute(name: &str) -> KeyAttribute {
         KeyAttribute { name: name.to_owned(), key_type: KeyType::S }
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn nothing_follows_from_items_once_a_table_has_nothing_to_do_any_more() {
-        let work = Work::default();
+        let work = ActiveFeatures::default();
         assert!(!work.follows_items());
         work.set(task(Vec::new()));
         assert!(work.follows_items(), "there is a local index");
@@ -258,14 +258,14 @@ mod tests {
 
     #[test]
     fn an_index_is_filled_once_it_has_the_last_of_what_was_read_for_it() {
-        let work = Work::default();
+        let work = ActiveFeatures::default();
         work.set(task(vec![global(8, "a", Projection::All)]));
         assert_eq!(work.report(), None, "the head was not read");
-        let sent = Sent { index: TableId(8), since: Slot(3), upto: Slot(4), filled: Slot(0) };
+        let sent = IndexCursor { index: TableId(8), since: Slot(3), upto: Slot(4), filled: Slot(0) };
         for (filled, upto, is_filled) in [(0, 9, false), (7, 6, false), (7, 7, true)] {
             work.set(task(Vec::new()));
             work.set(task(vec![global(8, "a", Projection::All)]));
-            let sent = Sent { filled: Slot(filled), ..sent };
+            let sent = IndexCursor { filled: Slot(filled), ..sent };
             work.set_head(Some(Head { sent: vec![sent], ..Head::default() }));
             work.note_sent(TableId(8), Slot(upto), 0);
             let report = work.report().flatten().expect("there is a head");

@@ -1,7 +1,7 @@
 //! Updates of the feed head when table features change or the partition splits.
 
-use evenkeel_model::catalogue::{Duties, PartitionRow, PlannedSplit};
-use evenkeel_model::changes::{Head, Origin, Sent, StreamShard, Walk};
+use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableFeatures};
+use evenkeel_model::changes::{Backfill, Head, IndexCursor, Origin, StreamShard};
 use evenkeel_model::{PartitionId, Slot, TableId, Timestamp};
 
 /// The pseudo index id of the TTL backfill.
@@ -9,12 +9,12 @@ const DUE: TableId = TableId(0);
 
 /// An entry's slot and time.
 #[derive(Clone, Copy)]
-pub(crate) struct Made {
+pub(crate) struct EntryStamp {
     pub slot: Slot,
     pub timestamp: Timestamp,
 }
 
-impl Made {
+impl EntryStamp {
     /// A stream shard that starts after the entry.
     fn shard(self, partition: PartitionId, parent: Option<PartitionId>) -> StreamShard {
         let began_ms = self.timestamp.0 / 1_000_000;
@@ -23,7 +23,7 @@ impl Made {
 }
 
 /// The version that switched on the stream, if one is on.
-fn streams_since(duties: &Duties) -> Option<u64> {
+fn streams_since(duties: &TableFeatures) -> Option<u64> {
     duties.stream.filter(|stream| stream.is_on).map(|stream| stream.since)
 }
 
@@ -35,9 +35,9 @@ fn end_shards(head: &mut Head, slot: Slot) {
 pub(crate) fn renewed(
     head: Option<Head>,
     own: &PartitionRow,
-    before: &Duties,
-    duties: &Duties,
-    made: Made,
+    before: &TableFeatures,
+    duties: &TableFeatures,
+    made: EntryStamp,
 ) -> Option<Head> {
     let (old_stream, stream) = (streams_since(before), streams_since(duties));
     let needs_one = duties.followed().next().is_some() || stream.is_some() || duties.expiry.is_some();
@@ -47,10 +47,10 @@ pub(crate) fn renewed(
     let is_followed = |index: TableId| duties.followed().any(|followed| followed.table == index);
     head.sent.retain(|sent| is_followed(sent.index));
     head.walks.retain(|walk| walk.index == DUE || is_followed(walk.index));
-    let from_the_beginning = |index| Walk { index, from: own.lower.clone() };
+    let from_the_beginning = |index| Backfill { index, from: own.lower.clone() };
     for index in duties.followed().map(|followed| followed.table) {
         if head.sent.iter().all(|sent| sent.index != index) {
-            head.sent.push(Sent { index, since: made.slot, upto: made.slot, filled: Slot(0) });
+            head.sent.push(IndexCursor { index, since: made.slot, upto: made.slot, filled: Slot(0) });
             head.walks.push(from_the_beginning(index));
         }
     }
@@ -74,19 +74,19 @@ pub(crate) fn parted(
     own: &PartitionRow,
     split: &PlannedSplit,
     has_due: bool,
-    made: Made,
+    made: EntryStamp,
 ) -> [Option<Head>; 2] {
     let mut right = Head { feed: split.right.0, begins: made.slot, ..Head::default() };
     if let Some(head) = &head {
         right.parent = Some(Origin { feed: head.feed, lower: own.lower.clone() });
-        right.sent = head.sent.iter().map(|sent| Sent { upto: Slot(0), ..*sent }).collect();
+        right.sent = head.sent.iter().map(|sent| IndexCursor { upto: Slot(0), ..*sent }).collect();
         let fills = head.walks.iter().filter(|walk| walk.index != DUE);
         right.walks = fills
-            .map(|walk| Walk { index: walk.index, from: walk.from.clone().max(split.key.clone()) })
+            .map(|walk| Backfill { index: walk.index, from: walk.from.clone().max(split.key.clone()) })
             .collect();
     }
     if has_due {
-        right.walks.push(Walk { index: DUE, from: split.key.clone() });
+        right.walks.push(Backfill { index: DUE, from: split.key.clone() });
     }
     let has_right = head.is_some() || has_due;
     let left = head.map(|mut head| {
@@ -103,15 +103,15 @@ pub(crate) fn parted(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_model::catalogue::duties::{Expiry, GlobalIndex, IndexStatus, Stream, StreamView};
+    use evenkeel_model::catalogue::features::{Expiry, GlobalIndex, IndexStatus, Stream, StreamView};
     use evenkeel_model::index::{IndexKey, Projection};
 
     fn own() -> PartitionRow {
         PartitionRow { id: PartitionId(7), lower: vec![10], ..PartitionRow::catalogue(Vec::new()) }
     }
 
-    fn made(slot: u64) -> Made {
-        Made { slot: Slot(slot), timestamp: Timestamp(slot * 1_000_000) }
+    fn made(slot: u64) -> EntryStamp {
+        EntryStamp { slot: Slot(slot), timestamp: Timestamp(slot * 1_000_000) }
     }
 
     fn index(table: u64) -> GlobalIndex {
@@ -125,14 +125,14 @@ mod tests {
         }
     }
 
-    fn duties(indexes: &[u64], stream: Option<u64>, expiry: Option<&str>) -> Duties {
+    fn duties(indexes: &[u64], stream: Option<u64>, expiry: Option<&str>) -> TableFeatures {
         let on = |since| Stream { view: StreamView::KeysOnly, since, made_ms: 0, is_on: true };
-        Duties {
+        TableFeatures {
             version: 1,
             global: indexes.iter().map(|&table| index(table)).collect(),
             stream: stream.map(on),
             expiry: expiry.map(|attribute| Expiry { attribute: attribute.to_owned() }),
-            ..Duties::default()
+            ..TableFeatures::default()
         }
     }
 
@@ -147,11 +147,11 @@ mod tests {
 
     #[test]
     fn a_feed_begins_with_the_first_duty_that_needs_one() {
-        let none = Duties::default();
+        let none = TableFeatures::default();
         assert_eq!(renewed(None, &own(), &none, &duties(&[], None, None), made(3)), None);
         let head = renewed(None, &own(), &none, &duties(&[9], Some(5), None), made(3)).unwrap();
         assert_eq!((head.feed, head.begins, &head.parent), (7, Slot(3), &None));
-        let sent = Sent { index: TableId(9), since: Slot(3), upto: Slot(3), filled: Slot(0) };
+        let sent = IndexCursor { index: TableId(9), since: Slot(3), upto: Slot(3), filled: Slot(0) };
         assert_eq!((&head.sent[..], walks(&head)), (&[sent][..], vec![(9, &[10][..])]));
         assert_eq!((shards(&head), head.shards[0].began_ms), (vec![(7, None)], 3));
     }
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn what_is_new_goes_through_all_items_and_what_is_gone_is_forgotten() {
         let first = duties(&[9], Some(5), Some("a"));
-        let head = renewed(None, &own(), &Duties::default(), &first, made(3)).unwrap();
+        let head = renewed(None, &own(), &TableFeatures::default(), &first, made(3)).unwrap();
         assert_eq!(walks(&head), [(9, &[10][..]), (0, &[10][..])]);
         let mut later = head.clone();
         later.walks.iter_mut().for_each(|walk| walk.from = vec![12]);
@@ -180,7 +180,7 @@ mod tests {
     fn the_left_half_goes_on_with_the_feed_and_the_right_one_begins_its_own() {
         let split = PlannedSplit { key: vec![15], left: PartitionId(11), right: PartitionId(12) };
         let first = duties(&[8, 9], Some(5), Some("a"));
-        let mut head = renewed(None, &own(), &Duties::default(), &first, made(3)).unwrap();
+        let mut head = renewed(None, &own(), &TableFeatures::default(), &first, made(3)).unwrap();
         head.walks[0].from = vec![17];
         let [left, right] = parted(Some(head.clone()), &own(), &split, true, made(6)).map(Option::unwrap);
         assert_eq!((left.feed, &left.sent, &left.walks), (7, &head.sent, &head.walks));

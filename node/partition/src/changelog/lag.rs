@@ -24,7 +24,7 @@ pub(crate) struct Lag {
     stepped_bytes: u64,
     /// The slot of the last changes.
     end: Slot,
-    indexes: Vec<Reached>,
+    indexes: Vec<IndexProgress>,
 }
 
 /// The end of a step.
@@ -36,7 +36,7 @@ struct Step {
 }
 
 /// An index's progress.
-struct Reached {
+struct IndexProgress {
     index: TableId,
     upto: Slot,
     /// Bytes of all changes up to the last step that it has, or of all if it has everything.
@@ -51,7 +51,7 @@ impl Lag {
         let (mut known, bytes) = (std::mem::take(&mut self.indexes), self.bytes);
         let next = indexes.map(|index| match known.iter().position(|known| known.index == index) {
             Some(at) => known.swap_remove(at),
-            None => Reached { index, upto: Slot(0), bytes, unsent_bytes: 0 },
+            None => IndexProgress { index, upto: Slot(0), bytes, unsent_bytes: 0 },
         });
         self.indexes = next.collect();
     }
@@ -94,7 +94,7 @@ impl Lag {
     pub fn behind(&self, now_ns: impl FnOnce() -> u64) -> Option<TableId> {
         let oldest = self.steps.front();
         let late = oldest.filter(|step| now_ns().saturating_sub(step.at_ns) >= LATE_AFTER_NS);
-        let is_behind = |reached: &&Reached| {
+        let is_behind = |reached: &&IndexProgress| {
             let lacking_bytes = (self.bytes - reached.bytes).max(reached.unsent_bytes);
             lacking_bytes >= LACKING_BYTES_MAX || late.is_some_and(|step| reached.upto < step.slot)
         };

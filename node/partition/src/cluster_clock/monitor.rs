@@ -1,10 +1,10 @@
 //! The background task that polls other nodes' clocks, and reports clock offsets and partitions in the future.
 
 use super::{ClusterClock, FUTURE_AFTER_NS, Sample, TOLERANCE_NS, agree, origin};
-use crate::{Job, Shard, mistakes};
-use evenkeel_host::together::{all, unless};
+use crate::{Job, Shard, mutants};
+use evenkeel_host::join::{all, unless};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{PartitionId, Place};
+use evenkeel_model::{PartitionId, ShardAddr};
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
@@ -73,13 +73,13 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     /// Maintains the cluster time for as long as it is polled. `read_clock` requests another shard's wall clock.
-    pub async fn monitor_clock(&self, read_clock: impl AsyncFn(Place) -> Option<u64>) {
+    pub async fn monitor_clock(&self, read_clock: impl AsyncFn(ShardAddr) -> Option<u64>) {
         let (hub, clock) = (&self.core.hub, self.clock());
         let runtime = &hub.runtime;
-        if runtime.errs(mistakes::LOCAL_CLOCK_TRUSTED) {
+        if runtime.mutant_enabled(mutants::LOCAL_CLOCK_TRUSTED) {
             return;
         }
-        let sample = async |peer: Place| {
+        let sample = async |peer: ShardAddr| {
             let sent_ns = runtime.now_ns();
             Some(Sample { wall_ns: read_clock(peer).await?, sent_ns, received_ns: runtime.now_ns() })
         };
@@ -110,7 +110,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
     fn scan_clocks(&self, scan: &mut Scan) {
         let (partitions, now_ns) = (self.in_turn(scan.cursor, PARTITIONS_PER_CHECK), self.wall_ns());
-        let led = partitions.iter().filter(|partition| partition.reign().is_some());
+        let led = partitions.iter().filter(|partition| partition.term().is_some());
         let leads =
             led.map(|partition| (partition.last_timestamp().0.saturating_sub(now_ns), partition.row().id));
         scan.furthest = scan.furthest.max(leads.max());

@@ -1,11 +1,11 @@
 //! Little-endian encoding primitives for entry metadata and replica state.
 
-use evenkeel_storage::NoteBytes;
+use evenkeel_storage::MetadataBytes;
 
 /// A byte buffer that stays inline while small.
 #[derive(Default)]
 pub(crate) struct Writer {
-    pub bytes: NoteBytes,
+    pub bytes: MetadataBytes,
 }
 
 impl Writer {

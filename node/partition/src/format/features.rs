@@ -10,11 +10,11 @@
 //!                length + 1, or 0
 //! ```
 
-use crate::error::RowFault;
+use crate::error::InvalidRow;
 use crate::format::bytes::{Reader, Writer};
-use crate::format::note::Note;
+use crate::format::entry_metadata::EntryMetadata;
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::catalogue::duties::Role;
+use evenkeel_model::catalogue::features::Role;
 use evenkeel_model::{ItemView, Timestamp};
 use std::rc::Rc;
 
@@ -22,15 +22,15 @@ const VERSION: u8 = 1;
 
 /// The feature state as of the last applied entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Kept {
+pub(crate) struct FeatureState {
     /// The table row, if the table has features.
     pub table: Option<Rc<KnownTable>>,
-    pub standing: Standing,
+    pub standing: TransactionState,
 }
 
 /// A partition's transaction state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct TransactionState {
     /// The number of prepared items.
     pub prepared: u32,
     /// Whether there may be transaction tokens.
@@ -49,60 +49,65 @@ pub(crate) struct KnownTable {
 }
 
 impl KnownTable {
-    pub fn parse(stored: &[u8]) -> Result<KnownTable, RowFault> {
+    pub fn parse(stored: &[u8]) -> Result<KnownTable, InvalidRow> {
         let row = TableRow::from_attributes(&ItemView::check(stored)?.to_attributes())?;
         Ok(KnownTable { row, stored: stored.to_vec() })
     }
 }
 
-impl Standing {
+impl TransactionState {
     pub fn write(self, to: &mut Writer) {
         to.u32(self.prepared);
         to.u8(self.has_tokens.into());
     }
 
-    pub fn read(from: &mut Reader<'_>) -> Option<Standing> {
+    pub fn read(from: &mut Reader<'_>) -> Option<TransactionState> {
         let (prepared, has_tokens) = (from.u32()?, from.u8()?);
-        let standing = Standing { prepared, has_tokens: has_tokens == 1, decided: Timestamp(0) };
+        let standing = TransactionState { prepared, has_tokens: has_tokens == 1, decided: Timestamp(0) };
         (has_tokens <= 1).then_some(standing)
     }
 
     fn is_any(self) -> bool {
-        self != Standing::default()
+        self != TransactionState::default()
     }
 }
 
-impl Kept {
+impl FeatureState {
     /// Whether the state is empty.
     pub fn is_none(&self) -> bool {
-        *self == Kept::default()
+        *self == FeatureState::default()
     }
 
     /// Whether a leader must run background workers.
-    pub fn needs_tending(&self) -> bool {
-        let has_duties = |table: &KnownTable| table.row.duties.role != Role::Index;
-        self.standing.is_any() || self.table.as_deref().is_some_and(has_duties)
+    pub fn needs_workers(&self) -> bool {
+        let has_features = |table: &KnownTable| table.row.duties.role != Role::Index;
+        self.standing.is_any() || self.table.as_deref().is_some_and(has_features)
     }
 
     /// The initial state of a child partition. Nothing is prepared at a split.
-    pub fn for_half(&self) -> Kept {
-        Kept { table: self.table.clone(), standing: Standing { prepared: 0, ..self.standing } }
+    pub fn for_half(&self) -> FeatureState {
+        FeatureState {
+            table: self.table.clone(),
+            standing: TransactionState { prepared: 0, ..self.standing },
+        }
     }
 
     /// Applies an entry's metadata. Returns whether the leader has new background work.
-    pub fn pass(&mut self, note: &Note<'_>) -> bool {
-        let needed_it = self.needs_tending();
+    pub fn pass(&mut self, note: &EntryMetadata<'_>) -> bool {
+        let needed_it = self.needs_workers();
         match note {
-            Note::Table(table) => {
+            EntryMetadata::Table(table) => {
                 let is_newer = |known: &Rc<KnownTable>| known.row.version < table.row.version;
                 if self.table.as_ref().is_none_or(is_newer) {
                     self.table = Some(table.clone());
                 }
             }
-            Note::Standing(standing) => self.standing = Standing { decided: Timestamp(0), ..*standing },
+            EntryMetadata::Standing(standing) => {
+                self.standing = TransactionState { decided: Timestamp(0), ..*standing }
+            }
             _ => return false,
         }
-        !needed_it && self.needs_tending()
+        !needed_it && self.needs_workers()
     }
 
     /// Appends it after the settings in an encoded state. Older releases stop reading before it.
@@ -114,16 +119,16 @@ impl Kept {
         }
     }
 
-    pub fn read(from: &mut Reader<'_>) -> Option<Kept> {
+    pub fn read(from: &mut Reader<'_>) -> Option<FeatureState> {
         match from.u8() {
-            None => Some(Kept::default()),
+            None => Some(FeatureState::default()),
             Some(VERSION) => {
-                let standing = Standing::read(from)?;
+                let standing = TransactionState::read(from)?;
                 let table = match from.optional()? {
                     Some(stored) => Some(Rc::new(KnownTable::parse(stored).ok()?)),
                     None => None,
                 };
-                Some(Kept { table, standing })
+                Some(FeatureState { table, standing })
             }
             Some(_) => None,
         }
@@ -133,14 +138,17 @@ impl Kept {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use evenkeel_model::catalogue::duties::{Duties, Expiry};
+    use evenkeel_model::catalogue::features::{Expiry, TableFeatures};
     use evenkeel_model::{KeyAttribute, KeySchema, KeyType, TableId, encode_item};
 
     /// The row of a table whose items expire.
     pub fn table(version: u64) -> Rc<KnownTable> {
         let partition = KeyAttribute { name: "id".into(), key_type: KeyType::S };
-        let duties =
-            Duties { version, expiry: Some(Expiry { attribute: "until".into() }), ..Duties::default() };
+        let duties = TableFeatures {
+            version,
+            expiry: Some(Expiry { attribute: "until".into() }),
+            ..TableFeatures::default()
+        };
         let row = TableRow {
             version,
             duties,
@@ -151,38 +159,38 @@ pub(crate) mod tests {
 
     #[test]
     fn the_newest_row_and_the_last_standing_count() {
-        let mut kept = Kept::default();
-        assert!(kept.is_none() && !kept.needs_tending());
-        assert!(kept.pass(&Note::Table(table(5))), "there is something to see to");
-        assert!(!kept.pass(&Note::Table(table(4))) && !kept.pass(&Note::Mark));
+        let mut kept = FeatureState::default();
+        assert!(kept.is_none() && !kept.needs_workers());
+        assert!(kept.pass(&EntryMetadata::Table(table(5))), "there is something to see to");
+        assert!(!kept.pass(&EntryMetadata::Table(table(4))) && !kept.pass(&EntryMetadata::Mark));
         assert_eq!(kept.table, Some(table(5)));
-        let standing = Standing { prepared: 2, has_tokens: true, ..Standing::default() };
-        let note = Note::Standing(Standing { decided: Timestamp(9), ..standing });
+        let standing = TransactionState { prepared: 2, has_tokens: true, ..TransactionState::default() };
+        let note = EntryMetadata::Standing(TransactionState { decided: Timestamp(9), ..standing });
         kept.pass(&note);
         assert_eq!(kept.standing, standing, "when something was decided is said of one entry");
         assert_eq!(crate::decided_in(true, &note.entry().note), Some(Timestamp(9)));
-        assert_eq!(crate::decided_in(true, &Note::Mark.entry().note), None);
-        assert_eq!(kept.for_half().standing, Standing { prepared: 0, ..standing });
-        kept.pass(&Note::Standing(Standing::default()));
-        assert_eq!(kept, Kept { table: Some(table(5)), standing: Standing::default() });
+        assert_eq!(crate::decided_in(true, &EntryMetadata::Mark.entry().note), None);
+        assert_eq!(kept.for_half().standing, TransactionState { prepared: 0, ..standing });
+        kept.pass(&EntryMetadata::Standing(TransactionState::default()));
+        assert_eq!(kept, FeatureState { table: Some(table(5)), standing: TransactionState::default() });
     }
 
     #[test]
     fn what_is_kept_survives_being_written_down_and_is_read_whole_or_not_at_all() {
-        let standing = Standing { prepared: 7, ..Standing::default() };
+        let standing = TransactionState { prepared: 7, ..TransactionState::default() };
         for kept in [
-            Kept { table: None, standing },
-            Kept { table: Some(table(5)), standing },
-            Kept { table: Some(table(5)), standing: Standing::default() },
+            FeatureState { table: None, standing },
+            FeatureState { table: Some(table(5)), standing },
+            FeatureState { table: Some(table(5)), standing: TransactionState::default() },
         ] {
             let mut to = Writer::default();
             kept.write(&mut to);
-            assert_eq!(Kept::read(&mut Reader::new(&to.bytes)), Some(kept));
+            assert_eq!(FeatureState::read(&mut Reader::new(&to.bytes)), Some(kept));
             (1..to.bytes.len())
-                .for_each(|end| assert_eq!(Kept::read(&mut Reader::new(&to.bytes[..end])), None));
+                .for_each(|end| assert_eq!(FeatureState::read(&mut Reader::new(&to.bytes[..end])), None));
         }
         let mut to = Writer::default();
-        Kept::default().write(&mut to);
+        FeatureState::default().write(&mut to);
         assert!(to.bytes.is_empty());
     }
 }

@@ -10,10 +10,10 @@
 //! ```
 
 use crate::format::bytes::{Reader, Writer};
-use evenkeel_model::{NodeId, Place, Seat, ShardId};
+use evenkeel_model::{NodeId, ReplicaDescriptor, ShardAddr, ShardId};
 use evenkeel_paxos::{Configuration, MEMBERS_MAX, Member, MemberId, MemberKind};
 
-const CHARTER_FORMAT: u32 = 1;
+const BOOTSTRAP_RECORD_FORMAT: u32 = 1;
 
 /// A group's members between two swaps, with their addresses. Redirects carry it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,12 +21,12 @@ pub struct Membership {
     /// The members.
     pub configuration: Configuration,
     /// Their addresses, in the same order.
-    pub places: Vec<Place>,
+    pub places: Vec<ShardAddr>,
 }
 
 /// A replica's bootstrap record, written at creation and read at each restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Charter {
+pub(crate) struct BootstrapRecord {
     pub member: Member,
     pub founders: Membership,
     /// The catalogue's row of the partition, as it is stored.
@@ -38,25 +38,29 @@ impl Membership {
     ///
     /// # Panics
     /// As [`Configuration::first`].
-    pub fn first(seats: &[Seat]) -> Membership {
-        let members: Vec<Member> = seats.iter().map(|&seat| seat.into()).collect();
+    pub fn first(descriptors: &[ReplicaDescriptor]) -> Membership {
+        let members: Vec<Member> = descriptors.iter().map(|&descriptor| descriptor.into()).collect();
         Membership {
             configuration: Configuration::first(&members),
-            places: seats.iter().map(|seat| seat.place).collect(),
+            places: descriptors.iter().map(|descriptor| descriptor.place).collect(),
         }
     }
 
     /// The members with their addresses.
-    pub fn seats(&self) -> impl Iterator<Item = Seat> + '_ {
-        let seat = |(Member { id, kind }, &place): (Member, &Place)| Seat { member: id, kind, place };
-        self.configuration.members().zip(&self.places).map(seat)
+    pub fn descriptors(&self) -> impl Iterator<Item = ReplicaDescriptor> + '_ {
+        let descriptor = |(Member { id, kind }, &place): (Member, &ShardAddr)| ReplicaDescriptor {
+            member: id,
+            kind,
+            place,
+        };
+        self.configuration.members().zip(&self.places).map(descriptor)
     }
 
     pub(crate) fn write(&self, to: &mut Writer) {
         to.u32(self.configuration.version);
         to.u32(self.configuration.id_max.0);
         to.u32(u32::try_from(self.places.len()).expect("a group has one to three members"));
-        for Seat { member, kind, place } in self.seats() {
+        for ReplicaDescriptor { member, kind, place } in self.descriptors() {
             to.u32(member.0);
             to.u8(kind_number(kind));
             to.u8(0);
@@ -77,16 +81,16 @@ impl Membership {
             from.u8()?;
             members.push(Member { id, kind });
             let (shard, node) = (ShardId(from.u16()?), NodeId(from.u32()?));
-            places.push(Place { node, shard });
+            places.push(ShardAddr { node, shard });
         }
         Some(Membership { configuration: Configuration::restore(version, id_max, &members)?, places })
     }
 }
 
-impl Charter {
+impl BootstrapRecord {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut to = Writer::default();
-        to.u32(CHARTER_FORMAT);
+        to.u32(BOOTSTRAP_RECORD_FORMAT);
         to.u32(self.member.id.0);
         to.u32(kind_number(self.member.kind).into());
         self.founders.write(&mut to);
@@ -94,15 +98,15 @@ impl Charter {
         to.bytes.into_vec()
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Charter> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<BootstrapRecord> {
         let mut from = Reader::new(bytes);
-        if from.u32()? != CHARTER_FORMAT {
+        if from.u32()? != BOOTSTRAP_RECORD_FORMAT {
             return None;
         }
         let id = MemberId(from.u32()?);
         let kind = kind(u8::try_from(from.u32()?).ok()?)?;
         let founders = Membership::read(&mut from)?;
-        Some(Charter { member: Member { id, kind }, founders, row: from.rest().to_vec() })
+        Some(BootstrapRecord { member: Member { id, kind }, founders, row: from.rest().to_vec() })
     }
 }
 
@@ -126,22 +130,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bytes_of_a_charter_are_frozen() {
-        let seat = |id, kind, node, shard| Seat {
+    fn the_bytes_of_a_bootstrap_record_are_frozen() {
+        let descriptor = |id, kind, node, shard| ReplicaDescriptor {
             member: MemberId(id),
             kind,
-            place: Place { node: NodeId(node), shard: ShardId(shard) },
+            place: ShardAddr { node: NodeId(node), shard: ShardId(shard) },
         };
         let founders = Membership::first(&[
-            seat(1, MemberKind::Storage, 0x11, 0x21),
-            seat(2, MemberKind::Log, 0x12, 0x22),
+            descriptor(1, MemberKind::Storage, 0x11, 0x21),
+            descriptor(2, MemberKind::Log, 0x12, 0x22),
         ]);
-        let charter = Charter {
+        let bootstrap_record = BootstrapRecord {
             member: Member { id: MemberId(2), kind: MemberKind::Log },
             founders,
             row: b"row".to_vec(),
         };
-        let bytes = charter.encode();
+        let bytes = bootstrap_record.encode();
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(
             hex,
@@ -151,7 +155,7 @@ mod tests {
              020000000200220012000000\
              726f77"
         );
-        assert_eq!(Charter::decode(&bytes), Some(charter));
-        assert_eq!(Charter::decode(&bytes[..20]), None);
+        assert_eq!(BootstrapRecord::decode(&bytes), Some(bootstrap_record));
+        assert_eq!(BootstrapRecord::decode(&bytes[..20]), None);
     }
 }

@@ -1,7 +1,7 @@
 //! The replicated state of a partition besides its items, as stored with checkpoints and sent with snapshots.
 
 use super::bytes::{Reader, Writer};
-use super::features::Kept;
+use super::features::FeatureState;
 use super::membership::Membership;
 use crate::sessions::Sessions;
 use crate::settings;
@@ -13,7 +13,7 @@ use std::rc::Rc;
 pub(crate) struct Metadata {
     pub sessions: Sessions,
     pub settings: PartitionSettings,
-    pub kept: Kept,
+    pub kept: FeatureState,
 }
 
 impl Metadata {
@@ -41,6 +41,6 @@ impl Metadata {
             Some(settings::VERSION) => settings::read(&mut from)?,
             Some(_) => return None,
         };
-        Some((membership, Metadata { sessions, settings, kept: Kept::read(&mut from)? }))
+        Some((membership, Metadata { sessions, settings, kept: FeatureState::read(&mut from)? }))
     }
 }

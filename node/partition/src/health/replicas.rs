@@ -1,11 +1,11 @@
 //! What a replica knows about its own state and that of its followers, sampled by the shard's monitor.
 
 use super::Health;
-use crate::hub::roster::common;
+use crate::hub::registry::common;
 use crate::partition::Partition;
 use crate::shard::Shard;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{MemberKind, PartitionId, Place, Slot};
+use evenkeel_model::{MemberKind, PartitionId, ShardAddr, Slot};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub struct ReplicaHealth {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerProgress {
     /// Its shard.
-    pub place: Place,
+    pub place: ShardAddr,
     /// The last slot that it has acknowledged.
     pub durable: Slot,
     /// Whether it supports the leader and needs neither a snapshot nor entries from the leader's disk.
@@ -44,7 +44,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     fn sample(&self, failing_cores: &BTreeSet<usize>) -> ReplicaHealth {
         let is_leased = self.serves();
         let (group, now) = (self.group.borrow(), self.hub.now());
-        let (replica, facts) = (&group.replica, self.surroundings(&group.places));
+        let (replica, facts) = (&group.replica, self.environment(&group.places));
         let follower = |(id, durable)| {
             let member = replica.configuration().members().find(|member| member.id == id)?;
             let core = group.places.core(id).filter(|_| member.kind == MemberKind::Storage)?;
@@ -93,12 +93,12 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         timeout: Duration,
     ) -> Vec<(PartitionId, Option<ReplicaHealth>)> {
         let hub = &self.core.hub;
-        let failing = hub.peers.pulses.borrow().failing(timeout.as_nanos() as u64, hub.now());
+        let failing = hub.peers.detector.borrow().failing(timeout.as_nanos() as u64, hub.now());
         {
-            let roster = hub.roster.borrow();
-            ids.extend(hub.announcing.borrow().iter().chain(&roster.damaged));
-            ids.extend(common(&roster.restless, &roster.led));
-            ids.extend(failing.iter().flat_map(|&core| common(roster.shared(core), &roster.led)));
+            let registry = hub.registry.borrow();
+            ids.extend(hub.announcing.borrow().iter().chain(&registry.damaged));
+            ids.extend(common(&registry.restless, &registry.led));
+            ids.extend(failing.iter().flat_map(|&core| common(registry.shared(core), &registry.led)));
         }
         let partitions = self.core.partitions.borrow();
         let open = |id| partitions.get(&id).filter(|partition| !partition.is_closed());

@@ -14,11 +14,11 @@ const ELECTIONS_AT_ONCE: usize = 32;
 /// The limit for groups without a reachable quorum, whose elections take long.
 const HOPELESS_AT_ONCE: usize = ELECTIONS_AT_ONCE / 4;
 /// After this timeout an election no longer blocks others.
-const PATIENCE_NS: u64 = 500_000_000;
+const TIMEOUT_NS: u64 = 500_000_000;
 
 /// A group waiting to run an election. Lower values start first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Seeker {
+pub(crate) struct Candidate {
     /// Too few other members are reachable.
     pub is_hopeless: bool,
     /// This member's rank in the group.
@@ -30,14 +30,14 @@ pub(crate) struct Seeker {
 #[derive(Default)]
 pub(crate) struct Elections {
     /// Running elections, and until when each blocks others.
-    under_way: HashMap<PartitionId, Time>,
-    waiting: BTreeSet<Seeker>,
+    in_flight: HashMap<PartitionId, Time>,
+    waiting: BTreeSet<Candidate>,
 }
 
 impl Elections {
     /// Whether a group may proceed with its election. If not, [`Elections::begin`] returns it later.
-    pub fn may_go_on(&mut self, seeker: Seeker) -> bool {
-        let may = seeker.id == PartitionId::CATALOGUE || self.under_way.contains_key(&seeker.id);
+    pub fn may_go_on(&mut self, seeker: Candidate) -> bool {
+        let may = seeker.id == PartitionId::CATALOGUE || self.in_flight.contains_key(&seeker.id);
         if !may {
             self.waiting.insert(seeker);
         }
@@ -47,24 +47,24 @@ impl Elections {
     /// Another core has become reachable, so more groups may have a quorum.
     pub fn hope(&mut self) {
         let waiting = std::mem::take(&mut self.waiting).into_iter();
-        self.waiting = waiting.map(|seeker| Seeker { is_hopeless: false, ..seeker }).collect();
+        self.waiting = waiting.map(|seeker| Candidate { is_hopeless: false, ..seeker }).collect();
     }
 
     /// Ends a group's election. Returns whether another group may be waiting.
     pub fn end(&mut self, id: PartitionId) -> bool {
-        !self.under_way.is_empty() && self.under_way.remove(&id).is_some() && !self.waiting.is_empty()
+        !self.in_flight.is_empty() && self.in_flight.remove(&id).is_some() && !self.waiting.is_empty()
     }
 
     /// Some of the groups that may begin now.
     pub fn begin(&mut self, now: Time, most: usize) -> Vec<PartitionId> {
-        self.under_way.retain(|_, until| *until > now);
+        self.in_flight.retain(|_, until| *until > now);
         let mut begun = Vec::new();
         while begun.len() < most
             && self.is_free()
-            && let Some(Seeker { id, .. }) = self.waiting.pop_first()
+            && let Some(Candidate { id, .. }) = self.waiting.pop_first()
         {
-            self.under_way.insert(id, now.after(PATIENCE_NS));
-            assert!(self.under_way.len() <= ELECTIONS_AT_ONCE, "concurrent elections are bounded");
+            self.in_flight.insert(id, now.after(TIMEOUT_NS));
+            assert!(self.in_flight.len() <= ELECTIONS_AT_ONCE, "concurrent elections are bounded");
             begun.push(id);
         }
         begun
@@ -72,14 +72,14 @@ impl Elections {
 
     /// When the next election may start; `None` if no group is waiting.
     pub fn due(&self) -> Option<Time> {
-        let earliest = || self.under_way.values().copied().min().unwrap_or_default();
+        let earliest = || self.in_flight.values().copied().min().unwrap_or_default();
         (!self.waiting.is_empty()).then(|| if self.is_free() { Time::default() } else { earliest() })
     }
 
     /// Whether the limits admit the first waiting group.
     fn is_free(&self) -> bool {
         let is_hopeless = self.waiting.first().is_some_and(|seeker| seeker.is_hopeless);
-        self.under_way.len() < if is_hopeless { HOPELESS_AT_ONCE } else { ELECTIONS_AT_ONCE }
+        self.in_flight.len() < if is_hopeless { HOPELESS_AT_ONCE } else { ELECTIONS_AT_ONCE }
     }
 }
 
@@ -87,8 +87,8 @@ impl Elections {
 mod tests {
     use super::*;
 
-    fn seeker(id: u64, place: usize) -> Seeker {
-        Seeker { is_hopeless: false, place, id: PartitionId(id) }
+    fn seeker(id: u64, place: usize) -> Candidate {
+        Candidate { is_hopeless: false, place, id: PartitionId(id) }
     }
 
     fn begin(elections: &mut Elections, now: u64) -> Vec<u64> {
@@ -98,27 +98,27 @@ mod tests {
     #[test]
     fn some_begin_and_the_others_when_those_have_ended_or_take_too_long() {
         let mut elections = Elections::default();
-        assert!(elections.may_go_on(Seeker { is_hopeless: true, place: 2, id: PartitionId::CATALOGUE }));
+        assert!(elections.may_go_on(Candidate { is_hopeless: true, place: 2, id: PartitionId::CATALOGUE }));
         let most = ELECTIONS_AT_ONCE as u64;
         assert!((1..=most + 3).all(|id| !elections.may_go_on(seeker(id, 0))));
         assert_eq!(elections.due(), Some(Time(0)));
         assert_eq!(elections.begin(Time(1), 2), [PartitionId(1), PartitionId(2)]);
         assert_eq!(begin(&mut elections, 1), (3..=most).collect::<Vec<_>>());
         assert!(elections.may_go_on(seeker(5, 0)), "one that is under way goes on");
-        assert_eq!(elections.due(), Some(Time(1 + PATIENCE_NS)));
+        assert_eq!(elections.due(), Some(Time(1 + TIMEOUT_NS)));
 
         assert!(!elections.end(PartitionId(most + 1)), "it has not begun");
         assert!(elections.end(PartitionId(5)));
         assert_eq!(begin(&mut elections, 3), [most + 1]);
-        assert_eq!(begin(&mut elections, 1 + PATIENCE_NS), [most + 2, most + 3]);
-        assert_eq!((elections.due(), elections.under_way.len()), (None, 3));
+        assert_eq!(begin(&mut elections, 1 + TIMEOUT_NS), [most + 2, most + 3]);
+        assert_eq!((elections.due(), elections.in_flight.len()), (None, 3));
     }
 
     #[test]
     fn those_begin_first_that_come_first_and_last_those_without_hope() {
         let mut elections = Elections::default();
         for id in 1000..1020 {
-            elections.may_go_on(Seeker { is_hopeless: true, ..seeker(id, 0) });
+            elections.may_go_on(Candidate { is_hopeless: true, ..seeker(id, 0) });
         }
         for (id, place) in [(1, 2), (2, 1), (3, 0), (4, 7), (5, 0)] {
             elections.may_go_on(seeker(id, place));

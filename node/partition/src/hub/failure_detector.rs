@@ -32,7 +32,7 @@ const REST_NS_MAX: u64 = 300_000_000_000;
 
 /// The health of one core.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pulse {
+pub(crate) struct PeerHealth {
     /// Its last heartbeat.
     heard: Time,
     /// Its last outage, or first contact.
@@ -45,10 +45,10 @@ pub(crate) struct Pulse {
     looked: Time,
 }
 
-impl Pulse {
+impl PeerHealth {
     /// Starts tracking a core.
-    pub fn new(now: Time) -> Pulse {
-        Pulse { heard: now, troubled: now, stumbles: 0.0, lag: 0.0, looked: now }
+    pub fn new(now: Time) -> PeerHealth {
+        PeerHealth { heard: now, troubled: now, stumbles: 0.0, lag: 0.0, looked: now }
     }
 
     /// Records a heartbeat from a core whose WAL is making progress. One is expected per period.
@@ -89,7 +89,7 @@ impl Pulse {
     }
 
     /// Whether it is degraded, so that other cores should take over.
-    pub fn is_sick(&self, now: Time) -> bool {
+    pub fn is_degraded(&self, now: Time) -> bool {
         let is_recent = now < self.troubled.after(MOMENT_NS);
         self.lag > 0.5 || self.stumbles > STUMBLES_MAX && is_recent
     }
@@ -98,31 +98,31 @@ impl Pulse {
     pub fn is_steady(&self, now: Time, period_ns: u64) -> bool {
         let rest_ns = (REST_NS as f32 * self.stumbles.exp2()).min(REST_NS_MAX as f32) as u64;
         let is_heard = self.silent_ns(now) < period_ns * PERIODS_MISSED;
-        is_heard && now >= self.troubled.after(rest_ns) && !self.is_sick(now)
+        is_heard && now >= self.troubled.after(rest_ns) && !self.is_degraded(now)
     }
 }
 
 /// The health of all cores, by peer number. This core has no number.
-pub(crate) struct Pulses {
+pub(crate) struct FailureDetector {
     period_ns: u64,
-    own: Pulse,
-    others: Vec<Pulse>,
+    own: PeerHealth,
+    others: Vec<PeerHealth>,
     /// The chosen slots of locally led groups in the last round. Omits groups with nothing to announce.
     chosen: HashMap<PartitionId, Slot>,
 }
 
-impl Pulses {
+impl FailureDetector {
     /// No other core is known yet.
-    pub fn new(now: Time, period_ns: u64) -> Pulses {
-        Pulses { period_ns, own: Pulse::new(now), others: Vec::new(), chosen: HashMap::new() }
+    pub fn new(now: Time, period_ns: u64) -> FailureDetector {
+        FailureDetector { period_ns, own: PeerHealth::new(now), others: Vec::new(), chosen: HashMap::new() }
     }
 
     /// Adds a peer.
     pub fn meet(&mut self, now: Time) {
         if self.others.is_empty() {
-            self.own = Pulse::new(now);
+            self.own = PeerHealth::new(now);
         }
-        self.others.push(Pulse::new(now));
+        self.others.push(PeerHealth::new(now));
     }
 
     /// Records a heartbeat from a peer whose WAL is making progress.
@@ -161,19 +161,19 @@ impl Pulses {
     }
 
     /// Whether a peer, or this core, is degraded. If most peers seem degraded, the fault is local.
-    pub fn is_sick(&self, core: Option<usize>, now: Time) -> bool {
-        let sick_count = self.others.iter().filter(|other| other.is_sick(now)).count();
-        let is_own_fault = sick_count > 1 && sick_count * 2 > self.others.len();
+    pub fn is_degraded(&self, core: Option<usize>, now: Time) -> bool {
+        let degraded_count = self.others.iter().filter(|other| other.is_degraded(now)).count();
+        let is_own_fault = degraded_count > 1 && degraded_count * 2 > self.others.len();
         match core {
-            None => is_own_fault || self.own.is_sick(now),
-            Some(core) => !is_own_fault && self.others[core].is_sick(now),
+            None => is_own_fault || self.own.is_degraded(now),
+            Some(core) => !is_own_fault && self.others[core].is_degraded(now),
         }
     }
 
     /// The cores that are degraded or have been unreachable for `silence_ns`.
     pub fn failing(&self, silence_ns: u64, now: Time) -> BTreeSet<usize> {
         let is_failing =
-            |core: &usize| self.missed_ns(*core, now) >= silence_ns || self.is_sick(Some(*core), now);
+            |core: &usize| self.missed_ns(*core, now) >= silence_ns || self.is_degraded(Some(*core), now);
         (0..self.others.len()).filter(is_failing).collect()
     }
 
@@ -203,13 +203,13 @@ mod tests {
 
     /// A core, and the time.
     struct Core {
-        pulse: Pulse,
+        pulse: PeerHealth,
         now: Time,
     }
 
     impl Core {
         fn new() -> Core {
-            Core { pulse: Pulse::new(Time(SECOND)), now: Time(SECOND) }
+            Core { pulse: PeerHealth::new(Time(SECOND)), now: Time(SECOND) }
         }
 
         /// Advances time, with or without heartbeats and lag.
@@ -244,15 +244,15 @@ mod tests {
         core.pass(60.0, false, false);
         assert_eq!((core.pulse.silent_ns(core.now), core.is_steady()), (60 * SECOND, false));
         core.pass(0.2, true, false);
-        assert!(!core.is_steady() && !core.pulse.is_sick(core.now));
+        assert!(!core.is_steady() && !core.pulse.is_degraded(core.now));
         assert!(core.steady_after() < 4.0);
     }
 
     #[test]
-    fn a_core_that_stops_again_and_again_is_sick_and_must_rest_for_long() {
+    fn a_core_that_stops_again_and_again_is_degraded_and_must_rest_for_long() {
         let mut core = Core::new();
         let mut stops = 0;
-        while !core.pulse.is_sick(core.now) {
+        while !core.pulse.is_degraded(core.now) {
             core.pass(1.0, false, false);
             core.pass(4.0, true, false);
             stops += 1;
@@ -273,47 +273,47 @@ mod tests {
         for _ in 0..20 {
             core.pass(2.0, true, true);
             core.pass(4.0, true, false);
-            assert!(!core.pulse.is_sick(core.now));
+            assert!(!core.pulse.is_degraded(core.now));
         }
         core.pass(20.0, true, true);
-        assert!(core.pulse.is_sick(core.now) && !core.is_steady());
+        assert!(core.pulse.is_degraded(core.now) && !core.is_steady());
         assert!(core.steady_after() > 20.0);
     }
 
     #[test]
     fn a_core_that_has_stood_still_itself_blames_nobody_else() {
         let mut now = Time(SECOND);
-        let mut pulses = Pulses::new(now, PERIOD_NS);
-        pulses.meet(now);
-        let round = |pulses: &mut Pulses, now| {
-            pulses.hear(0, now);
-            pulses.look(now, &BTreeSet::new(), HashMap::new());
+        let mut detector = FailureDetector::new(now, PERIOD_NS);
+        detector.meet(now);
+        let round = |detector: &mut FailureDetector, now| {
+            detector.hear(0, now);
+            detector.look(now, &BTreeSet::new(), HashMap::new());
         };
         for _ in 0..10 {
             now = now.after(PERIOD_NS);
-            round(&mut pulses, now);
+            round(&mut detector, now);
         }
         for _ in 0..5 {
             now = now.after(2 * SECOND);
-            round(&mut pulses, now);
+            round(&mut detector, now);
         }
-        assert!(pulses.is_sick(None, now) && !pulses.is_sick(Some(0), now));
-        assert!(pulses.is_steady(0, now));
+        assert!(detector.is_degraded(None, now) && !detector.is_degraded(Some(0), now));
+        assert!(detector.is_steady(0, now));
     }
 
     #[test]
     fn silence_counts_except_while_this_core_has_stood_still() {
         let mut now = Time(SECOND);
-        let mut pulses = Pulses::new(now, PERIOD_NS);
-        pulses.meet(now);
-        assert_eq!(pulses.well_for(2 * SECOND, now), Some(2 * SECOND));
+        let mut detector = FailureDetector::new(now, PERIOD_NS);
+        detector.meet(now);
+        assert_eq!(detector.well_for(2 * SECOND, now), Some(2 * SECOND));
         // Runs rounds without heartbeats from the peer. Returns how many periods it has missed.
         let mut pass = |rounds: u32, round_ns: u64| {
             for _ in 0..rounds {
                 now = now.after(round_ns);
-                pulses.look(now, &BTreeSet::new(), HashMap::new());
+                detector.look(now, &BTreeSet::new(), HashMap::new());
             }
-            (pulses.others[0].silent_ns(now) / PERIOD_NS, pulses.well_for(2 * SECOND, now))
+            (detector.others[0].silent_ns(now) / PERIOD_NS, detector.well_for(2 * SECOND, now))
         };
         assert_eq!(pass(7, PERIOD_NS), (7, Some(3 * PERIOD_NS)));
         assert_eq!(pass(1, 3 * SECOND), (7, Some(3 * PERIOD_NS)), "nobody was listening");
@@ -321,20 +321,20 @@ mod tests {
     }
 
     #[test]
-    fn a_core_to_which_most_others_seem_sick_is_sick_itself() {
+    fn a_core_to_which_most_others_seem_degraded_is_degraded_itself() {
         let mut now = Time(SECOND);
-        let mut pulses = Pulses::new(now, PERIOD_NS);
-        (0..4).for_each(|_| pulses.meet(now));
+        let mut detector = FailureDetector::new(now, PERIOD_NS);
+        (0..4).for_each(|_| detector.meet(now));
         // Some of the cores are behind in every round for half a minute.
         let mut rounds = |lagging: &[usize]| {
             let lagging = lagging.iter().copied().map(Some).collect();
             for _ in 0..150 {
                 now = now.after(PERIOD_NS);
-                (0..4).for_each(|core| pulses.hear(core, now));
-                pulses.look(now, &lagging, HashMap::new());
+                (0..4).for_each(|core| detector.hear(core, now));
+                detector.look(now, &lagging, HashMap::new());
             }
-            let sick = [None, Some(0), Some(1), Some(2)].map(|core| pulses.is_sick(core, now));
-            (sick, pulses.failing(2 * SECOND, now).len())
+            let degraded = [None, Some(0), Some(1), Some(2)].map(|core| detector.is_degraded(core, now));
+            (degraded, detector.failing(2 * SECOND, now).len())
         };
         assert_eq!(rounds(&[1]), ([false, false, true, false], 1));
         assert_eq!(rounds(&[0, 1, 2]), ([true, false, false, false], 0));

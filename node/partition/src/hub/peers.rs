@@ -5,14 +5,14 @@
 use super::CoreConfig;
 use super::timers::Timers;
 use crate::hub::clocks::Clocks;
-use crate::hub::failure_detector::Pulses;
-use crate::hub::roster::Roster;
-use crate::hub::witness::{LogWord, Witness};
+use crate::hub::failure_detector::FailureDetector;
+use crate::hub::registry::GroupRegistry;
+use crate::hub::witness::{WalReport, Witness};
 use crate::message::{CoreMessage, GroupMessage};
-use crate::mistakes;
+use crate::mutants;
 use evenkeel_host::Runtime;
-use evenkeel_model::{NodeId, Place};
-use evenkeel_paxos::{Grant, Support, Supports, Time};
+use evenkeel_model::{NodeId, ShardAddr};
+use evenkeel_paxos::{Grant, Support, SupportTable, Time};
 use evenkeel_storage::LogEnd;
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeSet;
@@ -22,21 +22,21 @@ pub(crate) struct Peers<R> {
     runtime: R,
     config: CoreConfig,
     timers: Rc<Timers>,
-    roster: Rc<RefCell<Roster>>,
+    registry: Rc<RefCell<GroupRegistry>>,
     cores: RefCell<Vec<Neighbour>>,
-    supports: RefCell<Supports>,
+    supports: RefCell<SupportTable>,
     support_due: Cell<Time>,
     clocks: Clocks,
     pauses: Cell<u64>,
     /// Before this time a lease granted before the restart may still hold.
     pub votes_from: Time,
     pub witness: RefCell<Witness>,
-    pub pulses: RefCell<Pulses>,
+    pub detector: RefCell<FailureDetector>,
 }
 
 /// Another core.
 struct Neighbour {
-    place: Place,
+    place: ShardAddr,
     /// When it was first seen.
     since: Time,
     /// Whether support given and support received were live at the last check.
@@ -48,26 +48,26 @@ impl<R: Runtime> Peers<R> {
     pub fn new(
         runtime: R,
         config: CoreConfig,
-        (timers, roster): (Rc<Timers>, Rc<RefCell<Roster>>),
+        (timers, registry): (Rc<Timers>, Rc<RefCell<GroupRegistry>>),
         (life, unclean): (u32, bool),
         witness: Witness,
     ) -> Peers<R> {
         let clocks = runtime.clocks();
         let now = Time(clocks.0);
-        let votes_from = now.after(if unclean { Supports::restart_wait_ns(&config.support) } else { 0 });
+        let votes_from = now.after(if unclean { SupportTable::restart_wait_ns(&config.support) } else { 0 });
         Peers {
             cores: RefCell::default(),
-            supports: RefCell::new(Supports::new(config.support.clone(), life, 0, votes_from)),
+            supports: RefCell::new(SupportTable::new(config.support.clone(), life, 0, votes_from)),
             support_due: Cell::new(now),
             clocks: Clocks::new(clocks),
             pauses: Cell::new(0),
             witness: RefCell::new(witness),
-            pulses: RefCell::new(Pulses::new(now, config.support.period_ns)),
+            detector: RefCell::new(FailureDetector::new(now, config.support.period_ns)),
             votes_from,
             runtime,
             config,
             timers,
-            roster,
+            registry,
         }
     }
 
@@ -76,7 +76,7 @@ impl<R: Runtime> Peers<R> {
     }
 
     /// The leases granted to peers and received from them.
-    pub fn supports(&self) -> Ref<'_, Supports> {
+    pub fn supports(&self) -> Ref<'_, SupportTable> {
         self.supports.borrow()
     }
 
@@ -95,7 +95,7 @@ impl<R: Runtime> Peers<R> {
     pub fn now_for_lease(&self) -> Time {
         let clocks = self.runtime.clocks();
         let now = Time(clocks.0);
-        if !self.clocks.agree(clocks) && !self.runtime.errs(mistakes::PAUSE_UNNOTICED) {
+        if !self.clocks.agree(clocks) && !self.runtime.mutant_enabled(mutants::PAUSE_UNNOTICED) {
             self.pauses.set(self.pauses.get() + 1);
             self.supports.borrow_mut().doubt(now);
             self.support_due.set(now);
@@ -105,7 +105,7 @@ impl<R: Runtime> Peers<R> {
     }
 
     /// One responsive core on each of up to `count_max` other nodes.
-    pub fn live_peers(&self, count_max: usize) -> Vec<Place> {
+    pub fn live_peers(&self, count_max: usize) -> Vec<ShardAddr> {
         let (now, cores, supports) = (self.now(), self.cores.borrow(), self.supports.borrow());
         let mut nodes = BTreeSet::from([self.config.place.node]);
         let live = cores.iter().enumerate().filter(|(at, core)| core.live.1 || supports.given(*at).live(now));
@@ -113,7 +113,7 @@ impl<R: Runtime> Peers<R> {
     }
 
     /// A core's peer number; `None` for this core.
-    pub fn core(&self, place: Place) -> Option<usize> {
+    pub fn core(&self, place: ShardAddr) -> Option<usize> {
         if place == self.config.place {
             return None;
         }
@@ -125,8 +125,8 @@ impl<R: Runtime> Peers<R> {
             self.support_due.set(since);
             self.timers.look_by(since);
             self.witness.borrow_mut().meet(place);
-            self.pulses.borrow_mut().meet(since);
-            self.roster.borrow_mut().meet();
+            self.detector.borrow_mut().meet(since);
+            self.registry.borrow_mut().meet();
             let number = self.supports.borrow_mut().add_peer();
             assert_eq!(number + 1, cores.len(), "all tables number peers alike");
             number
@@ -153,12 +153,12 @@ impl<R: Runtime> Peers<R> {
     }
 
     /// Handles a lease heartbeat. Returns the core if this started support.
-    pub fn supported(&self, from: Place, support: &Support) -> Option<usize> {
+    pub fn supported(&self, from: ShardAddr, support: &Support) -> Option<usize> {
         let core = self.core(from)?;
         let now = self.now();
         let began = self.supports.borrow_mut().receive(now, core, support);
         if support.wish.is_some() && self.supports.borrow().received(core).live(now) {
-            self.pulses.borrow_mut().hear(core, now);
+            self.detector.borrow_mut().hear(core, now);
         }
         if support.wish.is_some() && support.answer.is_none() {
             self.answer_at_once(now, core, from);
@@ -171,7 +171,7 @@ impl<R: Runtime> Peers<R> {
 
     /// Responds to a support request ahead of the next heartbeat. The response contains no request, so it triggers no
     /// reply.
-    fn answer_at_once(&self, now: Time, core: usize, to: Place) {
+    fn answer_at_once(&self, now: Time, core: usize, to: ShardAddr) {
         if self.witness.borrow().lets_speak_to(core) {
             let support = self.supports.borrow_mut().message(now, core, false);
             self.config.outbox.send(to, CoreMessage::Support { support, chosen: Vec::new() });
@@ -207,7 +207,7 @@ impl<R: Runtime> Peers<R> {
         let now = self.now_for_lease();
         self.support_due.set(now.after(self.config.support.period_ns));
         let log_moves = log_moves();
-        let places: Vec<Place> = self.cores.borrow().iter().map(|core| core.place).collect();
+        let places: Vec<ShardAddr> = self.cores.borrow().iter().map(|core| core.place).collect();
         for (core, place) in places.into_iter().enumerate() {
             if !self.witness.borrow().lets_speak_to(core) {
                 continue;
@@ -220,37 +220,37 @@ impl<R: Runtime> Peers<R> {
 
     /// Sends a group message to a core that has confirmed the local WAL is not stale. Requests that confirmation if it
     /// has not yet done so.
-    pub fn say(&self, core: Option<usize>, to: Place, message: GroupMessage) {
+    pub fn say(&self, core: Option<usize>, to: ShardAddr, message: GroupMessage) {
         let core = core.filter(|&core| !self.witness.borrow().lets_speak_to(core));
         let Some(core) = core else { return self.config.outbox.send(to, CoreMessage::Group(message)) };
         self.speak_of_logs(core, to, None);
     }
 
     /// Reuses the entries last sent to another core, if they match ([`crate::Outbox::repeat`]).
-    pub fn repeat(&self, core: Option<usize>, to: Place, outline: &GroupMessage) -> bool {
+    pub fn repeat(&self, core: Option<usize>, to: ShardAddr, outline: &GroupMessage) -> bool {
         let lets_speak = core.is_none_or(|core| self.witness.borrow().lets_speak_to(core));
         lets_speak && self.config.outbox.repeat(to, outline)
     }
 
     /// Sends any due stale-disk messages to all peers. `end` is the local WAL position.
     pub fn compare_logs(&self, end: Option<LogEnd>) {
-        let places: Vec<Place> = self.cores.borrow().iter().map(|core| core.place).collect();
+        let places: Vec<ShardAddr> = self.cores.borrow().iter().map(|core| core.place).collect();
         places.into_iter().enumerate().for_each(|(core, place)| self.speak_of_logs(core, place, end));
     }
 
-    fn speak_of_logs(&self, core: usize, to: Place, end: Option<LogEnd>) {
+    fn speak_of_logs(&self, core: usize, to: ShardAddr, end: Option<LogEnd>) {
         let word = self.witness.borrow_mut().word(core, self.now(), end);
         word.into_iter().for_each(|word| self.config.outbox.send(to, CoreMessage::Log(word)));
     }
 
     /// Handles a stale-disk message. `holds` returns whether the local WAL has reached a position.
-    pub fn hear_of_log(&self, from: Place, word: LogWord, holds: impl Fn(LogEnd) -> bool) {
+    pub fn hear_of_log(&self, from: ShardAddr, word: WalReport, holds: impl Fn(LogEnd) -> bool) {
         let Some(core) = self.core(from) else { return };
         let mut witness = self.witness.borrow_mut();
         let reply = match word {
-            LogWord::Question { run } => Some(witness.answer(core, run)),
-            LogWord::Report(end) => witness.note(core, end, self.now()),
-            LogWord::Answer { run, known } => {
+            WalReport::Question { run } => Some(witness.answer(core, run)),
+            WalReport::Report(end) => witness.note(core, end, self.now()),
+            WalReport::Answer { run, known } => {
                 let is_held = known.is_none_or(holds);
                 if witness.compare(core, run, is_held) {
                     // Send what was held back.
@@ -264,11 +264,11 @@ impl<R: Runtime> Peers<R> {
     }
 
     /// Whether a peer, or this core, is degraded.
-    pub fn is_sick(&self, core: Option<usize>) -> bool {
-        self.pulses.borrow().is_sick(core, self.now())
+    pub fn is_degraded(&self, core: Option<usize>) -> bool {
+        self.detector.borrow().is_degraded(core, self.now())
     }
 
-    pub fn is_steady(&self, place: Place) -> bool {
-        self.core(place).is_none_or(|core| self.pulses.borrow().is_steady(core, self.now()))
+    pub fn is_steady(&self, place: ShardAddr) -> bool {
+        self.core(place).is_none_or(|core| self.detector.borrow().is_steady(core, self.now()))
     }
 }

@@ -3,7 +3,7 @@
 //! When a core starts failing, the groups with members there become suspects. So do groups that become led here or
 //! change membership. A group is cleared once it has no failing member, for example after a replacement.
 
-use crate::hub::roster::{Ids, common};
+use crate::hub::registry::{Ids, common};
 use evenkeel_model::PartitionId;
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};

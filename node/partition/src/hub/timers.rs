@@ -1,8 +1,8 @@
 //! The deadlines of all replicas on a core, served by one timer task.
 
-use crate::hub::alarms::Alarms;
-use crate::hub::elections::{Elections, Seeker};
-use crate::replication::Notices;
+use crate::hub::elections::{Candidate, Elections};
+use crate::hub::timer_queue::TimerQueue;
+use crate::replication::CommitNotices;
 use evenkeel_model::PartitionId;
 use evenkeel_paxos::Time;
 use std::cell::{Cell, RefCell};
@@ -15,21 +15,21 @@ const REST_NS: u64 = 3_600_000_000_000;
 
 pub(crate) struct Timers {
     /// Consensus timeouts.
-    alarms: RefCell<Alarms>,
+    alarms: RefCell<TimerQueue>,
     /// When leaders write their next consistency check point.
-    marks: RefCell<Alarms>,
+    marks: RefCell<TimerQueue>,
     elections: RefCell<Elections>,
-    notices: RefCell<Notices>,
+    notices: RefCell<CommitNotices>,
     /// When the timer task runs next, and how to wake it earlier.
     planned: Cell<Time>,
-    keeper: RefCell<Option<Waker>>,
+    map_updater: RefCell<Option<Waker>>,
     closed: Cell<bool>,
 }
 
 impl Timers {
     pub fn new() -> Timers {
-        let (alarms, marks, elections, notices, keeper, closed) = Default::default();
-        Timers { alarms, marks, elections, notices, planned: Cell::new(Time(u64::MAX)), keeper, closed }
+        let (alarms, marks, elections, notices, map_updater, closed) = Default::default();
+        Timers { alarms, marks, elections, notices, planned: Cell::new(Time(u64::MAX)), map_updater, closed }
     }
 
     /// A peer has become reachable, so elections that lacked a quorum may succeed.
@@ -71,7 +71,7 @@ impl Timers {
     }
 
     /// Whether a group may proceed with an election. If not, [`Timers::electing`] returns it later.
-    pub fn may_seek(&self, seeker: Seeker) -> bool {
+    pub fn may_seek(&self, seeker: Candidate) -> bool {
         self.elections.borrow_mut().may_go_on(seeker)
     }
 
@@ -105,7 +105,7 @@ impl Timers {
     }
 
     pub fn set_keeper(&self, context: &Context<'_>) {
-        *self.keeper.borrow_mut() = Some(context.waker().clone());
+        *self.map_updater.borrow_mut() = Some(context.waker().clone());
     }
 
     /// Whether any deadline is earlier than `planned`.
@@ -114,8 +114,8 @@ impl Timers {
     }
 
     fn wake_keeper(&self) {
-        if let Some(keeper) = self.keeper.borrow().as_ref() {
-            keeper.wake_by_ref();
+        if let Some(map_updater) = self.map_updater.borrow().as_ref() {
+            map_updater.wake_by_ref();
         }
     }
 

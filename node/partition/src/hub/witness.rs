@@ -8,7 +8,7 @@
 //! unreachable or restarts.
 
 use crate::format::bytes::{Reader, Writer};
-use evenkeel_model::{NodeId, Place, ShardId};
+use evenkeel_model::{NodeId, ShardAddr, ShardId};
 use evenkeel_paxos::Time;
 use evenkeel_storage::LogEnd;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ const MEMO_FORMAT: u8 = 1;
 
 /// A message of the stale-disk check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogWord {
+pub enum WalReport {
     /// Requests the last known position of the sender's WAL.
     Question {
         /// The requester's WAL run.
@@ -46,17 +46,17 @@ pub(crate) struct Witness {
     run: u64,
     /// The WAL was empty when opened, so this core has never promised anything.
     is_fresh: bool,
-    others: Vec<Other>,
+    others: Vec<PeerWal>,
     /// Positions from an earlier run, for peers not yet added in this one.
-    remembered: BTreeMap<Place, LogEnd>,
+    remembered: BTreeMap<ShardAddr, LogEnd>,
     /// A peer that has seen more than the local WAL holds.
-    outdone_by: Option<Place>,
+    outdone_by: Option<ShardAddr>,
     write_by: Time,
 }
 
 /// The state of one peer.
-struct Other {
-    place: Place,
+struct PeerWal {
+    place: ShardAddr,
     /// Its last reported WAL position.
     known: Option<LogEnd>,
     has_answered: bool,
@@ -80,9 +80,9 @@ impl Witness {
     }
 
     /// Adds a core that shares groups with this one.
-    pub fn meet(&mut self, place: Place) {
+    pub fn meet(&mut self, place: ShardAddr) {
         let known = self.remembered.remove(&place);
-        self.others.push(Other { place, known, has_answered: false, ask_from: Time::default(), told: 0 });
+        self.others.push(PeerWal { place, known, has_answered: false, ask_from: Time::default(), told: 0 });
     }
 
     /// Whether this core may send heartbeats and group messages to a peer.
@@ -92,32 +92,32 @@ impl Witness {
 
     /// The next message for a peer. Called once per period, and when another message was held back. `end` is the local
     /// WAL position.
-    pub fn word(&mut self, core: usize, now: Time, end: Option<LogEnd>) -> Option<LogWord> {
+    pub fn word(&mut self, core: usize, now: Time, end: Option<LogEnd>) -> Option<WalReport> {
         let other = &mut self.others[core];
         if !other.has_answered {
             let may_ask = now >= other.ask_from;
             other.ask_from = if may_ask { now.after(ASKED_AGAIN_AFTER_NS) } else { other.ask_from };
-            return may_ask.then_some(LogWord::Question { run: self.run });
+            return may_ask.then_some(WalReport::Question { run: self.run });
         }
         let end = end.filter(|end| end.frame > other.told && self.outdone_by.is_none())?;
         other.told = end.frame;
-        Some(LogWord::Report(end))
+        Some(WalReport::Report(end))
     }
 
     /// Responds to a peer's query about its WAL.
-    pub fn answer(&mut self, core: usize, run: u64) -> LogWord {
+    pub fn answer(&mut self, core: usize, run: u64) -> WalReport {
         let other = &mut self.others[core];
         // It may have lost our reports.
         other.told = 0;
-        LogWord::Answer { run, known: other.known }
+        WalReport::Answer { run, known: other.known }
     }
 
     /// Records a peer's WAL position. If it has regressed, responds with the known one: its machine may have been
     /// restored from a live snapshot, memory included.
-    pub fn note(&mut self, core: usize, end: LogEnd, now: Time) -> Option<LogWord> {
+    pub fn note(&mut self, core: usize, end: LogEnd, now: Time) -> Option<WalReport> {
         let other = &mut self.others[core];
         if let Some(known) = other.known.filter(|known| known.frame >= end.frame) {
-            return (known != end).then_some(LogWord::Answer { run: end.run, known: Some(known) });
+            return (known != end).then_some(WalReport::Answer { run: end.run, known: Some(known) });
         }
         // A WAL forgets old runs. Persist a restart immediately, or a forgotten run could stay on record if no local
         // run lasts a minute.
@@ -141,7 +141,7 @@ impl Witness {
     }
 
     /// A peer that has seen more than the local WAL holds, which proves the disk stale.
-    pub fn outdone_by(&self) -> Option<Place> {
+    pub fn outdone_by(&self) -> Option<ShardAddr> {
         self.outdone_by
     }
 
@@ -158,7 +158,7 @@ impl Witness {
         self.write_by = Time(u64::MAX);
         let mut memo = Writer::default();
         memo.u8(MEMO_FORMAT);
-        for Other { place, known, .. } in &self.others {
+        for PeerWal { place, known, .. } in &self.others {
             let Some(LogEnd { run, frame }) = known else { continue };
             memo.u32(place.node.0);
             memo.u16(place.shard.0);
@@ -170,14 +170,14 @@ impl Witness {
 }
 
 /// Returns `None` for an unknown format.
-fn read_memo(memo: &[u8]) -> Option<BTreeMap<Place, LogEnd>> {
+fn read_memo(memo: &[u8]) -> Option<BTreeMap<ShardAddr, LogEnd>> {
     let mut reader = Reader::new(memo);
     let mut known = BTreeMap::new();
     if reader.u8()? != MEMO_FORMAT {
         return None;
     }
     while !reader.is_empty() {
-        let place = Place { node: NodeId(reader.u32()?), shard: ShardId(reader.u16()?) };
+        let place = ShardAddr { node: NodeId(reader.u32()?), shard: ShardId(reader.u16()?) };
         known.insert(place, LogEnd { run: reader.u64()?, frame: reader.u64()? });
     }
     Some(known)
@@ -189,8 +189,8 @@ mod tests {
 
     const NOW: Time = Time(1_000_000_000);
 
-    fn place(node: u32) -> Place {
-        Place { node: NodeId(node), shard: ShardId(3) }
+    fn place(node: u32) -> ShardAddr {
+        ShardAddr { node: NodeId(node), shard: ShardId(3) }
     }
 
     #[test]
@@ -198,13 +198,13 @@ mod tests {
         let mut witness = Witness::new(7, false, &[]);
         witness.meet(place(2));
         assert!(!witness.lets_speak_to(0));
-        assert_eq!(witness.word(0, NOW, None), Some(LogWord::Question { run: 7 }));
+        assert_eq!(witness.word(0, NOW, None), Some(WalReport::Question { run: 7 }));
         assert_eq!(witness.word(0, NOW, None), None, "asked a moment ago");
         assert!(!witness.compare(0, 6, true), "an answer to an earlier run");
         assert!(witness.compare(0, 7, true) && witness.lets_speak_to(0));
         let end = LogEnd { run: 7, frame: 9 };
         assert_eq!(witness.word(0, NOW, None), None, "the run is not written down");
-        assert_eq!(witness.word(0, NOW, Some(end)), Some(LogWord::Report(end)));
+        assert_eq!(witness.word(0, NOW, Some(end)), Some(WalReport::Report(end)));
         assert_eq!(witness.word(0, NOW, Some(end)), None, "nothing new");
     }
 
@@ -226,13 +226,13 @@ mod tests {
         assert_eq!(witness.memo(NOW), None);
         let end = LogEnd { run: 5, frame: 9 };
         assert_eq!(witness.note(0, end, NOW), None);
-        let answer = LogWord::Answer { run: 5, known: Some(end) };
+        let answer = WalReport::Answer { run: 5, known: Some(end) };
         assert_eq!(witness.note(0, LogEnd { run: 5, frame: 8 }, NOW), Some(answer), "it had come further");
         assert_eq!(witness.memo(NOW), None);
         let memo = witness.memo(NOW.after(WRITTEN_AFTER_NS)).unwrap();
         let mut next = Witness::new(8, false, &memo);
         next.meet(place(2));
-        assert_eq!(next.answer(0, 6), LogWord::Answer { run: 6, known: Some(end) });
+        assert_eq!(next.answer(0, 6), WalReport::Answer { run: 6, known: Some(end) });
         next.write_soon();
         assert_eq!(next.memo(NOW), Some(memo));
     }

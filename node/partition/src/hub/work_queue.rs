@@ -13,12 +13,12 @@ use std::task::{Poll, Waker};
 
 /// Partitions waiting for their workers.
 #[derive(Default)]
-pub(crate) struct Errands {
+pub(crate) struct WorkQueue {
     waiting: RefCell<BTreeSet<PartitionId>>,
     waker: RefCell<Option<Waker>>,
 }
 
-impl Errands {
+impl WorkQueue {
     /// Enqueues a partition.
     pub fn add(&self, id: PartitionId) {
         self.waiting.borrow_mut().insert(id);
@@ -29,17 +29,17 @@ impl Errands {
 impl<D: Disk, R: Runtime> Shard<D, R> {
     /// The next locally led partition with background work. It may already have running workers. Only one task may wait
     /// on this.
-    pub async fn next_errand(&self) -> Rc<Partition<D, R>> {
-        let errands = &self.core.hub.errands;
+    pub async fn next_work_item(&self) -> Rc<Partition<D, R>> {
+        let work_queue = &self.core.hub.work_queue;
         poll_fn(|context| {
             loop {
-                let next = errands.waiting.borrow_mut().pop_first();
+                let next = work_queue.waiting.borrow_mut().pop_first();
                 let Some(id) = next else {
-                    errands.waker.replace(Some(context.waker().clone()));
+                    work_queue.waker.replace(Some(context.waker().clone()));
                     return Poll::Pending;
                 };
                 let partition = self.core.partitions.borrow().get(&id).cloned();
-                let is_led = |here: &Rc<Partition<D, R>>| here.reign().is_some() && !here.is_closed();
+                let is_led = |here: &Rc<Partition<D, R>>| here.term().is_some() && !here.is_closed();
                 if let Some(partition) = partition.filter(is_led) {
                     return Poll::Ready(partition);
                 }

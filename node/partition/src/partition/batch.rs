@@ -9,18 +9,18 @@ use evenkeel_storage::{Entry, Operation};
 use std::rc::Rc;
 
 /// A validated put, or a delete if there is no item.
-pub(crate) type Checked<'a> = (Rc<[u8]>, Option<(&'a [u8], StoredHeader)>);
+pub(crate) type ValidatedWrite<'a> = (Rc<[u8]>, Option<(&'a [u8], StoredHeader)>);
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Atomically puts or deletes several items, each encoded by `model::encode_item`. The write is fenced by the given
-    /// term ([`Partition::reign`]), and the caller must exclude other writers of these keys. Chosen on return.
+    /// term ([`Partition::term`]), and the caller must exclude other writers of these keys. Chosen on return.
     ///
     /// # Errors
     /// See [`WriteError`]. As with [`Partition::write`], either all or none of it may be chosen.
     pub async fn write_all(
         &self,
         changes: &[(Vec<u8>, Option<Vec<u8>>)],
-        reign: u64,
+        term: u64,
     ) -> Result<(), WriteError> {
         self.count_request();
         let checked = self.check_all(changes.iter().map(|(key, item)| (&key[..], item.as_deref())))?;
@@ -29,7 +29,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         self.lead().await?;
         self.retention().spare_room().await?;
-        let proposal = self.propose_all(&checked, reign)?;
+        let proposal = self.propose_all(&checked, term)?;
         self.life.chosen(proposal).await
     }
 
@@ -37,8 +37,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     pub(crate) fn check_all<'a>(
         &self,
         changes: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
-    ) -> Result<Vec<Checked<'a>>, WriteError> {
-        let check = |(key, item): (&'a [u8], Option<&'a [u8]>)| -> Result<Checked<'a>, WriteError> {
+    ) -> Result<Vec<ValidatedWrite<'a>>, WriteError> {
+        let check = |(key, item): (&'a [u8], Option<&'a [u8]>)| -> Result<ValidatedWrite<'a>, WriteError> {
             self.check_key(key)?;
             let item = item.map(|item| Ok::<_, WriteError>((item, ItemView::check(item)?.header())));
             Ok((Rc::from(key), item.transpose()?))
@@ -47,11 +47,15 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Proposes rows in one entry. Nothing is awaited here.
-    pub(crate) fn propose_all(&self, changes: &[Checked<'_>], reign: u64) -> Result<Proposal, WriteError> {
+    pub(crate) fn propose_all(
+        &self,
+        changes: &[ValidatedWrite<'_>],
+        term: u64,
+    ) -> Result<Proposal, WriteError> {
         self.check_open()?;
-        self.check_term(reign)?;
+        self.check_term(term)?;
         let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| {
-            let operation = |(key, item): &Checked<'_>| match *item {
+            let operation = |(key, item): &ValidatedWrite<'_>| match *item {
                 Some((item, header)) => {
                     Operation::Put { key: key.clone(), image: stamped(item, header, slot, timestamp) }
                 }
@@ -60,6 +64,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             Entry { slot, timestamp, operations: changes.iter().map(operation).collect(), ..Entry::default() }
         });
         let slot = proposed.map_err(|refused| self.not_written(refused))?;
-        Ok(Proposal { slot, reign })
+        Ok(Proposal { slot, term })
     }
 }

@@ -6,7 +6,7 @@
 
 use super::{Image, Partition, Proposal};
 use crate::error::WriteError;
-use crate::mistakes;
+use crate::mutants;
 use crate::transactions::prepared_row::row_key;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Slot, StoredHeader, Timestamp};
@@ -28,20 +28,20 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.lead().await?;
         self.check_open()?;
         let is_over = self.group.borrow().meta.sessions.last_timestamp() > time;
-        if !is_over && !self.errs(mistakes::SECOND_LEFT_OPEN) {
+        if !is_over && !self.mutant_enabled(mutants::SECOND_LEFT_OPEN) {
             self.observe(time);
             // Consensus may recreate an empty entry without its timestamp.
             let proposal = self.write_settings(self.newest_settings())?;
             self.life.chosen(proposal).await?;
         }
-        let reign = self.life.term();
+        let term = self.life.term();
         while self.oldest_prepared().await?.is_some_and(|prepared| prepared <= time)
-            && !self.errs(mistakes::CLOSED_WHILE_PREPARED)
+            && !self.mutant_enabled(mutants::CLOSED_WHILE_PREPARED)
         {
             self.hub.runtime.sleep(TRANSACTION_POLL).await;
             self.check_open()?;
         }
-        self.drain_proposals(reign).await
+        self.drain_proposals(term).await
     }
 
     /// Closes a time without writing an entry. Returns a chosen slot and a time, at most `time`, such that the log up to the
@@ -53,13 +53,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// This replica does not hold the lease, or cannot read its prepared rows.
     pub async fn watermark(&self, time: Timestamp) -> Result<(Slot, Timestamp), WriteError> {
         self.check_open()?;
-        let reign = self.readable().await.map_err(WriteError::from_read)?;
+        let term = self.readable().await.map_err(WriteError::from_read)?;
         self.lead().await?;
         let time = time.min(Timestamp(self.hub.wall_ns()));
         self.observe(time);
-        let open = self.oldest_prepared().await?.filter(|_| !self.errs(mistakes::WATERMARK_PASSES_PREPARED));
+        let open = self
+            .oldest_prepared()
+            .await?
+            .filter(|_| !self.mutant_enabled(mutants::WATERMARK_PASSES_PREPARED));
         let time = open.map_or(time, |prepared| time.min(Timestamp(prepared.0.saturating_sub(1))));
-        Ok((self.drain_proposals(reign).await?.slot, time))
+        Ok((self.drain_proposals(term).await?.slot, time))
     }
 
     /// The cluster time, in nanoseconds since the Unix epoch.
@@ -90,8 +93,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Waits until everything proposed in this leader term is chosen. Returns the last applied entry.
-    async fn drain_proposals(&self, reign: u64) -> Result<Position, WriteError> {
-        if self.reign() != Some(reign) {
+    async fn drain_proposals(&self, term: u64) -> Result<Position, WriteError> {
+        if self.term() != Some(term) {
             return Err(if self.is_split() {
                 WriteError::NotOwned(self.row.id)
             } else {
@@ -99,7 +102,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             });
         }
         let slot = self.group.borrow().replica.end().slot;
-        self.life.chosen(Proposal { slot, reign }).await?;
+        self.life.chosen(Proposal { slot, term }).await?;
         let id = self.row.id;
         // If it has split meanwhile, its children take over.
         let is_here = self.engine.generation(id) == Some(self.row.generation);

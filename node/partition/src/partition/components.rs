@@ -46,8 +46,8 @@ macro_rules! component {
                 &self.partition.hub
             }
 
-            fn errs(self, mutant: evenkeel_host::Mistake) -> bool {
-                self.partition.errs(mutant)
+            fn mutant_enabled(self, mutant: evenkeel_host::Mutant) -> bool {
+                self.partition.mutant_enabled(mutant)
             }
         }
 

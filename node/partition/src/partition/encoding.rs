@@ -3,23 +3,26 @@
 use super::entry_size::check_row_bytes;
 use super::{Change, Image};
 use crate::error::WriteError;
-use evenkeel_model::item::is_aside;
+use evenkeel_model::item::is_system_row;
 use evenkeel_model::{ItemError, ItemView, StoredHeader, encode_item};
 use std::borrow::Cow;
 
 /// An encoded item with its checked size.
-type Made<'a> = (Cow<'a, [u8]>, StoredHeader);
+type EncodedItem<'a> = (Cow<'a, [u8]>, StoredHeader);
 
 /// The header of an externally encoded item, with its size measured locally.
 pub(crate) fn checked(item: &[u8]) -> Result<StoredHeader, ItemError> {
-    if is_aside(item) {
+    if is_system_row(item) {
         return Err(ItemError::Malformed("the item is flagged as a system row".to_owned()));
     }
     Ok(ItemView::check(item)?.header())
 }
 
 /// The item that results from a change, if any.
-pub(crate) fn made_of<'a>(change: Change<'a>, old: Option<&Image>) -> Result<Option<Made<'a>>, WriteError> {
+pub(crate) fn made_of<'a>(
+    change: Change<'a>,
+    old: Option<&Image>,
+) -> Result<Option<EncodedItem<'a>>, WriteError> {
     match change {
         Change::Delete => Ok(None),
         Change::Put(item) => {

@@ -8,14 +8,14 @@ use std::cell::RefCell;
 
 /// The keys changed since they were last taken. `None` without a watcher, or if some were lost.
 #[derive(Default)]
-pub(crate) struct Noted(RefCell<Option<Keys>>);
+pub(crate) struct KeyWatch(RefCell<Option<Keys>>);
 
 struct Keys {
     changed: Vec<Vec<u8>>,
     most: usize,
 }
 
-impl Noted {
+impl KeyWatch {
     /// Records an entry that is being applied.
     pub fn pass(&self, entry: &Entry) {
         let mut noted = self.0.borrow_mut();

@@ -1,22 +1,22 @@
 //! The runtime state of a replica: whether it leads, how far it has applied, why it has stopped, and who waits for that.
 
-mod reign;
+mod term;
 mod waiters;
 
 use super::Proposal;
 use crate::error::WriteError;
 use evenkeel_model::Slot;
 use evenkeel_paxos::Time;
-use reign::Reign;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
+use term::Term;
 use waiters::Waiters;
 
 /// A replica's lifecycle state, from open to close.
 #[derive(Default)]
-pub(crate) struct Life {
-    reign: Reign,
+pub(crate) struct Lifecycle {
+    term: Term,
     applied: Cell<Slot>,
     waiters: Waiters,
     is_closed: Cell<bool>,
@@ -31,9 +31,9 @@ pub(crate) struct Life {
     lacks_room: Cell<bool>,
 }
 
-impl Life {
-    pub fn new(applied: Slot) -> Life {
-        Life { applied: Cell::new(applied), ..Life::default() }
+impl Lifecycle {
+    pub fn new(applied: Slot) -> Lifecycle {
+        Lifecycle { applied: Cell::new(applied), ..Lifecycle::default() }
     }
 
     #[inline]
@@ -50,29 +50,29 @@ impl Life {
 
     #[inline]
     pub fn leads(&self) -> bool {
-        self.reign.leads()
+        self.term.leads()
     }
 
     /// The local leader term: how often this replica has lost leadership.
     #[inline]
     pub fn term(&self) -> u64 {
-        self.reign.number()
+        self.term.number()
     }
 
     pub fn set_leading(&self, leads: bool) {
-        self.reign.change(leads && !self.is_split(), self.applied());
+        self.term.change(leads && !self.is_split(), self.applied());
         self.waiters.wake_all();
     }
 
     /// Waits until a proposal is chosen. No member can ever know that one will not be.
-    pub(crate) async fn chosen(&self, Proposal { slot, reign }: Proposal) -> Result<(), WriteError> {
+    pub(crate) async fn chosen(&self, Proposal { slot, term }: Proposal) -> Result<(), WriteError> {
         poll_fn(|context| {
-            let now = self.reign.number();
-            let lost_at = self.reign.end_of(reign);
-            if now == reign && self.applied() >= slot || lost_at.is_some_and(|ended| ended >= slot) {
+            let now = self.term.number();
+            let lost_at = self.term.end_of(term);
+            if now == term && self.applied() >= slot || lost_at.is_some_and(|ended| ended >= slot) {
                 return Poll::Ready(Ok(()));
             }
-            if now != reign {
+            if now != term {
                 return Poll::Ready(Err(WriteError::Unknown));
             }
             if let Some(error) = self.halted_by() {

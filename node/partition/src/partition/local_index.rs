@@ -5,10 +5,10 @@ use crate::changelog::derived_rows::row_key;
 use crate::error::ReadError;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ItemView;
-use evenkeel_model::aside::collection_of;
 use evenkeel_model::index::item_of_local;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::key::successor;
+use evenkeel_model::system_rows::collection_of;
 use evenkeel_storage::limits::PAGE_MEMORY_BYTES_MAX;
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
@@ -26,7 +26,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         strong: bool,
     ) -> Result<Page, ReadError> {
         self.count_request();
-        let reign = match strong {
+        let term = match strong {
             true => Some(self.readable().await?),
             false => self.has_content().map(|()| None)?,
         };
@@ -34,8 +34,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             true => self.whole_items(index, asked).await?,
             false => self.page(asked, index).await?,
         };
-        if let Some(reign) = reign {
-            self.still_readable(reign).await?;
+        if let Some(term) = term {
+            self.still_readable(term).await?;
         }
         Ok(page)
     }

@@ -3,14 +3,14 @@
 use super::encoding::checked;
 use super::write::{Proposal, stamped};
 use super::{Image, Partition};
-use crate::changelog::derived_rows::{Consequences, put_aside};
+use crate::changelog::derived_rows::{DerivedRows, put_aside};
 use crate::error::WriteError;
-use crate::format::features::Standing;
-use crate::format::note::Note;
+use crate::format::entry_metadata::EntryMetadata;
+use crate::format::features::TransactionState;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ItemError;
-use evenkeel_model::aside::Aside;
 use evenkeel_model::changes::{Cause, Head};
+use evenkeel_model::system_rows::SystemRow;
 use evenkeel_storage::{Entry, Operation, Operations};
 use std::rc::Rc;
 
@@ -26,7 +26,7 @@ pub(crate) struct Write {
 
 /// Additional rows and metadata of the same entry.
 #[derive(Default)]
-pub(crate) struct Beside {
+pub(crate) struct ExtraRows {
     /// Keys with their images, to be stamped. The head of the feed may be among them if its latch is held.
     pub put: Vec<(Vec<u8>, Vec<u8>)>,
     /// Keys of rows to delete.
@@ -34,7 +34,7 @@ pub(crate) struct Beside {
     /// Images of changes, which get the next feed positions.
     pub changes: Vec<Vec<u8>>,
     /// The transaction state after the entry, if it changes.
-    pub standing: Option<Standing>,
+    pub standing: Option<TransactionState>,
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
@@ -46,15 +46,15 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     pub(crate) fn propose_many(
         &self,
         writes: &[Write],
-        beside: Beside,
-        reign: u64,
+        beside: ExtraRows,
+        term: u64,
     ) -> Result<Proposal, WriteError> {
         self.check_open()?;
-        self.check_term(reign)?;
-        let Beside { put, delete, changes, standing } = beside;
+        self.check_term(term)?;
+        let ExtraRows { put, delete, changes, standing } = beside;
         let headers = writes.iter().map(|write| write.item.as_deref().map(checked).transpose());
         let headers = headers.collect::<Result<Vec<_>, ItemError>>()?;
-        let mut more = Consequences::default();
+        let mut more = DerivedRows::default();
         if let Some(task) = self.work.newest() {
             for Write { key, before, item, cause } in writes {
                 more.join(self.changelog().follow(
@@ -69,7 +69,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         more.add_changes(changes);
         let change_bytes = more.change_bytes();
-        let head_key = self.margin.key(Aside::Head, &[]);
+        let head_key = self.margin.key(SystemRow::Head, &[]);
         let head = put.iter().find(|(key, _)| *key == head_key);
         let head = head.map(|(_, image)| Head::decode(image).expect("it was made here"));
         let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| {
@@ -83,7 +83,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             more.add_to(&self.margin, slot, timestamp, &mut operations);
             operations.extend(put.into_iter().map(|(key, image)| put_aside(key, &image, slot, timestamp)));
             operations.extend(delete.into_iter().map(|key| Operation::Delete { key: Rc::from(key) }));
-            let said = standing.map_or_else(Entry::default, |standing| Note::Standing(standing).entry());
+            let said =
+                standing.map_or_else(Entry::default, |standing| EntryMetadata::Standing(standing).entry());
             Entry { slot, timestamp, operations, ..said }
         });
         let slot = proposed.map_err(|refused| self.not_written(refused))?;
@@ -96,6 +97,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if writes.iter().any(|write| write.item.is_none()) {
             self.locks.note_delete(slot);
         }
-        Ok(Proposal { slot, reign })
+        Ok(Proposal { slot, term })
     }
 }

@@ -4,7 +4,7 @@
 
 use super::{Image, Partition};
 use crate::error::ReadError;
-use crate::mistakes;
+use crate::mutants;
 use evenkeel_expression::ConditionView;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::key::INDEX_TABLE;
@@ -16,7 +16,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 /// How long a read waits for the leader to obtain its lease.
-const LEASE_PATIENCE: Duration = Duration::from_secs(1);
+const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A range of encoded keys to be read.
 #[derive(Clone)]
@@ -87,40 +87,40 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         let group = self.group.borrow();
         let now = if group.replica.is_sole() { Time(0) } else { self.hub.peers.now_for_lease() };
-        let facts = self.surroundings(&group.places);
+        let facts = self.environment(&group.places);
         group.replica.may_read(now, &facts).then(|| self.life.term())
     }
 
     /// If this member leads, waits briefly for the lease.
     pub(crate) async fn readable(&self) -> Result<u64, ReadError> {
-        if let Some(reign) = self.may_read() {
-            return Ok(reign);
+        if let Some(term) = self.may_read() {
+            return Ok(term);
         }
         let sure = poll_fn(|context| {
-            let (reign, group) = (self.may_read(), self.group.borrow());
+            let (term, group) = (self.may_read(), self.group.borrow());
             let may_be = !self.life.is_over() && (group.leads() || group.replica.is_sole());
-            if reign.is_some() || !may_be {
-                return Poll::Ready(reign);
+            if term.is_some() || !may_be {
+                return Poll::Ready(term);
             }
             self.life.await_leader(context.waker());
             Poll::Pending
         });
-        let reign = self.hub.runtime.within(LEASE_PATIENCE, sure).await.flatten();
-        reign.ok_or_else(|| self.redirect().into())
+        let term = self.hub.runtime.within(LEASE_TIMEOUT, sure).await.flatten();
+        term.ok_or_else(|| self.redirect().into())
     }
 
-    /// Whether a read that began in `reign` may be answered, now that the data is read; waits like
+    /// Whether a read that began in `term` may be answered, now that the data is read; waits like
     /// [`readable`](Self::readable).
-    pub(crate) async fn still_readable(&self, reign: u64) -> Result<(), ReadError> {
-        let unchecked = self.errs(mistakes::LEASE_NOT_CHECKED_AGAIN);
-        if unchecked || self.readable().await? == reign { Ok(()) } else { Err(self.redirect().into()) }
+    pub(crate) async fn still_readable(&self, term: u64) -> Result<(), ReadError> {
+        let unchecked = self.mutant_enabled(mutants::LEASE_NOT_CHECKED_AGAIN);
+        if unchecked || self.readable().await? == term { Ok(()) } else { Err(self.redirect().into()) }
     }
 
     /// Whether this member has content from which to answer eventually consistent reads.
     pub(crate) fn has_content(&self) -> Result<(), ReadError> {
         let group = self.group.borrow();
         let kind = group.replica.configuration().kind(group.replica.member().id);
-        let has_tree = kind == Some(MemberKind::Storage) || self.errs(mistakes::LOG_REPLICA_READ);
+        let has_tree = kind == Some(MemberKind::Storage) || self.mutant_enabled(mutants::LOG_REPLICA_READ);
         // An initial member that was down during the restore still needs a snapshot.
         let has_begun = self.row.generation != Generation::WITH_CONTENT || self.applied() > Slot(0);
         // A replaced replica keeps its data for a while but receives no more writes.
@@ -137,9 +137,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// See [`ReadError`].
     pub async fn get(&self, key: &[u8]) -> Result<Option<Image>, ReadError> {
         self.count_request();
-        let reign = self.readable().await?;
+        let term = self.readable().await?;
         let image = self.read(key).await?;
-        self.still_readable(reign).await?;
+        self.still_readable(term).await?;
         Ok(image)
     }
 
@@ -150,7 +150,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     pub async fn get_eventual(&self, key: &[u8]) -> Result<Option<Image>, ReadError> {
         self.count_request();
         self.has_content()?;
-        if self.errs(mistakes::EVENTUAL_READ_OF_ACCEPTED) {
+        if self.mutant_enabled(mutants::EVENTUAL_READ_OF_ACCEPTED) {
             return Ok(self.newest(&Rc::from(key)).await?.image);
         }
         self.read(key).await
@@ -170,9 +170,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// See [`ReadError`].
     pub async fn range(&self, request: RangeRequest<'_>) -> Result<Page, ReadError> {
         self.count_request();
-        let reign = self.readable().await?;
+        let term = self.readable().await?;
         let page = self.page(request, INDEX_TABLE).await?;
-        self.still_readable(reign).await?;
+        self.still_readable(term).await?;
         Ok(page)
     }
 
@@ -186,11 +186,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.page(request, INDEX_TABLE).await
     }
 
-    /// Waits until a slot beyond `after` is applied, `patience` expires, or the partition closes. Returns the applied
+    /// Waits until a slot beyond `after` is applied, `max_wait` expires, or the partition closes. Returns the applied
     /// slot.
-    pub async fn changed(&self, after: Slot, patience: Duration) -> Slot {
+    pub async fn changed(&self, after: Slot, max_wait: Duration) -> Slot {
         // The answer is the same whether time ran out or not.
-        let _ = self.hub.runtime.within(patience, self.until_changed(after)).await;
+        let _ = self.hub.runtime.within(max_wait, self.until_changed(after)).await;
         self.applied()
     }
 

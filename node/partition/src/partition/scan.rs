@@ -7,10 +7,10 @@ use super::{Image, Page, Partition, RangeRequest};
 use crate::error::ReadError;
 use evenkeel_expression::ConditionView;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::aside::collection_of;
-use evenkeel_model::item::{is_aside, stored_item_bytes};
+use evenkeel_model::item::{is_system_row, stored_item_bytes};
 use evenkeel_model::key::{INDEX_TABLE, successor};
 use evenkeel_model::limits::LOCAL_INDEXES_MAX;
+use evenkeel_model::system_rows::collection_of;
 use evenkeel_model::{ItemError, ItemView};
 use evenkeel_storage as storage;
 use evenkeel_storage::limits::PAGE_MEMORY_BYTES_MAX;
@@ -24,14 +24,14 @@ const LEFT_OUT_BYTES_MAX: usize = 8 * 1024 * 1024;
 type Row = (Rc<[u8]>, Image);
 
 /// A part of a range.
-struct Stretch {
+struct Subrange {
     lower: Vec<u8>,
     upper: Option<Vec<u8>>,
 }
 
 /// The rows read for a page but skipped.
 #[derive(Clone, Copy, Default)]
-struct LeftOut {
+struct Skipped {
     rows: usize,
     item_bytes: u64,
     memory_bytes: usize,
@@ -48,7 +48,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             scanned_bytes: 0,
             last: None,
         };
-        let mut left_out = LeftOut::default();
+        let mut left_out = Skipped::default();
         for mut stretch in self.stretches(&request).into_iter().flatten() {
             while !stretch.is_empty() {
                 if page.scanned > 0 && page.is_full(&request) {
@@ -80,19 +80,19 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The subranges to read, in order: within this partition and outside the system range.
-    fn stretches(&self, request: &RangeRequest<'_>) -> [Option<Stretch>; 2] {
+    fn stretches(&self, request: &RangeRequest<'_>) -> [Option<Subrange>; 2] {
         let lower = request.lower.max(&self.row.lower).to_vec();
         let upper = match (request.upper, self.row.upper.as_deref()) {
             (Some(asked), Some(own)) => Some(asked.min(own).to_vec()),
             (asked, own) => asked.or(own).map(<[u8]>::to_vec),
         };
         if !self.work.is_any() && self.group.borrow().meta.kept.is_none() {
-            return [Some(Stretch { lower, upper }), None];
+            return [Some(Subrange { lower, upper }), None];
         }
         let (begin, end) = (self.margin.begin(), self.margin.end());
         let before = upper.as_deref().map_or(begin, |upper| upper.min(begin)).to_vec();
-        let before = Stretch { lower: lower.clone(), upper: Some(before) };
-        let behind = Stretch { lower: lower.max(end.to_vec()), upper };
+        let before = Subrange { lower: lower.clone(), upper: Some(before) };
+        let behind = Subrange { lower: lower.max(end.to_vec()), upper };
         if request.reverse { [Some(behind), Some(before)] } else { [Some(before), Some(behind)] }
     }
 
@@ -102,13 +102,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 }
 
-impl Stretch {
+impl Subrange {
     fn is_empty(&self) -> bool {
         self.upper.as_ref().is_some_and(|upper| *upper <= self.lower)
     }
 
     /// Builds a query for the page's remaining capacity, plus as many rows as were skipped so far.
-    fn query(&self, request: &RangeRequest<'_>, page: &Page, left_out: LeftOut) -> storage::RangeQuery {
+    fn query(&self, request: &RangeRequest<'_>, page: &Page, left_out: Skipped) -> storage::RangeQuery {
         let bytes_max = (request.bytes_max as u64).saturating_sub(page.scanned_bytes);
         storage::RangeQuery {
             lower: self.lower.clone(),
@@ -129,8 +129,8 @@ impl Stretch {
     }
 }
 
-impl LeftOut {
-    fn add(&mut self, more: LeftOut) {
+impl Skipped {
+    fn add(&mut self, more: Skipped) {
         self.rows += more.rows;
         self.item_bytes += more.item_bytes;
         self.memory_bytes += more.memory_bytes;
@@ -200,16 +200,16 @@ fn index_of(key: &[u8]) -> Option<u8> {
 }
 
 /// Removes the rows that a reader of this index does not want.
-fn leave_out(rows: &mut Vec<Row>, index: u8) -> LeftOut {
-    let mut left_out = LeftOut::default();
+fn leave_out(rows: &mut Vec<Row>, index: u8) -> Skipped {
+    let mut left_out = Skipped::default();
     rows.retain(|(key, image)| {
         let is_wanted = match index {
-            INDEX_TABLE => !is_aside(image),
-            index => is_aside(image) && index_of(key) == Some(index),
+            INDEX_TABLE => !is_system_row(image),
+            index => is_system_row(image) && index_of(key) == Some(index),
         };
         if !is_wanted {
             let (item_bytes, memory_bytes) = (stored_item_bytes(image), key.len() + image.len());
-            left_out.add(LeftOut { rows: 1, item_bytes, memory_bytes });
+            left_out.add(Skipped { rows: 1, item_bytes, memory_bytes });
         }
         is_wanted
     });

@@ -5,20 +5,20 @@
 
 use super::encoding::made_of;
 use super::{Image, Partition};
-use crate::changelog::derived_rows::Consequences;
+use crate::changelog::derived_rows::DerivedRows;
 use crate::error::{ReadError, WriteError};
-use crate::format::note::Note;
-use crate::mistakes;
+use crate::format::entry_metadata::EntryMetadata;
+use crate::mutants;
 use crate::replication::{Group, pending_slot};
-use crate::sessions::{Known, Recorded, RequestToken, TokenNote, size_only};
+use crate::sessions::{RecordedOutcome, RequestToken, TokenMetadata, TokenStatus, size_only};
 use evenkeel_expression::{ConditionView, UpdateView};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::changes::Cause;
-use evenkeel_model::item::{Wanted, stored_item_bytes};
+use evenkeel_model::item::{ReturnContent, stored_item_bytes};
 use evenkeel_model::limits::ENCODED_KEY_BYTES_MAX;
 use evenkeel_model::{ItemError, ItemView, Slot, StoredHeader, Timestamp, stamp_item};
 use evenkeel_paxos as paxos;
-use evenkeel_storage::{self as storage, Entry, Newest, Operation, Operations};
+use evenkeel_storage::{self as storage, Entry, LatestImage, Operation, Operations};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
@@ -27,12 +27,12 @@ use std::task::Poll;
 #[derive(Clone, Copy)]
 pub(crate) struct Proposal {
     pub slot: Slot,
-    pub reign: u64,
+    pub term: u64,
 }
 
 /// What is known of the item that a write replaces.
 #[derive(Clone, Copy)]
-pub(crate) enum Before<'a> {
+pub(crate) enum PreviousItem<'a> {
     /// It has not been read.
     Unread,
     /// The newest image, if there is one.
@@ -46,7 +46,7 @@ enum Start {
     /// The write was already applied.
     Known(Outcome),
     /// The write is to be proposed, to replace this image.
-    Before(Newest),
+    Before(LatestImage),
 }
 
 /// The billable sizes of the old and new item in bytes, by DynamoDB's rules. An absent item has size 0; the size is
@@ -87,11 +87,11 @@ pub enum Outcome {
 }
 
 /// Why an entry was not proposed; nothing was done.
-pub(crate) enum NotProposed {
+pub(crate) enum ProposalRejected {
     /// The engine rejected it.
     Engine(storage::Refused),
     /// Consensus rejected it.
-    Group(paxos::Refused),
+    Group(paxos::ProposeError),
 }
 
 /// The operation of a write.
@@ -112,21 +112,21 @@ pub enum Change<'a> {
 
 /// A write's options: its conditions and return values.
 #[derive(Clone, Copy, Default)]
-pub struct Terms<'a> {
+pub struct WriteOptions<'a> {
     /// The condition that the present item must meet.
     pub condition: Option<ConditionView<'a>>,
     /// How much of the old item to return.
-    pub return_old: Wanted,
+    pub return_old: ReturnContent,
     /// How much of the new item to return.
-    pub return_new: Wanted,
+    pub return_new: ReturnContent,
     /// Whether to return the current item if the condition fails.
     pub return_old_on_failure: bool,
     /// The idempotency token: a retry is applied once and returns the first outcome.
     pub token: Option<RequestToken>,
     /// Whether an earlier attempt of the write may have arrived.
     pub is_repeated: bool,
-    /// Fences the write to this leader term ([`Partition::reign`]), so that reads from that term are still valid.
-    pub reign: Option<u64>,
+    /// Fences the write to this leader term ([`Partition::term`]), so that reads from that term are still valid.
+    pub term: Option<u64>,
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
@@ -135,7 +135,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// # Errors
     /// See [`WriteError`]. `WriteError::Unknown` and [`WriteError::Log`] leave the outcome unknown.
     pub async fn put(&self, key: &[u8], item: &[u8]) -> Result<(), WriteError> {
-        self.write(key, Change::Put(item), Terms::default()).await.map(drop)
+        self.write(key, Change::Put(item), WriteOptions::default()).await.map(drop)
     }
 
     /// Deletes the item of a key; there need not be one. Durable when it returns.
@@ -143,7 +143,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// # Errors
     /// As [`Partition::put`].
     pub async fn delete(&self, key: &[u8]) -> Result<(), WriteError> {
-        self.write(key, Change::Delete, Terms::default()).await.map(drop)
+        self.write(key, Change::Delete, WriteOptions::default()).await.map(drop)
     }
 
     /// Writes the item of a key. Chosen when it returns. A failed condition is reported only once the image it was
@@ -155,7 +155,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         &self,
         key: &[u8],
         change: Change<'_>,
-        terms: Terms<'_>,
+        terms: WriteOptions<'_>,
     ) -> Result<Outcome, WriteError> {
         self.count_request();
         self.check_key(key)?;
@@ -168,39 +168,39 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         let is_full = self.work.is_any() && self.changelog().is_full_for(&key).await?;
         // Depends on the request and its table, never on what is in memory: equal requests do equal work.
-        let reads = terms.return_old != Wanted::Nothing
+        let reads = terms.return_old != ReturnContent::Nothing
             || terms.condition.is_some()
             || matches!(change, Change::Update { .. })
             || self.work.follows_items();
         let (old, new, proposal) = if reads || terms.token.is_some() {
             let mut latch = Some(self.latches.hold(&key).await);
-            if self.errs(mistakes::LATCH_NOT_HELD) {
+            if self.mutant_enabled(mutants::LATCH_NOT_HELD) {
                 latch = None;
             }
-            let reign = terms.reign.unwrap_or(self.life.term());
+            let term = terms.term.unwrap_or(self.life.term());
             let before = match self.start(&key, terms, reads).await? {
                 Start::Known(outcome) => return Ok(outcome),
                 Start::Before(newest) => newest,
             };
             if !holds(terms.condition, &before)? {
                 drop(latch);
-                return self.condition_failed(before, change, terms, reign).await;
+                return self.condition_failed(before, change, terms, term).await;
             }
             let old = before.image;
             let known = match reads {
-                true if is_full => Before::Full(old.as_ref()),
-                true => Before::Read(old.as_ref()),
-                false => Before::Unread,
+                true if is_full => PreviousItem::Full(old.as_ref()),
+                true => PreviousItem::Read(old.as_ref()),
+                false => PreviousItem::Unread,
             };
-            let (new, proposal) = self.propose_change(&key, change, known, terms, reign)?;
+            let (new, proposal) = self.propose_change(&key, change, known, terms, term)?;
             (old, new, proposal)
         } else {
             self.latches.wait_free(&key).await;
-            let reign = terms.reign.unwrap_or(self.life.term());
-            let (new, proposal) = self.propose_change(&key, change, Before::Unread, terms, reign)?;
+            let term = terms.term.unwrap_or(self.life.term());
+            let (new, proposal) = self.propose_change(&key, change, PreviousItem::Unread, terms, term)?;
             (None, new, proposal)
         };
-        if !self.errs(mistakes::ANSWERED_BEFORE_CHOSEN) {
+        if !self.mutant_enabled(mutants::ANSWERED_BEFORE_CHOSEN) {
             self.life.chosen(proposal).await?;
         }
         let sizes = Sizes { old: reads.then(|| size(&old)), new: Some(size(&new)) };
@@ -211,13 +211,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// The response to a write whose condition fails.
     async fn condition_failed(
         &self,
-        newest: Newest,
+        newest: LatestImage,
         change: Change<'_>,
-        terms: Terms<'_>,
-        reign: u64,
+        terms: WriteOptions<'_>,
+        term: u64,
     ) -> Result<Outcome, WriteError> {
-        if !self.errs(mistakes::UNCHOSEN_REVEALED) {
-            self.settled(newest.pending, reign).await?;
+        if !self.mutant_enabled(mutants::UNCHOSEN_REVEALED) {
+            self.settled(newest.pending, term).await?;
         }
         self.changelog().check_types(change, newest.image.as_ref())?;
         let sizes = Sizes { old: Some(size(&newest.image)), new: None };
@@ -253,23 +253,23 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Under the key's latch, returns the recorded outcome of a replay, or else the current image if the write `reads`
     /// it.
-    async fn start(&self, key: &Rc<[u8]>, terms: Terms<'_>, reads: bool) -> Result<Start, WriteError> {
+    async fn start(&self, key: &Rc<[u8]>, terms: WriteOptions<'_>, reads: bool) -> Result<Start, WriteError> {
         let Some(token) = terms.token else {
             return Ok(Start::Before(self.newest(key).await.map_err(WriteError::from_read)?));
         };
-        let twice = self.errs(mistakes::DUPLICATE_APPLIED_TWICE);
+        let twice = self.mutant_enabled(mutants::DUPLICATE_APPLIED_TWICE);
         if let Some(slot) = pending_slot(&self.group, token).filter(|_| !twice) {
-            self.life.chosen(Proposal { slot, reign: self.life.term() }).await?;
+            self.life.chosen(Proposal { slot, term: self.life.term() }).await?;
         }
-        let known = if twice { Known::Fresh } else { self.known(token, terms.is_repeated) };
+        let known = if twice { TokenStatus::Fresh } else { self.known(token, terms.is_repeated) };
         match known {
-            Known::Fresh if reads => {
+            TokenStatus::Fresh if reads => {
                 Ok(Start::Before(self.newest(key).await.map_err(WriteError::from_read)?))
             }
-            Known::Fresh => Ok(Start::Before(Newest::default())),
-            Known::Stale => Err(WriteError::Stale),
-            Known::Forgotten => Err(WriteError::Forgotten),
-            Known::Done(Recorded { slot, old, new }) => {
+            TokenStatus::Fresh => Ok(Start::Before(LatestImage::default())),
+            TokenStatus::Stale => Err(WriteError::Stale),
+            TokenStatus::Forgotten => Err(WriteError::Forgotten),
+            TokenStatus::Done(RecordedOutcome { slot, old, new }) => {
                 // Only the leader knows that there is no newer state.
                 self.readable().await.map_err(WriteError::from_read)?;
                 let sizes = Sizes::default();
@@ -278,29 +278,31 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
     }
 
-    fn known(&self, token: RequestToken, is_repeated: bool) -> Known {
+    fn known(&self, token: RequestToken, is_repeated: bool) -> TokenStatus {
         match self.group.borrow().meta.sessions.known(token, is_repeated) {
-            Known::Forgotten if self.errs(mistakes::FORGOTTEN_APPLIED_AGAIN) => Known::Fresh,
+            TokenStatus::Forgotten if self.mutant_enabled(mutants::FORGOTTEN_APPLIED_AGAIN) => {
+                TokenStatus::Fresh
+            }
             known => known,
         }
     }
 
-    pub(crate) async fn newest(&self, key: &Rc<[u8]>) -> Result<Newest, ReadError> {
-        if self.errs(mistakes::CONDITION_ON_APPLIED) {
+    pub(crate) async fn newest(&self, key: &Rc<[u8]>) -> Result<LatestImage, ReadError> {
+        if self.mutant_enabled(mutants::CONDITION_ON_APPLIED) {
             let image = self.engine.get(self.row.id, key).await?;
-            return Ok(Newest { image, pending: None });
+            return Ok(LatestImage { image, pending: None });
         }
         self.engine.newest(self.row.id, key).await.map_err(|error| self.repair().cannot_read(error))
     }
 
     /// Waits until this term's entry in a slot is applied and this member holds the lease. Every response that reveals
     /// the entry waits for this, because the entry could still be lost or already be stale.
-    pub(crate) async fn settled(&self, pending: Option<Slot>, reign: u64) -> Result<(), WriteError> {
+    pub(crate) async fn settled(&self, pending: Option<Slot>, term: u64) -> Result<(), WriteError> {
         if let Some(slot) = pending {
-            self.life.chosen(Proposal { slot, reign }).await?;
+            self.life.chosen(Proposal { slot, term }).await?;
         }
         self.readable().await.map_err(WriteError::from_read)?;
-        if self.life.term() == reign { Ok(()) } else { Err(self.redirect().into()) }
+        if self.life.term() == term { Ok(()) } else { Err(self.redirect().into()) }
     }
 
     /// Makes the new image from the change and proposes it.
@@ -308,24 +310,25 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         &self,
         key: &Rc<[u8]>,
         change: Change<'_>,
-        before: Before<'_>,
-        terms: Terms<'_>,
-        reign: u64,
+        before: PreviousItem<'_>,
+        terms: WriteOptions<'_>,
+        term: u64,
     ) -> Result<(Option<Image>, Proposal), WriteError> {
         let old = match before {
-            Before::Unread => None,
-            Before::Read(image) | Before::Full(image) => image,
+            PreviousItem::Unread => None,
+            PreviousItem::Read(image) | PreviousItem::Full(image) => image,
         };
         let made = made_of(change, old)?;
         let item = made.as_ref().map(|(item, header)| (&item[..], *header));
-        if let (Before::Full(_), Some((_, header))) = (before, item)
+        if let (PreviousItem::Full(_), Some((_, header))) = (before, item)
             && u64::from(header.item_bytes) > old.map_or(0, |old| stored_item_bytes(old))
         {
             return Err(WriteError::CollectionFull);
         }
         let old = terms.token.and_then(|_| told(old.cloned(), terms.return_old));
-        let note = terms.token.map(|token| TokenNote { token, new: terms.return_new, old: old.as_deref() });
-        self.propose(key, item, before, note, reign).map_err(|error| match (error, change) {
+        let note =
+            terms.token.map(|token| TokenMetadata { token, new: terms.return_new, old: old.as_deref() });
+        self.propose(key, item, before, note, term).map_err(|error| match (error, change) {
             (WriteError::IndexKey(fault), Change::Update { .. }) => fault.of_update().into(),
             (error, _) => error,
         })
@@ -337,12 +340,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         &self,
         key: &Rc<[u8]>,
         item: Option<(&[u8], StoredHeader)>,
-        before: Before<'_>,
-        note: Option<TokenNote<'_>>,
-        reign: u64,
+        before: PreviousItem<'_>,
+        note: Option<TokenMetadata<'_>>,
+        term: u64,
     ) -> Result<(Option<Image>, Proposal), WriteError> {
         self.check_open()?;
-        if !self.group.borrow().leads() || self.life.term() != reign {
+        if !self.group.borrow().leads() || self.life.term() != term {
             return Err(self.redirect().into());
         }
         if self.locks.holds(key) {
@@ -350,18 +353,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         let more = match (self.work.newest(), before) {
             (Some(task), _) if task.is_of_index() => return Err(WriteError::NotForClients),
-            (Some(task), Before::Read(old) | Before::Full(old)) => self.changelog().consequences(
-                &task,
-                key,
-                old,
-                item.map(|(bytes, _)| bytes),
-                Cause::Request,
-            )?,
+            (Some(task), PreviousItem::Read(old) | PreviousItem::Full(old)) => self
+                .changelog()
+                .consequences(&task, key, old, item.map(|(bytes, _)| bytes), Cause::Request)?,
             // The table has gained a feature since this write began. The client retries.
-            (Some(task), Before::Unread) if task.has_consequences() => {
+            (Some(task), PreviousItem::Unread) if task.has_consequences() => {
                 return Err(storage::Refused::Busy.into());
             }
-            _ => Consequences::default(),
+            _ => DerivedRows::default(),
         };
         let change_bytes = more.change_bytes();
         let mut group = self.group.borrow_mut();
@@ -375,7 +374,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             };
             let mut operations = Operations::from([operation]);
             more.add_to(&self.margin, slot, timestamp, &mut operations);
-            let noted = note.map_or_else(Entry::default, |note| Note::Token(note).entry());
+            let noted = note.map_or_else(Entry::default, |note| EntryMetadata::Token(note).entry());
             Entry { slot, timestamp, operations, ..noted }
         });
         let slot = match proposed {
@@ -394,7 +393,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if change_bytes > 0 {
             self.work.note_changes(slot, change_bytes, self.hub.runtime.now_ns());
         }
-        Ok((image, Proposal { slot, reign }))
+        Ok((image, Proposal { slot, term }))
     }
 
     /// Whether entries may still be proposed here.
@@ -406,21 +405,23 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The error for an item write whose proposal was rejected.
-    pub(super) fn not_written(&self, refused: NotProposed) -> WriteError {
+    pub(super) fn not_written(&self, refused: ProposalRejected) -> WriteError {
         match refused {
-            NotProposed::Group(paxos::Refused::SwapPending | paxos::Refused::Full) => WriteError::Unchosen,
+            ProposalRejected::Group(paxos::ProposeError::SwapPending | paxos::ProposeError::Full) => {
+                WriteError::Unchosen
+            }
             refused => self.not_proposed(refused),
         }
     }
 
     /// The error for a command whose proposal was rejected.
-    pub(crate) fn not_proposed(&self, refused: NotProposed) -> WriteError {
+    pub(crate) fn not_proposed(&self, refused: ProposalRejected) -> WriteError {
         match refused {
-            NotProposed::Engine(refused) => refused.into(),
-            NotProposed::Group(paxos::Refused::SwapPending | paxos::Refused::Full) => {
+            ProposalRejected::Engine(refused) => refused.into(),
+            ProposalRejected::Group(paxos::ProposeError::SwapPending | paxos::ProposeError::Full) => {
                 storage::Refused::Busy.into()
             }
-            NotProposed::Group(paxos::Refused::NotLeader(_) | paxos::Refused::BadSwap) => {
+            ProposalRejected::Group(paxos::ProposeError::NotLeader(_) | paxos::ProposeError::BadSwap) => {
                 self.redirect().into()
             }
         }
@@ -436,16 +437,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         &self,
         group: &mut Group,
         make: impl FnOnce(Slot, Timestamp) -> Entry,
-    ) -> Result<Slot, NotProposed> {
+    ) -> Result<Slot, ProposalRejected> {
         let end = group.replica.end();
         let slot = end.slot.next();
         let mut clock = self.clock.get();
         // Writes have waited for the clock in `lead`. Other entries only need to be in order.
         let wall_ns = if self.awaits_clock(group) { 0 } else { self.hub.wall_ns() };
         let entry = make(slot, clock.tick(wall_ns));
-        self.engine.admits(self.row.id, [&entry]).map_err(NotProposed::Engine)?;
+        self.engine.admits(self.row.id, [&entry]).map_err(ProposalRejected::Engine)?;
         let checksum = entry.checksum(self.row.id, self.row.generation, end.checksum);
-        self.replication().propose_entry(group, entry, checksum).map_err(NotProposed::Group)?;
+        self.replication().propose_entry(group, entry, checksum).map_err(ProposalRejected::Group)?;
         self.clock.set(clock);
         Ok(slot)
     }
@@ -478,16 +479,16 @@ fn size(item: &Option<Image>) -> u64 {
 }
 
 /// The part of an item that a response contains.
-fn told(item: Option<Image>, wanted: Wanted) -> Option<Image> {
+fn told(item: Option<Image>, wanted: ReturnContent) -> Option<Image> {
     match wanted {
-        Wanted::Nothing => None,
-        Wanted::Item => item,
-        Wanted::Size => item.map(|item| Rc::from(size_only(&item))),
+        ReturnContent::Nothing => None,
+        ReturnContent::Item => item,
+        ReturnContent::Size => item.map(|item| Rc::from(size_only(&item))),
     }
 }
 
 /// Whether there is no condition, or it holds for the newest image.
-pub(crate) fn holds(condition: Option<ConditionView<'_>>, newest: &Newest) -> Result<bool, ItemError> {
+pub(crate) fn holds(condition: Option<ConditionView<'_>>, newest: &LatestImage) -> Result<bool, ItemError> {
     let Some(condition) = condition else { return Ok(true) };
     let item = newest.image.as_deref().map(ItemView::parse).transpose()?;
     Ok(condition.holds(item.as_ref()))

@@ -1,24 +1,24 @@
 //! Member addresses, and the environment that consensus queries.
 
+use crate::format::entry_metadata::EntryMetadata;
 use crate::format::membership::Membership;
-use crate::format::note::Note;
 use crate::hub::Hub;
 use evenkeel_host::Runtime;
-use evenkeel_model::{Generation, PartitionId, Place, Slot};
-use evenkeel_paxos::{Anchor, Configuration, EntryKind, Facts, Grant, MemberId, Settings, Time};
+use evenkeel_model::{Generation, PartitionId, ShardAddr, Slot};
+use evenkeel_paxos::{Anchor, Configuration, EntryKind, Environment, Grant, MemberId, Settings, Time};
 use evenkeel_storage::Entry;
 
 /// The address and damage state of each known member, including this one.
 #[derive(Default)]
-pub(crate) struct Places {
-    known: Vec<Known>,
+pub(crate) struct MemberAddresses {
+    known: Vec<KnownMember>,
     /// The group's id, while its peers are listed in the core's registry.
     listed: Option<PartitionId>,
 }
 
-struct Known {
+struct KnownMember {
     member: MemberId,
-    place: Place,
+    place: ShardAddr,
     /// Its core's peer number; `None` for this core.
     core: Option<usize>,
     /// Until when it is considered damaged.
@@ -28,36 +28,36 @@ struct Known {
 }
 
 /// The environment that the consensus replica queries.
-pub(crate) struct Surroundings<'a, R> {
+pub(crate) struct ReplicaEnvironment<'a, R> {
     pub hub: &'a Hub<R>,
-    pub places: &'a Places,
+    pub places: &'a MemberAddresses,
     pub id: PartitionId,
     pub generation: Generation,
 }
 
-impl Places {
+impl MemberAddresses {
     /// Records a member's address.
-    pub fn learn<R: Runtime>(&mut self, hub: &Hub<R>, member: MemberId, place: Place) {
+    pub fn learn<R: Runtime>(&mut self, hub: &Hub<R>, member: MemberId, place: ShardAddr) {
         if self.place(member).is_none() {
             let (core, damaged_until) = (hub.peers.core(place), Time::default());
             if let Some((core, id)) = core.zip(self.listed) {
-                hub.roster.borrow_mut().share(core, id);
+                hub.registry.borrow_mut().share(core, id);
             }
-            self.known.push(Known { member, place, core, damaged_until, told: Slot(0) });
+            self.known.push(KnownMember { member, place, core, damaged_until, told: Slot(0) });
         }
     }
 
     /// Lists this group's peers in the core's registry.
     pub(crate) fn enter<R: Runtime>(&mut self, hub: &Hub<R>, id: PartitionId) {
-        let mut roster = hub.roster.borrow_mut();
-        self.cores().for_each(|core| roster.share(core, id));
+        let mut registry = hub.registry.borrow_mut();
+        self.cores().for_each(|core| registry.share(core, id));
         self.listed = Some(id);
     }
 
     /// Removes them from the registry.
     pub(crate) fn leave<R: Runtime>(&mut self, hub: &Hub<R>, id: PartitionId) {
-        let mut roster = hub.roster.borrow_mut();
-        self.cores().for_each(|core| roster.share_no_more(core, id));
+        let mut registry = hub.registry.borrow_mut();
+        self.cores().for_each(|core| registry.share_no_more(core, id));
         self.listed = None;
     }
 
@@ -66,21 +66,21 @@ impl Places {
     }
 
     pub fn learn_all<R: Runtime>(&mut self, hub: &Hub<R>, membership: &Membership) {
-        membership.seats().for_each(|seat| self.learn(hub, seat.member, seat.place));
+        membership.descriptors().for_each(|descriptor| self.learn(hub, descriptor.member, descriptor.place));
     }
 
     /// Records the member addresses and expected children in a log entry, chosen or not.
     pub fn learn_from<R: Runtime>(&mut self, hub: &Hub<R>, id: PartitionId, entry: &Entry) {
-        match Note::of(entry) {
-            Ok(Some(Note::Members(members))) => self.learn_all(hub, &members),
-            Ok(Some(Note::Split(split))) => {
+        match EntryMetadata::of(entry) {
+            Ok(Some(EntryMetadata::Members(members))) => self.learn_all(hub, &members),
+            Ok(Some(EntryMetadata::Split(split))) => {
                 hub.families.borrow_mut().expect(id, split.ids().map(|(half, _)| half));
             }
             _ => {}
         }
     }
 
-    pub fn place(&self, member: MemberId) -> Option<Place> {
+    pub fn place(&self, member: MemberId) -> Option<ShardAddr> {
         self.known(member).map(|known| known.place)
     }
 
@@ -88,7 +88,7 @@ impl Places {
         self.known(member)?.core
     }
 
-    fn known(&self, member: MemberId) -> Option<&Known> {
+    fn known(&self, member: MemberId) -> Option<&KnownMember> {
         self.known.iter().find(|known| known.member == member)
     }
 
@@ -123,14 +123,14 @@ impl Places {
     pub(super) fn sealed(&self, slot: Slot, kind: &EntryKind) -> Entry {
         match kind {
             EntryKind::Swap(configuration) => {
-                Entry { slot, ..Note::Members(self.membership(configuration)).entry() }
+                Entry { slot, ..EntryMetadata::Members(self.membership(configuration)).entry() }
             }
             EntryKind::Command | EntryKind::Noop => Entry { slot, ..Entry::default() },
         }
     }
 }
 
-impl<R: Runtime> Facts for Surroundings<'_, R> {
+impl<R: Runtime> Environment for ReplicaEnvironment<'_, R> {
     fn settings(&self) -> &Settings {
         &self.hub.config.settings
     }
@@ -144,7 +144,7 @@ impl<R: Runtime> Facts for Surroundings<'_, R> {
     }
 
     fn is_damaged(&self, member: MemberId) -> bool {
-        self.places.is_damaged(member, self.hub.now()) || self.hub.peers.is_sick(self.places.core(member))
+        self.places.is_damaged(member, self.hub.now()) || self.hub.peers.is_degraded(self.places.core(member))
     }
 
     fn seal(&self, previous: Anchor, kind: &EntryKind) -> u128 {

@@ -46,7 +46,7 @@ pub(crate) enum Phase {
 }
 
 /// Where the entries of a chunk are.
-pub(crate) enum Stored<S> {
+pub(crate) enum ChunkLocation<S> {
     Memory(Vec<(Entry, u128)>),
     Disk(Rc<S>),
 }
@@ -57,7 +57,7 @@ struct Chunk<S> {
     after: Position,
     last: Slot,
     bytes: u64,
-    stored: Stored<S>,
+    stored: ChunkLocation<S>,
 }
 
 /// The entries kept for one receiver. `S` is a handle of entries on disk.
@@ -119,14 +119,14 @@ impl<S> Backlog<S> {
         assert_eq!(entry.slot, self.end.slot.next(), "a backlog has no gaps");
         let (slot, size) = (entry.slot, payload_bytes(&entry) as u64 + RECENT_ENTRY_OVERHEAD_BYTES);
         match self.chunks.back_mut() {
-            Some(Chunk { last, bytes, stored: Stored::Memory(entries), .. })
+            Some(Chunk { last, bytes, stored: ChunkLocation::Memory(entries), .. })
                 if *bytes < self.sizes.chunk_bytes && entries.len() < CHUNK_ENTRIES_MAX =>
             {
                 entries.push((entry, checksum));
                 (*last, *bytes) = (slot, *bytes + size);
             }
             _ => {
-                let stored = Stored::Memory(vec![(entry, checksum)]);
+                let stored = ChunkLocation::Memory(vec![(entry, checksum)]);
                 self.chunks.push_back(Chunk { after: self.end, last: slot, bytes: size, stored });
             }
         }
@@ -164,7 +164,7 @@ impl<S> Backlog<S> {
         let before = self.bytes;
         while let Some(chunk) = self.chunks.pop_front_if(|chunk| chunk.last <= upto) {
             self.bytes -= chunk.bytes;
-            if matches!(chunk.stored, Stored::Memory(_)) {
+            if matches!(chunk.stored, ChunkLocation::Memory(_)) {
                 self.memory_bytes -= chunk.bytes;
             }
         }
@@ -176,11 +176,11 @@ impl<S> Backlog<S> {
     }
 
     /// The chunk that holds the entry after a slot, and the entry before that chunk.
-    pub fn chunk_after(&self, slot: Slot) -> Option<(Position, Stored<S>)> {
+    pub fn chunk_after(&self, slot: Slot) -> Option<(Position, ChunkLocation<S>)> {
         let chunk = self.chunks.get(self.index_after(slot)).filter(|chunk| chunk.after.slot <= slot)?;
         let stored = match &chunk.stored {
-            Stored::Memory(entries) => Stored::Memory(entries.clone()),
-            Stored::Disk(spilled) => Stored::Disk(spilled.clone()),
+            ChunkLocation::Memory(entries) => ChunkLocation::Memory(entries.clone()),
+            ChunkLocation::Disk(spilled) => ChunkLocation::Disk(spilled.clone()),
         };
         Some((chunk.after, stored))
     }
@@ -197,10 +197,10 @@ impl<S> Backlog<S> {
 
     /// The entries of the oldest complete chunk in memory, if too much is in memory.
     pub fn next_spill(&self) -> Option<&[(Entry, u128)]> {
-        let at = self.chunks.partition_point(|chunk| matches!(chunk.stored, Stored::Disk(_)));
+        let at = self.chunks.partition_point(|chunk| matches!(chunk.stored, ChunkLocation::Disk(_)));
         let is_due = self.memory_bytes > self.sizes.memory_bytes && at + 1 < self.chunks.len();
         match &self.chunks.get(at)?.stored {
-            Stored::Memory(entries) if is_due => Some(entries),
+            ChunkLocation::Memory(entries) if is_due => Some(entries),
             _ => None,
         }
     }
@@ -208,7 +208,7 @@ impl<S> Backlog<S> {
     /// The chunk that ends at `last` is on disk. It may have been acknowledged meanwhile.
     pub fn set_spilled(&mut self, last: Slot, spilled: S) {
         if let Ok(at) = self.chunks.binary_search_by_key(&last, |chunk| chunk.last) {
-            self.chunks[at].stored = Stored::Disk(Rc::new(spilled));
+            self.chunks[at].stored = ChunkLocation::Disk(Rc::new(spilled));
             self.memory_bytes -= self.chunks[at].bytes;
         }
     }

@@ -5,12 +5,12 @@
 
 use super::Group;
 use crate::error::WriteError;
-use crate::mistakes;
+use crate::mutants;
 use crate::partition::{Partition, component};
-use crate::replication::backlog::{Backlog, Phase, Stored};
+use crate::replication::backlog::{Backlog, ChunkLocation, Phase};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Slot};
-use evenkeel_paxos::{Anchor, Configuration, Facts, MemberId};
+use evenkeel_paxos::{Anchor, Configuration, Environment, MemberId};
 use evenkeel_storage::{Position, ReadBack, Spilled};
 use std::cell::RefCell;
 use std::rc::Weak;
@@ -56,7 +56,7 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
         if let Some(backlog) = backlogs.iter_mut().find(|backlog| backlog.to == to) {
             // The request was a retry, and the first answer may still arrive. This backlog serves both snapshots.
             backlog.phase = Phase::Sending;
-        } else if !self.errs(mistakes::BACKLOG_NOT_KEPT) {
+        } else if !self.mutant_enabled(mutants::BACKLOG_NOT_KEPT) {
             let base = (group.replica.chosen(), *group.replica.configuration());
             backlogs.push(Backlog::new(to, base, self.hub().config.copy_tail_bytes_max, now_ns));
             let (this, runtime) = (self.partition.weak(), self.hub().runtime.clone());
@@ -138,7 +138,7 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
     /// start a second transfer if it arrived just after the install.
     pub(super) fn transfer_base(self, to: MemberId, after: Slot) -> Option<(Anchor, Configuration)> {
         let base = self.with_backlog(to, |backlog| backlog.base)?;
-        (after < base.0.slot && !self.errs(mistakes::BEGIN_PAST_SNAPSHOT)).then_some(base)
+        (after < base.0.slot && !self.mutant_enabled(mutants::BEGIN_PAST_SNAPSHOT)).then_some(base)
     }
 
     /// Whether a transfer is making progress that another leader could not complete, because it lacks the backlog.
@@ -156,14 +156,15 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
         let is_active = |backlog: &&DiskBacklog<D, R>| {
             let timeout_ns = if backlog.phase == Phase::Installing { install_ns } else { STALLED_NS };
             let is_stalled = self.hub().runtime.now_ns() >= backlog.progress_ns + timeout_ns;
-            !is_stalled && self.leads_reachable(backlog.to) || self.errs(mistakes::STALLED_RECEIVER_THROTTLES)
+            !is_stalled && self.leads_reachable(backlog.to)
+                || self.mutant_enabled(mutants::STALLED_RECEIVER_THROTTLES)
         };
         self.backlogs.borrow().iter().filter(is_active).map(Backlog::pressure).reduce(f64::max)
     }
 
     fn leads_reachable(self, id: MemberId) -> bool {
         let group = self.partition.group.borrow();
-        let is_reachable = self.partition.surroundings(&group.places).given(id).live(self.hub().now());
+        let is_reachable = self.partition.environment(&group.places).given(id).live(self.hub().now());
         is_reachable && group.replica.replication(id).is_some()
     }
 
@@ -171,7 +172,9 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
     /// repairs depend on it.
     pub(crate) async fn delay_write(self) -> bool {
         let pressure = self.backlog_pressure(BACKLOG_TIMEOUT_NS).unwrap_or(0.0);
-        if pressure <= 0.0 || self.id() == PartitionId::CATALOGUE || self.errs(mistakes::WRITES_NOT_THROTTLED)
+        if pressure <= 0.0
+            || self.id() == PartitionId::CATALOGUE
+            || self.mutant_enabled(mutants::WRITES_NOT_THROTTLED)
         {
             return false;
         }
@@ -192,12 +195,12 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
 /// Reads the entries after a slot from a chunk that follows `start`.
 async fn read_chunk<D: Disk, R: Runtime>(
     start: Position,
-    stored: Stored<Spilled<D, R>>,
+    stored: ChunkLocation<Spilled<D, R>>,
     after: Slot,
 ) -> Option<ReadBack> {
     let mut skipped = match stored {
-        Stored::Memory(entries) => entries,
-        Stored::Disk(spilled) => spilled.read().await?,
+        ChunkLocation::Memory(entries) => entries,
+        ChunkLocation::Disk(spilled) => spilled.read().await?,
     };
     let entries = skipped.split_off(skipped.partition_point(|(entry, _)| entry.slot <= after));
     let checksum = skipped.last().map_or(start.checksum, |(_, checksum)| *checksum);

@@ -11,18 +11,18 @@ use evenkeel_paxos::{Message, Time};
 use std::collections::VecDeque;
 
 /// How long a leader waits for an accept to carry the chosen slot. A follower is notified within twice this time.
-const PATIENCE_NS: u64 = 10_000_000;
+const TIMEOUT_NS: u64 = 10_000_000;
 
 /// Locally led groups that may owe a commit notice, in deadline order.
 #[derive(Default)]
-pub(crate) struct Notices {
+pub(crate) struct CommitNotices {
     due: VecDeque<(Time, PartitionId)>,
 }
 
-impl Notices {
+impl CommitNotices {
     /// Adds a group with a new chosen slot. Returns its deadline.
     pub fn add(&mut self, now: Time, id: PartitionId) -> Time {
-        let at = now.after(PATIENCE_NS);
+        let at = now.after(TIMEOUT_NS);
         self.due.push_back((at, id));
         at
     }
@@ -90,14 +90,14 @@ mod tests {
 
     #[test]
     fn groups_are_due_in_the_order_in_which_they_came() {
-        let mut notices = Notices::default();
+        let mut notices = CommitNotices::default();
         for (now, id) in [(5, 1), (5, 2), (9, 3)] {
-            assert_eq!(notices.add(Time(now), PartitionId(id)), Time(now + PATIENCE_NS));
+            assert_eq!(notices.add(Time(now), PartitionId(id)), Time(now + TIMEOUT_NS));
         }
-        assert_eq!(notices.take(Time(4 + PATIENCE_NS), 9), []);
-        assert_eq!(notices.take(Time(5 + PATIENCE_NS), 1), [PartitionId(1)]);
-        assert_eq!(notices.take(Time(8 + PATIENCE_NS), 9), [PartitionId(2)]);
-        assert_eq!(notices.next(), Some(Time(9 + PATIENCE_NS)));
+        assert_eq!(notices.take(Time(4 + TIMEOUT_NS), 9), []);
+        assert_eq!(notices.take(Time(5 + TIMEOUT_NS), 1), [PartitionId(1)]);
+        assert_eq!(notices.take(Time(8 + TIMEOUT_NS), 9), [PartitionId(2)]);
+        assert_eq!(notices.next(), Some(Time(9 + TIMEOUT_NS)));
         assert_eq!(notices.take(Time(u64::MAX), 9), [PartitionId(3)]);
         assert_eq!(notices.next(), None);
     }

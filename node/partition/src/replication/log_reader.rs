@@ -16,16 +16,16 @@ use std::task::{Poll, Waker};
 
 /// A FIFO queue that admits one reader at a time.
 #[derive(Default)]
-pub(crate) struct Turns {
+pub(crate) struct ReadQueue {
     is_taken: Cell<bool>,
     waiting: RefCell<VecDeque<Waker>>,
 }
 
 /// A read permit, released on drop.
-struct Turn<'a>(&'a Turns);
+struct ReadPermit<'a>(&'a ReadQueue);
 
-impl Turns {
-    async fn wait(&self) -> Turn<'_> {
+impl ReadQueue {
+    async fn wait(&self) -> ReadPermit<'_> {
         poll_fn(|context| {
             if self.is_taken.replace(true) {
                 self.waiting.borrow_mut().push_back(context.waker().clone());
@@ -34,11 +34,11 @@ impl Turns {
             Poll::Ready(())
         })
         .await;
-        Turn(self)
+        ReadPermit(self)
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for ReadPermit<'_> {
     fn drop(&mut self) {
         self.0.is_taken.set(false);
         self.0.waiting.borrow_mut().pop_front().into_iter().for_each(Waker::wake);
@@ -47,14 +47,14 @@ impl Drop for Turn<'_> {
 
 /// A group's WAL reads in progress.
 #[derive(Default)]
-pub(super) struct Reading {
+pub(super) struct LogReadState {
     /// The members being served.
     members: Vec<MemberId>,
     /// The consecutive entries being passed to consensus.
     entries: Vec<(Entry, u128)>,
 }
 
-impl Reading {
+impl LogReadState {
     /// Registers a read for a member. Returns false if one is already in progress.
     pub(crate) fn start(&mut self, to: MemberId) -> bool {
         let is_new = !self.members.contains(&to);
@@ -138,14 +138,14 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         out: &mut Output,
     ) {
         let now = self.partition.now(&group.replica);
-        let facts = self.partition.surroundings(&group.places);
+        let facts = self.partition.environment(&group.places);
         group.replica.step(now, Input::Loaded { to, after: anchor(after), entries }, &facts, out);
     }
 
     /// Reports to consensus that a member needs a snapshot, or a log reset if it is a log replica.
     pub(crate) fn trimmed(self, group: &mut Group, to: MemberId, after: Slot, out: &mut Output) {
         let now = self.partition.now(&group.replica);
-        let facts = self.partition.surroundings(&group.places);
+        let facts = self.partition.environment(&group.places);
         let (base, configuration) = self
             .partition
             .catch_up()

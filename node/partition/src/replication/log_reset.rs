@@ -13,7 +13,7 @@
 
 use super::{Group, Replication, position};
 use crate::format::metadata::Metadata;
-use crate::message::{Body, Piece, SnapshotEnd};
+use crate::message::{Body, SnapshotEnd, SnapshotPiece};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Timestamp;
 use evenkeel_paxos::{Anchor, Configuration, Input, MemberId, Message};
@@ -36,7 +36,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         }
         let last =
             Some(SnapshotEnd { timestamp: self.partition.last_timestamp(), state: group.state(false) });
-        self.send_body(group, to, Body::Piece(Piece { base, number: 0, items: Vec::new(), last }));
+        self.send_body(group, to, Body::Piece(SnapshotPiece { base, number: 0, items: Vec::new(), last }));
         base.checksum
     }
 

@@ -1,15 +1,15 @@
 //! Adding a member: an id is reserved, the replica is created with that id
 //! ([`Shard::create_member`](crate::Shard::create_member)), and the group admits it.
 
-use super::Surroundings;
+use super::ReplicaEnvironment;
 use crate::error::WriteError;
-use crate::mistakes;
+use crate::mutants;
 use crate::partition::component;
-use crate::partition::write::{NotProposed, Proposal};
+use crate::partition::write::{Proposal, ProposalRejected};
 use crate::replication::Group;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{Seat, Slot};
-use evenkeel_paxos::{Configuration, Input, MemberId, Message, Output, Refused, Replica, Time};
+use evenkeel_model::{ReplicaDescriptor, Slot};
+use evenkeel_paxos::{Configuration, Input, MemberId, Message, Output, ProposeError, Replica, Time};
 use std::cell::RefCell;
 
 component! {
@@ -26,15 +26,15 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     /// write. The caller must then reserve a new id.
     pub async fn reserve_number(self) -> Result<MemberId, WriteError> {
         self.partition.check_open()?;
-        let reign = self.partition.life.term();
+        let term = self.partition.life.term();
         let reserved = self.change_members(&[], |replica, now, facts, out| {
             let number = replica.reserve(now, facts, out)?;
             Ok((number, replica.end().slot))
         });
-        let refused = |refused| self.partition.not_proposed(NotProposed::Group(refused));
+        let refused = |refused| self.partition.not_proposed(ProposalRejected::Group(refused));
         let (number, slot) = reserved.map_err(refused)?;
-        self.partition.life.chosen(Proposal { slot, reign }).await?;
-        if self.errs(mistakes::NUMBER_REUSED) {
+        self.partition.life.chosen(Proposal { slot, term }).await?;
+        if self.mutant_enabled(mutants::NUMBER_REUSED) {
             let members = *self.group.borrow().replica.configuration();
             return Ok(MemberId(1 + members.ids().iter().map(|id| id.0).max().unwrap_or_default()));
         }
@@ -45,13 +45,13 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     /// [`crate::Partition::redirect`] then lists it.
     ///
     /// # Errors
-    /// See [`Refused`]. Also [`Refused::Full`] while its core is not known to support this log's entry metadata.
-    pub fn swap(self, remove: MemberId, add: Seat) -> Result<(), Refused> {
+    /// See [`ProposeError`]. Also [`ProposeError::Full`] while its core is not known to support this log's entry metadata.
+    pub fn swap(self, remove: MemberId, add: ReplicaDescriptor) -> Result<(), ProposeError> {
         self.check_reads(&[add])?;
         self.change_members(&[add], |replica, now, facts, out| {
             replica.swap(now, remove, add.into(), facts, out)
         })?;
-        if self.errs(mistakes::SWAP_BEFORE_LEARNED) {
+        if self.mutant_enabled(mutants::SWAP_BEFORE_LEARNED) {
             let (ballot, upto) = {
                 let group = self.group.borrow();
                 (group.replica.promised(), group.replica.end().slot)
@@ -70,8 +70,8 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     /// Begins to grow a group with one member to three. The conditions are those of [`Self::swap`].
     ///
     /// # Errors
-    /// See [`Refused`].
-    pub fn grow(self, add: [Seat; 2]) -> Result<(), Refused> {
+    /// See [`ProposeError`].
+    pub fn grow(self, add: [ReplicaDescriptor; 2]) -> Result<(), ProposeError> {
         self.check_reads(&add)?;
         self.change_members(&add, |replica, now, facts, out| {
             replica.grow(now, add.map(Into::into), facts, out)
@@ -82,15 +82,15 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     }
 
     /// A member without table feature support could become leader and omit derived rows.
-    fn check_reads(self, add: &[Seat]) -> Result<(), Refused> {
+    fn check_reads(self, add: &[ReplicaDescriptor]) -> Result<(), ProposeError> {
         let (own, outbox) = (self.hub().config.place, &self.hub().config.outbox);
         let says_nothing = self.group.borrow().meta.kept.is_none() && !self.partition.work.is_any();
-        let reads = |seat: &Seat| {
+        let reads = |descriptor: &ReplicaDescriptor| {
             // A core's capabilities are known only after first contact.
-            self.hub().peers.core(seat.place);
-            seat.place == own || outbox.reads_duties(seat.place)
+            self.hub().peers.core(descriptor.place);
+            descriptor.place == own || outbox.reads_features(descriptor.place)
         };
-        if says_nothing || add.iter().all(reads) { Ok(()) } else { Err(Refused::Full) }
+        if says_nothing || add.iter().all(reads) { Ok(()) } else { Err(ProposeError::Full) }
     }
 
     /// Applies the membership reported by a peer. A replaced member thus learns of its removal, however far it lags.
@@ -105,23 +105,28 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
 
     /// Aborts a change that is waiting for these new members, or for any if none are given. They might otherwise be
     /// admitted after being dropped.
-    pub fn abandon(self, add: &[Seat]) {
-        let added: Vec<MemberId> = add.iter().map(|seat| seat.member).collect();
+    pub fn abandon(self, add: &[ReplicaDescriptor]) {
+        let added: Vec<MemberId> = add.iter().map(|descriptor| descriptor.member).collect();
         self.group.borrow_mut().replica.abandon(&added);
     }
 
     /// Requests a change that may add these members, and executes the resulting consensus actions.
     fn change_members<T>(
         self,
-        add: &[Seat],
-        change: impl FnOnce(&mut Replica, Time, &Surroundings<'_, R>, &mut Output) -> Result<T, Refused>,
-    ) -> Result<T, Refused> {
+        add: &[ReplicaDescriptor],
+        change: impl FnOnce(
+            &mut Replica,
+            Time,
+            &ReplicaEnvironment<'_, R>,
+            &mut Output,
+        ) -> Result<T, ProposeError>,
+    ) -> Result<T, ProposeError> {
         let mut group = self.group.borrow_mut();
         let group = &mut *group;
-        add.iter().for_each(|seat| group.places.learn(self.hub(), seat.member, seat.place));
+        add.iter().for_each(|descriptor| group.places.learn(self.hub(), descriptor.member, descriptor.place));
         // A sole member needs no clock, but others may be about to join.
         let now = self.hub().now();
-        let facts = self.partition.surroundings(&group.places);
+        let facts = self.partition.environment(&group.places);
         let changed = change(&mut group.replica, now, &facts, &mut group.out)?;
         if !add.is_empty() {
             // Messages to a new member may be lost and the change is not requested again, so the leader must retry even

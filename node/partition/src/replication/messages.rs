@@ -6,9 +6,9 @@
 use super::log_reader::vote_for;
 use super::parking::Append;
 use super::{Group, Replication, anchor, kind_of};
-use crate::message::{Body, GroupMessage, Piece};
+use crate::message::{Body, GroupMessage, SnapshotPiece};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{Place, Slot};
+use evenkeel_model::{ShardAddr, Slot};
 use evenkeel_paxos::{Anchor, Input, MemberId, MemberKind, Message, Output, Vote};
 use evenkeel_storage::{Entry, Operation, Position};
 
@@ -139,7 +139,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     }
 
     /// Handles a message if its payload is consistent with its header.
-    pub(crate) fn receive(self, place: Place, from: MemberId, to: MemberId, body: Body) {
+    pub(crate) fn receive(self, place: ShardAddr, from: MemberId, to: MemberId, body: Body) {
         {
             let mut group = self.group.borrow_mut();
             if to != group.replica.member().id || self.partition.life.is_halted() || group.is_paused() {
@@ -161,8 +161,10 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                     self.append_or_park(Append { from, message, entries, end });
                 }
             }
-            Body::PieceWanted { base, number, .. } => self.partition.sender().send_piece(from, base, number),
-            Body::Piece(Piece { base, last: Some(end), .. }) if self.partition.kind() == MemberKind::Log => {
+            Body::PieceRequest { base, number, .. } => self.partition.sender().send_piece(from, base, number),
+            Body::Piece(SnapshotPiece { base, last: Some(end), .. })
+                if self.partition.kind() == MemberKind::Log =>
+            {
                 self.begin_with(base, end);
             }
             Body::Piece(piece) => self.partition.receiver().take_piece(from, piece),

@@ -31,14 +31,14 @@ pub(crate) struct Append {
 }
 
 /// The parked messages of one replica, in log order. A retry task runs while there are any.
-pub(crate) type Parked = Rc<RefCell<VecDeque<Append>>>;
+pub(crate) type ParkedMessages = Rc<RefCell<VecDeque<Append>>>;
 
 /// The size of the messages that all replicas of a core have parked.
 #[derive(Default)]
 pub(crate) struct ParkedBytes(Cell<usize>);
 
 impl ParkedBytes {
-    fn park(&self, parked: &Parked, append: Append) {
+    fn park(&self, parked: &ParkedMessages, append: Append) {
         let bytes = self.0.get() + append.bytes();
         if bytes <= PARKED_BYTES_MAX {
             self.0.set(bytes);
@@ -51,7 +51,7 @@ impl ParkedBytes {
         self.0.update(|total| total - bytes);
     }
 
-    fn discard(&self, parked: &Parked) {
+    fn discard(&self, parked: &ParkedMessages) {
         self.release(parked.take().iter().map(Append::bytes).sum());
     }
 }
@@ -84,7 +84,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             self.hub().parked.discard(&parked);
         }
         if let Some(refused) = self.receive_entries(append).filter(Append::is_catch_up) {
-            let (this, hub, parked) = (self.partition.weak(), self.hub().clone(), Parked::default());
+            let (this, hub, parked) = (self.partition.weak(), self.hub().clone(), ParkedMessages::default());
             self.hub().parked.park(&parked, refused);
             self.group.borrow_mut().parked = Rc::downgrade(&parked);
             self.partition.spawn(async move {
@@ -99,7 +99,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
 async fn retry<D: Disk, R: Runtime>(
     partition: Weak<Partition<D, R>>,
     runtime: &R,
-    parked: &Parked,
+    parked: &ParkedMessages,
 ) -> Option<()> {
     let mut attempts = 0;
     while attempts < RETRIES_MAX {

@@ -4,7 +4,7 @@
 
 use crate::partition::Partition;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{Place, Slot};
+use evenkeel_model::{ShardAddr, Slot};
 use std::future::poll_fn;
 use std::task::Poll;
 
@@ -16,7 +16,7 @@ pub struct Progress {
     /// The last slot that is chosen and applied here.
     pub applied: Slot,
     /// Each member's address and last known durable slot. Empty unless this member leads.
-    pub durable: Vec<(Place, Slot)>,
+    pub durable: Vec<(ShardAddr, Slot)>,
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {

@@ -15,14 +15,14 @@
 
 use super::{Group, anchor};
 use crate::error::WriteError;
+use crate::format::entry_metadata::EntryMetadata;
 use crate::format::membership::Membership;
-use crate::format::note::Note;
 use crate::message::{Body, GroupMessage};
-use crate::mistakes;
+use crate::mutants;
 use crate::partition::component;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Slot};
-use evenkeel_paxos::{Anchor, Configuration, MemberId, MemberKind, Standing, Time};
+use evenkeel_paxos::{Anchor, Configuration, MemberId, MemberKind, ReplicaRole, Time};
 use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -33,7 +33,7 @@ const REPORTED_AGAIN_AFTER_NS: u64 = 20_000_000;
 const HELD_UP_MAX: Duration = Duration::from_millis(50);
 
 /// A member's log retention state.
-pub(crate) struct Retained {
+pub(crate) struct RetainedLog {
     /// Everything up to here is durable on two storage replicas.
     upto: Slot,
     /// The engine currently retains the log after this slot.
@@ -58,11 +58,11 @@ struct Report {
     until: Time,
 }
 
-impl Retained {
+impl RetainedLog {
     /// The state at startup, with the membership as of the last applied entry.
-    pub fn new(members: Membership) -> Retained {
+    pub fn new(members: Membership) -> RetainedLog {
         let (upto, report_from) = (Slot(0), Time::default());
-        Retained { upto, kept_behind: None, members, report_from, report: None }
+        RetainedLog { upto, kept_behind: None, members, report_from, report: None }
     }
 
     /// Handles a log reset with this membership.
@@ -136,11 +136,12 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     pub(super) fn let_go(self, group: &mut Group) {
         assert!(group.is_log_replica(), "a storage replica applies entries before it releases them");
         let (chosen, Group { retained, meta, .. }) = (self.partition.applied(), group);
-        let upto = if self.errs(mistakes::LOG_LET_GO_EARLY) { chosen } else { retained.upto.min(chosen) };
+        let upto =
+            if self.mutant_enabled(mutants::LOG_LET_GO_EARLY) { chosen } else { retained.upto.min(chosen) };
         self.engine().apply(self.id(), upto, |entry| {
-            match Note::of(entry) {
-                Ok(Some(Note::Members(members))) => retained.members = members,
-                Ok(Some(Note::Settings(next))) => meta.settings.renew(next),
+            match EntryMetadata::of(entry) {
+                Ok(Some(EntryMetadata::Members(members))) => retained.members = members,
+                Ok(Some(EntryMetadata::Settings(next))) => meta.settings.renew(next),
                 Ok(Some(next)) => drop(meta.kept.pass(&next)),
                 _ => {}
             }
@@ -171,7 +172,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         if !group.is_log_replica() || now < group.retained.report_from {
             return;
         }
-        let Standing::Follower(Some(leader)) = group.replica.standing() else { return };
+        let ReplicaRole::Follower(Some(leader)) = group.replica.standing() else { return };
         let (bytes, bytes_max) = self.engine().waiting(self.id());
         if bytes > bytes_max / 2 {
             group.retained.report_from = now.after(REPORTED_AGAIN_AFTER_NS);
@@ -192,7 +193,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         } else if group.replica.leads_log_replica(from) {
             let until = self.hub().now().after(self.hub().config.support.lease_ns);
             group.retained.report = Some(Report { from, behind, bytes, bytes_max, until });
-            self.hub().roster.borrow_mut().tell(self.id());
+            self.hub().registry.borrow_mut().tell(self.id());
         }
     }
 

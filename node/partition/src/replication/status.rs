@@ -1,20 +1,20 @@
 //! Reports a group's status to its core's registry after each step.
 
 use super::{Group, Replication};
-use crate::hub::roster::Stand;
+use crate::hub::registry::GroupStatus;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_paxos::{MemberKind, Standing, Time};
+use evenkeel_paxos::{MemberKind, ReplicaRole, Time};
 
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Registers this replica with its core.
     pub(crate) fn enter(self) {
         let (id, mut group) = (self.id(), self.group.borrow_mut());
-        self.hub().roster.borrow_mut().enter(id, !group.is_log_replica());
+        self.hub().registry.borrow_mut().enter(id, !group.is_log_replica());
         group.places.enter(self.hub(), id);
         // Its deadline may have fired, and been missed, before it was registered.
         self.hub().timers.set_alarm(id, group.alarm, group.alarm);
         assert!(self.partition.stand.get().is_none(), "a replica is registered once");
-        self.partition.stand.set(Some(Stand::default()));
+        self.partition.stand.set(Some(GroupStatus::default()));
         self.tell_stand(&mut group);
     }
 
@@ -24,7 +24,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let (id, mut group) = (self.id(), self.group.borrow_mut());
         self.partition.scrub().forget_mark(&mut group);
         group.places.leave(self.hub(), id);
-        self.hub().roster.borrow_mut().leave(id, !group.is_log_replica(), stand);
+        self.hub().registry.borrow_mut().leave(id, !group.is_log_replica(), stand);
     }
 
     /// Updates the group's status. Nearly free if nothing has changed.
@@ -34,23 +34,23 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let stand = self.stand_of(group);
         if stand != before {
             self.partition.stand.set(Some(stand));
-            self.hub().roster.borrow_mut().change(self.id(), before, stand);
+            self.hub().registry.borrow_mut().change(self.id(), before, stand);
         }
     }
 
-    fn stand_of(self, group: &Group) -> Stand {
+    fn stand_of(self, group: &Group) -> GroupStatus {
         let (members, own) = (group.replica.configuration(), group.replica.member());
-        let leads = self.partition.reign().is_some();
+        let leads = self.partition.term().is_some();
         let is_outside = self.partition.is_removed() || !members.contains(own.id);
         let has_leader = match group.replica.standing() {
-            Standing::Leader => true,
-            Standing::Follower(leader) => leader.is_some(),
-            Standing::Candidate => false,
+            ReplicaRole::Leader => true,
+            ReplicaRole::Follower(leader) => leader.is_some(),
+            ReplicaRole::Candidate => false,
         };
         // Consensus sets a deadline if it suspects the leader, or leads and is missing followers. Log replicas and
         // orphans never run for election, so they set none.
         let is_calm = has_leader && group.alarm.is_none() && own.kind == MemberKind::Storage && !is_outside;
-        Stand {
+        GroupStatus {
             led: leads.then_some(members.version),
             is_unsettled: leads && !members.is_settled(),
             is_outside,

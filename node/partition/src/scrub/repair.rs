@@ -11,10 +11,10 @@ use crate::error::ReadError;
 use crate::message::Body;
 use crate::partition::{Partition, component};
 use crate::replication::Group;
-use crate::scrub::referee::REFEREE_PATIENCE;
+use crate::scrub::verifier::VERIFIER_TIMEOUT;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
-use evenkeel_paxos::{Facts, Member, MemberId, MemberKind, Time};
+use evenkeel_paxos::{Environment, Member, MemberId, MemberKind, Time};
 use evenkeel_storage::{self as storage, Damage, Engine};
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -27,7 +27,7 @@ component! {
 
 impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     /// Marks the local data as damaged and starts repairing it.
-    fn begin_to_mend(self) {
+    fn begin_to_repair(self) {
         let is_known = {
             let mut group = self.group.borrow_mut();
             let own = group.replica.member().id;
@@ -38,7 +38,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
         };
         if !is_known {
             let pause = Duration::from_nanos(self.hub().config.support.period_ns);
-            self.partition.spawn(mend(self.partition.weak(), self.hub().runtime.clone(), pause));
+            self.partition.spawn(repair(self.partition.weak(), self.hub().runtime.clone(), pause));
         }
     }
 
@@ -54,14 +54,14 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     /// If the local data merely differs from the others', has the verifier save it, in case it was right. The returned
     /// flag is set on completion.
     fn put_away(self) -> Rc<Cell<bool>> {
-        let referee = self.hub().config.referee.clone();
+        let verifier = self.hub().config.verifier.clone();
         let differs = self.engine().damage(self.id()) == Some(Damage::Differs);
-        let Some(referee) = referee.filter(|_| differs) else { return Rc::new(Cell::new(true)) };
+        let Some(verifier) = verifier.filter(|_| differs) else { return Rc::new(Cell::new(true)) };
         let (row, runtime, is_over) =
             (self.partition.row.clone(), self.hub().runtime.clone(), Rc::new(Cell::new(false)));
         let told = is_over.clone();
         self.hub().runtime.spawn(async move {
-            runtime.within(REFEREE_PATIENCE, referee.put_away(&row)).await;
+            runtime.within(VERIFIER_TIMEOUT, verifier.put_away(&row)).await;
             told.set(true);
         });
         is_over
@@ -85,20 +85,22 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
 
     /// Transfers leadership to an intact member, if this one leads and there is one.
     pub(crate) fn give_way(self) {
-        let heir = {
+        let successor = {
             let group = self.group.borrow();
-            let facts = self.partition.surroundings(&group.places);
-            let heir = group.replica.heir(self.hub().now(), &facts);
-            heir.filter(|&heir| !facts.is_damaged(heir)).or_else(|| self.lagging_heir(&group))
+            let facts = self.partition.environment(&group.places);
+            let successor = group.replica.successor(self.hub().now(), &facts);
+            successor
+                .filter(|&successor| !facts.is_damaged(successor))
+                .or_else(|| self.lagging_successor(&group))
         };
-        if heir.is_some() {
-            self.partition.transfer(heir);
+        if successor.is_some() {
+            self.partition.transfer(successor);
         }
     }
 
     /// An intact member that may lead although it awaits a snapshot, which this damaged leader cannot supply. As a
     /// candidate it fetches the missing entries from the log replica.
-    fn lagging_heir(self, group: &Group) -> Option<MemberId> {
+    fn lagging_successor(self, group: &Group) -> Option<MemberId> {
         let has_log = group.replica.configuration().members().any(|member| member.kind == MemberKind::Log);
         (group.leads() && has_log && self.partition.is_damaged())
             .then(|| self.whole_members(group).first().copied())?
@@ -106,7 +108,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
 
     /// The reachable peers not known to be damaged.
     pub(super) fn whole_members(self, group: &Group) -> Vec<MemberId> {
-        let (facts, now) = (self.partition.surroundings(&group.places), self.hub().now());
+        let (facts, now) = (self.partition.environment(&group.places), self.hub().now());
         let own = group.replica.member().id;
         let is_whole = |&Member { id, kind }: &Member| {
             id != own && kind == MemberKind::Storage && facts.received(id).live(now) && !facts.is_damaged(id)
@@ -137,7 +139,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
         if !matches!(error, storage::ReadError::Tree(_)) || self.engine().damage(self.id()).is_none() {
             return error.into();
         }
-        self.begin_to_mend();
+        self.begin_to_repair();
         self.give_way();
         if !self.may_be_read_elsewhere() {
             return error.into();
@@ -165,12 +167,12 @@ pub(crate) async fn keep_whole<D: Disk, R: Runtime>(
     partition: impl Fn(PartitionId) -> Option<Rc<Partition<D, R>>>,
 ) {
     while let Some(damaged) = engine.damaged().await {
-        damaged.into_iter().filter_map(&partition).for_each(|partition| partition.repair().begin_to_mend());
+        damaged.into_iter().filter_map(&partition).for_each(|partition| partition.repair().begin_to_repair());
     }
 }
 
 /// Repairs a partition until it is intact or gone.
-async fn mend<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R, pause: Duration) {
+async fn repair<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R, pause: Duration) {
     let Some(is_put_away) = partition.upgrade().map(|this| this.repair().put_away()) else { return };
     loop {
         let Some(this) = partition.upgrade() else { return };

@@ -8,16 +8,16 @@
 //!             of the last outcome evicted early u64 + 1 or 0;
 //!             count u32 of sessions with a lowest sequence, each: session u128, lowest u64;
 //!             count u32 of outcomes, each by age: session u128, sequence u64, slot u64, write time in log time u64,
-//!             old and new item u32 each (`Brief`);
+//!             old and new item u32 each (`ItemSummary`);
 //!             count u32 of outcomes with items, each: slot u64, old and new item as in a token
 //! version 1   timestamp and log time as above, count u32, each by age: a token, slot u64, write time u64, new item
 //!             as in a token
 //! ```
 
-use super::aged::{Brief, Kept};
-use super::{Images, RequestToken, Sessions, TokenNote};
+use super::outcome_queue::{CompactOutcome, ItemSummary};
+use super::{Images, RequestToken, Sessions, TokenMetadata};
 use crate::format::bytes::{Reader, Writer};
-use evenkeel_model::item::Wanted;
+use evenkeel_model::item::ReturnContent;
 use evenkeel_model::{LogTime, Slot, Timestamp};
 use std::rc::Rc;
 
@@ -25,28 +25,28 @@ use std::rc::Rc;
 const VERSIONED: u64 = u64::MAX;
 const VERSION: u32 = 2;
 
-impl TokenNote<'_> {
+impl TokenMetadata<'_> {
     pub fn write(&self, to: &mut Writer) {
         to.u128(self.token.session);
         to.u64(self.token.sequence);
         to.u64(self.token.lowest);
         to.u32(match self.new {
-            Wanted::Nothing => 0,
-            Wanted::Item => 1,
-            Wanted::Size => 2,
+            ReturnContent::Nothing => 0,
+            ReturnContent::Item => 1,
+            ReturnContent::Size => 2,
         });
         to.optional(self.old);
     }
 
-    pub fn read<'a>(from: &mut Reader<'a>) -> Option<TokenNote<'a>> {
+    pub fn read<'a>(from: &mut Reader<'a>) -> Option<TokenMetadata<'a>> {
         let token = RequestToken { session: from.u128()?, sequence: from.u64()?, lowest: from.u64()? };
         let new = match from.u32()? {
-            0 => Wanted::Nothing,
-            1 => Wanted::Item,
-            2 => Wanted::Size,
+            0 => ReturnContent::Nothing,
+            1 => ReturnContent::Item,
+            2 => ReturnContent::Size,
             _ => return None,
         };
-        Some(TokenNote { token, new, old: from.optional()? })
+        Some(TokenMetadata { token, new, old: from.optional()? })
     }
 }
 
@@ -101,8 +101,8 @@ impl Sessions {
         for _ in 0..from.u32()? {
             let (session, sequence) = (from.u128()?, from.u64()?);
             let (slot, made_ns) = (Slot(from.u64()?), from.u64()?);
-            let (old, new) = (Brief(from.u32()?), Brief(from.u32()?));
-            sessions.keep(Kept { session, sequence, slot, made_ns, old, new });
+            let (old, new) = (ItemSummary(from.u32()?), ItemSummary(from.u32()?));
+            sessions.keep(CompactOutcome { session, sequence, slot, made_ns, old, new });
         }
         for _ in 0..from.u32()? {
             let slot = Slot(from.u64()?);
@@ -116,7 +116,7 @@ impl Sessions {
         let time = LogTime { last, elapsed_ns: from.u64()? };
         let mut sessions = Sessions { time, ..Sessions::default() };
         for _ in 0..from.u32()? {
-            let note = TokenNote::read(from)?;
+            let note = TokenMetadata::read(from)?;
             let (slot, made_ns) = (Slot(from.u64()?), from.u64()?);
             sessions.keep_noted(&note, slot, made_ns, from.optional()?.map(Rc::from).as_ref());
         }
@@ -171,7 +171,7 @@ mod tests {
         let sessions = Sessions::read(&mut from).unwrap();
         assert!(from.is_empty());
         let known = |sequence| match sessions.known(token(sequence, 0), true) {
-            super::super::Known::Done(recorded) => Some((recorded.slot.0, recorded.old, recorded.new)),
+            super::super::TokenStatus::Done(recorded) => Some((recorded.slot.0, recorded.old, recorded.new)),
             _ => None,
         };
         let old: Option<Rc<[u8]>> = Some(Rc::from([1; 40]));

@@ -8,24 +8,24 @@
 //! A partition's only replica stays offline until an operator [accepts the loss](Shard::accept_loss). It then resumes
 //! with the remaining data.
 
-use crate::error::{CreateError, RecoverError, RowFault};
-use crate::format::membership::{Charter, Membership};
+use crate::error::{CreateError, InvalidRow, RecoverError};
+use crate::format::membership::{BootstrapRecord, Membership};
 use crate::format::metadata::Metadata;
 use crate::partition::Partition;
-use crate::shard::recovery::Described;
+use crate::shard::recovery::RecoveredMember;
 use crate::shard::{Inner, Shard};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{Generation, PartitionId, Seat};
+use evenkeel_model::{Generation, PartitionId, ReplicaDescriptor};
 use evenkeel_paxos::{Member, MemberId};
 use evenkeel_storage::{Missing, RecoveredPartition};
 use std::rc::Rc;
 
 /// The state of a broken replica.
-pub(crate) struct Broken {
+pub(crate) struct BrokenState {
     /// What was recovered, without entries.
     found: RecoveredPartition,
     /// Which member it was, unless that is lost too.
-    charter: Option<Charter>,
+    bootstrap_record: Option<BootstrapRecord>,
     /// The encoded membership, write outcomes, settings and table features.
     pub state: Rc<[u8]>,
     missing: Missing,
@@ -38,7 +38,7 @@ pub(crate) struct Broken {
 
 /// A description of a broken replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BrokenCopy {
+pub struct BrokenReplica {
     /// The partition.
     pub id: PartitionId,
     /// Its generation.
@@ -51,16 +51,16 @@ pub struct BrokenCopy {
     pub missing: Missing,
 }
 
-impl Broken {
+impl BrokenState {
     /// What recovery has found, with what could be read of its description.
-    pub fn new(mut found: RecoveredPartition, described: Result<Described, RowFault>) -> Broken {
+    pub fn new(mut found: RecoveredPartition, described: Result<RecoveredMember, InvalidRow>) -> BrokenState {
         let (is_protected, lineage) = (false, Vec::new());
         let missing = found.missing.take().unwrap_or_default();
         (found.noted, found.pending, found.lasting, found.begun) = (Vec::new(), Vec::new(), Vec::new(), None);
-        let Ok(Described { charter, membership, meta, .. }) = described else {
-            return Broken {
+        let Ok(RecoveredMember { bootstrap_record, membership, meta, .. }) = described else {
+            return BrokenState {
                 found,
-                charter: None,
+                bootstrap_record: None,
                 state: Rc::from([]),
                 missing,
                 is_only: false,
@@ -68,26 +68,34 @@ impl Broken {
                 lineage,
             };
         };
-        let is_only = membership.configuration.ids() == [charter.member.id];
+        let is_only = membership.configuration.ids() == [bootstrap_record.member.id];
         let state = meta.encode(&membership);
-        Broken { found, charter: Some(charter), state, missing, is_only, is_protected, lineage }
+        BrokenState {
+            found,
+            bootstrap_record: Some(bootstrap_record),
+            state,
+            missing,
+            is_only,
+            is_protected,
+            lineage,
+        }
     }
 
     /// Describes the replica.
-    pub fn copy(&self) -> BrokenCopy {
-        BrokenCopy {
+    pub fn copy(&self) -> BrokenReplica {
+        BrokenReplica {
             id: self.found.id,
             generation: self.found.generation,
-            member: self.charter.as_ref().map(|charter| charter.member.id),
+            member: self.bootstrap_record.as_ref().map(|bootstrap_record| bootstrap_record.member.id),
             is_only: self.is_only,
             missing: self.missing,
         }
     }
 
     /// Whether the given member may replace this replica.
-    pub fn gives_way_to(&self, member: Member, founders: &[Seat]) -> bool {
-        match &self.charter {
-            Some(charter) => member.id > charter.member.id,
+    pub fn gives_way_to(&self, member: Member, founders: &[ReplicaDescriptor]) -> bool {
+        match &self.bootstrap_record {
+            Some(bootstrap_record) => member.id > bootstrap_record.member.id,
             None => founders.iter().all(|founder| member.id > founder.member),
         }
     }
@@ -95,15 +103,16 @@ impl Broken {
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
     /// The broken replicas that repair may replace, by partition.
-    pub fn broken(&self) -> Vec<BrokenCopy> {
+    pub fn broken(&self) -> Vec<BrokenReplica> {
         let all = self.core.broken.borrow();
-        let mut broken: Vec<_> = all.values().filter(|one| !one.is_protected).map(Broken::copy).collect();
+        let mut broken: Vec<_> =
+            all.values().filter(|one| !one.is_protected).map(BrokenState::copy).collect();
         broken.sort_unstable_by_key(|copy| copy.id);
         broken
     }
 
     /// A partition's replica, if it is broken.
-    pub fn broken_copy(&self, id: PartitionId) -> Option<BrokenCopy> {
+    pub fn broken_copy(&self, id: PartitionId) -> Option<BrokenReplica> {
         self.core.broken.borrow().get(&id).map(|broken| broken.copy())
     }
 
@@ -119,12 +128,15 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     /// Restores the partition row and member identity of a sole replica that has lost them too.
-    pub fn remind(&self, id: PartitionId, stored_row: &[u8], seat: Seat) {
+    pub fn remind(&self, id: PartitionId, stored_row: &[u8], descriptor: ReplicaDescriptor) {
         let mut broken = self.core.broken.borrow_mut();
-        let Some(broken) = broken.get_mut(&id).filter(|broken| broken.charter.is_none()) else { return };
-        let founders = Membership::first(&[seat]);
+        let Some(broken) = broken.get_mut(&id).filter(|broken| broken.bootstrap_record.is_none()) else {
+            return;
+        };
+        let founders = Membership::first(&[descriptor]);
         broken.state = Metadata::default().encode(&founders);
-        broken.charter = Some(Charter { member: seat.into(), founders, row: stored_row.to_vec() });
+        broken.bootstrap_record =
+            Some(BootstrapRecord { member: descriptor.into(), founders, row: stored_row.to_vec() });
         broken.is_only = true;
     }
 
@@ -151,15 +163,15 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
-    async fn accept_loss(&self, broken: &Broken) -> Result<Rc<Partition<D, R>>, RecoverError> {
+    async fn accept_loss(&self, broken: &BrokenState) -> Result<Rc<Partition<D, R>>, RecoverError> {
         let id = broken.found.id;
-        let charter = broken.charter.as_ref().filter(|_| broken.is_only);
-        let meta = charter.ok_or(RecoverError::HasOthers(id))?.encode();
+        let bootstrap_record = broken.bootstrap_record.as_ref().filter(|_| broken.is_only);
+        let meta = bootstrap_record.ok_or(RecoverError::HasOthers(id))?.encode();
         let begun = Some(broken.state.to_vec());
         let found = RecoveredPartition { meta: meta.clone(), begun, ..broken.found.clone() };
         let malformed = |fault| RecoverError::Row(CreateError::from((id, fault)));
         self.describe(&found).map_err(malformed)?;
-        self.engine.mend(id, &meta, &broken.state).await?;
+        self.engine.repair(id, &meta, &broken.state).await?;
         self.take_up(&found, false).map_err(malformed)
     }
 }

@@ -3,7 +3,7 @@
 use crate::partition::Partition;
 use crate::shard::{Inner, Shard};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{Generation, MemberKind, NodeId, PartitionId, Place, Seat};
+use evenkeel_model::{Generation, MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,29 +14,29 @@ const SUSPECTS_MAX: usize = 256;
 
 /// A member that its leader considers failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Failing {
+pub struct FailingMember {
     /// The partition.
     pub partition: PartitionId,
     /// Its generation.
     pub generation: Generation,
     /// The member.
-    pub seat: Seat,
+    pub descriptor: ReplicaDescriptor,
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
     /// Members of locally led groups whose cores are degraded or have sent no heartbeat for `silence`. The catalogue
     /// comes first, then groups with writes. If there are very many, the next call returns others.
-    pub fn failing(&self, silence: Duration) -> Vec<Failing> {
+    pub fn failing(&self, silence: Duration) -> Vec<FailingMember> {
         let (hub, silence_ns) = (&self.core.hub, silence.as_nanos() as u64);
-        let cores = hub.peers.pulses.borrow().failing(silence_ns, hub.now());
+        let cores = hub.peers.detector.borrow().failing(silence_ns, hub.now());
         let active = hub.announcing.borrow();
-        let suspects = hub.roster.borrow_mut().suspects(cores.clone(), &active, SUSPECTS_MAX);
+        let suspects = hub.registry.borrow_mut().suspects(cores.clone(), &active, SUSPECTS_MAX);
         let mut failing = Vec::new();
         for id in suspects {
             let partition = self.core.partitions.borrow().get(&id).cloned();
             let mut lost = partition.map_or(Vec::new(), |partition| partition.lost_on(&cores));
             if lost.is_empty() {
-                hub.roster.borrow_mut().suspects.clear(id);
+                hub.registry.borrow_mut().suspects.clear(id);
             }
             failing.append(&mut lost);
         }
@@ -47,7 +47,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     /// degraded.
     pub fn supported_for(&self, silence: Duration) -> Option<Duration> {
         let hub = &self.core.hub;
-        let well_ns = hub.peers.pulses.borrow().well_for(silence.as_nanos() as u64, hub.now());
+        let well_ns = hub.peers.detector.borrow().well_for(silence.as_nanos() as u64, hub.now());
         well_ns.map(Duration::from_nanos)
     }
 
@@ -57,34 +57,34 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     /// Whether a peer has been healthy long enough to have its replicas readmitted.
-    pub fn is_steady(&self, place: Place) -> bool {
+    pub fn is_steady(&self, place: ShardAddr) -> bool {
         self.core.hub.peers.is_steady(place)
     }
 
     /// Local replicas that know they are orphans, having been replaced or never admitted, by partition id.
-    pub fn strangers(&self) -> Vec<Rc<Partition<D, R>>> {
+    pub fn orphans(&self) -> Vec<Rc<Partition<D, R>>> {
         let is_listed = |partition: &Partition<D, R>| {
             let group = partition.group.borrow();
             group.replica.configuration().contains(group.replica.member().id)
         };
-        let mut strangers = self.core.listed(|roster| &roster.outside);
-        strangers.retain(|partition| {
+        let mut orphans = self.core.listed(|registry| &registry.outside);
+        orphans.retain(|partition| {
             let may_count =
                 !partition.is_removed() && (is_listed(partition) || partition.may_count(partition.member()));
             !partition.is_closed() && !may_count
         });
-        strangers
+        orphans
     }
 
     /// Local replicas that may have missed their removal, by partition id: those without an available leader, and log
     /// replicas. A log replica never runs for election, so it reports its last leader forever.
-    pub fn forlorn(&self) -> Vec<Rc<Partition<D, R>>> {
-        let mut forlorn = self.core.listed(|roster| &roster.restless);
-        forlorn.retain(|partition| {
+    pub fn orphan_candidates(&self) -> Vec<Rc<Partition<D, R>>> {
+        let mut orphan_candidates = self.core.listed(|registry| &registry.restless);
+        orphan_candidates.retain(|partition| {
             let may_miss_it = partition.kind() == MemberKind::Log || !partition.is_led();
             !partition.is_closed() && may_miss_it
         });
-        forlorn
+        orphan_candidates
     }
 
     /// Local replicas that have rejected a new member since the last call, by partition id. They consider themselves
@@ -96,7 +96,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
     /// Local leaders whose last membership change is not yet proven chosen, by partition id.
     pub fn unsettled(&self) -> Vec<Rc<Partition<D, R>>> {
-        let mut unsettled = self.core.listed(|roster| &roster.unsettled);
+        let mut unsettled = self.core.listed(|registry| &registry.unsettled);
         unsettled.retain(|partition| !partition.is_closed());
         unsettled
     }
@@ -104,16 +104,19 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
     /// The members on these cores, if this one leads.
-    fn lost_on(&self, cores: &BTreeSet<usize>) -> Vec<Failing> {
+    fn lost_on(&self, cores: &BTreeSet<usize>) -> Vec<FailingMember> {
         let (row, group) = (self.row(), self.group.borrow());
         if !group.leads() {
             return Vec::new();
         }
         let members = group.places.membership(group.replica.configuration());
-        let is_lost = |seat: &Seat| group.places.core(seat.member).is_some_and(|core| cores.contains(&core));
-        let mut lost: Vec<Seat> = members.seats().filter(is_lost).collect();
-        lost.sort_unstable_by_key(|seat| seat.member);
-        let failing = |seat| Failing { partition: row.id, generation: row.generation, seat };
+        let is_lost = |descriptor: &ReplicaDescriptor| {
+            group.places.core(descriptor.member).is_some_and(|core| cores.contains(&core))
+        };
+        let mut lost: Vec<ReplicaDescriptor> = members.descriptors().filter(is_lost).collect();
+        lost.sort_unstable_by_key(|descriptor| descriptor.member);
+        let failing =
+            |descriptor| FailingMember { partition: row.id, generation: row.generation, descriptor };
         lost.into_iter().map(failing).collect()
     }
 }
@@ -121,14 +124,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Checks once per heartbeat period which cores lag in locally led groups. Transfers leadership away if this core
     /// is degraded.
-    pub fn take_pulses(&self) {
+    pub fn check_peers(&self) {
         let (mut lags, mut chosen) = (BTreeMap::new(), HashMap::new());
         let now = self.hub.now();
         for id in self.hub.announcing() {
             let Some(partition) = self.partitions.borrow().get(&id).cloned() else { continue };
             let group = partition.group.borrow();
-            let facts = partition.surroundings(&group.places);
-            let before = self.hub.peers.pulses.borrow().chosen_before(id);
+            let facts = partition.environment(&group.places);
+            let before = self.hub.peers.detector.borrow().chosen_before(id);
             for &member in group.replica.configuration().ids() {
                 let lag = before.and_then(|before| group.replica.lags(member, before, now, &facts));
                 if let Some(lag) = lag {
@@ -144,9 +147,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         // One lagging member does not imply a slow core.
         lags.retain(|_, (lagging, all)| *lagging * 2 > *all);
         let lagging: BTreeSet<Option<usize>> = lags.into_keys().collect();
-        self.hub.peers.pulses.borrow_mut().look(now, &lagging, chosen);
-        if self.hub.peers.is_sick(None) {
-            self.listed(|roster| &roster.led).iter().for_each(|partition| partition.repair().give_way());
+        self.hub.peers.detector.borrow_mut().look(now, &lagging, chosen);
+        if self.hub.peers.is_degraded(None) {
+            self.listed(|registry| &registry.led).iter().for_each(|partition| partition.repair().give_way());
         }
     }
 }

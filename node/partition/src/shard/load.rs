@@ -1,6 +1,6 @@
 //! A shard's load figures, for placement.
 
-use crate::hub::roster::{Ids, LedNews, Roster};
+use crate::hub::registry::{GroupRegistry, Ids, LeadershipWatch};
 use crate::partition::Partition;
 use crate::shard::{Inner, Shard};
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
@@ -24,8 +24,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let id = partition.row().id;
         self.leave(id);
         partition.replication().enter();
-        if partition.reign().is_some() && partition.group.borrow().meta.kept.needs_tending() {
-            self.hub.errands.add(id);
+        if partition.term().is_some() && partition.group.borrow().meta.kept.needs_workers() {
+            self.hub.work_queue.add(id);
         }
         self.partitions.borrow_mut().insert(id, partition);
     }
@@ -38,62 +38,63 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 
     /// A copy of one registry set, safe to iterate while it changes.
-    pub fn listed(&self, list: impl Fn(&Roster) -> &Ids) -> Vec<Rc<Partition<D, R>>> {
-        let (roster, partitions) = (self.hub.roster.borrow(), self.partitions.borrow());
-        list(&roster).iter().filter_map(|id| partitions.get(id).cloned()).collect()
+    pub fn listed(&self, list: impl Fn(&GroupRegistry) -> &Ids) -> Vec<Rc<Partition<D, R>>> {
+        let (registry, partitions) = (self.hub.registry.borrow(), self.partitions.borrow());
+        list(&registry).iter().filter_map(|id| partitions.get(id).cloned()).collect()
     }
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
     /// The number of storage replicas.
     pub fn copy_count(&self) -> usize {
-        self.core.hub.roster.borrow().copies
+        self.core.hub.registry.borrow().copies
     }
 
     /// How many are led from here.
     pub fn leader_count(&self) -> usize {
-        self.core.hub.roster.borrow().led.len()
+        self.core.hub.registry.borrow().led.len()
     }
 
     /// The number of peers that this core considers degraded. Log replicas replace their members.
-    pub fn sick_count(&self) -> usize {
+    pub fn degraded_count(&self) -> usize {
         let hub = &self.core.hub;
         // An infinite timeout leaves only degraded cores.
-        hub.peers.pulses.borrow().failing(u64::MAX, hub.now()).len()
+        hub.peers.detector.borrow().failing(u64::MAX, hub.now()).len()
     }
 
     /// Whether this core is degraded and so transfers its leaderships.
-    pub fn is_sick(&self) -> bool {
-        self.core.hub.peers.is_sick(None)
+    pub fn is_degraded(&self) -> bool {
+        self.core.hub.peers.is_degraded(None)
     }
 
     /// How many have damaged content here.
     pub fn damaged_count(&self) -> usize {
-        self.core.hub.roster.borrow().damaged.len()
+        self.core.hub.registry.borrow().damaged.len()
     }
 
     /// Whether any local replica knows of an available leader.
     pub fn is_any_led(&self) -> bool {
         let is_one_calm = {
-            let roster = self.core.hub.roster.borrow();
-            roster.restless.len() < roster.here.len()
+            let registry = self.core.hub.registry.borrow();
+            registry.restless.len() < registry.here.len()
         };
-        is_one_calm || self.core.listed(|roster| &roster.restless).iter().any(|partition| partition.is_led())
+        is_one_calm
+            || self.core.listed(|registry| &registry.restless).iter().any(|partition| partition.is_led())
     }
 
     /// The partitions that are led from here, by id.
     pub fn led(&self) -> Vec<Rc<Partition<D, R>>> {
-        self.core.listed(|roster| &roster.led)
+        self.core.listed(|registry| &registry.led)
     }
 
     /// Up to `most` locally led partitions with ids above `after`.
     pub fn led_in_turn(&self, after: Option<PartitionId>, most: usize) -> Vec<Rc<Partition<D, R>>> {
-        self.in_turn_of(&self.core.hub.roster.borrow().led, after, most)
+        self.in_turn_of(&self.core.hub.registry.borrow().led, after, most)
     }
 
     /// Up to `most` local partitions with ids above `after`.
     pub fn in_turn(&self, after: Option<PartitionId>, most: usize) -> Vec<Rc<Partition<D, R>>> {
-        self.in_turn_of(&self.core.hub.roster.borrow().here, after, most)
+        self.in_turn_of(&self.core.hub.registry.borrow().here, after, most)
     }
 
     fn in_turn_of(&self, ids: &Ids, after: Option<PartitionId>, most: usize) -> Vec<Rc<Partition<D, R>>> {
@@ -104,12 +105,12 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
     /// A partition, if it is led from here.
     pub fn led_one(&self, id: PartitionId) -> Option<Rc<Partition<D, R>>> {
-        self.core.partitions.borrow().get(&id).filter(|partition| partition.reign().is_some()).cloned()
+        self.core.partitions.borrow().get(&id).filter(|partition| partition.term().is_some()).cloned()
     }
 
     /// Subscribes to changes in the locally led partitions.
-    pub fn led_news(&self) -> LedNews {
-        self.core.hub.roster.borrow_mut().listen()
+    pub fn led_news(&self) -> LeadershipWatch {
+        self.core.hub.registry.borrow_mut().listen()
     }
 
     /// Item requests received since startup.

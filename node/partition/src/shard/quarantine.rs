@@ -3,8 +3,8 @@
 //! Like a [broken](crate::shard::broken) replica, a quarantined one takes no part in its group and can be dropped. Unlike it, it
 //! has lost nothing, so it keeps its member number and healing does not replace it unless an operator asks for that.
 
-use crate::format::note::Note;
-use crate::shard::broken::Broken;
+use crate::format::entry_metadata::EntryMetadata;
+use crate::shard::broken::BrokenState;
 use crate::shard::{Inner, Shard};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
@@ -46,14 +46,14 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         if let Ok(described) = &described {
             lineage.extend(described.row.parent.into_iter().chain([found.id]));
             for entry in found.lasting.iter().chain(found.pending.iter().map(|(entry, _)| entry)) {
-                if let Ok(Some(Note::Split(split))) = Note::of(entry)
+                if let Ok(Some(EntryMetadata::Split(split))) = EntryMetadata::of(entry)
                     && split.ends(found.id)
                 {
                     lineage.extend(split.halves.iter().map(|half| half.row.id));
                 }
             }
         }
-        let mut replica = Broken::new(found.clone(), described);
+        let mut replica = BrokenState::new(found.clone(), described);
         (replica.is_protected, replica.lineage) = (true, lineage);
         self.broken.borrow_mut().insert(found.id, replica);
     }

@@ -1,25 +1,25 @@
 //! Opens replicas from the shard's WAL, after a restart or on creation.
 
-use crate::error::RowFault;
-use crate::format::membership::{Charter, Membership};
+use crate::error::InvalidRow;
+use crate::format::entry_metadata::EntryMetadata;
+use crate::format::membership::{BootstrapRecord, Membership};
 use crate::format::metadata::Metadata;
-use crate::format::note::Note;
-use crate::mistakes;
+use crate::mutants;
 use crate::partition::Partition;
-use crate::replication::{Group, Places, Retained, anchor, first_image, kind_of};
-use crate::scrub::marks::Marks;
+use crate::replication::{Group, MemberAddresses, RetainedLog, anchor, first_image, kind_of};
+use crate::scrub::consistency_points::ConsistencySchedule;
 use crate::shard::Inner;
 use crate::split::Split;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{ItemView, Slot};
-use evenkeel_paxos::{Durable, Record, Replica, Time, Vote};
+use evenkeel_paxos::{DurableState, Record, Replica, Time, Vote};
 use evenkeel_storage::RecoveredPartition;
 use std::rc::Rc;
 
 /// A replica's recovered state, without its entries.
-pub(crate) struct Described {
-    pub charter: Charter,
+pub(crate) struct RecoveredMember {
+    pub bootstrap_record: BootstrapRecord,
     pub row: PartitionRow,
     pub membership: Membership,
     pub meta: Metadata,
@@ -29,37 +29,40 @@ pub(crate) struct Described {
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Recovers a replica's state, without its entries.
-    pub fn describe(&self, found: &RecoveredPartition) -> Result<Described, RowFault> {
-        let fault = |what: &str| RowFault(format!("{what} cannot be read"));
-        let charter = Charter::decode(&found.meta).ok_or_else(|| fault("its bootstrap record"))?;
-        let row = parse_row(&charter.row)?;
+    pub fn describe(&self, found: &RecoveredPartition) -> Result<RecoveredMember, InvalidRow> {
+        let fault = |what: &str| InvalidRow(format!("{what} cannot be read"));
+        let bootstrap_record =
+            BootstrapRecord::decode(&found.meta).ok_or_else(|| fault("its bootstrap record"))?;
+        let row = parse_row(&bootstrap_record.row)?;
         let (mut membership, mut meta) = match &found.begun {
             Some(state) => Metadata::decode(state).ok_or_else(|| fault("the state of its snapshot"))?,
-            None => (charter.founders.clone(), Metadata::default()),
+            None => (bootstrap_record.founders.clone(), Metadata::default()),
         };
-        let forgets = self.hub.runtime.errs(mistakes::TOKENS_LOST_AT_START);
+        let forgets = self.hub.runtime.mutant_enabled(mutants::TOKENS_LOST_AT_START);
         let mut split = None;
         for entry in found.lasting.iter().chain(&found.noted) {
-            match Note::of(entry).map_err(|unknown| RowFault(unknown.to_string()))? {
-                Some(Note::Members(members)) => membership = members,
-                Some(Note::Split(last)) if last.ends(row.id) => {
+            match EntryMetadata::of(entry).map_err(|unknown| InvalidRow(unknown.to_string()))? {
+                Some(EntryMetadata::Members(members)) => membership = members,
+                Some(EntryMetadata::Split(last)) if last.ends(row.id) => {
                     membership = last.members.clone();
                     split = Some(last);
                 }
                 // Earlier entries belong to the parent partition.
-                Some(Note::Split(_)) => membership = charter.founders.clone(),
-                Some(Note::Settings(next)) => meta.settings.renew(next),
-                Some(next @ (Note::Table(_) | Note::Standing(_))) => drop(meta.kept.pass(&next)),
-                Some(Note::Token(note)) if !forgets => {
+                Some(EntryMetadata::Split(_)) => membership = bootstrap_record.founders.clone(),
+                Some(EntryMetadata::Settings(next)) => meta.settings.renew(next),
+                Some(next @ (EntryMetadata::Table(_) | EntryMetadata::Standing(_))) => {
+                    meta.kept.pass(&next);
+                }
+                Some(EntryMetadata::Token(note)) if !forgets => {
                     meta.sessions.record(&note, entry.slot, entry.timestamp, first_image(entry));
                 }
                 // No memtable was frozen there.
-                Some(Note::Mark) => self.engine.pass_mark(),
-                Some(Note::Token(_)) | None => {}
+                Some(EntryMetadata::Mark) => self.engine.pass_mark(),
+                Some(EntryMetadata::Token(_)) | None => {}
             }
         }
         meta.sessions.shrink(self.hub.config.outcomes_bytes_max);
-        Ok(Described { charter, row, membership, meta, split })
+        Ok(RecoveredMember { bootstrap_record, row, membership, meta, split })
     }
 
     /// Opens a replica from its recovered log.
@@ -67,36 +70,36 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         &self,
         found: &RecoveredPartition,
         restarted: bool,
-    ) -> Result<Rc<Partition<D, R>>, RowFault> {
+    ) -> Result<Rc<Partition<D, R>>, InvalidRow> {
         self.open(self.describe(found)?, found, restarted)
     }
 
     /// Opens a replica from its recovered state and the entries after it.
     pub fn open(
         &self,
-        described: Described,
+        described: RecoveredMember,
         found: &RecoveredPartition,
         restarted: bool,
-    ) -> Result<Rc<Partition<D, R>>, RowFault> {
-        let fault = |what: &str| RowFault(format!("{what} cannot be read"));
-        let Described { charter, row, membership, meta, split } = described;
-        let mut places = Places::default();
-        places.learn_all(&self.hub, &charter.founders);
+    ) -> Result<Rc<Partition<D, R>>, InvalidRow> {
+        let fault = |what: &str| InvalidRow(format!("{what} cannot be read"));
+        let RecoveredMember { bootstrap_record, row, membership, meta, split } = described;
+        let mut places = MemberAddresses::default();
+        places.learn_all(&self.hub, &bootstrap_record.founders);
         places.learn_all(&self.hub, &membership);
-        let own = charter.member.id;
+        let own = bootstrap_record.member.id;
         let mut is_sole = membership.configuration.ids() == [own];
         let mut votes = Vec::with_capacity(found.pending.len());
         for (entry, checksum) in &found.pending {
             let kind = kind_of(entry).ok_or_else(|| fault("a membership change"))?;
             votes.push(Vote { ballot: entry.ballot, checksum: *checksum, kind });
             places.learn_from(&self.hub, found.id, entry);
-            if let Some(next) = Note::members(entry) {
+            if let Some(next) = EntryMetadata::members(entry) {
                 // Growth may have been chosen, and another member may lead.
                 is_sole &= next.configuration.ids() == [own];
             }
         }
         let base = anchor(found.applied);
-        let mut durable = Durable::begin(base, membership.configuration);
+        let mut durable = DurableState::begin(base, membership.configuration);
         durable.apply(&Record::Promise { ballot: found.promised }, &[]);
         if !votes.is_empty() {
             let record = Record::Accept { ballot: found.promised, after: base, chosen: base.slot };
@@ -104,10 +107,15 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
         // The promises of a group's only member are all in its own log.
         let votes_from = if restarted && !is_sole { self.hub.peers.votes_from } else { Time::default() };
-        let replica = Replica::recover(charter.member, found.generation, &durable, votes_from);
+        let replica = Replica::recover(bootstrap_record.member, found.generation, &durable, votes_from);
         let is_changed = found.last_slot > Slot(0);
-        let marks = Marks::begin(found.id, self.hub.now(), self.hub.config.mark_interval_ns, is_changed);
-        let retained = Retained::new(membership);
+        let marks = ConsistencySchedule::begin(
+            found.id,
+            self.hub.now(),
+            self.hub.config.mark_interval_ns,
+            is_changed,
+        );
+        let retained = RetainedLog::new(membership);
         let has_ended = split.is_some();
         let mut group = Group::new(replica, places, meta, marks, retained);
         group.split = split;
@@ -120,7 +128,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 }
 
-pub(crate) fn parse_row(stored: &[u8]) -> Result<PartitionRow, RowFault> {
+pub(crate) fn parse_row(stored: &[u8]) -> Result<PartitionRow, InvalidRow> {
     let attributes = ItemView::check(stored)?.to_attributes();
     Ok(PartitionRow::from_attributes(&attributes)?)
 }

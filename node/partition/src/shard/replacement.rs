@@ -11,13 +11,13 @@
 //! promises or votes.
 
 use crate::error::CreateError;
+use crate::format::entry_metadata::EntryMetadata;
 use crate::format::membership::Membership;
-use crate::format::note::Note;
 use crate::partition::Partition;
 use crate::shard::Inner;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{Generation, MemberId, MemberKind, PartitionId, Seat, Slot};
+use evenkeel_model::{Generation, MemberId, MemberKind, PartitionId, ReplicaDescriptor, Slot};
 use evenkeel_paxos::Member;
 use evenkeel_storage::{Durable, PartitionError, RecoveredPartition};
 use std::rc::Rc;
@@ -61,7 +61,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         id: PartitionId,
         generation: Generation,
         member: Member,
-        founders: &[Seat],
+        founders: &[ReplicaDescriptor],
     ) -> Result<Option<Generation>, CreateError> {
         let forgotten = CreateError::Forgotten { partition: id, member: member.id };
         let present = self.partitions.borrow().get(&id).cloned();
@@ -165,7 +165,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let accepted = (self.engine.applied(id).slot.0 + 1..=self.engine.end(id).slot.0).map(Slot);
         let mut swaps = accepted.filter_map(|slot| {
             let (entry, _) = self.engine.entry(id, slot)?;
-            entry.lasting.then(|| Note::members(&entry)).flatten()
+            entry.lasting.then(|| EntryMetadata::members(&entry)).flatten()
         });
         counts(&self.redirect().members) || swaps.any(|members| counts(&members))
     }

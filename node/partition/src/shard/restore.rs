@@ -9,15 +9,15 @@
 //! data, or two of three do so independently. Later members and the third initial member receive snapshots. If the
 //! archive has advanced meanwhile, one of the two starts at a later slot of the same log and the other catches up.
 
-use crate::error::{CreateError, RowFault};
-use crate::format::membership::{Charter, Membership};
+use crate::error::{CreateError, InvalidRow};
+use crate::format::membership::{BootstrapRecord, Membership};
 use crate::format::metadata::Metadata;
-use crate::mistakes;
+use crate::mutants;
 use crate::shard::recovery::parse_row;
 use crate::shard::{Inner, Shard};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::{PartitionRow, loaders};
-use evenkeel_model::{Ballot, Generation, PartitionId, Seat, Timestamp};
+use evenkeel_model::{Ballot, Generation, PartitionId, ReplicaDescriptor, Timestamp};
 use evenkeel_paxos::{MEMBERS_MAX, Member, MemberId};
 use evenkeel_storage::engine::Content;
 use evenkeel_storage::{
@@ -32,13 +32,13 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 /// Delay before retrying a failed checkpoint.
-const FLIP_AGAIN_AFTER: Duration = Duration::from_millis(300);
+const CHECKPOINT_AGAIN_AFTER: Duration = Duration::from_millis(300);
 
 /// The restores in progress on this shard.
-pub(crate) type Foundings = RefCell<BTreeMap<PartitionId, Founding>>;
+pub(crate) type Restores = RefCell<BTreeMap<PartitionId, Restore>>;
 
 /// One restore.
-pub(crate) struct Founding {
+pub(crate) struct Restore {
     member: MemberId,
     /// The partition is to be dropped.
     is_given_up: bool,
@@ -48,12 +48,12 @@ pub(crate) struct Founding {
 }
 
 /// Marks a restore as in progress until dropped.
-struct UnderWay<D: Disk, R: Runtime> {
+struct RestoreGuard<D: Disk, R: Runtime> {
     core: Rc<Inner<D, R>>,
     id: PartitionId,
 }
 
-impl<D: Disk, R: Runtime> Drop for UnderWay<D, R> {
+impl<D: Disk, R: Runtime> Drop for RestoreGuard<D, R> {
     fn drop(&mut self) {
         let over = self.core.foundings.borrow_mut().remove(&self.id);
         assert!(over.is_some(), "a restore stays registered until it ends");
@@ -62,9 +62,9 @@ impl<D: Disk, R: Runtime> Drop for UnderWay<D, R> {
 }
 
 /// The initial non-item state of a restored replica.
-struct Beginning {
+struct InitialState {
     id: PartitionId,
-    charter: Charter,
+    bootstrap_record: BootstrapRecord,
     base: Position,
     time: Timestamp,
 }
@@ -95,22 +95,22 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         if self.core.may_have_had(id, generation) {
             return Err(CreateError::Forgotten { partition: id, member: member.id });
         }
-        let under_way = self.core.begin_founding(id, member.id)?;
+        let in_flight = self.core.begin_founding(id, member.id)?;
         let loading = self.core.engine.load_content(id, next);
         let Some(content) = self.core.unless_given_up(id, loading).await else {
             return Err(PartitionError::Unknown { id, generation }.into());
         };
         let content = content?;
-        let charter =
-            Charter { member, founders: Membership::first(&row.founders), row: stored_row.to_vec() };
+        let bootstrap_record =
+            BootstrapRecord { member, founders: Membership::first(&row.founders), row: stored_row.to_vec() };
         // From here on it completes even if the caller is gone: a checkpoint cannot be cancelled.
         let closed = PartitionError::from(WalFailed::Closed);
         let ended: Rc<Cell<Result<(), CreateError>>> = Rc::new(Cell::new(Err(closed.into())));
         let told = ended.clone();
         self.core.hub.runtime.spawn(async move {
-            let beginning = Beginning { id, charter, base, time };
-            told.set(under_way.core.found(beginning, generation, content).await);
-            drop(under_way);
+            let beginning = InitialState { id, bootstrap_record, base, time };
+            told.set(in_flight.core.found(beginning, generation, content).await);
+            drop(in_flight);
         });
         self.core.until_founded(id).await;
         ended.replace(Ok(()))
@@ -119,8 +119,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
     /// The local initial member of a restored group.
-    fn founder(&self, row: &PartitionRow) -> Result<Member, RowFault> {
-        let fault = |what: &str| RowFault(what.to_owned());
+    fn founder(&self, row: &PartitionRow) -> Result<Member, InvalidRow> {
+        let fault = |what: &str| InvalidRow(what.to_owned());
         if row.generation != Generation::WITH_CONTENT {
             return Err(fault("its generation takes no initial data"));
         }
@@ -141,24 +141,24 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 
     /// Whether a new member must be restored from the archive.
-    pub fn needs_content(&self, row: &PartitionRow, founders: &[Seat], member: Member) -> bool {
+    pub fn needs_content(&self, row: &PartitionRow, founders: &[ReplicaDescriptor], member: Member) -> bool {
         let is_loader = loaders(founders).iter().any(|founder| founder.member == member.id);
         let begins_with_it = row.generation == Generation::WITH_CONTENT && row.parent.is_none();
-        begins_with_it && is_loader && !self.hub.runtime.errs(mistakes::MADE_EMPTY)
+        begins_with_it && is_loader && !self.hub.runtime.mutant_enabled(mutants::MADE_EMPTY)
     }
 
     fn begin_founding(
         self: &Rc<Self>,
         id: PartitionId,
         member: MemberId,
-    ) -> Result<UnderWay<D, R>, CreateError> {
+    ) -> Result<RestoreGuard<D, R>, CreateError> {
         let mut foundings = self.foundings.borrow_mut();
         if foundings.contains_key(&id) {
             return Err(PartitionError::from(Refused::Busy).into());
         }
         let (is_given_up, loader, waiting) = Default::default();
-        foundings.insert(id, Founding { member, is_given_up, loader, waiting });
-        Ok(UnderWay { core: self.clone(), id })
+        foundings.insert(id, Restore { member, is_given_up, loader, waiting });
+        Ok(RestoreGuard { core: self.clone(), id })
     }
 
     /// Runs a step of a restore, unless the restore is cancelled first.
@@ -177,13 +177,14 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Commits the loaded data as a partition and opens its replica.
     async fn found(
         &self,
-        beginning: Beginning,
+        beginning: InitialState,
         generation: Generation,
         content: Content<D, R>,
     ) -> Result<(), CreateError> {
-        let Beginning { id, charter, base, time } = beginning;
+        let InitialState { id, bootstrap_record, base, time } = beginning;
 
-        let (meta, state) = (charter.encode(), Metadata::default().encode(&charter.founders));
+        let (meta, state) =
+            (bootstrap_record.encode(), Metadata::default().encode(&bootstrap_record.founders));
         let promised = Ballot::default();
         let new =
             NewPartition { id, generation, meta: &meta, state: &state, base, timestamp: time, promised };
@@ -191,8 +192,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         while let Err(LoadError::NotDurable { .. }) = made
             && self.engine.log_failure().is_none()
         {
-            self.hub.runtime.sleep(FLIP_AGAIN_AFTER).await;
-            made = self.engine.flip().await.map_err(|reason| LoadError::NotDurable { id, reason });
+            self.hub.runtime.sleep(CHECKPOINT_AGAIN_AFTER).await;
+            made =
+                self.engine.commit_checkpoint().await.map_err(|reason| LoadError::NotDurable { id, reason });
         }
         made?;
         let found = RecoveredPartition {

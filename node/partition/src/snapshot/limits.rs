@@ -54,7 +54,7 @@ impl Transfers {
 }
 
 /// Paces a core's snapshot transfers.
-pub(crate) struct Pace {
+pub(crate) struct TransferPacer {
     /// When the next piece may start.
     next_ns: Cell<u64>,
     pause_ns: Cell<u64>,
@@ -62,13 +62,17 @@ pub(crate) struct Pace {
     full_until_ns: Cell<u64>,
 }
 
-impl Default for Pace {
-    fn default() -> Pace {
-        Pace { next_ns: Cell::new(0), pause_ns: Cell::new(PAUSE_NS_MIN), full_until_ns: Cell::new(0) }
+impl Default for TransferPacer {
+    fn default() -> TransferPacer {
+        TransferPacer {
+            next_ns: Cell::new(0),
+            pause_ns: Cell::new(PAUSE_NS_MIN),
+            full_until_ns: Cell::new(0),
+        }
     }
 }
 
-impl Pace {
+impl TransferPacer {
     /// Waits until the next piece may be processed.
     pub async fn turn<R: Runtime>(&self, runtime: &R) {
         let now_ns = runtime.now_ns();
@@ -103,7 +107,7 @@ mod tests {
 
     #[test]
     fn copies_are_slow_while_a_core_is_busy_and_fast_when_it_is_idle() {
-        let pace = Pace::default();
+        let pace = TransferPacer::default();
         (0..20).for_each(|_| pace.adapt(1_000_000));
         assert_eq!(pace.pause_ns.get(), PAUSE_NS_MAX);
         (0..200).for_each(|_| pace.adapt(50_000));
@@ -112,7 +116,7 @@ mod tests {
 
     #[test]
     fn a_core_is_full_for_a_while_after_a_copy_has_found_no_room_or_until_one_does() {
-        let pace = Pace::default();
+        let pace = TransferPacer::default();
         let is_full = |found_room, after_ns| {
             pace.note_end(found_room, 5);
             pace.is_full(5 + after_ns)
@@ -123,7 +127,7 @@ mod tests {
 
     #[test]
     fn all_copies_of_a_core_share_its_turns() {
-        let (runtime, disk, pace) = (TestRuntime::new(1), MemoryDisk::automatic(), Pace::default());
+        let (runtime, disk, pace) = (TestRuntime::new(1), MemoryDisk::automatic(), TransferPacer::default());
         let turns = async {
             for _ in 0..10 {
                 pace.turn(&runtime).await;

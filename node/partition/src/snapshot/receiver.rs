@@ -16,15 +16,17 @@
 use crate::format::membership::Membership;
 use crate::format::metadata::Metadata;
 use crate::health::Job;
-use crate::message::{Body, Piece, SnapshotEnd};
+use crate::message::{Body, SnapshotEnd, SnapshotPiece};
 use crate::partition::{Partition, component};
 use crate::replication::journal::Writes;
 use crate::replication::{Group, position};
 use crate::snapshot::sender::{WINDOW_ANNOUNCEMENT, WINDOW_PIECES_MAX};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_paxos::{Anchor, Input, MemberId, Standing, Time};
+use evenkeel_paxos::{Anchor, Input, MemberId, ReplicaRole, Time};
 use evenkeel_storage::space::SpaceError;
-use evenkeel_storage::{CheckpointError, Installed, KeyAndImage, LoadError, Operation, Prepared};
+use evenkeel_storage::{
+    CheckpointError, InstalledSnapshot, KeyAndImage, LoadError, Operation, PreparedSnapshot,
+};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
@@ -34,13 +36,13 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 /// Timeout before a piece is requested again.
-const PIECE_PATIENCE: Duration = Duration::from_millis(300);
+const PIECE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Attempts per piece before the transfer is aborted. Consensus then requests a new one.
 const PIECE_ATTEMPTS: u32 = 10;
 /// The same while the sender is known to keep the transfer open, so that a short outage does not restart it.
 const PIECE_ATTEMPTS_CONFIRMED: u32 = 100;
 /// Delay before retrying a failed checkpoint.
-const FLIP_AGAIN_AFTER: Duration = Duration::from_millis(300);
+const CHECKPOINT_AGAIN_AFTER: Duration = Duration::from_millis(300);
 
 /// An incoming transfer.
 #[derive(Default)]
@@ -50,7 +52,7 @@ pub(crate) struct Fetch {
     number: u64,
     after: Option<Rc<[u8]>>,
     /// Pieces from `number` on.
-    arrived: BTreeMap<u64, Piece>,
+    arrived: BTreeMap<u64, SnapshotPiece>,
     /// Whether the latest `Begin` came from the sender and asked for no more than this snapshot.
     is_confirmed: bool,
     waker: Option<Waker>,
@@ -79,7 +81,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     pub(crate) fn copy_again(self) {
         let from = {
             let group = self.partition.group.borrow();
-            let Standing::Follower(leader) = group.replica.standing() else { return };
+            let ReplicaRole::Follower(leader) = group.replica.standing() else { return };
             self.partition.repair().source(&group, leader)
         };
         if from.is_some_and(|from| self.begin_copy(from)) {
@@ -114,20 +116,20 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         let fetching = self.fetching.borrow();
         let Some(Fetch { from, base, number, after, .. }) = fetching.as_ref() else { return };
         let base = base.map(|base| base.slot);
-        let body = Body::PieceWanted { base, number: *number, after: after.clone() };
+        let body = Body::PieceRequest { base, number: *number, after: after.clone() };
         self.partition.replication().send_body(&self.partition.group.borrow(), *from, body);
         if base.is_some() {
             let (base, number) = (Some(WINDOW_ANNOUNCEMENT), self.hub().transfers.window_bytes());
             self.partition.replication().send_body(
                 &self.partition.group.borrow(),
                 *from,
-                Body::PieceWanted { base, number, after: None },
+                Body::PieceRequest { base, number, after: None },
             );
         }
     }
 
     /// Accepts a piece if it is within the window.
-    pub(crate) fn take_piece(self, from: MemberId, piece: Piece) {
+    pub(crate) fn take_piece(self, from: MemberId, piece: SnapshotPiece) {
         let mut fetching = self.fetching.borrow_mut();
         let Some(fetch) = fetching.as_mut() else { return };
         let window = fetch.number..fetch.number + WINDOW_PIECES_MAX as u64;
@@ -146,7 +148,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     }
 
     /// Takes the next received piece, if the snapshot is still useful. The following one may then be requested.
-    fn use_piece(self) -> Option<Piece> {
+    fn use_piece(self) -> Option<SnapshotPiece> {
         let mut fetching = self.fetching.borrow_mut();
         let fetch = fetching.as_mut()?;
         let piece = fetch.arrived.remove(&fetch.number)?;
@@ -172,7 +174,11 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     }
 
     /// Installs the snapshot and pauses consensus.
-    fn put_in_place(self, copied: &Copied, prepared: Prepared<D, R>) -> Option<Installed<D, R>> {
+    fn put_in_place(
+        self,
+        copied: &TransferEnd,
+        prepared: PreparedSnapshot<D, R>,
+    ) -> Option<InstalledSnapshot<D, R>> {
         if !self.is_of_use(copied.base) {
             return None;
         }
@@ -197,8 +203,8 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
 
     /// Resumes consensus after a durable install. Reports the snapshot, unless consensus is already past it, and the
     /// writes that became durable meanwhile.
-    fn go_on(self, copied: Copied) {
-        let Copied { base, end, membership, meta } = copied;
+    fn go_on(self, copied: TransferEnd) {
+        let TransferEnd { base, end, membership, meta } = copied;
         self.note_room(true);
         self.record_transfer(Ok(()));
         self.hub().transfers.record_install();
@@ -237,7 +243,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
 }
 
 /// The metadata in a snapshot's last piece.
-struct Copied {
+struct TransferEnd {
     base: Anchor,
     end: SnapshotEnd,
     membership: Membership,
@@ -250,24 +256,24 @@ struct Source<D: Disk, R: Runtime> {
     runtime: R,
     items: VecDeque<KeyAndImage>,
     /// Set once the last piece has arrived; `None` if the transfer was aborted.
-    copied: Option<Copied>,
+    copied: Option<TransferEnd>,
 }
 
 impl<D: Disk, R: Runtime> Source<D, R> {
     async fn next(&mut self) -> Option<KeyAndImage> {
         while self.items.is_empty() && self.copied.is_none() {
-            let Piece { base, items, last, .. } = self.piece().await?;
+            let SnapshotPiece { base, items, last, .. } = self.piece().await?;
             self.items = items.into_iter().map(put).collect::<Option<_>>()?;
             if let Some(end) = last {
                 let (membership, meta) = Metadata::decode(&end.state)?;
-                self.copied = Some(Copied { base, end, membership, meta });
+                self.copied = Some(TransferEnd { base, end, membership, meta });
             }
         }
         self.items.pop_front()
     }
 
     /// Waits for the requested piece.
-    async fn piece(&self) -> Option<Piece> {
+    async fn piece(&self) -> Option<SnapshotPiece> {
         for attempt in 1..=PIECE_ATTEMPTS_CONFIRMED {
             if arrived(&self.partition, &self.runtime).await {
                 let piece = self.partition.upgrade()?.receiver().use_piece()?;
@@ -323,7 +329,7 @@ async fn copy_content<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, ru
             return None;
         }
         drop(this);
-        runtime.sleep(FLIP_AGAIN_AFTER).await;
+        runtime.sleep(CHECKPOINT_AGAIN_AFTER).await;
     }
     // Before the partition may be checkpointed again.
     partition.upgrade()?.receiver().go_on(copied);
@@ -361,5 +367,5 @@ async fn arrived<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, runtime
             None => Poll::Ready(false),
         }
     });
-    runtime.within(PIECE_PATIENCE, arrived).await.unwrap_or(false)
+    runtime.within(PIECE_TIMEOUT, arrived).await.unwrap_or(false)
 }

@@ -4,8 +4,8 @@
 //! acknowledges all earlier pieces. If the receiver has announced a window, the sender reads ahead and keeps that many
 //! bytes in flight. Entries applied after the snapshot go into a [backlog](crate::replication::backlog).
 
-use crate::message::{Body, Piece, SnapshotEnd};
-use crate::mistakes;
+use crate::message::{Body, SnapshotEnd, SnapshotPiece};
+use crate::mutants;
 use crate::partition::{Partition, component};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
@@ -50,7 +50,7 @@ pub(crate) struct Pin<D: Disk, R: Runtime> {
     /// The piece that the receiver needs next.
     requested: u64,
     /// The pieces from `requested` on that have been sent.
-    in_flight: VecDeque<Sent>,
+    in_flight: VecDeque<UnackedPiece>,
     window_bytes: u64,
     /// The key at which the next piece starts.
     lower: Vec<u8>,
@@ -58,8 +58,8 @@ pub(crate) struct Pin<D: Disk, R: Runtime> {
 }
 
 /// An unacknowledged piece.
-struct Sent {
-    piece: Piece,
+struct UnackedPiece {
+    piece: SnapshotPiece,
     bytes: u64,
     sent_ns: u64,
     resend_after_ns: u64,
@@ -83,14 +83,14 @@ impl<D: Disk, R: Runtime> Pin<D, R> {
     }
 
     /// The oldest unacknowledged piece, if it is overdue.
-    fn retransmission(&mut self, now_ns: u64) -> Option<Piece> {
+    fn retransmission(&mut self, now_ns: u64) -> Option<SnapshotPiece> {
         let sent = self.in_flight.front_mut().filter(|sent| now_ns >= sent.sent_ns + sent.resend_after_ns)?;
         (sent.sent_ns, sent.resend_after_ns) = (now_ns, 2 * sent.resend_after_ns);
         Some(sent.piece.clone())
     }
 
     /// Makes the next piece from a page of items.
-    fn next_piece(&mut self, page: Page, now_ns: u64) -> Piece {
+    fn next_piece(&mut self, page: Page, now_ns: u64) -> SnapshotPiece {
         let bytes = page.items.iter().map(|(key, image)| (key.len() + image.len()) as u64).sum();
         if let Some((key, _)) = page.items.last() {
             self.lower = [key, &[0][..]].concat();
@@ -98,8 +98,8 @@ impl<D: Disk, R: Runtime> Pin<D, R> {
         let last = self.pinned.take_if(|_| !page.more).map(|_| self.end.clone());
         let items = page.items.into_iter().map(|(key, image)| Operation::Put { key, image }).collect();
         let number = self.requested + self.in_flight.len() as u64;
-        let piece = Piece { base: self.base, number, items, last };
-        self.in_flight.push_back(Sent {
+        let piece = SnapshotPiece { base: self.base, number, items, last };
+        self.in_flight.push_back(UnackedPiece {
             piece: piece.clone(),
             bytes,
             sent_ns: now_ns,
@@ -199,7 +199,7 @@ impl<D: Disk, R: Runtime> SnapshotSender<'_, D, R> {
             return;
         }
         let Ok(pinned) = self.engine().pin(self.id()) else { return };
-        let state = group.state(!self.errs(mistakes::TOKENS_LOST_IN_SNAPSHOT));
+        let state = group.state(!self.mutant_enabled(mutants::TOKENS_LOST_IN_SNAPSHOT));
         pins.push(Pin {
             to,
             base,

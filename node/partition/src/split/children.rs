@@ -13,20 +13,20 @@
 //! On disk both share the parent's tree until the shard splits it in the background.
 
 use crate::error::CreateError;
-use crate::format::membership::{Charter, Membership};
+use crate::format::membership::{BootstrapRecord, Membership};
 use crate::format::metadata::Metadata;
 use crate::health::Job;
-use crate::mistakes;
+use crate::mutants;
 use crate::partition::Partition;
 use crate::sessions::Sessions;
-use crate::shard::recovery::Described;
+use crate::shard::recovery::RecoveredMember;
 use crate::shard::{Inner, Shard};
-use crate::split::Half;
+use crate::split::ChildPartition;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{Generation, PartitionId, Seat, Timestamp};
+use evenkeel_model::{Generation, PartitionId, ReplicaDescriptor, Timestamp};
 use evenkeel_paxos::Member;
-use evenkeel_storage::{Child, Engine, PartitionError, RecoveredPartition, Uncut};
+use evenkeel_storage::{Child, Engine, PartitionError, PendingTreeSplit, RecoveredPartition};
 use std::rc::{Rc, Weak};
 
 /// A member that lacks the split entry after this long will never get it: the others have stopped.
@@ -36,19 +36,19 @@ const AGAIN_AFTER_NS: u64 = 5_000_000;
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
     /// A partition's local children, in key order. Excludes those that have split again, and their descendants.
-    pub fn heirs(&self, parent: PartitionId) -> Vec<Rc<Partition<D, R>>> {
-        let ids = self.core.hub.families.borrow().heirs(parent);
+    pub fn children(&self, parent: PartitionId) -> Vec<Rc<Partition<D, R>>> {
+        let ids = self.core.hub.families.borrow().children(parent);
         let partitions = self.core.partitions.borrow();
         let here = ids.iter().filter_map(|id| partitions.get(id));
-        let mut heirs: Vec<_> = here.filter(|partition| !partition.is_closed()).cloned().collect();
-        heirs.sort_by(|one, other| one.row().lower.cmp(&other.row().lower));
-        heirs
+        let mut children: Vec<_> = here.filter(|partition| !partition.is_closed()).cloned().collect();
+        children.sort_by(|one, other| one.row().lower.cmp(&other.row().lower));
+        children
     }
 
     /// The local replica that serves a key: the partition's or, after a split, that of the child that owns the key.
     pub fn owner(&self, id: PartitionId, generation: Generation, key: &[u8]) -> Option<Rc<Partition<D, R>>> {
-        let heir = || self.heirs(id).into_iter().find(|heir| heir.row().owns(key));
-        self.serving(id, generation).or_else(heir)
+        let child = || self.children(id).into_iter().find(|child| child.row().owns(key));
+        self.serving(id, generation).or_else(child)
     }
 
     /// Prepares the core for a child partition's replica, and starts it if the child is known here. A local parent
@@ -63,7 +63,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     pub(crate) async fn make_way(
         &self,
         row: &PartitionRow,
-        founders: &[Seat],
+        founders: &[ReplicaDescriptor],
         member: Member,
     ) -> Result<(), CreateError> {
         let Some(parent) = row.parent.filter(|_| self.core.partition(row.id, row.generation).is_none())
@@ -81,7 +81,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         // A damaged replica is not worth the wait, and blocks WAL trimming.
         let may_come = !present.is_damaged() && self.core.hub.now() < since.after(MISSED_AFTER_NS);
         // A sole replica is never discarded.
-        if may_come || founders.len() == 1 || present.halves_in_log().is_some_and(names_it) {
+        if may_come || founders.len() == 1 || present.children_in_log().is_some_and(names_it) {
             let (here, asked) = (present.member(), member.id);
             return Err(CreateError::Present { partition: parent, here, asked });
         }
@@ -111,7 +111,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let parent = self.hub.families.borrow().parent(id);
         let parent = parent.and_then(|parent| self.partitions.borrow().get(&parent).cloned());
         let Some(parent) = parent.filter(|parent| !parent.is_closed()) else { return };
-        if parent.halves_in_log().is_some_and(|halves| halves.contains(&(id, generation))) {
+        if parent.children_in_log().is_some_and(|halves| halves.contains(&(id, generation))) {
             parent.splitter().hear_of_half();
         }
         if parent.is_split() {
@@ -129,7 +129,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     pub fn is_outlived(&self, row: &PartitionRow) -> bool {
         let comes_of_it = |here: &PartitionRow| here.table == row.table && row.owns(&here.lower);
         // Ids grow from parent to child.
-        let (later, partitions) = (self.hub.families.borrow().heirs_from(row.id), self.partitions.borrow());
+        let (later, partitions) =
+            (self.hub.families.borrow().children_from(row.id), self.partitions.borrow());
         later.iter().filter_map(|id| partitions.get(id)).any(|here| comes_of_it(here.row()))
     }
 
@@ -148,7 +149,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// Replaces a partition whose log has ended with its children. Retries soon if that is rejected.
     pub fn part(&self, parent: &Partition<D, R>) {
-        match self.begin_halves(parent) {
+        match self.begin_children(parent) {
             Ok(()) => parent.life.part(),
             Err(_) => {
                 let again = self.hub.now().after(AGAIN_AFTER_NS);
@@ -157,7 +158,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
     }
 
-    fn begin_halves(&self, parent: &Partition<D, R>) -> Result<(), PartitionError> {
+    fn begin_children(&self, parent: &Partition<D, R>) -> Result<(), PartitionError> {
         let id = parent.row().id;
         let split = parent.group.borrow().split.clone();
         let Some(split) = split.filter(|_| self.engine.generation(id).is_some()) else {
@@ -167,7 +168,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         if let Some(reason) = self.engine.log_failure() {
             return Err(reason.into());
         }
-        let [Some(left), Some(right)] = split.halves.each_ref().map(|half| self.charter(half)) else {
+        let [Some(left), Some(right)] = split.halves.each_ref().map(|half| self.bootstrap_record(half))
+        else {
             // It was never admitted, so it is not a member of the children either.
             parent.life.remove();
             return Ok(());
@@ -183,7 +185,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         self.leave(id);
         self.hub.families.borrow_mut().record_split(parent.row().parent, id);
         let halves = split.halves.iter().zip([left, right]);
-        let halves = halves.map(|(half, charter)| self.begin_half(parent, half, charter, last_timestamp));
+        let halves = halves
+            .map(|(half, bootstrap_record)| self.begin_half(parent, half, bootstrap_record, last_timestamp));
         let halves: Vec<_> = halves.collect();
         halves.iter().for_each(|half| self.admit(half.clone()));
         if parent.group.borrow().leads() {
@@ -196,18 +199,20 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     fn begin_half(
         &self,
         parent: &Partition<D, R>,
-        half: &Half,
-        charter: Charter,
+        half: &ChildPartition,
+        bootstrap_record: BootstrapRecord,
         last_timestamp: Timestamp,
     ) -> Rc<Partition<D, R>> {
         let PartitionRow { id, generation, .. } = half.row;
         let (applied, group) = (self.engine.applied(id), parent.group.borrow());
-        let (forgets, is_late) =
-            (parent.errs(mistakes::OUTCOMES_LOST_IN_SPLIT), parent.errs(mistakes::CLOCK_LOST_IN_SPLIT));
-        let described = Described {
+        let (forgets, is_late) = (
+            parent.mutant_enabled(mutants::OUTCOMES_LOST_IN_SPLIT),
+            parent.mutant_enabled(mutants::CLOCK_LOST_IN_SPLIT),
+        );
+        let described = RecoveredMember {
             row: half.row.clone(),
-            membership: charter.founders.clone(),
-            charter,
+            membership: bootstrap_record.founders.clone(),
+            bootstrap_record,
             meta: Metadata {
                 sessions: if forgets { Sessions::default() } else { group.meta.sessions.clone() },
                 settings: group.meta.settings,
@@ -227,10 +232,10 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 
     /// The bootstrap record of a child's local replica; `None` if it has none here.
-    fn charter(&self, half: &Half) -> Option<Charter> {
+    fn bootstrap_record(&self, half: &ChildPartition) -> Option<BootstrapRecord> {
         let founders = Membership::first(&half.row.founders);
-        let own = founders.seats().find(|seat| seat.place == self.hub.config.place)?;
-        Some(Charter { member: own.into(), founders, row: half.stored.clone() })
+        let own = founders.descriptors().find(|descriptor| descriptor.place == self.hub.config.place)?;
+        Some(BootstrapRecord { member: own.into(), founders, row: half.stored.clone() })
     }
 }
 
@@ -240,7 +245,9 @@ pub(crate) async fn cut<D: Disk, R: Runtime>(core: &Weak<Inner<D, R>>, engine: &
     loop {
         // The children may have split again while other trees were being split.
         let next = engine.uncut().into_iter().find(|uncut| !tried.contains(&uncut.parent));
-        let (Some(Uncut { parent, parts }), Some(core)) = (next, core.upgrade()) else { return failed };
+        let (Some(PendingTreeSplit { parent, parts }), Some(core)) = (next, core.upgrade()) else {
+            return failed;
+        };
         tried.push(parent);
         // Those that are being created, dropped or split are not ready.
         let states: Option<Vec<_>> = parts.iter().map(|&part| core.state_of(part)).collect();

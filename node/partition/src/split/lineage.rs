@@ -5,29 +5,29 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Partitions by parent. May include dropped ones, so callers look them up.
 #[derive(Default)]
-pub(crate) struct Families {
+pub(crate) struct Lineage {
     /// Local partitions as (parent, child) pairs.
-    heirs: BTreeSet<(PartitionId, PartitionId)>,
+    children: BTreeSet<(PartitionId, PartitionId)>,
     /// Children listed in a local partition's log, mapped to that parent.
     expected: BTreeMap<PartitionId, PartitionId>,
     split_count: u64,
 }
 
-impl Families {
+impl Lineage {
     /// Records a local child partition.
     pub fn add(&mut self, parent: PartitionId, id: PartitionId) {
-        self.heirs.insert((parent, id));
+        self.children.insert((parent, id));
     }
 
     /// A partition's children.
-    pub fn heirs(&self, parent: PartitionId) -> Vec<PartitionId> {
+    pub fn children(&self, parent: PartitionId) -> Vec<PartitionId> {
         let all = (parent, PartitionId(0))..=(parent, PartitionId(u64::MAX));
-        self.heirs.range(all).map(|&(_, id)| id).collect()
+        self.children.range(all).map(|&(_, id)| id).collect()
     }
 
     /// The children of this partition and of all with higher ids.
-    pub fn heirs_from(&self, first: PartitionId) -> Vec<PartitionId> {
-        self.heirs.range((first, PartitionId(0))..).map(|&(_, id)| id).collect()
+    pub fn children_from(&self, first: PartitionId) -> Vec<PartitionId> {
+        self.children.range((first, PartitionId(0))..).map(|&(_, id)| id).collect()
     }
 
     /// Records the children in a logged split, chosen or not.
@@ -44,7 +44,7 @@ impl Families {
     pub fn forget(&mut self, parent: Option<PartitionId>, id: PartitionId) {
         self.expected.retain(|_, parent| *parent != id);
         if let Some(parent) = parent {
-            self.heirs.remove(&(parent, id));
+            self.children.remove(&(parent, id));
         }
     }
 
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn a_partition_is_found_by_the_one_before_it_until_it_is_gone() {
         let [whole, left, right, other] = [7, 11, 12, 13].map(PartitionId);
-        let mut families = Families::default();
+        let mut families = Lineage::default();
         families.expect(whole, [left, right]);
         assert_eq!([left, right, whole].map(|id| families.parent(id)), [Some(whole), Some(whole), None]);
         families.forget(None, whole);
@@ -74,12 +74,12 @@ mod tests {
         for (parent, id) in [(whole, right), (whole, left), (left, other)] {
             families.add(parent, id);
         }
-        assert_eq!(families.heirs(whole), [left, right]);
+        assert_eq!(families.children(whole), [left, right]);
         assert_eq!(
-            (families.heirs_from(whole), families.heirs_from(right)),
+            (families.children_from(whole), families.children_from(right)),
             (vec![left, right, other], vec![])
         );
         families.forget(Some(whole), left);
-        assert_eq!((families.heirs(whole), families.heirs(left)), (vec![right], vec![other]));
+        assert_eq!((families.children(whole), families.children(left)), (vec![right], vec![other]));
     }
 }

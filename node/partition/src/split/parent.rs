@@ -1,18 +1,18 @@
 //! The parent's side of a split: its leader proposes the final log entry, and every member stops once that is chosen.
 //! See `split/children.rs` for the children.
 
-use crate::changelog::Parting;
+use crate::changelog::SplitFeedHead;
 use crate::error::{ReadError, Redirect, WriteError};
+use crate::format::entry_metadata::EntryMetadata;
 use crate::format::membership::Membership;
-use crate::format::note::Note;
-use crate::mistakes;
+use crate::mutants;
 use crate::partition::component;
-use crate::partition::write::{NotProposed, Proposal};
+use crate::partition::write::{Proposal, ProposalRejected};
 use crate::replication::Group;
-use crate::split::{Half, Split};
+use crate::split::{ChildPartition, Split};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PlannedSplit;
-use evenkeel_model::{Generation, MemberId, PartitionId, Place, Seat, Slot};
+use evenkeel_model::{Generation, MemberId, PartitionId, ReplicaDescriptor, ShardAddr, Slot};
 use evenkeel_paxos::{Input, Message};
 use evenkeel_storage::{Entry, Refused, SPLITS_FROM};
 use std::cell::RefCell;
@@ -46,7 +46,7 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
     /// Whether all members are known to support split entries.
     pub fn reads_splits(self) -> bool {
         let (own, outbox) = (self.hub().config.place, &self.hub().config.outbox);
-        let reads = |&place: &Place| match place == own {
+        let reads = |&place: &ShardAddr| match place == own {
             true => self.engine().log_version() >= SPLITS_FROM,
             false => outbox.reads_splits(place),
         };
@@ -64,7 +64,7 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
     /// Checks that the split entry has been or could be proposed, ignoring open transactions.
     fn may_split(self, split: &PlannedSplit) -> Result<(), WriteError> {
         self.partition.check_open()?;
-        if self.partition.halves_in_log().is_some() {
+        if self.partition.children_in_log().is_some() {
             return Ok(());
         }
         if !self.partition.row.owns(&split.key) || split.key <= self.partition.row.lower {
@@ -80,35 +80,39 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         }
         let last = group
             .replica
-            .may_end(self.partition.now(&group.replica), &self.partition.surroundings(&group.places));
+            .may_end(self.partition.now(&group.replica), &self.partition.environment(&group.places));
         drop(group);
-        last.map(drop).map_err(|refused| self.partition.not_proposed(NotProposed::Group(refused)))
+        last.map(drop).map_err(|refused| self.partition.not_proposed(ProposalRejected::Group(refused)))
     }
 
     /// Proposes the split entry, or finds one from an earlier command or leader.
-    fn propose_split(self, split: &PlannedSplit, parting: &Parting<'_>) -> Result<Proposal, WriteError> {
+    fn propose_split(
+        self,
+        split: &PlannedSplit,
+        parting: &SplitFeedHead<'_>,
+    ) -> Result<Proposal, WriteError> {
         self.may_split(split)?;
-        let reign = self.partition.leader_term()?;
-        if self.partition.halves_in_log().is_some() {
-            return Ok(Proposal { slot: self.engine().end(self.id()).slot, reign });
+        let term = self.partition.leader_term()?;
+        if self.partition.children_in_log().is_some() {
+            return Ok(Proposal { slot: self.engine().end(self.id()).slot, term });
         }
         if !self.partition.transactions().is_free_of_transactions() {
             return Err(WriteError::Conflict);
         }
         let proposed = self.propose_last(&mut self.group.borrow_mut(), split, parting);
         let slot = proposed.map_err(|refused| self.partition.not_proposed(refused))?;
-        Ok(Proposal { slot, reign })
+        Ok(Proposal { slot, term })
     }
 
     fn propose_last(
         self,
         group: &mut Group,
         split: &PlannedSplit,
-        parting: &Parting<'_>,
-    ) -> Result<Slot, NotProposed> {
+        parting: &SplitFeedHead<'_>,
+    ) -> Result<Slot, ProposalRejected> {
         let now = self.partition.now(&group.replica);
-        let last = group.replica.may_end(now, &self.partition.surroundings(&group.places));
-        let members = group.places.membership(&last.map_err(NotProposed::Group)?);
+        let last = group.replica.may_end(now, &self.partition.environment(&group.places));
+        let members = group.places.membership(&last.map_err(ProposalRejected::Group)?);
         let (own, before) = (group.replica.member().id, group.replica.end().checksum);
         self.partition.propose_next(group, |slot, timestamp| {
             let rows = self.partition.changelog().last_rows(parting, split, slot, timestamp);
@@ -127,11 +131,11 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         members: &Membership,
         split: &PlannedSplit,
     ) -> Entry {
-        let mut seats: Vec<Seat> = members.seats().collect();
-        seats.sort_by_key(|seat| seat.member != leader);
+        let mut descriptors: Vec<ReplicaDescriptor> = members.descriptors().collect();
+        descriptors.sort_by_key(|descriptor| descriptor.member != leader);
         let entry = |generation| {
-            let halves = self.partition.row.halves(split, generation, &seats).map(Half::from);
-            let note = Note::Split(Box::new(Split { members: members.clone(), halves }));
+            let halves = self.partition.row.halves(split, generation, &descriptors).map(ChildPartition::from);
+            let note = EntryMetadata::Split(Box::new(Split { members: members.clone(), halves }));
             let Entry { slot, timestamp, operations, .. } = with.clone();
             Entry { slot, timestamp, operations, ..note.entry() }
         };
@@ -141,7 +145,7 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
 
     /// Stops this replica once the split entry is applied.
     pub(crate) fn end(self, group: &mut Group) {
-        if group.leads() && self.errs(mistakes::SERVES_AFTER_SPLIT) {
+        if group.leads() && self.mutant_enabled(mutants::SERVES_AFTER_SPLIT) {
             return;
         }
         if group.leads() {

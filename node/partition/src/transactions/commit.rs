@@ -2,12 +2,12 @@
 
 use super::Transactions;
 use crate::error::WriteError;
-use crate::format::features::Standing;
-use crate::mistakes;
+use crate::format::features::TransactionState;
+use crate::mutants;
 use crate::partition::Image;
 use crate::partition::entry_size::{BATCH_BYTES_MAX, WriteSize};
-use crate::partition::multi_write::{Beside, Write};
-use crate::transactions::prepared_row::{Fate, PreparedItem, row_key};
+use crate::partition::multi_write::{ExtraRows, Write};
+use crate::transactions::prepared_row::{CommitAction, PreparedItem, row_key};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Timestamp;
 use evenkeel_model::changes::Cause;
@@ -22,7 +22,7 @@ const DECIDED_AHEAD_NS_MAX: u64 = 100 * 365 * 24 * 3600 * 1_000_000_000;
 struct Batch {
     keys: Vec<Image>,
     writes: Vec<Write>,
-    beside: Beside,
+    beside: ExtraRows,
     bytes: usize,
 }
 
@@ -39,7 +39,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         decided: Timestamp,
     ) -> Result<(), WriteError> {
         self.partition.lead().await?;
-        let reign = self.partition.life.term();
+        let term = self.partition.life.term();
         if commits {
             // The prepare was throttled already, and the keys stay locked until this is done.
             self.partition.retention().wait_for_log_replica().await?;
@@ -59,15 +59,15 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             let is_left = |(_, key): &(u16, Image)| self.locks.is_held_by(transaction, key);
             let items: Vec<(u16, Image)> = items.into_iter().filter(is_left).collect();
             match commits {
-                true => self.write_prepared(transaction, items, decided, reign).await?,
-                false => self.drop_prepared(transaction, items, reign)?,
+                true => self.write_prepared(transaction, items, decided, term).await?,
+                false => self.drop_prepared(transaction, items, term)?,
             }
         }
-        if !is_known && self.errs(mistakes::NOTHING_PREPARED_UNSURE) {
+        if !is_known && self.mutant_enabled(mutants::NOTHING_PREPARED_UNSURE) {
             return Ok(());
         }
         // After this response the caller may delete the ledger row with the decision.
-        self.all_settled(reign).await
+        self.all_settled(term).await
     }
 
     /// Writes items in as few entries as hold them. Each is locked until its own one is proposed.
@@ -78,7 +78,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         transaction: u128,
         items: Vec<(u16, Image)>,
         decided: Timestamp,
-        reign: u64,
+        term: u64,
     ) -> Result<(), WriteError> {
         let is_plausible = decided.0 <= self.hub().wall_ns().saturating_add(DECIDED_AHEAD_NS_MAX);
         let decided = if is_plausible { decided } else { self.partition.last_timestamp() };
@@ -93,16 +93,16 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             let before = self.partition.newest(&key).await.map_err(WriteError::from_read)?.image;
             let bytes = self.partition.entry_bytes(WriteSize::of(&key, before.as_deref(), Some(&prepared)));
             if !batch.keys.is_empty() && batch.bytes + bytes > BATCH_BYTES_MAX {
-                self.end_waiting(transaction, std::mem::take(&mut batch), decided, reign)?;
+                self.end_waiting(transaction, std::mem::take(&mut batch), decided, term)?;
             }
             let PreparedItem { fate, is_first, request, .. } = PreparedItem::parse(&prepared)?;
             if is_first {
                 batch.beside.put = self.name_rows(&key, request);
             }
             let item = match fate {
-                Fate::Stays => None,
-                Fate::Replaced(item) => Some(Some(item.to_vec())),
-                Fate::Goes => Some(None),
+                CommitAction::Stays => None,
+                CommitAction::Replaced(item) => Some(Some(item.to_vec())),
+                CommitAction::Goes => Some(None),
             };
             let write = |item| Write { key: key.clone(), before, item, cause: Cause::Request };
             batch.writes.extend(item.map(write));
@@ -112,24 +112,19 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         }
         match batch.keys.is_empty() {
             true => Ok(()),
-            false => self.end_waiting(transaction, batch, decided, reign),
+            false => self.end_waiting(transaction, batch, decided, term),
         }
     }
 
-    fn drop_prepared(
-        self,
-        transaction: u128,
-        items: Vec<(u16, Image)>,
-        reign: u64,
-    ) -> Result<(), WriteError> {
+    fn drop_prepared(self, transaction: u128, items: Vec<(u16, Image)>, term: u64) -> Result<(), WriteError> {
         if items.is_empty() {
             return Ok(());
         }
         let rows = items.iter().map(|(ordinal, _)| row_key(&self.partition.margin, transaction, *ordinal));
-        let beside = Beside { delete: rows.collect(), ..Beside::default() };
+        let beside = ExtraRows { delete: rows.collect(), ..ExtraRows::default() };
         let keys = items.into_iter().map(|(_, key)| key).collect();
         let batch = Batch { keys, beside, ..Batch::default() };
-        self.end_waiting(transaction, batch, Timestamp(0), reign)
+        self.end_waiting(transaction, batch, Timestamp(0), term)
     }
 
     /// Proposes the entry that resolves some prepared items, and unlocks them.
@@ -138,21 +133,21 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         transaction: u128,
         batch: Batch,
         decided: Timestamp,
-        reign: u64,
+        term: u64,
     ) -> Result<(), WriteError> {
-        self.partition.check_term(reign)?;
+        self.partition.check_term(term)?;
         let Batch { keys, writes, mut beside, .. } = batch;
         assert!(writes.len() <= keys.len(), "a commit writes only items that it has locked");
         let before = self.locks.standing();
-        let standing = Standing {
+        let standing = TransactionState {
             prepared: before.prepared - keys.len() as u32,
             has_tokens: before.has_tokens || !beside.put.is_empty(),
             decided,
         };
         beside.standing = Some(standing);
-        let proposal = self.partition.propose_many(&writes, beside, reign)?;
+        let proposal = self.partition.propose_many(&writes, beside, term)?;
         self.locks.note_tokens(standing.has_tokens);
-        let is_early = self.errs(mistakes::LOCK_LET_GO_EARLY);
+        let is_early = self.mutant_enabled(mutants::LOCK_LET_GO_EARLY);
         let until = if is_early { self.partition.applied() } else { proposal.slot };
         self.locks.release(transaction, &keys, until, self.partition.applied());
         Ok(())

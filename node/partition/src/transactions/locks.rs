@@ -6,12 +6,12 @@
 use super::Transactions;
 use super::prepared_row::{PreparedItem, parse_key};
 use crate::error::{ReadError, WriteError};
-use crate::format::features::Standing;
-use crate::mistakes;
+use crate::format::features::TransactionState;
+use crate::mutants;
 use crate::partition::Image;
 use crate::partition::write::Proposal;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::aside::Aside;
+use evenkeel_model::system_rows::SystemRow;
 use evenkeel_model::{Slot, Timestamp};
 use evenkeel_storage::RangeQuery;
 use std::cell::{Cell, RefCell};
@@ -24,7 +24,7 @@ const LOCKED_ITEMS_MAX: usize = 10_000;
 /// This many finished transactions are remembered. For older ones only the latest end time is kept.
 const OVER_KEPT: usize = 1024;
 /// How long a write waits for a lock: transactions take a few round trips.
-const LOCK_PATIENCE: Duration = Duration::from_millis(100);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long a splitting partition rejects new transactions while open ones drain.
 const CLOSED_FOR: Duration = Duration::from_secs(5);
 
@@ -45,13 +45,13 @@ pub(crate) struct Locks {
     last_delete: Cell<Slot>,
     /// Prepares are rejected until this time, because a split is pending.
     closed_until_ns: Cell<u64>,
-    held: RefCell<Held>,
+    held: RefCell<LockTable>,
 }
 
 #[derive(Default)]
-struct Held {
+struct LockTable {
     /// By id.
-    transactions: BTreeMap<u128, Open>,
+    transactions: BTreeMap<u128, OpenTransaction>,
     /// The transaction that has locked a key.
     keys: BTreeMap<Image, u128>,
     /// Keys unlocked for writers, with the slots of the entries that unlock them.
@@ -65,7 +65,7 @@ struct Held {
 }
 
 /// A prepared item.
-struct Waiting {
+struct LockedItem {
     transaction: u128,
     /// The request token.
     token: u128,
@@ -75,7 +75,7 @@ struct Waiting {
 }
 
 /// A prepared transaction.
-struct Open {
+struct OpenTransaction {
     /// Since when this leader has known of it.
     since_ns: u64,
     /// The request token.
@@ -86,9 +86,9 @@ struct Open {
     pins_features: bool,
 }
 
-impl Held {
-    fn add(&mut self, Waiting { transaction, token, ordinal, key }: Waiting, now_ns: u64) {
-        let new = || Open { since_ns: now_ns, token, items: Vec::new(), pins_features: false };
+impl LockTable {
+    fn add(&mut self, LockedItem { transaction, token, ordinal, key }: LockedItem, now_ns: u64) {
+        let new = || OpenTransaction { since_ns: now_ns, token, items: Vec::new(), pins_features: false };
         self.transactions.entry(transaction).or_insert_with(new).items.push((ordinal, key.clone()));
         self.keys.insert(key, transaction);
     }
@@ -128,20 +128,24 @@ impl Locks {
 
     /// Starts a term with the replicated transaction state. `end` and the timestamp are those of the last log entry,
     /// which may have deleted an item or ended a transaction.
-    pub fn begin_reign(&self, standing: Standing, (end, timestamp): (Slot, Timestamp)) {
+    pub fn begin_term(&self, standing: TransactionState, (end, timestamp): (Slot, Timestamp)) {
         self.count.set(standing.prepared);
         self.are_unread.set(standing.prepared > 0);
         self.has_tokens.set(standing.has_tokens);
         self.adopted.set(end);
         self.last_delete.set(end);
         self.closed_until_ns.set(0);
-        self.held.replace(Held { others_until: timestamp, last_commit: timestamp, ..Held::default() });
+        self.held.replace(LockTable {
+            others_until: timestamp,
+            last_commit: timestamp,
+            ..LockTable::default()
+        });
     }
 
     /// The transaction state as last proposed. An entry that changes it must carry the new state.
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> TransactionState {
         let (prepared, has_tokens) = (self.count.get(), self.has_tokens.get());
-        Standing { prepared, has_tokens, decided: Timestamp(0) }
+        TransactionState { prepared, has_tokens, decided: Timestamp(0) }
     }
 
     /// Records a proposed change to whether there may be transaction tokens.
@@ -174,7 +178,7 @@ impl Locks {
     }
 
     /// Whether another transaction with this request token is prepared.
-    pub fn is_under_way(&self, token: u128, transaction: u128) -> bool {
+    pub fn is_in_flight(&self, token: u128, transaction: u128) -> bool {
         let held = self.held.borrow();
         held.transactions.iter().any(|(&number, open)| number != transaction && open.token == token)
     }
@@ -199,7 +203,7 @@ impl Locks {
         let mut held = self.held.borrow_mut();
         for (key, ordinal) in keys.iter().cloned().zip(first..) {
             assert!(!held.keys.contains_key(&key), "an item is locked by one transaction at a time");
-            held.add(Waiting { transaction, token, ordinal, key }, now_ns);
+            held.add(LockedItem { transaction, token, ordinal, key }, now_ns);
         }
         self.recount(&held);
     }
@@ -219,7 +223,7 @@ impl Locks {
     /// Unlocks a transaction's keys. Transactional reads still wait until `slot` is applied.
     pub fn release(&self, transaction: u128, keys: &[Image], slot: Slot, applied: Slot) {
         let mut held = self.held.borrow_mut();
-        let Held { transactions, keys: locked, ending, .. } = &mut *held;
+        let LockTable { transactions, keys: locked, ending, .. } = &mut *held;
         for key in keys {
             locked.remove(key);
         }
@@ -240,7 +244,7 @@ impl Locks {
         self.holds(key) || self.held.borrow().ending.iter().any(is_ending)
     }
 
-    fn recount(&self, held: &Held) {
+    fn recount(&self, held: &LockTable) {
         self.count.set(u32::try_from(held.keys.len()).expect("there is a limit"));
     }
 }
@@ -254,16 +258,16 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if !self.locks.are_unread.get() {
             return Ok(());
         }
-        let reading: Rc<[u8]> = Rc::from(self.partition.margin.key(Aside::Prepared, &[]));
+        let reading: Rc<[u8]> = Rc::from(self.partition.margin.key(SystemRow::Prepared, &[]));
         let _one_at_a_time = self.partition.latches.hold(&reading).await;
         if !self.locks.are_unread.get() {
             return Ok(());
         }
-        let reign = self.partition.leader_term()?;
-        let adopted = Proposal { slot: self.locks.adopted.get(), reign };
+        let term = self.partition.leader_term()?;
+        let adopted = Proposal { slot: self.locks.adopted.get(), term };
         self.partition.life.chosen(adopted).await.map_err(|_| self.partition.redirect())?;
         let waiting = self.read_prepared().await?;
-        self.partition.check_term(reign)?;
+        self.partition.check_term(term)?;
         let (now_ns, mut held) = (self.hub().runtime.now_ns(), self.locks.held.borrow_mut());
         waiting.into_iter().for_each(|item| held.add(item, now_ns));
         // Only the leader that prepared them knew the sizes of their old items.
@@ -274,9 +278,9 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     }
 
     /// All items that are prepared.
-    async fn read_prepared(self) -> Result<Vec<Waiting>, ReadError> {
+    async fn read_prepared(self) -> Result<Vec<LockedItem>, ReadError> {
         let mut waiting = Vec::new();
-        let (mut lower, upper) = self.partition.margin.rows(Aside::Prepared);
+        let (mut lower, upper) = self.partition.margin.rows(SystemRow::Prepared);
         loop {
             let (items_max, bytes_max) = (LOCKED_ITEMS_MAX, usize::MAX);
             let rows = RangeQuery { lower, upper: Some(upper.clone()), reverse: false, items_max, bytes_max };
@@ -285,7 +289,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
                 let item = PreparedItem::parse(image)?;
                 let Some((transaction, ordinal)) = parse_key(&self.partition.margin, key) else { continue };
                 let (token, key) = (item.request.0, Rc::from(item.key));
-                waiting.push(Waiting { transaction, token, ordinal, key });
+                waiting.push(LockedItem { transaction, token, ordinal, key });
             }
             match page.items.last().filter(|_| page.more) {
                 Some((last, _)) => lower = [&last[..], &[0]].concat(),
@@ -296,11 +300,11 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
 
     /// The transactions that have something prepared here, and for how many nanoseconds this leader has known of each.
     pub fn open_transactions(self) -> Vec<(u128, u64)> {
-        if self.partition.reign().is_none() {
+        if self.partition.term().is_none() {
             return Vec::new();
         }
         let (now_ns, held) = (self.hub().runtime.now_ns(), self.locks.held.borrow());
-        let known_for = |open: &Open| now_ns.saturating_sub(open.since_ns);
+        let known_for = |open: &OpenTransaction| now_ns.saturating_sub(open.since_ns);
         held.transactions.iter().map(|(&number, open)| (number, known_for(open))).collect()
     }
 
@@ -310,7 +314,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// See [`ReadError`]: the prepared rows cannot be read.
     pub async fn until_abandoned(self, after: Duration) -> Result<(), ReadError> {
         loop {
-            let leads = || self.partition.reign().is_some() && !self.partition.is_closed();
+            let leads = || self.partition.term().is_some() && !self.partition.is_closed();
             self.partition.life.until(|| !leads() || self.locks.are_any()).await;
             if !leads() {
                 return Ok(());
@@ -334,19 +338,19 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         self.locks.closed_until_ns.set(until_ns);
         self.know_locks().await.map_err(WriteError::from_read)?;
         let free =
-            self.partition.life.until(|| self.is_free_of_transactions() || self.partition.reign().is_none());
+            self.partition.life.until(|| self.is_free_of_transactions() || self.partition.term().is_none());
         self.hub().runtime.within(CLOSED_FOR, free).await.ok_or(WriteError::Conflict)
     }
 
     /// Whether nothing is prepared.
     pub(crate) fn is_free_of_transactions(self) -> bool {
-        !self.locks.are_any() || self.errs(mistakes::SPLIT_WHILE_PREPARED)
+        !self.locks.are_any() || self.mutant_enabled(mutants::SPLIT_WHILE_PREPARED)
     }
 
     /// Waits briefly for a locked key. Fails with [`WriteError::Conflict`] if it stays locked.
     pub(crate) async fn until_unlocked(self, key: &[u8]) -> Result<(), WriteError> {
         self.know_locks().await.map_err(WriteError::from_read)?;
         let free = self.partition.life.until(|| !self.locks.holds(key));
-        self.hub().runtime.within(LOCK_PATIENCE, free).await.ok_or(WriteError::Conflict)
+        self.hub().runtime.within(LOCK_TIMEOUT, free).await.ok_or(WriteError::Conflict)
     }
 }

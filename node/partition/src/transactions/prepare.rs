@@ -2,26 +2,26 @@
 //! immediately. Otherwise they are stored, and the items locked, until the decision.
 
 use super::{
-    Action, Change, FaultKind, Finding, Preparation, PreparedAs, READS_AT_ONCE_MAX, TOGETHER_BYTES_MAX,
-    Transactions,
+    Action, ActionResult, Change, FaultKind, Preparation, PrepareOutcome, READS_AT_ONCE_MAX,
+    TOGETHER_BYTES_MAX, Transactions,
 };
 use crate::error::WriteError;
-use crate::format::features::Standing;
-use crate::mistakes;
+use crate::format::features::TransactionState;
+use crate::mutants;
 use crate::partition::Image;
 use crate::partition::encoding::{checked, made_of};
 use crate::partition::entry_size::{ROW_OVERHEAD_BYTES, WriteSize, check_item_key, check_row_bytes};
-use crate::partition::multi_write::{Beside, Write};
+use crate::partition::multi_write::{ExtraRows, Write};
 use crate::partition::write::{Proposal, holds};
-use crate::transactions::prepared_row::{Fate, PreparedItem, row_key};
-use evenkeel_host::together::at_most;
+use crate::transactions::prepared_row::{CommitAction, PreparedItem, row_key};
+use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::changes::Cause;
 use evenkeel_model::index::IndexFault;
 use evenkeel_model::item::{HEADER_BYTES, stored_item_bytes};
 use evenkeel_model::limits::{ENCODED_KEY_BYTES_MAX, TRANSACTION_ITEMS_MAX};
 use evenkeel_model::{ItemError, PartitionId, Slot, Timestamp, stamp_item};
-use evenkeel_storage::{Entry, Newest, NoteBytes, Operation, Operations, Refused};
+use evenkeel_storage::{Entry, LatestImage, MetadataBytes, Operation, Operations, Refused};
 use std::rc::Rc;
 
 /// How far a coordinator's clock may lead the partition's, in nanoseconds. The partition's clock advances to it.
@@ -30,15 +30,15 @@ const AHEAD_NS_MAX: u64 = 500_000_000;
 const BESIDE_BYTES_MAX: usize = 4 * ENCODED_KEY_BYTES_MAX;
 
 /// The outcome of the latched phase of a prepare.
-enum Said {
+enum LatchedOutcome {
     /// An entry was proposed.
-    Proposed(Proposal, PreparedAs),
+    Proposed(Proposal, PrepareOutcome),
     /// Nothing was done. The response may reveal unchosen entries.
-    Found(PreparedAs),
+    Found(PrepareOutcome),
 }
 
 /// An evaluated action.
-struct Judged {
+struct EvaluatedAction {
     fault: FaultKind,
     /// Whether it puts an item with a key attribute of a wrong type.
     is_mistyped: bool,
@@ -56,23 +56,23 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     ///
     /// # Errors
     /// See [`WriteError`]; after [`WriteError::Unknown`] and [`WriteError::Log`] it may be done or not.
-    pub async fn prepare(self, asked: &Preparation<'_>) -> Result<PreparedAs, WriteError> {
+    pub async fn prepare(self, asked: &Preparation<'_>) -> Result<PrepareOutcome, WriteError> {
         self.partition.count_request();
-        let Some(keys) = self.keys_of(asked)? else { return Ok(PreparedAs::Apart) };
+        let Some(keys) = self.keys_of(asked)? else { return Ok(PrepareOutcome::Apart) };
         self.partition.lead().await?;
-        let reign = self.partition.life.term();
+        let term = self.partition.life.term();
         self.partition.retention().spare_room().await?;
         self.know_locks().await.map_err(WriteError::from_read)?;
         if !self.may_leave_traces() {
             return Err(Refused::Busy.into());
         }
-        match self.prepare_latched(asked, &keys, reign).await? {
-            Said::Proposed(proposal, answer) => {
+        match self.prepare_latched(asked, &keys, term).await? {
+            LatchedOutcome::Proposed(proposal, answer) => {
                 self.partition.life.chosen(proposal).await?;
                 Ok(answer)
             }
-            Said::Found(answer) => {
-                self.all_settled(reign).await?;
+            LatchedOutcome::Found(answer) => {
+                self.all_settled(term).await?;
                 Ok(answer)
             }
         }
@@ -105,22 +105,22 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     fn may_leave_traces(self) -> bool {
         self.partition.work.is_any()
             || !self.partition.group.borrow().meta.kept.is_none()
-            || self.partition.changelog().reads_duties()
+            || self.partition.changelog().reads_features()
     }
 
     async fn prepare_latched(
         self,
         asked: &Preparation<'_>,
         keys: &[Image],
-        reign: u64,
-    ) -> Result<Said, WriteError> {
+        term: u64,
+    ) -> Result<LatchedOutcome, WriteError> {
         let _latches = self.partition.latches.hold_all(keys).await;
         if keys.iter().all(|key| self.locks.is_held_by(asked.transaction, key)) {
             // The message was repeated.
-            return Ok(Said::Found(PreparedAs::Ready(Vec::new())));
+            return Ok(LatchedOutcome::Found(PrepareOutcome::Ready(Vec::new())));
         }
         if let Some(known) = self.known_request(asked, &keys[0]).await? {
-            return Ok(Said::Found(known));
+            return Ok(LatchedOutcome::Found(known));
         }
         let newest = at_most(READS_AT_ONCE_MAX, keys.iter().map(|key| self.partition.newest(key))).await;
         let table_version = || self.partition.work.newest().map(|task| task.table.version);
@@ -133,13 +133,17 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             return Err(Refused::Busy.into());
         }
         if judged.iter().any(|one| one.fault != FaultKind::None) {
-            return Ok(Said::Found(PreparedAs::Refused(findings(&asked.actions, &judged, false))));
+            return Ok(LatchedOutcome::Found(PrepareOutcome::Refused(findings(
+                &asked.actions,
+                &judged,
+                false,
+            ))));
         }
         let has_indexes = self.partition.work.newest().is_some_and(|task| task.has_indexes());
         let findings = findings(&asked.actions, &judged, has_indexes);
         match asked.is_alone {
-            true => self.write_at_once(asked, keys, judged, findings, reign),
-            false => self.keep(asked, keys, &judged, findings, reign),
+            true => self.write_at_once(asked, keys, judged, findings, term),
+            false => self.keep(asked, keys, &judged, findings, term),
         }
     }
 
@@ -148,10 +152,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         self,
         asked: &Preparation<'_>,
         first: &[u8],
-    ) -> Result<Option<PreparedAs>, WriteError> {
+    ) -> Result<Option<PrepareOutcome>, WriteError> {
         let (token, hash) = asked.request;
-        if self.locks.is_under_way(token, asked.transaction) {
-            return Ok(Some(PreparedAs::InProgress));
+        if self.locks.is_in_flight(token, asked.transaction) {
+            return Ok(Some(PrepareOutcome::InProgress));
         }
         if !asked.has_first {
             return Ok(None);
@@ -159,13 +163,18 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let name = Rc::from(self.name_key(first, token));
         let known = self.partition.newest(&name).await.map_err(WriteError::from_read)?.image;
         Ok(known.map(|known| match known[HEADER_BYTES..] == hash.to_le_bytes() {
-            true => PreparedAs::Before,
-            false => PreparedAs::OtherRequest,
+            true => PrepareOutcome::Before,
+            false => PrepareOutcome::OtherRequest,
         }))
     }
 
     /// Evaluates an action on the newest image of its latched item.
-    async fn judge(self, key: &Image, action: &Action<'_>, newest: Newest) -> Result<Judged, WriteError> {
+    async fn judge(
+        self,
+        key: &Image,
+        action: &Action<'_>,
+        newest: LatestImage,
+    ) -> Result<EvaluatedAction, WriteError> {
         let before = newest.image.as_ref();
         let made = match action.change.map(|change| new_item(key, change, before)) {
             None => Ok(None),
@@ -199,7 +208,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let item = made.unwrap_or_default();
         let size = |image: Option<&[u8]>| image.map_or(0, stored_item_bytes);
         let bytes = size(before.map(|image| &image[..])).max(size(item.as_deref()));
-        Ok(Judged { fault, is_mistyped, before: newest.image, item, bytes })
+        Ok(EvaluatedAction { fault, is_mistyped, before: newest.image, item, bytes })
     }
 
     /// Why an item is invalid for an index, if it is.
@@ -222,7 +231,8 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             None => Operation::Delete { key: key.clone() },
         }]);
         more.add_to(&self.partition.margin, Slot(0), Timestamp(0), &mut operations);
-        let entry = Entry { operations, note: NoteBytes::from_elem(0, BESIDE_BYTES_MAX), ..Entry::default() };
+        let entry =
+            Entry { operations, note: MetadataBytes::from_elem(0, BESIDE_BYTES_MAX), ..Entry::default() };
         self.engine().admits(self.id(), [&entry])?;
         Ok(None)
     }
@@ -232,7 +242,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let own = Timestamp(self.hub().wall_ns()).max(self.partition.last_timestamp());
         let is_ahead = asked.time.0 > own.0.saturating_add(AHEAD_NS_MAX);
         let is_late = self.locks.may_be_over(asked.transaction, asked.time);
-        (is_ahead || is_late && !self.errs(mistakes::OLD_PREPARE_TAKEN)).then_some(own)
+        (is_ahead || is_late && !self.mutant_enabled(mutants::OLD_PREPARE_TAKEN)).then_some(own)
     }
 
     /// Commits a single-partition transaction.
@@ -240,15 +250,15 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         self,
         asked: &Preparation<'_>,
         keys: &[Image],
-        judged: Vec<Judged>,
-        findings: Vec<Finding>,
-        reign: u64,
-    ) -> Result<Said, WriteError> {
+        judged: Vec<EvaluatedAction>,
+        findings: Vec<ActionResult>,
+        term: u64,
+    ) -> Result<LatchedOutcome, WriteError> {
         let standing = self.locks.standing();
         let changed = keys.iter().zip(&asked.actions).zip(judged);
         let changed = changed.filter(|((_, action), _)| action.change.is_some());
         let writes: Vec<Write> = changed
-            .map(|((key, _), Judged { before, item, .. })| Write {
+            .map(|((key, _), EvaluatedAction { before, item, .. })| Write {
                 key: key.clone(),
                 before,
                 item,
@@ -256,16 +266,16 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             })
             .collect();
         // Every such entry sets the token flag, because the TTL sweep may clear it at any time.
-        let beside = Beside {
+        let beside = ExtraRows {
             put: self.name_rows(&keys[0], asked.request),
-            standing: Some(Standing { has_tokens: true, ..standing }),
-            ..Beside::default()
+            standing: Some(TransactionState { has_tokens: true, ..standing }),
+            ..ExtraRows::default()
         };
-        let Some(proposal) = fitting(self.partition.propose_many(&writes, beside, reign), keys.len())? else {
-            return Ok(Said::Found(PreparedAs::Apart));
+        let Some(proposal) = fitting(self.partition.propose_many(&writes, beside, term), keys.len())? else {
+            return Ok(LatchedOutcome::Found(PrepareOutcome::Apart));
         };
         self.locks.note_tokens(true);
-        Ok(Said::Proposed(proposal, PreparedAs::Done(findings)))
+        Ok(LatchedOutcome::Proposed(proposal, PrepareOutcome::Done(findings)))
     }
 
     /// Stores the actions' results as prepared rows and locks the items.
@@ -273,21 +283,21 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         self,
         asked: &Preparation<'_>,
         keys: &[Image],
-        judged: &[Judged],
-        findings: Vec<Finding>,
-        reign: u64,
-    ) -> Result<Said, WriteError> {
+        judged: &[EvaluatedAction],
+        findings: Vec<ActionResult>,
+        term: u64,
+    ) -> Result<LatchedOutcome, WriteError> {
         assert!(judged.iter().all(|one| one.fault == FaultKind::None), "only valid actions are prepared");
         if let Some(other) = self.other_time(asked) {
-            return Ok(Said::Found(PreparedAs::OtherTime(other)));
+            return Ok(LatchedOutcome::Found(PrepareOutcome::OtherTime(other)));
         }
         let now_ns = self.hub().runtime.now_ns();
         let first = self.locks.next_row(asked.transaction, keys.len(), now_ns).ok_or(Refused::Busy)?;
-        let row = |(at, (key, one)): (usize, (&Image, &Judged))| {
+        let row = |(at, (key, one)): (usize, (&Image, &EvaluatedAction))| {
             let fate = match (&asked.actions[at].change, &one.item) {
-                (None, _) => Fate::Stays,
-                (Some(_), Some(item)) => Fate::Replaced(item),
-                (Some(_), None) => Fate::Goes,
+                (None, _) => CommitAction::Stays,
+                (Some(_), Some(item)) => CommitAction::Replaced(item),
+                (Some(_), None) => CommitAction::Goes,
             };
             let is_first = asked.has_first && at == 0;
             let item = PreparedItem { fate, is_first, request: asked.request, key };
@@ -295,23 +305,24 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             (row_key(&self.partition.margin, asked.transaction, first + at as u16), item.encode())
         };
         let standing = self.locks.standing();
-        let standing = Standing { prepared: standing.prepared + keys.len() as u32, ..standing };
+        let standing = TransactionState { prepared: standing.prepared + keys.len() as u32, ..standing };
         let put = keys.iter().zip(judged).enumerate().map(row).collect();
-        let beside = Beside { put, standing: Some(standing), ..Beside::default() };
+        let beside = ExtraRows { put, standing: Some(standing), ..ExtraRows::default() };
         // Its entry, and each that follows, is later than the transaction's own time.
         self.partition.observe(asked.time);
-        let Some(proposal) = fitting(self.partition.propose_many(&[], beside, reign), keys.len())? else {
-            return Ok(Said::Found(PreparedAs::Apart));
+        let Some(proposal) = fitting(self.partition.propose_many(&[], beside, term), keys.len())? else {
+            return Ok(LatchedOutcome::Found(PrepareOutcome::Apart));
         };
-        let is_known = asked.has_first || !self.errs(mistakes::NAME_IN_FIRST_GROUP_ONLY);
+        let is_known = asked.has_first || !self.mutant_enabled(mutants::NAME_IN_FIRST_GROUP_ONLY);
         let token = if is_known { asked.request.0 } else { asked.transaction };
         self.locks.lock(asked.transaction, token, first, keys, now_ns);
-        let size =
-            |(key, one): (&Image, &Judged)| WriteSize::of(key, one.before.as_deref(), one.item.as_deref());
+        let size = |(key, one): (&Image, &EvaluatedAction)| {
+            WriteSize::of(key, one.before.as_deref(), one.item.as_deref())
+        };
         if !keys.iter().zip(judged).map(size).all(WriteSize::fits_any_table) {
             self.locks.pin_features(asked.transaction);
         }
-        Ok(Said::Proposed(proposal, PreparedAs::Ready(findings)))
+        Ok(LatchedOutcome::Proposed(proposal, PrepareOutcome::Ready(findings)))
     }
 }
 
@@ -338,18 +349,18 @@ fn fitting(proposed: Result<Proposal, WriteError>, actions: usize) -> Result<Opt
 
 /// The result of each action. As in DynamoDB, the first wrongly typed key attribute is the only error reported, or else
 /// the first empty one. With `shows_replaced`, old items are included, because index write costs depend on them.
-fn findings(actions: &[Action<'_>], judged: &[Judged], shows_replaced: bool) -> Vec<Finding> {
-    let is_empty = |one: &Judged| matches!(one.fault, FaultKind::EmptyIndexKey(_));
+fn findings(actions: &[Action<'_>], judged: &[EvaluatedAction], shows_replaced: bool) -> Vec<ActionResult> {
+    let is_empty = |one: &EvaluatedAction| matches!(one.fault, FaultKind::EmptyIndexKey(_));
     let only = judged.iter().position(|one| one.is_mistyped).or_else(|| judged.iter().position(is_empty));
     let mut shown_bytes = 0;
-    let finding = |(at, (action, one)): (usize, (&Action<'_>, &Judged))| {
+    let finding = |(at, (action, one)): (usize, (&Action<'_>, &EvaluatedAction))| {
         let kind = if only.is_none_or(|only| only == at) { one.fault.clone() } else { FaultKind::None };
         let is_replaced = shows_replaced && action.change.is_some();
         let shows_old = action.return_old_on_failure && (is_replaced || kind == FaultKind::ConditionFailed);
         let old = one.before.as_ref().filter(|_| shows_old);
         shown_bytes += old.map_or(0, |old| old.len());
         let old = old.filter(|_| shown_bytes <= TOGETHER_BYTES_MAX).cloned();
-        Finding { kind, old, bytes: one.bytes }
+        ActionResult { kind, old, bytes: one.bytes }
     };
     actions.iter().zip(judged).enumerate().map(finding).collect()
 }

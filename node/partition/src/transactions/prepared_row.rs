@@ -11,8 +11,8 @@
 //! | … | key, new item |
 
 use evenkeel_model::ItemError;
-use evenkeel_model::aside::{Aside, Margin};
-use evenkeel_model::item::{HEADER_BYTES, aside_image};
+use evenkeel_model::item::{HEADER_BYTES, system_row_image};
+use evenkeel_model::system_rows::{SystemRange, SystemRow};
 
 /// Bytes between the header and the key.
 const FIELDS_BYTES: usize = 27;
@@ -26,7 +26,7 @@ const IS_FIRST: u8 = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PreparedItem<'a> {
     /// What a commit does to the item.
-    pub fate: Fate<'a>,
+    pub fate: CommitAction<'a>,
     /// Whether it is the target of the request's first action.
     pub is_first: bool,
     /// The request token and a hash of its actions.
@@ -37,7 +37,7 @@ pub struct PreparedItem<'a> {
 
 /// What a commit does to an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate<'a> {
+pub enum CommitAction<'a> {
     /// It stays as it is: the transaction only has a condition on it.
     Stays,
     /// It is replaced by this item, encoded by `model::encode_item`.
@@ -50,9 +50,9 @@ impl<'a> PreparedItem<'a> {
     /// The image of its row, to be stamped like an item.
     pub fn encode(&self) -> Vec<u8> {
         let (fate, item) = match self.fate {
-            Fate::Replaced(item) => (REPLACED, item),
-            Fate::Stays => (STAYS, &[][..]),
-            Fate::Goes => (GOES, &[][..]),
+            CommitAction::Replaced(item) => (REPLACED, item),
+            CommitAction::Stays => (STAYS, &[][..]),
+            CommitAction::Goes => (GOES, &[][..]),
         };
         let mut body = Vec::with_capacity(FIELDS_BYTES + self.key.len() + item.len());
         body.push(fate | if self.is_first { IS_FIRST } else { 0 });
@@ -61,7 +61,7 @@ impl<'a> PreparedItem<'a> {
         body.extend(self.request.1.to_le_bytes());
         body.extend_from_slice(self.key);
         body.extend_from_slice(item);
-        aside_image(&body)
+        system_row_image(&body)
     }
 
     /// Decodes a prepared row.
@@ -76,9 +76,9 @@ impl<'a> PreparedItem<'a> {
         let (fields, rest) = image.get(HEADER_BYTES..)?.split_first_chunk::<FIELDS_BYTES>()?;
         let (key, item) = rest.split_at_checked(u16::from_le_bytes([fields[1], fields[2]]).into())?;
         let fate = match fields[0] & !IS_FIRST {
-            STAYS => Fate::Stays,
-            REPLACED => Fate::Replaced(item),
-            GOES => Fate::Goes,
+            STAYS => CommitAction::Stays,
+            REPLACED => CommitAction::Replaced(item),
+            GOES => CommitAction::Goes,
             _ => return None,
         };
         let token = u128::from_le_bytes(fields[3..19].try_into().expect("sixteen bytes"));
@@ -88,14 +88,14 @@ impl<'a> PreparedItem<'a> {
 }
 
 /// The key of the row with this number among those of a transaction.
-pub(crate) fn row_key(margin: &Margin, transaction: u128, ordinal: u16) -> Vec<u8> {
+pub(crate) fn row_key(margin: &SystemRange, transaction: u128, ordinal: u16) -> Vec<u8> {
     let rest = [&transaction.to_be_bytes()[..], &ordinal.to_be_bytes()].concat();
-    margin.key(Aside::Prepared, &rest)
+    margin.key(SystemRow::Prepared, &rest)
 }
 
 /// The transaction and the number that such a key names.
-pub(crate) fn parse_key(margin: &Margin, key: &[u8]) -> Option<(u128, u16)> {
-    let (_, rest) = margin.parse(key).filter(|(kind, _)| *kind == Aside::Prepared)?;
+pub(crate) fn parse_key(margin: &SystemRange, key: &[u8]) -> Option<(u128, u16)> {
+    let (_, rest) = margin.parse(key).filter(|(kind, _)| *kind == SystemRow::Prepared)?;
     let (transaction, ordinal) = rest.split_first_chunk()?;
     Some((u128::from_be_bytes(*transaction), u16::from_be_bytes(ordinal.try_into().ok()?)))
 }
@@ -104,17 +104,21 @@ pub(crate) fn parse_key(margin: &Margin, key: &[u8]) -> Option<(u128, u16)> {
 mod tests {
     use super::*;
     use evenkeel_model::hex::Hex;
-    use evenkeel_model::item::is_aside;
+    use evenkeel_model::item::is_system_row;
 
     #[test]
     fn the_bytes_of_a_prepared_item_are_frozen() {
-        let item =
-            PreparedItem { fate: Fate::Replaced(b"new"), is_first: true, request: (0x0201, 3), key: b"key" };
+        let item = PreparedItem {
+            fate: CommitAction::Replaced(b"new"),
+            is_first: true,
+            request: (0x0201, 3),
+            key: b"key",
+        };
         let image = item.encode();
-        assert!(is_aside(&image));
+        assert!(is_system_row(&image));
         let frozen = "0503000102000000000000000000000000000003000000000000006b65796e6577";
         assert_eq!(Hex(&image[HEADER_BYTES..]).to_string(), frozen);
-        for fate in [item.fate, Fate::Stays, Fate::Goes, Fate::Replaced(b"")] {
+        for fate in [item.fate, CommitAction::Stays, CommitAction::Goes, CommitAction::Replaced(b"")] {
             for is_first in [true, false] {
                 let item = PreparedItem { fate, is_first, ..item };
                 assert_eq!(PreparedItem::parse(&item.encode()), Ok(item));
@@ -127,10 +131,10 @@ mod tests {
 
     #[test]
     fn the_key_of_a_row_names_its_transaction() {
-        let margin = Margin::of(&[7; 8]);
+        let margin = SystemRange::of(&[7; 8]);
         let key = row_key(&margin, 5 << 100, 0x0102);
         assert_eq!(parse_key(&margin, &key), Some((5 << 100, 0x0102)));
-        assert_eq!(parse_key(&margin, &margin.key(Aside::Due, &[0; 18])), None);
+        assert_eq!(parse_key(&margin, &margin.key(SystemRow::Due, &[0; 18])), None);
         assert_eq!(parse_key(&margin, &key[..key.len() - 1]), None);
     }
 }

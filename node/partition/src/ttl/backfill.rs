@@ -12,15 +12,15 @@
 //! | … | the key at which the scan continues |
 
 use super::{Ttl, has_fraction};
-use crate::changelog::backfill::Walked;
+use crate::changelog::backfill::BackfillProgress;
 use crate::error::WriteError;
-use crate::mistakes;
-use crate::partition::multi_write::Beside;
+use crate::mutants;
+use crate::partition::multi_write::ExtraRows;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::aside::{Aside, is_item};
-use evenkeel_model::catalogue::duties::Role;
-use evenkeel_model::changes::{Head, Walk};
-use evenkeel_model::item::{HEADER_BYTES, aside_image};
+use evenkeel_model::catalogue::features::Role;
+use evenkeel_model::changes::{Backfill, Head};
+use evenkeel_model::item::{HEADER_BYTES, system_row_image};
+use evenkeel_model::system_rows::{SystemRow, is_item};
 use evenkeel_model::{ItemView, PartitionId, TableId};
 use std::rc::Rc;
 
@@ -38,7 +38,7 @@ impl<'a> ProgressRow<'a> {
     fn encode(self) -> Vec<u8> {
         let (partition, round) = (self.partition.0.to_le_bytes(), self.round.to_le_bytes());
         let is_complete = [u8::from(self.next.is_none())];
-        aside_image(&[&partition[..], &round, &is_complete, self.next.unwrap_or_default()].concat())
+        system_row_image(&[&partition[..], &round, &is_complete, self.next.unwrap_or_default()].concat())
     }
 
     fn parse(image: &'a [u8]) -> Option<Self> {
@@ -64,11 +64,11 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
     ///
     /// # Errors
     /// See [`WriteError`]; the call may be retried.
-    pub async fn resume_ttl_backfill(self, reign: u64, head: &Head) -> Result<Option<Vec<u8>>, WriteError> {
-        if self.ttl_attribute().is_none() || self.errs(mistakes::FRACTIONAL_TTL_IGNORED) {
+    pub async fn resume_ttl_backfill(self, term: u64, head: &Head) -> Result<Option<Vec<u8>>, WriteError> {
+        if self.ttl_attribute().is_none() || self.mutant_enabled(mutants::FRACTIONAL_TTL_IGNORED) {
             return Ok(None);
         }
-        let key = Rc::from(self.partition.margin.key(Aside::Head, KEY_SUFFIX));
+        let key = Rc::from(self.partition.margin.key(SystemRow::Head, KEY_SUFFIX));
         let image = self.partition.newest(&key).await.map_err(WriteError::from_read)?.image;
         let stored = image.as_deref().and_then(ProgressRow::parse);
         // After TTL is enabled, and in the right child of a split, a full backfill is about to schedule all items
@@ -80,7 +80,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
             Some(row) if row.is_current(self.id(), self.partition.ballot().round) => row.next,
             _ => Some(&self.partition.row.lower[..]),
         };
-        self.save_ttl_backfill(reign, next).await?;
+        self.save_ttl_backfill(term, next).await?;
         Ok(next.map(<[u8]>::to_vec))
     }
 
@@ -89,23 +89,28 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
     ///
     /// # Errors
     /// See [`WriteError`]; the call may be retried.
-    pub async fn backfill_ttl(self, reign: u64, from: &[u8], rows_max: usize) -> Result<Walked, WriteError> {
-        let Some(attribute) = self.ttl_attribute() else { return Ok(Walked::default()) };
+    pub async fn backfill_ttl(
+        self,
+        term: u64,
+        from: &[u8],
+        rows_max: usize,
+    ) -> Result<BackfillProgress, WriteError> {
+        let Some(attribute) = self.ttl_attribute() else { return Ok(BackfillProgress::default()) };
         let is_fractional = |key: &[u8], image: &[u8]| {
             is_item(key) && ItemView::parse(image).is_ok_and(|item| has_fraction(&item, &attribute))
         };
-        let walk = Walk { index: TableId(0), from: from.to_vec() };
-        self.partition.changelog().walk_filtered(reign, &walk, rows_max, &is_fractional).await
+        let walk = Backfill { index: TableId(0), from: from.to_vec() };
+        self.partition.changelog().walk_filtered(term, &walk, rows_max, &is_fractional).await
     }
 
     /// Records the key at which the scan continues, or with `None` that it is complete. Chosen when it returns.
     ///
     /// # Errors
     /// See [`WriteError`]; the call may be retried.
-    pub async fn save_ttl_backfill(self, reign: u64, next: Option<&[u8]>) -> Result<(), WriteError> {
+    pub async fn save_ttl_backfill(self, term: u64, next: Option<&[u8]>) -> Result<(), WriteError> {
         let row = ProgressRow { partition: self.id(), round: self.partition.ballot().round, next };
-        let put = vec![(self.partition.margin.key(Aside::Head, KEY_SUFFIX), row.encode())];
-        let proposal = self.partition.propose_many(&[], Beside { put, ..Beside::default() }, reign)?;
+        let put = vec![(self.partition.margin.key(SystemRow::Head, KEY_SUFFIX), row.encode())];
+        let proposal = self.partition.propose_many(&[], ExtraRows { put, ..ExtraRows::default() }, term)?;
         self.partition.life.chosen(proposal).await
     }
 

@@ -6,7 +6,7 @@
 use crate::node::{NODES_MAX, Node};
 use crate::walk::settings;
 use crate::world::{Move, Violation, World};
-use evenkeel_paxos::{MemberKind, Standing, Trap};
+use evenkeel_paxos::{MemberKind, Mutation, ReplicaRole};
 use std::collections::{HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -67,7 +67,7 @@ struct State {
 }
 
 /// A quiescent world in which node 0 leads and all members know that its no-op is chosen.
-pub fn led(trap: Option<Trap>, joiners: &[MemberKind]) -> World {
+pub fn led(trap: Option<Mutation>, joiners: &[MemberKind]) -> World {
     let mut world = fresh(trap, joiners);
     script(&mut world, &[Move::Campaign { node: 0 }]);
     script(&mut world, &[Move::Announce { node: 0 }]);
@@ -75,12 +75,12 @@ pub fn led(trap: Option<Trap>, joiners: &[MemberKind]) -> World {
 }
 
 /// A fresh world with three initial members.
-pub fn fresh(trap: Option<Trap>, joiners: &[MemberKind]) -> World {
+pub fn fresh(trap: Option<Mutation>, joiners: &[MemberKind]) -> World {
     founded(trap, 3, joiners)
 }
 
 /// A fresh world, with the joiners' ids already reserved.
-pub fn founded(trap: Option<Trap>, founders: u32, joiners: &[MemberKind]) -> World {
+pub fn founded(trap: Option<Mutation>, founders: u32, joiners: &[MemberKind]) -> World {
     let mut world = World::new(settings(trap), founders, joiners, founders + joiners.len() as u32);
     world.counts_events = false;
     world
@@ -196,7 +196,7 @@ fn moves(world: &World, bounds: &Bounds) -> Vec<Move> {
 }
 
 fn node_moves(moves: &mut Vec<Move>, at: &Node, node: usize, bounds: &Bounds) {
-    let leads = at.replica.standing() == Standing::Leader;
+    let leads = at.replica.standing() == ReplicaRole::Leader;
     let mut some = |yes: bool, step: Move| {
         if yes {
             moves.push(step);
@@ -219,7 +219,7 @@ fn pair_moves(moves: &mut Vec<Move>, world: &World, bounds: &Bounds, node: usize
     if node == to || bounds.is_down(node, to) {
         return;
     }
-    let leads = world.nodes[node].replica.standing() == Standing::Leader;
+    let leads = world.nodes[node].replica.standing() == ReplicaRole::Leader;
     if bounds.exchanges > 0 {
         moves.push(Move::Exchange { from: node, to });
     }

@@ -2,7 +2,7 @@
 
 use crate::world::{Violation, World};
 use evenkeel_model::{Ballot, Slot};
-use evenkeel_paxos::{EntryKind, Facts, MemberId, Refused, Trap};
+use evenkeel_paxos::{EntryKind, Environment, MemberId, Mutation, ProposeError};
 
 /// The ids requested from leaders.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -40,7 +40,7 @@ impl World {
             let checksum = facts.seal(replica.end(), &EntryKind::Swap(last));
             replica.end_with(now, last, checksum, facts, out)?;
             replica.send_proposed(now, facts, out);
-            Ok::<(), Refused>(())
+            Ok::<(), ProposeError>(())
         })?;
         if ended.is_ok() {
             self.note("end proposed");
@@ -54,7 +54,7 @@ impl World {
             Some(Reserved { ballot: replica.promised(), slot: replica.end().slot, number })
         })?;
         self.numbers.reserved.extend(reserved);
-        let is_hasty = self.settings.trap == Some(Trap::NumberBeforeChosen);
+        let is_hasty = self.settings.trap == Some(Mutation::NumberBeforeChosen);
         if is_hasty { self.give(|_| true) } else { Ok(()) }
     }
 

@@ -4,7 +4,7 @@ use crate::node::Node;
 use crate::world::{Violation, World};
 use evenkeel_model::Slot;
 use evenkeel_paxos::{
-    Action, Anchor, Configuration, EntryKind, Member, MemberId, MemberKind, Output, Standing,
+    Action, Anchor, Configuration, EntryKind, Member, MemberId, MemberKind, Output, ReplicaRole,
 };
 
 impl World {
@@ -34,7 +34,7 @@ impl World {
             return Err(Violation(format!("Agreement: {id} names another entry in slot {}", chosen.slot)));
         }
         self.nodes[at].committed = chosen.slot;
-        if self.nodes[at].replica.standing() == Standing::Leader {
+        if self.nodes[at].replica.standing() == ReplicaRole::Leader {
             self.acknowledged = self.acknowledged.max(chosen.slot);
             self.give_numbers(at)?;
             self.check_durable(at, chosen)?;

@@ -5,66 +5,66 @@
 
 use crate::walk::{Plan, walk};
 use crate::{bfs, scenarios};
-use evenkeel_paxos::Trap;
+use evenkeel_paxos::Mutation;
 use std::time::Instant;
 
 /// Mutants caught by random walks, each with a seed that once caught it. That seed is tried first only to keep the run
 /// short.
-const BY_WALK: [(Trap, u64); 22] = [
-    (Trap::AcceptedBeforeDurable, 5),
-    (Trap::OwnVoteOnSubmission, 6),
-    (Trap::SuffixByLength, 41978),
-    (Trap::ReadBeforeNoop, 109),
-    (Trap::NoPreviousCheck, 447),
-    (Trap::TwoSwaps, 21492),
-    (Trap::ProposePastSwap, 6),
-    (Trap::SwapByOldQuorum, 42),
-    (Trap::SwapByNewQuorum, 69),
-    (Trap::NewerConfigurationIgnored, 94212),
-    (Trap::IdentityReused, 3164),
-    (Trap::LogReplicaVotesEarly, 6),
-    (Trap::LogReplicaLeads, 2447),
-    (Trap::SupportFromSending, 1768),
-    (Trap::LeaseOutlivesTransfer, 602),
-    (Trap::VoteWithoutWait, 19929),
-    (Trap::CommitBeyondVerified, 5878),
-    (Trap::CommitGoesBack, 6),
-    (Trap::SupportWithoutBinding, 6009),
-    (Trap::BoundMemberPromises, 206),
-    (Trap::AnyRelinquishUnbinds, 66411),
-    (Trap::IdentityFromBallot, 6),
+const BY_WALK: [(Mutation, u64); 22] = [
+    (Mutation::AcceptedBeforeDurable, 5),
+    (Mutation::OwnVoteOnSubmission, 6),
+    (Mutation::SuffixByLength, 41978),
+    (Mutation::ReadBeforeNoop, 109),
+    (Mutation::NoPreviousCheck, 447),
+    (Mutation::TwoSwaps, 21492),
+    (Mutation::ProposePastSwap, 6),
+    (Mutation::SwapByOldQuorum, 42),
+    (Mutation::SwapByNewQuorum, 69),
+    (Mutation::NewerConfigurationIgnored, 94212),
+    (Mutation::IdentityReused, 3164),
+    (Mutation::LogReplicaVotesEarly, 6),
+    (Mutation::LogReplicaLeads, 2447),
+    (Mutation::SupportFromSending, 1768),
+    (Mutation::LeaseOutlivesTransfer, 602),
+    (Mutation::VoteWithoutWait, 19929),
+    (Mutation::CommitBeyondVerified, 5878),
+    (Mutation::CommitGoesBack, 6),
+    (Mutation::SupportWithoutBinding, 6009),
+    (Mutation::BoundMemberPromises, 206),
+    (Mutation::AnyRelinquishUnbinds, 66411),
+    (Mutation::IdentityFromBallot, 6),
 ];
 
 /// Mutants caught by breadth-first search from a prepared state.
-const BY_SEARCH: [Trap; 15] = [
-    Trap::PromiseBeforeDurable,
-    Trap::PromiseComesBackOlder,
-    Trap::PrepareBeforeDurable,
-    Trap::OldAcceptedCounts,
-    Trap::LeaseFromArrival,
-    Trap::LapseForgotten,
-    Trap::TimeGoesBack,
-    Trap::ClockStopsInPause,
-    Trap::TailKeptOverInstall,
-    Trap::NumberBeforeChosen,
-    Trap::GrowthBeforeLearned,
+const BY_SEARCH: [Mutation; 15] = [
+    Mutation::PromiseBeforeDurable,
+    Mutation::PromiseComesBackOlder,
+    Mutation::PrepareBeforeDurable,
+    Mutation::OldAcceptedCounts,
+    Mutation::LeaseFromArrival,
+    Mutation::LapseForgotten,
+    Mutation::TimeGoesBack,
+    Mutation::ClockStopsInPause,
+    Mutation::TailKeptOverInstall,
+    Mutation::NumberBeforeChosen,
+    Mutation::GrowthBeforeLearned,
     // Walks find these two in swaps, this search in growth.
-    Trap::SwapByOldQuorum,
-    Trap::SwapByNewQuorum,
-    Trap::LogReplicaWithoutTail,
-    Trap::EntryBehindTheLast,
+    Mutation::SwapByOldQuorum,
+    Mutation::SwapByNewQuorum,
+    Mutation::LogReplicaWithoutTail,
+    Mutation::EntryBehindTheLast,
 ];
 
 /// More seeds than any of these mutants needs.
 const SEEDS_MAX: u64 = 1_000_000;
 const STATES_MAX: usize = 1_000_000;
 
-fn wanted(trap: Trap) -> bool {
+fn wanted(trap: Mutation) -> bool {
     std::env::var("EVENKEEL_TRAP").is_ok_and(|only| only != format!("{trap:?}"))
 }
 
 #[test]
-fn every_mistake_is_found_by_walking() {
+fn every_mutant_is_found_by_walking() {
     let long = std::env::var_os("EVENKEEL_LONG").is_some();
     let mut missed = Vec::new();
     for (trap, known) in BY_WALK.into_iter().filter(|&(trap, _)| !wanted(trap)) {
@@ -87,7 +87,7 @@ fn every_mistake_is_found_by_walking() {
 }
 
 #[test]
-fn every_mistake_is_found_breadth_first() {
+fn every_mutant_is_found_breadth_first() {
     let mut missed = Vec::new();
     for trap in BY_SEARCH.into_iter().filter(|&trap| !wanted(trap)) {
         let (world, bounds) = scenarios::for_trap(trap).expect("each has its scenario");
@@ -109,7 +109,7 @@ fn every_mistake_is_found_breadth_first() {
 /// The bug is possible whether or not the leader has trimmed its log.
 #[test]
 fn a_log_replica_that_begins_behind_what_another_member_lacks_is_found() {
-    let (world, bounds) = scenarios::late_log_replica(Trap::LogReplicaWithoutTail, false);
+    let (world, bounds) = scenarios::late_log_replica(Mutation::LogReplicaWithoutTail, false);
     let (mut right, same) = (world.clone(), bounds.clone());
     right.switch_off();
     let (violation, _) = bfs::search(world, bounds, STATES_MAX).violation.expect("it comes in too early");
@@ -121,7 +121,7 @@ fn a_log_replica_that_begins_behind_what_another_member_lacks_is_found() {
 #[test]
 fn no_prepared_start_breaks_an_invariant_by_itself() {
     // Two initial states already contain their bug: a ballot used without a promise, and a stopped clock.
-    let contain_it = [Trap::PrepareBeforeDurable, Trap::ClockStopsInPause];
+    let contain_it = [Mutation::PrepareBeforeDurable, Mutation::ClockStopsInPause];
     for trap in BY_SEARCH.into_iter().filter(|trap| !contain_it.contains(trap)) {
         let (mut world, bounds) = scenarios::for_trap(trap).expect("each has its scenario");
         world.switch_off();

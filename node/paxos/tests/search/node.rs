@@ -3,8 +3,8 @@
 
 use evenkeel_model::{Ballot, Generation, Slot};
 use evenkeel_paxos::{
-    Anchor, Configuration, Durable, EntryKind, Facts, Grant, Member, MemberId, Message, Record, Replica,
-    Settings, Standing, SupportSettings, Supports, Time, Token, Trap, Vote,
+    Anchor, Configuration, DurableState, EntryKind, Environment, Grant, Member, MemberId, Message, Mutation,
+    Record, Replica, ReplicaRole, Settings, SupportSettings, SupportTable, Time, Token, Vote,
 };
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -15,14 +15,14 @@ pub const NODES_MAX: usize = 6;
 pub const SUPPORT: SupportSettings = SupportSettings { lease_ns: 6, drift_ns: 2, period_ns: 2, trap: None };
 
 /// A group's environment, backed by one core's support state.
-pub struct Surroundings<'a> {
+pub struct TestEnvironment<'a> {
     pub settings: &'a Settings,
-    pub supports: &'a Supports,
+    pub supports: &'a SupportTable,
     /// Bitmask of members with corrupt data.
     pub damaged: u32,
 }
 
-impl Facts for Surroundings<'_> {
+impl Environment for TestEnvironment<'_> {
     fn settings(&self) -> &Settings {
         self.settings
     }
@@ -69,7 +69,7 @@ pub struct Write {
 
 /// A message that waits for a write.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Held {
+pub struct DeferredMessage {
     pub after: Token,
     pub to: MemberId,
     pub message: Message,
@@ -79,19 +79,19 @@ pub struct Held {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Node {
     pub replica: Replica,
-    pub supports: Supports,
+    pub supports: SupportTable,
     pub incarnation: u32,
     /// The local clock; it can begin at any time.
     pub clock: u64,
     /// Number of times that the clock ran ahead.
     pub drifts: u8,
     /// Content of the device.
-    pub disk: Durable,
+    pub disk: DurableState,
     /// Content of the device once all writes are done.
-    pub view: Durable,
+    pub view: DurableState,
     pub queue: VecDeque<Write>,
     pub durable: Token,
-    pub held: Vec<Held>,
+    pub held: Vec<DeferredMessage>,
     /// The last slot reported as chosen in this incarnation.
     pub committed: Slot,
     /// The disk is gone, and with it the member.
@@ -104,7 +104,7 @@ pub struct Node {
 
 impl Node {
     pub fn new(member: Member, founders: Configuration, clock: u64) -> Node {
-        let disk = Durable::new(founders);
+        let disk = DurableState::new(founders);
         let replica = if founders.contains(member.id) {
             Replica::first(member.id, Generation(1), founders)
         } else {
@@ -112,7 +112,7 @@ impl Node {
         };
         Node {
             replica,
-            supports: Supports::new(SUPPORT, 1, NODES_MAX, Time::default()),
+            supports: SupportTable::new(SUPPORT, 1, NODES_MAX, Time::default()),
             incarnation: 1,
             clock,
             drifts: 0,
@@ -137,8 +137,8 @@ impl Node {
     }
 
     /// The ballot under which it leads, if it does.
-    pub fn reign(&self) -> Option<Ballot> {
-        (self.replica.standing() == Standing::Leader).then(|| self.replica.promised())
+    pub fn term(&self) -> Option<Ballot> {
+        (self.replica.standing() == ReplicaRole::Leader).then(|| self.replica.promised())
     }
 
     /// Whether its log ends with a pending membership change.
@@ -149,7 +149,7 @@ impl Node {
     }
 
     /// Crashes and restarts. The first `records` in-flight writes survive, plus `entries` entries of the next.
-    pub fn crash(&mut self, records: usize, entries: usize, trap: Option<Trap>, unclean: bool) {
+    pub fn crash(&mut self, records: usize, entries: usize, trap: Option<Mutation>, unclean: bool) {
         for write in self.queue.drain(..).take(records + 1).enumerate() {
             let (at, write) = write;
             let cut = if at < records { write.entries.len() } else { entries.min(write.entries.len()) };
@@ -159,7 +159,7 @@ impl Node {
                 self.disk.apply(&write.record, &write.entries[..cut]);
             }
         }
-        if trap == Some(Trap::PromiseComesBackOlder) {
+        if trap == Some(Mutation::PromiseComesBackOlder) {
             let older = self.promises.iter().rev().copied().find(|&ballot| ballot < self.disk.promised());
             self.disk.lose_promise(older.unwrap_or_default());
         }
@@ -169,11 +169,11 @@ impl Node {
         self.durable = Token(0);
         let settings = SupportSettings { trap, ..SUPPORT };
         let votes_from = if unclean {
-            self.now().after(Supports::restart_wait_ns(&settings))
+            self.now().after(SupportTable::restart_wait_ns(&settings))
         } else {
             self.supports.given_until()
         };
-        self.supports = Supports::new(settings, self.incarnation, NODES_MAX, votes_from);
+        self.supports = SupportTable::new(settings, self.incarnation, NODES_MAX, votes_from);
         let member = self.replica.member();
         self.replica = Replica::recover(member, Generation(1), &self.disk, votes_from);
         self.committed = self.replica.chosen().slot;

@@ -2,10 +2,10 @@
 
 use crate::bfs::{Bounds, founded, fresh, led, script};
 use crate::world::{Move, World};
-use evenkeel_paxos::{MemberKind, Trap};
+use evenkeel_paxos::{MemberKind, Mutation};
 
 /// All scenarios, with at most one mutant enabled.
-pub fn all(trap: Option<Trap>) -> Vec<(&'static str, World, Bounds)> {
+pub fn all(trap: Option<Mutation>) -> Vec<(&'static str, World, Bounds)> {
     vec![
         ("rival candidates", rivals(trap).0, rivals(trap).1),
         ("a leader that crashes", crash(trap).0, crash(trap).1),
@@ -21,7 +21,7 @@ pub fn all(trap: Option<Trap>) -> Vec<(&'static str, World, Bounds)> {
 }
 
 /// A leader and a candidate, and a follower that crashes between them.
-pub fn rivals(trap: Option<Trap>) -> (World, Bounds) {
+pub fn rivals(trap: Option<Mutation>) -> (World, Bounds) {
     let bounds = Bounds {
         campaigns: [0, 1, 0, 0, 0, 0],
         crashes: [0, 0, 1, 0, 0, 0],
@@ -32,7 +32,7 @@ pub fn rivals(trap: Option<Trap>) -> (World, Bounds) {
 }
 
 /// A leader that crashes and stands for election again.
-pub fn crash(trap: Option<Trap>) -> (World, Bounds) {
+pub fn crash(trap: Option<Mutation>) -> (World, Bounds) {
     let bounds = Bounds {
         campaigns: [1, 1, 0, 0, 0, 0],
         crashes: [1, 0, 0, 0, 0, 0],
@@ -44,7 +44,7 @@ pub fn crash(trap: Option<Trap>) -> (World, Bounds) {
 }
 
 /// A first candidate that crashes and may use the same ballot again.
-pub fn forgetful(trap: Option<Trap>) -> (World, Bounds) {
+pub fn forgetful(trap: Option<Mutation>) -> (World, Bounds) {
     let world = fresh(trap, &[]);
     let bounds = Bounds {
         campaigns: [2, 0, 0, 0, 0, 0],
@@ -58,14 +58,14 @@ pub fn forgetful(trap: Option<Trap>) -> (World, Bounds) {
 
 /// Node 2 is swapped for a log replica that starts after the chosen prefix. A rival may win before, during or after the
 /// swap.
-pub fn swap(trap: Option<Trap>) -> (World, Bounds) {
+pub fn swap(trap: Option<Mutation>) -> (World, Bounds) {
     let bounds =
         Bounds { campaigns: [0, 1, 0, 0, 0, 0], proposals: 1, swaps: vec![(2, 3)], ..Bounds::default() };
     (World { leaps: true, ..led(trap, &[MemberKind::Log]) }, bounds)
 }
 
 /// The swap is proposed and the new member has the entry; the member to be removed stands for election.
-pub fn swap_rival(trap: Option<Trap>) -> (World, Bounds) {
+pub fn swap_rival(trap: Option<Mutation>) -> (World, Bounds) {
     let mut world = led(trap, &[MemberKind::Log]);
     world.nodes[1].cut = true;
     world.nodes[2].cut = true;
@@ -78,7 +78,7 @@ pub fn swap_rival(trap: Option<Trap>) -> (World, Bounds) {
 }
 
 /// A leader and a rival, partitioned from each other, both reserve ids.
-pub fn numbers(trap: Option<Trap>) -> (World, Bounds) {
+pub fn numbers(trap: Option<Mutation>) -> (World, Bounds) {
     let bounds = Bounds {
         campaigns: [0, 1, 0, 0, 0, 0],
         reservations: 2,
@@ -90,7 +90,7 @@ pub fn numbers(trap: Option<Trap>) -> (World, Bounds) {
 }
 
 /// A sole member adds two more and may crash; one of the new members campaigns.
-pub fn growth(trap: Option<Trap>) -> (World, Bounds) {
+pub fn growth(trap: Option<Mutation>) -> (World, Bounds) {
     let bounds = Bounds {
         campaigns: [1, 1, 0, 0, 0, 0],
         crashes: [1, 0, 0, 0, 0, 0],
@@ -103,21 +103,21 @@ pub fn growth(trap: Option<Trap>) -> (World, Bounds) {
 }
 
 /// A single-member group with a leader, and two potential joiners.
-fn single(trap: Option<Trap>) -> World {
+fn single(trap: Option<Mutation>) -> World {
     let mut world = founded(trap, 1, &[MemberKind::Storage; 2]);
     script(&mut world, &[Move::Campaign { node: 0 }]);
     world
 }
 
 /// A leader seals the log; a rival may win before, during or after that.
-pub fn ending(trap: Option<Trap>) -> (World, Bounds) {
+pub fn ending(trap: Option<Mutation>) -> (World, Bounds) {
     let bounds =
         Bounds { campaigns: [0, 1, 0, 0, 0, 0], waits: 1, proposals: 1, ends: 1, ..Bounds::default() };
     (supported(trap), bounds)
 }
 
 /// Node 0 leads, and the others support it.
-fn supported(trap: Option<Trap>) -> World {
+fn supported(trap: Option<Mutation>) -> World {
     let mut world = fresh(trap, &[]);
     exchange_all(&mut world);
     script(&mut world, &[Move::Campaign { node: 0 }]);
@@ -125,7 +125,7 @@ fn supported(trap: Option<Trap>) -> World {
 }
 
 /// Support between a leader, a rival and a follower while time passes.
-pub fn leases(trap: Option<Trap>) -> (World, Bounds) {
+pub fn leases(trap: Option<Mutation>) -> (World, Bounds) {
     let bounds = Bounds {
         campaigns: [0, 1, 0, 0, 0, 0],
         restarts: [0, 0, 1, 0, 0, 0],
@@ -136,7 +136,7 @@ pub fn leases(trap: Option<Trap>) -> (World, Bounds) {
 }
 
 /// A lease that runs out while a rival waits for its end.
-pub fn clocks(trap: Option<Trap>) -> (World, Bounds) {
+pub fn clocks(trap: Option<Mutation>) -> (World, Bounds) {
     let mut world = supported(trap);
     for _ in 0..4 {
         world.make(Move::Tick).expect("a script breaks nothing");
@@ -173,20 +173,20 @@ fn deliver_reachable(world: &mut World) {
 }
 
 /// The scenario in which breadth-first search catches a mutant that random walks rarely hit.
-pub fn for_trap(trap: Trap) -> Option<(World, Bounds)> {
+pub fn for_trap(trap: Mutation) -> Option<(World, Bounds)> {
     Some(match trap {
-        Trap::PromiseBeforeDurable | Trap::PromiseComesBackOlder => old_accept_under_way(trap),
-        Trap::PrepareBeforeDurable => forgotten_prepare(trap),
-        Trap::OldAcceptedCounts => old_accepted_under_way(trap),
-        Trap::LeaseFromArrival => lapsed(trap, false),
-        Trap::LapseForgotten | Trap::TimeGoesBack => lapsed(trap, false),
-        Trap::ClockStopsInPause => lapsed(trap, true),
-        Trap::TailKeptOverInstall => contradicted_tail(trap),
-        Trap::NumberBeforeChosen => numbers(Some(trap)),
-        Trap::GrowthBeforeLearned => (single(Some(trap)), Bounds { growths: 1, ..Bounds::default() }),
-        Trap::SwapByOldQuorum | Trap::SwapByNewQuorum => growth_under_way(trap),
-        Trap::EntryBehindTheLast => ending(Some(trap)),
-        Trap::LogReplicaWithoutTail => late_log_replica(trap, true),
+        Mutation::PromiseBeforeDurable | Mutation::PromiseComesBackOlder => old_accept_in_flight(trap),
+        Mutation::PrepareBeforeDurable => forgotten_prepare(trap),
+        Mutation::OldAcceptedCounts => old_accepted_in_flight(trap),
+        Mutation::LeaseFromArrival => lapsed(trap, false),
+        Mutation::LapseForgotten | Mutation::TimeGoesBack => lapsed(trap, false),
+        Mutation::ClockStopsInPause => lapsed(trap, true),
+        Mutation::TailKeptOverInstall => contradicted_tail(trap),
+        Mutation::NumberBeforeChosen => numbers(Some(trap)),
+        Mutation::GrowthBeforeLearned => (single(Some(trap)), Bounds { growths: 1, ..Bounds::default() }),
+        Mutation::SwapByOldQuorum | Mutation::SwapByNewQuorum => growth_in_flight(trap),
+        Mutation::EntryBehindTheLast => ending(Some(trap)),
+        Mutation::LogReplicaWithoutTail => late_log_replica(trap, true),
         _ => return None,
     })
 }
@@ -209,7 +209,7 @@ fn deliver_to(world: &mut World, node: usize) {
 }
 
 /// The leader, node 0, has proposed a write that is still in flight to node 2.
-fn old_accept_under_way(trap: Trap) -> (World, Bounds) {
+fn old_accept_in_flight(trap: Mutation) -> (World, Bounds) {
     let mut world = led(Some(trap), &[]);
     make(&mut world, &[Move::Propose { node: 0 }, Move::Persist { node: 0 }]);
     let bounds = Bounds {
@@ -222,7 +222,7 @@ fn old_accept_under_way(trap: Trap) -> (World, Bounds) {
 }
 
 /// Node 2 has accepted a write from the leader, node 0; its acknowledgement is in flight.
-fn old_accepted_under_way(trap: Trap) -> (World, Bounds) {
+fn old_accepted_in_flight(trap: Mutation) -> (World, Bounds) {
     let mut world = led(Some(trap), &[]);
     make(&mut world, &[Move::Propose { node: 0 }]);
     deliver_to(&mut world, 2);
@@ -233,7 +233,7 @@ fn old_accepted_under_way(trap: Trap) -> (World, Bounds) {
 
 /// Node 0 leads because the two others have promised, although its own promise is not durable. Node 1 has
 /// its write.
-fn forgotten_prepare(trap: Trap) -> (World, Bounds) {
+fn forgotten_prepare(trap: Mutation) -> (World, Bounds) {
     let mut world = fresh(Some(trap), &[]);
     make(&mut world, &[Move::Campaign { node: 0 }]);
     deliver_to(&mut world, 1);
@@ -256,7 +256,7 @@ fn forgotten_prepare(trap: Trap) -> (World, Bounds) {
 
 /// Node 0 leads and holds the lease, then is unreachable until all support lapses. A renewal from node 2 is still in
 /// flight. Node 1 campaigns.
-fn lapsed(trap: Trap, paused: bool) -> (World, Bounds) {
+fn lapsed(trap: Mutation, paused: bool) -> (World, Bounds) {
     let mut world = supported(Some(trap));
     make(&mut world, &[Move::Support { from: 2, to: 0 }]);
     for _ in 0..9 {
@@ -264,8 +264,8 @@ fn lapsed(trap: Trap, paused: bool) -> (World, Bounds) {
     }
     let bounds = Bounds {
         campaigns: [0, 1, 0, 0, 0, 0],
-        exchanges: u8::from(trap == Trap::LapseForgotten),
-        backs: u8::from(trap == Trap::TimeGoesBack),
+        exchanges: u8::from(trap == Mutation::LapseForgotten),
+        backs: u8::from(trap == Mutation::TimeGoesBack),
         down: vec![(0, 1)],
         ..Bounds::default()
     };
@@ -273,7 +273,7 @@ fn lapsed(trap: Trap, paused: bool) -> (World, Bounds) {
 }
 
 /// Node 0 has a suffix that was never chosen. Node 1 leads and has trimmed its log up to a conflicting chosen entry.
-fn contradicted_tail(trap: Trap) -> (World, Bounds) {
+fn contradicted_tail(trap: Mutation) -> (World, Bounds) {
     let mut world = led(Some(trap), &[]);
     make(&mut world, &[Move::Propose { node: 0 }, Move::Propose { node: 0 }]);
     make(&mut world, &[Move::Persist { node: 0 }, Move::Persist { node: 0 }]);
@@ -290,7 +290,7 @@ fn contradicted_tail(trap: Trap) -> (World, Bounds) {
 }
 
 /// Both learners have caught up, and the growth is proposed.
-fn growth_under_way(trap: Trap) -> (World, Bounds) {
+fn growth_in_flight(trap: Mutation) -> (World, Bounds) {
     let mut world = single(Some(trap));
     make(&mut world, &[Move::Grow { node: 0, add: [1, 2] }]);
     while !world.can(Move::Persist { node: 0 }) {
@@ -302,7 +302,7 @@ fn growth_under_way(trap: Trap) -> (World, Bounds) {
 
 /// Node 1 is unreachable and lacks a write. Node 0 replaces node 2 with a log replica whose log starts after that
 /// write, either because node 0 has trimmed its log or because every new log replica starts there.
-pub fn late_log_replica(trap: Trap, is_trimmed: bool) -> (World, Bounds) {
+pub fn late_log_replica(trap: Mutation, is_trimmed: bool) -> (World, Bounds) {
     let mut world = World { leaps: !is_trimmed, ..led(Some(trap), &[MemberKind::Log]) };
     make(&mut world, &[Move::Cut { node: 1 }, Move::Propose { node: 0 }]);
     deliver_reachable(&mut world);

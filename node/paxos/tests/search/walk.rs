@@ -4,7 +4,7 @@
 use crate::node::Node;
 use crate::world::{Move, Violation, World};
 use evenkeel_model::Slot;
-use evenkeel_paxos::{Configuration, MemberId, MemberKind, Settings, Standing, Trap};
+use evenkeel_paxos::{Configuration, MemberId, MemberKind, Mutation, ReplicaRole, Settings};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// splitmix64: small, and the same everywhere.
@@ -145,7 +145,7 @@ pub struct Plan {
     pub wipes: usize,
     /// Number of times that clocks may run ahead, within the drift that leases allow for.
     pub drifts: u8,
-    pub trap: Option<Trap>,
+    pub trap: Option<Mutation>,
     /// The theme; `None` lets the seed choose.
     pub theme: Option<usize>,
     /// Whether the group begins with one member instead, and grows.
@@ -163,7 +163,7 @@ impl Default for Plan {
     }
 }
 
-pub fn settings(trap: Option<Trap>) -> Settings {
+pub fn settings(trap: Option<Mutation>) -> Settings {
     Settings {
         election_wait_ns: 2,
         election_round_ns: 4,
@@ -179,7 +179,7 @@ pub fn settings(trap: Option<Trap>) -> Settings {
 
 /// A walk that found a violation.
 #[derive(Debug)]
-pub struct Found {
+pub struct Counterexample {
     pub violation: Violation,
     pub moves: Vec<String>,
 }
@@ -390,7 +390,7 @@ impl Walk {
             }
         }
         for at in 0..count {
-            if self.world.nodes[at].replica.standing() == Standing::Leader {
+            if self.world.nodes[at].replica.standing() == ReplicaRole::Leader {
                 self.make(Move::Announce { node: at })?;
             }
         }
@@ -433,13 +433,13 @@ impl Walk {
         last.ids().iter().all(|id| knows(&nodes[id.0 as usize - 1]))
     }
 
-    fn found(&mut self, violation: Violation) -> Found {
-        Found { violation, moves: std::mem::take(&mut self.trace) }
+    fn found(&mut self, violation: Violation) -> Counterexample {
+        Counterexample { violation, moves: std::mem::take(&mut self.trace) }
     }
 }
 
 /// Walks one seed. A replica panic counts as a violation.
-pub fn walk(seed: u64, plan: &Plan, heals: bool, tracing: bool) -> Result<World, Box<Found>> {
+pub fn walk(seed: u64, plan: &Plan, heals: bool, tracing: bool) -> Result<World, Box<Counterexample>> {
     let mut walk = Walk::new(seed, plan, tracing);
     let outcome = catch_unwind(AssertUnwindSafe(|| {
         walk.run()?;

@@ -3,11 +3,11 @@
 //! Invariants are checked after every move; a failure is a [`Violation`].
 
 use crate::changes::Numbers;
-use crate::node::{Held, NODES_MAX, Node, SUPPORT, Surroundings, Write, checksum};
+use crate::node::{DeferredMessage, NODES_MAX, Node, SUPPORT, TestEnvironment, Write, checksum};
 use evenkeel_model::Slot;
 use evenkeel_paxos::{
-    Action, Anchor, Configuration, Input, Member, MemberId, MemberKind, Message, Output, Refused, Replica,
-    Settings, Standing, Support, SupportSettings, Supports, Time, Trap, Vote,
+    Action, Anchor, Configuration, Input, Member, MemberId, MemberKind, Message, Mutation, Output,
+    ProposeError, Replica, ReplicaRole, Settings, Support, SupportSettings, SupportTable, Time, Vote,
 };
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -167,22 +167,22 @@ impl World {
             }
             Move::Persist { node } => up(node) && !self.nodes[node].queue.is_empty(),
             Move::Propose { node } | Move::Reserve { node } | Move::End { node } => {
-                up(node) && self.nodes[node].reign().is_some()
+                up(node) && self.nodes[node].term().is_some()
             }
             Move::Announce { node } => up(node) && self.nodes[node].replica.announcement().is_some(),
             Move::Transfer { node, to } => {
-                node != to && up(node) && self.nodes[node].replica.standing() == Standing::Leader
+                node != to && up(node) && self.nodes[node].replica.standing() == ReplicaRole::Leader
             }
             Move::Swap { node, remove, add } => {
                 let leader = &self.nodes[node].replica;
                 up(node)
-                    && leader.standing() == Standing::Leader
+                    && leader.standing() == ReplicaRole::Leader
                     && leader.configuration().contains(MemberId(remove as u32 + 1))
                     && !leader.configuration().contains(MemberId(add as u32 + 1))
             }
             Move::Grow { node, .. } => {
                 let is_single = self.nodes[node].replica.configuration().ids().len() == 1;
-                up(node) && self.nodes[node].reign().is_some() && is_single
+                up(node) && self.nodes[node].term().is_some() && is_single
             }
             Move::Time { node } => {
                 let node = &self.nodes[node];
@@ -226,7 +226,7 @@ impl World {
             Move::Wipe { node } => self.wipe(node),
             Move::Tick => self.nodes.iter_mut().for_each(|node| node.clock += 1),
             Move::Wait => {
-                let wait = Supports::restart_wait_ns(&SUPPORT);
+                let wait = SupportTable::restart_wait_ns(&SUPPORT);
                 self.nodes.iter_mut().for_each(|node| node.clock += wait + 1);
             }
             Move::Drift { node } => {
@@ -318,7 +318,7 @@ impl World {
 
     fn wipe(&mut self, at: usize) {
         self.note("disk lost");
-        if self.settings.trap == Some(Trap::IdentityReused) {
+        if self.settings.trap == Some(Mutation::IdentityReused) {
             let node = &mut self.nodes[at];
             let founders = node.replica.configuration();
             let (member, clock, incarnation) = (node.replica.member(), node.clock, node.incarnation);
@@ -335,7 +335,7 @@ impl World {
     }
 
     fn pause(&mut self, at: usize) {
-        let stops = self.settings.trap == Some(Trap::ClockStopsInPause);
+        let stops = self.settings.trap == Some(Mutation::ClockStopsInPause);
         for (other, node) in self.nodes.iter_mut().enumerate() {
             if other != at || !stops {
                 node.clock += 1;
@@ -373,7 +373,7 @@ impl World {
             }
             taken
         })?;
-        if taken == Err(Refused::SwapPending) {
+        if taken == Err(ProposeError::SwapPending) {
             self.note("proposal refused for a swap");
         }
         Ok(())
@@ -406,15 +406,15 @@ impl World {
     pub fn act<T>(
         &mut self,
         at: usize,
-        call: impl FnOnce(&mut Replica, Time, &Surroundings<'_>, &mut Output) -> T,
+        call: impl FnOnce(&mut Replica, Time, &TestEnvironment<'_>, &mut Output) -> T,
     ) -> Result<T, Violation> {
         let node = &mut self.nodes[at];
-        let (now, reign) = (node.now(), node.reign());
-        let surroundings =
-            Surroundings { settings: &self.settings, supports: &node.supports, damaged: self.damaged };
+        let (now, term) = (node.now(), node.term());
+        let environment =
+            TestEnvironment { settings: &self.settings, supports: &node.supports, damaged: self.damaged };
         let mut out = Output::default();
-        let answer = call(&mut node.replica, now, &surroundings, &mut out);
-        if reign.is_some() && reign == node.reign() {
+        let answer = call(&mut node.replica, now, &environment, &mut out);
+        if term.is_some() && term == node.term() {
             self.check_newcomers(at, &out)?;
         }
         self.carry_out(at, out)?;
@@ -442,7 +442,7 @@ impl World {
             Action::Persist { .. } | Action::Leadership { leads: false, .. } => {}
             Action::Send { to, message, entries, after } => {
                 let entries = out.span(entries).to_vec();
-                let held = Held { after: *after, to: *to, message: *message, entries };
+                let held = DeferredMessage { after: *after, to: *to, message: *message, entries };
                 let node = &mut self.nodes[at];
                 if *after <= node.durable {
                     let from = node.id();
@@ -491,13 +491,13 @@ impl World {
 
     pub fn may_read(&self, at: usize) -> bool {
         let node = &self.nodes[at];
-        let surroundings =
-            Surroundings { settings: &self.settings, supports: &node.supports, damaged: self.damaged };
-        !node.lost && node.replica.may_read(node.now(), &surroundings)
+        let environment =
+            TestEnvironment { settings: &self.settings, supports: &node.supports, damaged: self.damaged };
+        !node.lost && node.replica.may_read(node.now(), &environment)
     }
 }
 
-fn released(from: MemberId, held: Vec<Held>) -> impl Iterator<Item = Packet> {
+fn released(from: MemberId, held: Vec<DeferredMessage>) -> impl Iterator<Item = Packet> {
     held.into_iter().map(move |held| Packet {
         from,
         to: held.to,
@@ -505,7 +505,7 @@ fn released(from: MemberId, held: Vec<Held>) -> impl Iterator<Item = Packet> {
     })
 }
 
-fn with_trap(node: &Node, trap: Option<Trap>) -> Supports {
+fn with_trap(node: &Node, trap: Option<Mutation>) -> SupportTable {
     let settings = SupportSettings { trap, ..SUPPORT };
-    Supports::new(settings, node.incarnation, NODES_MAX, Time::default())
+    SupportTable::new(settings, node.incarnation, NODES_MAX, Time::default())
 }

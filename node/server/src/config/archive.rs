@@ -27,7 +27,7 @@ pub struct ArchiveSection {
     pub instance_credentials: bool,
     /// When archiving starts.
     #[serde(default)]
-    pub when: When,
+    pub when: ArchiveMode,
     /// Maximum delay between a write and its upload.
     #[serde(default = "every_seconds_default", alias = "interval_seconds")]
     pub every_seconds: u32,
@@ -42,7 +42,7 @@ pub struct ArchiveSection {
 /// When archiving starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum When {
+pub enum ArchiveMode {
     /// From the first start on.
     #[default]
     Always,
@@ -65,7 +65,7 @@ impl ArchiveSection {
             url,
             options: Vec::new(),
             instance_credentials: false,
-            when: When::default(),
+            when: ArchiveMode::default(),
             every_seconds: every_seconds_default(),
             backlog_bytes: 0,
             reference_bytes_per_second: reference_default(),
@@ -92,7 +92,7 @@ impl ArchiveSection {
     /// # Errors
     /// The first value found wrong.
     pub fn check(&self, wal_bytes_max: u64) -> Result<(), ConfigError> {
-        if self.when == When::Asked && !self.url.starts_with("file://") {
+        if self.when == ArchiveMode::Asked && !self.url.starts_with("file://") {
             // Each node would poll for an object once per second until it exists.
             return Err(fault("archive.when", "must be \"always\" unless url names a directory"));
         }

@@ -6,11 +6,11 @@
 //!
 //! This module knows no sockets, and sees only a message's group and bytes.
 
-use super::limits::{CHUNKED_MESSAGES_MAX, CHUNKS_UNDER_WAY_BYTES_MAX, QUEUE_BYTES_MAX};
+use super::limits::{CHUNKED_MESSAGES_MAX, CHUNKS_IN_FLIGHT_BYTES_MAX, QUEUE_BYTES_MAX};
 use super::message::{ArchivedChunk, CHUNK_BYTES, Chunk};
 use bytes::{Bytes, BytesMut};
 use evenkeel_model::PartitionId;
-use evenkeel_wire::cutter::FRAME_RESERVED_BYTES_MAX;
+use evenkeel_wire::frame_decoder::FRAME_RESERVED_BYTES_MAX;
 use evenkeel_wire::{BODY_BYTES_MAX, Frame, FrameHeader, HEADER_BYTES, Kind, encode};
 use std::collections::{HashMap, VecDeque};
 
@@ -18,7 +18,7 @@ use std::collections::{HashMap, VecDeque};
 #[derive(Default)]
 pub struct Outgoing {
     /// Large messages in round-robin order. Only the first few are active.
-    larges: VecDeque<Large>,
+    larges: VecDeque<ChunkedMessage>,
     queued_bytes: usize,
     numbered: u64,
     sent_bytes: u64,
@@ -26,7 +26,7 @@ pub struct Outgoing {
 }
 
 /// A message being sent in chunks, and its group's later messages.
-struct Large {
+struct ChunkedMessage {
     group: PartitionId,
     number: u64,
     body: Bytes,
@@ -46,7 +46,7 @@ pub struct Incoming {
 /// An out-of-order chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("chunk of message {message} at offset {offset} of {body_bytes} bytes is out of order")]
-pub struct Misplaced {
+pub struct OutOfOrderChunk {
     /// Which message.
     pub message: u64,
     /// The chunk's claimed offset.
@@ -76,7 +76,7 @@ impl Outgoing {
     fn begin(&mut self, group: PartitionId, frame: Bytes, behind: VecDeque<Bytes>) {
         self.numbered += 1;
         let body = frame.slice(HEADER_BYTES..);
-        self.larges.push_back(Large { group, number: self.numbered, body, offset: 0, behind });
+        self.larges.push_back(ChunkedMessage { group, number: self.numbered, body, offset: 0, behind });
     }
 
     /// The next frame to send, if flow control allows.
@@ -85,7 +85,7 @@ impl Outgoing {
         if large.offset == large.body.len() {
             return self.next_behind();
         }
-        if self.sent_bytes - self.taken_bytes >= CHUNKS_UNDER_WAY_BYTES_MAX {
+        if self.sent_bytes - self.taken_bytes >= CHUNKS_IN_FLIGHT_BYTES_MAX {
             return None;
         }
         let end = large.body.len().min(large.offset + CHUNK_BYTES);
@@ -119,7 +119,7 @@ impl Outgoing {
         let large = self.larges.front_mut()?;
         let frame = large.behind.pop_front().expect("what has nothing behind it is gone");
         if frame.len() > HEADER_BYTES + CHUNK_BYTES {
-            let Large { group, behind, .. } = self.larges.pop_front().expect("looked at above");
+            let ChunkedMessage { group, behind, .. } = self.larges.pop_front().expect("looked at above");
             self.begin(group, frame, behind);
             return self.next();
         }
@@ -141,7 +141,7 @@ impl Incoming {
     ///
     /// # Errors
     /// If the sender violates the chunking protocol; the link must then be closed.
-    pub fn push(&mut self, chunk: &ArchivedChunk<'_>) -> Result<Option<Frame>, Misplaced> {
+    pub fn push(&mut self, chunk: &ArchivedChunk<'_>) -> Result<Option<Frame>, OutOfOrderChunk> {
         let (message, offset) = (u64::from(chunk.message), u32::from(chunk.offset));
         let body_bytes = u32::from(chunk.body_bytes);
         let (part, whole) = (&*chunk.part, body_bytes as usize);
@@ -149,7 +149,7 @@ impl Incoming {
         let is_new = !self.partial.contains_key(&message);
         let fits = whole <= BODY_BYTES_MAX && !part.is_empty() && part.len() <= whole.saturating_sub(begun);
         if begun != offset as usize || !fits || is_new && self.partial.len() >= CHUNKED_MESSAGES_MAX {
-            return Err(Misplaced { message, offset, body_bytes });
+            return Err(OutOfOrderChunk { message, offset, body_bytes });
         }
         self.taken_bytes += part.len() as u64;
         let partial = self
@@ -169,7 +169,7 @@ impl Incoming {
 
     /// The cumulative chunk bytes received, if an acknowledgement is due.
     pub fn untold(&mut self) -> Option<u64> {
-        if self.taken_bytes - self.told_bytes < CHUNKS_UNDER_WAY_BYTES_MAX / 4 {
+        if self.taken_bytes - self.told_bytes < CHUNKS_IN_FLIGHT_BYTES_MAX / 4 {
             return None;
         }
         self.told_bytes = self.taken_bytes;
@@ -262,9 +262,9 @@ mod tests {
     #[test]
     fn nothing_goes_beyond_what_the_receiver_has_taken() {
         let mut outgoing = Outgoing::default();
-        outgoing.offer(group(1), frame(1, 4 * CHUNKS_UNDER_WAY_BYTES_MAX as usize));
+        outgoing.offer(group(1), frame(1, 4 * CHUNKS_IN_FLIGHT_BYTES_MAX as usize));
         let sent = std::iter::from_fn(|| outgoing.next()).count();
-        assert_eq!(sent * CHUNK_BYTES, CHUNKS_UNDER_WAY_BYTES_MAX as usize);
+        assert_eq!(sent * CHUNK_BYTES, CHUNKS_IN_FLIGHT_BYTES_MAX as usize);
         outgoing.taken(CHUNK_BYTES as u64);
         assert!(outgoing.next().is_some() && outgoing.next().is_none());
         outgoing.taken(u64::MAX);

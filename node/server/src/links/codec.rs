@@ -9,10 +9,10 @@ use bytes::Bytes;
 use evenkeel_model::limits::ENCODED_KEY_BYTES_MAX;
 use evenkeel_model::{Slot, Timestamp, item};
 use evenkeel_node_service::membership::{decode_members, encode_members};
-use evenkeel_partition::{Body, CoreMessage, GroupMessage, LogWord, Piece, SnapshotEnd};
+use evenkeel_partition::{Body, CoreMessage, GroupMessage, SnapshotEnd, SnapshotPiece, WalReport};
 use evenkeel_paxos::{EntryKind, Message, Support, Vote};
 use evenkeel_storage::limits::FRAME_BYTES_MAX;
-use evenkeel_storage::{Entry, LogEnd, NoteBytes, Operation};
+use evenkeel_storage::{Entry, LogEnd, MetadataBytes, Operation};
 use evenkeel_wire::{Frame, Kind, decode, encode};
 use rkyv::api::high::HighDeserializer;
 use rkyv::{Archived, Deserialize, rancor};
@@ -51,7 +51,7 @@ pub fn encode_group(message: &GroupMessage) -> Bytes {
     let head = head(message);
     match &message.body {
         Body::Consensus { message, votes, entries, end, members } => {
-            let agreement = wire::Agreement {
+            let agreement = wire::ConsensusMessage {
                 message: *message,
                 votes,
                 operations: entries.iter().flat_map(|entry| &entry.operations).map(operation).collect(),
@@ -61,14 +61,14 @@ pub fn encode_group(message: &GroupMessage) -> Bytes {
             };
             encode(&wire::Group { head, body: wire::GroupBody::Consensus(agreement) }, 0, 0)
         }
-        Body::PieceWanted { base, number, after } => {
-            let wanted = wire::PieceWanted { base: *base, number: *number, after: after.as_deref() };
-            encode(&wire::Group { head, body: wire::GroupBody::PieceWanted(wanted) }, 0, 0)
+        Body::PieceRequest { base, number, after } => {
+            let wanted = wire::PieceRequest { base: *base, number: *number, after: after.as_deref() };
+            encode(&wire::Group { head, body: wire::GroupBody::PieceRequest(wanted) }, 0, 0)
         }
         Body::Piece(piece) => {
             let last =
                 piece.last.as_ref().map(|end| wire::PieceEnd { timestamp: end.timestamp, state: &end.state });
-            let piece = wire::Piece {
+            let piece = wire::SnapshotPiece {
                 base: piece.base,
                 number: piece.number,
                 items: piece.items.iter().map(operation).collect(),
@@ -103,24 +103,24 @@ pub fn encode_support(
 }
 
 /// Encodes a WAL position message.
-pub fn encode_log_word(word: LogWord) -> Bytes {
+pub fn encode_log_word(word: WalReport) -> Bytes {
     let end = |LogEnd { run, frame }| wire::LogEnd { run, frame };
     let word = match word {
-        LogWord::Question { run } => wire::LogWord::Question(run),
-        LogWord::Answer { run, known } => wire::LogWord::Answer(run, known.map(end)),
-        LogWord::Report(known) => wire::LogWord::Report(end(known)),
+        WalReport::Question { run } => wire::WalReport::Question(run),
+        WalReport::Answer { run, known } => wire::WalReport::Answer(run, known.map(end)),
+        WalReport::Report(known) => wire::WalReport::Report(end(known)),
     };
     encode(&word, 0, 0)
 }
 
-fn read_log_word(word: &wire::ArchivedLogWord) -> LogWord {
+fn read_log_word(word: &wire::ArchivedWalReport) -> WalReport {
     let end = |end: &wire::ArchivedLogEnd| LogEnd { run: end.run.into(), frame: end.frame.into() };
     match word {
-        wire::ArchivedLogWord::Question(run) => LogWord::Question { run: (*run).into() },
-        wire::ArchivedLogWord::Answer(run, known) => {
-            LogWord::Answer { run: (*run).into(), known: known.as_ref().map(end) }
+        wire::ArchivedWalReport::Question(run) => WalReport::Question { run: (*run).into() },
+        wire::ArchivedWalReport::Answer(run, known) => {
+            WalReport::Answer { run: (*run).into(), known: known.as_ref().map(end) }
         }
-        wire::ArchivedLogWord::Report(known) => LogWord::Report(end(known)),
+        wire::ArchivedWalReport::Report(known) => WalReport::Report(end(known)),
     }
 }
 
@@ -135,7 +135,7 @@ pub fn decode_message(frame: &Frame) -> Result<CoreMessage, CodecError> {
     match Kind::from_number(frame.header.kind) {
         Some(Kind::CoreSupport) => Ok(read_support(decode::<wire::CoreSupport>(frame)?)),
         Some(Kind::Group) => Ok(CoreMessage::Group(read_group(decode::<wire::Group>(frame)?)?)),
-        Some(Kind::LogWord) => Ok(CoreMessage::Log(read_log_word(decode::<wire::LogWord>(frame)?))),
+        Some(Kind::WalReport) => Ok(CoreMessage::Log(read_log_word(decode::<wire::WalReport>(frame)?))),
         Some(Kind::Inspection) => {
             let inspection = decode::<wire::Inspection>(frame)?;
             let body = inspection::read(&inspection.finding).ok_or(CodecError::Size)?;
@@ -204,7 +204,7 @@ fn read_head(head: &wire::ArchivedGroupHead, body: Body) -> GroupMessage {
 fn read_group(group: &wire::ArchivedGroup<'_>) -> Result<GroupMessage, CodecError> {
     let body = match &group.body {
         wire::ArchivedGroupBody::Consensus(agreement) => read_agreement(agreement)?,
-        wire::ArchivedGroupBody::PieceWanted(wanted) => Body::PieceWanted {
+        wire::ArchivedGroupBody::PieceRequest(wanted) => Body::PieceRequest {
             base: wanted.base.as_ref().map(Slot::from),
             number: wanted.number.into(),
             after: wanted.after.as_ref().map(|after| read_key(after)).transpose()?,
@@ -214,7 +214,7 @@ fn read_group(group: &wire::ArchivedGroup<'_>) -> Result<GroupMessage, CodecErro
                 timestamp: Timestamp::from(&end.timestamp),
                 state: Rc::from(&*end.state),
             });
-            Body::Piece(Piece {
+            Body::Piece(SnapshotPiece {
                 base: native(&piece.base),
                 number: piece.number.into(),
                 items: piece.items.iter().map(read_operation).collect::<Result<_, _>>()?,
@@ -225,7 +225,7 @@ fn read_group(group: &wire::ArchivedGroup<'_>) -> Result<GroupMessage, CodecErro
     Ok(read_head(&group.head, body))
 }
 
-fn read_agreement(agreement: &wire::ArchivedAgreement<'_>) -> Result<Body, CodecError> {
+fn read_agreement(agreement: &wire::ArchivedConsensusMessage<'_>) -> Result<Body, CodecError> {
     let members = agreement
         .members
         .as_ref()
@@ -246,7 +246,7 @@ fn read_agreement(agreement: &wire::ArchivedAgreement<'_>) -> Result<Body, Codec
     })
 }
 
-fn read_entries(agreement: &wire::ArchivedAgreement<'_>) -> Result<Vec<Entry>, CodecError> {
+fn read_entries(agreement: &wire::ArchivedConsensusMessage<'_>) -> Result<Vec<Entry>, CodecError> {
     let expected: u64 = agreement.entries.iter().map(|entry| u64::from(u32::from(entry.operations))).sum();
     let found = agreement.operations.len();
     if found as u64 != expected {
@@ -264,7 +264,7 @@ fn read_entries(agreement: &wire::ArchivedAgreement<'_>) -> Result<Vec<Entry>, C
             ballot: (&entry.ballot).into(),
             timestamp: (&entry.timestamp).into(),
             operations: own.map(read_operation).collect::<Result<_, _>>()?,
-            note: NoteBytes::from_slice(&entry.note),
+            note: MetadataBytes::from_slice(&entry.note),
             lasting: entry.note_flags & wire::LASTING != 0,
             has_kind: entry.note_flags & wire::HAS_KIND != 0,
             chosen: (&entry.chosen).into(),

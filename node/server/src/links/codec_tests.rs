@@ -1,16 +1,19 @@
 //! Messages between cores round-trip, and no input crashes the decoder.
 
 use super::codec::*;
+use super::frame_cache::FrameCache;
 use super::message as wire;
-use super::repeats::Repeats;
 use evenkeel_host::memory::allocations;
 use evenkeel_model::{
-    Ballot, Generation, NodeId, PartitionId, Place, Seat, ShardId, Slot, Timestamp, hex::Hex, item,
+    Ballot, Generation, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId, Slot, Timestamp,
+    hex::Hex, item,
 };
-use evenkeel_partition::{Body, CoreMessage, GroupMessage, LogWord, Marked, Membership, Piece, SnapshotEnd};
+use evenkeel_partition::{
+    Body, ConsistencyDigest, CoreMessage, GroupMessage, Membership, SnapshotEnd, SnapshotPiece, WalReport,
+};
 use evenkeel_paxos::{Anchor, Answer, EntryKind, MemberId, MemberKind, Message, Support, Time, Vote};
 use evenkeel_storage::space::{Extent, PageKind, PageReference, RootReference};
-use evenkeel_storage::{Entry, LogEnd, Mark, Operation};
+use evenkeel_storage::{ConsistencyPoint, Entry, LogEnd, Operation};
 use evenkeel_wire::message::Members;
 use evenkeel_wire::{Frame, HEADER_BYTES, encode, frame};
 use std::rc::Rc;
@@ -22,13 +25,17 @@ fn anchor(slot: u64) -> Anchor {
 }
 
 fn members() -> Membership {
-    let seat = |id, kind, node| Seat {
+    let descriptor = |id, kind, node| ReplicaDescriptor {
         member: MemberId(id),
         kind,
-        place: Place { node: NodeId(node), shard: ShardId(2) },
+        place: ShardAddr { node: NodeId(node), shard: ShardId(2) },
     };
     let storage = MemberKind::Storage;
-    Membership::first(&[seat(1, storage, 11), seat(2, storage, 12), seat(5, MemberKind::Log, 13)])
+    Membership::first(&[
+        descriptor(1, storage, 11),
+        descriptor(2, storage, 12),
+        descriptor(5, MemberKind::Log, 13),
+    ])
 }
 
 fn put(key: &[u8], bytes: usize) -> Operation {
@@ -85,9 +92,10 @@ fn bodies() -> Vec<Body> {
         vec![vote(EntryKind::Command), vote(EntryKind::Noop), vote(EntryKind::Swap(members().configuration))];
     let accept = Message::Accept { ballot, generation, after, chosen: Slot(5) };
     let end = SnapshotEnd { timestamp: Timestamp(5), state: Rc::from(*b"state") };
-    let piece = |last| Piece { base: chosen, number: 3, items: vec![put(b"a", 40), put(b"b", 0)], last };
+    let piece =
+        |last| SnapshotPiece { base: chosen, number: 3, items: vec![put(b"a", 40), put(b"b", 0)], last };
     let page = PageReference { extent: Extent { first_block: 99, blocks: 4 }, checksum: 7 << 50 };
-    let mark = Mark { slot: Slot(44), content_hash: 5 << 100 };
+    let mark = ConsistencyPoint { slot: Slot(44), content_hash: 5 << 100 };
     let root =
         RootReference { page, height: 2, item_count: 1000, item_bytes: 1 << 33, content_hash: 5 << 100 };
     let mut all: Vec<Body> = small.into_iter().map(plain).collect();
@@ -107,15 +115,15 @@ fn bodies() -> Vec<Body> {
             members: Some(members()),
         },
         Body::Consensus { message: accept, votes: Vec::new(), entries, end: 8 << 90, members: None },
-        Body::PieceWanted { base: None, number: 0, after: None },
-        Body::PieceWanted { base: Some(Slot(5)), number: 2, after: Some(Rc::from(*b"last")) },
+        Body::PieceRequest { base: None, number: 0, after: None },
+        Body::PieceRequest { base: Some(Slot(5)), number: 2, after: Some(Rc::from(*b"last")) },
         Body::Piece(piece(None)),
         Body::Piece(piece(Some(end))),
         Body::Damaged,
         Body::Differs,
         Body::MarkWanted { keep: true },
-        Body::Marked(Marked { mark, root: None, passed: Slot(99) }),
-        Body::Marked(Marked { mark, root: Some(root), passed: mark.slot }),
+        Body::Marked(ConsistencyDigest { mark, root: None, passed: Slot(99) }),
+        Body::Marked(ConsistencyDigest { mark, root: Some(root), passed: mark.slot }),
         Body::PageWanted { page, kind: PageKind::Inner },
         Body::PageWanted { page, kind: PageKind::Leaf },
         Body::Page(Rc::from(vec![3; 20_000])),
@@ -157,7 +165,7 @@ fn accept(to: u32, entries: Vec<Entry>, end: u128) -> GroupMessage {
 fn the_second_follower_is_sent_the_first_ones_frame_under_its_own_number() {
     let entries = vec![entry(7, vec![put(b"key", 1000)])];
     let outline = accept(3, Vec::new(), 9);
-    let mut repeats = Repeats::default();
+    let mut repeats = FrameCache::default();
     assert_eq!(repeats.find(&outline), None);
     let first = accept(2, entries.clone(), 9);
     assert_eq!(repeats.encode(&first), encode_group(&first));
@@ -169,7 +177,7 @@ fn the_second_follower_is_sent_the_first_ones_frame_under_its_own_number() {
 fn a_put_takes_few_allocations_from_core_to_core() {
     let first = accept(2, vec![entry(7, vec![put(b"key", 1000)])], 9);
     let outline = accept(3, Vec::new(), 9);
-    let mut repeats = Repeats::default();
+    let mut repeats = FrameCache::default();
     let mut taken = [0; 3];
     // The first round allocates reusable buffers.
     for _ in 0..2 {
@@ -194,10 +202,10 @@ fn a_put_takes_few_allocations_from_core_to_core() {
 fn what_is_said_of_logs_comes_back_as_it_was() {
     let end = LogEnd { run: 1 << 60, frame: 9 };
     for word in [
-        LogWord::Question { run: 7 },
-        LogWord::Answer { run: 7, known: None },
-        LogWord::Answer { run: 7, known: Some(end) },
-        LogWord::Report(end),
+        WalReport::Question { run: 7 },
+        WalReport::Answer { run: 7, known: None },
+        WalReport::Answer { run: 7, known: Some(end) },
+        WalReport::Report(end),
     ] {
         let frame = frame::open(encode_log_word(word)).unwrap();
         let CoreMessage::Log(found) = decode_message(&frame).unwrap() else { panic!("{word:?}") };
@@ -278,11 +286,15 @@ fn cut_and_flipped_messages_never_stop_the_reader() {
 
 #[test]
 fn what_no_group_can_say_is_refused() {
-    let place = Place { node: NodeId(1), shard: ShardId(0) };
-    let seat = |member| Seat { member: MemberId(member), kind: MemberKind::Storage, place };
-    let of =
-        |id_max, ids: &[u32]| Members { version: 1, id_max, seats: ids.iter().map(|&id| seat(id)).collect() };
-    let plain = wire::Agreement {
+    let place = ShardAddr { node: NodeId(1), shard: ShardId(0) };
+    let descriptor =
+        |member| ReplicaDescriptor { member: MemberId(member), kind: MemberKind::Storage, place };
+    let of = |id_max, ids: &[u32]| Members {
+        version: 1,
+        id_max,
+        descriptors: ids.iter().map(|&id| descriptor(id)).collect(),
+    };
+    let plain = wire::ConsensusMessage {
         message: Message::Probe { ballot: BALLOT },
         votes: &[],
         entries: Vec::new(),
@@ -296,7 +308,7 @@ fn what_no_group_can_say_is_refused() {
     impossible.id_max = MemberId(1);
     let swap = [Vote { ballot: BALLOT, checksum: 1, kind: EntryKind::Swap(impossible) }];
     let operation = |key| wire::Operation { key, image: None };
-    let with = |members| wire::Agreement { members: Some(members), ..plain.clone() };
+    let with = |members| wire::ConsensusMessage { members: Some(members), ..plain.clone() };
     let short = wire::Operation { key: b"key", image: Some(b"short") };
     let long = [1; 100_000];
     let entry = |operations| wire::Entry {
@@ -308,17 +320,20 @@ fn what_no_group_can_say_is_refused() {
         note_flags: 0,
         note: b"",
     };
-    let entries = |count, operations: Vec<_>| wire::Agreement {
+    let entries = |count, operations: Vec<_>| wire::ConsensusMessage {
         entries: vec![entry(count)],
         operations,
         ..plain.clone()
     };
     let unknown =
-        wire::Agreement { entries: vec![wire::Entry { note_flags: 4, ..entry(0) }], ..plain.clone() };
+        wire::ConsensusMessage { entries: vec![wire::Entry { note_flags: 4, ..entry(0) }], ..plain.clone() };
     let cases = [
-        ("a promise without members", wire::Agreement { message: promise, ..plain.clone() }),
-        ("a promise with other members", wire::Agreement { message: promise, ..with(of(5, &[1, 2, 5])) }),
-        ("a swap to members that cannot be", wire::Agreement { votes: &swap, ..plain.clone() }),
+        ("a promise without members", wire::ConsensusMessage { message: promise, ..plain.clone() }),
+        (
+            "a promise with other members",
+            wire::ConsensusMessage { message: promise, ..with(of(5, &[1, 2, 5])) },
+        ),
+        ("a swap to members that cannot be", wire::ConsensusMessage { votes: &swap, ..plain.clone() }),
         ("no members", with(of(3, &[]))),
         ("four members", with(of(9, &[1, 2, 3, 4]))),
         ("a member twice", with(of(9, &[1, 1]))),
@@ -344,4 +359,4 @@ fn what_no_group_can_say_is_refused() {
 }
 
 #[global_allocator]
-static ALLOCATOR: evenkeel_host::memory::Counting = evenkeel_host::memory::Counting;
+static ALLOCATOR: evenkeel_host::memory::CountingAllocator = evenkeel_host::memory::CountingAllocator;

@@ -2,8 +2,8 @@
 
 use evenkeel_host::BLOCK_BYTES;
 use evenkeel_model::Slot;
-use evenkeel_partition::{Body, Marked};
-use evenkeel_storage::Mark;
+use evenkeel_partition::{Body, ConsistencyDigest};
+use evenkeel_storage::ConsistencyPoint;
 use evenkeel_storage::space::{Extent, PageKind, PageReference, RootReference};
 use evenkeel_wire::BODY_BYTES_MAX;
 use rkyv::{Archive, Serialize};
@@ -89,7 +89,7 @@ pub fn finding(body: &Body) -> Finding {
         Body::Damaged => Finding::Damaged,
         Body::Differs => Finding::Differs,
         Body::MarkWanted { keep } => Finding::MarkWanted { keep: *keep },
-        Body::Marked(Marked { mark, root, passed }) => Finding::Marked {
+        Body::Marked(ConsistencyDigest { mark, root, passed }) => Finding::Marked {
             slot: mark.slot,
             content_hash: mark.content_hash,
             root: root.as_ref().map(tree_root),
@@ -101,7 +101,7 @@ pub fn finding(body: &Body) -> Finding {
         Body::Page(bytes) => Finding::Page(bytes.to_vec()),
         Body::Held { upto } => Finding::Held(*upto),
         &Body::Crowded { behind, bytes, bytes_max } => Finding::Crowded { behind, bytes, bytes_max },
-        Body::Consensus { .. } | Body::PieceWanted { .. } | Body::Piece(_) => {
+        Body::Consensus { .. } | Body::PieceRequest { .. } | Body::Piece(_) => {
             unreachable!("these are messages of their own")
         }
     }
@@ -114,12 +114,12 @@ pub fn read(finding: &ArchivedFinding) -> Option<Body> {
         ArchivedFinding::Differs => Body::Differs,
         ArchivedFinding::MarkWanted { keep } => Body::MarkWanted { keep: *keep },
         ArchivedFinding::Marked { slot, content_hash, root, passed } => {
-            let mark = Mark { slot: slot.into(), content_hash: (*content_hash).into() };
+            let mark = ConsistencyPoint { slot: slot.into(), content_hash: (*content_hash).into() };
             let root = match root.as_ref() {
                 Some(root) => Some(read_root(root)?),
                 None => None,
             };
-            Body::Marked(Marked { mark, root, passed: passed.into() })
+            Body::Marked(ConsistencyDigest { mark, root, passed: passed.into() })
         }
         ArchivedFinding::PageWanted { page, is_leaf } => {
             let kind = if *is_leaf { PageKind::Leaf } else { PageKind::Inner };

@@ -7,7 +7,7 @@ use std::time::Duration;
 /// Large messages chunked concurrently per link.
 pub const CHUNKED_MESSAGES_MAX: usize = 8;
 /// Maximum unacknowledged chunk bytes. This bounds what a later message waits behind.
-pub const CHUNKS_UNDER_WAY_BYTES_MAX: u64 = 256 * 1024;
+pub const CHUNKS_IN_FLIGHT_BYTES_MAX: u64 = 256 * 1024;
 /// Maximum queued bytes per link, of large messages and those behind them. Further messages are dropped.
 pub const QUEUE_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;
 /// Bytes that wait on a lane of a link, beyond which messages are dropped.
@@ -21,7 +21,7 @@ pub const RECONNECT_MAX: Duration = Duration::from_secs(1);
 /// Timeout for establishing a link.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a core waits for its peer to connect before connecting itself.
-pub const JOIN_PATIENCE: Duration = Duration::from_secs(2);
+pub const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Heartbeat timeout after which a link reconnects. Support arrives several times per second.
 pub const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Delay between reconnecting links, so that a group rarely loses two members at once.
@@ -30,5 +30,5 @@ pub const RENEW_PAUSE: Duration = Duration::from_millis(100);
 pub const BULK_PRIORITY: i32 = -1;
 
 // By then the core that should join has tried more than once.
-const _: () = assert!(JOIN_PATIENCE.as_millis() > CONNECT_TIMEOUT.as_millis());
-const _: () = assert!(CHUNKS_UNDER_WAY_BYTES_MAX as usize >= 4 * CHUNK_BYTES);
+const _: () = assert!(JOIN_TIMEOUT.as_millis() > CONNECT_TIMEOUT.as_millis());
+const _: () = assert!(CHUNKS_IN_FLIGHT_BYTES_MAX as usize >= 4 * CHUNK_BYTES);

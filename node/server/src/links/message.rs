@@ -6,7 +6,7 @@
 //! [`LINKS`](evenkeel_wire::frame::LINKS).
 
 use super::inspection::Finding;
-use evenkeel_model::{Ballot, Generation, PartitionId, Place, ShardId, Slot, Timestamp};
+use evenkeel_model::{Ballot, Generation, PartitionId, ShardAddr, ShardId, Slot, Timestamp};
 use evenkeel_paxos::{Anchor, MemberId, Message, Support, Vote};
 use evenkeel_wire::message::{Members, NodeAddress};
 use rkyv::with::{InlineAsBox, Map};
@@ -24,7 +24,7 @@ pub struct Join {
     /// The sender's shard.
     pub shard: ShardId,
     /// The target shard.
-    pub wanted: Place,
+    pub wanted: ShardAddr,
     /// The lowest log entry version that the sender reads.
     pub log_version_min: u16,
     /// The sender's WAL format version.
@@ -84,16 +84,16 @@ pub struct Group<'a> {
 #[derive(Archive, Serialize, Clone, Debug)]
 pub enum GroupBody<'a> {
     /// Consensus.
-    Consensus(Agreement<'a>),
+    Consensus(ConsensusMessage<'a>),
     /// Asks for the next piece of a snapshot.
-    PieceWanted(PieceWanted<'a>),
+    PieceRequest(PieceRequest<'a>),
     /// A piece of a snapshot.
-    Piece(Piece<'a>),
+    Piece(SnapshotPiece<'a>),
 }
 
 /// A consensus message and its attachments.
 #[derive(Archive, Serialize, Clone, Debug)]
-pub struct Agreement<'a> {
+pub struct ConsensusMessage<'a> {
     /// The message.
     pub message: Message,
     /// The entries that a promise reports, without payload.
@@ -120,7 +120,7 @@ pub struct Inspection {
 
 /// A message between cores about their WAL positions.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
-pub enum LogWord {
+pub enum WalReport {
     /// Asks what the receiver knows of the sender's WAL, which has this run id.
     Question(u64),
     /// The request's run id, and the receiver's WAL position as the sender knows it.
@@ -176,7 +176,7 @@ pub struct Operation<'a> {
 
 /// Asks for a piece of a snapshot.
 #[derive(Archive, Serialize, Clone, Debug)]
-pub struct PieceWanted<'a> {
+pub struct PieceRequest<'a> {
     /// The snapshot's last slot; `None` to start a new snapshot.
     pub base: Option<Slot>,
     /// The number of the piece, from 0.
@@ -188,7 +188,7 @@ pub struct PieceWanted<'a> {
 
 /// A piece of a snapshot.
 #[derive(Archive, Serialize, Clone, Debug)]
-pub struct Piece<'a> {
+pub struct SnapshotPiece<'a> {
     /// The last entry in the snapshot.
     pub base: Anchor,
     /// The number of the piece, from 0.
@@ -236,7 +236,7 @@ pub struct NoRoom {}
 
 evenkeel_wire::kinds!(
     Join => Join, Joined => Joined,
-    CoreSupport => CoreSupport, Group<'_> => Group, Inspection => Inspection, LogWord => LogWord,
+    CoreSupport => CoreSupport, Group<'_> => Group, Inspection => Inspection, WalReport => WalReport,
     Chunk<'_> => Chunk, ChunksTaken => ChunksTaken, NoRoom => NoRoom,
 );
 

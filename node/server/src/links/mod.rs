@@ -15,11 +15,11 @@ mod chunks;
 mod codec;
 #[cfg(test)]
 mod codec_tests;
+mod frame_cache;
+mod headroom;
 mod inspection;
 mod limits;
 mod message;
-mod repeats;
-mod room;
 #[cfg(test)]
 mod tests;
 mod versions;
@@ -31,20 +31,19 @@ use codec::{CodecError, decode_message, encode_log_word, encode_support};
 use evenkeel_control::{CallError, Nodes};
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
-use evenkeel_model::Place;
+use evenkeel_model::ShardAddr;
 use evenkeel_node_service::transport::{encoder, refusal_text};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage, Outbox};
 use evenkeel_paxos::Message;
 use evenkeel_quic::{CloseCode, Connection, ConnectionId, Lane, Role};
-use evenkeel_storage::{DUTIES_FROM, LOG_VERSION_MIN, SPLITS_FROM};
+use evenkeel_storage::{FEATURES_FROM, LOG_VERSION_MIN, SPLITS_FROM};
 use evenkeel_wire::message::NodeAddress;
 use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode, encode};
+use frame_cache::FrameCache;
 use limits::{
-    BULK_PRIORITY, CONNECT_TIMEOUT, JOIN_PATIENCE, LANE_BYTES_MAX, RECONNECT_FIRST, RECONNECT_MAX,
-    SILENCE_MAX,
+    BULK_PRIORITY, CONNECT_TIMEOUT, JOIN_TIMEOUT, LANE_BYTES_MAX, RECONNECT_FIRST, RECONNECT_MAX, SILENCE_MAX,
 };
 use message::{Chunk, ChunksTaken, Join, Joined, NoRoom};
-use repeats::Repeats;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::{Rc, Weak};
@@ -54,18 +53,18 @@ use std::time::Duration;
 pub struct Links {
     this: Weak<Links>,
     core: Core,
-    own: Place,
+    own: ShardAddr,
     peers: Rc<Peers>,
     nodes: Rc<Nodes>,
-    links: RefCell<HashMap<Place, Rc<Link>>>,
+    links: RefCell<HashMap<ShardAddr, Rc<Link>>>,
     joined: RefCell<HashMap<ConnectionId, Rc<Link>>>,
     closed: Cell<bool>,
     /// The WAL format version that this core advertises.
     log_version: Cell<u16>,
     counts: LinkCounts,
-    repeats: RefCell<Repeats>,
+    repeats: RefCell<FrameCache>,
     /// The cores without CPU headroom, and when they reported it.
-    busy: RefCell<HashMap<Place, u64>>,
+    busy: RefCell<HashMap<ShardAddr, u64>>,
 }
 
 /// Link counters since the core started.
@@ -83,8 +82,8 @@ pub struct LinkCounts {
 
 /// The link to one other core.
 struct Link {
-    to: Place,
-    up: RefCell<Option<Up>>,
+    to: ShardAddr,
+    up: RefCell<Option<ActiveLink>>,
     making: Cell<bool>,
     failures: Cell<u32>,
     try_at_ns: Cell<u64>,
@@ -98,7 +97,7 @@ struct Link {
 }
 
 /// A link that is up.
-struct Up {
+struct ActiveLink {
     connection: Connection,
     lane: Lane,
     bulk: Lane,
@@ -123,7 +122,7 @@ fn is_bulk(body: &Body) -> bool {
 
 impl Links {
     /// No links yet.
-    pub fn new(core: Core, own: Place, peers: Rc<Peers>, nodes: Rc<Nodes>) -> Rc<Links> {
+    pub fn new(core: Core, own: ShardAddr, peers: Rc<Peers>, nodes: Rc<Nodes>) -> Rc<Links> {
         Rc::new_cyclic(|this| Links {
             this: this.clone(),
             core,
@@ -168,7 +167,7 @@ impl Links {
     }
 
     /// Handles a frame from a joined connection. Returns its sender and message.
-    pub fn receive(&self, connection: &Connection, frame: Frame) -> Option<(Place, CoreMessage)> {
+    pub fn receive(&self, connection: &Connection, frame: Frame) -> Option<(ShardAddr, CoreMessage)> {
         let link = self.joined.borrow().get(&connection.id()).cloned()?;
         match self.read(&link, frame) {
             Ok(message) => {
@@ -226,12 +225,12 @@ impl Links {
         let join =
             decode::<Join>(frame).map_err(|error| Refusal::new(RefusalCode::Invalid, error.to_string()))?;
         let node = NodeAddress::from(&join.node);
-        let from = Place { node: node.id, shard: (&join.shard).into() };
+        let from = ShardAddr { node: node.id, shard: (&join.shard).into() };
         if !connection.roles().contains(Role::Node) || connection.node() != Some(from.node) {
             let message = format!("the peer's certificate was not issued for node {}", from.node);
             return Err(Refusal::new(RefusalCode::Forbidden, message));
         }
-        let wanted = Place::from(&join.wanted);
+        let wanted = ShardAddr::from(&join.wanted);
         if wanted != self.own || from == self.own {
             return Err(mismatch(format!("this is {}, not {wanted}", self.own)));
         }
@@ -258,7 +257,7 @@ impl Links {
         }
     }
 
-    fn link(&self, to: Place) -> Rc<Link> {
+    fn link(&self, to: ShardAddr) -> Rc<Link> {
         if let Some(link) = self.links.borrow().get(&to) {
             return link.clone();
         }
@@ -282,7 +281,7 @@ impl Links {
         bulk.set_priority(BULK_PRIORITY);
         let heard_ns = self.core.runtime().now_ns();
         let (outgoing, incoming) = (Outgoing::default(), Incoming::default());
-        let up = Up { connection: connection.clone(), lane, bulk, outgoing, incoming, heard_ns };
+        let up = ActiveLink { connection: connection.clone(), lane, bulk, outgoing, incoming, heard_ns };
         tracing::debug!(peer = %link.to, log_version, "link established");
         self.joined.borrow_mut().insert(connection.id(), link.clone());
         let before = link.up.replace(Some(up));
@@ -304,7 +303,7 @@ impl Links {
         let since_ns = link.wanted_since_ns.get().unwrap_or(now_ns);
         link.wanted_since_ns.set(Some(since_ns));
         let is_joined =
-            self.own > link.to && now_ns.saturating_sub(since_ns) < JOIN_PATIENCE.as_nanos() as u64;
+            self.own > link.to && now_ns.saturating_sub(since_ns) < JOIN_TIMEOUT.as_nanos() as u64;
         let waits = link.making.get() || now_ns < link.try_at_ns.get();
         if is_joined || waits || self.closed.get() || self.nodes.is_gone(link.to.node) {
             return;
@@ -342,7 +341,7 @@ impl Links {
     }
 
     /// Connects and joins. Also returns the negotiated log entry version.
-    async fn open_and_join(&self, to: Place) -> Result<(Lane, u16), String> {
+    async fn open_and_join(&self, to: ShardAddr) -> Result<(Lane, u16), String> {
         let opened = self.peers.open(to).await;
         if matches!(opened, Err(CallError::Unknown { .. })) {
             self.peers.look_for(to.node, self.own);
@@ -355,7 +354,7 @@ impl Links {
         joined.map(|log_version| (lane, log_version))
     }
 
-    async fn join_over(&self, lane: &Lane, to: Place) -> Result<u16, String> {
+    async fn join_over(&self, lane: &Lane, to: ShardAddr) -> Result<u16, String> {
         let join = Join {
             node: self.own_address().map_err(|refusal| refusal.message)?,
             shard: self.own.shard,
@@ -382,11 +381,16 @@ impl Links {
     }
 
     /// Whether a core's WAL is known to use at least this version.
-    fn reads(&self, to: Place, log_version: u16) -> bool {
+    fn reads(&self, to: ShardAddr, log_version: u16) -> bool {
         self.links.borrow().get(&to).is_some_and(|link| link.log_version.get() >= log_version)
     }
 
-    fn send_support(&self, up: &mut Up, support: &evenkeel_paxos::Support, chosen: Vec<GroupMessage>) {
+    fn send_support(
+        &self,
+        up: &mut ActiveLink,
+        support: &evenkeel_paxos::Support,
+        chosen: Vec<GroupMessage>,
+    ) {
         let room = up.connection.datagram_bytes_max().unwrap_or(0);
         let (frame, rest) = encode_support(support, chosen, room);
         // A closed connection is re-established.
@@ -398,12 +402,12 @@ impl Links {
         rest.iter().for_each(|message| self.send_group(up, message));
     }
 
-    fn send_group(&self, up: &mut Up, message: &GroupMessage) {
+    fn send_group(&self, up: &mut ActiveLink, message: &GroupMessage) {
         self.send_frame(up, message, || self.repeats.borrow_mut().encode(message));
     }
 
     /// Sends a group message's frame, unless the queue is full.
-    fn send_frame(&self, up: &mut Up, message: &GroupMessage, frame: impl FnOnce() -> Bytes) {
+    fn send_frame(&self, up: &mut ActiveLink, message: &GroupMessage, frame: impl FnOnce() -> Bytes) {
         let lane = if is_bulk(&message.body) { &up.bulk } else { &up.lane };
         if lane.outgoing_bytes() > LANE_BYTES_MAX {
             return add(&self.counts.dropped);
@@ -421,7 +425,7 @@ impl Links {
     }
 }
 
-impl Up {
+impl ActiveLink {
     /// Sends as many chunks as flow control allows.
     fn pump(&mut self) {
         while let Some(frame) = self.outgoing.next() {
@@ -431,17 +435,17 @@ impl Up {
 }
 
 impl Outbox for Links {
-    fn reads_splits(&self, to: Place) -> bool {
+    fn reads_splits(&self, to: ShardAddr) -> bool {
         self.reads(to, SPLITS_FROM)
     }
 
-    fn reads_duties(&self, to: Place) -> bool {
+    fn reads_features(&self, to: ShardAddr) -> bool {
         // All cores of a node run the same binary, and this core may never have linked to the target core.
         let links = self.links.borrow();
-        links.values().any(|link| link.to.node == to.node && link.log_version.get() >= DUTIES_FROM)
+        links.values().any(|link| link.to.node == to.node && link.log_version.get() >= FEATURES_FROM)
     }
 
-    fn repeat(&self, to: Place, outline: &GroupMessage) -> bool {
+    fn repeat(&self, to: ShardAddr, outline: &GroupMessage) -> bool {
         let Some(frame) = self.repeats.borrow().find(outline) else { return false };
         let link = self.link(to);
         let mut up = link.up.borrow_mut();
@@ -450,7 +454,7 @@ impl Outbox for Links {
         true
     }
 
-    fn send(&self, to: Place, message: CoreMessage) {
+    fn send(&self, to: ShardAddr, message: CoreMessage) {
         let link = self.link(to);
         let mut up = link.up.borrow_mut();
         let Some(up) = up.as_mut().filter(|up| up.connection.is_open()) else {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 const CLUSTER: ClusterId = ClusterId(7);
 /// The shard that is said to hold the catalogue.
-const HOLDER: Place = Place { node: NodeId(2), shard: ShardId(0) };
+const HOLDER: ShardAddr = ShardAddr { node: NodeId(2), shard: ShardId(0) };
 
 struct Authority {
     pem: String,
@@ -48,25 +48,25 @@ impl Authority {
 
 /// One core with its links; what arrives is kept.
 struct Side {
-    place: Place,
+    place: ShardAddr,
     endpoint: Endpoint,
     nodes: Rc<Nodes>,
     peers: Rc<Peers>,
     links: Rc<Links>,
-    arrived: Rc<RefCell<Vec<(Place, CoreMessage)>>>,
+    arrived: Rc<RefCell<Vec<(ShardAddr, CoreMessage)>>>,
 }
 
 /// Handles handshakes and joins as the service does.
 #[derive(Clone)]
-struct Answering {
-    place: Place,
+struct TestHandler {
+    place: ShardAddr,
     nodes: Rc<Nodes>,
     peers: Rc<Peers>,
     links: Rc<Links>,
-    arrived: Rc<RefCell<Vec<(Place, CoreMessage)>>>,
+    arrived: Rc<RefCell<Vec<(ShardAddr, CoreMessage)>>>,
 }
 
-impl Handler for Answering {
+impl Handler for TestHandler {
     fn frame(&self, lane: &Lane, frame: Frame) {
         if frame.header.kind & 0x8000 != 0 {
             return self.peers.answered(lane.id().connection, frame);
@@ -95,7 +95,7 @@ impl Handler for Answering {
     }
 }
 
-impl Answering {
+impl TestHandler {
     fn welcome(&self, frame: &Frame) -> Welcome {
         let hello = decode::<Hello>(frame).unwrap();
         Welcome {
@@ -109,8 +109,8 @@ impl Answering {
     }
 }
 
-fn place(node: u32) -> Place {
-    Place { node: NodeId(node), shard: ShardId(0) }
+fn place(node: u32) -> ShardAddr {
+    ShardAddr { node: NodeId(node), shard: ShardId(0) }
 }
 
 impl Side {
@@ -125,7 +125,7 @@ impl Side {
         let links = Links::new(core.clone(), place, peers.clone(), nodes.clone());
         let arrived = Rc::default();
         let side = Side { place, endpoint, nodes, peers, links, arrived };
-        let handler = Answering {
+        let handler = TestHandler {
             place,
             nodes: side.nodes.clone(),
             peers: side.peers.clone(),
@@ -195,8 +195,8 @@ fn accept(partition: u64, slot: u64, bytes: usize) -> CoreMessage {
 }
 
 /// Partition, slot and bytes of what arrived; nothing for support.
-fn seen(arrived: &[(Place, CoreMessage)]) -> Vec<(u64, u64, usize)> {
-    let one = |(_, message): &(Place, CoreMessage)| match message {
+fn seen(arrived: &[(ShardAddr, CoreMessage)]) -> Vec<(u64, u64, usize)> {
+    let one = |(_, message): &(ShardAddr, CoreMessage)| match message {
         CoreMessage::Group(GroupMessage { partition, body: Body::Consensus { entries, .. }, .. }) => {
             let Operation::Put { image, .. } = &entries[0].operations[0] else { panic!("a put was sent") };
             Some((partition.0, entries[0].slot.0, image.len() - item::HEADER_BYTES))
@@ -453,12 +453,15 @@ fn cores_that_want_another_or_write_another_log_do_not_join() {
             assert_eq!(named.ok(), Some(common), "{lowest} to {written}");
             let link = two.links.link(one.place);
             assert_eq!(link.log_version.get(), common);
-            assert_eq!(two.links.reads_duties(one.place), common == LOG_VERSION);
+            assert_eq!(two.links.reads_features(one.place), common == LOG_VERSION);
         }
         two.links.link(one.place).up.replace(None);
-        assert!(two.links.reads_duties(one.place) && two.links.reads_splits(one.place), "logs never go back");
-        let neighbour = Place { shard: ShardId(one.place.shard.0 + 1), ..one.place };
-        assert!(two.links.reads_duties(neighbour), "it runs the same program");
+        assert!(
+            two.links.reads_features(one.place) && two.links.reads_splits(one.place),
+            "logs never go back"
+        );
+        let neighbour = ShardAddr { shard: ShardId(one.place.shard.0 + 1), ..one.place };
+        assert!(two.links.reads_features(neighbour), "it runs the same program");
         assert!(!two.links.reads_splits(neighbour), "but its log may be in an earlier version");
     });
 }

@@ -2,7 +2,7 @@
 
 use super::KEYS;
 use crate::config::{NodeEntry, check_nodes};
-use evenkeel_driver::Needs;
+use evenkeel_driver::Requirements;
 use evenkeel_model::ClusterId;
 use evenkeel_process::config::{cluster_id, fault, listen_address};
 use evenkeel_process::{AdminSection, Changes, ConfigError, LogFormat, Overrides, TlsSection};
@@ -94,8 +94,8 @@ impl MetadataConfig {
     }
 
     /// The server's resource requirements.
-    pub fn needs(&self) -> Needs {
-        Needs { processors: 1, ..Needs::of_cores(1, 0) }
+    pub fn needs(&self) -> Requirements {
+        Requirements { processors: 1, ..Requirements::of_cores(1, 0) }
     }
 
     /// The changed values that need a restart. No key is reloadable.

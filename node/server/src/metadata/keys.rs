@@ -1,7 +1,7 @@
 //! The keys of a metadata server's configuration file, `metadata.toml`.
 
 use crate::keys::NODES;
-use evenkeel_process::keys::{ADMIN, Key, LOG, Section, Takes, tls};
+use evenkeel_process::keys::{ADMIN, Key, LOG, Section, ValueKind, tls};
 
 /// All keys, by section.
 pub const KEYS: &[Section] = &[
@@ -31,16 +31,16 @@ pub const KEYS: &[Section] = &[
 const METADATA: &[Key] = &[
     Key::usually(
         "listen",
-        Takes::Text,
+        ValueKind::Text,
         "\"0.0.0.0:7100\"",
         "UDP HOST:PORT to listen on. Routers and clients must reach it at an address listed in the nodes' \
          `cluster.metadata`.",
     ),
-    Key::usually("pin", Takes::Switch, "true", "Pin the server's thread to its own CPU."),
+    Key::usually("pin", ValueKind::Switch, "true", "Pin the server's thread to its own CPU."),
 ];
 
 const CLUSTER: &[Key] =
-    &[Key::required("id", Takes::Text, "32 hexadecimal digits, the same in all files of the cluster.")];
+    &[Key::required("id", ValueKind::Text, "32 hexadecimal digits, the same in all files of the cluster.")];
 
 const TLS: &[Key] = &tls("Certificate of the server. It must have the name metadata.evenkeel.");
 

@@ -9,10 +9,10 @@ use crate::shard::{ShardError, renew_identity};
 use crate::transport::{MetadataHandler, QuicTransport};
 use evenkeel_control::Nodes;
 use evenkeel_driver::{Core, GlommioRuntime, UringDisk};
-use evenkeel_host::together::unless;
+use evenkeel_host::join::unless;
 use evenkeel_model::NodeId;
 use evenkeel_node_service::MetadataService;
-use evenkeel_process::Pulse;
+use evenkeel_process::Liveness;
 use evenkeel_quic::{Endpoint, EndpointConfig, EndpointLimits};
 use metrics::Label;
 use std::rc::Rc;
@@ -38,7 +38,7 @@ pub struct Plan {
     /// Where it reports whether its map is complete.
     pub map: Arc<MapHealth>,
     /// Its liveness heartbeat.
-    pub pulse: Arc<Pulse>,
+    pub pulse: Arc<Liveness>,
     /// The shutdown signal.
     pub stop: watch::Receiver<bool>,
 }
@@ -90,8 +90,8 @@ async fn report(core: &Core, server: &Server, plan: &Plan, endpoint: &Endpoint, 
     loop {
         renew_identity(endpoint, &mut identity);
         plan.pulse.beat(0, Instant::now());
-        reporter.report(Some(&server.keeper), true, server.look_ups.get());
-        let is_whole = server.keeper.is_whole();
+        reporter.report(Some(&server.map_updater), true, server.look_ups.get());
+        let is_whole = server.map_updater.is_whole();
         if is_whole {
             ready.take().into_iter().for_each(|ready| ready());
         }
@@ -111,7 +111,7 @@ async fn pause(core: &Core, server: &Server, is_starting: bool) {
         return core.sleep(REPORT_EVERY).await;
     }
     let began = core.now();
-    while !server.keeper.is_whole() && began.elapsed() < REPORT_EVERY {
+    while !server.map_updater.is_whole() && began.elapsed() < REPORT_EVERY {
         core.sleep(LOOK_PAUSE).await;
     }
 }

@@ -9,7 +9,7 @@ use evenkeel_quic::{
     client_tls,
 };
 use evenkeel_wire::message::{
-    Billing, CreateTable, Hello, LookUp, LookUps, LookedUp, Sought, Welcome, Whereabouts,
+    Billing, CreateTable, Hello, LookUps, Lookup, LookupResponse, LookupTarget, PartitionLocation, Welcome,
 };
 use evenkeel_wire::{
     Frame, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, RefusalCode, decode, encode,
@@ -27,7 +27,7 @@ use tempfile::TempDir;
 use tokio::sync::oneshot;
 
 /// A generous timeout.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Files of a cluster.
 pub struct Cluster {
@@ -50,16 +50,16 @@ pub fn refusal(answer: &Frame) -> Option<RefusalCode> {
 }
 
 /// Where an item of a table is.
-pub async fn find(asker: &Asker, lane: &Lane, table: &str, is_sure: bool) -> Option<Whereabouts> {
-    let asked = vec![LookUp { table, sought: Sought::Owner, key: b"Hull" }];
+pub async fn find(asker: &TestClient, lane: &Lane, table: &str, is_sure: bool) -> Option<PartitionLocation> {
+    let asked = vec![Lookup { table, sought: LookupTarget::Owner, key: b"Hull" }];
     let answer = asker.ask(lane, &LookUps { is_sure, asked }).await;
-    let looked_up = decode::<LookedUp>(&answer).unwrap();
+    let looked_up = decode::<LookupResponse>(&answer).unwrap();
     let found = &looked_up.answers[0];
     assert_eq!(
         (found.table.is_some(), looked_up.nodes.len()),
         (found.route.is_some(), looked_up.tables.len())
     );
-    found.route.as_ref().map(Whereabouts::from)
+    found.route.as_ref().map(PartitionLocation::from)
 }
 
 impl Cluster {
@@ -125,7 +125,7 @@ impl Cluster {
     /// Runs requests with a client certificate.
     pub fn ask<T: Send + 'static, Asking: Future<Output = T> + 'static>(
         &self,
-        ask: impl FnOnce(Asker) -> Asking + Send + 'static,
+        ask: impl FnOnce(TestClient) -> Asking + Send + 'static,
     ) -> T {
         self.ask_as(Role::Client, ask)
     }
@@ -134,7 +134,7 @@ impl Cluster {
     pub fn ask_as<T: Send + 'static, Asking: Future<Output = T> + 'static>(
         &self,
         role: Role,
-        ask: impl FnOnce(Asker) -> Asking + Send + 'static,
+        ask: impl FnOnce(TestClient) -> Asking + Send + 'static,
     ) -> T {
         let (certificate, key) = self.sign(&[role.name()]);
         let tls = client_tls(self.authority.as_bytes(), certificate.as_bytes(), key.as_bytes()).unwrap();
@@ -151,7 +151,7 @@ impl Cluster {
             let endpoint = Endpoint::bind(&core, config).unwrap();
             let answers = Answers::default();
             core.spawn(endpoint.run(answers.clone()));
-            ask(Asker { core, endpoint, answers, next: Cell::new(1) }).await
+            ask(TestClient { core, endpoint, answers, next: Cell::new(1) }).await
         });
         asking.unwrap().join().unwrap()
     }
@@ -177,14 +177,14 @@ impl Handler for Answers {
 }
 
 /// A minimal client without routing state.
-pub struct Asker {
+pub struct TestClient {
     core: Core,
     endpoint: Endpoint,
     answers: Answers,
     next: Cell<u64>,
 }
 
-impl Asker {
+impl TestClient {
     /// Connects to a port, verifies this server name and performs the handshake.
     pub async fn open(&self, port: u16, name: &str) -> (Lane, Frame) {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
@@ -198,7 +198,7 @@ impl Asker {
 
     /// Sends one request and waits for the response.
     pub async fn ask<M: Message>(&self, lane: &Lane, message: &M) -> Frame {
-        self.begin(lane, message, PATIENCE.as_micros() as u64).await.expect("the connection lasts")
+        self.begin(lane, message, TIMEOUT.as_micros() as u64).await.expect("the connection lasts")
     }
 
     /// Sends a request with a deadline, without waiting.
@@ -218,7 +218,7 @@ impl Asker {
         message: &M,
         mut wanted: impl FnMut(&Frame) -> Option<T>,
     ) -> T {
-        let deadline = self.core.now() + PATIENCE;
+        let deadline = self.core.now() + TIMEOUT;
         loop {
             let answer = self.ask(lane, message).await;
             if let Some(found) = wanted(&answer) {

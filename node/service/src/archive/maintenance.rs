@@ -2,9 +2,9 @@
 
 use super::attachment::uses_store;
 use crate::service::{CATALOGUE_GENERATION, Service};
-use evenkeel_host::together::all;
+use evenkeel_host::join::all;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{PartitionId, Place};
+use evenkeel_model::{PartitionId, ShardAddr};
 use evenkeel_wire::message::{ArchiveState, AskArchive};
 use evenkeel_wire::{Kind, Refusal, RefusalCode, decode};
 use std::rc::Rc;
@@ -29,7 +29,7 @@ pub async fn maintain<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
 /// The archive's state on a shard; `None` if that does not respond.
 pub async fn archive_state<D: Disk, R: Runtime>(
     service: &Rc<Service<D, R>>,
-    place: Place,
+    place: ShardAddr,
 ) -> Option<ArchiveState> {
     let answer = service.ask_shard(place, &AskArchive {}).await?;
     if Kind::from_number(answer.header.kind) == Some(Kind::ArchiveState) {

@@ -6,11 +6,11 @@ use super::maintenance::archive_state;
 use crate::service::{CATALOGUE_GENERATION, Service};
 use evenkeel_archive::{RebuildError, Window};
 use evenkeel_control::earliest_ms;
-use evenkeel_host::together::all;
+use evenkeel_host::join::all;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::catalogue::{RecoveryRow, recoveries_prefix};
 use evenkeel_model::limits::PAGE_BYTES_MAX;
-use evenkeel_model::{ItemView, PartitionId, Place, key};
+use evenkeel_model::{ItemView, PartitionId, ShardAddr, key};
 use evenkeel_partition::Job;
 use evenkeel_wire::message::{ArchiveState, Page, Range};
 use evenkeel_wire::{Kind, decode};
@@ -29,7 +29,7 @@ pub async fn run<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>, upload_interv
     let mut due_ns = 0;
     loop {
         service.runtime.sleep(POLL_INTERVAL_MAX.min(POLL_UPLOADS * upload_interval)).await;
-        let Some(courier) = service.archive.courier() else { continue };
+        let Some(store_proxy) = service.archive.store_proxy() else { continue };
         if !is_chosen(service).await {
             retry.succeeded();
             continue;
@@ -39,7 +39,7 @@ pub async fn run<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>, upload_interv
         }
         let now_ms = service.shard.wall_ns() / 1_000_000;
         let Some(windows) = read_windows(service, now_ms).await else { continue };
-        let result = courier.tidy(windows, now_ms).await;
+        let result = store_proxy.collect_garbage(windows, now_ms).await;
         retry.record(&result.as_ref().map_err(|error| format!("deleting expired objects: {error}")));
         if !matches!(result, Err(RebuildError::Store(ObjectError::Away(_)))) {
             due_ns = service.runtime.now_ns() + PASS_INTERVAL.as_nanos() as u64;
@@ -64,7 +64,7 @@ async fn is_chosen<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) -> bool {
 }
 
 /// The first replica with store access. If all fail, one tries anyway: a full store still accepts deletions.
-fn choose(states: &[(Place, ArchiveState)]) -> Option<Place> {
+fn choose(states: &[(ShardAddr, ArchiveState)]) -> Option<ShardAddr> {
     let archiving = states.iter().filter(|(_, state)| state.is_on);
     archiving.min_by_key(|(place, state)| (state.failure.is_some(), *place)).map(|(place, _)| *place)
 }
@@ -115,7 +115,7 @@ mod tests {
             ([off, failing, failing], Some(2)),
             ([off, off, off], None),
         ] {
-            let places = (1..).map(|node| Place { node: NodeId(node), ..Place::default() });
+            let places = (1..).map(|node| ShardAddr { node: NodeId(node), ..ShardAddr::default() });
             let states: Vec<_> = places.zip(states.map(Clone::clone)).collect();
             assert_eq!(choose(&states).map(|place| place.node.0), chosen, "{states:?}");
         }

@@ -2,11 +2,11 @@
 //! already charged the table's throughput; for native clients that happens here.
 
 use crate::meters::{Charge, Share, Throttled};
-use crate::mistakes::TABLE_QUOTA_IGNORED;
+use crate::mutants::TABLE_QUOTA_IGNORED;
 use crate::response::Rejection;
 use crate::service::Service;
 use crate::session::Session;
-use evenkeel_admission::Way;
+use evenkeel_admission::AccessKind;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::units::write_units;
 use evenkeel_model::{PartitionId, Units};
@@ -14,12 +14,12 @@ use evenkeel_partition::{Outcome, Partition};
 use evenkeel_wire::RefusalCode;
 
 /// Capacity reserved for a request: from its partition and, for a native client, from its table.
-pub(super) struct Bill<'a> {
+pub(super) struct RequestCharge<'a> {
     charge: Charge,
     share: Option<Share<'a>>,
 }
 
-impl Bill<'_> {
+impl RequestCharge<'_> {
     /// Settles the request's actual cost for this key.
     #[inline]
     pub(super) fn pay(self, key: &[u8], units: Units) {
@@ -34,14 +34,14 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         &self,
         session: &Session,
         partition: &Partition<D, R>,
-        way: Way,
+        way: AccessKind,
         units: Units,
-    ) -> Result<Option<Bill<'_>>, Rejection> {
+    ) -> Result<Option<RequestCharge<'_>>, Rejection> {
         if partition.row().id == PartitionId::CATALOGUE || session.principal.is_node {
             return Ok(None);
         }
         let refused = |refusal| self.throttled(refusal, partition);
-        let needs_share = session.is_native() && !self.runtime.errs(TABLE_QUOTA_IGNORED);
+        let needs_share = session.is_native() && !self.runtime.mutant_enabled(TABLE_QUOTA_IGNORED);
         let share = needs_share.then(|| self.meters.take_share(partition, way, units));
         let share = share.transpose().map_err(refused)?;
         if let Some(turn) = share.as_ref().map(|share| share.turn).filter(|turn| !turn.is_zero()) {
@@ -50,7 +50,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Box::pin(self.runtime.sleep(turn)).await;
         }
         let charge = self.meters.begin(partition, way, units).map_err(refused)?;
-        Ok(Some(Bill { charge, share }))
+        Ok(Some(RequestCharge { charge, share }))
     }
 
     /// The rejection for a throttled request.

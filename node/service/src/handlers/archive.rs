@@ -1,13 +1,13 @@
 //! Archive requests: commands to this core's archiver, and control plane operations on archived tables.
 
-use super::control::table_patience;
+use super::control::table_timeout;
 use super::members::{for_this_disk, from_a_node};
 use crate::archive::NoArchive;
 use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;
 use crate::session::Session;
 use bytes::Bytes;
-use evenkeel_archive::{Archiver, Unfinished};
+use evenkeel_archive::{Archiver, ArchiverError};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Timestamp;
 use evenkeel_wire::message::{
@@ -17,13 +17,13 @@ use evenkeel_wire::message::{
 use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::rc::Rc;
 
-impl From<Unfinished> for Rejection {
-    fn from(unfinished: Unfinished) -> Rejection {
+impl From<ArchiverError> for Rejection {
+    fn from(unfinished: ArchiverError) -> Rejection {
         let code = match unfinished {
-            Unfinished::NotLeader(redirect) => return Rejection::Elsewhere(redirect),
-            Unfinished::NotHere => RefusalCode::WrongPartition,
-            Unfinished::UnderWay(_) => RefusalCode::Overloaded,
-            Unfinished::Failed(_) => RefusalCode::Invalid,
+            ArchiverError::NotLeader(redirect) => return Rejection::Elsewhere(redirect),
+            ArchiverError::NotHere => RefusalCode::WrongPartition,
+            ArchiverError::InProgress(_) => RefusalCode::Overloaded,
+            ArchiverError::Failed(_) => RefusalCode::Invalid,
         };
         Rejection::new(code, unfinished.to_string())
     }
@@ -80,15 +80,15 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) async fn change_recovery(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<ChangeRecovery>(frame).map_err(malformed)?;
         let change = asked.change.as_ref().map(RecoveryChange::from);
-        let patience = table_patience(&frame.header);
-        let recovery = self.control()?.change_recovery(&asked.table, change, patience).await?;
+        let max_wait = table_timeout(&frame.header);
+        let recovery = self.control()?.change_recovery(&asked.table, change, max_wait).await?;
         Ok(reply(&frame.header, &recovery))
     }
 
     pub(super) async fn cut_table(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<CutTable>(frame).map_err(malformed)?;
         let time = asked.time.as_ref().map(Timestamp::from);
-        let cut = self.control()?.cut_table(&asked.table, time, table_patience(&frame.header)).await?;
+        let cut = self.control()?.cut_table(&asked.table, time, table_timeout(&frame.header)).await?;
         // A gap is recorded before the data after it is archived. The table's archive may have only just started.
         if let Some(part) = cut.parts.first() {
             self.archiver()?.refuse_gap(part.source.table, cut.time, time.is_none()).await?;
@@ -98,7 +98,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     pub(super) async fn restore_table(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<RestoreTable>(frame).map_err(malformed)?;
-        let row = self.control()?.restore_table(asked, table_patience(&frame.header)).await?;
+        let row = self.control()?.restore_table(asked, table_timeout(&frame.header)).await?;
         Ok(reply(&frame.header, &Table { row: &row }))
     }
 

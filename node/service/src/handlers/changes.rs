@@ -1,13 +1,13 @@
 //! Change feed requests: index updates from a table's partitions, and stream reads.
 
-use super::items::Asked;
+use super::items::KeyRequest;
 use super::members::from_a_node;
 use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;
 use crate::session::Session;
 use bytes::Bytes;
-use evenkeel_changes::orders;
-use evenkeel_control::orders::feed_state;
+use evenkeel_changes::handlers;
+use evenkeel_control::commands::feed_state;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::write_units;
@@ -19,10 +19,10 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) async fn take_changes(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         from_a_node(session)?;
         let batch = decode::<TakeChanges>(frame).map_err(malformed)?;
-        let key = orders::first_key(batch);
-        let asked = Asked::new(&frame.header, &batch.partition, &batch.generation, key);
+        let key = handlers::first_key(batch);
+        let asked = KeyRequest::new(&frame.header, &batch.partition, &batch.generation, key);
         let owner = self.owner(&asked)?;
-        let take = async |owner: &Partition<D, R>| orders::take_changes_in(owner, batch).await;
+        let take = async |owner: &Partition<D, R>| handlers::take_changes_in(owner, batch).await;
         let taken = self.ask_owner(session, &asked, owner.clone(), take).await?;
         // Writers were already charged, but this load may call for a split.
         for row in batch.rows.iter() {
@@ -39,7 +39,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     pub(super) async fn read_changes(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = ReadChanges::from(decode::<ReadChanges>(frame).map_err(malformed)?);
-        let records = orders::read_changes(&self.shard, &asked).await?;
+        let records = handlers::read_changes(&self.shard, &asked).await?;
         Ok(reply(&frame.header, &records.answer()))
     }
 

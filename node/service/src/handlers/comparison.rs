@@ -5,7 +5,7 @@ use crate::service::Service;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_partition::{Comparison, Difference};
-use evenkeel_wire::message::{ComparePartition, Compared, Differing, KeyRange};
+use evenkeel_wire::message::{ComparePartition, CompareResponse, KeyRange, MemberDifference};
 use evenkeel_wire::{Frame, decode};
 
 impl<D: Disk, R: Runtime> Service<D, R> {
@@ -20,13 +20,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 }
 
-fn compared(comparison: Comparison) -> Compared {
+fn compared(comparison: Comparison) -> CompareResponse {
     let count = |members: usize| u32::try_from(members).expect("a group has few members");
     let differing = |Difference { members: [leader, member], ranges, .. }: Difference| {
         let ranges = ranges.into_iter().map(|range| KeyRange { lower: range.lower, upper: range.upper });
-        Differing { leader: leader.0, member: member.0, ranges: ranges.collect() }
+        MemberDifference { leader: leader.0, member: member.0, ranges: ranges.collect() }
     };
-    Compared {
+    CompareResponse {
         number: comparison.number,
         is_over: comparison.is_over,
         mark: comparison.mark,

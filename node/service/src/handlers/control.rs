@@ -1,6 +1,6 @@
 //! Requests to the control plane, about tables, users and nodes.
 
-use crate::limits::TABLE_PATIENCE_MAX;
+use crate::limits::TABLE_TIMEOUT_MAX;
 use crate::response::{Rejection, malformed, reply};
 use crate::service::{CATALOGUE_GENERATION, Service};
 use crate::session::Session;
@@ -34,7 +34,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let asked = decode::<CreateTable>(frame).map_err(malformed)?;
         let row = self
             .control()?
-            .create_table(asked, SettingsChange::default(), table_patience(&frame.header))
+            .create_table(asked, SettingsChange::default(), table_timeout(&frame.header))
             .await?;
         Ok(reply(&frame.header, &Table { row: &row }))
     }
@@ -43,7 +43,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let asked = decode::<CreateTableWith>(frame).map_err(malformed)?;
         let row = self
             .control()?
-            .create_table(&asked.table, (&asked.settings).into(), table_patience(&frame.header))
+            .create_table(&asked.table, (&asked.settings).into(), table_timeout(&frame.header))
             .await?;
         Ok(reply(&frame.header, &Table { row: &row }))
     }
@@ -62,7 +62,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     pub(super) async fn delete_table(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<DeleteTable>(frame).map_err(malformed)?;
-        let row = self.control()?.delete_table(&asked.name, table_patience(&frame.header)).await?;
+        let row = self.control()?.delete_table(&asked.name, table_timeout(&frame.header)).await?;
         Ok(reply(&frame.header, &Table { row: &row }))
     }
 
@@ -102,10 +102,10 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(reply(&frame.header, &self.control()?.describe_health().await?))
     }
 
-    pub(super) fn shard_wishes(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+    pub(super) fn shard_split_requests(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let wishes = ShardWishes::from(decode::<ShardWishes>(frame).map_err(malformed)?);
         only_from(session, wishes.place.node)?;
-        self.control()?.hear_wishes(&wishes)?;
+        self.control()?.handle_split_requests(&wishes)?;
         Ok(reply(&frame.header, &Done {}))
     }
 
@@ -122,9 +122,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 }
 
 /// How long this request may wait for a table, leaving time for the response to arrive.
-pub(super) fn table_patience(header: &FrameHeader) -> Duration {
+pub(super) fn table_timeout(header: &FrameHeader) -> Duration {
     let given = Duration::from_micros(header.timeout_us);
-    if given.is_zero() { TABLE_PATIENCE_MAX } else { (given * 2 / 3).min(TABLE_PATIENCE_MAX) }
+    if given.is_zero() { TABLE_TIMEOUT_MAX } else { (given * 2 / 3).min(TABLE_TIMEOUT_MAX) }
 }
 
 /// Rejects requests from any peer but this node.

@@ -6,18 +6,18 @@ use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;
 use crate::session::Session;
 use bytes::Bytes;
-use evenkeel_control::orders::partition_row;
+use evenkeel_control::commands::partition_row;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{PartitionId, Place, encode_item};
-use evenkeel_partition::{BrokenCopy, RecoverError};
+use evenkeel_model::{PartitionId, ShardAddr, encode_item};
+use evenkeel_partition::{BrokenReplica, RecoverError};
 use evenkeel_wire::message::{AcceptLoss, Done, LossAccepted, Rejoin};
 use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::rc::Rc;
 
 /// Explains why a replica rejects requests, and how it is handled.
-pub fn damage_message(copy: &BrokenCopy) -> String {
-    let BrokenCopy { id, missing, .. } = copy;
+pub fn damage_message(copy: &BrokenReplica) -> String {
+    let BrokenReplica { id, missing, .. } = copy;
     let goes_on =
         format!("run `evenkeel partition recover {id} --accept-loss` to continue without the lost data");
     match copy.is_only {
@@ -40,7 +40,7 @@ pub fn quarantine_message(id: PartitionId) -> String {
 impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) async fn rejoin(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<Rejoin>(frame).map_err(malformed)?;
-        let at = Place::from(&asked.place);
+        let at = ShardAddr::from(&asked.place);
         only_from(session, at.node)?;
         if self.control()?.rejoin(at, asked.incarnation.into()).await? {
             return Ok(reply(&frame.header, &Done {}));

@@ -1,13 +1,13 @@
 //! Table feature requests: to the control plane, and from it to partitions.
 
-use super::control::table_patience;
-use super::items::leader_patience;
+use super::control::table_timeout;
+use super::items::leader_timeout;
 use super::members::from_a_node;
 use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;
 use crate::session::Session;
 use bytes::Bytes;
-use evenkeel_control::orders::renew_duties;
+use evenkeel_control::commands::renew_features;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_wire::message::{CreateFullTable, Done, MakeLedger, RenewDuties, Table, UpdateFullTable};
 use evenkeel_wire::{Frame, decode};
@@ -15,26 +15,26 @@ use evenkeel_wire::{Frame, decode};
 impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) async fn create_full_table(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<CreateFullTable>(frame).map_err(malformed)?;
-        let row = self.control()?.create_full_table(asked, table_patience(&frame.header)).await?;
+        let row = self.control()?.create_full_table(asked, table_timeout(&frame.header)).await?;
         Ok(reply(&frame.header, &Table { row: &row }))
     }
 
     pub(super) async fn update_full_table(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<UpdateFullTable>(frame).map_err(malformed)?;
-        let row = self.control()?.update_full_table(asked, table_patience(&frame.header)).await?;
+        let row = self.control()?.update_full_table(asked, table_timeout(&frame.header)).await?;
         Ok(reply(&frame.header, &Table { row: &row }))
     }
 
     pub(super) async fn make_ledger(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         decode::<MakeLedger>(frame).map_err(malformed)?;
-        let row = self.control()?.make_ledger(table_patience(&frame.header)).await?;
+        let row = self.control()?.make_ledger(table_timeout(&frame.header)).await?;
         Ok(reply(&frame.header, &Table { row: &row }))
     }
 
-    pub(super) async fn renew_duties(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+    pub(super) async fn renew_features(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         from_a_node(session)?;
         let order = RenewDuties::from(decode::<RenewDuties>(frame).map_err(malformed)?);
-        renew_duties(&self.shard, &order, leader_patience(&frame.header)).await?;
+        renew_features(&self.shard, &order, leader_timeout(&frame.header)).await?;
         Ok(reply(&frame.header, &Done {}))
     }
 }

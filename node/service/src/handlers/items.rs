@@ -5,23 +5,23 @@
 
 use super::admission::cost;
 use super::{damage_message, quarantine_message};
-use crate::limits::{LEADER_PATIENCE_MAX, WATCH_PATIENCE_MAX};
-use crate::mistakes::{KEY_NOT_FORWARDED, THROTTLED_WRITE_APPLIED, WRITE_NOT_CHARGED};
+use crate::limits::{LEADER_TIMEOUT_MAX, WATCH_TIMEOUT_MAX};
+use crate::mutants::{KEY_NOT_FORWARDED, THROTTLED_WRITE_APPLIED, WRITE_NOT_CHARGED};
 use crate::response::{Rejection, bad_program, malformed, redirect_of, reply, write_reply};
 use crate::service::Service;
 use crate::session::Session;
 use bytes::Bytes;
-use evenkeel_admission::Way;
+use evenkeel_admission::AccessKind;
 use evenkeel_expression::{ConditionView, UpdateView};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::{read_units, write_units};
 use evenkeel_model::{Generation, PartitionId, Slot};
-use evenkeel_partition::{Change, Partition, RequestToken, Terms};
+use evenkeel_partition::{Change, Partition, RequestToken, WriteOptions};
 use evenkeel_wire::frame::SIZES_TOLD_FROM;
 use evenkeel_wire::message::{
-    ArchivedAttempt, ArchivedTerms, Changed, Delete, Found, Get, PartitionCounts, PartitionState,
-    PartitionStatistics, Put, ReplicaState, Update, Watch,
+    ArchivedAttempt, ArchivedWriteOptions, Changed, Delete, Get, GetResponse, PartitionCounts,
+    PartitionState, PartitionStatistics, Put, ReplicaState, Update, Watch,
 };
 use evenkeel_wire::{Frame, FrameHeader, RefusalCode, decode};
 use std::rc::Rc;
@@ -29,13 +29,13 @@ use std::time::Duration;
 
 /// How long this request may wait for a leader, leaving the client time to contact it.
 #[inline]
-pub(super) fn leader_patience(header: &FrameHeader) -> Duration {
+pub(super) fn leader_timeout(header: &FrameHeader) -> Duration {
     let given = Duration::from_micros(header.timeout_us);
-    if given.is_zero() { LEADER_PATIENCE_MAX } else { (given / 2).min(LEADER_PATIENCE_MAX) }
+    if given.is_zero() { LEADER_TIMEOUT_MAX } else { (given / 2).min(LEADER_TIMEOUT_MAX) }
 }
 
 /// A request for one key, or for several that are routed by the first.
-pub(super) struct Asked<'a> {
+pub(super) struct KeyRequest<'a> {
     header: &'a FrameHeader,
     /// The partition that owns the key, as the sender knows it.
     id: PartitionId,
@@ -45,15 +45,15 @@ pub(super) struct Asked<'a> {
     of_leader: bool,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> KeyRequest<'a> {
     /// A request that only the leader may answer.
     pub(super) fn new(
         header: &'a FrameHeader,
         id: impl Into<PartitionId>,
         generation: impl Into<Generation>,
         key: &'a [u8],
-    ) -> Asked<'a> {
-        Asked { header, id: id.into(), generation: generation.into(), key, of_leader: true }
+    ) -> KeyRequest<'a> {
+        KeyRequest { header, id: id.into(), generation: generation.into(), key, of_leader: true }
     }
 }
 
@@ -85,18 +85,19 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 
     /// The local replica that currently owns the key.
-    pub(super) fn owner(&self, asked: &Asked<'_>) -> Result<Rc<Partition<D, R>>, Rejection> {
+    pub(super) fn owner(&self, asked: &KeyRequest<'_>) -> Result<Rc<Partition<D, R>>, Rejection> {
         let owner = self.shard.owner(asked.id, asked.generation, asked.key);
-        let owner = owner.filter(|owner| !self.runtime.errs(KEY_NOT_FORWARDED) || owner.row().id == asked.id);
+        let owner = owner
+            .filter(|owner| !self.runtime.mutant_enabled(KEY_NOT_FORWARDED) || owner.row().id == asked.id);
         owner.ok_or_else(|| self.missing(asked.id, asked.generation))
     }
 
-    /// Calls a partition. If it has no leader, waits up to `patience` and retries if this member becomes leader.
+    /// Calls a partition. If it has no leader, waits up to `max_wait` and retries if this member becomes leader.
     /// Returns `None` if a concurrent split prevented the call.
     pub(super) async fn ask<T, E: Into<Rejection>>(
         &self,
         partition: &Partition<D, R>,
-        patience: impl Fn() -> Duration,
+        max_wait: impl Fn() -> Duration,
         ask: impl AsyncFn(&Partition<D, R>) -> Result<T, E>,
     ) -> Result<Option<T>, Rejection> {
         let ask = async || ask(partition).await.map_err(Into::<Rejection>::into);
@@ -106,7 +107,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             settled => return settled.map(Some),
         };
         // During a split this waits for the children.
-        let redirect = partition.until_led(patience()).await;
+        let redirect = partition.until_led(max_wait()).await;
         let is_here = || self.shard.serving(partition.row().id, partition.row().generation).is_some();
         match redirect.leader {
             _ if partition.is_split() && !is_here() => Ok(None),
@@ -123,13 +124,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) async fn ask_owner<T, E: Into<Rejection>>(
         &self,
         session: &Session,
-        asked: &Asked<'_>,
+        asked: &KeyRequest<'_>,
         mut owner: Rc<Partition<D, R>>,
         ask: impl AsyncFn(&Partition<D, R>) -> Result<T, E>,
     ) -> Result<T, Rejection> {
-        let patience = || if asked.of_leader { leader_patience(asked.header) } else { Duration::ZERO };
+        let max_wait = || if asked.of_leader { leader_timeout(asked.header) } else { Duration::ZERO };
         loop {
-            let answer = self.ask(&owner, patience, &ask).await;
+            let answer = self.ask(&owner, max_wait, &ask).await;
             if let Some(answer) = answer.map_err(|rejection| self.name_owner(session, &owner, rejection))? {
                 return Ok(answer);
             }
@@ -139,11 +140,11 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     pub(super) async fn get(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let get = decode::<Get>(frame).map_err(malformed)?;
-        let asked = Asked::new(&frame.header, &get.partition, &get.generation, &get.key);
-        let asked = Asked { of_leader: get.consistent, ..asked };
+        let asked = KeyRequest::new(&frame.header, &get.partition, &get.generation, &get.key);
+        let asked = KeyRequest { of_leader: get.consistent, ..asked };
         self.counts.items_wanted(asked.id);
         let owner = self.owner(&asked)?;
-        let bill = self.admit(session, &owner, Way::Read, read_units(0, asked.of_leader)).await?;
+        let bill = self.admit(session, &owner, AccessKind::Read, read_units(0, asked.of_leader)).await?;
         let read = async |owner: &Partition<D, R>| match asked.of_leader {
             true => owner.get(asked.key).await,
             false => owner.get_eventual(asked.key).await,
@@ -153,15 +154,15 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             let bytes = image.as_deref().map_or(0, stored_item_bytes);
             bill.pay(asked.key, read_units(bytes, asked.of_leader));
         }
-        Ok(reply(&frame.header, &Found { item: image.as_deref() }))
+        Ok(reply(&frame.header, &GetResponse { item: image.as_deref() }))
     }
 
     async fn write(
         &self,
         session: &Session,
-        asked: Asked<'_>,
+        asked: KeyRequest<'_>,
         change: Change<'_>,
-        terms: &ArchivedTerms<'_>,
+        terms: &ArchivedWriteOptions<'_>,
     ) -> Result<Bytes, Rejection> {
         self.counts.items_wanted(asked.id);
         let (owner, terms) = (self.owner(&asked)?, read_terms(terms)?);
@@ -169,10 +170,10 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Change::Put(item) => stored_item_bytes(item).min(item.len() as u64),
             Change::Delete | Change::Update { .. } => 0,
         };
-        let bill = match self.admit(session, &owner, Way::Write, write_units(bytes)).await {
+        let bill = match self.admit(session, &owner, AccessKind::Write, write_units(bytes)).await {
             // A retry may have been applied before a leader change. Rejecting it would leave its outcome unknown.
             Err(_) if terms.is_repeated && !session.is_native() => None,
-            Err(rejection) if self.runtime.errs(THROTTLED_WRITE_APPLIED) => {
+            Err(rejection) if self.runtime.mutant_enabled(THROTTLED_WRITE_APPLIED) => {
                 Box::pin(owner.write(asked.key, change, terms)).await?;
                 return Err(rejection);
             }
@@ -181,7 +182,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let write = async |owner: &Partition<D, R>| owner.write(asked.key, change, terms).await;
         let outcome = self.ask_owner(session, &asked, owner, write).await?;
         if let Some((bill, units)) = bill.zip(cost(&outcome))
-            && !self.runtime.errs(WRITE_NOT_CHARGED)
+            && !self.runtime.mutant_enabled(WRITE_NOT_CHARGED)
         {
             bill.pay(asked.key, units);
         }
@@ -190,20 +191,20 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     pub(super) async fn put(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let put = decode::<Put>(frame).map_err(malformed)?;
-        let asked = Asked::new(&frame.header, &put.partition, &put.generation, &put.key);
+        let asked = KeyRequest::new(&frame.header, &put.partition, &put.generation, &put.key);
         self.write(session, asked, Change::Put(&put.item), &put.terms).await
     }
 
     pub(super) async fn delete(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let delete = decode::<Delete>(frame).map_err(malformed)?;
-        let asked = Asked::new(&frame.header, &delete.partition, &delete.generation, &delete.key);
+        let asked = KeyRequest::new(&frame.header, &delete.partition, &delete.generation, &delete.key);
         self.write(session, asked, Change::Delete, &delete.terms).await
     }
 
     pub(super) async fn update(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let update = decode::<Update>(frame).map_err(malformed)?;
         let program = UpdateView::check(&update.program).map_err(bad_program)?;
-        let asked = Asked::new(&frame.header, &update.partition, &update.generation, &update.key);
+        let asked = KeyRequest::new(&frame.header, &update.partition, &update.generation, &update.key);
         self.write(session, asked, Change::Update { program, key_item: &update.key_item }, &update.terms)
             .await
     }
@@ -216,7 +217,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             return Err(Rejection::Elsewhere(Box::new(partition.redirect())));
         }
         let given = Duration::from_micros(frame.header.timeout_us) / 2;
-        let applied = partition.changed(Slot::from(&watch.after), given.min(WATCH_PATIENCE_MAX)).await;
+        let applied = partition.changed(Slot::from(&watch.after), given.min(WATCH_TIMEOUT_MAX)).await;
         Ok(reply(&frame.header, &Changed { applied }))
     }
 
@@ -251,7 +252,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 }
 
 #[inline]
-fn read_terms<'a>(asked: &'a ArchivedTerms<'_>) -> Result<Terms<'a>, Rejection> {
+fn read_terms<'a>(asked: &'a ArchivedWriteOptions<'_>) -> Result<WriteOptions<'a>, Rejection> {
     let condition = asked.condition.as_ref().map(|condition| ConditionView::check(condition));
     let (token, is_repeated) = match &asked.attempt {
         ArchivedAttempt::Unnamed => (None, false),
@@ -263,13 +264,13 @@ fn read_terms<'a>(asked: &'a ArchivedTerms<'_>) -> Result<Terms<'a>, Rejection> 
         sequence: token.sequence.into(),
         lowest: token.lowest.into(),
     });
-    Ok(Terms {
+    Ok(WriteOptions {
         condition: condition.transpose().map_err(bad_program)?,
         return_old: asked.return_old.into(),
         return_new: asked.return_new.into(),
         return_old_on_failure: asked.return_old_on_failure,
         token,
         is_repeated,
-        reign: None,
+        term: None,
     })
 }

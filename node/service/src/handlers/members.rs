@@ -1,15 +1,15 @@
 //! Membership commands: any shard creates and drops replicas; the group's leader changes the membership.
 
 use super::control::only_from;
-use super::items::leader_patience;
+use super::items::leader_timeout;
 use crate::response::{Rejection, malformed, reply};
 use crate::service::{Identity, Service};
 use crate::session::Session;
 use bytes::Bytes;
-use evenkeel_control::Unfinished;
-use evenkeel_control::orders::{make_member, split_partition};
+use evenkeel_control::ReconfigureError;
+use evenkeel_control::commands::{make_member, split_partition};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{PartitionId, Place};
+use evenkeel_model::{PartitionId, ShardAddr};
 use evenkeel_paxos::Member;
 use evenkeel_wire::message::{
     CreatePartition, Done, DropPartition, GrowGroup, PassLead, ReplaceMember, SplitPartition, TakeBack,
@@ -17,13 +17,13 @@ use evenkeel_wire::message::{
 use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::rc::Rc;
 
-impl From<Unfinished> for Rejection {
-    fn from(unfinished: Unfinished) -> Rejection {
+impl From<ReconfigureError> for Rejection {
+    fn from(unfinished: ReconfigureError) -> Rejection {
         let code = match unfinished {
-            Unfinished::NotLeader(redirect) => return Rejection::Elsewhere(redirect),
-            Unfinished::NotHere => RefusalCode::WrongPartition,
-            Unfinished::Forbidden(_) | Unfinished::Failed(_) => RefusalCode::Invalid,
-            Unfinished::UnderWay(_) => RefusalCode::Overloaded,
+            ReconfigureError::NotLeader(redirect) => return Rejection::Elsewhere(redirect),
+            ReconfigureError::NotHere => RefusalCode::WrongPartition,
+            ReconfigureError::Forbidden(_) | ReconfigureError::Failed(_) => RefusalCode::Invalid,
+            ReconfigureError::InProgress(_) => RefusalCode::Overloaded,
         };
         Rejection::new(code, unfinished.to_string())
     }
@@ -60,7 +60,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) fn replace_member(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         from_a_node(session)?;
         let asked = decode::<ReplaceMember>(frame).map_err(malformed)?;
-        self.succession.replace(&ReplaceMember {
+        self.reconfigurator.replace(&ReplaceMember {
             partition: (&asked.partition).into(),
             generation: (&asked.generation).into(),
             lost: (&asked.lost).into(),
@@ -73,7 +73,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) fn grow_group(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         from_a_node(session)?;
         let asked = decode::<GrowGroup>(frame).map_err(malformed)?;
-        self.succession.grow(&GrowGroup {
+        self.reconfigurator.grow(&GrowGroup {
             partition: (&asked.partition).into(),
             generation: (&asked.generation).into(),
             to: [(&asked.to[0]).into(), (&asked.to[1]).into()],
@@ -84,7 +84,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) fn pass_lead(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         from_a_node(session)?;
         let asked = decode::<PassLead>(frame).map_err(malformed)?;
-        self.succession.pass_lead(&PassLead {
+        self.reconfigurator.pass_lead(&PassLead {
             partition: (&asked.partition).into(),
             generation: (&asked.generation).into(),
             to: (&asked.to).into(),
@@ -95,15 +95,15 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) async fn split_partition(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         from_a_node(session)?;
         let order = SplitPartition::from(decode::<SplitPartition>(frame).map_err(malformed)?);
-        let parted = split_partition(&self.shard, &order, leader_patience(&frame.header)).await?;
+        let parted = split_partition(&self.shard, &order, leader_timeout(&frame.header)).await?;
         Ok(reply(&frame.header, &parted))
     }
 
     pub(super) fn take_back(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<TakeBack>(frame).map_err(malformed)?;
-        let at = Place::from(&asked.at);
+        let at = ShardAddr::from(&asked.at);
         only_from(session, at.node)?;
-        self.succession.take_back(&TakeBack {
+        self.reconfigurator.take_back(&TakeBack {
             partition: (&asked.partition).into(),
             generation: (&asked.generation).into(),
             member: (&asked.member).into(),

@@ -9,9 +9,9 @@ use crate::service::{CATALOGUE_GENERATION, Service};
 use crate::session::Session;
 use crate::transport::host_port;
 use bytes::Bytes;
-use evenkeel_control::metadata::Keeper;
+use evenkeel_control::metadata::MapUpdater;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{NodeId, PartitionId, Place, ShardId};
+use evenkeel_model::{NodeId, PartitionId, ShardAddr, ShardId};
 use evenkeel_partition::{Partition, Shard};
 use evenkeel_wire::message::{AskLed, AskMetadata, MetadataServer, MetadataState};
 use evenkeel_wire::{Frame, RefusalCode, decode};
@@ -35,9 +35,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             .map(|node| host_port(&node.host, node.port_base));
         let is_first = self.identity.place.shard == ShardId(0);
         let is_listed = is_first && own.is_some_and(|own| listed.contains(&own));
-        self.answers_look_ups.set(if listed.is_empty() { holds } else { is_listed });
+        self.answers_lookups.set(if listed.is_empty() { holds } else { is_listed });
         let is_needed = holds || is_listed;
-        if is_needed == self.keeper.borrow().is_some() {
+        if is_needed == self.map_updater.borrow().is_some() {
             return;
         }
         if !is_needed {
@@ -46,68 +46,70 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let (nodes, shard) = (self.identity.nodes.clone(), self.shard.clone());
         let here = LocalShard { own: self.identity.place, shard: shard.clone(), led: self.node.led.clone() };
         let others = MapClient::new(self.transport.clone(), nodes.clone(), Some(here));
-        let keeper = Rc::new(Keeper::new(self.runtime.clone(), Rc::new(others), nodes));
-        self.keeper.replace(Some(keeper.clone()));
+        let map_updater = Rc::new(MapUpdater::new(self.runtime.clone(), Rc::new(others), nodes));
+        self.map_updater.replace(Some(map_updater.clone()));
         let keeping = self.keeping.clone();
         self.runtime.spawn(async move {
-            keeper.run(|| catalogue(&shard)).await;
+            map_updater.run(|| catalogue(&shard)).await;
             drop(keeping);
         });
     }
 
     /// Stops serving look-ups.
     pub fn close_keeper(&self) {
-        self.answers_look_ups.set(false);
-        if let Some(keeper) = self.keeper.take() {
-            keeper.close();
+        self.answers_lookups.set(false);
+        if let Some(map_updater) = self.map_updater.take() {
+            map_updater.close();
         }
     }
 
     /// Whether this core serves client look-ups.
-    pub fn answers_look_ups(&self) -> bool {
-        self.answers_look_ups.get()
+    pub fn answers_lookups(&self) -> bool {
+        self.answers_lookups.get()
     }
 
     /// Whether look-ups are rejected because the map is incomplete.
     pub fn lacks_tables(&self) -> bool {
-        self.answers_look_ups() && self.keeper().is_some_and(|keeper| !keeper.is_whole())
+        self.answers_lookups() && self.map_updater().is_some_and(|map_updater| !map_updater.is_whole())
     }
 
     /// The keeper of the partition map, if this shard has one.
-    pub fn keeper(&self) -> Option<Rc<Keeper<R>>> {
-        self.keeper.borrow().clone()
+    pub fn map_updater(&self) -> Option<Rc<MapUpdater<R>>> {
+        self.map_updater.borrow().clone()
     }
 
     pub(super) async fn look_ups(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         // Nodes send few look-ups, and any catalogue replica can serve them.
-        let may_ask = self.answers_look_ups() || session.principal.is_node;
-        let keeper = self.keeper().filter(|_| may_ask).ok_or_else(|| {
+        let may_ask = self.answers_lookups() || session.principal.is_node;
+        let map_updater = self.map_updater().filter(|_| may_ask).ok_or_else(|| {
             let message = "this core is not a metadata server; use another server";
             Rejection::new(RefusalCode::Unsupported, message)
         })?;
-        lookups::look_up(&self.runtime, &keeper, frame, &self.counts.look_ups).await
+        lookups::look_up(&self.runtime, &map_updater, frame, &self.counts.look_ups).await
     }
 
     pub(super) async fn compare_maps(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        let keeper = self.keeper().ok_or_else(|| {
+        let map_updater = self.map_updater().ok_or_else(|| {
             let message = "this core has no partition map; use a catalogue node";
             Rejection::new(RefusalCode::Unsupported, message)
         })?;
-        lookups::compare(&keeper, frame).await
+        lookups::compare(&map_updater, frame).await
     }
 
     /// The groups that all cores of this node lead. Any of them may be asked.
     pub(super) fn led_groups(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = AskLed::from(decode::<AskLed>(frame).map_err(malformed)?);
-        Ok(reply(&frame.header, &self.node.led.answer(asked, |mistake| self.runtime.errs(mistake))))
+        Ok(reply(&frame.header, &self.node.led.answer(asked, |mutant| self.runtime.mutant_enabled(mutant))))
     }
 
     pub(super) fn metadata_state(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         decode::<AskMetadata>(frame).map_err(malformed)?;
-        let map = self.keeper().map_or_else(MetadataState::default, |keeper| lookups::describe(&keeper));
+        let map = self
+            .map_updater()
+            .map_or_else(MetadataState::default, |map_updater| lookups::describe(&map_updater));
         let state = MetadataState {
             servers: self.metadata_servers(),
-            is_whole: map.is_whole && self.answers_look_ups(),
+            is_whole: map.is_whole && self.answers_lookups(),
             look_ups: self.counts.look_ups.get(),
             requests: self.counts.items(),
             ..map
@@ -119,7 +121,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     fn metadata_servers(&self) -> Vec<MetadataServer> {
         let (listed, nodes) = (self.node.settings.metadata(), &self.identity.nodes);
         if listed.is_empty() {
-            let server = |place: Place| {
+            let server = |place: ShardAddr| {
                 let (host, port) = nodes.address(place)?;
                 Some(MetadataServer { address: host_port(&host, port), place: Some(place) })
             };
@@ -128,7 +130,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let nodes: HashMap<String, NodeId> =
             nodes.all().iter().map(|node| (host_port(&node.host, node.port_base), node.id)).collect();
         let server = |address: &String| {
-            let place = nodes.get(address).map(|&node| Place { node, shard: ShardId(0) });
+            let place = nodes.get(address).map(|&node| ShardAddr { node, shard: ShardId(0) });
             MetadataServer { address: address.clone(), place }
         };
         listed.iter().map(server).collect()

@@ -5,7 +5,7 @@ use crate::response::{Rejection, malformed, reply};
 use crate::service::{CATALOGUE_GENERATION, Service};
 use crate::session::Session;
 use bytes::Bytes;
-use evenkeel_admission::Treasury;
+use evenkeel_admission::GlobalAdmission;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 use evenkeel_wire::message::{TableUse, TakeShares};
@@ -19,20 +19,21 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         }
         let asked = TakeShares::from(decode::<TakeShares>(frame).map_err(malformed)?);
         let catalogue = self.partition(PartitionId::CATALOGUE, CATALOGUE_GENERATION)?;
-        let Some(reign) = catalogue.reign().filter(|_| catalogue.serves()) else {
+        let Some(term) = catalogue.term().filter(|_| catalogue.serves()) else {
             return Err(Rejection::Elsewhere(Box::new(catalogue.redirect())));
         };
         let now_us = self.runtime.now_ns() / 1000;
-        let (known, treasury) = &mut *self.treasury.borrow_mut();
-        if *known != Some(reign) {
-            (*known, *treasury) = (Some(reign), Treasury::new(now_us));
+        let (known, global_admission) = &mut *self.global_admission.borrow_mut();
+        if *known != Some(term) {
+            (*known, *global_admission) = (Some(term), GlobalAdmission::new(now_us));
         }
-        let (keeper, now_ms) = (self.keeper.borrow(), self.runtime.wall_ns() / 1_000_000);
+        let (map_updater, now_ms) = (self.map_updater.borrow(), self.runtime.wall_ns() / 1_000_000);
         let limited_us = |told: &TableUse| {
-            let made_ms = keeper.as_ref().and_then(|keeper| keeper.read(|map| map.made_ms(told.table)));
+            let made_ms =
+                map_updater.as_ref().and_then(|map_updater| map_updater.read(|map| map.made_ms(told.table)));
             1000 * limited_ms(made_ms, told.version, now_ms)
         };
-        Ok(reply(&frame.header, &treasury.give(&asked, limited_us, now_us)))
+        Ok(reply(&frame.header, &global_admission.give(&asked, limited_us, now_us)))
     }
 }
 

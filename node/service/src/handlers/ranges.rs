@@ -1,15 +1,15 @@
 //! Range reads. After a split the children are read in sequence, so a client with a stale route still sees one
 //! partition.
 
-use super::items::leader_patience;
+use super::items::leader_timeout;
 use crate::forwarding;
 use crate::limits::{PAGE_GOES_ON_BYTES_MAX, PAGE_ITEMS_MAX};
-use crate::mistakes::RANGE_ENDS_AT_SPLIT;
+use crate::mutants::RANGE_ENDS_AT_SPLIT;
 use crate::response::{Rejection, bad_program, malformed, reply};
 use crate::service::Service;
 use crate::session::Session;
 use bytes::Bytes;
-use evenkeel_admission::Way;
+use evenkeel_admission::AccessKind;
 use evenkeel_expression::ConditionView;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::limits::PAGE_BYTES_MAX;
@@ -49,20 +49,20 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let (id, generation) = ((&range.partition).into(), (&range.generation).into());
         self.counts.items_wanted(id);
         let of_leader = range.consistent;
-        let patience = || if of_leader { leader_patience(header) } else { Duration::ZERO };
+        let max_wait = || if of_leader { leader_timeout(header) } else { Duration::ZERO };
         let mut span = Span { request: range_request(range)?, page: None };
         let mut next = self.owners(id, generation, &span.request)?;
         let first = next.last().expect("there is one, or an error");
-        let bill = self.admit(session, first, Way::Read, read_units(0, of_leader)).await?;
+        let bill = self.admit(session, first, AccessKind::Read, read_units(0, of_leader)).await?;
         while let Some(owner) = next.pop() {
             let Some(rest) = span.rest() else {
-                if !self.runtime.errs(RANGE_ENDS_AT_SPLIT) {
+                if !self.runtime.mutant_enabled(RANGE_ENDS_AT_SPLIT) {
                     span.end_early();
                 }
                 break;
             };
             let ask = async |owner: &Partition<D, R>| read(owner, rest.clone()).await;
-            let found = self.ask(&owner, patience, ask).await;
+            let found = self.ask(&owner, max_wait, ask).await;
             let added = match found.map_err(|rejection| self.name_owner(session, &owner, rejection)) {
                 Ok(Some(page)) => {
                     span.add(page);

@@ -7,10 +7,10 @@ use crate::session::Session;
 use evenkeel_control::Nodes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{Ballot, MemberKind, PartitionId, Place, Seat};
+use evenkeel_model::{Ballot, MemberKind, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_partition::{Partition, Redirect};
 use evenkeel_wire::frame::OWNERS_TOLD_FROM;
-use evenkeel_wire::message::{LookUpAnswer, LookedUp, NodeAddress, Whereabouts, Word};
+use evenkeel_wire::message::{LookupResponse, LookupResult, NodeAddress, PartitionLocation, RouteVersion};
 use std::borrow::Cow;
 
 impl<D: Disk, R: Runtime> Service<D, R> {
@@ -38,34 +38,38 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
 /// A partition's route, leader first. `None` without a known leader, and for the catalogue, which clients do not look
 /// up.
-fn whereabouts(row: &PartitionRow, redirect: &Redirect, ballot: Ballot) -> Option<Whereabouts> {
+fn whereabouts(row: &PartitionRow, redirect: &Redirect, ballot: Ballot) -> Option<PartitionLocation> {
     let leader = redirect.leader.filter(|_| row.id != PartitionId::CATALOGUE)?;
-    let mut seats: Vec<Seat> = redirect.members.seats().collect();
-    seats.sort_by_key(|seat| seat.member != leader);
-    let that_keep = |kind: MemberKind| -> Vec<Place> {
-        seats.iter().filter(|seat| seat.kind == kind).map(|seat| seat.place).collect()
+    let mut descriptors: Vec<ReplicaDescriptor> = redirect.members.descriptors().collect();
+    descriptors.sort_by_key(|descriptor| descriptor.member != leader);
+    let that_keep = |kind: MemberKind| -> Vec<ShardAddr> {
+        descriptors
+            .iter()
+            .filter(|descriptor| descriptor.kind == kind)
+            .map(|descriptor| descriptor.place)
+            .collect()
     };
     let version = redirect.members.configuration.version;
-    Some(Whereabouts {
+    Some(PartitionLocation {
         table: row.table,
         lower: row.lower.clone(),
         upper: row.upper.clone(),
-        word: Word { partition: row.id, generation: row.generation, version, ballot },
+        word: RouteVersion { partition: row.id, generation: row.generation, version, ballot },
         copies: that_keep(MemberKind::Storage),
         logs: that_keep(MemberKind::Log),
     })
 }
 
 /// The response that carries this route.
-fn told(route: Whereabouts, known: &Nodes) -> LookedUp<'static> {
+fn told(route: PartitionLocation, known: &Nodes) -> LookupResponse<'static> {
     let mut nodes: Vec<Cow<'static, NodeAddress>> = Vec::new();
     for place in route.copies.iter().chain(&route.logs) {
         if nodes.iter().all(|node| node.id != place.node) {
             nodes.extend(known.get(place.node).map(Cow::<NodeAddress>::Owned));
         }
     }
-    let answer = LookUpAnswer { table: None, route: Some(route) };
-    LookedUp { tables: Vec::new(), nodes, answers: vec![answer] }
+    let answer = LookupResult { table: None, route: Some(route) };
+    LookupResponse { tables: Vec::new(), nodes, answers: vec![answer] }
 }
 
 #[cfg(test)]
@@ -77,12 +81,12 @@ mod tests {
 
     #[test]
     fn a_client_is_led_to_the_leader_with_the_addresses_of_all_members() {
-        let seat = |member: u32| {
+        let descriptor = |member: u32| {
             let kind = if member == 3 { MemberKind::Log } else { MemberKind::Storage };
-            let place = Place { node: NodeId(member), shard: ShardId(0) };
-            Seat { member: MemberId(member), kind, place }
+            let place = ShardAddr { node: NodeId(member), shard: ShardId(0) };
+            ReplicaDescriptor { member: MemberId(member), kind, place }
         };
-        let members = Membership::first(&[1, 2, 3].map(seat));
+        let members = Membership::first(&[1, 2, 3].map(descriptor));
         let row = PartitionRow {
             id: WHOLE,
             table: TABLE,
@@ -92,11 +96,11 @@ mod tests {
         let (led, ballot) =
             (Redirect { leader: Some(MemberId(2)), members }, Ballot { round: 5, replica: 2 });
         let route = whereabouts(&row, &led, ballot).unwrap();
-        let word = Word { partition: WHOLE, generation: GENERATION, version: 0, ballot };
+        let word = RouteVersion { partition: WHOLE, generation: GENERATION, version: 0, ballot };
         assert_eq!((route.table, route.word, route.upper.as_deref()), (TABLE, word, Some(&[20][..])));
         assert_eq!(
             (&route.copies[..], &route.logs[..]),
-            (&[2, 1].map(|at| seat(at).place)[..], &[seat(3).place][..])
+            (&[2, 1].map(|at| descriptor(at).place)[..], &[descriptor(3).place][..])
         );
 
         let address = |id: u32| NodeAddress {

@@ -7,7 +7,7 @@ use crate::service::Service;
 use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{Generation, PartitionId, Place, Slot};
+use evenkeel_model::{Generation, PartitionId, ShardAddr, Slot};
 use evenkeel_partition::{Partition, Progress};
 use evenkeel_wire::frame::{open, open_whole};
 use evenkeel_wire::message::{
@@ -24,7 +24,7 @@ use std::task::Poll;
 const STATES_MAX: usize = 4096;
 
 /// The states of a group, each with the time at which it was seen first.
-type Seen = Vec<(u64, Progress)>;
+type StateTimeline = Vec<(u64, Progress)>;
 
 impl<D: Disk, R: Runtime> Service<D, R> {
     /// Runs a traced request.
@@ -49,7 +49,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             steps.push(TraceStep { after_ns, what });
         }
         steps.push(TraceStep { after_ns, what: outcome(&answer) });
-        let Place { node, shard } = self.identity.place;
+        let ShardAddr { node, shard } = self.identity.place;
         let place = format!("node {node}, shard {shard}");
         self.node.traces.keep(&traced.id, TracePart { place, is_origin: false, began_us, steps });
         answer
@@ -86,7 +86,11 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 
     /// Awaits a response while recording each state of the partition's group.
-    async fn follow<T>(&self, asking: impl Future<Output = T>, partition: &Partition<D, R>) -> (T, Seen) {
+    async fn follow<T>(
+        &self,
+        asking: impl Future<Output = T>,
+        partition: &Partition<D, R>,
+    ) -> (T, StateTimeline) {
         let mut asking = pin!(asking);
         let mut seen = vec![(self.runtime.now_ns(), partition.progress())];
         while seen.len() < STATES_MAX {
@@ -146,7 +150,7 @@ fn steps_of(slot: Slot, seen: &[(u64, Progress)], began_ns: u64) -> Vec<TraceSte
     let mut steps = vec![(first(&|progress| progress.end >= slot), proposed)];
     let mut late = Vec::new();
     for (place, _) in seen.last().map(|(_, progress)| progress.durable.as_slice()).unwrap_or_default() {
-        let is_there = |(at, upto): &(Place, Slot)| at == place && *upto >= slot;
+        let is_there = |(at, upto): &(ShardAddr, Slot)| at == place && *upto >= slot;
         match first(&|progress| progress.durable.iter().any(is_there)) {
             None => late.push((applied_ns, format!("node {} has not acknowledged yet", place.node))),
             durable_ns => steps.push((durable_ns, format!("durable on node {}", place.node))),
@@ -176,7 +180,7 @@ mod tests {
 
     #[test]
     fn the_steps_of_a_write_follow_from_the_states_of_its_group() {
-        let place = |node| Place { node: NodeId(node), shard: ShardId(0) };
+        let place = |node| ShardAddr { node: NodeId(node), shard: ShardId(0) };
         let state = |end, applied, durable: [u64; 3]| {
             let member = |at: usize| (place(at as u32 + 1), Slot(durable[at]));
             Progress { end: Slot(end), applied: Slot(applied), durable: (0..3).map(member).collect() }

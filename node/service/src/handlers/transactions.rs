@@ -2,13 +2,13 @@
 //!
 //! A transaction costs twice as much as its items alone. The prepare is charged in full; commit and abort are free.
 
-use super::items::Asked;
+use super::items::KeyRequest;
 use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;
 use crate::session::Session;
 use bytes::Bytes;
-use evenkeel_admission::Way;
-use evenkeel_changes::transacting;
+use evenkeel_admission::AccessKind;
+use evenkeel_changes::transactions;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Units;
 use evenkeel_model::item::stored_item_bytes;
@@ -26,13 +26,13 @@ fn twice(units: impl Iterator<Item = Units>) -> Units {
 impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) async fn prepare(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let prepare = decode::<Prepare>(frame).map_err(malformed)?;
-        let key = transacting::first_key(prepare)?;
-        let asked = Asked::new(&frame.header, &prepare.partition, &prepare.generation, key);
+        let key = transactions::first_key(prepare)?;
+        let asked = KeyRequest::new(&frame.header, &prepare.partition, &prepare.generation, key);
         self.counts.items_wanted((&prepare.partition).into());
         let owner = self.owner(&asked)?;
         let least = twice(prepare.actions.iter().map(|_| write_units(0)));
-        let bill = self.admit(session, &owner, Way::Write, least).await?;
-        let ask = async |owner: &Partition<D, R>| transacting::prepare_in(owner, prepare).await;
+        let bill = self.admit(session, &owner, AccessKind::Write, least).await?;
+        let ask = async |owner: &Partition<D, R>| transactions::prepare_in(owner, prepare).await;
         let outcome = self.ask_owner(session, &asked, owner, ask).await?;
         let sizes = outcome.sizes();
         // No sizes means that it was already charged.
@@ -44,9 +44,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     pub(super) async fn finish(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let finish = Finish::from(decode::<Finish>(frame).map_err(malformed)?);
-        let asked = Asked::new(&frame.header, finish.partition, finish.generation, finish.key);
+        let asked = KeyRequest::new(&frame.header, finish.partition, finish.generation, finish.key);
         let owner = self.owner(&asked)?;
-        let ask = async |owner: &Partition<D, R>| transacting::finish_in(owner, &finish).await;
+        let ask = async |owner: &Partition<D, R>| transactions::finish_in(owner, &finish).await;
         self.ask_owner(session, &asked, owner, ask).await?;
         Ok(reply(&frame.header, &Done {}))
     }
@@ -58,17 +58,17 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             return Err(Rejection::new(RefusalCode::Invalid, message));
         }
         let key = wanted.keys.first().map(|key| &key[..]).unwrap_or_default();
-        let asked = Asked::new(&frame.header, &wanted.partition, &wanted.generation, key);
+        let asked = KeyRequest::new(&frame.header, &wanted.partition, &wanted.generation, key);
         self.counts.items_wanted((&wanted.partition).into());
         let owner = self.owner(&asked)?;
         let least = twice(wanted.keys.iter().map(|_| read_units(0, true)));
-        let bill = self.admit(session, &owner, Way::Read, least).await?;
-        let ask = async |owner: &Partition<D, R>| transacting::get_together_in(owner, wanted).await;
+        let bill = self.admit(session, &owner, AccessKind::Read, least).await?;
+        let ask = async |owner: &Partition<D, R>| transactions::get_together_in(owner, wanted).await;
         let together = self.ask_owner(session, &asked, owner, ask).await?;
         if let Some(bill) = bill {
             let sizes = together.items.iter().map(|(_, item)| item.as_deref().map_or(0, stored_item_bytes));
             bill.pay(key, twice(sizes.map(|bytes| read_units(bytes, true))));
         }
-        Ok(reply(&frame.header, &transacting::found(&together)))
+        Ok(reply(&frame.header, &transactions::found(&together)))
     }
 }

@@ -5,7 +5,7 @@
 //! then reads the clock itself, and the core counts as having headroom.
 
 use crate::headroom::NodeHeadroom;
-use evenkeel_admission::{Lateness, Room};
+use evenkeel_admission::{Headroom, TimerLag};
 use evenkeel_host::Runtime;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -22,11 +22,11 @@ const ROUND_US: u64 = LOOK_EVERY.as_micros() as u64 * LOOKS as u64;
 pub struct LoadMonitor<R> {
     runtime: R,
     now_us: Cell<u64>,
-    lateness: Cell<Lateness>,
+    lateness: Cell<TimerLag>,
     /// The cores of the node, and which of them this one is.
     rooms: Arc<NodeHeadroom>,
     core: usize,
-    room: Cell<Room>,
+    room: Cell<Headroom>,
     is_running: Cell<bool>,
     /// Requests in this round.
     asked: Cell<u32>,
@@ -38,7 +38,7 @@ impl<R: Runtime> LoadMonitor<R> {
     /// Its timer does not run yet.
     pub fn new(runtime: R, rooms: Arc<NodeHeadroom>, core: usize) -> Rc<LoadMonitor<R>> {
         let now_us = Cell::new(runtime.now_ns() / 1000);
-        let lateness = Cell::new(Lateness::new(now_us.get()));
+        let lateness = Cell::new(TimerLag::new(now_us.get()));
         let (room, is_running, asked, round_from_us) = Default::default();
         Rc::new(LoadMonitor {
             runtime,
@@ -79,7 +79,7 @@ impl<R: Runtime> LoadMonitor<R> {
     }
 
     /// The combined headroom of this core and its node.
-    pub fn room(&self) -> Room {
+    pub fn room(&self) -> Headroom {
         self.room.get()
     }
 
@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(watch.now_us(), 5_000_000, "it has looked at once");
         ask_often();
         runtime.pass(&disk, Duration::from_millis(510));
-        assert_eq!((watch.now_us(), watch.room()), (5_500_000, Room::Plenty));
+        assert_eq!((watch.now_us(), watch.room()), (5_500_000, Headroom::Plenty));
         ask_often();
         runtime.pass(&disk, Duration::from_secs(1));
         assert!(watch.is_running.get(), "many have asked in the round before");
@@ -142,9 +142,9 @@ mod tests {
         assert!(!watch.is_running.get(), "nobody has asked for more than a second");
         assert_eq!(watch.now_us(), 8_510_000);
         ask_often();
-        rooms.set(1, Room::None);
+        rooms.set(1, Headroom::None);
         runtime.pass(&disk, Duration::from_millis(50));
-        assert_eq!(watch.room(), Room::None, "both cores share one machine");
+        assert_eq!(watch.room(), Headroom::None, "both cores share one machine");
     }
 
     #[test]
@@ -156,8 +156,8 @@ mod tests {
             runtime.pass(&disk, Duration::from_millis(25));
             assert_eq!((watch.now_us(), watch.is_running.get()), (request * 25_000, false));
         }
-        rooms.set(1, Room::None);
+        rooms.set(1, Headroom::None);
         watch.wake();
-        assert_eq!(watch.room(), Room::None, "they hear of the other core all the same");
+        assert_eq!(watch.room(), Headroom::None, "they hear of the other core all the same");
     }
 }

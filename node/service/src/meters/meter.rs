@@ -1,6 +1,6 @@
 //! One partition's load and hot keys on this core.
 
-use evenkeel_admission::{Allotment, Found, Heat, Room, Verdict, Way};
+use evenkeel_admission::{AccessKind, Allocation, Headroom, Heat, HeatAnalysis, Verdict};
 use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, Throughput, WARM_ON_DEMAND};
 use evenkeel_model::units::Usage;
 use evenkeel_model::{Generation, Units};
@@ -21,10 +21,10 @@ const KEYS_LOOKED_AT_AFTER_US: u64 = 10_000_000;
 const AVERAGED_OVER_US: f64 = 5_000_000.0;
 
 /// Converts units to load: three read units equal one write unit.
-pub fn load(way: Way, units: Units) -> Units {
+pub fn load(way: AccessKind, units: Units) -> Units {
     match way {
-        Way::Read => Units(units.0 / 3),
-        Way::Write => units,
+        AccessKind::Read => Units(units.0 / 3),
+        AccessKind::Write => units,
     }
 }
 
@@ -33,7 +33,7 @@ pub struct Meter {
     /// The generation of the partition.
     pub generation: Generation,
     /// The headroom of its other members' cores, which limits writes.
-    pub others: Cell<Room>,
+    pub others: Cell<Headroom>,
     /// Whether it is ticked every second.
     pub is_awake: Cell<bool>,
     /// Its fraction of the table's hash space.
@@ -42,11 +42,11 @@ pub struct Meter {
 }
 
 struct State {
-    allotment: Allotment,
+    allocation: Allocation,
     flow: Flow,
     /// Key statistics, if tracked, and when they were last evaluated.
     heat: Option<(Heat, u64)>,
-    found: Option<Found>,
+    found: Option<HeatAnalysis>,
 }
 
 /// Usage and throttling, since the last tick and per second.
@@ -66,22 +66,22 @@ struct Flow {
 impl Meter {
     /// A meter for a partition with this previous peak load.
     pub fn new(row: &PartitionRow, cap: Units, peak: Units, now_us: u64) -> Meter {
-        let mut allotment = Allotment::new(cap, now_us);
-        allotment.inherit(peak);
+        let mut allocation = Allocation::new(cap, now_us);
+        allocation.inherit(peak);
         let flow = Flow { since_us: now_us, ..Flow::default() };
-        let state = RefCell::new(State { allotment, flow, heat: None, found: None });
+        let state = RefCell::new(State { allocation, flow, heat: None, found: None });
         let (generation, others, is_awake) = (row.generation, Cell::default(), Cell::default());
         Meter { generation, others, is_awake, part: part_of_table(row), state }
     }
 
     /// Reserves units for a request. Never throttles if `room` is `None`.
-    pub fn take(&self, way: Way, units: Units, room: Option<Room>, now_us: u64) -> Verdict {
-        let State { allotment, flow, .. } = &mut *self.state.borrow_mut();
+    pub fn take(&self, way: AccessKind, units: Units, room: Option<Headroom>, now_us: u64) -> Verdict {
+        let State { allocation, flow, .. } = &mut *self.state.borrow_mut();
         let load = load(way, units);
         let verdict = match room {
-            Some(room) => allotment.take(load, room, now_us),
+            Some(room) => allocation.take(load, room, now_us),
             None => {
-                allotment.settle(load);
+                allocation.settle(load);
                 Verdict::Go
             }
         };
@@ -91,12 +91,12 @@ impl Meter {
     }
 
     /// Settles a request's actual cost for this key; `taken` was reserved.
-    pub fn pay(&self, way: Way, taken: Units, units: Units, key: &[u8]) {
+    pub fn pay(&self, way: AccessKind, taken: Units, units: Units, key: &[u8]) {
         self.give_back(way, taken - units);
         let State { flow, heat, .. } = &mut *self.state.borrow_mut();
         match way {
-            Way::Read => flow.used.reads += units,
-            Way::Write => flow.used.writes += units,
+            AccessKind::Read => flow.used.reads += units,
+            AccessKind::Write => flow.used.writes += units,
         }
         if let Some((heat, _)) = heat {
             heat.note(key, load(way, units));
@@ -104,15 +104,15 @@ impl Meter {
     }
 
     /// Refunds reserved units.
-    pub fn give_back(&self, way: Way, units: Units) {
+    pub fn give_back(&self, way: AccessKind, units: Units) {
         if units != Units::ZERO {
-            self.state.borrow_mut().allotment.settle(-load(way, units));
+            self.state.borrow_mut().allocation.settle(-load(way, units));
         }
     }
 
     /// The highest load so far.
     pub fn peak(&self) -> Units {
-        self.state.borrow().allotment.peak()
+        self.state.borrow().allocation.peak()
     }
 
     /// Its load, its hottest keys, and how they are being handled.
@@ -146,8 +146,8 @@ impl Meter {
 
     /// Runs once per second while active. `cap` is the per-partition limit.
     pub fn tick(&self, settings: &PartitionSettings, cap: Units, now_us: u64) {
-        let State { allotment, flow, .. } = &mut *self.state.borrow_mut();
-        allotment.change(cap, allotted(settings, self.part, allotment.peak()), now_us);
+        let State { allocation, flow, .. } = &mut *self.state.borrow_mut();
+        allocation.change(cap, allotted(settings, self.part, allocation.peak()), now_us);
         flow.tick(now_us);
     }
 
@@ -179,7 +179,7 @@ impl Meter {
 impl Flow {
     /// The load per second.
     fn load(&self) -> Units {
-        load(Way::Read, self.rate.reads) + load(Way::Write, self.rate.writes)
+        load(AccessKind::Read, self.rate.reads) + load(AccessKind::Write, self.rate.writes)
     }
 
     fn tick(&mut self, now_us: u64) {
@@ -221,7 +221,8 @@ fn part_of_table(row: &PartitionRow) -> f64 {
 /// initial throughput.
 fn allotted(settings: &PartitionSettings, part: f64, peak: Units) -> Units {
     let part_of = |Throughput { read_units, write_units }: Throughput| {
-        let whole = load(Way::Read, Units::whole(read_units)) + load(Way::Write, Units::whole(write_units));
+        let whole = load(AccessKind::Read, Units::whole(read_units))
+            + load(AccessKind::Write, Units::whole(write_units));
         Units((whole.0 as f64 * part.max(PART_MIN)) as i64)
     };
     match settings.throughput {
@@ -274,9 +275,10 @@ mod tests {
         let meter = Meter::new(&row(0, None), units(100), Units::ZERO, 0);
         for second in 1..=40 {
             let now_us = second * SECOND_US;
-            let asked = (0..40).map(|_| meter.take(Way::Write, units(5), Some(Room::Plenty), now_us));
+            let asked =
+                (0..40).map(|_| meter.take(AccessKind::Write, units(5), Some(Headroom::Plenty), now_us));
             let taken = asked.filter(|verdict| *verdict == Verdict::Go).count();
-            (0..taken).for_each(|_| meter.pay(Way::Write, units(5), units(5), b"key"));
+            (0..taken).for_each(|_| meter.pay(AccessKind::Write, units(5), units(5), b"key"));
             meter.tick(&PartitionSettings::default(), units(100), now_us);
         }
         let state = meter.state.borrow();
@@ -288,7 +290,7 @@ mod tests {
     fn keys_are_told_soon_and_something_is_done_if_the_partition_takes_much() {
         let meter = Meter::new(&row(0, None), units(100), Units::ZERO, 0);
         let second = |second: u64, writes: u64| {
-            (0..writes).for_each(|write| meter.pay(Way::Write, Units::ZERO, units(1), &[write as u8]));
+            (0..writes).for_each(|write| meter.pay(AccessKind::Write, Units::ZERO, units(1), &[write as u8]));
             meter.tick(&PartitionSettings::default(), units(100), second * SECOND_US);
             let weight = meter.weight();
             meter.look_at_keys(units(100), second * SECOND_US);

@@ -2,7 +2,7 @@
 
 use super::Throttled;
 use super::load_monitor::LoadMonitor;
-use evenkeel_admission::{Purse, Way};
+use evenkeel_admission::{AccessKind, LocalBuckets};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::PartitionSettings;
 use evenkeel_model::units::Usage;
@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Maximum wait for tokens.
-const PATIENCE: Duration = Duration::from_millis(10);
+const TIMEOUT: Duration = Duration::from_millis(10);
 /// Maximum waiting requests.
 const WAITING_MAX: usize = 256;
 /// Maximum tables counted individually.
@@ -24,7 +24,7 @@ pub const OTHER_TABLES: TableId = TableId(u64::MAX);
 
 /// Native clients' usage and quotas.
 pub struct TableQuotas {
-    purse: RefCell<Purse>,
+    local_buckets: RefCell<LocalBuckets>,
     waiting: Cell<usize>,
     used: RefCell<HashMap<TableId, Usage>>,
 }
@@ -33,7 +33,7 @@ pub struct TableQuotas {
 pub struct Share<'a> {
     natives: &'a TableQuotas,
     table: TableId,
-    way: Way,
+    way: AccessKind,
     /// `None` if no reservation was needed.
     taken: Option<Units>,
     /// How long the request must wait for its tokens.
@@ -41,9 +41,9 @@ pub struct Share<'a> {
 }
 
 /// A request that waits, counted until this is dropped.
-pub struct Waiting<'a>(&'a Cell<usize>);
+pub struct WaitGuard<'a>(&'a Cell<usize>);
 
-impl Drop for Waiting<'_> {
+impl Drop for WaitGuard<'_> {
     #[inline]
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
@@ -56,7 +56,7 @@ impl Share<'_> {
     pub fn pay(mut self, units: Units) {
         self.natives.count(self.table, self.way, units);
         if let Some(taken) = self.taken.take() {
-            self.natives.purse.borrow_mut().settle(self.table, self.way, units - taken);
+            self.natives.local_buckets.borrow_mut().settle(self.table, self.way, units - taken);
         }
     }
 }
@@ -65,7 +65,7 @@ impl Drop for Share<'_> {
     #[inline]
     fn drop(&mut self) {
         if let Some(taken) = self.taken {
-            self.natives.purse.borrow_mut().settle(self.table, self.way, -taken);
+            self.natives.local_buckets.borrow_mut().settle(self.table, self.way, -taken);
         }
     }
 }
@@ -74,7 +74,7 @@ impl TableQuotas {
     /// Starts with no usage. `asker` is a unique random id.
     pub fn new(asker: u64) -> TableQuotas {
         TableQuotas {
-            purse: RefCell::new(Purse::new(asker)),
+            local_buckets: RefCell::new(LocalBuckets::new(asker)),
             waiting: Cell::default(),
             used: RefCell::default(),
         }
@@ -82,7 +82,7 @@ impl TableQuotas {
 
     /// Meters a request without limiting it.
     #[inline]
-    pub fn follow(&self, table: TableId, way: Way) -> Share<'_> {
+    pub fn follow(&self, table: TableId, way: AccessKind) -> Share<'_> {
         Share { natives: self, table, way, taken: None, turn: Duration::ZERO }
     }
 
@@ -93,40 +93,40 @@ impl TableQuotas {
     pub fn take<R: Runtime>(
         &self,
         (table, settings): (TableId, &PartitionSettings),
-        way: Way,
+        way: AccessKind,
         units: Units,
         watch: &Rc<LoadMonitor<R>>,
     ) -> Result<Share<'_>, Throttled> {
-        let mut purse = self.purse.borrow_mut();
-        let taken = purse.take(table, settings, way, units, watch.now_us());
+        let mut local_buckets = self.local_buckets.borrow_mut();
+        let taken = local_buckets.take(table, settings, way, units, watch.now_us());
         // Tokens may have accrued since the cached time.
-        let taken = taken.or_else(|_| purse.take(table, settings, way, units, watch.look()));
+        let taken = taken.or_else(|_| local_buckets.take(table, settings, way, units, watch.look()));
         let turn = Duration::from_micros(taken.err().unwrap_or(0));
-        if turn > PATIENCE || !turn.is_zero() && self.waiting.get() >= WAITING_MAX {
-            purse.refuse(table, way, units);
+        if turn > TIMEOUT || !turn.is_zero() && self.waiting.get() >= WAITING_MAX {
+            local_buckets.refuse(table, way, units);
             return Err(if settings.throughput.is_some() { Throttled::Table } else { Throttled::OnDemand });
         }
         if !turn.is_zero() {
             // Reserve in advance, so that the next request queues behind this one.
-            purse.settle(table, way, units);
+            local_buckets.settle(table, way, units);
         }
         Ok(Share { natives: self, table, way, taken: Some(units), turn })
     }
 
     /// Counts a waiting request until the result is dropped.
-    pub fn wait(&self) -> Waiting<'_> {
+    pub fn wait(&self) -> WaitGuard<'_> {
         self.waiting.set(self.waiting.get() + 1);
-        Waiting(&self.waiting)
+        WaitGuard(&self.waiting)
     }
 
     /// Builds the next quota request.
     pub fn ask(&self, now_us: u64) -> TakeShares {
-        self.purse.borrow_mut().ask(now_us)
+        self.local_buckets.borrow_mut().ask(now_us)
     }
 
     /// Applies new quotas.
     pub fn receive(&self, shares: &Shares, now_us: u64) {
-        self.purse.borrow_mut().receive(shares, now_us);
+        self.local_buckets.borrow_mut().receive(shares, now_us);
     }
 
     /// What native clients have used of each table.
@@ -134,13 +134,13 @@ impl TableQuotas {
         self.used.borrow().iter().map(|(table, usage)| (*table, *usage)).collect()
     }
 
-    fn count(&self, table: TableId, way: Way, units: Units) {
+    fn count(&self, table: TableId, way: AccessKind, units: Units) {
         let mut used = self.used.borrow_mut();
         let is_full = used.len() >= TABLES_COUNTED_MAX && !used.contains_key(&table);
         let usage = used.entry(if is_full { OTHER_TABLES } else { table }).or_default();
         match way {
-            Way::Read => usage.reads += units,
-            Way::Write => usage.writes += units,
+            AccessKind::Read => usage.reads += units,
+            AccessKind::Write => usage.writes += units,
         }
     }
 }
@@ -169,7 +169,7 @@ mod tests {
         let (natives, watch) = (TableQuotas::new(1), watch(&runtime));
         let throughput = Some(Throughput { read_units: 1, write_units: 1000 });
         let settings = PartitionSettings { version: 1, throughput, ..PartitionSettings::default() };
-        let take = || natives.take((TABLE, &settings), Way::Write, Units::ONE, &watch);
+        let take = || natives.take((TABLE, &settings), AccessKind::Write, Units::ONE, &watch);
         let turns = || {
             let shares = std::iter::from_fn(|| take().ok());
             let turns = shares.map(|share| {
@@ -182,7 +182,7 @@ mod tests {
         let first = turns();
         let waited = first.iter().filter(|turn| !turn.is_zero()).count();
         assert!((9..=11).contains(&waited) && first.len() == 1000 + waited, "{} {waited}", first.len());
-        assert!(first.is_sorted() && first.last().is_some_and(|turn| *turn <= PATIENCE), "{first:?}");
+        assert!(first.is_sorted() && first.last().is_some_and(|turn| *turn <= TIMEOUT), "{first:?}");
         assert_eq!(take().err(), Some(Throttled::Table));
         runtime.pass(&disk, Duration::from_millis(115));
         assert!((110..=120).contains(&turns().len()), "it looks at the clock if it seems to have nothing");
@@ -196,10 +196,10 @@ mod tests {
         let on_demand_max = Rates { read_units: Some(10), write_units: None };
         let settings = PartitionSettings { version: 1, on_demand_max, ..PartitionSettings::default() };
         let take = |way| natives.take((TABLE, &settings), way, units(10), &watch);
-        (0..5).for_each(|_| drop(take(Way::Read).unwrap()));
-        take(Way::Read).unwrap().pay(units(30));
-        assert_eq!(take(Way::Read).err(), Some(Throttled::OnDemand));
-        assert!((0..5).all(|_| take(Way::Write).is_ok()), "there is no limit");
+        (0..5).for_each(|_| drop(take(AccessKind::Read).unwrap()));
+        take(AccessKind::Read).unwrap().pay(units(30));
+        assert_eq!(take(AccessKind::Read).err(), Some(Throttled::OnDemand));
+        assert!((0..5).all(|_| take(AccessKind::Write).is_ok()), "there is no limit");
         assert_eq!(natives.used(), [(TABLE, Usage { reads: units(30), writes: Units::ZERO })]);
     }
 
@@ -207,7 +207,7 @@ mod tests {
     fn many_tables_are_counted_together() {
         let natives = TableQuotas::new(1);
         let tables = TABLES_COUNTED_MAX as u64 + 5;
-        (0..tables).for_each(|table| natives.follow(TableId(table), Way::Read).pay(Units::ONE));
+        (0..tables).for_each(|table| natives.follow(TableId(table), AccessKind::Read).pay(Units::ONE));
         let used: HashMap<TableId, Usage> = natives.used().into_iter().collect();
         assert_eq!((used.len(), used[&OTHER_TABLES].reads), (TABLES_COUNTED_MAX + 1, units(5)));
     }

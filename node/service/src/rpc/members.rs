@@ -4,17 +4,17 @@ use crate::archive::{NoArchive, ShardArchive};
 use crate::membership::decode_members;
 use crate::service::CATALOGUE_GENERATION;
 use crate::transport::Transport;
-use evenkeel_archive::Unfinished;
+use evenkeel_archive::ArchiverError;
 use evenkeel_control::{CallError, MemberState, Members, Nodes, Reply};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::partition_key;
-use evenkeel_model::{PartitionId, Place};
+use evenkeel_model::{PartitionId, ShardAddr};
 use evenkeel_partition::Shard;
 use evenkeel_paxos::MemberId;
 use evenkeel_wire::message::{
     ArchiveState, ArchiveUpTo, AskArchive, AskFeed, BeginWithContent, CreatePartition, DropPartition,
-    FeedState, Found, Get, GrowGroup, Parted, PartitionState, PassLead, RenewDuties, RenewSettings,
-    ReplaceMember, ReplicaState, SplitPartition, TakeBack,
+    FeedState, Get, GetResponse, GrowGroup, PartitionState, PassLead, RenewDuties, RenewSettings,
+    ReplaceMember, ReplicaState, SplitPartition, SplitResponse, TakeBack,
 };
 use evenkeel_wire::{DecodeError, Frame, Kind, Message, Refusal, RefusalCode, decode};
 use std::rc::Rc;
@@ -22,7 +22,7 @@ use std::rc::Rc;
 /// One shard's client for all shards of the cluster.
 pub struct MemberClient<D: Disk, R: Runtime> {
     /// The calling shard.
-    pub own: Place,
+    pub own: ShardAddr,
     /// Its partitions.
     pub shard: Rc<Shard<D, R>>,
     /// Its connections.
@@ -35,19 +35,24 @@ pub struct MemberClient<D: Disk, R: Runtime> {
 
 impl<D: Disk, R: Runtime> MemberClient<D, R> {
     /// Sends a command that expects [`Kind::Done`].
-    async fn order<M: Message>(&self, place: Place, order: &M) -> Result<(), CallError> {
+    async fn order<M: Message>(&self, place: ShardAddr, order: &M) -> Result<(), CallError> {
         self.result_of(place, order, Kind::Done).await.map(drop)
     }
 
     /// Sends a command and returns the expected response. While in progress, the command is rejected as overloaded.
-    async fn result_of<M: Message>(&self, place: Place, order: &M, wanted: Kind) -> Result<Frame, CallError> {
+    async fn result_of<M: Message>(
+        &self,
+        place: ShardAddr,
+        order: &M,
+        wanted: Kind,
+    ) -> Result<Frame, CallError> {
         let answer = self.transport.ask(place, order).await?;
         if answer.header.kind == wanted as u16 {
             return Ok(answer);
         }
         match decode::<Refusal>(&answer) {
             Ok(refusal) if u16::from(refusal.code) == RefusalCode::Overloaded as u16 => {
-                Err(CallError::UnderWay { place, message: refusal.message.to_string() })
+                Err(CallError::InProgress { place, message: refusal.message.to_string() })
             }
             Ok(refusal) => Err(CallError::Refused { place, message: refusal.message.to_string() }),
             Err(_) => Err(CallError::Refused { place, message: "another replica is the leader".to_owned() }),
@@ -55,7 +60,7 @@ impl<D: Disk, R: Runtime> MemberClient<D, R> {
     }
 
     /// Reads a partition's row from a shard that holds the catalogue.
-    async fn row_at(&self, holder: Place, id: PartitionId) -> Result<Option<Vec<u8>>, CallError> {
+    async fn row_at(&self, holder: ShardAddr, id: PartitionId) -> Result<Option<Vec<u8>>, CallError> {
         let (partition, generation, key) = (PartitionId::CATALOGUE, CATALOGUE_GENERATION, partition_key(id));
         let refused = |message: String| CallError::Refused { place: holder, message };
         if holder == self.own {
@@ -65,54 +70,54 @@ impl<D: Disk, R: Runtime> MemberClient<D, R> {
             return Ok(found.map(|stored| stored.to_vec()));
         }
         let get = Get { partition, generation, consistent: true, key: &key };
-        let answer = self.transport.call(holder, &get, Kind::Found).await?;
-        let found = decode::<Found>(&answer).map_err(|error| refused(error.to_string()))?;
+        let answer = self.transport.call(holder, &get, Kind::GetResponse).await?;
+        let found = decode::<GetResponse>(&answer).map_err(|error| refused(error.to_string()))?;
         Ok(found.item.as_ref().map(|stored| stored.to_vec()))
     }
 }
 
 impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
-    fn make_member<'a>(&'a self, at: Place, order: &'a CreatePartition<'a>) -> Reply<'a, ()> {
+    fn make_member<'a>(&'a self, at: ShardAddr, order: &'a CreatePartition<'a>) -> Reply<'a, ()> {
         Box::pin(async move { self.transport.call(at, order, Kind::Done).await.map(drop) })
     }
 
-    fn drop_member<'a>(&'a self, at: Place, order: &'a DropPartition) -> Reply<'a, ()> {
+    fn drop_member<'a>(&'a self, at: ShardAddr, order: &'a DropPartition) -> Reply<'a, ()> {
         Box::pin(async move { self.transport.call(at, order, Kind::Done).await.map(drop) })
     }
 
-    fn replace_member<'a>(&'a self, at: Place, order: &'a ReplaceMember) -> Reply<'a, ()> {
+    fn replace_member<'a>(&'a self, at: ShardAddr, order: &'a ReplaceMember) -> Reply<'a, ()> {
         Box::pin(self.order(at, order))
     }
 
-    fn grow_group<'a>(&'a self, at: Place, order: &'a GrowGroup) -> Reply<'a, ()> {
+    fn grow_group<'a>(&'a self, at: ShardAddr, order: &'a GrowGroup) -> Reply<'a, ()> {
         Box::pin(self.order(at, order))
     }
 
-    fn pass_lead<'a>(&'a self, at: Place, order: &'a PassLead) -> Reply<'a, ()> {
+    fn pass_lead<'a>(&'a self, at: ShardAddr, order: &'a PassLead) -> Reply<'a, ()> {
         Box::pin(self.order(at, order))
     }
 
-    fn split_partition<'a>(&'a self, at: Place, order: &'a SplitPartition) -> Reply<'a, Parted> {
+    fn split_partition<'a>(&'a self, at: ShardAddr, order: &'a SplitPartition) -> Reply<'a, SplitResponse> {
         Box::pin(async move {
-            let answer = self.result_of(at, order, Kind::Parted).await?;
+            let answer = self.result_of(at, order, Kind::SplitResponse).await?;
             let malformed = |error: DecodeError| CallError::Refused { place: at, message: error.to_string() };
-            decode::<Parted>(&answer).map(Parted::from).map_err(malformed)
+            decode::<SplitResponse>(&answer).map(SplitResponse::from).map_err(malformed)
         })
     }
 
-    fn take_back<'a>(&'a self, at: Place, asked: &'a TakeBack) -> Reply<'a, ()> {
+    fn take_back<'a>(&'a self, at: ShardAddr, asked: &'a TakeBack) -> Reply<'a, ()> {
         Box::pin(self.order(at, asked))
     }
 
-    fn renew_settings<'a>(&'a self, at: Place, order: &'a RenewSettings) -> Reply<'a, ()> {
+    fn renew_settings<'a>(&'a self, at: ShardAddr, order: &'a RenewSettings) -> Reply<'a, ()> {
         Box::pin(async move { self.transport.call(at, order, Kind::Done).await.map(drop) })
     }
 
-    fn renew_duties<'a>(&'a self, at: Place, order: &'a RenewDuties<'a>) -> Reply<'a, ()> {
+    fn renew_features<'a>(&'a self, at: ShardAddr, order: &'a RenewDuties<'a>) -> Reply<'a, ()> {
         Box::pin(async move { self.transport.call(at, order, Kind::Done).await.map(drop) })
     }
 
-    fn ask_feed<'a>(&'a self, at: Place, asked: &'a AskFeed) -> Reply<'a, FeedState> {
+    fn ask_feed<'a>(&'a self, at: ShardAddr, asked: &'a AskFeed) -> Reply<'a, FeedState> {
         Box::pin(async move {
             let answer = self.transport.call(at, asked, Kind::FeedState).await?;
             let malformed = |error: DecodeError| CallError::Refused { place: at, message: error.to_string() };
@@ -120,7 +125,11 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
         })
     }
 
-    fn ask_member<'a>(&'a self, at: Place, question: &'a PartitionState) -> Reply<'a, Option<MemberState>> {
+    fn ask_member<'a>(
+        &'a self,
+        at: ShardAddr,
+        question: &'a PartitionState,
+    ) -> Reply<'a, Option<MemberState>> {
         Box::pin(async move {
             let answer = self.transport.ask(at, question).await?;
             read_state(&answer).map_err(|message| CallError::Refused { place: at, message })
@@ -140,7 +149,7 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
         })
     }
 
-    fn archive_up_to<'a>(&'a self, at: Place, order: &'a ArchiveUpTo) -> Reply<'a, ()> {
+    fn archive_up_to<'a>(&'a self, at: ShardAddr, order: &'a ArchiveUpTo) -> Reply<'a, ()> {
         Box::pin(async move {
             if at != self.own {
                 return self.order(at, order).await;
@@ -150,20 +159,20 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
         })
     }
 
-    fn begin_with_content<'a>(&'a self, at: Place, order: &'a BeginWithContent<'a>) -> Reply<'a, ()> {
+    fn begin_with_content<'a>(&'a self, at: ShardAddr, order: &'a BeginWithContent<'a>) -> Reply<'a, ()> {
         Box::pin(async move {
             if at != self.own {
                 return self.order(at, order).await;
             }
             // A permanent error would abort the restore, and this core may soon archive again.
-            let not_yet = |none: NoArchive| CallError::UnderWay { place: at, message: none.to_string() };
+            let not_yet = |none: NoArchive| CallError::InProgress { place: at, message: none.to_string() };
             let archiver = self.archive.archiver().map_err(not_yet)?;
             let begun = archiver.begin_with_content(order.row, &order.source);
             begun.map_err(|unfinished| unfinished_at(at, &unfinished))
         })
     }
 
-    fn ask_archive(&self, at: Place) -> Reply<'_, ArchiveState> {
+    fn ask_archive(&self, at: ShardAddr) -> Reply<'_, ArchiveState> {
         Box::pin(async move {
             if at == self.own {
                 let archived = self.archive.told_state();
@@ -177,10 +186,10 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
 }
 
 /// Converts a local archiver error to the one a remote call would return.
-fn unfinished_at(place: Place, unfinished: &Unfinished) -> CallError {
+fn unfinished_at(place: ShardAddr, unfinished: &ArchiverError) -> CallError {
     let message = unfinished.to_string();
     match unfinished {
-        Unfinished::UnderWay(_) => CallError::UnderWay { place, message },
+        ArchiverError::InProgress(_) => CallError::InProgress { place, message },
         _ => CallError::Refused { place, message },
     }
 }

@@ -6,9 +6,9 @@ use crate::transport::Transport;
 use evenkeel_control::metadata::{LedGroups, Sources};
 use evenkeel_control::{CallError, Nodes, Reply};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{PartitionId, Place, ShardId, Slot};
+use evenkeel_model::{PartitionId, ShardAddr, ShardId, Slot};
 use evenkeel_partition::{RangeRequest, ReadError, Shard};
-use evenkeel_wire::message::{AskLed, CompareMaps, Led, MapsCompared, Page, Range, Redirect};
+use evenkeel_wire::message::{AskLed, CompareMaps, LedResponse, MapsCompared, Page, Range, Redirect};
 use evenkeel_wire::{DecodeError, Kind, decode};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -26,7 +26,7 @@ pub struct MapClient<D: Disk, R: Runtime> {
 /// The core of a node that keeps a map.
 pub struct LocalShard<D: Disk, R: Runtime> {
     /// Which one it is.
-    pub own: Place,
+    pub own: ShardAddr,
     /// Its partitions.
     pub shard: Rc<Shard<D, R>>,
     /// The groups that its node leads.
@@ -34,7 +34,7 @@ pub struct LocalShard<D: Disk, R: Runtime> {
 }
 
 impl<D: Disk, R: Runtime> Sources for MapClient<D, R> {
-    fn compare<'a>(&'a self, at: Place, question: &'a CompareMaps) -> Reply<'a, MapsCompared> {
+    fn compare<'a>(&'a self, at: ShardAddr, question: &'a CompareMaps) -> Reply<'a, MapsCompared> {
         Box::pin(async move {
             if self.here.as_ref().is_some_and(|here| here.own == at) {
                 let message = "cannot compare a partition map with itself".to_owned();
@@ -45,13 +45,13 @@ impl<D: Disk, R: Runtime> Sources for MapClient<D, R> {
         })
     }
 
-    fn led(&self, at: Place, question: AskLed) -> Reply<'_, Led> {
+    fn led(&self, at: ShardAddr, question: AskLed) -> Reply<'_, LedResponse> {
         Box::pin(async move {
             if let Some(here) = self.here.as_ref().filter(|here| here.own.node == at.node) {
                 return Ok(here.led.answer(question, |_| false));
             }
-            let answer = self.transport.call(at, &question, Kind::Led).await?;
-            decode::<Led>(&answer).map(Led::from).map_err(|error| malformed(at, &error))
+            let answer = self.transport.call(at, &question, Kind::LedResponse).await?;
+            decode::<LedResponse>(&answer).map(LedResponse::from).map_err(|error| malformed(at, &error))
         })
     }
 
@@ -77,7 +77,7 @@ impl<D: Disk, R: Runtime> MapClient<D, R> {
 
     /// The catalogue leader's applied slot, if the known replicas can locate the leader.
     async fn ask_holders(&self) -> Option<Slot> {
-        let ask = |place: Place| async move {
+        let ask = |place: ShardAddr| async move {
             match self.here.as_ref().filter(|here| here.own == place) {
                 Some(here) => here.applied().await,
                 None => self.applied(place).await,
@@ -95,7 +95,7 @@ impl<D: Disk, R: Runtime> MapClient<D, R> {
         let turn = self.turn.replace(self.turn.get() + 1);
         if let Some(node) = nodes.get(turn % nodes.len().max(1)) {
             // If it is unreachable, the next call tries another node.
-            let _ = self.transport.handshake(Place { node: node.id, shard: ShardId(0) }).await;
+            let _ = self.transport.handshake(ShardAddr { node: node.id, shard: ShardId(0) }).await;
         }
     }
 
@@ -103,7 +103,7 @@ impl<D: Disk, R: Runtime> MapClient<D, R> {
     ///
     /// # Errors
     /// The leader hint, if any.
-    async fn applied(&self, place: Place) -> Result<Slot, Option<Place>> {
+    async fn applied(&self, place: ShardAddr) -> Result<Slot, Option<ShardAddr>> {
         let range = Range {
             partition: PartitionId::CATALOGUE,
             generation: CATALOGUE_GENERATION,
@@ -115,7 +115,7 @@ impl<D: Disk, R: Runtime> MapClient<D, R> {
             upper: None,
             filter: None,
         };
-        let answer = self.transport.ask(place, &range).await.map_err(|_| None::<Place>)?;
+        let answer = self.transport.ask(place, &range).await.map_err(|_| None::<ShardAddr>)?;
         match decode::<Page>(&answer) {
             Ok(page) => Ok((&page.applied).into()),
             Err(_) => Err(decode::<Redirect>(&answer).ok().and_then(leader)),
@@ -125,9 +125,9 @@ impl<D: Disk, R: Runtime> MapClient<D, R> {
 
 impl<D: Disk, R: Runtime> LocalShard<D, R> {
     /// The same for the local shard.
-    async fn applied(&self) -> Result<Slot, Option<Place>> {
+    async fn applied(&self) -> Result<Slot, Option<ShardAddr>> {
         let catalogue =
-            self.shard.serving(PartitionId::CATALOGUE, CATALOGUE_GENERATION).ok_or(None::<Place>)?;
+            self.shard.serving(PartitionId::CATALOGUE, CATALOGUE_GENERATION).ok_or(None::<ShardAddr>)?;
         let one = RangeRequest {
             lower: &[],
             upper: None,
@@ -139,14 +139,16 @@ impl<D: Disk, R: Runtime> LocalShard<D, R> {
         match catalogue.range(one).await {
             Ok(page) => Ok(page.applied),
             Err(ReadError::NotLeader(redirect)) => {
-                let mut seats = redirect.members.seats();
-                Err(seats.find(|seat| Some(seat.member) == redirect.leader).map(|seat| seat.place))
+                let mut descriptors = redirect.members.descriptors();
+                Err(descriptors
+                    .find(|descriptor| Some(descriptor.member) == redirect.leader)
+                    .map(|descriptor| descriptor.place))
             }
             Err(_) => Err(None),
         }
     }
 }
 
-fn malformed(place: Place, error: &DecodeError) -> CallError {
+fn malformed(place: ShardAddr, error: &DecodeError) -> CallError {
     CallError::Refused { place, message: error.to_string() }
 }

@@ -11,26 +11,26 @@
 //! its own current state, then commits. The WAL keeps a record until a durable checkpoint covers it, and a commit waits
 //! until everything its manifest refers to is durable in the WAL. The two are therefore always consistent.
 
-mod due;
-mod flip;
+mod commit;
+mod schedule;
 
 use super::{
     Engine, Isolation,
-    damage::Edition,
-    freeze::{Frozen, Mark},
+    damage::ContentVersion,
+    freeze::{ConsistencyPoint, Frozen},
 };
 use crate::{
     attribution::{Attribution, attributed},
     error::{TooManyFrozen, WalFailed},
     limits::STUCK_AGAIN_NS,
-    pace::{self, Pace},
+    memtable,
+    pace::{self, Pacer},
     partition::Partition,
     partitions::Progress,
     space::{
-        Batch, Detached, Finished, InventoryRow, PageKind, Pin, RootReference, SpaceError, StateReference,
+        Batch, Detached, FinishedBatch, ManifestRow, PageKind, Pin, RootReference, SpaceError, StateReference,
     },
-    table,
-    tree::{self, Place, TreeError},
+    tree::{self, TreeError, TreeLayout},
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
 use evenkeel_model::PartitionId;
@@ -60,7 +60,7 @@ pub enum CheckpointError {
     /// Another checkpoint of the partition is in progress, or it still shares its parent's tree, which has not been
     /// [cut](crate::Engine::cut) yet.
     #[error("partition {id} is already being checkpointed")]
-    UnderWay {
+    InProgress {
         /// The partition.
         id: PartitionId,
     },
@@ -98,13 +98,13 @@ impl CheckpointError {
 
 /// Flush and checkpoint counters since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct MergeCounts {
+pub struct FlushCounts {
     /// Flushes whose tree was installed.
     pub merges: u64,
     /// Memtable bytes flushed.
     pub table_bytes: u64,
     /// Checkpoints committed.
-    pub flips: u64,
+    pub checkpoints: u64,
     /// Failed flushes and commits; they are retried.
     pub failed: u64,
     /// Flushes that ended at a consistency point.
@@ -116,36 +116,36 @@ pub struct MergeCounts {
 }
 
 /// State of in-progress checkpoint work.
-pub(super) struct Upkeep<D: Disk, R: Runtime> {
+pub(super) struct CheckpointState<D: Disk, R: Runtime> {
     /// Flushes awaiting a checkpoint commit: their pages and the WAL range they cover.
-    finished: RefCell<Vec<Finished<D, R>>>,
+    finished: RefCell<Vec<FinishedBatch<D, R>>>,
     /// WAL ranges to release once the next checkpoint is durable.
     trims: RefCell<Vec<Trim>>,
     /// The commit in progress. Commits are serialised, or an older manifest could replace a newer one.
-    flipping: RefCell<Option<Detached<Result<(), CheckpointError>>>>,
+    committing: RefCell<Option<Detached<Result<(), CheckpointError>>>>,
     /// Partitions with a consistency point waiting to be flushed.
     marked: RefCell<VecDeque<PartitionId>>,
     /// Partitions whose reads have requested a flush to remove tombstones.
     requested: RefCell<Vec<PartitionId>>,
     owner: RefCell<Option<Waker>>,
     /// A checkpoint commit is needed.
-    is_flip_wanted: Cell<bool>,
-    counts: Cell<MergeCounts>,
+    is_checkpoint_wanted: Cell<bool>,
+    counts: Cell<FlushCounts>,
     /// The last flush ran out of page file space.
     lacks_room: Cell<bool>,
     is_closed: Cell<bool>,
 }
 
-impl<D: Disk, R: Runtime> Default for Upkeep<D, R> {
+impl<D: Disk, R: Runtime> Default for CheckpointState<D, R> {
     fn default() -> Self {
-        Upkeep {
+        CheckpointState {
             finished: RefCell::default(),
             trims: RefCell::default(),
-            flipping: RefCell::default(),
+            committing: RefCell::default(),
             marked: RefCell::default(),
             requested: RefCell::default(),
             owner: RefCell::default(),
-            is_flip_wanted: Cell::new(false),
+            is_checkpoint_wanted: Cell::new(false),
             counts: Cell::default(),
             lacks_room: Cell::new(false),
             is_closed: Cell::new(false),
@@ -167,20 +167,20 @@ pub(super) struct Trim {
 }
 
 /// The starting state of a flush in progress.
-struct Merging<D: Disk, R: Runtime> {
-    of: Edition,
+struct ActiveFlush<D: Disk, R: Runtime> {
+    of: ContentVersion,
     frozen: Frozen,
     tree: Option<RootReference>,
     /// The previous flush's manifest row, if any.
-    replaced: Option<InventoryRow>,
+    replaced: Option<ManifestRow>,
     /// Pins the pages that the flush reads, even if the partition is dropped.
     pin: Pin<D, R>,
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Creates a pacer for background work that starts now.
-    pub(super) fn pace(&self, pressure: impl Fn() -> f64 + 'static) -> Pace<D, R> {
-        Pace::new(self.inner.pages.disk().clone(), self.inner.runtime.clone(), Rc::new(pressure))
+    pub(super) fn pace(&self, pressure: impl Fn() -> f64 + 'static) -> Pacer<D, R> {
+        Pacer::new(self.inner.pages.disk().clone(), self.inner.runtime.clone(), Rc::new(pressure))
     }
 
     /// Flush urgency, set by the memtables or the WAL, whichever is fuller.
@@ -193,7 +193,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Flushes everything applied at the time of the call into the tree, along with the caller's partition state. If a
     /// consistency point ([mark](Self::mark)) is pending, flushes only up to it. Durable after the next checkpoint
-    /// commit ([`flip`](Self::flip)).
+    /// commit ([`commit_checkpoint`](Self::commit_checkpoint)).
     pub fn checkpoint(
         &self,
         id: PartitionId,
@@ -202,15 +202,15 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let _attribution = Attribution::enter(id);
         let begun = self.begin_merge(id, state).map(|merging| {
             let (of, engine) = (merging.of, self.clone());
-            (merging, of, UnderWay { engine, id, life: of.life })
+            (merging, of, FlushGuard { engine, id, life: of.life })
         });
         async move {
-            let (merging, of, under_way) = begun?;
-            let engine = &under_way.engine;
+            let (merging, of, in_flight) = begun?;
+            let engine = &in_flight.engine;
             let merged = attributed(id, engine.merge(merging)).await;
             if let Some(error) = merged.as_ref().err().and_then(CheckpointError::unreadable) {
                 engine.meet(of, error);
-                under_way.hold_back();
+                in_flight.hold_back();
             }
             engine.after_merge(&merged).await;
             merged
@@ -223,7 +223,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.inner.upkeep.lacks_room.set(merged.as_ref().is_err_and(CheckpointError::is_for_room));
         if merged.is_ok() && self.gives_up_much() {
             // On failure, the caller's own commit reports the error.
-            let _ = self.flip().await;
+            let _ = self.commit_checkpoint().await;
         }
     }
 
@@ -231,25 +231,25 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// grow the file. A commit is cheap compared with such flushes.
     fn gives_up_much(&self) -> bool {
         let finished = self.inner.upkeep.finished.borrow();
-        let given_up: u64 = finished.iter().map(Finished::released_blocks).sum();
+        let given_up: u64 = finished.iter().map(FinishedBatch::released_blocks).sum();
         let used = self.inner.pages.used();
         given_up >= self.inner.pages.step_blocks()
             && given_up >= used.used_blocks / GIVEN_UP_PART
             && given_up > used.free_blocks
     }
 
-    fn begin_merge(&self, id: PartitionId, state: &[u8]) -> Result<Merging<D, R>, CheckpointError> {
+    fn begin_merge(&self, id: PartitionId, state: &[u8]) -> Result<ActiveFlush<D, R>, CheckpointError> {
         let mut partitions = self.inner.partitions.borrow_mut();
         let mut log = self.inner.log.borrow_mut();
         let may_be_merged = partitions.may_be_merged(id);
         let begun = partitions.counted(id, |partition| {
             if !may_be_merged || partition.standing.part_of().is_some() {
-                return Err(CheckpointError::UnderWay { id });
+                return Err(CheckpointError::InProgress { id });
             }
             let frozen = self.frozen(&mut log, id, partition, state)?;
             partition.content.begin_merge();
-            Ok(Merging {
-                of: Edition::of(id, partition),
+            Ok(ActiveFlush {
+                of: ContentVersion::of(id, partition),
                 frozen,
                 tree: partition.content.tree(),
                 replaced: partition.content.checkpoint().cloned(),
@@ -259,7 +259,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         begun.unwrap_or(Err(CheckpointError::Gone { id }))
     }
 
-    async fn merge(&self, mut merging: Merging<D, R>) -> Result<(), CheckpointError> {
+    async fn merge(&self, mut merging: ActiveFlush<D, R>) -> Result<(), CheckpointError> {
         if matches!(merging.frozen.isolation, Isolation::Spilled) {
             return Ok(());
         }
@@ -269,14 +269,14 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let pace = self.pace(move || engine.pressure());
         let is_spilled =
             self.spill_if_quarantined(&mut batch, merging.of, &mut merging.frozen, &pace).await?;
-        let root = if is_spilled || merging.frozen.table.is_empty() {
+        let root = if is_spilled || merging.frozen.memtable.is_empty() {
             merging.tree
         } else {
-            let place = Place { partition: merging.of.id, limits: self.inner.limits };
-            let table = &merging.frozen.table;
-            let room = MakingRoom::begin(self, table.len());
+            let place = TreeLayout { partition: merging.of.id, limits: self.inner.limits };
+            let memtable = &merging.frozen.memtable;
+            let room = ReclaimGuard::begin(self, memtable.len());
             let passed = || room.progress.pass();
-            tree::merge(pages, &mut batch, place, merging.tree, table, &pace, &passed).await?
+            tree::merge(pages, &mut batch, place, merging.tree, memtable, &pace, &passed).await?
         };
         let replaced = merging.replaced.as_ref();
         if let Some(old) = replaced.and_then(|replaced| replaced.root).filter(|_| merging.is_replacing()) {
@@ -299,20 +299,20 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Atomically installs the new tree. Returns the flushed part of the memtable.
     fn end_merge(
         &self,
-        merging: Merging<D, R>,
-        finished: Finished<D, R>,
-    ) -> Result<table::Pinned, CheckpointError> {
-        let Merging { of, frozen, tree, pin, .. } = merging;
+        merging: ActiveFlush<D, R>,
+        finished: FinishedBatch<D, R>,
+    ) -> Result<memtable::Pinned, CheckpointError> {
+        let ActiveFlush { of, frozen, tree, pin, .. } = merging;
         drop(pin);
-        let Frozen { table, table_bytes, checkpoint, moved_frame, logged_bytes, is_mark, .. } = frozen;
+        let Frozen { memtable, table_bytes, checkpoint, moved_frame, logged_bytes, is_mark, .. } = frozen;
         let mut partitions = self.inner.partitions.borrow_mut();
-        let Edition { id, life, .. } = of;
+        let ContentVersion { id, life, .. } = of;
         let (segment, root) = (checkpoint.log.segment, checkpoint.root);
         let content_hash = root.map_or(0, |root| root.content_hash);
-        let mut mark = is_mark.then_some(Mark { slot: checkpoint.applied, content_hash });
+        let mut mark = is_mark.then_some(ConsistencyPoint { slot: checkpoint.applied, content_hash });
         if partitions.get(id).is_some_and(|partition| of.is_in(partition)) {
-            partitions.counted(id, |partition| partition.checkpointed(&table, checkpoint, mark));
-        } else if partitions.merged_before_split(life, tree, &table, checkpoint) {
+            partitions.counted(id, |partition| partition.checkpointed(&memtable, checkpoint, mark));
+        } else if partitions.merged_before_split(life, tree, &memtable, checkpoint) {
             // A partition that has been split gets no consistency check.
             mark = None;
         } else {
@@ -327,7 +327,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             counts.marks += u64::from(mark.is_some());
             counts.table_bytes += table_bytes;
         });
-        Ok(table)
+        Ok(memtable)
     }
 
     /// Releases all reachable pages of a tree.
@@ -343,12 +343,12 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     /// Flush and checkpoint counters.
-    pub fn merge_counts(&self) -> MergeCounts {
+    pub fn flush_counts(&self) -> FlushCounts {
         self.inner.upkeep.counts.get()
     }
 }
 
-impl<D: Disk, R: Runtime> Merging<D, R> {
+impl<D: Disk, R: Runtime> ActiveFlush<D, R> {
     /// Whether all data was replaced since the last flush, making that flush's whole tree obsolete.
     fn is_replacing(&self) -> bool {
         let old = self.replaced.as_ref().and_then(|replaced| replaced.root);
@@ -356,7 +356,7 @@ impl<D: Disk, R: Runtime> Merging<D, R> {
     }
 }
 
-impl<D: Disk, R: Runtime> Upkeep<D, R> {
+impl<D: Disk, R: Runtime> CheckpointState<D, R> {
     /// Whether the engine is closed, so no more work will arrive.
     pub(super) fn is_closed(&self) -> bool {
         self.is_closed.get()
@@ -373,13 +373,13 @@ impl<D: Disk, R: Runtime> Upkeep<D, R> {
     }
 
     /// Queues a batch for the next checkpoint commit.
-    pub(super) fn add_finished(&self, finished: Finished<D, R>) {
+    pub(super) fn add_finished(&self, finished: FinishedBatch<D, R>) {
         self.finished.borrow_mut().push(finished);
     }
 
     /// Requests a checkpoint commit.
-    pub(super) fn want_flip(&self) {
-        self.is_flip_wanted.set(true);
+    pub(super) fn want_checkpoint(&self) {
+        self.is_checkpoint_wanted.set(true);
     }
 
     /// Queues a partition whose consistency point needs flushing.
@@ -387,7 +387,7 @@ impl<D: Disk, R: Runtime> Upkeep<D, R> {
         self.marked.borrow_mut().push_back(id);
     }
 
-    pub(super) fn count(&self, change: impl FnOnce(&mut MergeCounts)) {
+    pub(super) fn count(&self, change: impl FnOnce(&mut FlushCounts)) {
         let mut counts = self.counts.get();
         change(&mut counts);
         self.counts.set(counts);
@@ -395,34 +395,34 @@ impl<D: Disk, R: Runtime> Upkeep<D, R> {
 }
 
 /// Guard held during a flush that frees space.
-pub(super) struct MakingRoom<D: Disk, R: Runtime> {
+pub(super) struct ReclaimGuard<D: Disk, R: Runtime> {
     engine: Engine<D, R>,
     pub(super) progress: Rc<Progress>,
 }
 
-impl<D: Disk, R: Runtime> MakingRoom<D, R> {
+impl<D: Disk, R: Runtime> ReclaimGuard<D, R> {
     /// Starts a flush of about `items` items.
     pub(super) fn begin(engine: &Engine<D, R>, items: u64) -> Self {
         let progress = Progress::of(items);
         engine.inner.partitions.borrow_mut().begin_progress(&progress);
-        MakingRoom { engine: engine.clone(), progress }
+        ReclaimGuard { engine: engine.clone(), progress }
     }
 }
 
-impl<D: Disk, R: Runtime> Drop for MakingRoom<D, R> {
+impl<D: Disk, R: Runtime> Drop for ReclaimGuard<D, R> {
     fn drop(&mut self) {
         self.engine.inner.partitions.borrow_mut().end_progress(&self.progress);
     }
 }
 
 /// Guard that marks a partition as being flushed or physically split.
-pub(super) struct UnderWay<D: Disk, R: Runtime> {
+pub(super) struct FlushGuard<D: Disk, R: Runtime> {
     pub(super) engine: Engine<D, R>,
     pub(super) id: PartitionId,
     pub(super) life: u64,
 }
 
-impl<D: Disk, R: Runtime> UnderWay<D, R> {
+impl<D: Disk, R: Runtime> FlushGuard<D, R> {
     /// Backs off after an unreadable page: other partitions are flushed first and this one is retried later.
     fn hold_back(&self) {
         let until_ns = self.engine.inner.runtime.now_ns().saturating_add(STUCK_AGAIN_NS);
@@ -434,7 +434,7 @@ impl<D: Disk, R: Runtime> UnderWay<D, R> {
     }
 }
 
-impl<D: Disk, R: Runtime> Drop for UnderWay<D, R> {
+impl<D: Disk, R: Runtime> Drop for FlushGuard<D, R> {
     fn drop(&mut self) {
         self.engine.inner.partitions.borrow_mut().end_merge(self.id, self.life);
         // A physical split may be waiting for this.
@@ -445,10 +445,10 @@ impl<D: Disk, R: Runtime> Drop for UnderWay<D, R> {
 /// Frees memtable entries in small batches.
 pub(super) async fn free_in_slices<D: Disk, R: Runtime>(
     mut entries: impl Iterator<Item = ()>,
-    pace: &Pace<D, R>,
+    pace: &Pacer<D, R>,
 ) {
     while entries.by_ref().take(FREED_AT_ONCE).count() > 0 {
-        pace.breathe().await;
+        pace.yield_if_due().await;
     }
 }
 

@@ -34,23 +34,23 @@ pub enum Damage {
 
 /// Corrupt partitions not yet reported to the partition layer.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct UnreportedDamage {
     partitions: Vec<PartitionId>,
-    mender: Option<Waker>,
+    repairer: Option<Waker>,
 }
 
 /// Identifies the version of a partition's data being read or flushed. Changes when all data is replaced.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Edition {
+pub(super) struct ContentVersion {
     pub(super) id: PartitionId,
     pub(super) life: u64,
     content: u64,
 }
 
-impl Edition {
+impl ContentVersion {
     /// The present edition of a partition.
-    pub(super) fn of(id: PartitionId, partition: &Partition) -> Edition {
-        Edition { id, life: partition.standing.life(), content: partition.content.edition() }
+    pub(super) fn of(id: PartitionId, partition: &Partition) -> ContentVersion {
+        ContentVersion { id, life: partition.standing.life(), content: partition.content.edition() }
     }
 
     /// Whether this is still the partition's edition.
@@ -74,7 +74,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Records corruption in a partition's current data.
     pub(super) fn found_damaged(&self, id: PartitionId, damage: Damage) {
-        let edition = self.inner.partitions.borrow().get(id).map(|partition| Edition::of(id, partition));
+        let edition =
+            self.inner.partitions.borrow().get(id).map(|partition| ContentVersion::of(id, partition));
         if let Some(edition) = edition {
             self.note_damage(edition, || damage);
         }
@@ -88,7 +89,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             }
             let mut found = self.inner.found.borrow_mut();
             if found.partitions.is_empty() {
-                found.mender = Some(context.waker().clone());
+                found.repairer = Some(context.waker().clone());
                 return Poll::Pending;
             }
             Poll::Ready(Some(std::mem::take(&mut found.partitions)))
@@ -97,7 +98,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     /// Records an unreadable tree page.
-    pub(super) fn meet(&self, edition: Edition, error: &TreeError) {
+    pub(super) fn meet(&self, edition: ContentVersion, error: &TreeError) {
         // A page file that rejects writes is not corrupt.
         if let TreeError::Page(_) | TreeError::Malformed { .. } = error {
             self.note_damage(edition, || Fault::from(error.clone()).into());
@@ -105,18 +106,18 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     /// Records corruption, unless the affected data has since been replaced.
-    pub(super) fn note_damage(&self, edition: Edition, damage: impl FnOnce() -> Damage) {
+    pub(super) fn note_damage(&self, edition: ContentVersion, damage: impl FnOnce() -> Damage) {
         let mut partitions = self.inner.partitions.borrow_mut();
         let present = partitions.get_mut(edition.id).filter(|partition| edition.is_in(partition));
         let Some(partition) = present else { return };
         if partition.content.note_damage(damage) {
             self.inner.found.borrow_mut().partitions.push(edition.id);
-            self.wake_mender();
+            self.wake_repairer();
         }
     }
 
     /// Wakes the repair task.
-    pub(super) fn wake_mender(&self) {
-        self.inner.found.borrow_mut().mender.take().into_iter().for_each(Waker::wake);
+    pub(super) fn wake_repairer(&self) {
+        self.inner.found.borrow_mut().repairer.take().into_iter().for_each(Waker::wake);
     }
 }

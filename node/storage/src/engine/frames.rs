@@ -3,7 +3,7 @@
 use super::{Engine, scrub::frame_at};
 use crate::wal::{
     frame::FRAME_HEADER_BYTES,
-    index::FramePlace,
+    index::FrameLocation,
     reader::Reader,
     record::{RecordFault, RecordView, read_record},
     segment::LiveSegment,
@@ -26,7 +26,7 @@ pub(super) struct Records<'a>(pub(super) &'a [u8]);
 impl<D: Disk, R: Runtime> Frames<D, R> {
     /// Starts at the last indexed frame at or before `frame`; `None` if it is gone. Reads `read_bytes` at a time.
     pub(super) fn before(engine: &Engine<D, R>, frame: u64, read_bytes: usize) -> Option<Self> {
-        let FramePlace { frame: next, segment, offset } = engine.noted_place(frame)?;
+        let FrameLocation { frame: next, segment, offset } = engine.noted_place(frame)?;
         let segment = engine.readable_segment(segment)?;
         let segment_bytes = engine.inner.log.borrow().config().segment_bytes;
         let reader = Reader::new(engine.inner.pages.disk().clone(), segment_bytes, read_bytes);
@@ -42,7 +42,7 @@ impl<D: Disk, R: Runtime> Frames<D, R> {
     pub(super) async fn pass(&mut self) -> Option<(u64, Records<'_>)> {
         // The first frame of each segment is indexed.
         let noted = self.engine.noted_place(self.next).filter(|place| place.frame == self.next);
-        if let Some(FramePlace { segment, offset, .. }) = noted {
+        if let Some(FrameLocation { segment, offset, .. }) = noted {
             (self.segment, self.offset) = (self.engine.readable_segment(segment)?, offset);
         }
         if self.offset >= self.segment_bytes {
@@ -80,7 +80,7 @@ impl<'a> Iterator for Records<'a> {
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
     /// The location of the last indexed frame at or before `frame`.
-    fn noted_place(&self, frame: u64) -> Option<FramePlace> {
+    fn noted_place(&self, frame: u64) -> Option<FrameLocation> {
         self.inner.log.borrow().ring.index().before(frame)
     }
 

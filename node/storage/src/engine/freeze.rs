@@ -12,12 +12,12 @@
 //!
 //! The caller chooses the slots and compares the hashes.
 
-use super::{Engine, Isolation, checkpoint::CheckpointError, logging::move_pending};
+use super::{Engine, Isolation, append::move_pending, checkpoint::CheckpointError};
 use crate::{
-    mistakes,
+    memtable::Pinned,
+    mutants,
     partition::{Content, Partition},
-    space::InventoryRow,
-    table::Pinned,
+    space::ManifestRow,
     wal::log::Log,
 };
 use evenkeel_host::{Disk, Runtime};
@@ -26,7 +26,7 @@ use std::rc::Rc;
 
 /// A flushed consistency point and the partition's content hash there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Mark {
+pub struct ConsistencyPoint {
     /// The last slot in the tree.
     pub slot: Slot,
     /// The sum of the items' hashes, modulo 2^128; equal for equal content, whatever the tree's shape.
@@ -36,10 +36,10 @@ pub struct Mark {
 /// The input state of a flush.
 #[derive(Debug)]
 pub(crate) struct Frozen {
-    pub(crate) table: Pinned,
+    pub(crate) memtable: Pinned,
     pub(super) table_bytes: u64,
     /// The future manifest row, without tree and state.
-    pub(super) checkpoint: InventoryRow,
+    pub(super) checkpoint: ManifestRow,
     /// The frame of the rewritten pending entries, which must be durable first.
     pub(super) moved_frame: u64,
     pub(super) logged_bytes: u64,
@@ -72,7 +72,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let marked = partitions.counted(id, |partition| {
             let standing = &partition.standing;
             if partition.content.is_marked() || standing.is_sealed() || standing.part_of().is_some() {
-                return Err(CheckpointError::UnderWay { id });
+                return Err(CheckpointError::InProgress { id });
             }
             let frozen = freeze(&mut log, id, partition, state)?;
             partition.content.set_marked(Frozen { is_mark: true, ..frozen });
@@ -87,7 +87,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     /// The partition's last flushed consistency point since startup.
-    pub fn last_mark(&self, id: PartitionId) -> Option<Mark> {
+    pub fn last_mark(&self, id: PartitionId) -> Option<ConsistencyPoint> {
         self.inner.partitions.borrow().get(id)?.content.last_mark()
     }
 
@@ -109,8 +109,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let Some(mut marked) = partition.content.take_marked() else {
             return freeze(log, id, partition, state);
         };
-        if self.inner.runtime.errs(mistakes::MARK_OVERRUN) {
-            marked.table = partition.content.pin(partition.tail.applied().slot)?;
+        if self.inner.runtime.mutant_enabled(mutants::MARK_OVERRUN) {
+            marked.memtable = partition.content.pin(partition.tail.applied().slot)?;
         }
         Ok(marked)
     }
@@ -123,11 +123,11 @@ pub(super) fn freeze<D: Disk>(
     partition: &mut Partition,
     state: &[u8],
 ) -> Result<Frozen, CheckpointError> {
-    let table = partition.content.pin(partition.tail.applied().slot)?;
+    let memtable = partition.content.pin(partition.tail.applied().slot)?;
     move_pending(log, id, partition);
     Ok(Frozen {
-        table,
-        table_bytes: partition.content.table().bytes(),
+        memtable,
+        table_bytes: partition.content.memtable().bytes(),
         checkpoint: partition.row(id, log.ring.current(), log.newest_frame()),
         moved_frame: partition.tail.moved_frame(),
         logged_bytes: partition.tail.logged_bytes(),

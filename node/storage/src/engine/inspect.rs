@@ -14,11 +14,11 @@ use crate::{
     partition::Partition,
     partitions::Partitions,
     space::{
-        InventoryRow, Pages, PagesConfig, SpaceUsed,
+        ManifestRow, Pages, PagesConfig, SpaceUsed,
         anchor::{self, COPY_BLOCKS},
         superblock::{Superblock, SuperblockFault},
     },
-    tree::verify::{Walk, Walked},
+    tree::verify::{VerifyTotals, Walk},
     wal::{log::Identity, recovery::recover},
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
@@ -36,7 +36,7 @@ pub struct Inspection {
     /// The cluster, node and shard that wrote the files.
     pub owner: Option<(ClusterId, NodeId, u32)>,
     /// Sequence of the last durable checkpoint.
-    pub flip: u64,
+    pub checkpoint: u64,
     /// Blocks of the page file.
     pub blocks_total: u64,
     /// Which of them are in use.
@@ -44,11 +44,11 @@ pub struct Inspection {
     /// Byte offsets of the superblock copies.
     pub superblock_offsets: [u64; 4],
     /// Byte offsets of the manifest pieces.
-    pub inventory_offsets: Vec<u64>,
+    pub manifest_offsets: Vec<u64>,
     /// Manifest size in blocks.
-    pub inventory_blocks: u64,
+    pub manifest_blocks: u64,
     /// The manifest's partitions, with the totals from walking their trees.
-    pub inventory: Vec<(InventoryRow, Walked)>,
+    pub manifest: Vec<(ManifestRow, VerifyTotals)>,
     /// WAL segment size in bytes; 0 if there is none.
     pub segment_bytes: u64,
     /// Live WAL segments, oldest first: file and segment sequence.
@@ -83,13 +83,13 @@ pub async fn inspect<D: Disk, R: Runtime>(
 ) -> Result<Inspection, OpenError> {
     let mut found = Inspection {
         owner: None,
-        flip: 0,
+        checkpoint: 0,
         blocks_total: 0,
         space: SpaceUsed::default(),
         superblock_offsets: COPY_BLOCKS.map(|block| block * BLOCK_BYTES as u64),
-        inventory_offsets: Vec::new(),
-        inventory_blocks: 0,
-        inventory: Vec::new(),
+        manifest_offsets: Vec::new(),
+        manifest_blocks: 0,
+        manifest: Vec::new(),
         segment_bytes: segment_bytes(&disk).await?,
         segments: Vec::new(),
         segments_free: 0,
@@ -102,13 +102,13 @@ pub async fn inspect<D: Disk, R: Runtime>(
         Ok(opened) => opened,
         Err(fault) => return fault_or_failure(found, fault),
     };
-    (found.space, found.inventory_blocks) = (pages.used(), pages.inventory_blocks());
+    (found.space, found.manifest_blocks) = (pages.used(), pages.manifest_blocks());
     let mut partitions = Partitions::new(u64::MAX, u64::MAX);
-    let log_frame = opened.inventory.log_frame;
-    for checkpoint in opened.inventory.partitions {
+    let log_frame = opened.manifest.log_frame;
+    for checkpoint in opened.manifest.partitions {
         let walked = match verify {
             true => walk(&pages, &checkpoint, &mut found.faults, &mut progress).await,
-            false => Walked::default(),
+            false => VerifyTotals::default(),
         };
         let partition = match load(&pages, &checkpoint, &mut partitions).await {
             Ok(partition) => partition,
@@ -118,7 +118,7 @@ pub async fn inspect<D: Disk, R: Runtime>(
                 Partition::from_checkpoint(checkpoint.clone(), None)
             }
         };
-        found.inventory.push((checkpoint.clone(), walked));
+        found.manifest.push((checkpoint.clone(), walked));
         partitions.insert(checkpoint.id, partition);
     }
     progress(Progress::Log);
@@ -194,8 +194,8 @@ async fn look_at_superblock<D: Disk>(
         Ok(Some(anchored)) => {
             let superblock = anchored.superblock;
             found.owner = Some((superblock.cluster, superblock.node, superblock.shard));
-            found.inventory_offsets = superblock.pieces.iter().map(|piece| piece.extent.offset()).collect();
-            (found.flip, found.blocks_total) = (superblock.sequence, superblock.blocks_total);
+            found.manifest_offsets = superblock.pieces.iter().map(|piece| piece.extent.offset()).collect();
+            (found.checkpoint, found.blocks_total) = (superblock.sequence, superblock.blocks_total);
             Ok(Some(superblock))
         }
         Ok(None) => {
@@ -228,11 +228,11 @@ impl OpenError {
 /// Verifies every page of a partition's tree.
 async fn walk<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
-    checkpoint: &InventoryRow,
+    checkpoint: &ManifestRow,
     faults: &mut Vec<String>,
     progress: &mut impl FnMut(Progress),
-) -> Walked {
-    let Some(root) = &checkpoint.root else { return Walked::default() };
+) -> VerifyTotals {
+    let Some(root) = &checkpoint.root else { return VerifyTotals::default() };
     let mut walk = Walk::new(pages.clone(), root);
     while let Some((page, looked)) = walk.step().await {
         if let Err(fault) = looked {

@@ -1,18 +1,18 @@
 //! Bulk load: writes sorted items straight to pages, bypassing WAL and memtable.
 //!
 //! The result becomes a new partition ([`Engine::load`]) or replaces an existing one's data
-//! ([`Prepared::install`](super::Prepared::install)), atomically with a checkpoint commit. Until then it is invisible,
+//! ([`PreparedSnapshot::install`](super::PreparedSnapshot::install)), atomically with a checkpoint commit. Until then it is invisible,
 //! and a crash leaves its blocks free.
 
 use super::{Engine, KeyAndImage, Position, checkpoint::CheckpointError, checkpoint::write_state};
 use crate::{
-    space::{Batch, InventoryRow, LogPosition, RootReference},
-    tree::{self, LoadFault, Place},
+    space::{Batch, LogPosition, ManifestRow, RootReference},
+    tree::{self, LoadFault, TreeLayout},
 };
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, Timestamp};
 
-/// Lowest urgency of a load, as [`Pace`](crate::pace::Pace) defines it: the load pauses for half of the time.
+/// Lowest urgency of a load, as [`Pacer`](crate::pace::Pacer) defines it: the load pauses for half of the time.
 const LOAD_PRESSURE: f64 = 2.0 / 3.0;
 
 /// A partition to be loaded.
@@ -104,7 +104,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             let log = self.inner.log.borrow();
             LogPosition { segment: log.ring.current(), frame: log.newest_frame() }
         };
-        let row = InventoryRow {
+        let row = ManifestRow {
             id,
             generation,
             kind: MemberKind::Storage,
@@ -120,7 +120,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         };
         self.inner.partitions.borrow_mut().insert_sealed(row);
         self.inner.upkeep.add_finished(finished);
-        self.flip().await.map_err(|reason| LoadError::NotDurable { id, reason })
+        self.commit_checkpoint().await.map_err(|reason| LoadError::NotDurable { id, reason })
     }
 
     /// Builds a tree from the items that `next` yields in ascending key order. Paced like a flush, but pauses at most
@@ -134,7 +134,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         next: impl AsyncFnMut() -> Option<KeyAndImage>,
     ) -> Result<Content<D, R>, LoadError> {
         let mut batch = self.inner.pages.batch();
-        let place = Place { partition: id, limits: self.inner.limits };
+        let place = TreeLayout { partition: id, limits: self.inner.limits };
         let engine = self.clone();
         let pace = self.pace(move || engine.pressure().max(LOAD_PRESSURE));
         let root = tree::load(&mut batch, place, &pace, next).await.map_err(|fault| match fault {

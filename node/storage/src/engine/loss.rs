@@ -40,7 +40,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     ///
     /// # Errors
     /// The partition is still marked corrupt; the call may be retried.
-    pub async fn mend(&self, id: PartitionId, meta: &[u8], state: &[u8]) -> Result<(), CheckpointError> {
+    pub async fn repair(&self, id: PartitionId, meta: &[u8], state: &[u8]) -> Result<(), CheckpointError> {
         let missing = {
             let mut partitions = self.inner.partitions.borrow_mut();
             let partition = partitions.get_mut(id).ok_or(CheckpointError::Gone { id })?;
@@ -49,15 +49,15 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             partition.found.set_missing(None);
             missing
         };
-        let mended = match self.checkpoint(id, state).await {
-            Ok(()) => self.flip().await,
+        let repaired = match self.checkpoint(id, state).await {
+            Ok(()) => self.commit_checkpoint().await,
             failed => failed,
         };
-        if mended.is_err()
+        if repaired.is_err()
             && let Some(partition) = self.inner.partitions.borrow_mut().get_mut(id)
         {
             partition.found.set_missing(missing);
         }
-        mended
+        repaired
     }
 }

@@ -11,7 +11,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// might not know the run otherwise.
     pub fn log_end(&self) -> Option<LogEnd> {
         let frame = self.inner.log.borrow().commits.durable();
-        (self.merge_counts().flips > 0).then(|| LogEnd { run: self.run(), frame })
+        (self.flush_counts().checkpoints > 0).then(|| LogEnd { run: self.run(), frame })
     }
 
     /// This run's id, chosen randomly at startup and stored in each WAL frame.
@@ -40,7 +40,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     pub fn write_down(&self, memo: &[u8]) {
         assert!(memo.len() <= MEMO_BYTES_MAX, "a memo is small");
         self.inner.partitions.borrow_mut().memo = Rc::from(memo);
-        self.inner.upkeep.want_flip();
+        self.inner.upkeep.want_checkpoint();
         self.wake_upkeep();
     }
 }

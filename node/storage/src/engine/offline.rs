@@ -15,12 +15,12 @@ use crate::{
     wal::{
         log::Identity,
         record::{RecordHeader, RecordKind, RecordView},
-        recovery::{RecordPlace, Replay, ReplayFault, recover},
+        recovery::{RecordLocation, Replay, ReplayFault, recover},
         salvage::salvage,
     },
 };
 use evenkeel_host::{Disk, FileId, Runtime};
-use evenkeel_model::{ClusterId, PartitionId, Place};
+use evenkeel_model::{ClusterId, PartitionId, ShardAddr};
 
 /// Sees every entry in the WAL, chosen or not, at least once.
 pub type EntryObserver<'a> = dyn FnMut(&RecordHeader, &PayloadView<'_>) + 'a;
@@ -30,7 +30,7 @@ pub struct OfflineShard<D: Disk, R: Runtime> {
     /// The cluster that wrote the files.
     pub cluster: ClusterId,
     /// The node and shard that wrote them.
-    pub place: Place,
+    pub place: ShardAddr,
     pages: Pages<D, R>,
     partitions: Partitions,
 }
@@ -76,14 +76,14 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
         let config = pages_config(&anchored.superblock);
         let (pages, opened) = Pages::open(disk.clone(), runtime.clone(), config).await?;
         let mut partitions = Partitions::new(u64::MAX, 0);
-        (partitions.is_salvage, partitions.is_forgetful) = (is_salvage, opened.inventory.is_forgetful);
-        for row in &opened.inventory.partitions {
+        (partitions.is_salvage, partitions.is_forgetful) = (is_salvage, opened.manifest.is_forgetful);
+        for row in &opened.manifest.partitions {
             let partition = checkpointed(&pages, row.clone(), &mut partitions).await?;
             partitions.insert(row.id, partition);
         }
         let (cluster, node, shard) = (config.cluster, config.node, config.shard);
         let identity = Identity { cluster, node, shard, run: runtime.random() };
-        let (segment_bytes, log_frame) = (segment_bytes(disk).await?, opened.inventory.log_frame);
+        let (segment_bytes, log_frame) = (segment_bytes(disk).await?, opened.manifest.log_frame);
         let mut replay = ObservedReplay { partitions: &mut partitions, observer };
         let log = match is_salvage {
             true => salvage(disk, runtime, identity, segment_bytes, log_frame, &mut replay).await?,
@@ -91,7 +91,7 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
         };
         check_junction(&log, opened.sequence, log_frame)?;
         let recovery = describe(&log, &mut partitions)?;
-        Ok((OfflineShard { cluster, place: Place { node, shard }, pages, partitions }, recovery))
+        Ok((OfflineShard { cluster, place: ShardAddr { node, shard }, pages, partitions }, recovery))
     }
 
     /// The estimated size of a replica; `None` for a log replica.
@@ -115,7 +115,7 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
             rows.retain(|(key, _)| is_inside(key));
         }
         let next = end.filter(|end| is_inside(end));
-        let memtable = content.table().range(lower, next.as_deref().or(upper), false);
+        let memtable = content.memtable().range(lower, next.as_deref().or(upper), false);
         let unflushed = memtable
             .map(|(key, image)| match image {
                 Some(image) => Operation::Put { key: key.clone(), image: image.clone() },
@@ -136,7 +136,7 @@ impl Replay for ObservedReplay<'_, '_> {
         self.partitions.frame(run, sequence);
     }
 
-    fn record(&mut self, at: RecordPlace, record: &RecordView<'_>) -> Result<(), ReplayFault> {
+    fn record(&mut self, at: RecordLocation, record: &RecordView<'_>) -> Result<(), ReplayFault> {
         if record.header.kind == RecordKind::Entry {
             (self.observer)(&record.header, &PayloadView::read(record.payload)?);
         }

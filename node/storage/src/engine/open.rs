@@ -8,14 +8,14 @@ use super::{Engine, EngineConfig, Inner, Recovery, quarantine::spill};
 use crate::{
     error::{OpenError, WalFailed},
     limits::HELD_PART,
-    mistakes,
+    mutants,
     partition::Partition,
     partitions::Partitions,
-    space::{Inventory, InventoryRow, PageError, Pages, SpaceError, StateReference},
+    space::{Manifest, ManifestRow, PageError, Pages, SpaceError, StateReference},
     wal::{
         WalConfig,
         log::{Identity, Log},
-        recovery::{End, Found, recover},
+        recovery::{End, RecoveredWal, recover},
         salvage::salvage,
         segment::SegmentRing,
         writer,
@@ -58,30 +58,30 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let (pages_config, limits) = (config.pages(), config.pages.limits);
         let EngineConfig { cluster, node, shard, wal, table_bytes_max, notes_ns, held_log_bytes, .. } =
             config;
-        let run = if runtime.errs(mistakes::RUN_LEFT_OUT) { 0 } else { runtime.random() };
+        let run = if runtime.mutant_enabled(mutants::RUN_LEFT_OUT) { 0 } else { runtime.random() };
         let identity = Identity { cluster, node, shard, run };
         let (pages, opened) = Pages::open(disk.clone(), runtime.clone(), pages_config).await?;
-        let (inventory, mut flip) = (opened.inventory, opened.sequence);
+        let (manifest, mut checkpoint) = (opened.manifest, opened.sequence);
         let mut partitions = Partitions::new(table_bytes_max, notes_ns);
-        (partitions.is_salvage, partitions.is_forgetful) = (is_salvage, inventory.is_forgetful);
-        (partitions.history, partitions.memo) = (inventory.history.clone(), inventory.memo.clone());
-        for checkpoint in &inventory.partitions {
-            let partition = checkpointed(&pages, checkpoint.clone(), &mut partitions).await?;
-            partitions.insert(checkpoint.id, partition);
+        (partitions.is_salvage, partitions.is_forgetful) = (is_salvage, manifest.is_forgetful);
+        (partitions.history, partitions.memo) = (manifest.history.clone(), manifest.memo.clone());
+        for row in &manifest.partitions {
+            let partition = checkpointed(&pages, row.clone(), &mut partitions).await?;
+            partitions.insert(row.id, partition);
         }
         let segment_bytes = wal.segment_bytes;
         let mut found = match is_salvage {
             true => {
-                let known = inventory.log_frame;
+                let known = manifest.log_frame;
                 salvage(&disk, &runtime, identity, segment_bytes, known, &mut partitions).await?
             }
             false => recover(&disk, &runtime, identity, segment_bytes, &mut partitions).await?,
         };
-        check_junction(&found, flip, inventory.log_frame)?;
+        check_junction(&found, checkpoint, manifest.log_frame)?;
         let mut recovery = describe(&found, &mut partitions)?;
         partitions.history.pass(run, found.last + 1);
         if is_salvage {
-            flip = write_down(&pages, inventory, flip, &mut partitions).await?;
+            checkpoint = write_down(&pages, manifest, checkpoint, &mut partitions).await?;
         }
         let resumed = find_space(&disk, &wal, &mut found).await?;
         let mut ring = ring_after(&found, &partitions, &wal);
@@ -92,7 +92,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         if held_log_bytes > 0 {
             ring.hold(usize::try_from(held_log_bytes / segment_bytes).unwrap_or(usize::MAX));
         }
-        let log = Log::new(disk.clone(), wal, identity, ring, &found, flip);
+        let log = Log::new(disk.clone(), wal, identity, ring, &found, checkpoint);
         let started = log.commits.wait(found.last + 1);
         let log = Rc::new(RefCell::new(log));
         runtime.spawn(writer::run(disk, runtime.clone(), Rc::clone(&log)));
@@ -125,7 +125,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 /// Loads a partition and the caller's state from its manifest row. An unreadable state marks it corrupt.
 pub(super) async fn checkpointed<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
-    checkpoint: InventoryRow,
+    checkpoint: ManifestRow,
     partitions: &mut Partitions,
 ) -> Result<Partition, OpenError> {
     match load(pages, &checkpoint, partitions).await {
@@ -141,21 +141,21 @@ pub(super) async fn checkpointed<D: Disk, R: Runtime>(
 /// Persists which partitions are corrupt, unless the manifest already does. Returns the last checkpoint sequence.
 async fn write_down<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
-    before: Inventory,
-    flip: u64,
+    before: Manifest,
+    checkpoint: u64,
     partitions: &mut Partitions,
 ) -> Result<u64, OpenError> {
-    let mut inventory = before.clone();
-    inventory.is_forgetful = partitions.is_forgetful;
-    for row in &mut inventory.partitions {
+    let mut manifest = before.clone();
+    manifest.is_forgetful = partitions.is_forgetful;
+    for row in &mut manifest.partitions {
         if partitions.mark_damaged(row) {
             row.mark_damaged();
         }
     }
-    if inventory == before {
-        return Ok(flip);
+    if manifest == before {
+        return Ok(checkpoint);
     }
-    pages.flip(&inventory, &mut Vec::new()).await.map_err(|error| match error {
+    pages.commit_checkpoint(&manifest, &mut Vec::new()).await.map_err(|error| match error {
         SpaceError::Failed(error) => error.into(),
         SpaceError::Full { .. } => {
             DiskError::new("extend", Some(FileId::Pages), 0, &io::ErrorKind::StorageFull.into()).into()
@@ -163,7 +163,7 @@ async fn write_down<D: Disk, R: Runtime>(
     })
 }
 
-pub(super) fn describe(found: &Found, partitions: &mut Partitions) -> Result<Recovery, OpenError> {
+pub(super) fn describe(found: &RecoveredWal, partitions: &mut Partitions) -> Result<Recovery, OpenError> {
     let list = partitions.recovered(found.last + 1).map_err(|orphan| {
         let segment = found.live.iter().find(|live| live.sequence == orphan.at.segment);
         OpenError::Corrupt {
@@ -187,7 +187,11 @@ pub(super) fn describe(found: &Found, partitions: &mut Partitions) -> Result<Rec
 
 /// Makes sure that the run can write: either `found` has a free file afterwards, or this returns where the run resumes the
 /// last segment. Earlier releases reject a resumed segment, so a run resumes only on a full disk, where they cannot start.
-async fn find_space<D: Disk>(disk: &D, wal: &WalConfig, found: &mut Found) -> Result<Option<End>, DiskError> {
+async fn find_space<D: Disk>(
+    disk: &D,
+    wal: &WalConfig,
+    found: &mut RecoveredWal,
+) -> Result<Option<End>, DiskError> {
     if !found.free.is_empty() {
         return Ok(None);
     }
@@ -209,7 +213,7 @@ async fn find_space<D: Disk>(disk: &D, wal: &WalConfig, found: &mut Found) -> Re
 }
 
 /// The segments as recovery found them; those that are needed are pinned.
-fn ring_after(found: &Found, partitions: &Partitions, wal: &WalConfig) -> SegmentRing {
+fn ring_after(found: &RecoveredWal, partitions: &Partitions, wal: &WalConfig) -> SegmentRing {
     let files = found.live.len() + found.leaving.len() + found.free.len();
     let files_max = wal.files_max().max(files);
     let mut ring = SegmentRing::new(wal.segment_bytes, files_max, found.file_next, found.segment_next);
@@ -227,7 +231,7 @@ fn ring_after(found: &Found, partitions: &Partitions, wal: &WalConfig) -> Segmen
 /// A partition at its checkpoint, with the caller's state or its spill.
 pub(super) async fn load<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
-    row: &InventoryRow,
+    row: &ManifestRow,
     partitions: &mut Partitions,
 ) -> Result<Partition, OpenError> {
     let Some(reference) = row.state else { return Ok(Partition::from_checkpoint(row.clone(), None)) };
@@ -242,7 +246,7 @@ pub(super) async fn load<D: Disk, R: Runtime>(
 /// Reads the state of a checkpoint, or a chunk of its spill.
 pub(super) async fn read_blocks<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
-    checkpoint: &InventoryRow,
+    checkpoint: &ManifestRow,
     state: StateReference,
 ) -> Result<Vec<u8>, OpenError> {
     let offset = state.page.extent.offset();
@@ -259,19 +263,19 @@ pub(super) async fn read_blocks<D: Disk, R: Runtime>(
 }
 
 /// Cross-checks WAL and page file: each records a minimum position of the other.
-pub(super) fn check_junction(found: &Found, flip: u64, log_frame: u64) -> Result<(), OpenError> {
+pub(super) fn check_junction(found: &RecoveredWal, checkpoint: u64, log_frame: u64) -> Result<(), OpenError> {
     let corrupt = |file, expected, found| Err(OpenError::Corrupt { file, offset: 0, expected, found });
-    if found.flip > flip {
-        let expected = format!("checkpoint {} or later, which the WAL records as durable", found.flip);
-        return corrupt(FileId::Pages, expected, format!("checkpoint {flip}"));
+    if found.checkpoint > checkpoint {
+        let expected = format!("checkpoint {} or later, which the WAL records as durable", found.checkpoint);
+        return corrupt(FileId::Pages, expected, format!("checkpoint {checkpoint}"));
     }
-    if flip > 0 && found.frames == 0 {
-        let expected = format!("the WAL of a shard with {flip} checkpoints");
+    if checkpoint > 0 && found.frames == 0 {
+        let expected = format!("the WAL of a shard with {checkpoint} checkpoints");
         return corrupt(FileId::Segment(0), expected, "no frame in any file".to_owned());
     }
     if log_frame > found.last {
         let file = found.live.last().map_or(FileId::Segment(0), |segment| segment.file);
-        let expected = format!("frame {log_frame}, which checkpoint {flip} records as durable");
+        let expected = format!("frame {log_frame}, which checkpoint {checkpoint} records as durable");
         return corrupt(file, expected, format!("frame {} as the last one", found.last));
     }
     Ok(())

@@ -9,14 +9,14 @@
 pub(super) mod spill;
 
 use super::{
-    Engine, RecoveredPartition, Recovery, checkpoint::write_state, damage::Edition, freeze::Frozen,
-    logging::rewrite_pending,
+    Engine, RecoveredPartition, Recovery, append::rewrite_pending, checkpoint::write_state,
+    damage::ContentVersion, freeze::Frozen,
 };
 use crate::{
     error::Refused,
-    pace::Pace,
+    pace::Pacer,
     partition::Partition,
-    space::{Batch, InventoryRow, PageReference, SpaceError, StateReference},
+    space::{Batch, ManifestRow, PageReference, SpaceError, StateReference},
 };
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
@@ -112,9 +112,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     pub(super) async fn spill_if_quarantined(
         &self,
         batch: &mut Batch<D, R>,
-        of: Edition,
+        of: ContentVersion,
         frozen: &mut Frozen,
-        pace: &Pace<D, R>,
+        pace: &Pacer<D, R>,
     ) -> Result<bool, SpaceError> {
         let Isolation::Unsaved(found) = &frozen.isolation else {
             #[cfg(debug_assertions)]
@@ -126,7 +126,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             (of.id, frozen.checkpoint.applied),
             "quarantine changes nothing"
         );
-        let chunks = spill::write(batch, found, &frozen.table, pace).await?;
+        let chunks = spill::write(batch, found, &frozen.memtable, pace).await?;
         let index =
             write_state(batch, &spill::encode_index(&chunks)).await?.expect("an index is never empty");
         frozen.checkpoint.set_spill(index);
@@ -145,5 +145,5 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 }
 
 fn has_spill(partition: &Partition) -> bool {
-    partition.content.checkpoint().is_some_and(InventoryRow::is_spill)
+    partition.content.checkpoint().is_some_and(ManifestRow::is_spill)
 }

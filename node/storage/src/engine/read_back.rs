@@ -5,7 +5,7 @@
 
 use super::{Engine, Entry, Position, frames::Frames};
 use crate::{
-    limits::SCRUB_READ_BYTES, mistakes, partition::Waypoint, partitions::read_entry, wal::record::RecordKind,
+    limits::SCRUB_READ_BYTES, mutants, partition::IndexPoint, partitions::read_entry, wal::record::RecordKind,
 };
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, PartitionId, Slot};
@@ -21,7 +21,7 @@ pub struct ReadBack {
 }
 
 /// Entries of a partition by slot and checksum. A slot has several if an entry in it was replaced.
-type Rivals = BTreeMap<(Slot, u128), Entry>;
+type CandidateEntries = BTreeMap<(Slot, u128), Entry>;
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Reads one message's worth of evicted, applied entries following `after`. Returns `None` if they are trimmed, if
@@ -51,7 +51,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         id: PartitionId,
         after: Slot,
         always_bytes: u64,
-    ) -> Option<(Generation, Waypoint, Waypoint)> {
+    ) -> Option<(Generation, IndexPoint, IndexPoint)> {
         let partitions = self.inner.partitions.borrow();
         let partition = partitions.get(id)?;
         let (from, to) = partition.tail.trail().around(after)?;
@@ -65,11 +65,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         &self,
         id: PartitionId,
         generation: Generation,
-        from: Waypoint,
-        to: Waypoint,
-    ) -> Option<Rivals> {
+        from: IndexPoint,
+        to: IndexPoint,
+    ) -> Option<CandidateEntries> {
         let mut frames = Frames::before(self, from.frame, SCRUB_READ_BYTES)?;
-        let mut found = Rivals::new();
+        let mut found = CandidateEntries::new();
         while frames.next() <= to.frame {
             if self.inner.log.borrow().closing() {
                 return None;
@@ -98,15 +98,16 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         &self,
         id: PartitionId,
         generation: Generation,
-        mut rivals: Rivals,
+        mut rivals: CandidateEntries,
         from: Position,
         to: Position,
     ) -> Option<Vec<(Entry, u128)>> {
-        let errs = self.inner.runtime.errs(mistakes::RIVAL_READ_BACK);
+        let mutant_enabled = self.inner.runtime.mutant_enabled(mutants::RIVAL_READ_BACK);
         let (mut entries, mut next) = (Vec::new(), to);
         while next.slot > from.slot {
             let entry = rivals.remove(&(next.slot, next.checksum))?;
-            let continues = |before: u128| errs || entry.checksum(id, generation, before) == next.checksum;
+            let continues =
+                |before: u128| mutant_enabled || entry.checksum(id, generation, before) == next.checksum;
             let before = Slot(next.slot.0 - 1);
             let checksum = match before == from.slot {
                 true => Some(from.checksum).filter(|&before| continues(before))?,

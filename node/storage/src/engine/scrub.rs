@@ -8,7 +8,7 @@
 //! unless a good copy is cached; other reads are unaffected. The partition is marked [damaged](super::damage) and the
 //! partition layer is notified.
 
-use super::{Engine, damage::Edition};
+use super::{Engine, damage::ContentVersion};
 use crate::{
     attribution::attributed,
     limits::{SCRUB_PAUSED_LOOK_NS, SCRUB_READ_BYTES, SCRUB_ROUND_NS, SCRUB_STRETCH_NS},
@@ -77,31 +77,31 @@ pub struct ScrubCounts {
 
 /// Location of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum BadPlace {
+enum FaultLocation {
     Page(u64),
     Frame(FileId, u64),
 }
 
 /// State that all scrubs share.
 #[derive(Debug, Default)]
-pub(super) struct Scrubbed {
+pub(super) struct ScrubState {
     counts: ScrubCounts,
-    bad: BTreeMap<BadPlace, ScrubFault>,
+    bad: BTreeMap<FaultLocation, ScrubFault>,
     closed: bool,
     sleeper: Option<Waker>,
 }
 
-impl Scrubbed {
-    fn bad(&self, wanted: impl Fn(&BadPlace) -> bool) -> u64 {
+impl ScrubState {
+    fn bad(&self, wanted: impl Fn(&FaultLocation) -> bool) -> u64 {
         self.bad.keys().filter(|place| wanted(place)).count() as u64
     }
 }
 
 impl ScrubFault {
-    fn place(&self) -> BadPlace {
+    fn place(&self) -> FaultLocation {
         match *self {
-            ScrubFault::Page { block, .. } => BadPlace::Page(block),
-            ScrubFault::Frame { file, block, .. } => BadPlace::Frame(file, block),
+            ScrubFault::Page { block, .. } => FaultLocation::Page(block),
+            ScrubFault::Frame { file, block, .. } => FaultLocation::Frame(file, block),
         }
     }
 }
@@ -142,8 +142,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Scrub counters.
     pub fn scrub_counts(&self) -> ScrubCounts {
         let scrubbed = self.inner.scrubbed.borrow();
-        let bad_pages = scrubbed.bad(|place| matches!(place, BadPlace::Page(_)));
-        let bad_frames = scrubbed.bad(|place| matches!(place, BadPlace::Frame(..)));
+        let bad_pages = scrubbed.bad(|place| matches!(place, FaultLocation::Page(_)));
+        let bad_frames = scrubbed.bad(|place| matches!(place, FaultLocation::Frame(..)));
         ScrubCounts { bad_pages, bad_frames, ..scrubbed.counts }
     }
 
@@ -159,7 +159,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.inner.scrubbed.borrow_mut().bad.retain(|_, fault| !is_gone(fault));
     }
 
-    fn scrubbed(&self) -> &RefCell<Scrubbed> {
+    fn scrubbed(&self) -> &RefCell<ScrubState> {
         &self.inner.scrubbed
     }
 }
@@ -171,7 +171,7 @@ struct Round<'a, D: Disk, R: Runtime, P, F> {
     /// When the next bytes may be read.
     due_ns: u64,
     /// Faults found in this round.
-    found: BTreeMap<BadPlace, ScrubFault>,
+    found: BTreeMap<FaultLocation, ScrubFault>,
     report: F,
 }
 
@@ -214,7 +214,11 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
             let present = {
                 let partitions = self.engine.inner.partitions.borrow();
                 let tree = |one: &Partition| {
-                    Some((Edition::of(id, one), one.content.tree()?, one.content.table().clip().clone()))
+                    Some((
+                        ContentVersion::of(id, one),
+                        one.content.tree()?,
+                        one.content.memtable().clip().clone(),
+                    ))
                 };
                 partitions.get(id).and_then(tree)
             };

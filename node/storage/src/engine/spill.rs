@@ -5,7 +5,7 @@
 use super::{Engine, Entry, checkpoint::write_state, frames::Records};
 use crate::{
     partitions::read_entry,
-    space::{Finished, Pages, SpaceError, StateReference},
+    space::{FinishedBatch, Pages, SpaceError, StateReference},
     wal::record::{payload_bytes, record_bytes, write_payload, write_record},
 };
 use evenkeel_host::{Disk, Runtime};
@@ -15,7 +15,7 @@ use evenkeel_model::{Generation, PartitionId};
 pub struct Spilled<D: Disk, R: Runtime> {
     pages: Pages<D, R>,
     records: Option<StateReference>,
-    _blocks: Finished<D, R>,
+    _blocks: FinishedBatch<D, R>,
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {

@@ -12,13 +12,14 @@
 //! checkpoints and skip consistency points.
 
 use super::{
-    Engine, control_record,
-    logging::{HERE, write},
+    Engine,
+    append::{HERE, write},
+    control_record,
 };
 use crate::{
     error::{PartitionError, Refused},
     limits::META_BYTES_MAX,
-    wal::{Durable, frame::SPLITS_FROM, record::RecordKind, recovery::RecordPlace, split::encode_split},
+    wal::{Durable, frame::SPLITS_FROM, record::RecordKind, recovery::RecordLocation, split::encode_split},
 };
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, PartitionId};
@@ -78,7 +79,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         });
         let (frame, segment) = written.map_err(|refused| self.refuse(refused))?;
         log.ring.pin(segment);
-        partitions.split(id, end, RecordPlace { segment, frame }, key, &children);
+        partitions.split(id, end, RecordLocation { segment, frame }, key, &children);
         let durable = log.commits.wait(frame);
         drop((partitions, log));
         self.let_go_of_marks(id);

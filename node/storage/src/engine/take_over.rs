@@ -5,8 +5,9 @@
 //! it.
 
 use super::{
-    Engine, control_record,
-    logging::{HERE, pin, write},
+    Engine,
+    append::{HERE, pin, write},
+    control_record,
 };
 use crate::{
     error::{PartitionError, Refused},

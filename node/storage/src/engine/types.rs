@@ -11,7 +11,9 @@ use crate::{
     },
 };
 use evenkeel_host::FileId;
-use evenkeel_model::{Ballot, ClusterId, Generation, NodeId, PartitionId, Place, ShardId, Slot, Timestamp};
+use evenkeel_model::{
+    Ballot, ClusterId, Generation, NodeId, PartitionId, ShardAddr, ShardId, Slot, Timestamp,
+};
 use smallvec::SmallVec;
 use std::rc::Rc;
 
@@ -55,7 +57,7 @@ pub struct PageSettings {
 
 impl EngineConfig {
     /// A small engine in cluster 1, as tests open it on a disk in memory.
-    pub fn small(place: Place, notes_ns: u64) -> EngineConfig {
+    pub fn small(place: ShardAddr, notes_ns: u64) -> EngineConfig {
         EngineConfig {
             cluster: ClusterId(1),
             node: place.node,
@@ -93,7 +95,7 @@ pub struct Recovery {
     /// WAL bytes read.
     pub bytes: u64,
     /// The unacknowledged tail that was truncated, if any.
-    pub cut: Option<Cut>,
+    pub cut: Option<TornTail>,
     /// The incarnation number, higher than that of any earlier start.
     pub life: u32,
     /// Lost ranges of acknowledged frames; empty unless the WAL was [salvaged](crate::Engine::salvage).
@@ -104,7 +106,7 @@ pub struct Recovery {
 
 /// A torn WAL tail, in flight when the process or machine stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cut {
+pub struct TornTail {
     /// The file of the first torn frame.
     pub file: FileId,
     /// Its offset in the file.
@@ -149,7 +151,7 @@ pub struct RecoveredPartition {
 pub type Operations = SmallVec<[Operation; 1]>;
 
 /// Entry metadata. Stored inline if short, as for nearly every write.
-pub type NoteBytes = SmallVec<[u8; 48]>;
+pub type MetadataBytes = SmallVec<[u8; 48]>;
 
 /// One entry of a partition's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -163,7 +165,7 @@ pub struct Entry {
     /// What it changes, in order.
     pub operations: Operations,
     /// Entry metadata, interpreted by the caller.
-    pub note: NoteBytes,
+    pub note: MetadataBytes,
     /// Whether the metadata is caller state that lasts until the next lasting metadata of its kind.
     pub lasting: bool,
     /// Whether the metadata starts with a kind byte and a version byte. Early versions wrote neither.
@@ -203,7 +205,7 @@ impl Entry {
 
 /// The newest image of a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Newest {
+pub struct LatestImage {
     /// The image, if there is one.
     pub image: Option<Rc<[u8]>>,
     /// The entry that wrote this image, if it is not applied yet.
@@ -294,7 +296,7 @@ pub struct EngineStatistics {
     /// Partitions here now.
     pub partitions: u64,
     /// Appends rejected because the memtables were full.
-    pub refused_table_full: u64,
+    pub refused_memtable_full: u64,
     /// Appends rejected because the WAL was full.
     pub refused_log_full: u64,
     /// Appends rejected because the disk was full.

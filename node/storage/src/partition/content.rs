@@ -3,11 +3,11 @@
 
 use super::pending::Pending;
 use crate::{
-    engine::{Counts, Damage, Entry, Frozen, Mark, Newest, Operation},
+    engine::{ConsistencyPoint, Counts, Damage, Entry, Frozen, LatestImage, Operation},
     error::TooManyFrozen,
     limits::RECENT_ENTRY_OVERHEAD_BYTES,
-    space::{InventoryRow, RootReference},
-    table::{Pinned, Table, held_bytes},
+    memtable::{Memtable, Pinned, held_bytes},
+    space::{ManifestRow, RootReference},
 };
 use evenkeel_model::{MemberKind, Slot};
 use std::rc::Rc;
@@ -16,14 +16,14 @@ use std::rc::Rc;
 pub(crate) struct Content {
     /// The partition is a log replica.
     is_absent: bool,
-    table: Table,
+    memtable: Memtable,
     pending: Pending,
     tree: Option<RootReference>,
     edition: u64,
-    checkpoint: Option<InventoryRow>,
+    checkpoint: Option<ManifestRow>,
     is_merging: bool,
     marked: Option<Frozen>,
-    last_mark: Option<Mark>,
+    last_mark: Option<ConsistencyPoint>,
     stuck_until_ns: u64,
     damage: Option<Damage>,
 }
@@ -35,11 +35,11 @@ impl Content {
     }
 
     /// The content as a checkpoint has recorded it.
-    pub(super) fn of(checkpoint: InventoryRow) -> Content {
-        let mut table = Table::default();
-        table.put_over_tree();
+    pub(super) fn of(checkpoint: ManifestRow) -> Content {
+        let mut memtable = Memtable::default();
+        memtable.put_over_tree();
         let (tree, kind) = (checkpoint.root, checkpoint.kind);
-        Content { table, tree, checkpoint: Some(checkpoint), ..Content::new(kind) }
+        Content { memtable, tree, checkpoint: Some(checkpoint), ..Content::new(kind) }
     }
 
     /// Whether the partition is a log replica.
@@ -52,8 +52,8 @@ impl Content {
         if self.is_absent { MemberKind::Log } else { MemberKind::Storage }
     }
 
-    pub(crate) fn table(&self) -> &Table {
-        &self.table
+    pub(crate) fn memtable(&self) -> &Memtable {
+        &self.memtable
     }
 
     /// The tree; `None` while empty.
@@ -68,7 +68,7 @@ impl Content {
 
     /// Memtable bytes once all pending entries are applied.
     pub(crate) fn bytes(&self) -> u64 {
-        self.table.bytes().saturating_add_signed(self.pending.growth())
+        self.memtable.bytes().saturating_add_signed(self.pending.growth())
     }
 
     /// Memory of a log replica's retained entries.
@@ -79,14 +79,14 @@ impl Content {
     /// Item count and size; an estimate while the memtable may shadow tree items.
     pub(crate) fn counts(&self) -> Counts {
         let tree = |root: RootReference| Counts { items: root.item_count, bytes: root.item_bytes };
-        self.table.counts_over(self.tree.map_or(Counts::default(), tree))
+        self.memtable.counts_over(self.tree.map_or(Counts::default(), tree))
     }
 
     /// Maximum number of bytes that `operations` add; 0 if they only remove or shrink.
     pub(crate) fn growth(&self, operations: &[Operation]) -> u64 {
         let each = |operation: &Operation| match operation {
             Operation::Put { key, image } => {
-                let before = self.pending.cost(key).unwrap_or_else(|| self.table.replaceable_bytes(key));
+                let before = self.pending.cost(key).unwrap_or_else(|| self.memtable.replaceable_bytes(key));
                 held_bytes(key, Some(image)).saturating_sub(before)
             }
             Operation::Delete { .. } => 0,
@@ -95,16 +95,16 @@ impl Content {
     }
 
     /// The newest in-memory image of a key, applied or not. `None` means that the tree must be consulted.
-    pub(crate) fn newest(&self, key: &[u8]) -> Option<Newest> {
-        let in_table = || Some(Newest { image: self.table.get(key)?.clone(), pending: None });
-        self.pending.newest(key).or_else(in_table)
+    pub(crate) fn newest(&self, key: &[u8]) -> Option<LatestImage> {
+        let in_memtable = || Some(LatestImage { image: self.memtable.get(key)?.clone(), pending: None });
+        self.pending.newest(key).or_else(in_memtable)
     }
 
     /// Charges the memory of a pending or retained entry.
     pub(super) fn charge(&mut self, entry: &Entry) {
         match self.is_absent {
             true => self.pending.hold(entry.operations.iter().map(waiting_bytes).sum()),
-            false => self.pending.charge(entry, &self.table),
+            false => self.pending.charge(entry, &self.memtable),
         }
     }
 
@@ -121,24 +121,24 @@ impl Content {
         }
         let key = Rc::clone(parts(&operation).0);
         match operation {
-            Operation::Put { key, image } => self.table.change(key, Some(image)),
-            Operation::Delete { key } => self.table.change(key, None),
+            Operation::Put { key, image } => self.memtable.change(key, Some(image)),
+            Operation::Delete { key } => self.memtable.change(key, None),
         }
-        self.pending.settle(key, &self.table);
+        self.pending.settle(key, &self.memtable);
     }
 
     /// Splits at `key` into two children that share memtable and tree. Nothing may be pending.
     pub(super) fn split(self, key: &[u8]) -> [Content; 2] {
         assert!(!self.is_absent, "only content is split");
         let tree = self.tree;
-        self.table.split(key).map(|table| Content { table, tree, ..Content::default() })
+        self.memtable.split(key).map(|memtable| Content { memtable, tree, ..Content::default() })
     }
 
     /// Replaces the content.
     pub(crate) fn replace(&mut self, tree: Option<RootReference>) {
-        (self.table, self.tree) = (Table::default(), tree);
+        (self.memtable, self.tree) = (Memtable::default(), tree);
         if tree.is_some() {
-            self.table.put_over_tree();
+            self.memtable.put_over_tree();
         }
         self.edition += 1;
         (self.marked, self.last_mark) = (None, None);
@@ -147,22 +147,22 @@ impl Content {
 
     /// Takes a snapshot of the memtable, applied up to `slot`.
     pub(crate) fn pin(&mut self, slot: Slot) -> Result<Pinned, TooManyFrozen> {
-        self.table.pin(slot)
+        self.memtable.pin(slot)
     }
 
     /// The manifest row from the last flush.
-    pub(crate) fn checkpoint(&self) -> Option<&InventoryRow> {
+    pub(crate) fn checkpoint(&self) -> Option<&ManifestRow> {
         self.checkpoint.as_ref()
     }
 
-    pub(crate) fn set_checkpoint(&mut self, checkpoint: InventoryRow) {
+    pub(crate) fn set_checkpoint(&mut self, checkpoint: ManifestRow) {
         self.checkpoint = Some(checkpoint);
     }
 
     /// Marks the manifest row as corrupt, if `row` is still current.
-    pub(crate) fn mark_damaged(&mut self, row: &InventoryRow) -> bool {
+    pub(crate) fn mark_damaged(&mut self, row: &ManifestRow) -> bool {
         let checkpoint = self.checkpoint.as_mut().filter(|checkpoint| *checkpoint == row);
-        checkpoint.map(InventoryRow::mark_damaged).is_some()
+        checkpoint.map(ManifestRow::mark_damaged).is_some()
     }
 
     /// Whether a flush is running or blocked.
@@ -179,7 +179,12 @@ impl Content {
     }
 
     /// Installs a flush's tree, which includes the frozen state.
-    pub(crate) fn merged(&mut self, frozen: &Pinned, checkpoint: InventoryRow, mark: Option<Mark>) {
+    pub(crate) fn merged(
+        &mut self,
+        frozen: &Pinned,
+        checkpoint: ManifestRow,
+        mark: Option<ConsistencyPoint>,
+    ) {
         self.take_tree(frozen, checkpoint.root);
         self.last_mark = mark.or(self.last_mark);
         self.checkpoint = Some(checkpoint);
@@ -187,13 +192,13 @@ impl Content {
 
     /// Installs a tree that includes the frozen state.
     pub(crate) fn take_tree(&mut self, frozen: &Pinned, tree: Option<RootReference>) {
-        self.table.merged(frozen);
+        self.memtable.merged(frozen);
         self.tree = tree;
     }
 
     /// Records that memtable and tree are no longer shared.
     pub(super) fn stand_alone(&mut self) {
-        self.table.stand_alone();
+        self.memtable.stand_alone();
     }
 
     /// Defers flushes until `until_ns`, after an unreadable page.
@@ -217,12 +222,12 @@ impl Content {
     /// Takes the pending consistency point's state, minus what has been flushed since.
     pub(crate) fn take_marked(&mut self) -> Option<Frozen> {
         let mut marked = self.marked.take()?;
-        marked.table = self.table.unmerged(marked.table);
+        marked.memtable = self.memtable.unmerged(marked.memtable);
         Some(marked)
     }
 
     /// The last flushed consistency point.
-    pub(crate) fn last_mark(&self) -> Option<Mark> {
+    pub(crate) fn last_mark(&self) -> Option<ConsistencyPoint> {
         self.last_mark
     }
 

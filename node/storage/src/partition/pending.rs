@@ -2,8 +2,8 @@
 
 use super::content::parts;
 use crate::{
-    engine::{Entry, Newest},
-    table::{Table, held_bytes},
+    engine::{Entry, LatestImage},
+    memtable::{Memtable, held_bytes},
 };
 use evenkeel_model::Slot;
 use std::{
@@ -41,9 +41,9 @@ impl Pending {
         self.growth
     }
 
-    pub(super) fn newest(&self, key: &[u8]) -> Option<Newest> {
+    pub(super) fn newest(&self, key: &[u8]) -> Option<LatestImage> {
         let pending = self.keys.get(key)?;
-        Some(Newest { image: pending.image.clone(), pending: Some(pending.slot) })
+        Some(LatestImage { image: pending.image.clone(), pending: Some(pending.slot) })
     }
 
     /// The memtable memory that a key will use, if it has a pending write.
@@ -51,10 +51,10 @@ impl Pending {
         self.keys.get(key).map(|pending| pending.cost)
     }
 
-    pub(super) fn charge(&mut self, entry: &Entry, table: &Table) {
+    pub(super) fn charge(&mut self, entry: &Entry, memtable: &Memtable) {
         for operation in &entry.operations {
             let (key, image) = parts(operation);
-            let keeps = image.is_some() || table.keeps_marks();
+            let keeps = image.is_some() || memtable.keeps_marks();
             let cost = if keeps { held_bytes(key, image.map(|image| &image[..])) } else { 0 };
             let newest =
                 PendingKey { image: image.cloned(), slot: entry.slot, entries: 1, cost, replaces: 0 };
@@ -63,7 +63,7 @@ impl Pending {
                     let entries = known.entries + 1;
                     (PendingKey { entries, replaces: known.replaces, ..newest }, known.growth())
                 }
-                None => (PendingKey { replaces: table.replaceable_bytes(key), ..newest }, 0),
+                None => (PendingKey { replaces: memtable.replaceable_bytes(key), ..newest }, 0),
             };
             self.growth += newest.growth() - before;
             self.keys.insert(Rc::clone(key), newest);
@@ -81,7 +81,7 @@ impl Pending {
     }
 
     /// Records that one pending write to `key` was applied.
-    pub(super) fn settle(&mut self, key: Rc<[u8]>, table: &Table) {
+    pub(super) fn settle(&mut self, key: Rc<[u8]>, memtable: &Memtable) {
         let MapEntry::Occupied(mut known) = self.keys.entry(key) else { return };
         self.growth -= known.get().growth();
         if known.get().entries == 1 {
@@ -89,7 +89,7 @@ impl Pending {
             return;
         }
         known.get_mut().entries -= 1;
-        known.get_mut().replaces = table.replaceable_bytes(known.key());
+        known.get_mut().replaces = memtable.replaceable_bytes(known.key());
         self.growth += known.get().growth();
     }
 

@@ -1,14 +1,14 @@
 //! The tail of a partition's log: pending entries, a cache of applied ones, and the WAL segments it needs.
 
+mod entry_index;
 mod recent;
-mod trail;
 
-pub(crate) use recent::{Order, Recent};
-pub(crate) use trail::{Trail, Waypoint};
+pub(crate) use entry_index::{EntryIndex, IndexPoint};
+pub(crate) use recent::{Order, RecentEntries};
 
 use crate::{
     engine::{Entry, Operation, Position},
-    wal::{record::payload_bytes, recovery::RecordPlace},
+    wal::{record::payload_bytes, recovery::RecordLocation},
 };
 use evenkeel_model::{Ballot, Slot};
 use std::{collections::VecDeque, ops::ControlFlow};
@@ -22,9 +22,9 @@ pub(crate) struct Tail {
     applied_frame: u64,
     moved_frame: u64,
     /// The entries up to `end`: all unapplied ones, and before them some applied ones.
-    entries: VecDeque<Held>,
+    entries: VecDeque<TailEntry>,
     /// WAL index of the earlier, evicted entries.
-    trail: Trail,
+    trail: EntryIndex,
     pending_bytes: u64,
     /// Bytes of the applied entries in memory, and the limit for them.
     kept_bytes: u64,
@@ -39,14 +39,14 @@ pub(crate) struct Tail {
 }
 
 #[derive(Debug)]
-struct Held {
+struct TailEntry {
     entry: Entry,
     checksum: u128,
     /// Its record's frame and earliest possible segment.
-    at: RecordPlace,
+    at: RecordLocation,
 }
 
-impl Held {
+impl TailEntry {
     fn position(&self) -> Position {
         Position { slot: self.entry.slot, checksum: self.checksum }
     }
@@ -54,7 +54,7 @@ impl Held {
 
 impl Tail {
     /// The tail of a new partition.
-    pub(super) fn new(created_at: Option<RecordPlace>) -> Tail {
+    pub(super) fn new(created_at: Option<RecordLocation>) -> Tail {
         let frame = created_at.map_or(0, |at| at.frame);
         Tail { created_in: created_at.map(|at| at.segment), ..Tail::behind(Position::default(), frame) }
     }
@@ -67,7 +67,7 @@ impl Tail {
             applied_frame,
             moved_frame: 0,
             entries: VecDeque::new(),
-            trail: Trail::from(Waypoint { at: applied, frame: applied_frame }),
+            trail: EntryIndex::from(IndexPoint { at: applied, frame: applied_frame }),
             pending_bytes: 0,
             kept_bytes: 0,
             kept_bytes_max: 0,
@@ -94,7 +94,7 @@ impl Tail {
     }
 
     /// The pending entries, with their checksums and WAL locations.
-    pub(crate) fn pending(&self) -> impl Iterator<Item = (&Entry, u128, RecordPlace)> {
+    pub(crate) fn pending(&self) -> impl Iterator<Item = (&Entry, u128, RecordLocation)> {
         let first = self.index(self.applied.slot.next());
         self.entries.range(first..).map(|held| (&held.entry, held.checksum, held.at))
     }
@@ -104,7 +104,7 @@ impl Tail {
         usize::try_from(slot.0 - self.trail.end().slot.0 - 1).expect("the tail is in memory")
     }
 
-    fn held(&self, slot: Slot) -> Option<&Held> {
+    fn held(&self, slot: Slot) -> Option<&TailEntry> {
         let at = slot.0.checked_sub(self.trail.end().slot.0 + 1)?;
         self.entries.get(usize::try_from(at).ok()?)
     }
@@ -117,15 +117,15 @@ impl Tail {
     /// The position of an entry that is still in memory, or of the entry before the first of these.
     pub(crate) fn position(&self, slot: Slot) -> Option<Position> {
         let before = self.trail.end();
-        if slot == before.slot { Some(before) } else { self.held(slot).map(Held::position) }
+        if slot == before.slot { Some(before) } else { self.held(slot).map(TailEntry::position) }
     }
 
     /// Appends an entry.
-    pub(super) fn append(&mut self, entry: Entry, checksum: u128, at: RecordPlace) {
+    pub(super) fn append(&mut self, entry: Entry, checksum: u128, at: RecordLocation) {
         let bytes = entry_bytes(&entry);
         self.logged_bytes += bytes;
         self.pending_bytes += bytes;
-        self.entries.push_back(Held { entry, checksum, at });
+        self.entries.push_back(TailEntry { entry, checksum, at });
         self.end = self.entries.back().expect("pushed on the line above").position();
     }
 
@@ -172,7 +172,7 @@ impl Tail {
             return flow;
         }
         let held = self.entries.pop_front().expect("it is the first one");
-        self.trail.pass(Waypoint { at: self.applied, frame }, bytes);
+        self.trail.pass(IndexPoint { at: self.applied, frame }, bytes);
         held.entry.operations.into_iter().for_each(change);
         flow
     }
@@ -195,7 +195,7 @@ impl Tail {
             self.end = base;
         }
         (self.applied, self.kept_bytes) = (base, 0);
-        self.trail = Trail::from(Waypoint { at: base, frame: self.applied_frame });
+        self.trail = EntryIndex::from(IndexPoint { at: base, frame: self.applied_frame });
         self.count_pending();
     }
 
@@ -210,7 +210,7 @@ impl Tail {
     }
 
     /// Records the new location of a rewritten pending entry.
-    pub(crate) fn moved(&mut self, slot: Slot, at: RecordPlace) {
+    pub(crate) fn moved(&mut self, slot: Slot, at: RecordLocation) {
         let index = self.index(slot);
         self.entries[index].at = at;
         self.moved_frame = at.frame;
@@ -280,7 +280,7 @@ impl Tail {
     }
 
     /// The WAL index of evicted entries.
-    pub(crate) fn trail(&self) -> &Trail {
+    pub(crate) fn trail(&self) -> &EntryIndex {
         &self.trail
     }
 

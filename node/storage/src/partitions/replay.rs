@@ -5,18 +5,18 @@
 
 use super::{Orphan, Partitions};
 use crate::{
-    engine::{Child, Entry, NoteBytes, Operations, Position},
+    engine::{Child, Entry, MetadataBytes, Operations, Position},
     partition::Partition,
     wal::{
         record::{RecordFault, RecordHeader, RecordKind, RecordView, read_payload, stored_checksum},
-        recovery::{RecordPlace, Replay, ReplayFault},
+        recovery::{RecordLocation, Replay, ReplayFault},
         split::read_split,
     },
 };
 use evenkeel_model::{Generation, MemberKind, PartitionId, Slot};
 
 impl Partitions {
-    fn replay_created(&mut self, at: RecordPlace, record: &RecordView<'_>) -> Result<(), ReplayFault> {
+    fn replay_created(&mut self, at: RecordLocation, record: &RecordView<'_>) -> Result<(), ReplayFault> {
         let RecordHeader { partition: id, generation, .. } = record.header;
         if self.is_of_the_past(id, generation) && !(self.is_salvage && self.is_behind(id, at)) {
             self.map.get_mut(&id).into_iter().for_each(|partition| partition.pass_creation(at));
@@ -39,7 +39,7 @@ impl Partitions {
     }
 
     /// Whether a create record is newer than the partition's manifest row, and so starts a new incarnation.
-    fn is_behind(&self, id: PartitionId, at: RecordPlace) -> bool {
+    fn is_behind(&self, id: PartitionId, at: RecordLocation) -> bool {
         self.get(id).is_some_and(|partition| !partition.is_younger_than(at))
     }
 
@@ -49,7 +49,7 @@ impl Partitions {
         checkpoint.is_some_and(|checkpoint| generation <= checkpoint.generation)
     }
 
-    fn replay_dropped(&mut self, at: RecordPlace, record: &RecordView<'_>) {
+    fn replay_dropped(&mut self, at: RecordLocation, record: &RecordView<'_>) {
         let RecordHeader { partition: id, generation, .. } = record.header;
         self.orphans.remove(&id);
         match self.map.get_mut(&id) {
@@ -62,7 +62,7 @@ impl Partitions {
 
     /// Replays a split after the parent's last entry. If the parent can no longer be recovered, both children were
     /// checkpointed and are either in the manifest or dropped since.
-    fn replay_split(&mut self, at: RecordPlace, record: &RecordView<'_>) -> Result<(), ReplayFault> {
+    fn replay_split(&mut self, at: RecordLocation, record: &RecordView<'_>) -> Result<(), ReplayFault> {
         let RecordHeader { partition: id, generation, slot, .. } = record.header;
         let (key, children) = read_split(record.payload)?;
         let is_parent =
@@ -86,7 +86,7 @@ impl Partitions {
     }
 
     /// Replays a record about a partition's log.
-    fn replay_logged(&mut self, at: RecordPlace, record: &RecordView<'_>) -> Result<(), ReplayFault> {
+    fn replay_logged(&mut self, at: RecordLocation, record: &RecordView<'_>) -> Result<(), ReplayFault> {
         let RecordHeader { partition: id, generation, .. } = record.header;
         let (notes_ns, is_salvage) = (self.notes_ns, self.is_salvage);
         if is_salvage && self.get(id).is_none_or(|present| present.standing.generation() < generation) {
@@ -132,7 +132,7 @@ impl Replay for Partitions {
         self.history.pass(run, sequence);
     }
 
-    fn record(&mut self, at: RecordPlace, record: &RecordView<'_>) -> Result<(), ReplayFault> {
+    fn record(&mut self, at: RecordLocation, record: &RecordView<'_>) -> Result<(), ReplayFault> {
         match record.header.kind {
             RecordKind::Created | RecordKind::CreatedLog => self.replay_created(at, record),
             RecordKind::Dropped => {
@@ -161,7 +161,7 @@ impl Replay for Partitions {
 
 fn replay(
     partition: &mut Partition,
-    at: RecordPlace,
+    at: RecordLocation,
     record: &RecordView<'_>,
     notes_ns: u64,
     is_salvage: bool,
@@ -233,7 +233,7 @@ fn replay(
 
 fn replay_entry(
     partition: &mut Partition,
-    at: RecordPlace,
+    at: RecordLocation,
     record: &RecordView<'_>,
 ) -> Result<(), ReplayFault> {
     let header = &record.header;
@@ -272,7 +272,7 @@ fn replay_entry(
 pub(crate) fn read_entry(record: &RecordView<'_>) -> Result<Entry, RecordFault> {
     let RecordHeader { slot, ballot, timestamp, lasting, has_kind, .. } = record.header;
     let (operations, note) = read_payload(record.payload)?;
-    let (operations, note) = (Operations::from(operations), NoteBytes::from_slice(note));
+    let (operations, note) = (Operations::from(operations), MetadataBytes::from_slice(note));
     Ok(Entry { slot, ballot, timestamp, operations, note, lasting, has_kind, chosen: Slot(0) })
 }
 

@@ -1,7 +1,7 @@
 //! Shard-wide totals and indexes of the partitions that need attention. Both are updated incrementally, so idle
 //! partitions cost nothing.
 
-use crate::partition::{Order, Partition, Recent};
+use crate::partition::{Order, Partition, RecentEntries};
 use evenkeel_model::PartitionId;
 use std::collections::BTreeSet;
 
@@ -35,7 +35,7 @@ pub(super) struct Account {
     waiting_bytes: u64,
     pending_bytes: u64,
     items: u64,
-    recent: Recent,
+    recent: RecentEntries,
     remembered_bytes: u64,
     trail: Option<u64>,
     is_mergeable: bool,
@@ -49,11 +49,11 @@ impl Account {
             bytes: content.bytes(),
             waiting_bytes: content.waiting_bytes(),
             pending_bytes: tail.pending_bytes(),
-            items: content.table().len(),
+            items: content.memtable().len(),
             recent: tail.recent(),
             remembered_bytes: standing.remembered_bytes(),
             trail: tail.trail().first_frame(),
-            is_mergeable: content.table().bytes() > 0 || tail.oldest_segment().is_some(),
+            is_mergeable: content.memtable().bytes() > 0 || tail.oldest_segment().is_some(),
             has_tree: content.tree().is_some(),
         }
     }
@@ -106,7 +106,7 @@ mod tests {
         engine::{Entry, Operation},
         limits::FROZEN_GENERATIONS_MAX,
         partitions::Partitions,
-        wal::recovery::RecordPlace,
+        wal::recovery::RecordLocation,
     };
     use evenkeel_model::{Generation, MemberKind, Slot};
     use std::ops::ControlFlow;
@@ -117,7 +117,7 @@ mod tests {
     fn partitions() -> Partitions {
         let mut partitions = Partitions::new(1 << 20, 0);
         for id in [ONE, OTHER] {
-            let at = Some(RecordPlace { segment: 1, frame: 1 });
+            let at = Some(RecordLocation { segment: 1, frame: 1 });
             partitions.insert(id, Partition::new(Generation(1), MemberKind::Storage, Vec::new(), at));
         }
         partitions
@@ -127,7 +127,7 @@ mod tests {
     fn append(partitions: &mut Partitions, id: PartitionId, slot: u64) {
         let operations = vec![Operation::Put { key: (*b"key").into(), image: (*b"image").into() }];
         let entry = Entry { slot: Slot(slot), operations: operations.into(), ..Entry::default() };
-        let at = RecordPlace { segment: 1, frame: slot + 1 };
+        let at = RecordLocation { segment: 1, frame: slot + 1 };
         partitions.counted(id, |partition| partition.append(entry, slot.into(), at));
     }
 

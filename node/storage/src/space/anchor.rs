@@ -18,7 +18,7 @@ const _: () = assert!(COPY_BLOCKS[3] < super::HEAD_BLOCKS);
 
 /// Result of reading the copies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Anchored {
+pub struct SuperblockCopies {
     /// The valid superblock.
     pub superblock: Superblock,
     /// Index of each copy that differs from it.
@@ -30,7 +30,7 @@ pub struct Anchored {
 ///
 /// # Errors
 /// Corruption, or a later version wrote at least one copy, which repair would destroy.
-pub async fn read<D: Disk>(disk: &D) -> Result<Option<Anchored>, OpenError> {
+pub async fn read<D: Disk>(disk: &D) -> Result<Option<SuperblockCopies>, OpenError> {
     let mut copies = Vec::with_capacity(COPY_BLOCKS.len());
     for block in COPY_BLOCKS {
         copies
@@ -49,7 +49,7 @@ pub async fn read<D: Disk>(disk: &D) -> Result<Option<Anchored>, OpenError> {
     if let Some(best) = best {
         let is_stale = |index: &usize| decoded[*index].as_ref() != Ok(best);
         let stale = (0..COPY_BLOCKS.len()).filter(is_stale).collect();
-        return Ok(Some(Anchored { superblock: best.clone(), stale }));
+        return Ok(Some(SuperblockCopies { superblock: best.clone(), stale }));
     }
     no_pair(&decoded)
 }
@@ -64,7 +64,7 @@ fn refuse_unknown(decoded: &[Result<Superblock, SuperblockFault>]) -> Result<(),
     Ok(())
 }
 
-fn no_pair(decoded: &[Result<Superblock, SuperblockFault>]) -> Result<Option<Anchored>, OpenError> {
+fn no_pair(decoded: &[Result<Superblock, SuperblockFault>]) -> Result<Option<SuperblockCopies>, OpenError> {
     let flipped = decoded.iter().flatten().any(|copy| copy.sequence > 0);
     if !flipped {
         return Ok(None);

@@ -22,7 +22,7 @@ fn anchored(sequence: u64) -> MemoryDisk {
     disk
 }
 
-fn read_back(disk: &MemoryDisk) -> Result<Option<Anchored>, OpenError> {
+fn read_back(disk: &MemoryDisk) -> Result<Option<SuperblockCopies>, OpenError> {
     TestRuntime::new(2).block_on(disk, read(disk))
 }
 
@@ -33,7 +33,7 @@ fn says(disk: &MemoryDisk) -> (u64, Vec<usize>) {
     (anchored.superblock.sequence, anchored.stale)
 }
 
-fn spoil(disk: &MemoryDisk, copy: usize) {
+fn corrupt(disk: &MemoryDisk, copy: usize) {
     disk.rot(FileId::Pages, COPY_BLOCKS[copy] * BLOCK_BYTES as u64 + 40 + copy as u64, 3);
 }
 
@@ -48,10 +48,10 @@ fn any_single_or_double_damage_of_the_copies_is_survived() {
     for first in 0..4 {
         for second in 0..4 {
             let disk = anchored(5);
-            spoil(&disk, first);
+            corrupt(&disk, first);
             let mut stale = vec![first];
             if second != first {
-                spoil(&disk, second);
+                corrupt(&disk, second);
                 stale.push(second);
                 stale.sort_unstable();
             }
@@ -65,29 +65,29 @@ fn any_single_or_double_damage_of_the_copies_is_survived() {
 #[test]
 fn with_three_copies_damaged_it_is_reported_and_never_guessed() {
     let disk = anchored(5);
-    (0..3).for_each(|copy| spoil(&disk, copy));
+    (0..3).for_each(|copy| corrupt(&disk, copy));
     let Err(OpenError::Corrupt { file, found, .. }) = read_back(&disk) else { panic!("not reported") };
     assert_eq!(file, FileId::Pages);
     assert!(found.ends_with("sequence 5"), "{found}");
 }
 
 /// Runs the commit from 5 to 6 for `steps` operations and returns the disk.
-fn flip_until(steps: usize) -> (MemoryDisk, bool) {
+fn commit_until(steps: usize) -> (MemoryDisk, bool) {
     let disk = anchored(5);
-    let mut flip = Box::pin({
+    let mut checkpoint = Box::pin({
         let disk = disk.clone();
         async move { write(&disk, &superblock(6)).await }
     });
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-    let mut done = flip.as_mut().poll(&mut context).is_ready();
+    let mut done = checkpoint.as_mut().poll(&mut context).is_ready();
     for _ in 0..steps {
         if done {
             break;
         }
         assert!(disk.complete_oldest());
-        done = flip.as_mut().poll(&mut context).is_ready();
+        done = checkpoint.as_mut().poll(&mut context).is_ready();
     }
-    std::mem::forget(flip);
+    std::mem::forget(checkpoint);
     (disk, done)
 }
 
@@ -118,11 +118,11 @@ fn without_the_flush_between_the_pairs_a_cut_may_leave_no_superblock() {
 }
 
 #[test]
-fn a_flip_cut_at_any_point_leaves_the_old_or_the_new_superblock_and_a_done_one_the_new() {
+fn a_checkpoint_cut_at_any_point_leaves_the_old_or_the_new_superblock_and_a_done_one_the_new() {
     let (mut old, mut new) = (0, 0);
     for steps in 0..=6 {
         for pattern in 0..256u32 {
-            let (disk, done) = flip_until(steps);
+            let (disk, done) = commit_until(steps);
             assert_eq!(done, steps == 6, "two writes and a sync for each pair");
             let cut = disk.cut_power(|write, index, _| lands(pattern, write.offset, index));
             let (sequence, stale) = says(&cut);
@@ -141,14 +141,14 @@ fn a_flip_cut_at_any_point_leaves_the_old_or_the_new_superblock_and_a_done_one_t
 }
 
 #[test]
-fn damage_to_one_copy_while_a_flip_is_cut_is_survived_or_reported() {
+fn damage_to_one_copy_while_a_checkpoint_is_cut_is_survived_or_reported() {
     let (mut survived, mut reported) = (0, 0);
     for steps in 0..=6 {
         for copy in 0..4 {
             for lands in [false, true] {
-                let (disk, done) = flip_until(steps);
+                let (disk, done) = commit_until(steps);
                 let cut = disk.cut_power(|_, _, _| lands);
-                spoil(&cut, copy);
+                corrupt(&cut, copy);
                 match read_back(&cut) {
                     Ok(Some(anchored)) => {
                         assert!(!done || anchored.superblock.sequence == 6);
@@ -169,7 +169,7 @@ fn a_file_without_any_superblock_is_new_and_so_is_one_whose_first_was_cut() {
     let runtime = TestRuntime::new(1);
     runtime.block_on(&disk, disk.create(FileId::Pages, HEAD_BYTES)).unwrap();
     assert_eq!(read_back(&disk), Ok(None));
-    let first = Superblock { pieces: Vec::new(), inventory_bytes: 0, ..tests::superblock(0, 0) };
+    let first = Superblock { pieces: Vec::new(), manifest_bytes: 0, ..tests::superblock(0, 0) };
     runtime.block_on(&disk, write_copies(&disk, &first, &[0])).unwrap();
     assert_eq!(read_back(&disk), Ok(None));
     runtime.block_on(&disk, write(&disk, &first)).unwrap();
@@ -183,7 +183,7 @@ fn writing_one_pair_only_would_be_noticed_by_these_tests() {
     let runtime = TestRuntime::new(1);
     runtime.block_on(&disk, write_copies(&disk, &superblock(6), &[0, 1])).unwrap();
     assert_eq!(says(&disk), (6, vec![2, 3]));
-    spoil(&disk, 0);
+    corrupt(&disk, 0);
     assert_eq!(says(&disk), (5, vec![0, 1]));
 }
 

@@ -13,7 +13,7 @@ use super::{
     pages::{Inner, Pages, SpaceError},
     wait::{Detached, detach},
 };
-use crate::mistakes;
+use crate::mutants;
 use evenkeel_host::{BLOCK_BYTES, BURST_BYTES, Disk, DiskError, FileId, Runtime};
 use std::{cell::RefCell, rc::Rc};
 
@@ -37,7 +37,7 @@ struct Blocks {
 }
 
 /// A finished batch, whose pages are durable and await a checkpoint commit. Dropping it rolls it back.
-pub struct Finished<D: Disk, R: Runtime> {
+pub struct FinishedBatch<D: Disk, R: Runtime> {
     inner: Rc<Inner<D, R>>,
     pub(super) allocated: ExtentSet,
     pub(super) released: ExtentSet,
@@ -85,13 +85,13 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
     }
 
     /// Syncs the batch and readies it for a checkpoint commit.
-    pub async fn finish(mut self) -> Result<Finished<D, R>, SpaceError> {
+    pub async fn finish(mut self) -> Result<FinishedBatch<D, R>, SpaceError> {
         self.flush().await?;
         // A failed sync by another caller may have lost what was written here.
         self.pages.inner.check()?;
         self.is_finished = true;
         let Blocks { allocated, released } = self.blocks.take();
-        Ok(Finished { inner: Rc::clone(&self.pages.inner), allocated, released })
+        Ok(FinishedBatch { inner: Rc::clone(&self.pages.inner), allocated, released })
     }
 
     async fn send(&mut self) -> Result<(), SpaceError> {
@@ -133,7 +133,7 @@ impl<D: Disk, R: Runtime> Drop for Batch<D, R> {
     }
 }
 
-impl<D: Disk, R: Runtime> Finished<D, R> {
+impl<D: Disk, R: Runtime> FinishedBatch<D, R> {
     /// Blocks that committing this batch will free.
     pub(crate) fn released_blocks(&self) -> u64 {
         self.released.blocks()
@@ -145,7 +145,7 @@ impl<D: Disk, R: Runtime> Finished<D, R> {
     }
 }
 
-impl<D: Disk, R: Runtime> Drop for Finished<D, R> {
+impl<D: Disk, R: Runtime> Drop for FinishedBatch<D, R> {
     fn drop(&mut self) {
         let allocated = std::mem::take(&mut self.allocated);
         self.inner.space.borrow_mut().extents.abandon(&allocated);
@@ -230,7 +230,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                 written = written.and(write.await.map(drop));
             }
             written?;
-            if !self.runtime.errs(mistakes::SUPERBLOCK_FIRST) {
+            if !self.runtime.mutant_enabled(mutants::SUPERBLOCK_FIRST) {
                 self.sync().await?;
             }
             self.count(|counts| {

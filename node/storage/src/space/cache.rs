@@ -10,13 +10,13 @@
 //!
 //! The cache neither interprets pages nor tracks which are live.
 
-mod together;
+mod prefetch;
 
 use super::{
     PageKind, PageReference, checksum,
     wait::{Detached, detach},
 };
-use crate::{heads::Heads, mistakes};
+use crate::{key_prefixes::KeyPrefixes, mutants};
 use evenkeel_host::{Disk, DiskError, FileId, Runtime};
 use quick_cache::{Lifecycle, Weighter, unsync};
 use std::{
@@ -43,7 +43,7 @@ pub struct Page<B>(Rc<Shared<B>>);
 #[derive(Debug)]
 struct Shared<B> {
     buffer: B,
-    sound: OnceCell<(PageKind, Heads)>,
+    sound: OnceCell<(PageKind, KeyPrefixes)>,
 }
 
 impl<B> Page<B> {
@@ -52,7 +52,7 @@ impl<B> Page<B> {
     }
 
     /// The page's key heads, if it was already validated as this kind.
-    pub(crate) fn sound(&self, kind: PageKind) -> Option<&Heads> {
+    pub(crate) fn sound(&self, kind: PageKind) -> Option<&KeyPrefixes> {
         self.0.sound.get().filter(|(of, _)| *of == kind).map(|(_, heads)| heads)
     }
 }
@@ -60,7 +60,7 @@ impl<B> Page<B> {
 impl<B: Deref<Target = [u8]>> Page<B> {
     /// Marks the page as validated, with `count` keys.
     pub(crate) fn set_sound<'a>(&'a self, kind: PageKind, count: usize, key: impl Fn(usize) -> &'a [u8]) {
-        let heads = || Heads::of(count, key, self.len() / PAGE_TO_HEADS);
+        let heads = || KeyPrefixes::of(count, key, self.len() / PAGE_TO_HEADS);
         self.0.sound.get_or_init(|| (kind, heads()));
     }
 }
@@ -191,21 +191,21 @@ impl Hasher for BlockHasher {
 
 type BlockHash = BuildHasherDefault<BlockHasher>;
 type Pages<B> = unsync::Cache<u64, Entry<B>, Bytes, BlockHash, Evictions>;
-type Reading<B> = Detached<Result<Page<B>, PageError>>;
+type PendingRead<B> = Detached<Result<Page<B>, PageError>>;
 
 /// A page that is cached or being read.
 #[derive(Debug)]
-pub(crate) enum Begun<B> {
+pub(crate) enum PageRead<B> {
     Here(Page<B>),
-    Reading(Reading<B>),
+    Reading(PendingRead<B>),
 }
 
-impl<B> Begun<B> {
+impl<B> PageRead<B> {
     /// Resolves with the page when it is in memory.
     pub(crate) async fn page(self) -> Result<Page<B>, PageError> {
         match self {
-            Begun::Here(page) => Ok(page),
-            Begun::Reading(reading) => reading.done().await,
+            PageRead::Here(page) => Ok(page),
+            PageRead::Reading(reading) => reading.done().await,
         }
     }
 }
@@ -217,7 +217,7 @@ struct State<B> {
     bytes_max: u64,
     /// Steps of the budget that are reserved for inner pages.
     steps_reserved: u64,
-    reading: HashMap<PageReference, Reading<B>, BlockHash>,
+    reading: HashMap<PageReference, PendingRead<B>, BlockHash>,
     counts: CacheCounts,
 }
 
@@ -266,13 +266,13 @@ impl<B> State<B> {
         reference: &PageReference,
         kind: PageKind,
         passes_through: bool,
-    ) -> Option<Begun<B>> {
+    ) -> Option<PageRead<B>> {
         if let Some(page) = self.find(reference, kind, passes_through) {
-            return Some(Begun::Here(page));
+            return Some(PageRead::Here(page));
         }
         let reading = self.reading.get(reference)?.clone();
         self.counts.shared_reads += 1;
-        Some(Begun::Reading(reading))
+        Some(PageRead::Reading(reading))
     }
 
     fn insert(&mut self, reference: PageReference, kind: PageKind, page: Page<B>) {
@@ -331,7 +331,7 @@ impl<D: Disk> PageCache<D> {
                     read
                 });
                 state.reading.insert(reference, reading.clone());
-                Begun::Reading(reading)
+                PageRead::Reading(reading)
             })
         };
         begun.page().await
@@ -374,7 +374,7 @@ impl<D: Disk> PageCache<D> {
     ) -> Result<Page<D::Buffer>, PageError> {
         let PageReference { extent, checksum: expected } = reference;
         let found = checksum(&buffer);
-        if found != expected && !runtime.errs(mistakes::PAGE_UNCHECKED) {
+        if found != expected && !runtime.mutant_enabled(mutants::PAGE_UNCHECKED) {
             self.state.borrow_mut().counts.corrupt_pages += 1;
             return Err(PageError::Corrupt {
                 file: FileId::Pages,

@@ -88,7 +88,7 @@ fn neighbours_are_read_by_one_operation_and_a_bad_page_harms_no_other() {
         let references: Vec<_> = blocks.iter().map(|block| reference(*block)).collect();
         let begun = cache.begin_all(&runtime, &references, PageKind::Leaf, false, &());
         assert_eq!(begun.len(), blocks.len());
-        let read = |begun: Begun<_>| runtime.block_on(&disk, begun.page());
+        let read = |begun: PageRead<_>| runtime.block_on(&disk, begun.page());
         begun.into_iter().map(read).collect::<Vec<_>>()
     };
     let blocks = [9, 5, 7, 6, 20, 8];

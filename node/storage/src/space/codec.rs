@@ -6,7 +6,7 @@
 /// Why bytes are malformed, although their checksum was right or they never had one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what} at byte {at} cannot be {found}")]
-pub struct DecodeFault {
+pub struct DecodeError {
     /// Which field.
     pub what: &'static str,
     /// Where it begins.
@@ -32,11 +32,11 @@ impl<'a> Reader<'a> {
     }
 
     /// A fault in the field that was read last or comes next.
-    pub(super) fn fault(&self, what: &'static str, found: u64) -> DecodeFault {
-        DecodeFault { what, at: self.at, found }
+    pub(super) fn fault(&self, what: &'static str, found: u64) -> DecodeError {
+        DecodeError { what, at: self.at, found }
     }
 
-    pub(super) fn take(&mut self, count: usize, what: &'static str) -> Result<&'a [u8], DecodeFault> {
+    pub(super) fn take(&mut self, count: usize, what: &'static str) -> Result<&'a [u8], DecodeError> {
         let left = self.bytes.len() - self.at;
         if count > left {
             return Err(self.fault(what, count as u64));
@@ -46,33 +46,33 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], DecodeFault> {
+    fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], DecodeError> {
         let mut array = [0; N];
         array.copy_from_slice(self.take(N, what)?);
         Ok(array)
     }
 
-    pub(super) fn u32(&mut self, what: &'static str) -> Result<u32, DecodeFault> {
+    pub(super) fn u32(&mut self, what: &'static str) -> Result<u32, DecodeError> {
         self.array(what).map(u32::from_le_bytes)
     }
 
-    pub(super) fn u64(&mut self, what: &'static str) -> Result<u64, DecodeFault> {
+    pub(super) fn u64(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         self.array(what).map(u64::from_le_bytes)
     }
 
-    pub(super) fn u128(&mut self, what: &'static str) -> Result<u128, DecodeFault> {
+    pub(super) fn u128(&mut self, what: &'static str) -> Result<u128, DecodeError> {
         self.array(what).map(u128::from_le_bytes)
     }
 
     /// Reads a fixed integer that can only have one value.
-    pub(super) fn expect_u32(&mut self, value: u32, what: &'static str) -> Result<(), DecodeFault> {
+    pub(super) fn expect_u32(&mut self, value: u32, what: &'static str) -> Result<(), DecodeError> {
         let at = self.at;
         let found = self.u32(what)?;
-        if found == value { Ok(()) } else { Err(DecodeFault { what, at, found: found.into() }) }
+        if found == value { Ok(()) } else { Err(DecodeError { what, at, found: found.into() }) }
     }
 
     /// Reads a variable integer, which must have its shortest form.
-    pub(super) fn variable(&mut self, what: &'static str) -> Result<u64, DecodeFault> {
+    pub(super) fn variable(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         let at = self.at;
         let mut value = 0u64;
         for shift in (0..u64::BITS).step_by(7) {
@@ -86,16 +86,16 @@ impl<'a> Reader<'a> {
                 return Ok(value);
             }
         }
-        Err(DecodeFault { what, at, found: value })
+        Err(DecodeError { what, at, found: value })
     }
 
     /// Checks that only zeros follow.
-    pub(super) fn rest_is_zero(&self, what: &'static str) -> Result<(), DecodeFault> {
+    pub(super) fn rest_is_zero(&self, what: &'static str) -> Result<(), DecodeError> {
         match self.bytes[self.at..].iter().position(|byte| *byte != 0) {
             None => Ok(()),
             Some(index) => {
                 let at = self.at + index;
-                Err(DecodeFault { what, at, found: self.bytes[at].into() })
+                Err(DecodeError { what, at, found: self.bytes[at].into() })
             }
         }
     }

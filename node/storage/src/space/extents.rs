@@ -16,7 +16,7 @@
 
 use super::{
     Extent, HEAD_BLOCKS,
-    codec::{DecodeFault, Reader},
+    codec::{DecodeError, Reader},
     free::{ExtentSet, FreeMap, decode_set, encode_sets, encoded_bytes_max},
 };
 use std::{collections::VecDeque, ops::Range};
@@ -52,7 +52,7 @@ pub struct Extents {
     /// Released for the next checkpoint. The sets are not merged, which would take time for every run at once.
     released: Vec<ExtentSet>,
     /// Released by the in-progress checkpoint, with its sequence.
-    flipping: Option<(u64, Vec<ExtentSet>)>,
+    committing: Option<(u64, Vec<ExtentSet>)>,
     /// Released by durable checkpoints, in sequence order.
     waiting: VecDeque<(u64, ExtentSet)>,
     /// Pinned sequences in ascending order, each with its pin count.
@@ -74,7 +74,7 @@ impl Extents {
             run: 0..0,
             unpublished: ExtentSet::new(),
             released: Vec::new(),
-            flipping: None,
+            committing: None,
             waiting: VecDeque::new(),
             pins: VecDeque::new(),
             durable,
@@ -144,16 +144,16 @@ impl Extents {
     }
 
     /// Starts a checkpoint commit and returns its sequence. Blocks released so far are freed once it is durable.
-    pub fn begin_flip(&mut self) -> u64 {
-        assert!(self.flipping.is_none(), "one flip at a time");
+    pub fn begin_checkpoint(&mut self) -> u64 {
+        assert!(self.committing.is_none(), "one flip at a time");
         let sequence = self.durable + 1;
-        self.flipping = Some((sequence, std::mem::take(&mut self.released)));
+        self.committing = Some((sequence, std::mem::take(&mut self.released)));
         sequence
     }
 
     /// Marks the in-progress checkpoint as durable.
-    pub fn flip_durable(&mut self, sequence: u64) {
-        let (begun, released) = self.flipping.take().expect("a flip was begun");
+    pub fn checkpoint_durable(&mut self, sequence: u64) {
+        let (begun, released) = self.committing.take().expect("a flip was begun");
         assert_eq!(begun, sequence, "flips become durable in order");
         self.durable = sequence;
         self.waiting.extend(released.into_iter().map(|blocks| (sequence, blocks)));
@@ -212,14 +212,14 @@ impl Extents {
         self.freed.drain(..)
     }
 
-    fn flipping(&self) -> impl Iterator<Item = &ExtentSet> {
-        self.flipping.iter().flat_map(|(_, released)| released)
+    fn committing(&self) -> impl Iterator<Item = &ExtentSet> {
+        self.committing.iter().flat_map(|(_, released)| released)
     }
 
     /// Numbers of blocks in each state.
     pub fn used(&self) -> SpaceUsed {
         let free_blocks = self.free.set().blocks() + (self.run.end - self.run.start);
-        let pending = self.released.iter().chain(self.flipping());
+        let pending = self.released.iter().chain(self.committing());
         let pending_blocks = pending.map(ExtentSet::blocks).sum();
         let pinned_blocks = self.waiting.iter().map(|(_, released)| released.blocks()).sum();
         let all = self.blocks_total - HEAD_BLOCKS;
@@ -235,26 +235,27 @@ impl Extents {
     /// Upper bound on the output of [`encode_free`](Self::encode_free), even after `more` further allocations.
     pub fn encoded_free_bytes_max(&self, more: usize) -> usize {
         let waiting: usize = self.waiting.iter().map(|(_, released)| released.run_count()).sum();
-        let flipping: usize = self.flipping().map(ExtentSet::run_count).sum();
-        let runs = self.free.set().run_count() + 2 + self.unpublished.run_count() + flipping + waiting + more;
+        let committing: usize = self.committing().map(ExtentSet::run_count).sum();
+        let runs =
+            self.free.set().run_count() + 2 + self.unpublished.run_count() + committing + waiting + more;
         encoded_bytes_max(runs, self.blocks_total)
     }
 
     /// Appends the in-progress checkpoint's free map: all blocks that its manifest does not reference. All that it does
     /// must be published.
     pub fn encode_free(&self, bytes: &mut Vec<u8>) {
-        assert!(self.flipping.is_some(), "a free map belongs to a flip");
+        assert!(self.committing.is_some(), "a free map belongs to a flip");
         let mut run = ExtentSet::new();
         if !self.run.is_empty() {
             run.insert(self.run.clone());
         }
         let waiting = self.waiting.iter().map(|(_, released)| released);
         let free = [self.free.set(), &run, &self.unpublished];
-        encode_sets(free.into_iter().chain(self.flipping()).chain(waiting), bytes);
+        encode_sets(free.into_iter().chain(self.committing()).chain(waiting), bytes);
     }
 
     /// Reads a free map of a file of `blocks_total` from the front of `bytes`.
-    pub(super) fn decode_free(reader: &mut Reader<'_>, blocks_total: u64) -> Result<ExtentSet, DecodeFault> {
+    pub(super) fn decode_free(reader: &mut Reader<'_>, blocks_total: u64) -> Result<ExtentSet, DecodeError> {
         decode_set(reader, HEAD_BLOCKS..blocks_total)
     }
 }

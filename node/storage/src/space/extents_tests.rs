@@ -21,7 +21,7 @@ fn set(extents: &[Extent]) -> ExtentSet {
     set
 }
 
-fn decoded(bytes: &[u8], blocks_total: u64) -> Result<ExtentSet, DecodeFault> {
+fn decoded(bytes: &[u8], blocks_total: u64) -> Result<ExtentSet, DecodeError> {
     let mut reader = Reader::new(bytes);
     let set = Extents::decode_free(&mut reader, blocks_total)?;
     reader.rest_is_zero("rest").map(|()| set)
@@ -42,7 +42,7 @@ enum Block {
 struct Model {
     blocks: Vec<Block>,
     durable: u64,
-    flipping: bool,
+    committing: bool,
     pins: Vec<u64>,
 }
 
@@ -142,7 +142,7 @@ impl World {
             8..12 => {
                 if let Some(extent) = Self::take(used, random) {
                     extents.release(set(&[extent]));
-                    let sequence = model.durable + 1 + u64::from(model.flipping);
+                    let sequence = model.durable + 1 + u64::from(model.committing);
                     model.set(extent, &[Block::Used], Block::Released(sequence));
                 }
             }
@@ -152,11 +152,11 @@ impl World {
                     model.set(extent, &[Block::Unpublished], Block::Free);
                 }
             }
-            14 if !model.flipping => self.begin_flip(),
-            15..17 if model.flipping => {
-                extents.flip_durable(model.durable + 1);
+            14 if !model.committing => self.begin_checkpoint(),
+            15..17 if model.committing => {
+                extents.checkpoint_durable(model.durable + 1);
                 model.durable += 1;
-                model.flipping = false;
+                model.committing = false;
             }
             17 => model.pins.push(extents.pin()),
             18 if !model.pins.is_empty() => {
@@ -172,7 +172,7 @@ impl World {
         }
     }
 
-    fn begin_flip(&mut self) {
+    fn begin_checkpoint(&mut self) {
         let World { extents, model, unpublished, used, random } = self;
         let mut published = Vec::new();
         while !random.once_in(4)
@@ -184,8 +184,8 @@ impl World {
         published.iter().for_each(|&extent| model.set(extent, &[Block::Unpublished], Block::Used));
         used.extend(published);
         let bound = extents.encoded_free_bytes_max(0);
-        assert_eq!(extents.begin_flip(), model.durable + 1);
-        model.flipping = true;
+        assert_eq!(extents.begin_checkpoint(), model.durable + 1);
+        model.committing = true;
         let mut bytes = Vec::new();
         extents.encode_free(&mut bytes);
         assert!(bytes.len() <= extents.encoded_free_bytes_max(0) && bytes.len() <= bound + 20);
@@ -205,7 +205,7 @@ fn blocks_change_their_state_only_as_the_rules_allow() {
         let model = Model {
             blocks: vec![Block::Free; BLOCKS as usize],
             durable: 0,
-            flipping: false,
+            committing: false,
             pins: Vec::new(),
         };
         let (unpublished, used) = (Vec::new(), Vec::new());
@@ -240,23 +240,23 @@ fn allocations_follow_each_other_and_leftovers_are_used_before_the_space_is_call
 }
 
 #[test]
-fn a_released_extent_is_free_when_its_flip_is_durable_and_older_pins_are_gone() {
+fn a_released_extent_is_free_when_its_checkpoint_is_durable_and_older_pins_are_gone() {
     let mut extents = all_free();
     let all = extents.allocate((BLOCKS - HEAD_BLOCKS) as u32).unwrap();
     extents.publish(&set(&[all]));
-    let flip = extents.begin_flip();
-    extents.flip_durable(flip);
+    let checkpoint = extents.begin_checkpoint();
+    extents.checkpoint_durable(checkpoint);
     let pin = extents.pin();
     extents.release(set(&[all]));
     assert_eq!((extents.allocate(1), extents.used().pending_blocks), (None, BLOCKS - HEAD_BLOCKS));
-    let flip = extents.begin_flip();
+    let checkpoint = extents.begin_checkpoint();
     assert_eq!(extents.allocate(1), None);
-    extents.flip_durable(flip);
-    let at_the_flip = extents.pin();
+    extents.checkpoint_durable(checkpoint);
+    let at_the_checkpoint = extents.pin();
     assert_eq!((extents.allocate(1), extents.used().pinned_blocks), (None, BLOCKS - HEAD_BLOCKS));
     extents.unpin(pin);
     assert_eq!(extents.allocate(1), None, "a pin at the flip itself may have come before its roots");
-    extents.unpin(at_the_flip);
+    extents.unpin(at_the_checkpoint);
     assert!(extents.allocate(1).is_some());
     let freed: u64 = extents.take_freed().map(|run| run.end - run.start).sum();
     assert!(freed > 0 && freed <= BLOCKS);
@@ -269,7 +269,7 @@ fn releasing_a_block_twice_is_a_bug_that_stops_the_node() {
     let extent = extents.allocate(4).unwrap();
     extents.release(set(&[extent]));
     extents.release(set(&[Extent { blocks: 1, ..extent }]));
-    extents.begin_flip();
+    extents.begin_checkpoint();
     extents.encode_free(&mut Vec::new());
 }
 
@@ -280,7 +280,7 @@ fn releasing_a_free_block_is_a_bug_that_stops_the_node() {
     let extent = extents.allocate(4).unwrap();
     extents.abandon(&set(&[extent]));
     extents.release(set(&[extent]));
-    extents.begin_flip();
+    extents.begin_checkpoint();
     extents.encode_free(&mut Vec::new());
 }
 

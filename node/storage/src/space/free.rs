@@ -4,7 +4,7 @@
 
 use super::{
     Extent,
-    codec::{DecodeFault, Reader, put_variable, variable_bytes},
+    codec::{DecodeError, Reader, put_variable, variable_bytes},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -219,7 +219,7 @@ fn union<'a>(sets: impl IntoIterator<Item = &'a ExtentSet>) -> Vec<Range<u64>> {
 }
 
 /// Reads what [`encode_sets`] wrote; all runs must lie in `within`.
-pub(super) fn decode_set(reader: &mut Reader<'_>, within: Range<u64>) -> Result<ExtentSet, DecodeFault> {
+pub(super) fn decode_set(reader: &mut Reader<'_>, within: Range<u64>) -> Result<ExtentSet, DecodeError> {
     let count = reader.variable("number of free extents")?;
     let mut runs = Vec::new();
     let (mut blocks_of_all, mut end) = (0, 0u64);

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! - [`extents`] allocates and frees blocks, and never reuses one that a snapshot can see.
-//! - [`superblock`] and [`inventory`] are the formats; [`anchor`] reads and writes the four copies.
+//! - [`superblock`] and [`manifest`] are the formats; [`anchor`] reads and writes the four copies.
 //! - [`cache`] caches clean pages within a budget.
 //! - [`pages`] ties them together: trees are built on [`Pages`].
 //!
@@ -17,24 +17,24 @@ pub mod anchor;
 mod batch;
 pub mod cache;
 mod codec;
+mod commit;
 pub mod extents;
-mod flip;
 mod free;
-pub mod inventory;
+pub mod manifest;
 mod open;
 pub mod pages;
 pub mod superblock;
 mod wait;
 
 pub use cache::{CacheCounts, Page, PageCache, PageError};
-pub use codec::DecodeFault;
+pub use codec::DecodeError;
 pub use extents::{Extents, SpaceUsed};
 pub use free::ExtentSet;
-pub use inventory::{Inventory, InventoryRow, LogPosition, RootReference, StateReference};
-pub use open::{OpenedPages, read_inventory};
-pub use pages::{Batch, Finished, Pages, PagesConfig, Pin, SpaceError, WriteCounts};
+pub use manifest::{LogPosition, Manifest, ManifestRow, RootReference, StateReference};
+pub use open::{OpenedPages, read_manifest};
+pub use pages::{Batch, FinishedBatch, Pages, PagesConfig, Pin, SpaceError, WriteCounts};
 
-pub(crate) use cache::Begun;
+pub(crate) use cache::PageRead;
 pub(crate) use wait::{Detached, detach};
 
 use evenkeel_host::BLOCK_BYTES;

@@ -6,7 +6,7 @@ use super::{
     checksum,
     extents::Extents,
     free::ExtentSet,
-    inventory::{DecodedInventory, Inventory},
+    manifest::{DecodedManifest, Manifest},
     pages::{Pages, PagesConfig},
     superblock::Superblock,
 };
@@ -19,7 +19,7 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenedPages {
     /// The last durable checkpoint's manifest.
-    pub inventory: Inventory,
+    pub manifest: Manifest,
     /// Its sequence; 0 for a new file.
     pub sequence: u64,
     /// Superblock copies that were repaired.
@@ -81,7 +81,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
             let expected = format!("{} blocks", superblock.blocks_total);
             return Err(corrupt(0, expected, format!("a file of {length} bytes")));
         }
-        let DecodedInventory { inventory, free } = read_inventory(&disk, &superblock).await?;
+        let DecodedManifest { manifest, free } = read_manifest(&disk, &superblock).await?;
         // After a killed process, unlike a crashed machine, what was read may only be in a volatile cache.
         disk.sync(FileId::Pages).await?;
         if !anchored.stale.is_empty() {
@@ -89,7 +89,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         }
         let extents = Extents::new(superblock.blocks_total, free, superblock.sequence);
         let opened =
-            OpenedPages { inventory, sequence: superblock.sequence, copies_healed: anchored.stale.len() };
+            OpenedPages { manifest, sequence: superblock.sequence, copies_healed: anchored.stale.len() };
         Ok((Pages::new(disk, runtime, config, extents, &superblock), opened))
     }
 }
@@ -108,11 +108,11 @@ async fn format<D: Disk, R: Runtime>(
         shard: config.shard.0.into(),
         sequence: 0,
         blocks_total: length / BLOCK,
-        inventory_bytes: 0,
+        manifest_bytes: 0,
         pieces: Vec::new(),
     };
     anchor::write(&disk, &superblock).await?;
-    let opened = OpenedPages { inventory: Inventory::default(), sequence: 0, copies_healed: 0 };
+    let opened = OpenedPages { manifest: Manifest::default(), sequence: 0, copies_healed: 0 };
     let extents = Extents::new(superblock.blocks_total, all_free(&superblock), 0);
     Ok((Pages::new(disk, runtime, config, extents, &superblock), opened))
 }
@@ -147,19 +147,16 @@ fn check_owner(superblock: &Superblock, config: &PagesConfig) -> Result<(), Open
 }
 
 /// Reads and verifies a superblock's manifest. Also used by offline inspection.
-pub async fn read_inventory<D: Disk>(
-    disk: &D,
-    superblock: &Superblock,
-) -> Result<DecodedInventory, OpenError> {
+pub async fn read_manifest<D: Disk>(disk: &D, superblock: &Superblock) -> Result<DecodedManifest, OpenError> {
     if superblock.pieces.is_empty() {
-        return Ok(DecodedInventory { inventory: Inventory::default(), free: all_free(superblock) });
+        return Ok(DecodedManifest { manifest: Manifest::default(), free: all_free(superblock) });
     }
     let mut bytes = Vec::new();
     for piece in &superblock.pieces {
         bytes.extend_from_slice(&read_piece(disk, piece).await?);
     }
     // The total size of the pieces was checked when the superblock was decoded.
-    let (body, rest) = bytes.split_at(superblock.inventory_bytes as usize);
+    let (body, rest) = bytes.split_at(superblock.manifest_bytes as usize);
     let first = superblock.pieces[0].extent.offset();
     let unsupported = |what: &'static str, found| OpenError::Unsupported {
         file: FileId::Pages,
@@ -170,7 +167,7 @@ pub async fn read_inventory<D: Disk>(
     if let Some(byte) = rest.iter().find(|byte| **byte != 0) {
         return Err(unsupported("trailing bytes of the manifest", u64::from(*byte)));
     }
-    let decoded = Inventory::decode(body, superblock.sequence, superblock.blocks_total)
+    let decoded = Manifest::decode(body, superblock.sequence, superblock.blocks_total)
         .map_err(|fault| unsupported(fault.what, fault.found))?;
     for piece in &superblock.pieces {
         if decoded.free.overlaps(&piece.extent.into()) {

@@ -13,10 +13,10 @@
 //!
 //! This module is unaware of trees.
 
-pub use super::batch::{Batch, Finished};
+pub use super::batch::{Batch, FinishedBatch};
 use super::{
     Extent, PageKind, PageReference, SpaceUsed,
-    cache::{Begun, CacheCounts, Page, PageCache, PageError},
+    cache::{CacheCounts, Page, PageCache, PageError, PageRead},
     extents::Extents,
     superblock::Superblock,
     wait::{Detached, detach},
@@ -74,9 +74,9 @@ pub struct WriteCounts {
     /// Bursts synced.
     pub bursts: u64,
     /// Checkpoints committed.
-    pub flips: u64,
+    pub checkpoints: u64,
     /// Manifest bytes of these checkpoints.
-    pub inventory_bytes: u64,
+    pub manifest_bytes: u64,
     /// Times the file grew.
     pub growths: u64,
 }
@@ -105,11 +105,11 @@ pub(super) struct Inner<D: Disk, R: Runtime> {
 pub(super) struct Space {
     pub(super) extents: Extents,
     /// The extents of the last checkpoint's manifest.
-    pub(super) inventory: Vec<Extent>,
+    pub(super) manifest: Vec<Extent>,
     /// The error that made the file read-only, if any.
     pub(super) failed: Option<DiskError>,
     /// The checkpoint commit in progress.
-    pub(super) flipping: Option<Detached<Result<(), SpaceError>>>,
+    pub(super) committing: Option<Detached<Result<(), SpaceError>>>,
     growing: Option<Detached<Result<(), SpaceError>>>,
     /// The sync in flight.
     syncing: Option<Detached<Result<(), DiskError>>>,
@@ -125,12 +125,12 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         extents: Extents,
         superblock: &Superblock,
     ) -> Self {
-        let inventory = superblock.pieces.iter().map(|piece| piece.extent).collect();
+        let manifest = superblock.pieces.iter().map(|piece| piece.extent).collect();
         let space = Space {
             extents,
-            inventory,
+            manifest,
             failed: None,
-            flipping: None,
+            committing: None,
             growing: None,
             syncing: None,
             starved: false,
@@ -153,7 +153,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         references: &[PageReference],
         pin: &Pin<D, R>,
         passes_through: bool,
-    ) -> Vec<Begun<D::Buffer>> {
+    ) -> Vec<PageRead<D::Buffer>> {
         self.inner.cache.begin_all(&self.inner.runtime, references, PageKind::Leaf, passes_through, pin)
     }
 
@@ -180,7 +180,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
 
     /// Waits for background file growth and detached commits. Batches and reads are their callers' responsibility.
     pub async fn close(&self) {
-        self.inner.end_of_flip().await;
+        self.inner.end_of_checkpoint().await;
         let growing = self.inner.space.borrow().growing.clone();
         if let Some(growing) = growing {
             // By now it does not matter whether the file grew.
@@ -204,8 +204,8 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
     }
 
     /// Manifest blocks of the last commit started; counted as used.
-    pub fn inventory_blocks(&self) -> u64 {
-        self.inner.space.borrow().inventory.iter().map(|piece| u64::from(piece.blocks)).sum()
+    pub fn manifest_blocks(&self) -> u64 {
+        self.inner.space.borrow().manifest.iter().map(|piece| u64::from(piece.blocks)).sum()
     }
 
     /// Cache statistics.

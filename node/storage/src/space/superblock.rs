@@ -27,7 +27,7 @@
 
 use super::{
     Extent, HEAD_BLOCKS, PageReference,
-    codec::{DecodeFault, Reader},
+    codec::{DecodeError, Reader},
 };
 use evenkeel_host::BLOCK_BYTES;
 use evenkeel_model::{ClusterId, NodeId};
@@ -60,7 +60,7 @@ pub struct Superblock {
     /// Length of the page file in blocks.
     pub blocks_total: u64,
     /// Manifest size in bytes.
-    pub inventory_bytes: u64,
+    pub manifest_bytes: u64,
     /// The manifest's pieces; empty only before the first checkpoint.
     pub pieces: Vec<PageReference>,
 }
@@ -86,8 +86,8 @@ pub enum SuperblockFault {
     },
 }
 
-impl From<DecodeFault> for SuperblockFault {
-    fn from(fault: DecodeFault) -> Self {
+impl From<DecodeError> for SuperblockFault {
+    fn from(fault: DecodeError) -> Self {
         SuperblockFault::Unsupported { what: fault.what, found: fault.found }
     }
 }
@@ -107,7 +107,7 @@ impl Superblock {
         put(copy, 36, piece_count.to_le_bytes());
         put(copy, 40, self.sequence.to_le_bytes());
         put(copy, 48, self.blocks_total.to_le_bytes());
-        put(copy, 56, self.inventory_bytes.to_le_bytes());
+        put(copy, 56, self.manifest_bytes.to_le_bytes());
         for (piece, at) in self.pieces.iter().zip((PIECES_AT..).step_by(PIECE_BYTES)) {
             put(copy, at, piece.extent.first_block.to_le_bytes());
             put(copy, at + 8, piece.extent.blocks.to_le_bytes());
@@ -135,7 +135,7 @@ impl Superblock {
         Ok(Superblock::fields(&mut Reader::new(&copy[4..]))?)
     }
 
-    fn fields(reader: &mut Reader<'_>) -> Result<Superblock, DecodeFault> {
+    fn fields(reader: &mut Reader<'_>) -> Result<Superblock, DecodeError> {
         reader.expect_u32(SUPERBLOCK_VERSION.into(), "format version or flag")?;
         reader.expect_u32(0, "key id")?;
         let shard = reader.u32("shard")?;
@@ -144,7 +144,7 @@ impl Superblock {
         let piece_count = reader.u32("piece count")?;
         let sequence = reader.u64("sequence")?;
         let blocks_total = reader.u64("blocks total")?;
-        let inventory_bytes = reader.u64("manifest bytes")?;
+        let manifest_bytes = reader.u64("manifest bytes")?;
         if reader.u128("reserved field")? != 0 {
             return Err(reader.fault("reserved field", 1));
         }
@@ -158,10 +158,10 @@ impl Superblock {
         }
         reader.rest_is_zero("rest of the superblock")?;
         let room: u64 = pieces.iter().map(|piece| piece.extent.bytes() as u64).sum();
-        if inventory_bytes > room || (pieces.is_empty() && sequence > 0) {
-            return Err(reader.fault("manifest bytes", inventory_bytes));
+        if manifest_bytes > room || (pieces.is_empty() && sequence > 0) {
+            return Err(reader.fault("manifest bytes", manifest_bytes));
         }
-        Ok(Superblock { cluster, node, shard, sequence, blocks_total, inventory_bytes, pieces })
+        Ok(Superblock { cluster, node, shard, sequence, blocks_total, manifest_bytes, pieces })
     }
 }
 
@@ -169,7 +169,7 @@ impl Superblock {
 pub(super) fn read_reference(
     reader: &mut Reader<'_>,
     blocks_total: u64,
-) -> Result<PageReference, DecodeFault> {
+) -> Result<PageReference, DecodeError> {
     let first_block = reader.u64("first block")?;
     let blocks = reader.u32("block count")?;
     let end = first_block.checked_add(blocks.into()).filter(|end| *end <= blocks_total);
@@ -201,7 +201,7 @@ pub(super) mod tests {
             shard: 0x0102,
             sequence,
             blocks_total: 0x4142_4344_4546,
-            inventory_bytes: pieces as u64 * 8192,
+            manifest_bytes: pieces as u64 * 8192,
             pieces: (0..pieces as u64).map(piece).collect(),
         }
     }
@@ -243,7 +243,7 @@ pub(super) mod tests {
             let superblock = superblock(7, pieces);
             assert_eq!(Superblock::decode(&copy(&superblock)), Ok(superblock));
         }
-        let first = Superblock { inventory_bytes: 0, ..superblock(0, 0) };
+        let first = Superblock { manifest_bytes: 0, ..superblock(0, 0) };
         assert_eq!(Superblock::decode(&copy(&first)), Ok(first));
     }
 

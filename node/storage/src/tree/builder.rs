@@ -18,7 +18,7 @@ use crate::space::{Batch, PageKind, RootReference, SpaceError};
 use evenkeel_host::{BLOCK_BYTES, BURST_BYTES, Disk, Runtime};
 use evenkeel_model::{
     PartitionId,
-    item::{is_aside, stored_item_bytes},
+    item::{is_system_row, stored_item_bytes},
     limits::ENCODED_KEY_BYTES_MAX,
 };
 
@@ -86,7 +86,7 @@ impl Subtree {
 }
 
 /// The left boundary of the next page.
-enum Left {
+enum LeftBound {
     Nothing,
     /// The greatest key so far.
     Key(Vec<u8>),
@@ -100,7 +100,7 @@ pub(super) struct Builder<'a, D: Disk, R: Runtime> {
     partition: PartitionId,
     limits: Limits,
     leaf: Items,
-    left: Left,
+    left: LeftBound,
     /// Children for the pages of level 1, of level 2, and so on.
     inner: Vec<Children>,
 }
@@ -189,7 +189,7 @@ fn item_cost(key_bytes: usize, image_bytes: usize) -> usize {
 /// replicas. System rows are hashed but not counted as items.
 pub(super) fn sums_of(key: &[u8], image: &[u8]) -> Sums {
     let hash = super::item_hash(key, image);
-    Sums { items: u64::from(!is_aside(image)), bytes: stored_item_bytes(image), hash }
+    Sums { items: u64::from(!is_system_row(image)), bytes: stored_item_bytes(image), hash }
 }
 
 impl Children {
@@ -220,7 +220,7 @@ impl Children {
 impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
     pub(super) fn new(batch: &'a mut Batch<D, R>, partition: PartitionId, limits: Limits) -> Self {
         let leaf = Items::default();
-        Builder { batch, partition, limits, leaf, left: Left::Nothing, inner: Vec::new() }
+        Builder { batch, partition, limits, leaf, left: LeftBound::Nothing, inner: Vec::new() }
     }
 
     /// The batch that the pages go into.
@@ -259,11 +259,11 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
             self.close(level).await?;
         }
         let separator = match &self.left {
-            Left::Nothing => Vec::new(),
-            Left::Key(_) | Left::Separator(_) => subtree.lower,
+            LeftBound::Nothing => Vec::new(),
+            LeftBound::Key(_) | LeftBound::Separator(_) => subtree.lower,
         };
         // Nothing follows a subtree without an upper bound.
-        self.left = subtree.upper.map_or(Left::Nothing, Left::Separator);
+        self.left = subtree.upper.map_or(LeftBound::Nothing, LeftBound::Separator);
         self.push_child(subtree.level, separator, subtree.child).await
     }
 
@@ -316,11 +316,11 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
         let child = Child { page, sums: self.leaf.sums(count) };
         let first = self.leaf.item(0).0;
         let separator = match &self.left {
-            Left::Nothing => Vec::new(),
-            Left::Key(last) => first[..=common_bytes(last, first)].to_vec(),
-            Left::Separator(separator) => separator.clone(),
+            LeftBound::Nothing => Vec::new(),
+            LeftBound::Key(last) => first[..=common_bytes(last, first)].to_vec(),
+            LeftBound::Separator(separator) => separator.clone(),
         };
-        self.left = Left::Key(self.leaf.item(count - 1).0.to_vec());
+        self.left = LeftBound::Key(self.leaf.item(count - 1).0.to_vec());
         self.leaf.drop_first(count);
         self.push_child(0, separator, child).await
     }

@@ -12,7 +12,7 @@ use super::{
     inner::{InnerView, Sums},
     leaf::LeafView,
 };
-use crate::space::{DecodeFault, Page, PageKind, PageReference, Pages, RootReference};
+use crate::space::{DecodeError, Page, PageKind, PageReference, Pages, RootReference};
 use evenkeel_host::{Disk, Runtime};
 use std::{future::Future, ops::Deref};
 
@@ -141,7 +141,7 @@ fn inner(bytes: &[u8], reference: PageReference) -> Result<InnerView<'_>, TreeEr
     Ok(InnerView::open(bytes).map_err(|fault| malformed(reference, fault))?.1)
 }
 
-fn malformed(reference: PageReference, fault: DecodeFault) -> TreeError {
+fn malformed(reference: PageReference, fault: DecodeError) -> TreeError {
     let extent = reference.extent;
     TreeError::Malformed { block: extent.first_block, blocks: extent.blocks, fault }
 }

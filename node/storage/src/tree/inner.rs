@@ -21,8 +21,8 @@ use super::{
 };
 use crate::{
     bytes::{u32_at, u64_at, u128_at},
-    heads::Heads,
-    space::{DecodeFault, Extent, HEAD_BLOCKS, PageKind, PageReference},
+    key_prefixes::KeyPrefixes,
+    space::{DecodeError, Extent, HEAD_BLOCKS, PageKind, PageReference},
 };
 
 /// Bytes of a child reference.
@@ -70,17 +70,17 @@ impl<'a> InnerView<'a> {
     ///
     /// # Errors
     /// The first field with an impossible value.
-    pub fn open(bytes: &'a [u8]) -> Result<(PageHeader, Self), DecodeFault> {
+    pub fn open(bytes: &'a [u8]) -> Result<(PageHeader, Self), DecodeError> {
         let (header, view) = PageView::open(bytes, KIND_INNER, CHILD_BYTES)?;
         if header.level == 0 || view.count() == 0 || !view.entry(0).0.is_empty() {
-            return Err(DecodeFault { what: "level of an inner page", at: 7, found: header.level.into() });
+            return Err(DecodeError { what: "level of an inner page", at: 7, found: header.level.into() });
         }
         for index in 0..view.count() {
             let (_, child) = view.entry(index);
             let blocks = u32_at(child, 8);
             let fits = child.len() == CHILD_BYTES && u64_at(child, 0).checked_add(blocks.into()).is_some();
             if !fits || u64_at(child, 0) < HEAD_BLOCKS || blocks == 0 || u32_at(child, 12) != 0 {
-                return Err(DecodeFault { what: "page address", at: index, found: u64_at(child, 0) });
+                return Err(DecodeError { what: "page address", at: index, found: u64_at(child, 0) });
             }
         }
         Ok((header, InnerView(view)))
@@ -122,11 +122,11 @@ impl<'a> InnerView<'a> {
 impl<'a> View<'a> for InnerView<'a> {
     const KIND: PageKind = PageKind::Inner;
 
-    fn open(bytes: &'a [u8]) -> Result<(PageHeader, Self), DecodeFault> {
+    fn open(bytes: &'a [u8]) -> Result<(PageHeader, Self), DecodeError> {
         InnerView::open(bytes)
     }
 
-    fn reopen(bytes: &'a [u8], heads: &'a Heads) -> Self {
+    fn reopen(bytes: &'a [u8], heads: &'a KeyPrefixes) -> Self {
         InnerView(PageView::reopen(bytes, heads))
     }
 

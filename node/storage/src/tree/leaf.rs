@@ -11,8 +11,8 @@ use super::{
     },
 };
 use crate::{
-    heads::Heads,
-    space::{DecodeFault, PageKind},
+    key_prefixes::KeyPrefixes,
+    space::{DecodeError, PageKind},
 };
 
 /// Overhead per item in a leaf, excluding key and image.
@@ -27,10 +27,10 @@ impl<'a> LeafView<'a> {
     ///
     /// # Errors
     /// The first field with an impossible value.
-    pub fn open(bytes: &'a [u8]) -> Result<(PageHeader, Self), DecodeFault> {
+    pub fn open(bytes: &'a [u8]) -> Result<(PageHeader, Self), DecodeError> {
         let (header, view) = PageView::open(bytes, KIND_LEAF, 0)?;
         if header.level != 0 || view.count() == 0 {
-            return Err(DecodeFault { what: "level of a leaf", at: 7, found: header.level.into() });
+            return Err(DecodeError { what: "level of a leaf", at: 7, found: header.level.into() });
         }
         Ok((header, LeafView(view)))
     }
@@ -62,11 +62,11 @@ impl<'a> LeafView<'a> {
 impl<'a> View<'a> for LeafView<'a> {
     const KIND: PageKind = PageKind::Leaf;
 
-    fn open(bytes: &'a [u8]) -> Result<(PageHeader, Self), DecodeFault> {
+    fn open(bytes: &'a [u8]) -> Result<(PageHeader, Self), DecodeError> {
         LeafView::open(bytes)
     }
 
-    fn reopen(bytes: &'a [u8], heads: &'a Heads) -> Self {
+    fn reopen(bytes: &'a [u8], heads: &'a KeyPrefixes) -> Self {
         LeafView(PageView::reopen(bytes, heads))
     }
 

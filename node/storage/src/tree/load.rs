@@ -1,9 +1,9 @@
 //! Builds a tree bottom-up from sorted items, without a memtable.
 
-use super::{Place, builder::Builder};
+use super::{TreeLayout, builder::Builder};
 use crate::{
     engine::KeyAndImage,
-    pace::Pace,
+    pace::Pacer,
     space::{Batch, RootReference, SpaceError},
 };
 use evenkeel_host::{Disk, Runtime};
@@ -26,8 +26,8 @@ impl From<SpaceError> for LoadFault {
 /// Builds a tree of all items that `next` yields; `None` if there are none.
 pub(crate) async fn load<D: Disk, R: Runtime>(
     batch: &mut Batch<D, R>,
-    place: Place,
-    pace: &Pace<D, R>,
+    place: TreeLayout,
+    pace: &Pacer<D, R>,
     mut next: impl AsyncFnMut() -> Option<KeyAndImage>,
 ) -> Result<Option<RootReference>, LoadFault> {
     let mut builder = Builder::new(batch, place.partition, place.limits);
@@ -38,7 +38,7 @@ pub(crate) async fn load<D: Disk, R: Runtime>(
         }
         builder.add(&key, &image).await?;
         last = Some(key);
-        pace.breathe().await;
+        pace.yield_if_due().await;
     }
     Ok(builder.finish().await?)
 }

@@ -1,15 +1,15 @@
 //! Flushes a memtable into a tree, rewriting only the changed pages.
 
 use super::{
-    Place, TreeError,
-    ahead::Ahead,
+    TreeError, TreeLayout,
     builder::{Builder, Subtree},
     inner_page,
+    read_ahead::ReadAhead,
 };
 use crate::{
-    pace::Pace,
+    memtable::{self, MemtableEntry},
+    pace::Pacer,
     space::{Batch, Pages, RootReference},
-    table::{self, Held},
     tree::leaf::LeafView,
 };
 use evenkeel_host::{Disk, Runtime};
@@ -23,10 +23,10 @@ const CHANGES_PER_PACE_CHECK: usize = 128;
 pub(crate) async fn merge<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     batch: &mut Batch<D, R>,
-    place: Place,
+    place: TreeLayout,
     root: Option<RootReference>,
-    changes: &table::Pinned,
-    pace: &Pace<D, R>,
+    changes: &memtable::Pinned,
+    pace: &Pacer<D, R>,
     passed: &dyn Fn(),
 ) -> Result<Option<RootReference>, TreeError> {
     let mut builder = Builder::new(batch, place.partition, place.limits);
@@ -35,7 +35,7 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
         return Ok(builder.finish().await?);
     };
     let mut rest = vec![Subtree::of_root(&root)];
-    let mut ahead = Ahead::new(pages.clone(), pages.pin());
+    let mut ahead = ReadAhead::new(pages.clone(), pages.pin());
     // Subtrees come in key order, so one pass over the changes is enough.
     let mut held = changes.range(&[], None).peekable();
     while let Some(subtree) = rest.pop() {
@@ -60,15 +60,15 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
             let changes = from_fn(|| held.next_if(|(key, _)| subtree.ends_behind(key)));
             merge_leaf(&mut builder, &page.view()?, changes.inspect(|_| passed()), pace).await?;
         }
-        pace.breathe().await;
+        pace.yield_if_due().await;
     }
     Ok(builder.finish().await?)
 }
 
 async fn add_all<'a, D: Disk, R: Runtime>(
     builder: &mut Builder<'_, D, R>,
-    changes: impl Iterator<Item = (&'a Rc<[u8]>, &'a Held)>,
-    pace: &Pace<D, R>,
+    changes: impl Iterator<Item = (&'a Rc<[u8]>, &'a MemtableEntry)>,
+    pace: &Pacer<D, R>,
     passed: &dyn Fn(),
 ) -> Result<(), TreeError> {
     for (key, held) in changes {
@@ -76,7 +76,7 @@ async fn add_all<'a, D: Disk, R: Runtime>(
         if let Some(image) = held {
             builder.add(key, image).await?;
         }
-        pace.breathe().await;
+        pace.yield_if_due().await;
     }
     Ok(())
 }
@@ -85,8 +85,8 @@ async fn add_all<'a, D: Disk, R: Runtime>(
 async fn merge_leaf<'a, D: Disk, R: Runtime>(
     builder: &mut Builder<'_, D, R>,
     leaf: &LeafView<'_>,
-    held: impl Iterator<Item = (&'a Rc<[u8]>, &'a Held)>,
-    pace: &Pace<D, R>,
+    held: impl Iterator<Item = (&'a Rc<[u8]>, &'a MemtableEntry)>,
+    pace: &Pacer<D, R>,
 ) -> Result<(), TreeError> {
     let (mut held, mut index, mut changes) = (held.peekable(), 0, 0_usize);
     let mut key = Vec::new();
@@ -115,7 +115,7 @@ async fn merge_leaf<'a, D: Disk, R: Runtime>(
         }
         changes += 1;
         if changes.is_multiple_of(CHANGES_PER_PACE_CHECK) {
-            pace.breathe().await;
+            pace.yield_if_due().await;
         }
     }
 }

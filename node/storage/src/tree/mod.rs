@@ -11,31 +11,31 @@
 //!
 //! This module is unaware of logs and slots, and does not interpret images.
 
-mod ahead;
 mod builder;
 pub mod compare;
 pub mod inner;
 pub mod leaf;
 mod load;
 mod merge;
-mod middle;
 pub mod page;
 mod read;
+mod read_ahead;
 mod split;
+mod split_key;
 #[cfg(test)]
 mod tests;
 pub mod verify;
 
-pub(crate) use ahead::Ahead;
 pub(crate) use load::{LoadFault, load};
 pub(crate) use merge::merge;
-pub(crate) use middle::{middle, weigh};
-pub(crate) use read::{Leaf, Wanted, first_leaf, get, leaf_from, release};
+pub(crate) use read::{Leaf, RangeHint, first_leaf, get, leaf_from, release};
+pub(crate) use read_ahead::ReadAhead;
 pub(crate) use split::cut;
+pub(crate) use split_key::{middle, weigh};
 
 use crate::{
-    heads::Heads,
-    space::{DecodeFault, Page, PageError, PageKind, PageReference, Pages, SpaceError},
+    key_prefixes::KeyPrefixes,
+    space::{DecodeError, Page, PageError, PageKind, PageReference, Pages, SpaceError},
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
 use evenkeel_model::PartitionId;
@@ -62,7 +62,7 @@ impl Default for Limits {
 
 /// The partition of a tree, and the sizes of its pages.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct TreeLayout {
     pub(crate) partition: PartitionId,
     pub(crate) limits: Limits,
 }
@@ -81,7 +81,7 @@ pub enum TreeError {
         /// Its length in blocks.
         blocks: u32,
         /// What is wrong with it.
-        fault: DecodeFault,
+        fault: DecodeError,
     },
     /// The page file is full or has failed.
     #[error(transparent)]
@@ -115,8 +115,8 @@ async fn leaf_page<D: Disk, R: Runtime>(
 trait View<'a>: Sized {
     const KIND: PageKind;
 
-    fn open(bytes: &'a [u8]) -> Result<(PageHeader, Self), DecodeFault>;
-    fn reopen(bytes: &'a [u8], heads: &'a Heads) -> Self;
+    fn open(bytes: &'a [u8]) -> Result<(PageHeader, Self), DecodeError>;
+    fn reopen(bytes: &'a [u8], heads: &'a KeyPrefixes) -> Self;
     fn page(&self) -> &PageView<'a>;
 }
 
@@ -132,7 +132,7 @@ impl<D: Disk> TreePage<D> {
         Ok(view)
     }
 
-    fn malformed(&self, fault: DecodeFault) -> TreeError {
+    fn malformed(&self, fault: DecodeError) -> TreeError {
         let extent = self.reference.extent;
         TreeError::Malformed { block: extent.first_block, blocks: extent.blocks, fault }
     }

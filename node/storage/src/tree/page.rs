@@ -26,8 +26,8 @@
 
 use crate::{
     bytes::{u16_at, u32_at, u64_at},
-    heads::Heads,
-    space::DecodeFault,
+    key_prefixes::KeyPrefixes,
+    space::DecodeError,
 };
 use evenkeel_host::BLOCK_BYTES;
 use evenkeel_model::PartitionId;
@@ -57,7 +57,7 @@ pub struct PageView<'a> {
     used: usize,
     prefix: &'a [u8],
     /// Set once the page has been checked.
-    heads: Option<&'a Heads>,
+    heads: Option<&'a KeyPrefixes>,
 }
 
 /// The fields of a page's header, without its kind.
@@ -69,14 +69,14 @@ pub struct PageHeader {
     pub level: u8,
 }
 
-fn fault(what: &'static str, at: usize, found: u64) -> DecodeFault {
-    DecodeFault { what, at, found }
+fn fault(what: &'static str, at: usize, found: u64) -> DecodeError {
+    DecodeError { what, at, found }
 }
 
 impl<'a> PageView<'a> {
     /// Checks header and directory of a page of `kind`. Each entry must have at least `fixed_bytes` beside
     /// the rest of its key.
-    pub fn open(bytes: &'a [u8], kind: u8, fixed_bytes: usize) -> Result<(PageHeader, Self), DecodeFault> {
+    pub fn open(bytes: &'a [u8], kind: u8, fixed_bytes: usize) -> Result<(PageHeader, Self), DecodeError> {
         if bytes.len() < BLOCK_BYTES {
             return Err(fault("page length", 0, bytes.len() as u64));
         }
@@ -113,7 +113,7 @@ impl<'a> PageView<'a> {
     ///
     /// # Panics
     /// Here or later, if the bytes are not those of a page that could be opened.
-    pub(crate) fn reopen(bytes: &'a [u8], heads: &'a Heads) -> Self {
+    pub(crate) fn reopen(bytes: &'a [u8], heads: &'a KeyPrefixes) -> Self {
         let (count, used) = (u32_at(bytes, 20) as usize, u32_at(bytes, 24) as usize);
         let prefix = PAGE_HEADER_BYTES + count * OFFSET_BYTES;
         let prefix = &bytes[prefix..prefix + usize::from(u16_at(bytes, 28))];
@@ -121,7 +121,7 @@ impl<'a> PageView<'a> {
     }
 
     /// Checks that every entry begins where the one before ends, and holds its key and `least_bytes`.
-    fn check_entries(&self, first: usize, least_bytes: usize) -> Result<(), DecodeFault> {
+    fn check_entries(&self, first: usize, least_bytes: usize) -> Result<(), DecodeError> {
         let mut next = first;
         for index in 0..self.count {
             let (start, end) = (self.start(index), self.end(index));

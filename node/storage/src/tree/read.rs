@@ -3,12 +3,12 @@
 
 use super::{
     TreeError,
-    ahead::{Ahead, Beyond},
     builder::Subtree,
     inner::InnerView,
     inner_page,
     leaf::LeafView,
     leaf_page,
+    read_ahead::{ReadAhead, RemainingRange},
 };
 use crate::{
     engine::KeyAndImage,
@@ -46,7 +46,7 @@ pub(crate) async fn get<D: Disk, R: Runtime>(
 
 /// Bounds and limits of a range read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted<'a> {
+pub(crate) struct RangeHint<'a> {
     /// The least key, inclusive.
     pub(crate) lower: &'a [u8],
     /// The end, exclusive; `None` for the end of the tree.
@@ -59,7 +59,7 @@ pub(crate) struct Wanted<'a> {
     pub(crate) bytes: u64,
 }
 
-impl Wanted<'_> {
+impl RangeHint<'_> {
     /// The child of an inner page in which the range begins.
     fn first_child(&self, page: &InnerView<'_>) -> usize {
         match self.reverse {
@@ -83,7 +83,7 @@ impl Wanted<'_> {
 
     /// The leaves below an inner page that are wanted, beginning with the one in which the range begins, and the rest of
     /// the range if more are wanted than these.
-    fn leaves(&self, parent: &Subtree, page: &InnerView<'_>) -> (Vec<PageReference>, Option<Beyond>) {
+    fn leaves(&self, parent: &Subtree, page: &InnerView<'_>) -> (Vec<PageReference>, Option<RemainingRange>) {
         let first = self.first_child(page);
         let last = match self.reverse {
             false => self.upper.map_or(page.count() - 1, |upper| page.find_before(upper)),
@@ -106,7 +106,8 @@ impl Wanted<'_> {
             true => Some(&parent.lower[..]).filter(|end| *end > self.lower),
         };
         let is_more_wanted = items > 0 && bytes > 0;
-        let beyond = end.filter(|_| is_more_wanted).map(|end| Beyond { from: end.to_vec(), items, bytes });
+        let beyond =
+            end.filter(|_| is_more_wanted).map(|end| RemainingRange { from: end.to_vec(), items, bytes });
         (leaves, beyond)
     }
 
@@ -123,7 +124,7 @@ impl Wanted<'_> {
 async fn first_parent<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     root: &RootReference,
-    wanted: &Wanted<'_>,
+    wanted: &RangeHint<'_>,
 ) -> Result<Subtree, TreeError> {
     let mut at = Subtree::of_root(root);
     while at.level > 1 {
@@ -135,9 +136,9 @@ async fn first_parent<D: Disk, R: Runtime>(
 
 /// The first leaf of a range, with its items from there on. Prefetches the following leaves.
 pub(crate) async fn first_leaf<D: Disk, R: Runtime>(
-    ahead: &mut Ahead<D, R>,
+    ahead: &mut ReadAhead<D, R>,
     root: &RootReference,
-    wanted: Wanted<'_>,
+    wanted: RangeHint<'_>,
 ) -> Result<Leaf, TreeError> {
     let mut at = first_parent(ahead.pages(), root, &wanted).await?;
     if at.level > 0 {
@@ -175,7 +176,7 @@ pub(crate) async fn leaf_from<D: Disk, R: Runtime>(
     root: &RootReference,
     lower: &[u8],
 ) -> (Result<Vec<KeyAndImage>, TreeError>, Option<Vec<u8>>) {
-    let wanted = Wanted { lower, upper: None, reverse: false, items: 0, bytes: 0 };
+    let wanted = RangeHint { lower, upper: None, reverse: false, items: 0, bytes: 0 };
     let mut at = Subtree::of_root(root);
     let items = async {
         while at.level > 0 {
@@ -193,14 +194,14 @@ pub(crate) async fn leaf_from<D: Disk, R: Runtime>(
 /// Announces the next inner page's leaves before the queue drains. Read errors are left to the read that needs those
 /// leaves.
 async fn look_beyond<D: Disk, R: Runtime>(
-    ahead: &mut Ahead<D, R>,
+    ahead: &mut ReadAhead<D, R>,
     root: &RootReference,
-    wanted: &Wanted<'_>,
+    wanted: &RangeHint<'_>,
 ) {
-    let Some(Beyond { from, items, bytes }) = ahead.take_beyond() else { return };
-    let Wanted { lower, upper, reverse, .. } = *wanted;
+    let Some(RemainingRange { from, items, bytes }) = ahead.take_beyond() else { return };
+    let RangeHint { lower, upper, reverse, .. } = *wanted;
     let (lower, upper) = if reverse { (lower, Some(&from[..])) } else { (&from[..], upper) };
-    let wanted = Wanted { lower, upper, reverse, items, bytes };
+    let wanted = RangeHint { lower, upper, reverse, items, bytes };
     let Ok(parent) = first_parent(ahead.pages(), root, &wanted).await else { return };
     let Ok(page) = inner_page(ahead.pages(), parent.child.page).await else { return };
     let Ok(view) = page.view() else { return };

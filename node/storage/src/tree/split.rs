@@ -2,9 +2,9 @@
 //!
 //! Those pages may be nearly empty; the next flush that reaches them merges them with neighbours.
 
-use super::{Limits, Place, TreeError, builder::Builder, builder::Subtree, inner_page, leaf_page};
+use super::{Limits, TreeError, TreeLayout, builder::Builder, builder::Subtree, inner_page, leaf_page};
 use crate::{
-    clip::Clip,
+    key_bounds::KeyBounds,
     space::{Batch, Pages, RootReference},
 };
 use evenkeel_host::{Disk, Runtime};
@@ -26,12 +26,12 @@ pub(crate) async fn cut<D: Disk, R: Runtime>(
     batch: &mut Batch<D, R>,
     limits: Limits,
     root: Option<RootReference>,
-    parts: &[(PartitionId, Clip)],
+    parts: &[(PartitionId, KeyBounds)],
 ) -> Result<Pieces, TreeError> {
     let (mut rest, mut begins) = (root, &[][..]);
     let mut pieces = Pieces { of_parts: Vec::with_capacity(parts.len()), of_nobody: Vec::new() };
     for (partition, clip) in parts {
-        let place = Place { partition: *partition, limits };
+        let place = TreeLayout { partition: *partition, limits };
         if *clip.lower != *begins {
             let [between, behind] = split(pages, batch, place, rest, &clip.lower).await?;
             pieces.of_nobody.extend(between);
@@ -52,7 +52,7 @@ pub(crate) async fn cut<D: Disk, R: Runtime>(
 async fn split<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     batch: &mut Batch<D, R>,
-    place: Place,
+    place: TreeLayout,
     root: Option<RootReference>,
     key: &[u8],
 ) -> Result<[Option<RootReference>; 2], TreeError> {

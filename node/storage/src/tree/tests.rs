@@ -4,10 +4,10 @@
 
 use super::*;
 use crate::{
-    clip::Clip,
-    pace::Pace,
-    space::{Inventory, InventoryRow, LogPosition, PagesConfig, RootReference},
-    table::Table,
+    key_bounds::KeyBounds,
+    memtable::Memtable,
+    pace::Pacer,
+    space::{LogPosition, Manifest, ManifestRow, PagesConfig, RootReference},
 };
 use evenkeel_host::memory::{MemoryDisk, Random, TestRuntime};
 use evenkeel_model::{
@@ -27,7 +27,7 @@ pub(super) struct World {
     pub(super) disk: MemoryDisk,
     pub(super) runtime: TestRuntime,
     pub(super) pages: Pages<MemoryDisk, TestRuntime>,
-    pub(super) place: Place,
+    pub(super) place: TreeLayout,
     pub(super) root: Option<RootReference>,
     pub(super) model: Model,
 }
@@ -54,32 +54,32 @@ impl World {
         };
         let opened = Pages::open(disk.clone(), runtime.clone(), config);
         let (pages, _) = runtime.block_on(&disk, opened).unwrap();
-        let place = Place { partition: ID, limits: small() };
+        let place = TreeLayout { partition: ID, limits: small() };
         World { random: Random::new(seed), disk, runtime, pages, place, root: None, model: Model::new() }
     }
 
     pub(super) fn merge(&mut self, changes: &[(Vec<u8>, Option<Vec<u8>>)]) {
-        let mut table = Table::default();
-        table.put_over_tree();
+        let mut memtable = Memtable::default();
+        memtable.put_over_tree();
         for (key, image) in changes {
-            table.change(Rc::from(&key[..]), image.as_deref().map(Rc::from));
+            memtable.change(Rc::from(&key[..]), image.as_deref().map(Rc::from));
             match image {
                 Some(image) => drop(self.model.insert(key.clone(), image.clone())),
                 None => drop(self.model.remove(key)),
             }
             // Several generations; the newer ones hide the older ones.
             if self.random.once_in(changes.len() as u64) {
-                drop(table.pin(Slot(1)));
+                drop(memtable.pin(Slot(1)));
             }
         }
-        let pinned = table.pin(Slot(1)).unwrap();
+        let pinned = memtable.pin(Slot(1)).unwrap();
         let (pages, place, root) = (&self.pages, self.place, self.root);
-        let pace = Pace::new(self.disk.clone(), self.runtime.clone(), Rc::new(|| 0.0));
+        let pace = Pacer::new(self.disk.clone(), self.runtime.clone(), Rc::new(|| 0.0));
         self.root = self.runtime.block_on(&self.disk, async {
             let mut batch = pages.batch();
             let root = merge(pages, &mut batch, place, root, &pinned, &pace, &|| ()).await.unwrap();
             let finished = batch.finish().await.unwrap();
-            pages.flip(&inventory(root), &mut vec![finished]).await.unwrap();
+            pages.commit_checkpoint(&manifest(root), &mut vec![finished]).await.unwrap();
             root
         });
     }
@@ -110,7 +110,7 @@ impl World {
 
     fn check_space(&self, blocks: u64) {
         let used = self.pages.used();
-        assert_eq!(used.used_blocks, blocks + self.pages.inventory_blocks(), "{used:?}");
+        assert_eq!(used.used_blocks, blocks + self.pages.manifest_blocks(), "{used:?}");
     }
 
     fn read_back(&mut self) {
@@ -119,12 +119,12 @@ impl World {
         for reverse in [false, true] {
             let mut found = Model::new();
             let (mut lower, mut upper) = (Vec::new(), None);
-            let mut ahead = Ahead::new(pages.clone(), pages.pin());
+            let mut ahead = ReadAhead::new(pages.clone(), pages.pin());
             loop {
                 // The limit affects read-ahead, but not the leaves returned.
                 let items = [1, 100, u64::MAX][self.random.below(3) as usize];
                 let wanted =
-                    Wanted { lower: &lower, upper: upper.as_deref(), reverse, items, bytes: u64::MAX };
+                    RangeHint { lower: &lower, upper: upper.as_deref(), reverse, items, bytes: u64::MAX };
                 let leaf = self.runtime.block_on(disk, first_leaf(&mut ahead, &root, wanted)).unwrap();
                 found.extend(leaf.items.iter().map(|(key, image)| (key.to_vec(), image.to_vec())));
                 let Some(next) = (if reverse { leaf.lower } else { leaf.upper }) else { break };
@@ -173,8 +173,8 @@ impl World {
     }
 }
 
-fn inventory(root: Option<RootReference>) -> Inventory {
-    let partition = InventoryRow {
+fn manifest(root: Option<RootReference>) -> Manifest {
+    let partition = ManifestRow {
         id: ID,
         generation: Generation(1),
         kind: MemberKind::Storage,
@@ -188,7 +188,7 @@ fn inventory(root: Option<RootReference>) -> Inventory {
         root,
         is_damaged: false,
     };
-    Inventory { partitions: vec![partition], ..Inventory::default() }
+    Manifest { partitions: vec![partition], ..Manifest::default() }
 }
 
 #[test]
@@ -220,7 +220,7 @@ fn a_cut_gives_each_part_its_items_and_loses_no_page() {
         }
         let mut keys: Vec<_> = (0..world.random.below(5)).map(|_| world.key()).collect();
         keys.sort();
-        let mut clips = vec![Clip::default()];
+        let mut clips = vec![KeyBounds::default()];
         for key in keys {
             let last = clips.pop().unwrap();
             clips.extend(last.split(&key));
@@ -236,13 +236,13 @@ fn a_cut_gives_each_part_its_items_and_loses_no_page() {
                 assert_eq!(release(pages, &mut batch, piece).await, 0);
             }
             let finished = batch.finish().await.unwrap();
-            let row = |((id, _), root): (&(PartitionId, Clip), &Option<RootReference>)| InventoryRow {
+            let row = |((id, _), root): (&(PartitionId, KeyBounds), &Option<RootReference>)| ManifestRow {
                 id: *id,
-                ..inventory(*root).partitions.remove(0)
+                ..manifest(*root).partitions.remove(0)
             };
             let partitions = parts.iter().zip(&pieces.of_parts).map(row).collect();
-            let inventory = Inventory { partitions, ..Inventory::default() };
-            pages.flip(&inventory, &mut vec![finished]).await.unwrap();
+            let manifest = Manifest { partitions, ..Manifest::default() };
+            pages.commit_checkpoint(&manifest, &mut vec![finished]).await.unwrap();
             pieces.of_parts
         });
         let mut blocks = 0;

@@ -9,7 +9,7 @@ use super::{
     leaf::LeafView,
     page::PageHeader,
 };
-use crate::space::{DecodeFault, Extent, Page, Pages, RootReference};
+use crate::space::{DecodeError, Extent, Page, Pages, RootReference};
 use evenkeel_host::{Disk, FileId, Runtime};
 
 /// What is wrong with a page.
@@ -32,7 +32,7 @@ pub enum Fault {
 
 /// Totals of what a walk has checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Walked {
+pub struct VerifyTotals {
     /// Valid leaves.
     pub leaves: u64,
     /// Valid inner pages.
@@ -47,7 +47,7 @@ pub struct Walked {
 
 /// A page that was checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Looked {
+pub struct VerifiedPage {
     /// Where it is.
     pub extent: Extent,
     /// Whether a leaf is expected at its position.
@@ -62,7 +62,7 @@ pub struct Walk<D: Disk, R: Runtime> {
     /// Pages entirely at or after this key are skipped.
     upper: Option<Vec<u8>>,
     rest: Vec<Subtree>,
-    walked: Walked,
+    walked: VerifyTotals,
 }
 
 impl<D: Disk, R: Runtime> Walk<D, R> {
@@ -74,7 +74,7 @@ impl<D: Disk, R: Runtime> Walk<D, R> {
     /// Begins at the root, and skips pages that have no keys from `lower` (inclusive) to `upper` (exclusive).
     pub fn within(pages: Pages<D, R>, root: &RootReference, lower: Vec<u8>, upper: Option<Vec<u8>>) -> Self {
         let rest = vec![Subtree::of_root(root)];
-        Walk { pages, lower, upper, rest, walked: Walked::default() }
+        Walk { pages, lower, upper, rest, walked: VerifyTotals::default() }
     }
 
     /// The lower bound of the keys in the pages still to be checked; `None` if there are no such pages.
@@ -89,12 +89,12 @@ impl<D: Disk, R: Runtime> Walk<D, R> {
     }
 
     /// Totals of what was checked so far.
-    pub fn walked(&self) -> Walked {
+    pub fn walked(&self) -> VerifyTotals {
         self.walked
     }
 
     /// Checks the next page; returns `None` if there is no page left.
-    pub async fn step(&mut self) -> Option<(Looked, Result<(), Fault>)> {
+    pub async fn step(&mut self) -> Option<(VerifiedPage, Result<(), Fault>)> {
         let subtree = loop {
             let next = self.rest.pop()?;
             if self.is_wanted(&next) {
@@ -107,7 +107,7 @@ impl<D: Disk, R: Runtime> Walk<D, R> {
             Ok(()) => self.walked.bytes += extent.bytes() as u64,
             Err(_) => self.walked.faults += 1,
         }
-        Some((Looked { extent, is_leaf: subtree.level == 0 }, looked))
+        Some((VerifiedPage { extent, is_leaf: subtree.level == 0 }, looked))
     }
 
     async fn look(&mut self, subtree: &Subtree) -> Result<(), Fault> {
@@ -160,7 +160,7 @@ impl<D: Disk, R: Runtime> Walk<D, R> {
     }
 }
 
-fn malformed(subtree: &Subtree, fault: DecodeFault) -> Fault {
+fn malformed(subtree: &Subtree, fault: DecodeError) -> Fault {
     let Extent { first_block: block, blocks } = subtree.child.page.extent;
     TreeError::Malformed { block, blocks, fault }.into()
 }

@@ -47,7 +47,7 @@ pub const FRAME_VERSION_MIN: u16 = 2;
 /// The first version in which a partition can be split.
 pub const SPLITS_FROM: u16 = 3;
 /// The first version with table features and transaction state.
-pub const DUTIES_FROM: u16 = 4;
+pub const FEATURES_FROM: u16 = 4;
 /// Flag of the first frame of a run.
 pub const FLAG_RUN_START: u16 = 1;
 /// Flag of the first frame of a run that resumes the segment of the run before.
@@ -93,7 +93,7 @@ pub struct FrameHeader {
     /// The node.
     pub node: NodeId,
     /// The last checkpoint known durable when the frame was built. A page file with an older one has lost it.
-    pub flip: u64,
+    pub checkpoint: u64,
 }
 
 /// Why a frame is invalid.
@@ -150,7 +150,7 @@ pub fn seal(header: &FrameHeader, frame: &mut [u8]) -> u128 {
     put(frame, 92, header.oldest_segment.to_le_bytes());
     put(frame, 96, header.node.0.to_le_bytes());
     put(frame, 100, [0; 4]);
-    put(frame, 104, header.flip.to_le_bytes());
+    put(frame, 104, header.checkpoint.to_le_bytes());
     put(frame, CHECKSUM_AT, [0; 16]);
     let checksum = xxh3_128_with_seed(frame, seed(header.run, header.segment));
     put(frame, CHECKSUM_AT, checksum.to_le_bytes());
@@ -233,7 +233,7 @@ pub fn open(frame: &[u8]) -> Result<(FrameHeader, u128), FrameFault> {
         offset: claimed.offset,
         oldest_segment: u32_at(frame, 92),
         node: NodeId(u32_at(frame, 96)),
-        flip: u64_at(frame, 104),
+        checkpoint: u64_at(frame, 104),
     };
     Ok((header, found))
 }
@@ -280,7 +280,7 @@ mod tests {
             offset: 0x5000,
             oldest_segment: 7,
             node: NodeId(0x61626364),
-            flip: 0x7172737475767778,
+            checkpoint: 0x7172737475767778,
         }
     }
 

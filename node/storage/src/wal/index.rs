@@ -7,7 +7,7 @@ const STEP_BYTES: u64 = 256 * 1024;
 
 /// A frame's location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct FramePlace {
+pub(crate) struct FrameLocation {
     pub(crate) frame: u64,
     pub(crate) segment: u32,
     pub(crate) offset: u64,
@@ -16,21 +16,21 @@ pub(crate) struct FramePlace {
 /// The locations of sampled frames, in order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FrameIndex {
-    places: VecDeque<FramePlace>,
+    places: VecDeque<FrameLocation>,
 }
 
 impl FrameIndex {
     /// Offers the next frame for indexing.
-    pub(crate) fn note(&mut self, place: FramePlace) {
+    pub(crate) fn note(&mut self, place: FrameLocation) {
         let is_near =
-            |last: &FramePlace| last.segment == place.segment && place.offset < last.offset + STEP_BYTES;
+            |last: &FrameLocation| last.segment == place.segment && place.offset < last.offset + STEP_BYTES;
         if !self.places.back().is_some_and(is_near) {
             self.places.push_back(place);
         }
     }
 
     /// The last index entry at or before `frame`.
-    pub(crate) fn before(&self, frame: u64) -> Option<FramePlace> {
+    pub(crate) fn before(&self, frame: u64) -> Option<FrameLocation> {
         let behind = self.places.partition_point(|place| place.frame <= frame);
         self.places.get(behind.checked_sub(1)?).copied()
     }
@@ -63,7 +63,7 @@ mod tests {
         let mut index = FrameIndex::default();
         let place = |frame: u64| {
             let (segment, at) = (frame / 100, frame % 100);
-            FramePlace { frame, segment: segment as u32, offset: at * 100_000 }
+            FrameLocation { frame, segment: segment as u32, offset: at * 100_000 }
         };
         (0..300).for_each(|frame| index.note(place(frame)));
         for frame in 0..300 {

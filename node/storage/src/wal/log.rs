@@ -13,10 +13,10 @@ use super::{
     WalConfig,
     commit::Commits,
     frame::{self, FRAME_HEADER_BYTES, FrameHeader},
-    fresh::Fresh,
     record::{RecordHeader, record_bytes, write_record},
-    recovery::Found,
-    segment::{Place, SegmentRing},
+    recovery::RecoveredWal,
+    segment::{SegmentRing, WriteLocation},
+    tail_cache::TailCache,
 };
 use crate::{
     engine::EngineStatistics,
@@ -57,7 +57,7 @@ pub(crate) enum Class {
 }
 
 /// A frame that still takes records.
-struct Building<B> {
+struct OpenFrame<B> {
     buffer: B,
     /// Bytes of the header and the records so far.
     used: usize,
@@ -68,7 +68,7 @@ struct Building<B> {
 
 /// A frame being written.
 #[derive(Clone, Copy, Debug)]
-enum Flight {
+enum InFlightFrame {
     Frame {
         sequence: u64,
         records: u32,
@@ -79,7 +79,7 @@ enum Flight {
 
 /// One device write.
 pub(crate) struct Write<B> {
-    pub(crate) place: Place,
+    pub(crate) place: WriteLocation,
     pub(crate) buffer: B,
     pub(crate) bytes: usize,
     /// The lane of the write: the first or second of the two in flight.
@@ -93,11 +93,11 @@ pub(crate) struct Log<D: Disk> {
     identity: Identity,
     pub(crate) ring: SegmentRing,
     pub(crate) commits: Rc<Commits>,
-    pub(crate) fresh: Fresh,
+    pub(crate) fresh: TailCache,
     /// Frames that wait to be written, in order; the last one takes records.
-    queue: VecDeque<Building<D::Buffer>>,
+    queue: VecDeque<OpenFrame<D::Buffer>>,
     pool: Vec<D::Buffer>,
-    flights: [Option<Flight>; 2],
+    flights: [Option<InFlightFrame>; 2],
     sequence_next: u64,
     versions: Versions,
     /// Checksum of the last frame submitted.
@@ -109,12 +109,12 @@ pub(crate) struct Log<D: Disk> {
     quiet_since_ns: u64,
     /// Buffer and location of the empty frame, while it is the last frame.
     empty: Option<D::Buffer>,
-    empty_place: Option<Place>,
+    empty_place: Option<WriteLocation>,
     run_started: bool,
     /// Whether a frame is needed to announce released segments.
     release_wanted: bool,
     /// The last checkpoint known durable.
-    flip: u64,
+    checkpoint: u64,
     /// Segments to unpin once the frame with their partition's drop record is durable.
     unpins: VecDeque<(u64, u32)>,
     closing: bool,
@@ -125,16 +125,16 @@ pub(crate) struct Log<D: Disk> {
 }
 
 impl<D: Disk> Log<D> {
-    /// Continues a WAL after its last recovered frame. All frames up to it, and checkpoint `flip`, are durable.
+    /// Continues a WAL after its last recovered frame. All frames up to it, and checkpoint `checkpoint`, are durable.
     pub(crate) fn new(
         disk: D,
         config: WalConfig,
         identity: Identity,
         ring: SegmentRing,
-        found: &Found,
-        flip: u64,
+        found: &RecoveredWal,
+        checkpoint: u64,
     ) -> Self {
-        let Found { last, previous, version, .. } = *found;
+        let RecoveredWal { last, previous, version, .. } = *found;
         Log {
             empty: Some(disk.buffer(BLOCK_BYTES)),
             disk,
@@ -142,7 +142,7 @@ impl<D: Disk> Log<D> {
             identity,
             ring,
             commits: Commits::new(last),
-            fresh: Fresh::default(),
+            fresh: TailCache::default(),
             queue: VecDeque::new(),
             pool: Vec::new(),
             flights: [None, None],
@@ -155,7 +155,7 @@ impl<D: Disk> Log<D> {
             empty_place: None,
             run_started: false,
             release_wanted: false,
-            flip,
+            checkpoint,
             unpins: VecDeque::new(),
             closing: false,
             finished: false,
@@ -178,7 +178,7 @@ impl<D: Disk> Log<D> {
         let joins = self.admit(class, bytes)?;
         if !joins {
             let buffer = self.buffer((FRAME_HEADER_BYTES + bytes).next_multiple_of(BLOCK_BYTES));
-            self.queue.push_back(Building { buffer, used: FRAME_HEADER_BYTES, records: 0, is_ended: false });
+            self.queue.push_back(OpenFrame { buffer, used: FRAME_HEADER_BYTES, records: 0, is_ended: false });
         }
         let frame = self.queue.back_mut().expect("a frame takes records");
         let space = &mut frame.buffer[frame.used..frame.used + bytes];
@@ -273,7 +273,7 @@ impl<D: Disk> Log<D> {
 
     /// The next write, if one may be submitted now.
     pub(crate) fn next_write(&mut self, now_ns: u64) -> Option<Write<D::Buffer>> {
-        let again = self.flights.iter().flatten().any(|flight| matches!(flight, Flight::Again));
+        let again = self.flights.iter().flatten().any(|flight| matches!(flight, InFlightFrame::Again));
         if again
             || self.in_flight() >= self.config.writes_in_flight_max as u64
             || self.is_gathering()
@@ -291,7 +291,7 @@ impl<D: Disk> Log<D> {
     /// Whether the next frame waits for the one in flight. If that has several records the WAL is busy, so new records
     /// are batched until they justify their own write.
     fn is_gathering(&self) -> bool {
-        let is_busy = |flight: &Flight| matches!(flight, Flight::Frame { records: 2.., .. });
+        let is_busy = |flight: &InFlightFrame| matches!(flight, InFlightFrame::Frame { records: 2.., .. });
         let is_small = self.queue.len() == 1 && self.queue[0].used < self.config.gathered_bytes_min;
         is_small && self.flights.iter().flatten().any(is_busy)
     }
@@ -318,7 +318,7 @@ impl<D: Disk> Log<D> {
         if self.run_started && !uncovered && !self.release_wanted {
             let place = self.empty_place?;
             let buffer = self.empty.take().expect("the empty frame is not being written");
-            self.flights[0] = Some(Flight::Again);
+            self.flights[0] = Some(InFlightFrame::Again);
             return Some(Write { place, buffer, bytes: BLOCK_BYTES, lane: 0 });
         }
         let place = self.ring.place(self.sequence_next, BLOCK_BYTES)?;
@@ -332,7 +332,13 @@ impl<D: Disk> Log<D> {
     }
 
     /// Fills in the header of the next frame.
-    fn seal(&mut self, place: Place, mut buffer: D::Buffer, used: usize, records: u32) -> Write<D::Buffer> {
+    fn seal(
+        &mut self,
+        place: WriteLocation,
+        mut buffer: D::Buffer,
+        used: usize,
+        records: u32,
+    ) -> Write<D::Buffer> {
         let bytes = used.next_multiple_of(BLOCK_BYTES);
         buffer[used..bytes].fill(0);
         let sequence = self.sequence_next;
@@ -353,7 +359,7 @@ impl<D: Disk> Log<D> {
             offset: u32::try_from(place.offset).expect("segments are at most 4 GiB"),
             oldest_segment: self.ring.release(sequence),
             node: self.identity.node,
-            flip: self.flip,
+            checkpoint: self.checkpoint,
         };
         self.release_wanted = false;
         self.previous = frame::seal(&header, &mut buffer[..bytes]);
@@ -362,7 +368,7 @@ impl<D: Disk> Log<D> {
         self.run_started = true;
         self.sequence_next += 1;
         let lane = self.lane(sequence);
-        self.flights[lane] = Some(Flight::Frame { sequence, records });
+        self.flights[lane] = Some(InFlightFrame::Frame { sequence, records });
         self.statistics.frames += 1;
         self.statistics.records += u64::from(records);
         self.statistics.frame_bytes += bytes as u64;
@@ -377,9 +383,9 @@ impl<D: Disk> Log<D> {
         } else if buffer.len() == self.config.frame_bytes {
             self.pool.push(buffer);
         }
-        let Flight::Frame { .. } = flight else { return };
-        let still = |flight: &Option<Flight>| match flight {
-            Some(Flight::Frame { sequence, .. }) => Some(*sequence),
+        let InFlightFrame::Frame { .. } = flight else { return };
+        let still = |flight: &Option<InFlightFrame>| match flight {
+            Some(InFlightFrame::Frame { sequence, .. }) => Some(*sequence),
             _ => None,
         };
         let durable = self.flights.iter().filter_map(still).min().unwrap_or(self.sequence_next) - 1;
@@ -433,8 +439,8 @@ impl<D: Disk> Log<D> {
     }
 
     /// Records a durable checkpoint. The segments it freed are released in an upcoming frame.
-    pub(crate) fn flipped(&mut self, flip: u64) {
-        self.flip = flip;
+    pub(crate) fn checkpointed(&mut self, checkpoint: u64) {
+        self.checkpoint = checkpoint;
         self.announce_soon();
     }
 

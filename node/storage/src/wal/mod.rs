@@ -9,20 +9,20 @@
 
 pub(crate) mod commit;
 pub mod frame;
-pub(crate) mod fresh;
 pub(crate) mod index;
-mod later;
 pub(crate) mod log;
+mod newer_version;
 pub(crate) mod reader;
 pub(crate) mod recovery;
 pub(crate) mod salvage;
 pub(crate) mod segment;
 pub(crate) mod split;
+pub(crate) mod tail_cache;
 pub(crate) mod writer;
 
 pub use commit::Durable;
 pub use evenkeel_record::record;
-pub use later::refuse_later;
+pub use newer_version::refuse_later;
 pub use recovery::Gap;
 
 use crate::{

@@ -26,24 +26,24 @@
 
 use super::{
     frame::{self, Claim, FRAME_VERSION, FrameFault, FrameHeader},
-    index::{FrameIndex, FramePlace},
+    index::{FrameIndex, FrameLocation},
     log::Identity,
     reader::Reader,
     record::{RecordFault, RecordKind, RecordView, read_record},
     segment::LiveSegment,
 };
 use crate::{
-    engine::Cut,
+    engine::TornTail,
     error::OpenError,
     limits::{FRAME_BYTES_MAX, RECOVERY_READ_BYTES},
-    mistakes,
+    mutants,
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
 use std::fmt;
 
 /// The WAL's state after its last intact frame.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct RecoveredWal {
     /// Sequence of the last frame; 0 for a new WAL.
     pub(crate) last: u64,
     /// Its checksum.
@@ -61,13 +61,13 @@ pub(crate) struct Found {
     /// A file number that is not in use.
     pub(crate) file_next: u32,
     /// The unacknowledged tail.
-    pub(crate) cut: Option<Cut>,
+    pub(crate) cut: Option<TornTail>,
     /// Frames in the chain.
     pub(crate) frames: u64,
     /// Their bytes.
     pub(crate) bytes: u64,
     /// The last checkpoint that a frame records as durable.
-    pub(crate) flip: u64,
+    pub(crate) checkpoint: u64,
     /// The frame index.
     pub(crate) index: FrameIndex,
     /// Lost acknowledged frames; empty unless the WAL was [salvaged](super::salvage).
@@ -115,7 +115,7 @@ impl fmt::Display for Gap {
 
 /// A record's location in the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct RecordPlace {
+pub(crate) struct RecordLocation {
     /// The segment.
     pub(crate) segment: u32,
     /// Sequence of the frame.
@@ -128,7 +128,7 @@ pub(crate) trait Replay {
     fn frame(&mut self, run: u64, sequence: u64);
 
     /// Replays one record. Fails if it is unsupported or inconsistent.
-    fn record(&mut self, at: RecordPlace, record: &RecordView<'_>) -> Result<(), ReplayFault>;
+    fn record(&mut self, at: RecordLocation, record: &RecordView<'_>) -> Result<(), ReplayFault>;
 
     /// Reports that all unread frames up to `last` are lost.
     fn gap(&mut self, last: u64);
@@ -192,7 +192,7 @@ pub(crate) async fn recover<D: Disk, R: Runtime>(
     identity: Identity,
     segment_bytes: u64,
     replay: &mut impl Replay,
-) -> Result<Found, OpenError> {
+) -> Result<RecoveredWal, OpenError> {
     let mut recovery = Recovery::new(disk, runtime, identity, segment_bytes).await?;
     recovery.read_heads().await?;
     let mut found = recovery.walk(replay).await?;
@@ -202,7 +202,7 @@ pub(crate) async fn recover<D: Disk, R: Runtime>(
 }
 
 /// Syncs the last frames before they become visible. After a process crash they may be only in a volatile cache.
-pub(super) async fn make_durable<D: Disk>(disk: &D, found: &Found) -> Result<(), OpenError> {
+pub(super) async fn make_durable<D: Disk>(disk: &D, found: &RecoveredWal) -> Result<(), OpenError> {
     for segment in found.live.iter().rev().take(2) {
         disk.sync(segment.file).await?;
     }
@@ -295,8 +295,8 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
     }
 
     /// Follows the chain from the oldest segment needed to its end.
-    async fn walk(&mut self, replay: &mut impl Replay) -> Result<Found, OpenError> {
-        let mut found = Found {
+    async fn walk(&mut self, replay: &mut impl Replay) -> Result<RecoveredWal, OpenError> {
+        let mut found = RecoveredWal {
             last: 0,
             previous: 0,
             version: FRAME_VERSION,
@@ -308,7 +308,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             cut: None,
             frames: 0,
             bytes: 0,
-            flip: 0,
+            checkpoint: 0,
             index: FrameIndex::default(),
             gaps: Vec::new(),
             end: None,
@@ -338,7 +338,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
                 oldest = oldest.max(header.oldest_segment);
                 found.frames += 1;
                 found.version = header.version;
-                found.flip = found.flip.max(header.flip);
+                found.checkpoint = found.checkpoint.max(header.checkpoint);
                 found.bytes += u64::from(header.frame_bytes);
                 at.pass(&header, checksum);
             } else if let Some(head) = self.next_segment(&at) {
@@ -416,7 +416,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
 
     /// Whether a frame is the next one of the chain.
     fn follows(&self, at: &Position, header: &FrameHeader) -> bool {
-        let chains = header.previous == at.previous || self.runtime.errs(mistakes::CHAIN_IGNORED);
+        let chains = header.previous == at.previous || self.runtime.mutant_enabled(mutants::CHAIN_IGNORED);
         header.sequence == at.sequence && chains
     }
 
@@ -448,8 +448,8 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         let offset = u64::from(header.offset);
         let bytes = self.reader.piece(file, offset, header.frame_bytes as usize).await?;
         let mut rest = &bytes[frame::FRAME_HEADER_BYTES..][..header.records_bytes as usize];
-        let place = RecordPlace { segment: header.segment, frame: header.sequence };
-        self.index.note(FramePlace { frame: place.frame, segment: place.segment, offset });
+        let place = RecordLocation { segment: header.segment, frame: header.sequence };
+        self.index.note(FrameLocation { frame: place.frame, segment: place.segment, offset });
         let mut count = 0u64;
         let mut result = Ok(());
         while !rest.is_empty() && result.is_ok() {
@@ -457,7 +457,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
                 rest = &rest[taken..];
                 count += 1;
                 let is_split = record.header.kind == RecordKind::Split;
-                if is_split && self.runtime.errs(mistakes::SPLIT_RECORD_IGNORED) {
+                if is_split && self.runtime.mutant_enabled(mutants::SPLIT_RECORD_IGNORED) {
                     return Ok(());
                 }
                 replay.record(place, &record)
@@ -475,7 +475,11 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
     }
 
     /// Decides whether the chain's end is a torn tail or corruption.
-    async fn check_end(&mut self, at: &Position, live: &[LiveSegment]) -> Result<Option<Cut>, OpenError> {
+    async fn check_end(
+        &mut self,
+        at: &Position,
+        live: &[LiveSegment],
+    ) -> Result<Option<TornTail>, OpenError> {
         let corrupt = |found: String| OpenError::Corrupt {
             file: at.head.file,
             offset: at.offset,
@@ -496,10 +500,10 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             .filter(|file| live.iter().all(|segment| segment.file != *file))
             .collect();
         let behind = self.look_for_evidence(at.sequence, Some(at), &unread).await?;
-        if behind.whole > 0 && self.runtime.errs(mistakes::CUT_TAKEN_FOR_DAMAGE) {
+        if behind.whole > 0 && self.runtime.mutant_enabled(mutants::CUT_TAKEN_FOR_DAMAGE) {
             return Err(corrupt("a cut that is taken for damage".to_owned()));
         }
-        let cut = Cut {
+        let cut = TornTail {
             file: at.head.file,
             offset: at.offset,
             frame_sequence: at.sequence,
@@ -514,8 +518,8 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         sequence: u64,
         end: Option<&Position>,
         unread: &[FileId],
-    ) -> Result<Behind, OpenError> {
-        let mut behind = Behind::default();
+    ) -> Result<TrailingData, OpenError> {
+        let mut behind = TrailingData::default();
         let last = end.map(|at| (at.head.file, at.offset));
         for (file, from) in last.into_iter().chain(unread.iter().map(|&file| (file, 0))) {
             let mut offset = from;
@@ -536,7 +540,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         file: FileId,
         offset: u64,
         claim: Option<Claim>,
-        behind: &mut Behind,
+        behind: &mut TrailingData,
     ) -> Result<u64, OpenError> {
         let step = BLOCK_BYTES as u64;
         let Some(claim) = claim else { return Ok(step) };
@@ -554,7 +558,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         let same = header.cluster == self.identity.cluster
             && header.node == self.identity.node
             && header.shard == u32::from(self.identity.shard.0);
-        if same && header.durable >= sequence && !self.runtime.errs(mistakes::DURABLE_MARK_IGNORED) {
+        if same && header.durable >= sequence && !self.runtime.mutant_enabled(mutants::DURABLE_MARK_IGNORED) {
             let (broken, broken_at) = end.map_or((file, 0), |at| (at.head.file, at.offset));
             return Err(OpenError::Corrupt {
                 file: broken,
@@ -571,7 +575,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
     }
 
     /// Decides which files may be overwritten, and when.
-    fn sort_files(&self, oldest: u32, found: &mut Found) {
+    fn sort_files(&self, oldest: u32, found: &mut RecoveredWal) {
         for &file in &self.files {
             if found.live.iter().any(|segment| segment.file == file) {
                 continue;
@@ -587,7 +591,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
 
 /// What was found past the end of the chain.
 #[derive(Clone, Copy, Debug, Default)]
-struct Behind {
+struct TrailingData {
     whole: u64,
     torn: bool,
 }

@@ -15,21 +15,21 @@ use super::{
     frame::{self, FRAME_MAGIC, FrameHeader},
     index::FrameIndex,
     log::Identity,
-    recovery::{End, Found, Gap, Recovery, Replay, make_durable},
+    recovery::{End, Gap, RecoveredWal, Recovery, Replay, make_durable},
     segment::LiveSegment,
 };
 use crate::{
     bytes::{u32_at, u64_at},
     error::OpenError,
     limits::FRAME_BYTES_MAX,
-    mistakes,
+    mutants,
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
 use std::collections::BTreeMap;
 
 /// The frames of a segment in one file.
 #[derive(Clone, Copy, Debug)]
-struct Strand {
+struct SegmentFrames {
     file: FileId,
     /// Header of the first intact frame.
     first: FrameHeader,
@@ -40,7 +40,7 @@ struct Strand {
 #[derive(Debug, Default)]
 struct Survey {
     /// Ordered by segment and file.
-    strands: BTreeMap<(u32, FileId), Strand>,
+    strands: BTreeMap<(u32, FileId), SegmentFrames>,
     /// The oldest segment that is needed.
     oldest: u32,
     /// The highest frame that another records as durable.
@@ -49,8 +49,8 @@ struct Survey {
 
 impl Survey {
     /// The strands that make up the WAL, by segment.
-    fn log(&self) -> Vec<Strand> {
-        let mut log: Vec<Strand> = Vec::new();
+    fn log(&self) -> Vec<SegmentFrames> {
+        let mut log: Vec<SegmentFrames> = Vec::new();
         for strand in self.strands.range((self.oldest, FileId::Segment(0))..).map(|(_, strand)| *strand) {
             match log.last_mut().filter(|last| last.first.segment == strand.first.segment) {
                 Some(last) if last.frames >= strand.frames => {}
@@ -66,7 +66,7 @@ impl Survey {
 struct Walk<'a, P> {
     replay: &'a mut P,
     passes_gaps_over: bool,
-    found: Found,
+    found: RecoveredWal,
     /// The number of the next frame.
     next: u64,
     /// The checksum of the last frame, if it is known.
@@ -99,7 +99,7 @@ pub(crate) async fn salvage<D: Disk, R: Runtime>(
     segment_bytes: u64,
     durable: u64,
     replay: &mut impl Replay,
-) -> Result<Found, OpenError> {
+) -> Result<RecoveredWal, OpenError> {
     let mut recovery = Recovery::new(disk, runtime, identity, segment_bytes).await?;
     let survey = recovery.survey().await?;
     let mut found = recovery.go_through(&survey, survey.durable.max(durable), replay).await?;
@@ -126,7 +126,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
                 if u64::from(header.offset) == at {
                     offset = at + u64::from(header.frame_bytes);
                     survey.oldest = survey.oldest.max(header.oldest_segment);
-                    let strand = Strand { file, first: header, frames: 0 };
+                    let strand = SegmentFrames { file, first: header, frames: 0 };
                     survey.strands.entry((header.segment, file)).or_insert(strand).frames += 1;
                 }
             }
@@ -140,7 +140,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         survey: &Survey,
         durable: u64,
         replay: &mut impl Replay,
-    ) -> Result<Found, OpenError> {
+    ) -> Result<RecoveredWal, OpenError> {
         let log = survey.log();
         let Some(oldest) = log.first() else {
             return Err(OpenError::Corrupt {
@@ -153,8 +153,8 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         let newest = survey.strands.last_key_value().map_or(0, |((segment, _), _)| *segment);
         let mut walk = Walk {
             replay,
-            passes_gaps_over: self.runtime.errs(mistakes::GAP_PASSED_OVER),
-            found: Found {
+            passes_gaps_over: self.runtime.mutant_enabled(mutants::GAP_PASSED_OVER),
+            found: RecoveredWal {
                 last: 0,
                 previous: 0,
                 version: oldest.first.version,
@@ -167,7 +167,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
                 cut: None,
                 frames: 0,
                 bytes: 0,
-                flip: 0,
+                checkpoint: 0,
                 index: FrameIndex::default(),
                 gaps: Vec::new(),
                 end: None,
@@ -202,8 +202,9 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         found.end = is_intact.then_some(End { offset, life: self.life + 1 });
         (found.last, found.previous) = (walk.next - 1, walk.previous.unwrap_or(0));
         for &file in self.files.iter().filter(|file| found.live.iter().all(|live| live.file != **file)) {
-            let is_needed =
-                |((segment, of), _): (&(u32, FileId), &Strand)| *of == file && *segment >= survey.oldest;
+            let is_needed = |((segment, of), _): (&(u32, FileId), &SegmentFrames)| {
+                *of == file && *segment >= survey.oldest
+            };
             let list =
                 if survey.strands.iter().any(is_needed) { &mut found.leaving } else { &mut found.free };
             list.push(file);
@@ -214,12 +215,12 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
     /// Replays a segment's frames up to `void`; returns whether the WAL may continue after it.
     async fn go_along<P: Replay>(
         &mut self,
-        strand: &Strand,
+        strand: &SegmentFrames,
         void: u64,
         durable: u64,
         walk: &mut Walk<'_, P>,
     ) -> Result<bool, OpenError> {
-        let Strand { file, mut first, .. } = *strand;
+        let SegmentFrames { file, mut first, .. } = *strand;
         if first.sequence >= void {
             return Ok(true);
         }
@@ -272,7 +273,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             walk.found.frames += 1;
             walk.found.version = header.version;
             walk.found.bytes += u64::from(header.frame_bytes);
-            walk.found.flip = walk.found.flip.max(header.flip);
+            walk.found.checkpoint = walk.found.checkpoint.max(header.checkpoint);
             (walk.next, walk.previous) = (header.sequence + 1, Some(checksum));
             walk.at = (file, offset);
         }

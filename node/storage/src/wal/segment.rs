@@ -8,7 +8,7 @@
 //!
 //! A pure state machine, unaware of disks, time and frame contents.
 
-use super::index::{FrameIndex, FramePlace};
+use super::index::{FrameIndex, FrameLocation};
 use crate::limits::KEPT_PART;
 use evenkeel_host::FileId;
 use std::collections::VecDeque;
@@ -35,7 +35,7 @@ struct Pinned {
 
 /// The location assigned to a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct WriteLocation {
     pub(crate) file: FileId,
     pub(crate) offset: u64,
     pub(crate) segment: u32,
@@ -66,12 +66,12 @@ pub(crate) struct SegmentRing {
     preparing: Option<FileId>,
     /// File creation failed on a full disk and is being retried.
     starved: bool,
-    held: Option<Held>,
+    held: Option<RetainedSegments>,
 }
 
 /// Segment retention for a tailing reader.
 #[derive(Clone, Copy, Debug)]
-struct Held {
+struct RetainedSegments {
     /// The oldest one that it has not read.
     from: u32,
     /// Nothing is retained while there are more live segments than this.
@@ -155,7 +155,7 @@ impl SegmentRing {
     }
 
     /// Allocates space for `frame`, opening a new segment if needed. `None` while no file is ready.
-    pub(crate) fn place(&mut self, frame: u64, frame_bytes: usize) -> Option<Place> {
+    pub(crate) fn place(&mut self, frame: u64, frame_bytes: usize) -> Option<WriteLocation> {
         let frame_bytes = frame_bytes as u64;
         assert!(frame_bytes <= self.segment_bytes, "a frame fits into a segment");
         if self.offset + frame_bytes > self.segment_bytes {
@@ -169,8 +169,8 @@ impl SegmentRing {
             self.offset = 0;
         }
         let current = self.live.back().expect("a segment was opened").segment;
-        let place = Place { file: current.file, offset: self.offset, segment: current.sequence };
-        self.index.note(FramePlace { frame, segment: place.segment, offset: place.offset });
+        let place = WriteLocation { file: current.file, offset: self.offset, segment: current.sequence };
+        self.index.note(FrameLocation { frame, segment: place.segment, offset: place.offset });
         self.offset += frame_bytes;
         Some(place)
     }
@@ -209,7 +209,7 @@ impl SegmentRing {
 
     /// Retains segments for a tailing reader while at most `live_max` are live.
     pub(crate) fn hold(&mut self, live_max: usize) {
-        self.held = Some(Held { from: 0, live_max });
+        self.held = Some(RetainedSegments { from: 0, live_max });
     }
 
     /// The reader needs no segment before this one.
@@ -224,7 +224,7 @@ impl SegmentRing {
 
     /// Whether the oldest segment is retained for the reader. Never on a full disk.
     fn is_held(&self) -> bool {
-        let is_in_time = |held: Held| {
+        let is_in_time = |held: RetainedSegments| {
             self.live.len() <= held.live_max && self.live[0].segment.sequence >= held.from && !self.starved
         };
         self.held.is_some_and(is_in_time)
@@ -380,7 +380,8 @@ mod tests {
     #[test]
     fn frames_fill_a_segment_and_then_the_next_one_that_is_ready() {
         let mut ring = ring(3);
-        let place = |file, offset, segment| Some(Place { file: FileId::Segment(file), offset, segment });
+        let place =
+            |file, offset, segment| Some(WriteLocation { file: FileId::Segment(file), offset, segment });
         assert_eq!(ring.place(1, 32_768), place(0, 0, 1));
         assert_eq!(ring.place(1, 8192), place(0, 32_768, 1));
         assert_eq!(ring.place(1, 4096), None);
@@ -407,7 +408,10 @@ mod tests {
         assert_eq!(ring.free_count(), 1);
         assert_eq!(ring.wanted(), None);
         ring.place(1, 36_864);
-        assert_eq!(ring.place(1, 4096), Some(Place { file: FileId::Segment(0), offset: 0, segment: 3 }));
+        assert_eq!(
+            ring.place(1, 4096),
+            Some(WriteLocation { file: FileId::Segment(0), offset: 0, segment: 3 })
+        );
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! batch size. The only timer is for the empty frame that covers an idle WAL's last frame.
 
 use super::log::{Log, Write};
-use crate::{error::WalFailed, mistakes};
+use crate::{error::WalFailed, mutants};
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime};
 use std::{
     cell::RefCell,
@@ -29,7 +29,7 @@ pub(crate) async fn run<D: Disk, R: Runtime>(disk: D, runtime: R, log: Rc<RefCel
     let submit = |write: Write<D::Buffer>| {
         disk.append(write.place.file, write.place.offset, write.buffer, write.bytes)
     };
-    let passes_over = runtime.errs(mistakes::FAILED_APPEND_PASSED_OVER);
+    let passes_over = runtime.mutant_enabled(mutants::FAILED_APPEND_PASSED_OVER);
     let pass_over = || passes_over.then(|| disk.buffer(BLOCK_BYTES));
     let sleep = |pause| runtime.sleep(pause);
     poll_fn(|context| {

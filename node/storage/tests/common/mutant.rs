@@ -7,7 +7,7 @@ use evenkeel_host::{
     BLOCK_BYTES, Disk, DiskError, FileId,
     memory::{MemoryBuffer, MemoryDisk},
 };
-use evenkeel_storage::space::{anchor::COPY_BLOCKS, inventory::INVENTORY_MAGIC};
+use evenkeel_storage::space::{anchor::COPY_BLOCKS, manifest::MANIFEST_MAGIC};
 use std::{cell::Cell, future::Future, pin::Pin, rc::Rc};
 
 /// The step that is left out.
@@ -16,7 +16,7 @@ pub enum Mutation {
     Nothing,
     /// The syncs after pages and after the manifest. The former alone only pace the device, since the manifest's sync
     /// covers them.
-    InventoryFlush,
+    ManifestFlush,
     /// The second pair itself.
     SecondPair,
     /// All syncs.
@@ -27,33 +27,33 @@ pub enum Mutation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Written {
     Pages,
-    Inventory,
+    Manifest,
     FirstPair,
     SecondPair,
 }
 
 /// A disk with a mutation. A clone is the same disk.
 #[derive(Clone, Debug)]
-pub struct Mutant {
+pub struct MutantDisk {
     disk: MemoryDisk,
     mutation: Mutation,
     last: Rc<Cell<Written>>,
 }
 
-impl Mutant {
+impl MutantDisk {
     pub fn new(disk: MemoryDisk, mutation: Mutation) -> Self {
-        Mutant { disk, mutation, last: Rc::new(Cell::new(Written::Pages)) }
+        MutantDisk { disk, mutation, last: Rc::new(Cell::new(Written::Pages)) }
     }
 }
 
-impl Mutant {
+impl MutantDisk {
     /// Whether the last write was of a superblock.
     pub fn is_at_superblock(&self) -> bool {
         matches!(self.last.get(), Written::FirstPair | Written::SecondPair)
     }
 }
 
-impl Disk for Mutant {
+impl Disk for MutantDisk {
     type Buffer = MemoryBuffer;
 
     fn buffer(&self, bytes: usize) -> MemoryBuffer {
@@ -105,7 +105,7 @@ impl Disk for Mutant {
         self.last.set(match copy {
             Some(0 | 1) => Written::FirstPair,
             Some(_) => Written::SecondPair,
-            None if buffer[..4] == INVENTORY_MAGIC.to_le_bytes() => Written::Inventory,
+            None if buffer[..4] == MANIFEST_MAGIC.to_le_bytes() => Written::Manifest,
             None => Written::Pages,
         });
         let skipped = self.mutation == Mutation::SecondPair && self.last.get() == Written::SecondPair;
@@ -120,7 +120,7 @@ impl Disk for Mutant {
     async fn sync(&self, file: FileId) -> Result<(), DiskError> {
         let skipped = match self.mutation {
             Mutation::Nothing | Mutation::SecondPair => false,
-            Mutation::InventoryFlush => matches!(self.last.get(), Written::Pages | Written::Inventory),
+            Mutation::ManifestFlush => matches!(self.last.get(), Written::Pages | Written::Manifest),
             Mutation::EveryFlush => true,
         };
         if skipped { Ok(()) } else { self.disk.sync(file).await }

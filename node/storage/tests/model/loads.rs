@@ -1,8 +1,8 @@
 //! Bulk loads and snapshot installs, interleaved with other operations.
 
 use super::{
+    durable_changes::{ChangeOutcome, Failure},
     facts::{Fact, ModelPartition},
-    making::{Failure, Made},
     world::{End, World},
 };
 use evenkeel_model::{Ballot, PartitionId, Slot, Timestamp};
@@ -22,12 +22,12 @@ impl World {
         let loading = self.loading(id, partition.clone(), checksum);
         self.checkpointed.insert(id);
         match self.make(Some(Fact::Made(None, vec![(id, partition.clone())])), loading)? {
-            Made::Done => {
-                self.sightings.loads += 1;
+            ChangeOutcome::Done => {
+                self.coverage.loads += 1;
                 self.applied.insert(id, partition.last_slot);
             }
-            Made::Cut => self.sightings.loads_cut += 1,
-            Made::Refused => {}
+            ChangeOutcome::Cut => self.coverage.loads_cut += 1,
+            ChangeOutcome::Refused => {}
         }
         Ok(())
     }
@@ -77,13 +77,13 @@ impl World {
         let installing = self.installing(id, content, base);
         self.checkpointed.insert(id);
         match self.make(fact, installing)? {
-            Made::Done => {
-                self.sightings.installs += 1;
-                self.sightings.installs_continued += u64::from(continued.is_some());
+            ChangeOutcome::Done => {
+                self.coverage.installs += 1;
+                self.coverage.installs_continued += u64::from(continued.is_some());
                 self.applied.insert(id, slot);
             }
-            Made::Cut => self.sightings.installs_cut += 1,
-            Made::Refused => {}
+            ChangeOutcome::Cut => self.coverage.installs_cut += 1,
+            ChangeOutcome::Refused => {}
         }
         Ok(())
     }

@@ -5,20 +5,21 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
+mod consistency_points;
+mod coverage;
+mod durable_changes;
 mod facts;
+mod fault_profile;
 mod loads;
-mod making;
-mod marks;
 mod mutations;
 mod salvages;
-mod sightings;
 mod splits;
-mod weather;
 mod world;
 
 use crate::common;
-use evenkeel_host::{Mistake, memory::seeds};
-use sightings::Sightings;
+use coverage::Coverage;
+use evenkeel_host::{Mutant, memory::seeds};
+use fault_profile::FaultProfile;
 use std::{
     ops::Range,
     panic,
@@ -27,31 +28,30 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
 };
-use weather::Weather;
 use world::run;
 
 const SEEDS: u64 = 1_000;
 const SEEDS_LONG: u64 = 100_000;
 
 /// Runs one seed, treating a panic as a failure.
-fn caught(seed: u64, weather: Weather, mistakes: &'static [Mistake]) -> Result<Sightings, String> {
-    panic::catch_unwind(|| run(seed, weather, mistakes)).unwrap_or_else(|panic| {
+fn caught(seed: u64, fault_profile: FaultProfile, mutants: &'static [Mutant]) -> Result<Coverage, String> {
+    panic::catch_unwind(|| run(seed, fault_profile, mutants)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         Err(text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default())
     })
 }
 
 /// Runs the seeds on all cores; returns coverage counts and failures.
-fn play(seeds: Range<u64>) -> (Sightings, Vec<String>) {
+fn play(seeds: Range<u64>) -> (Coverage, Vec<String>) {
     let next = AtomicU64::new(seeds.start);
-    let all = Mutex::new((Sightings::default(), Vec::new()));
+    let all = Mutex::new((Coverage::default(), Vec::new()));
     let work = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= seeds.end {
                 return;
             }
-            let seen = caught(seed, Weather::of(seed), &[]);
+            let seen = caught(seed, FaultProfile::of(seed), &[]);
             let mut all = all.lock().expect("nothing panics with it");
             match seen {
                 Ok(mut seen) => {

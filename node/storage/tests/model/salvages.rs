@@ -4,7 +4,7 @@
 use super::{
     common::*,
     facts::{Model, learn},
-    weather::Weather,
+    fault_profile::FaultProfile,
     world::{End, World, broken, read_back},
 };
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
@@ -34,9 +34,9 @@ impl World {
         candidates: &[Model],
     ) -> Result<(), End> {
         let disk = disk.cut_power(|_, _, _| false);
-        disk.set_faults(Weather::Calm.faults(0));
+        disk.set_faults(FaultProfile::Calm.faults(0));
         let runtime = TestRuntime::new(7);
-        runtime.set_mistakes(self.mistakes);
+        runtime.set_mutants(self.mutants);
         let opened = runtime.block_on(&disk, TestEngine::salvage(disk.clone(), runtime.clone(), config));
         let (engine, recovery) = match opened {
             Ok(opened) => opened,
@@ -44,10 +44,10 @@ impl World {
             Err(OpenError::Corrupt { .. }) => return Ok(()),
             Err(error) => return Err(broken(error)),
         };
-        self.sightings.salvaged += 1;
+        self.coverage.salvaged += 1;
         for partition in &recovery.partitions {
             if partition.missing.is_some() {
-                self.sightings.salvaged_damaged += 1;
+                self.coverage.salvaged_damaged += 1;
                 continue;
             }
             let found = match read_back(&runtime, &disk, &engine, partition) {
@@ -55,7 +55,7 @@ impl World {
                 Err(ReadError::Tree(_)) => continue,
                 Err(error) => return Err(broken(error)),
             };
-            self.sightings.salvaged_whole += 1;
+            self.coverage.salvaged_whole += 1;
             if !candidates.iter().any(|model| model.get(&partition.id) == Some(&found)) {
                 let (id, slot) = (partition.id, partition.last_slot);
                 return Err(broken(format!(

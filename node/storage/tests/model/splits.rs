@@ -3,14 +3,14 @@
 
 use super::{
     common::Appends,
+    durable_changes::{KEYS, key},
     facts::Fact,
-    making::{KEYS, key},
-    weather::is_excused,
+    fault_profile::is_excused,
     world::{PARTITIONS, World},
 };
 use evenkeel_host::Runtime;
 use evenkeel_model::PartitionId;
-use evenkeel_storage::{CheckpointError, Child, PartitionError, Uncut};
+use evenkeel_storage::{CheckpointError, Child, PartitionError, PendingTreeSplit};
 use std::rc::Rc;
 
 impl World {
@@ -39,8 +39,8 @@ impl World {
             Err(PartitionError::Refused(_)) => return,
             Err(error) => panic!("{error}"),
         };
-        self.sightings.splits += 1;
-        self.sightings.splits_of_halves +=
+        self.coverage.splits += 1;
+        self.coverage.splits_of_children +=
             u64::from(engine.uncut().iter().any(|uncut| uncut.parts.len() > 2));
         self.applied.remove(&parent);
         self.applied.extend(children.each_ref().map(|(id, child)| (*id, child.last_slot)));
@@ -52,19 +52,19 @@ impl World {
 
     /// Starts all pending physical splits in the background.
     pub fn cut_wholes(&mut self) {
-        for Uncut { parent, parts } in self.engine().uncut() {
+        for PendingTreeSplit { parent, parts } in self.engine().uncut() {
             let states: Vec<Rc<[u8]>> = parts.into_iter().map(|part| Rc::from(self.state(part))).collect();
             let cutting = self.engine().cut(parent, &states);
-            let (cuts, weather) = (Rc::clone(&self.cuts), self.weather);
+            let (cuts, fault_profile) = (Rc::clone(&self.cuts), self.fault_profile);
             self.runtime.spawn(async move {
                 match cutting.await {
                     Ok(()) => cuts.set(cuts.get() + 1),
                     Err(
                         CheckpointError::Gone { .. }
-                        | CheckpointError::UnderWay { .. }
+                        | CheckpointError::InProgress { .. }
                         | CheckpointError::Pinned(_),
                     ) => {}
-                    Err(error) => assert!(is_excused(weather, &error), "{error}"),
+                    Err(error) => assert!(is_excused(fault_profile, &error), "{error}"),
                 }
             });
         }

@@ -6,18 +6,18 @@
 
 use super::{
     common::*,
+    coverage::Coverage,
     facts::{Fact, Model, ModelPartition, SLOT, learn},
-    sightings::Sightings,
-    weather::{Weather, is_excused},
+    fault_profile::{FaultProfile, is_excused},
 };
 use evenkeel_host::{
-    FileId, Mistake, Runtime,
+    FileId, Mutant, Runtime,
     memory::{Append, MemoryDisk, Random, TestRuntime},
 };
 use evenkeel_model::{Generation, PartitionId, Slot};
 use evenkeel_storage::{
-    CheckpointError, EngineConfig, Mark, OpenError, Operation, PartitionError, ReadError, RecoveredPartition,
-    Recovery, Refused, TreeError, space::PageError,
+    CheckpointError, ConsistencyPoint, EngineConfig, OpenError, Operation, PartitionError, ReadError,
+    RecoveredPartition, Recovery, Refused, TreeError, space::PageError,
 };
 use std::{
     cell::{Cell, RefCell},
@@ -51,8 +51,8 @@ pub fn broken(error: impl std::fmt::Display) -> End {
 }
 
 pub struct World {
-    pub weather: Weather,
-    pub mistakes: &'static [Mistake],
+    pub fault_profile: FaultProfile,
+    pub mutants: &'static [Mutant],
     seed: u64,
     pub random: Random,
     pub disk: MemoryDisk,
@@ -73,7 +73,7 @@ pub struct World {
     /// The WAL filled before its last frames were covered, so their corruption is undetectable.
     is_uncovered: bool,
     /// Each partition's newest unflushed consistency point, with its generation.
-    pub marks: BTreeMap<PartitionId, (Generation, Mark)>,
+    pub marks: BTreeMap<PartitionId, (Generation, ConsistencyPoint)>,
     /// The keys that the children of splits may have, in order.
     pub keys: BTreeMap<Generation, Vec<Vec<u8>>>,
     /// Number of successful flushes and checkpoint commits.
@@ -81,7 +81,7 @@ pub struct World {
     /// Number of physical splits.
     pub cuts: Rc<Cell<u64>>,
     generation: u32,
-    pub sightings: Sightings,
+    pub coverage: Coverage,
 }
 
 fn configured(random: &mut Random) -> EngineConfig {
@@ -101,13 +101,13 @@ fn config_of_recovery() -> EngineConfig {
 }
 
 impl World {
-    fn new(seed: u64, weather: Weather, mistakes: &'static [Mistake]) -> Self {
-        let is_lying = weather == Weather::Lies;
-        let calm = Weather::Calm.faults(seed);
+    fn new(seed: u64, fault_profile: FaultProfile, mutants: &'static [Mutant]) -> Self {
+        let is_lying = fault_profile == FaultProfile::Lies;
+        let calm = FaultProfile::Calm.faults(seed);
         let disk = if is_lying { MemoryDisk::held() } else { MemoryDisk::faulty(calm) };
         World {
-            weather,
-            mistakes,
+            fault_profile,
+            mutants,
             seed,
             random: Random::new(seed),
             disk,
@@ -126,21 +126,21 @@ impl World {
             merges: Rc::default(),
             cuts: Rc::default(),
             generation: 0,
-            sightings: Sightings::default(),
+            coverage: Coverage::default(),
         }
     }
 
     /// Accepts a failure that the fault profile explains; any other fails the run.
     fn excuse(&mut self, error: &TreeError) -> Result<(), End> {
         let is_explained = match error {
-            TreeError::Page(PageError::Disk(_)) => self.weather == Weather::Errors,
+            TreeError::Page(PageError::Disk(_)) => self.fault_profile == FaultProfile::Errors,
             TreeError::Page(PageError::Corrupt { .. }) => !self.disk.damage().is_empty(),
             _ => false,
         };
         if !is_explained {
             return Err(broken(error));
         }
-        self.sightings.reads_refused += 1;
+        self.coverage.reads_refused += 1;
         Ok(())
     }
 
@@ -158,9 +158,9 @@ impl World {
 
     fn open(&mut self) -> Result<(), End> {
         let config = configured(&mut self.random);
-        self.disk.set_lying(self.weather == Weather::Lies);
-        self.disk.set_faults(Weather::Calm.faults(self.seed));
-        self.runtime.set_mistakes(self.mistakes);
+        self.disk.set_lying(self.fault_profile == FaultProfile::Lies);
+        self.disk.set_faults(FaultProfile::Calm.faults(self.seed));
+        self.runtime.set_mutants(self.mutants);
         let opened = open(&self.runtime, &self.disk, config.clone());
         let is_lost = self.is_uncovered && !self.disk.damage().is_empty();
         let least = if is_lost { 0 } else { *self.acknowledged.borrow() };
@@ -175,10 +175,10 @@ impl World {
                 return Err(end);
             }
         };
-        self.sightings.cuts += u64::from(recovery.cut.is_some());
-        self.sightings.cuts_with_whole_frames +=
+        self.coverage.cuts += u64::from(recovery.cut.is_some());
+        self.coverage.cuts_with_whole_frames +=
             u64::from(recovery.cut.as_ref().is_some_and(|cut| cut.frames_whole > 0));
-        self.sightings.splits_found += u64::from(!engine.uncut().is_empty());
+        self.coverage.splits_found += u64::from(!engine.uncut().is_empty());
         let found = match found(&self.runtime, &self.disk, &engine, &recovery) {
             Ok(found) => found,
             Err(ReadError::Tree(error)) => {
@@ -210,7 +210,7 @@ impl World {
                 self.disk.damage(),
             )));
         };
-        self.sightings.lost_tail += u64::from(count < self.facts.len());
+        self.coverage.lost_tail += u64::from(count < self.facts.len());
         self.applied = model.iter().map(|(id, partition)| (*id, partition.last_slot)).collect();
         self.newest = model.clone();
         self.base = model;
@@ -219,7 +219,7 @@ impl World {
         self.marks.clear();
         self.acknowledged = Rc::default();
         self.engine = Some(engine);
-        self.disk.set_faults(self.weather.faults(self.seed));
+        self.disk.set_faults(self.fault_profile.faults(self.seed));
         Ok(())
     }
 
@@ -232,7 +232,7 @@ impl World {
         learn(&mut self.newest, &fact);
         self.facts.push(fact);
         let (count, acknowledged) = (self.facts.len(), Rc::clone(&self.acknowledged));
-        let may_fail = self.weather == Weather::Errors;
+        let may_fail = self.fault_profile == FaultProfile::Errors;
         self.runtime.spawn(async move {
             match durable.await {
                 Ok(()) => {
@@ -266,14 +266,14 @@ impl World {
         entry.chosen = Slot(self.random.below(slot.0 + 1));
         match self.engine().append_next(id, entry) {
             Ok(durable) => self.learned(Fact::Appended(id, changes), durable),
-            Err(Refused::Busy) => self.sightings.busy += 1,
-            Err(Refused::LogFull { .. } | Refused::DiskFull) => self.sightings.log_full += 1,
-            Err(Refused::TableFull { .. }) => {
+            Err(Refused::Busy) => self.coverage.busy += 1,
+            Err(Refused::LogFull { .. } | Refused::DiskFull) => self.coverage.log_full += 1,
+            Err(Refused::MemtableFull { .. }) => {
                 assert!(changes.iter().any(|(_, image)| image.is_some()), "deletes are always admitted");
-                self.sightings.table_full += 1;
+                self.coverage.memtable_full += 1;
             }
-            Err(Refused::AboveShare { .. }) => self.sightings.above_share += 1,
-            Err(Refused::TooLarge { .. }) => self.sightings.too_large += 1,
+            Err(Refused::AboveShare { .. }) => self.coverage.above_share += 1,
+            Err(Refused::TooLarge { .. }) => self.coverage.too_large += 1,
         }
     }
 
@@ -380,26 +380,26 @@ impl World {
         }
         let merge = self.engine().checkpoint(id, &self.state(id));
         self.checkpointed.insert(id);
-        let (merges, weather) = (Rc::clone(&self.merges), self.weather);
+        let (merges, fault_profile) = (Rc::clone(&self.merges), self.fault_profile);
         self.runtime.spawn(async move {
             match merge.await {
                 Ok(()) => merges.borrow_mut().0 += 1,
                 Err(
                     CheckpointError::Gone { .. }
-                    | CheckpointError::UnderWay { .. }
+                    | CheckpointError::InProgress { .. }
                     | CheckpointError::Pinned(_),
                 ) => {}
-                Err(error) => assert!(is_excused(weather, &error), "{error}"),
+                Err(error) => assert!(is_excused(fault_profile, &error), "{error}"),
             }
         });
     }
 
-    fn flip(&mut self) {
-        let (engine, merges, weather) = (self.engine(), Rc::clone(&self.merges), self.weather);
+    fn commit_checkpoint(&mut self) {
+        let (engine, merges, fault_profile) = (self.engine(), Rc::clone(&self.merges), self.fault_profile);
         self.runtime.spawn(async move {
-            match engine.flip().await {
+            match engine.commit_checkpoint().await {
                 Ok(()) => merges.borrow_mut().1 += 1,
-                Err(error) => assert!(is_excused(weather, &error), "{error}"),
+                Err(error) => assert!(is_excused(fault_profile, &error), "{error}"),
             }
         });
     }
@@ -447,8 +447,8 @@ impl World {
             _ => append.submitted.is_multiple_of(2),
         };
         let is_killed = self.random.once_in(4);
-        self.sightings.kills += u64::from(is_killed);
-        self.sightings.crashes += 1;
+        self.coverage.kills += u64::from(is_killed);
+        self.coverage.crashes += 1;
         self.disk = match manner {
             _ if is_killed => self.disk.kill_process(&mut lands),
             4 => self.disk.power_off(),
@@ -459,18 +459,18 @@ impl World {
 
     /// Collects an engine's statistics before it is closed.
     fn before_the_end(&mut self) {
-        if self.weather == Weather::Damage {
+        if self.fault_profile == FaultProfile::Damage {
             // The last frame is indistinguishable from an unacknowledged one unless a later frame confirms it.
-            self.disk.set_faults(Weather::Calm.faults(self.seed));
+            self.disk.set_faults(FaultProfile::Calm.faults(self.seed));
             self.runtime.pass(&self.disk, COVERED_WITHIN);
         }
         let engine = self.engine();
         let statistics = engine.statistics();
         self.is_uncovered = statistics.frames_uncovered + statistics.writes_in_flight > 0;
-        self.sightings.stopped += u64::from(self.is_stopped());
-        self.sightings.all_files += u64::from(self.disk.file_ids().len() == 8);
-        self.sightings.wraps += engine.statistics().segments_recycled;
-        self.sightings.evictions += engine.pages().cache_counts().evictions;
+        self.coverage.stopped += u64::from(self.is_stopped());
+        self.coverage.all_files += u64::from(self.disk.file_ids().len() == 8);
+        self.coverage.wraps += engine.statistics().segments_recycled;
+        self.coverage.evictions += engine.pages().cache_counts().evictions;
         self.pins.clear();
     }
 
@@ -485,7 +485,7 @@ impl World {
         self.before_the_end();
         let engine = self.engine();
         if self.is_stopped() || self.runtime.block_on(&self.disk, engine.close()).is_err() {
-            if self.weather == Weather::Errors {
+            if self.fault_profile == FaultProfile::Errors {
                 return self.crash();
             }
             return Err(End::Broken("the log has stopped".to_owned()));
@@ -494,7 +494,7 @@ impl World {
         let is_covered = engine.statistics().frames_uncovered == 0;
         drop(engine);
         self.disk = self.disk.cut_power(|_, _, _| false);
-        self.sightings.clean_stops += 1;
+        self.coverage.clean_stops += 1;
         // If the disk is damaged already, it is not known which damage was found.
         let is_to_be_damaged = is_covered && self.disk.damage().is_empty();
         for _ in 0..if is_to_be_damaged { 4 } else { 0 } {
@@ -521,19 +521,19 @@ impl World {
         }
         bytes[at] ^= 1 << self.random.below(8);
         disk.set_content(file, bytes);
-        disk.set_faults(Weather::Calm.faults(self.seed));
-        disk.set_lying(self.weather == Weather::Lies);
+        disk.set_faults(FaultProfile::Calm.faults(self.seed));
+        disk.set_lying(self.fault_profile == FaultProfile::Lies);
         let runtime = TestRuntime::new(1);
-        runtime.set_mistakes(self.mistakes);
+        runtime.set_mutants(self.mutants);
         match open(&runtime, &disk, config_of_recovery()) {
             Err(OpenError::Corrupt { .. }) => {
-                self.sightings.damage_reported += 1;
+                self.coverage.damage_reported += 1;
                 let all = [self.newest.clone()];
                 self.salvage(&disk, config_of_recovery(), &all)?;
             }
             Ok((engine, recovery)) => match found(&runtime, &disk, &engine, &recovery) {
-                Ok(found) if found == self.newest => self.sightings.damage_harmless += 1,
-                Err(ReadError::Tree(_)) => self.sightings.damage_reported += 1,
+                Ok(found) if found == self.newest => self.coverage.damage_harmless += 1,
+                Err(ReadError::Tree(_)) => self.coverage.damage_reported += 1,
                 _ => {
                     let gone = format!("byte {at} of {file} changed and what was acknowledged is gone");
                     return Err(End::Broken(gone));
@@ -549,7 +549,7 @@ impl World {
         if self.is_stopped() && self.random.once_in(8) {
             return self.crash();
         }
-        if self.weather == Weather::Storm {
+        if self.fault_profile == FaultProfile::Storm {
             let id = PARTITIONS[self.random.below(3) as usize];
             return self.step_in_storm(id);
         }
@@ -565,13 +565,13 @@ impl World {
             37 => self.runtime.pass(&self.disk, Duration::from_millis(self.random.below(30))),
             38 => self.crash()?,
             39 => self.checkpoint(id),
-            40 => self.flip(),
+            40 => self.commit_checkpoint(),
             45 if self.random.once_in(2) => self.split(id),
             45 if self.random.once_in(2) => self.load(id)?,
             45 => self.install(id)?,
             48..=50 => self.mark(id),
             46 => self.checkpoint(id),
-            47 => self.flip(),
+            47 => self.commit_checkpoint(),
             41..=44 => drop(self.disk.complete_oldest()),
             _ if self.random.once_in(4) => self.close()?,
             _ => {}
@@ -601,7 +601,7 @@ impl World {
         for _ in 0..STEPS {
             self.step()?;
         }
-        while self.sightings.crashes < CRASHES {
+        while self.coverage.crashes < CRASHES {
             (0..20).try_for_each(|_| self.step())?;
             self.crash()?;
         }
@@ -649,16 +649,16 @@ fn not_refused<F: Future<Output = Result<(), PartitionError>>>(
 }
 
 /// Runs one seed; returns its coverage counts or the violated invariant.
-pub fn run(seed: u64, weather: Weather, mistakes: &'static [Mistake]) -> Result<Sightings, String> {
-    let mut world = World::new(seed, weather, mistakes);
+pub fn run(seed: u64, fault_profile: FaultProfile, mutants: &'static [Mutant]) -> Result<Coverage, String> {
+    let mut world = World::new(seed, fault_profile, mutants);
     match world.play() {
         Ok(()) => {}
-        Err(End::Reported) => world.sightings.reported += 1,
+        Err(End::Reported) => world.coverage.reported += 1,
         Err(End::Broken(what)) => return Err(what),
     }
     world.runtime.stop();
-    (world.sightings.merges, world.sightings.flips) = *world.merges.borrow();
-    world.sightings.wholes_cut = world.cuts.get();
-    world.sightings.faults = world.disk.fault_counts();
-    Ok(world.sightings)
+    (world.coverage.merges, world.coverage.checkpoints) = *world.merges.borrow();
+    world.coverage.wholes_cut = world.cuts.get();
+    world.coverage.faults = world.disk.fault_counts();
+    Ok(world.coverage)
 }

@@ -1,13 +1,13 @@
 //! Change feed messages: from a partition to its global indexes and to stream readers. Also local index requests.
 
 use super::{Range, Row};
-use evenkeel_model::changes::Turn;
+use evenkeel_model::changes::FeedPosition;
 use evenkeel_model::{Generation, PartitionId, Slot, TableId};
 use rkyv::with::{InlineAsBox, Map};
 use rkyv::{Archive, Serialize};
 
 /// Sends a global index partition the row updates for a feed's changes after `after`. They are applied only if that
-/// matches the partition's cursor. [`ChangesTaken`] always returns the current cursor.
+/// matches the partition's cursor. [`ChangesAck`] always returns the current cursor.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct TakeChanges<'a> {
     /// The partition.
@@ -37,7 +37,7 @@ pub struct IndexRow<'a> {
 
 /// The response to [`TakeChanges`].
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
-pub struct ChangesTaken {
+pub struct ChangesAck {
     /// The last slot of the feed that the partition has, durably.
     pub upto: Slot,
 }
@@ -61,14 +61,14 @@ pub struct FeedState {
     /// The slot of its last change.
     pub end: Slot,
     /// The progress of each global index.
-    pub sent: Vec<SentState>,
+    pub sent: Vec<IndexCursorState>,
     /// The shards of the table's stream that can be read there, oldest first.
     pub shards: Vec<ShardState>,
 }
 
 /// A global index's progress in a feed.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SentState {
+pub struct IndexCursorState {
     /// The index: its hidden table.
     pub index: TableId,
     /// The last slot that it has.
@@ -102,7 +102,7 @@ pub struct ReadChanges {
     /// The version of the table's row that switched the stream on.
     pub stream: u64,
     /// The first record to read.
-    pub from: Turn,
+    pub from: FeedPosition,
     /// The slot after the shard's last record, if it has ended.
     pub before: Option<Slot>,
     /// Maximum number of records.
@@ -115,9 +115,9 @@ pub struct ReadChanges {
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Changes<'a> {
     /// The position to resume from; `None` if the shard has ended.
-    pub next: Option<Turn>,
+    pub next: Option<FeedPosition>,
     /// The oldest retained record.
-    pub oldest: Turn,
+    pub oldest: FeedPosition,
     /// The key and the image of each change, as `model::changes::Change::parse` reads it.
     pub rows: Vec<Row<'a>>,
 }
@@ -161,7 +161,7 @@ impl From<&ArchivedAskFeed> for AskFeed {
 
 impl From<&ArchivedFeedState> for FeedState {
     fn from(archived: &ArchivedFeedState) -> FeedState {
-        let sent = |sent: &ArchivedSentState| SentState {
+        let sent = |sent: &ArchivedIndexCursorState| IndexCursorState {
             index: (&sent.index).into(),
             upto: (&sent.upto).into(),
             is_filled: sent.is_filled,
@@ -222,7 +222,7 @@ mod tests {
             feed: 5,
             lower: b"lower".to_vec(),
             end: Slot(8),
-            sent: vec![SentState { index: TableId(9), upto: Slot(7), is_filled: true }],
+            sent: vec![IndexCursorState { index: TableId(9), upto: Slot(7), is_filled: true }],
             shards: vec![shard, ended],
         };
         let frame = frame::open(encode(&state, 1, 0)).unwrap();
@@ -235,7 +235,7 @@ mod tests {
             partition: PARTITION,
             generation: GENERATION,
             stream: 1 << 50,
-            from: Turn { slot: Slot(4), ordinal: 3 },
+            from: FeedPosition { slot: Slot(4), ordinal: 3 },
             before: Some(Slot(9)),
             records_max: 1000,
             bytes_max: 1 << 20,

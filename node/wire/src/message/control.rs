@@ -2,8 +2,8 @@
 //! partitions.
 
 use super::NodeAddress;
-use evenkeel_model::catalogue::{PassHash, SettingsChange};
-use evenkeel_model::{Generation, KeySchema, MemberId, MemberKind, NodeId, PartitionId, Place};
+use evenkeel_model::catalogue::{PasswordHash, SettingsChange};
+use evenkeel_model::{Generation, KeySchema, MemberId, MemberKind, NodeId, PartitionId, ShardAddr};
 use rkyv::with::InlineAsBox;
 use rkyv::{Archive, Serialize};
 
@@ -135,7 +135,7 @@ pub struct SetUser {
     /// The new permissions, in text form.
     pub rights: Option<Vec<String>>,
     /// SHA-256 of the new password.
-    pub pass: Option<PassHash>,
+    pub pass: Option<PasswordHash>,
 }
 
 /// Tells a shard to create a replica of a partition. Idempotent.
@@ -178,7 +178,7 @@ pub struct ReplaceMember {
     /// The member that is replaced.
     pub lost: MemberId,
     /// The new member's shard.
-    pub to: Place,
+    pub to: ShardAddr,
     /// The new member's kind.
     pub kind: MemberKind,
 }
@@ -191,7 +191,7 @@ pub struct GrowGroup {
     /// Its generation.
     pub generation: Generation,
     /// The new members' shards.
-    pub to: [Place; 2],
+    pub to: [ShardAddr; 2],
 }
 
 /// Tells a partition's leader to transfer leadership. Returns [`Done`] on success.
@@ -219,7 +219,7 @@ pub struct TakeBack {
     /// Its kind.
     pub kind: MemberKind,
     /// Its shard.
-    pub at: Place,
+    pub at: ShardAddr,
 }
 
 /// Tells a shard to drop a partition and what it holds; succeeds if it is gone already.
@@ -238,7 +238,7 @@ pub struct DropPartition {
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Rejoin {
     /// The shard.
-    pub place: Place,
+    pub place: ShardAddr,
     /// Chosen at random when the node started.
     pub incarnation: u64,
 }

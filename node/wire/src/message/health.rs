@@ -3,8 +3,8 @@
 //! These messages wrap ones that earlier versions know. A sender that gets `Unsupported` sends the wrapped message
 //! alone.
 
-use super::{ClusterState, Heard, ShardReport};
-use evenkeel_model::{NodeId, PartitionId, Place};
+use super::{ClusterState, ShardReport, ShardReportAck};
+use evenkeel_model::{NodeId, PartitionId, ShardAddr};
 use rkyv::{Archive, Serialize};
 
 /// Why a replica does not count as in sync, the most serious reason first.
@@ -44,7 +44,7 @@ pub struct ReplicaProblem {
     /// Its partition.
     pub partition: PartitionId,
     /// Its shard.
-    pub place: Place,
+    pub place: ShardAddr,
     /// Why it does not count.
     pub condition: ReplicaCondition,
     /// The cause of a quarantine; may be empty.
@@ -57,7 +57,7 @@ pub struct FailingJob {
     /// Its kind, such as `ttl`.
     pub kind: String,
     /// The shard that runs it.
-    pub place: Place,
+    pub place: ShardAddr,
     /// Its partition, if it has one.
     pub partition: Option<PartitionId>,
     /// Milliseconds since the first of the failed attempts.
@@ -107,9 +107,9 @@ pub struct HealthReport {
 
 /// The response to [`HealthReport`].
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
-pub struct HealthHeard {
+pub struct HealthReportAck {
     /// The response to the report.
-    pub heard: Heard,
+    pub heard: ShardReportAck,
     /// For a shard that is catching up: whether a leader may still find one of its replicas behind.
     pub is_behind: bool,
 }
@@ -217,9 +217,9 @@ impl From<&ArchivedHealthReport> for HealthReport {
     }
 }
 
-impl From<&ArchivedHealthHeard> for HealthHeard {
-    fn from(archived: &ArchivedHealthHeard) -> HealthHeard {
-        HealthHeard { heard: (&archived.heard).into(), is_behind: archived.is_behind }
+impl From<&ArchivedHealthReportAck> for HealthReportAck {
+    fn from(archived: &ArchivedHealthReportAck) -> HealthReportAck {
+        HealthReportAck { heard: (&archived.heard).into(), is_behind: archived.is_behind }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Item requests to one partition, and their responses.
 
-use evenkeel_model::item::Wanted;
+use evenkeel_model::item::ReturnContent;
 use evenkeel_model::{Generation, PartitionId, Slot};
 use rkyv::with::{InlineAsBox, Map};
 use rkyv::{Archive, Serialize};
@@ -21,7 +21,7 @@ pub struct Get<'a> {
 
 /// The response to [`Get`].
 #[derive(Archive, Serialize, Clone, Debug)]
-pub struct Found<'a> {
+pub struct GetResponse<'a> {
     /// The stored item, if there is one.
     #[rkyv(with = Map<InlineAsBox>)]
     pub item: Option<&'a [u8]>,
@@ -63,11 +63,11 @@ impl Attempt {
 
 /// Write options: condition, token and return values.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default)]
-pub struct Terms<'a> {
+pub struct WriteOptions<'a> {
     /// What to return of the old item.
-    pub return_old: Wanted,
+    pub return_old: ReturnContent,
     /// What to return of the new item.
-    pub return_new: Wanted,
+    pub return_new: ReturnContent,
     /// Whether a failed condition returns the current item.
     pub return_old_on_failure: bool,
     /// The write's token.
@@ -85,7 +85,7 @@ pub struct Put<'a> {
     /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// The write options.
-    pub terms: Terms<'a>,
+    pub terms: WriteOptions<'a>,
     /// The encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
@@ -102,7 +102,7 @@ pub struct Delete<'a> {
     /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// The write options.
-    pub terms: Terms<'a>,
+    pub terms: WriteOptions<'a>,
     /// The encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
@@ -116,7 +116,7 @@ pub struct Update<'a> {
     /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// The write options.
-    pub terms: Terms<'a>,
+    pub terms: WriteOptions<'a>,
     /// The encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
@@ -226,14 +226,14 @@ pub struct Changed {
 mod tests {
     use super::*;
     use crate::{DecodeError, Kind, decode, encode, frame};
-    use evenkeel_model::item::ArchivedWanted;
+    use evenkeel_model::item::ArchivedReturnContent;
 
     #[test]
     fn a_put_is_read_in_place_as_it_was_written() {
         let put = Put {
             partition: PartitionId(7),
             generation: Generation(2),
-            terms: Terms { return_old: Wanted::Item, ..Terms::default() },
+            terms: WriteOptions { return_old: ReturnContent::Item, ..WriteOptions::default() },
             key: b"key",
             item: &[9; 1000],
         };
@@ -241,7 +241,7 @@ mod tests {
         let read = decode::<Put>(&frame).unwrap();
         assert_eq!(
             (&*read.key, &*read.item, read.terms.return_old),
-            (&b"key"[..], &[9u8; 1000][..], ArchivedWanted::Item)
+            (&b"key"[..], &[9u8; 1000][..], ArchivedReturnContent::Item)
         );
         assert_eq!(PartitionId::from(&read.partition), PartitionId(7));
         assert_eq!(

@@ -7,17 +7,17 @@
 //! | a metadata server | the catalogue's leader, and other servers | [`CompareMaps`]: differences from its own map |
 //! | any process | a node or a metadata server | [`AskMetadata`]: the list of metadata servers |
 //!
-//! All describe partitions as [`Whereabouts`]. The highest [`Word`] wins, regardless of its source.
+//! All describe partitions as [`PartitionLocation`]. The highest [`RouteVersion`] wins, regardless of its source.
 
 use super::{NodeAddress, Table};
-use evenkeel_model::{Ballot, Generation, PartitionId, Place, Slot, TableId};
+use evenkeel_model::{Ballot, Generation, PartitionId, ShardAddr, Slot, TableId};
 use rkyv::with::{AsOwned, InlineAsBox, Map};
 use rkyv::{Archive, Serialize};
 use std::borrow::Cow;
 
 /// The version of a key range's route; the highest wins. Child partitions have higher ids than their parent.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Word {
+pub struct RouteVersion {
     /// The partition that owns the range.
     pub partition: PartitionId,
     /// Its generation.
@@ -30,7 +30,7 @@ pub struct Word {
 
 /// A partition's route: its key range and replicas.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
-pub struct Whereabouts {
+pub struct PartitionLocation {
     /// Its table.
     pub table: TableId,
     /// Inclusive lower bound.
@@ -38,16 +38,16 @@ pub struct Whereabouts {
     /// Exclusive upper bound; `None` for the last partition.
     pub upper: Option<Vec<u8>>,
     /// The partition id and route version.
-    pub word: Word,
+    pub word: RouteVersion,
     /// The full replicas, the current or preferred leader first.
-    pub copies: Vec<Place>,
+    pub copies: Vec<ShardAddr>,
     /// The log replicas.
-    pub logs: Vec<Place>,
+    pub logs: Vec<ShardAddr>,
 }
 
 /// The timeout value that marks [`LookUps`] as background requests. The server may briefly delay their responses to
 /// batch them. Older servers respond at once.
-pub const LOOK_UPS_UNAWAITED_US: u64 = u64::MAX;
+pub const LOOKUPS_UNAWAITED_US: u64 = u64::MAX;
 
 /// A batch of route look-ups. Every item request causes one look-up, even on a cache hit.
 #[derive(Archive, Serialize, Clone, Debug)]
@@ -55,17 +55,17 @@ pub struct LookUps<'a> {
     /// Whether the server must first catch up with the catalogue. Otherwise a newly created table may be missing.
     pub is_sure: bool,
     /// The look-ups.
-    pub asked: Vec<LookUp<'a>>,
+    pub asked: Vec<Lookup<'a>>,
 }
 
 /// The look-up for one request.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
-pub struct LookUp<'a> {
+pub struct Lookup<'a> {
     /// The name of the table.
     #[rkyv(with = InlineAsBox)]
     pub table: &'a str,
     /// Which partition to find.
-    pub sought: Sought,
+    pub sought: LookupTarget,
     /// The key that goes with it.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
@@ -73,7 +73,7 @@ pub struct LookUp<'a> {
 
 /// The partition that a request is for.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sought {
+pub enum LookupTarget {
     /// None; there is no key.
     Nothing,
     /// The one that owns the encoded key.
@@ -90,23 +90,23 @@ pub enum Sought {
 /// The response to [`LookUps`]. Nodes also send it, without tables, as a redirect to clients that support this
 /// ([`OWNERS_TOLD_FROM`](crate::frame::OWNERS_TOLD_FROM)).
 #[derive(Archive, Serialize, Clone, Debug)]
-pub struct LookedUp<'a> {
+pub struct LookupResponse<'a> {
     /// The rows of the tables, each once, as stored items. They have no tags.
     pub tables: Vec<Table<'a>>,
     /// The nodes of the partitions, each once.
     #[rkyv(with = Map<AsOwned>)]
     pub nodes: Vec<Cow<'a, NodeAddress>>,
     /// One result per look-up, in order.
-    pub answers: Vec<LookUpAnswer>,
+    pub answers: Vec<LookupResult>,
 }
 
 /// The result of one look-up.
 #[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
-pub struct LookUpAnswer {
+pub struct LookupResult {
     /// The index into the response's tables; `None` if the table does not exist.
     pub table: Option<u32>,
     /// The route, if requested and found.
-    pub route: Option<Whereabouts>,
+    pub route: Option<PartitionLocation>,
 }
 
 /// Asks a node which groups it leads. Each metadata server polls each node at a constant rate. Later responses cover
@@ -121,7 +121,7 @@ pub struct AskLed {
 
 /// The response to [`AskLed`]: changes, newest first, then other partitions round-robin. Its size is bounded.
 #[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
-pub struct Led {
+pub struct LedResponse {
     /// Chosen at random when the node started. Changes are counted anew then.
     pub incarnation: u64,
     /// For [`AskLed::after`].
@@ -129,7 +129,7 @@ pub struct Led {
     /// For [`AskLed::turn`].
     pub turn: PartitionId,
     /// The routes, as their leaders report them.
-    pub groups: Vec<Whereabouts>,
+    pub groups: Vec<PartitionLocation>,
 }
 
 /// A part of a map that can be compared by itself.
@@ -173,25 +173,25 @@ pub struct MapsCompared {
     /// Ranges that need a finer comparison.
     pub differing: Vec<HashedRange>,
     /// Ranges with their full content.
-    pub told: Vec<ToldRange>,
+    pub told: Vec<MapRange>,
 }
 
 /// A range of a map with its content.
 #[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
-pub struct ToldRange {
+pub struct MapRange {
     /// Inclusive lower bound.
     pub lower: Vec<u8>,
     /// Exclusive upper bound; `None` if unbounded.
     pub upper: Option<Vec<u8>>,
     /// Rows, if these are compared.
-    pub rows: Vec<KeptRow>,
+    pub rows: Vec<MapRow>,
     /// Partitions, if these are compared.
-    pub routes: Vec<Whereabouts>,
+    pub routes: Vec<PartitionLocation>,
 }
 
 /// A row of the catalogue in a map.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
-pub struct KeptRow {
+pub struct MapRow {
     /// Its encoded key.
     pub key: Vec<u8>,
     /// The row, as a stored item.
@@ -229,12 +229,12 @@ pub struct MetadataServer {
     /// `host:port`, with brackets around an IPv6 address.
     pub address: String,
     /// Its shard, if it runs on a storage node; `None` for a dedicated server.
-    pub place: Option<Place>,
+    pub place: Option<ShardAddr>,
 }
 
-impl From<&ArchivedWord> for Word {
-    fn from(archived: &ArchivedWord) -> Word {
-        Word {
+impl From<&ArchivedRouteVersion> for RouteVersion {
+    fn from(archived: &ArchivedRouteVersion) -> RouteVersion {
+        RouteVersion {
             partition: (&archived.partition).into(),
             generation: (&archived.generation).into(),
             version: archived.version.into(),
@@ -243,15 +243,15 @@ impl From<&ArchivedWord> for Word {
     }
 }
 
-impl From<&ArchivedWhereabouts> for Whereabouts {
-    fn from(archived: &ArchivedWhereabouts) -> Whereabouts {
-        Whereabouts {
+impl From<&ArchivedPartitionLocation> for PartitionLocation {
+    fn from(archived: &ArchivedPartitionLocation) -> PartitionLocation {
+        PartitionLocation {
             table: (&archived.table).into(),
             lower: archived.lower.to_vec(),
             upper: archived.upper.as_ref().map(|upper| upper.to_vec()),
             word: (&archived.word).into(),
-            copies: archived.copies.iter().map(Place::from).collect(),
-            logs: archived.logs.iter().map(Place::from).collect(),
+            copies: archived.copies.iter().map(ShardAddr::from).collect(),
+            logs: archived.logs.iter().map(ShardAddr::from).collect(),
         }
     }
 }
@@ -262,13 +262,13 @@ impl From<&ArchivedAskLed> for AskLed {
     }
 }
 
-impl From<&ArchivedLed> for Led {
-    fn from(archived: &ArchivedLed) -> Led {
-        Led {
+impl From<&ArchivedLedResponse> for LedResponse {
+    fn from(archived: &ArchivedLedResponse) -> LedResponse {
+        LedResponse {
             incarnation: archived.incarnation.into(),
             upto: archived.upto.into(),
             turn: (&archived.turn).into(),
-            groups: archived.groups.iter().map(Whereabouts::from).collect(),
+            groups: archived.groups.iter().map(PartitionLocation::from).collect(),
         }
     }
 }
@@ -305,12 +305,12 @@ impl From<&ArchivedCompareMaps> for CompareMaps {
 
 impl From<&ArchivedMapsCompared> for MapsCompared {
     fn from(archived: &ArchivedMapsCompared) -> MapsCompared {
-        let row = |kept: &ArchivedKeptRow| KeptRow { key: kept.key.to_vec(), row: kept.row.to_vec() };
-        let told = |told: &ArchivedToldRange| ToldRange {
+        let row = |kept: &ArchivedMapRow| MapRow { key: kept.key.to_vec(), row: kept.row.to_vec() };
+        let told = |told: &ArchivedMapRange| MapRange {
             lower: told.lower.to_vec(),
             upper: told.upper.as_ref().map(|upper| upper.to_vec()),
             rows: told.rows.iter().map(row).collect(),
-            routes: told.routes.iter().map(Whereabouts::from).collect(),
+            routes: told.routes.iter().map(PartitionLocation::from).collect(),
         };
         MapsCompared {
             slot: (&archived.slot).into(),
@@ -324,7 +324,7 @@ impl From<&ArchivedMetadataState> for MetadataState {
     fn from(archived: &ArchivedMetadataState) -> MetadataState {
         let server = |server: &ArchivedMetadataServer| MetadataServer {
             address: server.address.as_str().to_owned(),
-            place: server.place.as_ref().map(Place::from),
+            place: server.place.as_ref().map(ShardAddr::from),
         };
         MetadataState {
             servers: archived.servers.iter().map(server).collect(),
@@ -345,15 +345,15 @@ mod tests {
     use crate::{decode, encode, frame};
     use evenkeel_model::{NodeId, ShardId};
 
-    fn place(node: u32) -> Place {
-        Place { node: NodeId(node), shard: ShardId(1) }
+    fn place(node: u32) -> ShardAddr {
+        ShardAddr { node: NodeId(node), shard: ShardId(1) }
     }
 
-    fn whereabouts() -> Whereabouts {
+    fn whereabouts() -> PartitionLocation {
         let ballot = Ballot { round: 1 << 40, replica: 2 };
-        let word = Word { partition: PartitionId(7), generation: Generation(9), version: 3, ballot };
+        let word = RouteVersion { partition: PartitionId(7), generation: Generation(9), version: 3, ballot };
         let (lower, upper) = (b"a".to_vec(), Some(b"b".to_vec()));
-        Whereabouts {
+        PartitionLocation {
             table: TableId(5),
             lower,
             upper,
@@ -364,29 +364,30 @@ mod tests {
     }
 
     #[test]
-    fn the_halves_of_a_partition_count_more_than_it_does_and_a_later_leader_more_than_an_earlier_one() {
+    fn the_children_of_a_partition_count_more_than_it_does_and_a_later_leader_more_than_an_earlier_one() {
         let word = whereabouts().word;
-        let half = Word { partition: PartitionId(8), ..Word::default() };
-        let swapped = Word { version: 4, ballot: Ballot::default(), ..word };
-        let elected = Word { ballot: Ballot { replica: 3, ..word.ballot }, ..word };
-        assert!(half > swapped && swapped > elected && elected > word && word > Word::default());
+        let half = RouteVersion { partition: PartitionId(8), ..RouteVersion::default() };
+        let swapped = RouteVersion { version: 4, ballot: Ballot::default(), ..word };
+        let elected = RouteVersion { ballot: Ballot { replica: 3, ..word.ballot }, ..word };
+        assert!(half > swapped && swapped > elected && elected > word && word > RouteVersion::default());
     }
 
     #[test]
     fn questions_and_answers_are_read_as_they_were_written() {
-        let asked = vec![LookUp { table: "orders", sought: Sought::Owner, key: b"key" }];
+        let asked = vec![Lookup { table: "orders", sought: LookupTarget::Owner, key: b"key" }];
         let frame = frame::open(encode(&LookUps { is_sure: true, asked }, 1, 0)).unwrap();
         let read = decode::<LookUps>(&frame).unwrap();
         let look_up = &read.asked[0];
         assert_eq!((read.is_sure, &*look_up.table, &*look_up.key), (true, "orders", &b"key"[..]));
-        assert!(matches!(look_up.sought, ArchivedSought::Owner));
+        assert!(matches!(look_up.sought, ArchivedLookupTarget::Owner));
 
-        let answer = LookUpAnswer { table: Some(0), route: Some(whereabouts()) };
+        let answer = LookupResult { table: Some(0), route: Some(whereabouts()) };
         let (tables, nodes) = (vec![Table { row: b"row" }], Vec::new());
-        let frame = frame::open(encode(&LookedUp { tables, nodes, answers: vec![answer] }, 1, 0)).unwrap();
-        let read = decode::<LookedUp>(&frame).unwrap();
+        let frame =
+            frame::open(encode(&LookupResponse { tables, nodes, answers: vec![answer] }, 1, 0)).unwrap();
+        let read = decode::<LookupResponse>(&frame).unwrap();
         assert_eq!(&*read.tables[0].row, b"row");
-        assert_eq!(read.answers[0].route.as_ref().map(Whereabouts::from), Some(whereabouts()));
+        assert_eq!(read.answers[0].route.as_ref().map(PartitionLocation::from), Some(whereabouts()));
     }
 
     #[test]
@@ -394,9 +395,9 @@ mod tests {
         let asked = AskLed { after: 1 << 50, turn: PartitionId(3) };
         let frame = frame::open(encode(&asked, 1, 0)).unwrap();
         assert_eq!(AskLed::from(decode::<AskLed>(&frame).unwrap()), asked);
-        let led = Led { incarnation: 4, upto: 5, turn: PartitionId(6), groups: vec![whereabouts()] };
+        let led = LedResponse { incarnation: 4, upto: 5, turn: PartitionId(6), groups: vec![whereabouts()] };
         let frame = frame::open(encode(&led, 1, 0)).unwrap();
-        assert_eq!(Led::from(decode::<Led>(&frame).unwrap()), led);
+        assert_eq!(LedResponse::from(decode::<LedResponse>(&frame).unwrap()), led);
 
         let range = HashedRange { lower: b"a".to_vec(), upper: None, hash: 1 << 60 };
         for part in [MapPart::Rows, MapPart::Routes, MapPart::Words] {
@@ -404,8 +405,8 @@ mod tests {
             let frame = frame::open(encode(&question, 1, 0)).unwrap();
             assert_eq!(CompareMaps::from(decode::<CompareMaps>(&frame).unwrap()), question);
         }
-        let rows = vec![KeptRow { key: b"k".to_vec(), row: b"r".to_vec() }];
-        let told = ToldRange { lower: b"a".to_vec(), upper: None, rows, routes: vec![whereabouts()] };
+        let rows = vec![MapRow { key: b"k".to_vec(), row: b"r".to_vec() }];
+        let told = MapRange { lower: b"a".to_vec(), upper: None, rows, routes: vec![whereabouts()] };
         let compared = MapsCompared { slot: Slot(9), differing: vec![range], told: vec![told] };
         let frame = frame::open(encode(&compared, 1, 0)).unwrap();
         assert_eq!(MapsCompared::from(decode::<MapsCompared>(&frame).unwrap()), compared);

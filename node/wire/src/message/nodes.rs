@@ -1,6 +1,6 @@
 //! Node addresses, the shards' per-second heartbeats to the catalogue's leader, and operator requests about nodes.
 
-use evenkeel_model::{Generation, MemberId, NodeId, NodeLife, PartitionId, Place, Seat};
+use evenkeel_model::{Generation, MemberId, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr};
 use rkyv::{Archive, Serialize};
 
 /// Where a node is: shard `n` listens on UDP port `port_base + n`.
@@ -45,7 +45,7 @@ pub struct GroupReport {
     /// The membership version.
     pub version: u32,
     /// The members.
-    pub seats: Vec<Seat>,
+    pub descriptors: Vec<ReplicaDescriptor>,
     /// Size of its items by DynamoDB's rules, in bytes.
     pub bytes: u64,
     /// The leader's item requests per second, averaged over a few minutes.
@@ -59,7 +59,7 @@ pub struct GroupReport {
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct ShardReport {
     /// The shard.
-    pub place: Place,
+    pub place: ShardAddr,
     /// Chosen at random when the node started.
     pub incarnation: u64,
     /// Its disk usage and load.
@@ -76,7 +76,7 @@ pub struct ShardReport {
 
 /// The response to [`ShardReport`].
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
-pub struct Heard {
+pub struct ShardReportAck {
     /// The last list of changes fully recorded in the catalogue; 0 for none.
     pub upto: u64,
     /// The cluster map, if the shard's version differs.
@@ -91,7 +91,7 @@ pub struct ClusterMap {
     /// All nodes that belong to the cluster, or did.
     pub nodes: Vec<MapNode>,
     /// The shards that hold the catalogue.
-    pub catalogue: Vec<Place>,
+    pub catalogue: Vec<ShardAddr>,
 }
 
 /// A node as the catalogue knows it.
@@ -102,7 +102,7 @@ pub struct MapNode {
     /// Its disk id.
     pub store: u128,
     /// Its state.
-    pub life: NodeLife,
+    pub life: NodeStatus,
 }
 
 /// Asks the control plane to change a node's state.
@@ -156,7 +156,7 @@ pub struct NodeState {
     /// Which node, and where it listens.
     pub address: NodeAddress,
     /// Its state.
-    pub life: NodeLife,
+    pub life: NodeStatus,
     /// Milliseconds in that state; `None` if not recorded.
     pub life_ms: Option<u64>,
     /// Milliseconds since its last heartbeat.
@@ -203,7 +203,7 @@ impl ClusterState {
     fn has_quorum(&self, partition: &EndangeredPartition) -> bool {
         let runs = |id: &NodeId| {
             let node = self.nodes.iter().find(|node| node.address.id == *id);
-            node.is_some_and(|node| !matches!(node.life, NodeLife::Down | NodeLife::Gone))
+            node.is_some_and(|node| !matches!(node.life, NodeStatus::Down | NodeStatus::Gone))
         };
         match partition.voters {
             0 => false,
@@ -244,7 +244,7 @@ impl From<&ArchivedGroupReport> for GroupReport {
             generation: (&archived.generation).into(),
             leader: (&archived.leader).into(),
             version: archived.version.into(),
-            seats: archived.seats.iter().map(Seat::from).collect(),
+            descriptors: archived.descriptors.iter().map(ReplicaDescriptor::from).collect(),
             bytes: archived.bytes.into(),
             traffic: archived.traffic.into(),
             needs_copy_soon: archived.needs_copy_soon,
@@ -266,9 +266,9 @@ impl From<&ArchivedShardReport> for ShardReport {
     }
 }
 
-impl From<&ArchivedHeard> for Heard {
-    fn from(archived: &ArchivedHeard) -> Heard {
-        Heard { upto: archived.upto.into(), map: archived.map.as_ref().map(ClusterMap::from) }
+impl From<&ArchivedShardReportAck> for ShardReportAck {
+    fn from(archived: &ArchivedShardReportAck) -> ShardReportAck {
+        ShardReportAck { upto: archived.upto.into(), map: archived.map.as_ref().map(ClusterMap::from) }
     }
 }
 
@@ -282,7 +282,7 @@ impl From<&ArchivedClusterMap> for ClusterMap {
         ClusterMap {
             version: archived.version.into(),
             nodes: archived.nodes.iter().map(node).collect(),
-            catalogue: archived.catalogue.iter().map(Place::from).collect(),
+            catalogue: archived.catalogue.iter().map(ShardAddr::from).collect(),
         }
     }
 }
@@ -354,13 +354,13 @@ mod tests {
 
     #[test]
     fn a_report_and_its_answer_come_back_as_they_were_sent() {
-        let place = Place { node: NodeId(3), shard: ShardId(1) };
+        let place = ShardAddr { node: NodeId(3), shard: ShardId(1) };
         let group = GroupReport {
             partition: PartitionId(7),
             generation: Generation(2),
             leader: MemberId(4),
             version: 1,
-            seats: vec![Seat { member: MemberId(4), kind: MemberKind::Log, place }],
+            descriptors: vec![ReplicaDescriptor { member: MemberId(4), kind: MemberKind::Log, place }],
             bytes: 1 << 33,
             traffic: 9,
             needs_copy_soon: true,
@@ -379,16 +379,16 @@ mod tests {
         assert_eq!(ShardReport::from(decode::<ShardReport>(&frame).unwrap()), report);
         let (zone, host) = ("a".to_owned(), "::1".to_owned());
         let address = NodeAddress { id: NodeId(3), zone, host, port_base: 7101, shards: 2 };
-        let nodes = vec![MapNode { address, store: 5 << 100, life: NodeLife::Draining }];
+        let nodes = vec![MapNode { address, store: 5 << 100, life: NodeStatus::Draining }];
         let map = ClusterMap { version: 14, nodes, catalogue: vec![place] };
-        let heard = Heard { upto: 13, map: Some(map) };
+        let heard = ShardReportAck { upto: 13, map: Some(map) };
         let frame = frame::open(encode(&heard, 1, 0)).unwrap();
-        assert_eq!(Heard::from(decode::<Heard>(&frame).unwrap()), heard);
+        assert_eq!(ShardReportAck::from(decode::<ShardReportAck>(&frame).unwrap()), heard);
     }
 
     #[test]
     fn a_partition_takes_writes_while_most_of_its_members_run() {
-        let node = |(id, life): (u32, NodeLife)| {
+        let node = |(id, life): (u32, NodeStatus)| {
             let address = NodeAddress {
                 id: NodeId(id),
                 zone: "a".to_owned(),
@@ -398,7 +398,7 @@ mod tests {
             };
             NodeState { address, life, life_ms: None, silent_ms: 0, copies: 1, load: ShardLoad::default() }
         };
-        let lives = [NodeLife::Up, NodeLife::Down, NodeLife::Gone, NodeLife::Draining];
+        let lives = [NodeStatus::Up, NodeStatus::Down, NodeStatus::Gone, NodeStatus::Draining];
         let mut state = ClusterState {
             nodes: (1..).zip(lives).map(node).collect(),
             copies_wanted: 3,

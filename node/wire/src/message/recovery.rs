@@ -98,7 +98,7 @@ pub struct CutTable {
 
 /// The response to [`CutTable`].
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
-pub struct TableCut {
+pub struct TableRestorePoint {
     /// The table's row of the catalogue, as a stored item.
     pub row: Vec<u8>,
     /// The time.
@@ -223,9 +223,9 @@ impl From<&ArchivedRecovery> for Recovery {
     }
 }
 
-impl From<&ArchivedTableCut> for TableCut {
-    fn from(archived: &ArchivedTableCut) -> TableCut {
-        TableCut {
+impl From<&ArchivedTableRestorePoint> for TableRestorePoint {
+    fn from(archived: &ArchivedTableRestorePoint) -> TableRestorePoint {
+        TableRestorePoint {
             row: archived.row.to_vec(),
             time: (&archived.time).into(),
             parts: archived.parts.iter().map(Part::from).collect(),
@@ -343,8 +343,8 @@ mod tests {
         let known =
             Recovery { table: TableId(5), days: Some(35), earliest_ms: Some(1 << 40), latest_ms: None };
         assert_eq!(Recovery::from(decode::<Recovery>(&sent(&known)).unwrap()), known);
-        let cut = TableCut { row: b"row".to_vec(), time: Timestamp(9), parts: parts() };
-        assert_eq!(TableCut::from(decode::<TableCut>(&sent(&cut)).unwrap()), cut);
+        let cut = TableRestorePoint { row: b"row".to_vec(), time: Timestamp(9), parts: parts() };
+        assert_eq!(TableRestorePoint::from(decode::<TableRestorePoint>(&sent(&cut)).unwrap()), cut);
         let waits = vec!["node 3 is away".to_owned()];
         let state = Restoring { partitions: 1, loaded: 2, whole: 3, bytes: 4, bytes_done: 5, waits };
         assert_eq!(Restoring::from(decode::<Restoring>(&sent(&state)).unwrap()), state);

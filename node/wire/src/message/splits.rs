@@ -1,21 +1,21 @@
 //! Messages about hot partitions and splits.
 
 use evenkeel_model::units::Usage;
-use evenkeel_model::{Generation, PartitionId, Place};
+use evenkeel_model::{Generation, PartitionId, ShardAddr};
 use rkyv::{Archive, Serialize};
 
 /// Split requests from a shard's leaders. Best effort: the sender repeats those that still apply.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct ShardWishes {
     /// The shard.
-    pub place: Place,
+    pub place: ShardAddr,
     /// The requests, most urgent first.
-    pub wishes: Vec<SplitWish>,
+    pub wishes: Vec<SplitRequest>,
 }
 
 /// A leader's request to split its partition.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
-pub struct SplitWish {
+pub struct SplitRequest {
     /// The partition.
     pub partition: PartitionId,
     /// Its generation.
@@ -35,7 +35,7 @@ pub enum SplitReason {
     Size,
 }
 
-/// Tells a partition's leader to split it. Returns [`Parted`] once the children have replaced it; until then it is
+/// Tells a partition's leader to split it. Returns [`SplitResponse`] once the children have replaced it; until then it is
 /// rejected as overloaded and may be retried.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct SplitPartition {
@@ -53,7 +53,7 @@ pub struct SplitPartition {
 
 /// The response to [`SplitPartition`]: the split is chosen and the children exist.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
-pub struct Parted {
+pub struct SplitResponse {
     /// The catalogue rows of the left and right child, as stored items.
     pub rows: [Vec<u8>; 2],
 }
@@ -108,7 +108,7 @@ pub struct HotKey {
 
 impl From<&ArchivedShardWishes> for ShardWishes {
     fn from(archived: &ArchivedShardWishes) -> ShardWishes {
-        let wish = |wish: &ArchivedSplitWish| SplitWish {
+        let wish = |wish: &ArchivedSplitRequest| SplitRequest {
             partition: (&wish.partition).into(),
             generation: (&wish.generation).into(),
             key: wish.key.to_vec(),
@@ -133,10 +133,10 @@ impl From<&ArchivedSplitPartition> for SplitPartition {
     }
 }
 
-impl From<&ArchivedParted> for Parted {
-    fn from(archived: &ArchivedParted) -> Parted {
+impl From<&ArchivedSplitResponse> for SplitResponse {
+    fn from(archived: &ArchivedSplitResponse) -> SplitResponse {
         let [left, right] = &archived.rows;
-        Parted { rows: [left.to_vec(), right.to_vec()] }
+        SplitResponse { rows: [left.to_vec(), right.to_vec()] }
     }
 }
 
@@ -171,8 +171,8 @@ mod tests {
     #[test]
     fn words_about_splits_come_back_as_they_were_sent() {
         let (partition, generation, key) = (PartitionId(7), Generation(2), b"key".to_vec());
-        let place = Place { node: NodeId(3), shard: ShardId(1) };
-        let wish = |reason| SplitWish { partition, generation, key: key.clone(), reason };
+        let place = ShardAddr { node: NodeId(3), shard: ShardId(1) };
+        let wish = |reason| SplitRequest { partition, generation, key: key.clone(), reason };
         let wishes = ShardWishes { place, wishes: vec![wish(SplitReason::Traffic), wish(SplitReason::Size)] };
         let frame = frame::open(encode(&wishes, 1, 0)).unwrap();
         assert_eq!(ShardWishes::from(decode::<ShardWishes>(&frame).unwrap()), wishes);
@@ -180,9 +180,9 @@ mod tests {
         let order = SplitPartition { partition, generation, key: key.clone(), left, right };
         let frame = frame::open(encode(&order, 1, 0)).unwrap();
         assert_eq!(SplitPartition::from(decode::<SplitPartition>(&frame).unwrap()), order);
-        let parted = Parted { rows: [b"left".to_vec(), b"right".to_vec()] };
+        let parted = SplitResponse { rows: [b"left".to_vec(), b"right".to_vec()] };
         let frame = frame::open(encode(&parted, 1, 0)).unwrap();
-        assert_eq!(Parted::from(decode::<Parted>(&frame).unwrap()), parted);
+        assert_eq!(SplitResponse::from(decode::<SplitResponse>(&frame).unwrap()), parted);
         let used = Usage { reads: Units(5), writes: Units::whole(6) };
         let keys = vec![HotKey { key, is_whole: true, permille: 700 }];
         for remedy in [Remedy::NotNeeded, Remedy::Watched, Remedy::Split, Remedy::OneKey, Remedy::Moves] {

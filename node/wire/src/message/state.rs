@@ -1,6 +1,6 @@
 //! Status requests about a shard and its replicas, and redirects.
 
-use evenkeel_model::{Ballot, Generation, PartitionId, Seat, Slot};
+use evenkeel_model::{Ballot, Generation, PartitionId, ReplicaDescriptor, Slot};
 use rkyv::{Archive, Serialize};
 
 /// A liveness probe. The transport's acknowledgement is the only response.
@@ -24,7 +24,7 @@ pub struct Members {
     /// The greatest member number that was ever reserved.
     pub id_max: u32,
     /// The members, in their order.
-    pub seats: Vec<Seat>,
+    pub descriptors: Vec<ReplicaDescriptor>,
 }
 
 /// Asks how much a partition holds.
@@ -98,7 +98,7 @@ pub struct ComparePartition {
 
 /// The response to [`ComparePartition`]: the last comparison.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
-pub struct Compared {
+pub struct CompareResponse {
     /// Counts the comparisons of this leader; 0 if there was none.
     pub number: u64,
     /// Whether it has finished.
@@ -110,7 +110,7 @@ pub struct Compared {
     /// How many are compared.
     pub member_count: u32,
     /// Members that differ.
-    pub differences: Vec<Differing>,
+    pub differences: Vec<MemberDifference>,
     /// The members being repaired by snapshot transfer.
     pub copying: Vec<u32>,
     /// Why it could not be finished, if so.
@@ -119,7 +119,7 @@ pub struct Compared {
 
 /// Two members whose content differs.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
-pub struct Differing {
+pub struct MemberDifference {
     /// The leader.
     pub leader: u32,
     /// The other one.

@@ -169,7 +169,7 @@ pub struct GetTogether {
 
 /// The response to [`GetTogether`].
 #[derive(Archive, Serialize, Clone, Debug)]
-pub struct FoundTogether<'a> {
+pub struct TransactGetResponse<'a> {
     /// Whether nothing was applied between the first read and the last, so that the items form a snapshot.
     pub is_steady: bool,
     /// The items in the order of the keys.

@@ -1,6 +1,6 @@
 //! A node's software version and supported format versions.
 
-use crate::frame::{LINKS, REQUESTS, Spoken};
+use crate::frame::{LINKS, REQUESTS, VersionSupport};
 use rkyv::{Archive, Serialize};
 
 /// Requests a node's versions. Releases that predate this request reject it.
@@ -13,9 +13,9 @@ pub struct Versions {
     /// The version of the program.
     pub program: String,
     /// The versions of requests.
-    pub requests: Spoken,
+    pub requests: VersionSupport,
     /// The versions of frames between cores.
-    pub links: Spoken,
+    pub links: VersionSupport,
     /// Its WAL format version.
     pub log: u16,
 }

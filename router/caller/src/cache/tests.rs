@@ -2,13 +2,13 @@
 
 use super::*;
 use evenkeel_model::{Ballot, Generation, KeyAttribute, KeySchema, KeyType, PartitionId, encode_item};
-use evenkeel_wire::message::{LookUpAnswer, LookedUp, Table};
+use evenkeel_wire::message::{LookupResponse, LookupResult, Table};
 use evenkeel_wire::{decode, encode, frame};
 use proptest::prelude::*;
 use std::borrow::Cow;
 
-fn place(node: u32) -> Place {
-    Place { node: NodeId(node), shard: ShardId(0) }
+fn place(node: u32) -> ShardAddr {
+    ShardAddr { node: NodeId(node), shard: ShardId(0) }
 }
 
 fn node(id: u32, host: &str) -> NodeAddress {
@@ -23,11 +23,18 @@ fn table(id: u64, status: TableStatus) -> Vec<u8> {
 }
 
 /// A partition of a table, led by a node under a ballot of this round.
-fn told(table: u64, partition: u64, range: (&str, Option<&str>), round: u64, leader: u32) -> Whereabouts {
+fn told(
+    table: u64,
+    partition: u64,
+    range: (&str, Option<&str>),
+    round: u64,
+    leader: u32,
+) -> PartitionLocation {
     let ballot = Ballot { round, replica: 1 };
-    let word = Word { partition: PartitionId(partition), generation: Generation(1), version: 0, ballot };
+    let word =
+        RouteVersion { partition: PartitionId(partition), generation: Generation(1), version: 0, ballot };
     let others = (1..=3).filter(|node| *node != leader);
-    Whereabouts {
+    PartitionLocation {
         table: TableId(table),
         lower: range.0.into(),
         upper: range.1.map(|upper| upper.as_bytes().to_vec()),
@@ -38,7 +45,7 @@ fn told(table: u64, partition: u64, range: (&str, Option<&str>), round: u64, lea
 }
 
 /// Applies a look-up response for the table "berths" with this row.
-fn ask(cache: &mut RouteCache, row: Option<&[u8]>, route: Option<Whereabouts>) -> Answered {
+fn ask(cache: &mut RouteCache, row: Option<&[u8]>, route: Option<PartitionLocation>) -> LookupOutcome {
     let nodes = (1..=3).map(|id| node(id, "db")).collect();
     ask_in(cache, row, route, nodes)
 }
@@ -46,24 +53,24 @@ fn ask(cache: &mut RouteCache, row: Option<&[u8]>, route: Option<Whereabouts>) -
 fn ask_in(
     cache: &mut RouteCache,
     row: Option<&[u8]>,
-    route: Option<Whereabouts>,
+    route: Option<PartitionLocation>,
     nodes: Vec<NodeAddress>,
-) -> Answered {
+) -> LookupOutcome {
     let tables: Vec<Table<'_>> = row.iter().map(|&row| Table { row }).collect();
     let nodes = nodes.iter().map(Cow::Borrowed).collect();
-    let answers = vec![LookUpAnswer { table: row.map(|_| 0), route }];
-    let frame = frame::open(encode(&LookedUp { tables, nodes, answers }, 1, 0)).unwrap();
-    cache.take(&["berths"], decode::<LookedUp>(&frame).unwrap()).remove(0)
+    let answers = vec![LookupResult { table: row.map(|_| 0), route }];
+    let frame = frame::open(encode(&LookupResponse { tables, nodes, answers }, 1, 0)).unwrap();
+    cache.take(&["berths"], decode::<LookupResponse>(&frame).unwrap()).remove(0)
 }
 
 /// The partition and the leader for a key of table 5.
 fn owner(cache: &mut RouteCache, key: &str) -> Option<(u64, u32)> {
-    let route = cache.find(TableId(5), Sought::Owner, key.as_bytes())?;
+    let route = cache.find(TableId(5), LookupTarget::Owner, key.as_bytes())?;
     Some((route.partition.0, route.replicas.first().place.node.0))
 }
 
 /// A cache holding these routes of table 5.
-fn cache(routes: impl IntoIterator<Item = Whereabouts>) -> RouteCache {
+fn cache(routes: impl IntoIterator<Item = PartitionLocation>) -> RouteCache {
     let (mut cache, row) = (RouteCache::new(100), table(5, TableStatus::Active));
     for route in routes {
         ask(&mut cache, Some(&row), Some(route));
@@ -78,10 +85,10 @@ fn what_was_looked_up_is_found_again_and_nothing_else() {
         ["b", "c", "l", "m"].map(|key| owner(&mut cache, key)),
         [None, Some((8, 2)), Some((8, 2)), None]
     );
-    let mut below = |key: &str| cache.find(TableId(5), Sought::Below, key.as_bytes()).is_some();
+    let mut below = |key: &str| cache.find(TableId(5), LookupTarget::Below, key.as_bytes()).is_some();
     assert_eq!([below("c"), below("d"), below("m"), below("n")], [false, true, true, false]);
-    assert!(cache.find(TableId(5), Sought::Last, b"").is_none());
-    assert!(cache.find(TableId(6), Sought::Owner, b"d").is_none());
+    assert!(cache.find(TableId(5), LookupTarget::Last, b"").is_none());
+    assert!(cache.find(TableId(6), LookupTarget::Owner, b"d").is_none());
     assert_eq!(cache.table("berths").map(|row| row.id), Some(TableId(5)));
     assert_eq!(cache.table("ships"), None);
 }
@@ -90,7 +97,7 @@ fn what_was_looked_up_is_found_again_and_nothing_else() {
 fn the_greatest_word_counts_and_an_equal_one_changes_nothing() {
     let whole = |round, leader| told(5, 8, ("", None), round, leader);
     let mut cache = cache([whole(2, 1)]);
-    let learnt = cache.find(TableId(5), Sought::Owner, b"").unwrap();
+    let learnt = cache.find(TableId(5), LookupTarget::Owner, b"").unwrap();
     learnt.replicas.prefer(&cache.target(place(3)).unwrap());
     let row = table(5, TableStatus::Active);
     for (round, leader, expected) in [(2, 1, 3), (1, 2, 3), (3, 2, 2)] {
@@ -170,7 +177,7 @@ fn forgotten_tables_are_known_again_once_an_answer_has_a_route() {
 #[test]
 fn nobody_is_sent_to_where_a_node_was() {
     let mut cache = cache([told(5, 8, ("", Some("m")), 1, 1)]);
-    let elsewhere = Whereabouts { copies: vec![place(2)], ..told(5, 9, ("m", None), 1, 2) };
+    let elsewhere = PartitionLocation { copies: vec![place(2)], ..told(5, 9, ("m", None), 1, 2) };
     let row = table(5, TableStatus::Active);
     ask(&mut cache, Some(&row), Some(elsewhere));
     let again = told(5, 8, ("", Some("m")), 1, 1);
@@ -184,11 +191,11 @@ fn nobody_is_sent_to_where_a_node_was() {
 #[test]
 fn an_owner_that_a_node_names_counts_unless_a_newer_one_is_known() {
     let mut cache = cache([told(5, 8, ("", None), 5, 1)]);
-    let mut name = |route: Option<Whereabouts>| {
+    let mut name = |route: Option<PartitionLocation>| {
         let (tables, nodes) = (Vec::new(), vec![Cow::<NodeAddress>::Owned(node(3, "db"))]);
-        let answers = vec![LookUpAnswer { table: None, route }];
-        let frame = frame::open(encode(&LookedUp { tables, nodes, answers }, 1, 0)).unwrap();
-        let route = cache.take_owner(decode::<LookedUp>(&frame).unwrap())?;
+        let answers = vec![LookupResult { table: None, route }];
+        let frame = frame::open(encode(&LookupResponse { tables, nodes, answers }, 1, 0)).unwrap();
+        let route = cache.take_owner(decode::<LookupResponse>(&frame).unwrap())?;
         Some((route.partition.0, route.replicas.first().place.node.0))
     };
     assert_eq!(name(None), None);

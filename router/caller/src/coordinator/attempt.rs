@@ -1,9 +1,9 @@
 //! One attempt at a transaction: executes the steps of a [`Transaction`].
 
 use super::parts::{Answer, FinishPart, PreparePart};
-use super::{Backoff, Transact, TransactReason, Transacted, ledger, unique_id};
-use crate::mistakes::FINISHED_BEFORE_DECIDED;
-use crate::{Error, Heard, Options, Step, Transaction, TransactionHost, Transport, Verdict, join_all};
+use super::{Backoff, Transact, TransactOutcome, TransactReason, ledger, unique_id};
+use crate::mutants::FINISHED_BEFORE_DECIDED;
+use crate::{Error, Options, Step, StepOutcome, Transaction, TransactionHost, Transport, Verdict, join_all};
 use evenkeel_wire::message::{PreparedState, ReasonCode, RequestName};
 
 /// The state of one attempt.
@@ -28,7 +28,7 @@ pub(super) struct Attempt<'a, H: TransactionHost> {
 }
 
 /// A step's result, and the group's response if there is one.
-type Ended = Result<(Heard, Option<Answer>), Error>;
+type StepResult = Result<(StepOutcome, Option<Answer>), Error>;
 
 impl<'a, H: TransactionHost> Attempt<'a, H> {
     pub(super) fn new(
@@ -66,8 +66,8 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         }
     }
 
-    async fn run_step(&self, step: Step) -> Ended {
-        if step == Step::Decide && self.host.caller().0.errs(FINISHED_BEFORE_DECIDED) {
+    async fn run_step(&self, step: Step) -> StepResult {
+        if step == Step::Decide && self.host.caller().0.mutant_enabled(FINISHED_BEFORE_DECIDED) {
             self.finish(0, true).await?;
         }
         self.host.before_step(step).await;
@@ -76,20 +76,20 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
             Step::Prepare(group) => {
                 let part = PreparePart { attempt: self, places: &self.groups[group] };
                 let answer = self.host.caller().call(&part, self.options).await?;
-                return Ok((Heard::Prepared(answer.state), Some(answer)));
+                return Ok((StepOutcome::Prepared(answer.state), Some(answer)));
             }
             Step::Decide => ledger::decide(self, self.decided).await?,
             Step::Finish(group, commits) => self.finish(group, commits).await?,
             Step::Close => {
                 self.host.spawn_cleanup(self.number);
-                Heard::Done
+                StepOutcome::Done
             }
         };
         Ok((heard, None))
     }
 
     /// Sends the decision to a group. A commit is retried until the deadline.
-    async fn finish(&self, group: usize, commits: bool) -> Result<Heard, Error> {
+    async fn finish(&self, group: usize, commits: bool) -> Result<StepOutcome, Error> {
         let action = &self.actions[self.groups[group][0]];
         let decided = if commits { self.decided } else { 0 };
         let part = FinishPart { action, number: self.number, commits, decided };
@@ -97,7 +97,7 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         loop {
             let error = match self.host.caller().call(&part, self.options).await {
                 // The prepared writes were deleted with the table.
-                Ok(()) | Err(Error::TableNotFound { .. }) => return Ok(Heard::Done),
+                Ok(()) | Err(Error::TableNotFound { .. }) => return Ok(StepOutcome::Done),
                 Err(error) => error,
             };
             if !commits || !backoff.wait(self.host.caller(), self.options.deadline).await {
@@ -107,7 +107,7 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
     }
 
     /// Records a step's result.
-    fn note(&mut self, step: Step, ended: Ended) -> Heard {
+    fn note(&mut self, step: Step, ended: StepResult) -> StepOutcome {
         match ended {
             Ok((heard, answer)) => {
                 if let Step::Prepare(group) = step {
@@ -117,8 +117,8 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
             }
             Err(error) => {
                 let heard = match error {
-                    Error::OutcomeUnknown { .. } => Heard::Lost,
-                    _ => Heard::Refused,
+                    Error::OutcomeUnknown { .. } => StepOutcome::Lost,
+                    _ => StepOutcome::Refused,
                 };
                 // The cancellation reason is already known by then.
                 if !matches!(step, Step::Finish(_, false)) {
@@ -182,10 +182,10 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
     }
 
     /// The committed outcome, with any known old items.
-    pub(super) fn done(&self) -> Transacted {
+    pub(super) fn done(&self) -> TransactOutcome {
         let each = self.actions.iter().zip(self.said());
         let (bytes, old) = each.map(|(action, said)| (action.new_bytes().max(said.bytes), said.old)).unzip();
-        Transacted::Done { bytes, old }
+        TransactOutcome::Done { bytes, old }
     }
 
     /// The error for an unknown outcome.

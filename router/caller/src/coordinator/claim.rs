@@ -8,7 +8,7 @@ use super::ledger::Write;
 use super::{Transact, TransactName, hash_actions};
 use crate::{Change, Error, Options, TransactionHost, Transport};
 use evenkeel_expression::{Action, Comparator, Condition, Logic, Operand, Path, Test, Update};
-use evenkeel_model::catalogue::duties::ledger::{GONE_AT, ID};
+use evenkeel_model::catalogue::features::ledger::{GONE_AT, ID};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::limits::TOKENS_KEPT_MS;
 use evenkeel_model::{AttributeValue, Attributes, KeyValue, encode_item};

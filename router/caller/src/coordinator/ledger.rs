@@ -3,20 +3,22 @@
 
 use super::Backoff;
 use super::attempt::Attempt;
-use crate::{Change, Consistency, Error, GetItem, Heard, Options, TransactionHost, Transport, WriteItem};
+use crate::{
+    Change, Consistency, Error, GetItem, Options, StepOutcome, TransactionHost, Transport, WriteItem,
+};
 use evenkeel_expression::{Action, Condition, Path, SetOperand, Update};
-use evenkeel_model::catalogue::duties::ledger::{self, LedgerRow, State};
+use evenkeel_model::catalogue::features::ledger::{self, LedgerRow, State};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::ITEM_BYTES_MAX;
 use evenkeel_model::{AttributeValue, Number, encode_item};
-use evenkeel_wire::message::Terms;
+use evenkeel_wire::message::WriteOptions;
 use std::time::Duration;
 
 /// The decision makes a row larger, and must never be rejected for its size: the items would stay locked.
 const PENDING_ROW_BYTES_MAX: u64 = ITEM_BYTES_MAX as u64 - 256;
 
 /// Writes the row, as pending.
-pub(super) async fn open(attempt: &Attempt<'_, impl TransactionHost>) -> Result<Heard, Error> {
+pub(super) async fn open(attempt: &Attempt<'_, impl TransactionHost>) -> Result<StepOutcome, Error> {
     let group = |places: &Vec<usize>| {
         let first = &attempt.actions[places[0]];
         (first.table.name.clone(), first.key.clone())
@@ -42,14 +44,14 @@ pub(super) async fn open(attempt: &Attempt<'_, impl TransactionHost>) -> Result<
         change: Change::Put(&item),
         condition: Some(Condition::absent(ledger::ID).encode()),
     };
-    write.run(attempt.host, attempt.options).await.map(|()| Heard::Done)
+    write.run(attempt.host, attempt.options).await.map(|()| StepOutcome::Done)
 }
 
 /// Marks the row committed, unless the transaction was already cancelled.
 pub(super) async fn decide(
     attempt: &Attempt<'_, impl TransactionHost>,
     decided: u64,
-) -> Result<Heard, Error> {
+) -> Result<StepOutcome, Error> {
     let mut update = Update::set(ledger::STATE, State::Committed.value());
     let time = update.operand(SetOperand::Value(AttributeValue::N(Number::from(decided))));
     update.actions.push(Action::Set(Path::attribute(ledger::DECIDED), time));
@@ -62,9 +64,9 @@ pub(super) async fn decide(
             condition: Some(Condition::equals(ledger::STATE, State::Pending.value()).encode()),
         };
         let error = match write.run(attempt.host, attempt.options).await {
-            Ok(()) => return Ok(Heard::Decided(true)),
+            Ok(()) => return Ok(StepOutcome::Decided(true)),
             // Only this coordinator can commit it.
-            Err(Error::ConditionFailed { .. }) if !may_be_done => return Ok(Heard::Decided(false)),
+            Err(Error::ConditionFailed { .. }) if !may_be_done => return Ok(StepOutcome::Decided(false)),
             Err(error @ Error::OutcomeUnknown { .. }) => error,
             Err(error) if !may_be_done => return Err(error),
             Err(error) => {
@@ -78,7 +80,7 @@ pub(super) async fn decide(
         };
         may_be_done = true;
         let row = state(attempt).await;
-        if let Some(heard) = row.ok().and_then(Heard::of_row) {
+        if let Some(heard) = row.ok().and_then(StepOutcome::of_row) {
             return Ok(heard);
         }
         if !backoff.wait(attempt.host.caller(), attempt.options.deadline).await {
@@ -122,7 +124,7 @@ impl Write<'_> {
     ) -> Result<(), Error> {
         let table = host.ledger(options).await?;
         let condition = self.condition.as_deref();
-        let terms = Terms { condition, return_old_on_failure: true, ..Terms::default() };
+        let terms = WriteOptions { condition, return_old_on_failure: true, ..WriteOptions::default() };
         let write = WriteItem { table: &table, key: &self.key, change: self.change, terms };
         host.caller().write(write, options).await.map(drop)
     }

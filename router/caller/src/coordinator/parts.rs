@@ -6,8 +6,8 @@ use crate::{Destination, Effect, Request, Route, StoredItem, TransactionHost, st
 use bytes::Bytes;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_wire::message::{
-    ActionKind, ArchivedVersioned, Done, Finish, FoundTogether, GetTogether, Prepare, Prepared,
-    PreparedState, TransactAction,
+    ActionKind, ArchivedVersioned, Done, Finish, GetTogether, Prepare, Prepared, PreparedState,
+    TransactAction, TransactGetResponse,
 };
 use evenkeel_wire::{DecodeError, Frame, decode, encode};
 use std::sync::Arc;
@@ -155,7 +155,7 @@ impl Request for ReadPart<'_> {
     }
 
     fn read(&self, _: &Route, frame: &Frame) -> Result<FoundPart, DecodeError> {
-        let found = decode::<FoundTogether>(frame)?;
+        let found = decode::<TransactGetResponse>(frame)?;
         let read =
             |item: &ArchivedVersioned<'_>| (u64::from(item.version), stored(frame, item.item.as_deref()));
         let items = found.items.iter().map(read);

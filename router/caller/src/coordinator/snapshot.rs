@@ -3,7 +3,7 @@
 
 use super::groups::Part;
 use super::parts::{FoundPart, ReadPart};
-use super::{Backoff, CONFLICTS_MAX, GotTogether};
+use super::{Backoff, CONFLICTS_MAX, TransactGetOutcome};
 use crate::{Caller, Error, Options, StoredItem, Transport, join_all};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::limits::TRANSACTION_ITEMS_MAX;
@@ -26,7 +26,11 @@ enum Round {
 
 impl<T: Transport> Caller<'_, T> {
     /// Reads a consistent snapshot of items that have passed [`check_items`](super::check_items).
-    pub async fn get_together(self, keys: &Keys, options: Options<'_, T>) -> Result<GotTogether, Error> {
+    pub async fn get_together(
+        self,
+        keys: &Keys,
+        options: Options<'_, T>,
+    ) -> Result<TransactGetOutcome, Error> {
         let parts: Vec<Part<'_>> =
             keys.iter().map(|(table, key)| Part { table, key, bytes: key.len() }).collect();
         let mut groups = self.grouped(&parts, TRANSACTION_ITEMS_MAX, options, false).await?;
@@ -42,21 +46,21 @@ impl<T: Transport> Caller<'_, T> {
                 Round::Apart => {}
                 Round::Conflict(which) => {
                     if conflicts == CONFLICTS_MAX || !backoff.wait(self, options.deadline).await {
-                        return Ok(GotTogether::Conflict(which));
+                        return Ok(TransactGetOutcome::Conflict(which));
                     }
                     conflicts += 1;
                 }
                 Round::Found { is_steady, items } => {
                     let (versions, items): (Vec<u64>, Vec<_>) = items.into_iter().unzip();
                     if is_steady || before.as_ref() == Some(&versions) {
-                        return Ok(GotTogether::Items(items));
+                        return Ok(TransactGetOutcome::Items(items));
                     }
                     rounds += 1;
                     if rounds == ROUNDS_MAX {
                         // Report the keys that kept changing.
                         let before = before.unwrap_or_else(|| vec![u64::MAX; versions.len()]);
                         let which = versions.iter().zip(&before).map(|(now, before)| now != before);
-                        return Ok(GotTogether::Conflict(which.collect()));
+                        return Ok(TransactGetOutcome::Conflict(which.collect()));
                     }
                     before = Some(versions);
                 }

@@ -20,18 +20,18 @@ fn decimal(py: Python<'_>) -> PyResult<&Bound<'_, PyType>> {
 }
 
 /// An attribute path, such as `cargo.tons[2]`.
-enum Way<'a> {
+enum ValuePath<'a> {
     Attribute(&'a str),
-    Within(&'a Way<'a>, &'a str),
-    At(&'a Way<'a>, usize),
+    Within(&'a ValuePath<'a>, &'a str),
+    At(&'a ValuePath<'a>, usize),
 }
 
-impl fmt::Display for Way<'_> {
+impl fmt::Display for ValuePath<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Way::Attribute(name) => f.write_str(name),
-            Way::Within(outer, name) => write!(f, "{outer}.{name}"),
-            Way::At(outer, place) => write!(f, "{outer}[{place}]"),
+            ValuePath::Attribute(name) => f.write_str(name),
+            ValuePath::Within(outer, name) => write!(f, "{outer}.{name}"),
+            ValuePath::At(outer, place) => write!(f, "{outer}[{place}]"),
         }
     }
 }
@@ -41,12 +41,12 @@ pub fn attributes(item: &Bound<'_, PyDict>) -> PyResult<Attributes> {
     entries(item, 0, None).map(Attributes::new)
 }
 
-fn entries(map: &Bound<'_, PyDict>, level: usize, outer: Option<&Way<'_>>) -> PyResult<Vec<Attribute>> {
+fn entries(map: &Bound<'_, PyDict>, level: usize, outer: Option<&ValuePath<'_>>) -> PyResult<Vec<Attribute>> {
     let entry = |(name, value): (Bound<'_, PyAny>, Bound<'_, PyAny>)| -> PyResult<Attribute> {
         let name: String = name.extract()?;
         let way = match outer {
-            None => Way::Attribute(&name),
-            Some(outer) => Way::Within(outer, &name),
+            None => ValuePath::Attribute(&name),
+            Some(outer) => ValuePath::Within(outer, &name),
         };
         let value = stored(&value, level, &way)?;
         Ok(Attribute { name, value })
@@ -55,7 +55,7 @@ fn entries(map: &Bound<'_, PyDict>, level: usize, outer: Option<&Way<'_>>) -> Py
 }
 
 /// Converts an object at this nesting depth. Errors include its path.
-fn stored(value: &Bound<'_, PyAny>, level: usize, way: &Way<'_>) -> PyResult<AttributeValue> {
+fn stored(value: &Bound<'_, PyAny>, level: usize, way: &ValuePath<'_>) -> PyResult<AttributeValue> {
     if level > NESTING_LEVELS_READ_MAX {
         let rule = format!("lists and maps nest deeper than {NESTING_LEVELS_READ_MAX} levels");
         return Err(refused(format!("attribute {way}: {rule}")));
@@ -86,7 +86,8 @@ fn stored(value: &Bound<'_, PyAny>, level: usize, way: &Way<'_>) -> PyResult<Att
     }
     if value.is_instance_of::<PyList>() || value.is_instance_of::<PyTuple>() {
         let elements = value.try_iter()?.enumerate();
-        let elements = elements.map(|(place, element)| stored(&element?, level + 1, &Way::At(way, place)));
+        let elements =
+            elements.map(|(place, element)| stored(&element?, level + 1, &ValuePath::At(way, place)));
         return elements.collect::<PyResult<Vec<_>>>().map(AttributeValue::L);
     }
     if value.is_instance_of::<PySet>() || value.is_instance_of::<PyFrozenSet>() {
@@ -98,7 +99,7 @@ fn stored(value: &Bound<'_, PyAny>, level: usize, way: &Way<'_>) -> PyResult<Att
     Err(PyTypeError::new_err(format!("attribute {way}: a value of type {found} cannot be stored{advice}")))
 }
 
-fn set(elements: Vec<AttributeValue>, way: &Way<'_>) -> PyResult<AttributeValue> {
+fn set(elements: Vec<AttributeValue>, way: &ValuePath<'_>) -> PyResult<AttributeValue> {
     fn members<T: Ord>(
         elements: Vec<AttributeValue>,
         member: impl Fn(AttributeValue) -> Option<T>,

@@ -23,15 +23,15 @@ enum Returned {
 }
 
 /// What all writes have in common.
-struct Terms {
+struct WriteParameters {
     condition: Option<String>,
     returned: Returned,
     /// Whether a condition failure returns the current item.
     old_on_failure: bool,
 }
 
-impl Terms {
-    fn take(keywords: &Keywords<'_>, is_update: bool) -> PyResult<Terms> {
+impl WriteParameters {
+    fn take(keywords: &Keywords<'_>, is_update: bool) -> PyResult<WriteParameters> {
         let returned = match keywords.text("ReturnValues")?.as_deref() {
             None | Some("NONE") => Returned::Nothing,
             Some("ALL_OLD") => Returned::AllOld,
@@ -47,7 +47,7 @@ impl Terms {
                 return Err(refused(format!("ReturnValuesOnConditionCheckFailure cannot be {other}")));
             }
         };
-        Ok(Terms { condition: keywords.text("ConditionExpression")?, returned, old_on_failure })
+        Ok(WriteParameters { condition: keywords.text("ConditionExpression")?, returned, old_on_failure })
     }
 
     /// The condition; all placeholders must have been used by now.
@@ -119,7 +119,7 @@ fn write<'py>(
     mut write: WriteItem,
     keywords: &Keywords<'py>,
 ) -> PyResult<Bound<'py, PyDict>> {
-    let terms = Terms::take(keywords, false)?;
+    let terms = WriteParameters::take(keywords, false)?;
     let placeholders = keywords.placeholders(terms.condition.is_some())?;
     if let Some(condition) = terms.condition(&placeholders)? {
         write = write.when(condition);
@@ -138,7 +138,7 @@ pub fn update<'py>(
     keywords: &Keywords<'py>,
 ) -> PyResult<Bound<'py, PyDict>> {
     let mut write = client.items(table).update(keywords.required("Key")?);
-    let terms = Terms::take(keywords, true)?;
+    let terms = WriteParameters::take(keywords, true)?;
     let changes = keywords.text("UpdateExpression")?;
     let placeholders = keywords.placeholders(changes.is_some() || terms.condition.is_some())?;
     let mut named = Projection::default();

@@ -7,7 +7,7 @@ use crate::client::Client;
 use bytes::Bytes;
 use evenkeel_caller::{Error, Target};
 use evenkeel_model::catalogue::{Restored, SettingsChange, TableRow};
-use evenkeel_model::{Part, PartitionId, Place, Timestamp};
+use evenkeel_model::{Part, PartitionId, ShardAddr, Timestamp};
 use evenkeel_wire::message::{self, AskArchive, CompareReference};
 use evenkeel_wire::{Kind, decode};
 use std::time::Duration;
@@ -22,7 +22,7 @@ const CUT_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 /// A restore point: where the archive holds a table as of one time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TableCut {
+pub struct TableRestorePoint {
     /// The table.
     pub table: TableRow,
     /// The time.
@@ -50,7 +50,7 @@ pub struct RestoreTable {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CoreArchive {
     /// The shard.
-    pub core: Place,
+    pub core: ShardAddr,
     /// How much of its WAL is archived, or the error.
     pub state: Result<ArchiveState, String>,
 }
@@ -70,7 +70,7 @@ impl Client {
     ///
     /// # Errors
     /// Those of [`Client::recovery`].
-    pub async fn cut_table(&self, table: &str, time: Option<Timestamp>) -> Result<TableCut, Error> {
+    pub async fn cut_table(&self, table: &str, time: Option<Timestamp>) -> Result<TableRestorePoint, Error> {
         let request = message::CutTable { table: name_of(table).to_owned(), time };
         let deadline = self.deadline();
         let cut = loop {
@@ -82,7 +82,7 @@ impl Client {
                 cut => break cut?,
             }
         };
-        Ok(TableCut { table: table_row(&cut.row)?, time: cut.time, parts: cut.parts })
+        Ok(TableRestorePoint { table: table_row(&cut.row)?, time: cut.time, parts: cut.parts })
     }
 
     /// Restores a table from the archive. The returned row shows whether it is still being created or active.
@@ -152,6 +152,6 @@ control_requests!(as Read:
 );
 control_requests!(as RepeatableWrite:
     message::ChangeRecovery => Recovery, |frame| decode::<Recovery>(frame).map(Recovery::from);
-    message::CutTable => message::TableCut, |frame| decode::<message::TableCut>(frame).map(message::TableCut::from);
+    message::CutTable => message::TableRestorePoint, |frame| decode::<message::TableRestorePoint>(frame).map(message::TableRestorePoint::from);
 );
 control_requests!(message::RestoreTable => Bytes, answered_row;);

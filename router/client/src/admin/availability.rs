@@ -4,7 +4,7 @@ use crate::admin::tables::CreateTable;
 use crate::api::attributes::SortCondition;
 use crate::api::items::BatchFailure;
 use crate::client::Client;
-use evenkeel_availability::{DAY_S, EventRow, TABLE, Teller, WindowRow, Windows};
+use evenkeel_availability::{DAY_S, EventRow, Reporter, TABLE, WindowRow, Windows};
 use evenkeel_caller::{Error, join_all, lock};
 use evenkeel_model::KeyType;
 use serde::Deserialize;
@@ -23,7 +23,7 @@ const TOLD_WITHIN: Duration = Duration::from_secs(2);
 
 /// A row of the availability table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum AvailabilityRecord {
     /// One reporter's counts.
     Window(Box<WindowRow>),
     /// An event.
@@ -32,7 +32,7 @@ pub enum Told {
 
 /// The attribute that identifies a row's kind.
 #[derive(Deserialize)]
-struct Named<'a> {
+struct RowTag<'a> {
     at: &'a str,
 }
 
@@ -66,7 +66,7 @@ impl Client {
     pub async fn tell_ended(
         &self,
         windows: &Mutex<Windows>,
-        teller: &Teller,
+        teller: &Reporter,
         now_s: u64,
     ) -> Result<(), Error> {
         let items = self.within(TOLD_WITHIN).items(TABLE);
@@ -80,7 +80,7 @@ impl Client {
     }
 
     /// Reports ended windows periodically, for as long as it is polled.
-    pub async fn tell_windows(&self, windows: &Mutex<Windows>, teller: &Teller) {
+    pub async fn tell_windows(&self, windows: &Mutex<Windows>, teller: &Reporter) {
         loop {
             sleep(LOOK_EVERY).await;
             if let Err(error) = self.tell_ended(windows, teller, now_s()).await {
@@ -94,14 +94,14 @@ impl Client {
     ///
     /// # Errors
     /// Read errors; [`Error::TableNotFound`] if availability is not being recorded.
-    pub async fn told_of(&self, day: u64, mut take: impl FnMut(Told)) -> Result<(), Error> {
+    pub async fn told_of(&self, day: u64, mut take: impl FnMut(AvailabilityRecord)) -> Result<(), Error> {
         let mut rows = self.items(TABLE).query(day).stream();
         while let Some(row) = rows.next().await {
             let row = row?;
-            let Named { at } = row.to()?;
+            let RowTag { at } = row.to()?;
             let told = match at.as_bytes().first() {
-                Some(b'w') => row.to().map(|row| Told::Window(Box::new(row))),
-                Some(b'e') => row.to().map(Told::Event),
+                Some(b'w') => row.to().map(|row| AvailabilityRecord::Window(Box::new(row))),
+                Some(b'e') => row.to().map(AvailabilityRecord::Event),
                 _ => continue,
             };
             match told {
@@ -164,7 +164,7 @@ impl Client {
             let (rows, next) = rest.page().await?;
             let mut deletions = self.batch();
             for row in &rows {
-                let Named { at } = row.to()?;
+                let RowTag { at } = row.to()?;
                 deletions = deletions.delete(TABLE, (day, at));
             }
             if let Err(BatchFailure { left, .. }) = deletions.await
@@ -182,13 +182,13 @@ impl Client {
 mod tests {
     use super::*;
     use crate::testing::Cluster;
-    use crate::testing::inside::Arrived;
-    use evenkeel_availability::{EventKind, Tally, TellerKind};
+    use crate::testing::inside::IncomingRequest;
+    use evenkeel_availability::{EventKind, ReporterKind, Tally};
     use evenkeel_model::PartitionId;
     use evenkeel_wire::message::Range;
     use evenkeel_wire::{Kind, decode};
 
-    async fn told_on_the_first_day(client: &Client) -> Vec<Told> {
+    async fn told_on_the_first_day(client: &Client) -> Vec<AvailabilityRecord> {
         let mut all = Vec::new();
         client.told_of(0, |told| all.push(told)).await.unwrap();
         all
@@ -198,7 +198,8 @@ mod tests {
     async fn windows_wait_until_the_cluster_keeps_them() {
         let cluster = Cluster::start().await;
         let client = cluster.client().await;
-        let teller = Teller { kind: TellerKind::Client, name: "orders".to_owned(), zone: None, started_s: 1 };
+        let teller =
+            Reporter { kind: ReporterKind::Client, name: "orders".to_owned(), zone: None, started_s: 1 };
         let windows = Mutex::<Windows>::default();
         let done = [Tally { done: 7, ..Tally::default() }, Tally::default()];
         lock(&windows).at(300).add(Some("orders"), done);
@@ -208,7 +209,7 @@ mod tests {
         client.tell_ended(&windows, &teller, DAY_S).await.unwrap();
         assert!(lock(&windows).ended(u64::MAX).is_none(), "it was told");
         let told = told_on_the_first_day(&client).await;
-        let [Told::Window(row)] = &told[..] else { panic!("{told:?}") };
+        let [AvailabilityRecord::Window(row)] = &told[..] else { panic!("{told:?}") };
         assert_eq!((row.began_s, row.all, row.tables["orders"], &row.teller), (300, done, done, &teller));
         client.forget_day(0).await.unwrap();
         assert!(told_on_the_first_day(&client).await.is_empty());
@@ -221,9 +222,9 @@ mod tests {
         client.keep_availability().await.unwrap();
         let event = |until_s| EventRow::new(EventKind::Node, 60, until_s, "node 3 was down");
         client.tell_event(&event(None)).await.unwrap();
-        assert_eq!(told_on_the_first_day(&client).await, [Told::Event(event(None))]);
+        assert_eq!(told_on_the_first_day(&client).await, [AvailabilityRecord::Event(event(None))]);
         client.tell_event(&event(Some(90))).await.unwrap();
-        assert_eq!(told_on_the_first_day(&client).await, [Told::Event(event(Some(90)))]);
+        assert_eq!(told_on_the_first_day(&client).await, [AvailabilityRecord::Event(event(Some(90)))]);
     }
 
     #[tokio::test]
@@ -259,8 +260,8 @@ mod tests {
     }
 
     /// Holds matching requests until three have arrived.
-    fn answer_together(cluster: &Cluster, is_such: fn(&Arrived) -> bool) {
-        let waiting = Mutex::<Vec<Arrived>>::default();
+    fn answer_together(cluster: &Cluster, is_such: fn(&IncomingRequest) -> bool) {
+        let waiting = Mutex::<Vec<IncomingRequest>>::default();
         cluster.intercept(move |request| {
             if !is_such(&request) {
                 return Some(request);

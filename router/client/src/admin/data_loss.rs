@@ -7,7 +7,7 @@ use crate::config::ClientConfig;
 use crate::routing::router_seed;
 use crate::transport::connection::Dialer;
 use evenkeel_caller::{Error, LaneChoice, SeedFailure, Target, refusal};
-use evenkeel_model::{PartitionId, Place, ShardId};
+use evenkeel_model::{PartitionId, ShardAddr, ShardId};
 use evenkeel_wire::message::{AcceptLoss, LossAccepted};
 use evenkeel_wire::{RefusalCode, decode, encode};
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub async fn accept_loss(config: ClientConfig, partition: PartitionId) -> Result
 
 /// Sends the request to one shard. Returns `None` if it has no replica with lost data.
 async fn ask(dialer: &Dialer, target: &Target, partition: PartitionId) -> Result<Option<String>, Error> {
-    let Target { place: Place { node, shard }, address, .. } = target;
+    let Target { place: ShardAddr { node, shard }, address, .. } = target;
     let unavailable = |reason: String| Error::Unavailable {
         message: format!("node {node}, shard {shard} at {address}: {reason}"),
     };

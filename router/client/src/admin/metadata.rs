@@ -5,7 +5,8 @@ use crate::transport::exchange::ask_once;
 use evenkeel_caller::{Error, Target, Transport};
 use evenkeel_model::ShardId;
 use evenkeel_wire::message::{
-    AskMetadata, LookUp, LookUps, LookedUp, MetadataServer, MetadataState, Sought, Whereabouts,
+    AskMetadata, LookUps, Lookup, LookupResponse, LookupTarget, MetadataServer, MetadataState,
+    PartitionLocation,
 };
 use evenkeel_wire::{Frame, Kind, Message, decode};
 
@@ -58,11 +59,11 @@ impl Client {
         server: &MetadataServer,
         table: &str,
         key: &[u8],
-    ) -> Result<Option<Whereabouts>, String> {
-        let asked = vec![LookUp { table, sought: Sought::Owner, key }];
-        let frame = self.ask_server(server, &LookUps { is_sure: false, asked }, Kind::LookedUp).await?;
-        let told = decode::<LookedUp>(&frame).map_err(|error| error.to_string())?;
-        Ok(told.answers.first().and_then(|answer| answer.route.as_ref()).map(Whereabouts::from))
+    ) -> Result<Option<PartitionLocation>, String> {
+        let asked = vec![Lookup { table, sought: LookupTarget::Owner, key }];
+        let frame = self.ask_server(server, &LookUps { is_sure: false, asked }, Kind::LookupResponse).await?;
+        let told = decode::<LookupResponse>(&frame).map_err(|error| error.to_string())?;
+        Ok(told.answers.first().and_then(|answer| answer.route.as_ref()).map(PartitionLocation::from))
     }
 
     /// Queries the servers concurrently and returns the reports in order.

@@ -5,11 +5,11 @@ use crate::limits::PARTITIONS_ASKED_MAX;
 use evenkeel_caller::{Error, Replicas, Route, Target, Transport, leader};
 use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, TableRow, partition_key, tables_prefix};
 use evenkeel_model::{
-    Ballot, Generation, MemberKind, NodeId, PartitionId, Place, Seat, ShardId, Slot, TableId,
+    Ballot, Generation, MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId, Slot, TableId,
 };
 use evenkeel_wire::message::{
-    ArchivedCompared, ArchivedDiffering, AskSettings, ComparePartition, Compared, KnownSettings,
-    PartitionState, ReplicaState,
+    ArchivedCompareResponse, ArchivedMemberDifference, AskSettings, ComparePartition, CompareResponse,
+    KnownSettings, PartitionState, ReplicaState,
 };
 use evenkeel_wire::{Frame, Kind, Message, decode};
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -20,12 +20,12 @@ use tokio::time::{Instant, sleep};
 /// Polling interval during a comparison.
 const COMPARISON_LOOKED_AT: Duration = Duration::from_millis(200);
 /// A comparison fails after this long without a responsive leader. Longer than an election.
-const COMPARISON_PATIENCE: Duration = Duration::from_secs(30);
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum attempts per comparison.
 const COMPARISONS_MAX: u32 = 3;
 
 /// A replica's address and kind.
-type Located = (Target, MemberKind);
+type ReplicaLocation = (Target, MemberKind);
 
 /// A partition and its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ pub struct ReplicaReport {
     /// Whether it holds the lease, and so serves consistent reads.
     pub leased: bool,
     /// The leader that it knows of.
-    pub leader: Option<Place>,
+    pub leader: Option<ShardAddr>,
     /// The greatest ballot it has promised.
     pub ballot: Ballot,
     /// The last slot that is applied.
@@ -187,7 +187,7 @@ impl Client {
         let mut members = listed(&replicas);
         let mut asking = JoinSet::new();
         // `None` until the replica responds.
-        let mut said: HashMap<Place, Option<Result<ReplicaReport, String>>> = HashMap::new();
+        let mut said: HashMap<ShardAddr, Option<Result<ReplicaReport, String>>> = HashMap::new();
         loop {
             for (target, _) in &members {
                 said.entry(target.place).or_insert_with(|| {
@@ -202,14 +202,14 @@ impl Client {
                 break;
             }
             let Some(Ok((place, answer))) = asking.join_next().await else { break };
-            if let Ok((_, seats)) = &answer
-                && let Some(located) = self.locate(seats, &members)
+            if let Ok((_, descriptors)) = &answer
+                && let Some(located) = self.locate(descriptors, &members)
             {
                 members = located;
             }
             said.insert(place, Some(answer.map(|(report, _)| report)));
         }
-        let replica = |(Target { place, zone, .. }, kind): Located| {
+        let replica = |(Target { place, zone, .. }, kind): ReplicaLocation| {
             let state = said.remove(&place).flatten();
             let state = state.unwrap_or_else(|| Err("the client's runtime has shut down".to_owned()));
             ReplicaDescription { node: place.node, shard: place.shard, zone: zone.to_string(), kind, state }
@@ -226,20 +226,24 @@ impl Client {
         &self,
         partition: PartitionId,
         generation: Generation,
-        at: Place,
-    ) -> Result<(ReplicaReport, Vec<Seat>), String> {
+        at: ShardAddr,
+    ) -> Result<(ReplicaReport, Vec<ReplicaDescriptor>), String> {
         let target = self.inner().address(at).ok_or_else(|| format!("the address of {at} is unknown"))?;
         self.replica_state(&target, &PartitionState { partition, generation }).await
     }
 
     /// Resolves a leader's member list, full replicas first. Returns `None` if it is empty or a node is unknown.
-    fn locate(&self, seats: &[Seat], listed: &[Located]) -> Option<Vec<Located>> {
-        let locate = |seat: &Seat| {
-            let known = listed.iter().find(|(target, _)| target.place == seat.place);
+    fn locate(
+        &self,
+        descriptors: &[ReplicaDescriptor],
+        listed: &[ReplicaLocation],
+    ) -> Option<Vec<ReplicaLocation>> {
+        let locate = |descriptor: &ReplicaDescriptor| {
+            let known = listed.iter().find(|(target, _)| target.place == descriptor.place);
             let known = known.map(|(target, _)| target.clone());
-            Some((known.or_else(|| self.inner().address(seat.place))?, seat.kind))
+            Some((known.or_else(|| self.inner().address(descriptor.place))?, descriptor.kind))
         };
-        let mut located: Vec<Located> = seats.iter().map(locate).collect::<Option<_>>()?;
+        let mut located: Vec<ReplicaLocation> = descriptors.iter().map(locate).collect::<Option<_>>()?;
         located.sort_by_key(|(_, kind)| *kind);
         (!located.is_empty()).then_some(located)
     }
@@ -274,7 +278,7 @@ impl Client {
                         number = None;
                     }
                 }
-                Err(message) if heard.elapsed() > COMPARISON_PATIENCE => {
+                Err(message) if heard.elapsed() > COMPARISON_TIMEOUT => {
                     return Err(Error::Unavailable { message });
                 }
                 Err(_) => number = None,
@@ -316,8 +320,8 @@ impl Client {
     /// The last comparison of a partition's leader, with its number.
     async fn comparison(&self, route: &Route, begin: bool) -> Result<(u64, ReplicaComparison), String> {
         let question = ComparePartition { partition: route.partition, generation: route.generation, begin };
-        let frame = self.ask_leader(route, &question, Kind::Compared).await?;
-        let compared = decode::<Compared>(&frame).map_err(|error| error.to_string())?;
+        let frame = self.ask_leader(route, &question, Kind::CompareResponse).await?;
+        let compared = decode::<CompareResponse>(&frame).map_err(|error| error.to_string())?;
         Ok((compared.number.into(), read_comparison(compared)))
     }
 
@@ -343,10 +347,10 @@ impl Client {
         &self,
         target: &Target,
         question: &PartitionState,
-    ) -> Result<(ReplicaReport, Vec<Seat>), String> {
+    ) -> Result<(ReplicaReport, Vec<ReplicaDescriptor>), String> {
         let frame = self.inner().ask_replica(target, question, Kind::ReplicaState).await?;
         let state = decode::<ReplicaState>(&frame).map_err(|error| error.to_string())?;
-        let named = state.redirect.members.seats.iter().filter(|_| state.leased);
+        let named = state.redirect.members.descriptors.iter().filter(|_| state.leased);
         let report = ReplicaReport {
             member: state.member.into(),
             leads: state.leads,
@@ -360,20 +364,20 @@ impl Client {
             items: state.items.into(),
             bytes: state.bytes.into(),
         };
-        Ok((report, named.map(Seat::from).collect()))
+        Ok((report, named.map(ReplicaDescriptor::from).collect()))
     }
 }
 
 /// The replicas listed in the catalogue, full replicas first.
-fn listed(replicas: &Replicas) -> Vec<Located> {
+fn listed(replicas: &Replicas) -> Vec<ReplicaLocation> {
     let copies = replicas.copies().len();
     let kind = |at: usize| if at < copies { MemberKind::Storage } else { MemberKind::Log };
     let targets = replicas.targets().iter().enumerate();
     targets.map(|(at, target)| (target.clone(), kind(at))).collect()
 }
 
-fn read_comparison(compared: &ArchivedCompared) -> ReplicaComparison {
-    let difference = |differing: &ArchivedDiffering| ReplicaDifference {
+fn read_comparison(compared: &ArchivedCompareResponse) -> ReplicaComparison {
+    let difference = |differing: &ArchivedMemberDifference| ReplicaDifference {
         leader: differing.leader.into(),
         member: differing.member.into(),
         ranges: differing

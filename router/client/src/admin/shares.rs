@@ -2,7 +2,7 @@
 //! routers and nodes.
 
 use crate::client::Client;
-use crate::limits::SHARES_PATIENCE;
+use crate::limits::SHARES_TIMEOUT;
 use evenkeel_caller::{Error, LaneChoice};
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{Shares, TakeShares};
@@ -14,7 +14,7 @@ impl Client {
     /// # Errors
     /// If the catalogue has no leader, or one of an earlier version. The previous shares then stay in effect.
     pub async fn take_shares(&self, used: &TakeShares) -> Result<Shares, Error> {
-        let deadline = Instant::now() + SHARES_PATIENCE;
+        let deadline = Instant::now() + SHARES_TIMEOUT;
         let frame = self.inner().ask_catalogue(LaneChoice::BySize, used, deadline).await?;
         Ok(decode::<Shares>(&frame).map_err(Error::internal)?.into())
     }

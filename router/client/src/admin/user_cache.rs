@@ -27,17 +27,17 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// The cached users and their refresh state.
-pub(crate) struct Mirror {
-    kept: Mutex<Kept>,
+pub(crate) struct UserCache {
+    kept: Mutex<UserRows>,
     users: ArcSwap<Users>,
     wanted: Notify,
     begun: AtomicU64,
-    ended: watch::Sender<Ended>,
+    ended: watch::Sender<RefreshOutcome>,
 }
 
 /// The rows of all users.
 #[derive(Default)]
-struct Kept {
+struct UserRows {
     map: Map,
     /// The catalogue slot that they reflect.
     slot: Slot,
@@ -45,7 +45,7 @@ struct Kept {
 
 /// The result of a requested refresh.
 #[derive(Clone, Default)]
-struct Ended {
+struct RefreshOutcome {
     number: u64,
     error: Option<Error>,
 }
@@ -57,14 +57,14 @@ fn of_users() -> Comparison {
     Comparison::within(MapPart::Rows, prefix, upper)
 }
 
-impl Mirror {
-    pub(crate) fn new() -> Mirror {
-        Mirror {
+impl UserCache {
+    pub(crate) fn new() -> UserCache {
+        UserCache {
             kept: Mutex::default(),
             users: ArcSwap::default(),
             wanted: Notify::new(),
             begun: AtomicU64::new(0),
-            ended: watch::Sender::new(Ended::default()),
+            ended: watch::Sender::new(RefreshOutcome::default()),
         }
     }
 
@@ -86,7 +86,7 @@ impl Mirror {
 
     /// Wakes all waiters.
     pub(crate) fn close(&self) {
-        self.ended.send_replace(Ended { number: u64::MAX, error: Some(Error::Closed) });
+        self.ended.send_replace(RefreshOutcome { number: u64::MAX, error: Some(Error::Closed) });
     }
 
     /// The next comparison request, if any, and the cache's slot.
@@ -192,8 +192,8 @@ impl Inner {
     }
 
     async fn compare_at(&self, holder: &Target, question: &CompareMaps) -> Result<MapsCompared, String> {
-        let patience = if question.waits { WATCH_TIMEOUT } else { CATALOGUE_READ_TIMEOUT };
-        let (link, deadline) = (self.links.link(holder), Instant::now() + patience);
+        let max_wait = if question.waits { WATCH_TIMEOUT } else { CATALOGUE_READ_TIMEOUT };
+        let (link, deadline) = (self.links.link(holder), Instant::now() + max_wait);
         let encode = |id| encode(question, id, microseconds_until(deadline));
         let mut sent = false;
         let asking = self.exchange(&link, LaneChoice::Bulk, encode, &mut sent);
@@ -216,7 +216,7 @@ pub(crate) async fn run_asker(inner: Arc<Inner>) {
         let error = inner.compare_users(false).await.err();
         mirror.ended.send_modify(|ended| {
             if ended.number != u64::MAX {
-                *ended = Ended { number, error };
+                *ended = RefreshOutcome { number, error };
             }
         });
     }
@@ -254,23 +254,23 @@ mod tests {
     use super::*;
     use evenkeel_model::catalogue::{AccessKeyRow, UserRow, user_key};
     use evenkeel_model::encode_item;
-    use evenkeel_wire::message::{KeptRow, ToldRange};
+    use evenkeel_wire::message::{MapRange, MapRow};
 
     /// A response with these users at this slot.
     fn told(slot: u64, names: &[&str]) -> MapsCompared {
         let row = |name: &&str| {
             let key = AccessKeyRow { id: format!("key of {name}"), sealed_secret: vec![1], created_ms: 0 };
             let row = encode_item(&UserRow::new(name, key).to_attributes());
-            KeptRow { key: user_key(name), row }
+            MapRow { key: user_key(name), row }
         };
         let (lower, rows) = (users_prefix(), names.iter().map(row).collect());
-        let range = ToldRange { upper: successor(&lower), lower, rows, routes: Vec::new() };
+        let range = MapRange { upper: successor(&lower), lower, rows, routes: Vec::new() };
         MapsCompared { slot: Slot(slot), differing: Vec::new(), told: vec![range] }
     }
 
     #[test]
     fn an_older_answer_counts_only_if_nobody_has_said_anything_newer_since_the_question() {
-        let mirror = Mirror::new();
+        let mirror = UserCache::new();
         let count = || lock(&mirror.kept).map.rows(&users_prefix()).count();
         let (mut one, mut other) = (of_users(), of_users());
         let (_, known) = mirror.question(&one, false).unwrap();

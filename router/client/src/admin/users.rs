@@ -6,7 +6,7 @@ use crate::admin::control::{Control, control_requests};
 use crate::client::Client;
 use evenkeel_caller::Error;
 use evenkeel_model::ItemView;
-use evenkeel_model::catalogue::{PassHash, Rights, UserRow, users_prefix};
+use evenkeel_model::catalogue::{PasswordHash, Permissions, UserRow, users_prefix};
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{self, Done};
 use std::collections::HashMap;
@@ -22,16 +22,16 @@ pub struct KnownKey {
     /// The encrypted secret.
     pub sealed_secret: Vec<u8>,
     /// The user's permissions.
-    pub rights: Arc<Rights>,
+    pub rights: Arc<Permissions>,
 }
 
 /// A user from the catalogue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownUser {
     /// The user's permissions.
-    pub rights: Arc<Rights>,
+    pub rights: Arc<Permissions>,
     /// SHA-256 of the password for admin endpoints.
-    pub pass: Option<PassHash>,
+    pub pass: Option<PasswordHash>,
 }
 
 /// A user update; omitted fields are unchanged.
@@ -40,9 +40,9 @@ pub struct UserSettings {
     /// Creates the user with this access key. If `None`, the user must exist.
     pub create: Option<NewAccessKey>,
     /// The user's permissions.
-    pub rights: Option<Rights>,
+    pub rights: Option<Permissions>,
     /// SHA-256 of the password for admin endpoints.
-    pub pass: Option<PassHash>,
+    pub pass: Option<PasswordHash>,
 }
 
 /// A snapshot of all users.

@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use evenkeel_caller::{Error, Target, join_all};
-use evenkeel_model::{NodeId, NodeLife, Place, ShardId};
+use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId};
 use evenkeel_wire::message::{AdoptFormats, AskVersions, NodeAddress, Versions};
 use evenkeel_wire::{Kind, decode};
 
@@ -19,7 +19,7 @@ pub struct NodeVersions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Adoption {
     /// The shard.
-    pub core: Place,
+    pub core: ShardAddr,
     /// The error, if it failed.
     pub result: Result<(), String>,
 }
@@ -31,7 +31,7 @@ impl Client {
     /// Read errors, if the nodes cannot be listed.
     pub async fn node_versions(&self) -> Result<Vec<NodeVersions>, Error> {
         let nodes = self.cluster_state().await?.nodes;
-        let present = nodes.iter().filter(|node| node.life != NodeLife::Gone);
+        let present = nodes.iter().filter(|node| node.life != NodeStatus::Gone);
         let asking: Vec<_> = present.map(|node| self.versions_on(&node.address)).collect();
         Ok(join_all(asking).await)
     }
@@ -53,7 +53,7 @@ impl Client {
     /// Every shard of every current node.
     pub(crate) async fn cores(&self) -> Result<Vec<Target>, Error> {
         let nodes = self.cluster_state().await?.nodes;
-        let present = nodes.iter().filter(|node| node.life != NodeLife::Gone).map(|node| &node.address);
+        let present = nodes.iter().filter(|node| node.life != NodeStatus::Gone).map(|node| &node.address);
         let cores = present
             .flat_map(|node| (0..node.shards).filter_map(move |shard| Target::of(node, ShardId(shard))));
         Ok(cores.collect())
@@ -77,7 +77,7 @@ impl Client {
 mod tests {
     use super::*;
     use crate::testing::Cluster;
-    use crate::testing::inside::Arrived;
+    use crate::testing::inside::IncomingRequest;
     use evenkeel_caller::lock;
     use evenkeel_wire::message::{ClusterState, NodeState, ShardLoad};
     use std::sync::Mutex;
@@ -86,7 +86,7 @@ mod tests {
     fn state(nodes: &[NodeAddress]) -> ClusterState {
         let state = |address: &NodeAddress| NodeState {
             address: address.clone(),
-            life: NodeLife::Up,
+            life: NodeStatus::Up,
             life_ms: None,
             silent_ms: 0,
             copies: 0,
@@ -107,7 +107,7 @@ mod tests {
     #[tokio::test]
     async fn nobody_waits_for_one_node_before_the_next_is_asked_for_its_versions() {
         let cluster = Cluster::with_nodes(3);
-        let (state, asked) = (state(&cluster.data().nodes), Mutex::<Vec<Arrived>>::default());
+        let (state, asked) = (state(&cluster.data().nodes), Mutex::<Vec<IncomingRequest>>::default());
         cluster.intercept(move |request| {
             match request.kind() {
                 Some(Kind::DescribeCluster) => request.send(request.reply(&state)),

@@ -10,8 +10,8 @@ use evenkeel_caller::{
     WriteItem, Written,
 };
 use evenkeel_model::catalogue::TableRow;
-pub use evenkeel_wire::message::{Attempt, Terms};
-use evenkeel_wire::message::{Range, RangeOfIndex, Sought};
+pub use evenkeel_wire::message::{Attempt, WriteOptions};
+use evenkeel_wire::message::{LookupTarget, Range, RangeOfIndex};
 use evenkeel_wire::{DecodeError, Frame, encode};
 
 /// A read of an encoded key range, with limits.
@@ -45,7 +45,7 @@ impl Client {
         key: &[u8],
         consistency: Consistency,
     ) -> Result<Option<StoredItem>, Error> {
-        let _begun = self.inner().under_way.begin()?;
+        let _begun = self.inner().in_flight.begin()?;
         let inner = self.inner();
         let timed = inner.timing.begin(Operation::Get, table.id);
         let found = self.caller().get(GetItem { table, key, consistency }, self.options()).await;
@@ -66,7 +66,7 @@ impl Client {
         item: &[u8],
         return_old: bool,
     ) -> Result<Option<StoredItem>, Error> {
-        let terms = Terms { return_old: return_old.into(), ..Terms::default() };
+        let terms = WriteOptions { return_old: return_old.into(), ..WriteOptions::default() };
         Ok(self.write_encoded(table, key, Change::Put(item), terms).await?.old)
     }
 
@@ -80,7 +80,7 @@ impl Client {
         key: &[u8],
         return_old: bool,
     ) -> Result<Option<StoredItem>, Error> {
-        let terms = Terms { return_old: return_old.into(), ..Terms::default() };
+        let terms = WriteOptions { return_old: return_old.into(), ..WriteOptions::default() };
         Ok(self.write_encoded(table, key, Change::Delete, terms).await?.old)
     }
 
@@ -94,9 +94,9 @@ impl Client {
         table: &TableRow,
         key: &[u8],
         change: Change<'_>,
-        terms: Terms<'_>,
+        terms: WriteOptions<'_>,
     ) -> Result<Written, Error> {
-        let _begun = self.inner().under_way.begin()?;
+        let _begun = self.inner().in_flight.begin()?;
         let operation = match change {
             Change::Put(_) => Operation::Put,
             Change::Delete => Operation::Delete,
@@ -131,7 +131,7 @@ impl Client {
         if request.items_max == 0 || request.bytes_max == 0 {
             return Err(Error::invalid("a range read's item and byte limits must be above 0"));
         }
-        let _begun = self.inner().under_way.begin()?;
+        let _begun = self.inner().in_flight.begin()?;
         let timed = self.inner().timing.begin(Operation::Range, table.id);
         let page = self.read_range(table, index, request).await;
         timed.end();
@@ -222,9 +222,9 @@ impl Request for RangeStep<'_> {
     fn destination(&self) -> Destination<'_> {
         let RangeRequest { lower, upper, reverse, .. } = self.range;
         let (sought, key) = match (reverse, upper) {
-            (false, _) => (Sought::Owner, lower.as_slice()),
-            (true, Some(upper)) => (Sought::Below, upper.as_slice()),
-            (true, None) => (Sought::Last, b"".as_slice()),
+            (false, _) => (LookupTarget::Owner, lower.as_slice()),
+            (true, Some(upper)) => (LookupTarget::Below, upper.as_slice()),
+            (true, None) => (LookupTarget::Last, b"".as_slice()),
         };
         Destination { table: self.table, sought, key }
     }

@@ -8,8 +8,8 @@ use crate::client::Client;
 use bytes::Bytes;
 use evenkeel_caller::{Destination, Effect, Error, Request, Route};
 use evenkeel_model::KeySchema;
-use evenkeel_model::catalogue::duties::IndexStatus;
-use evenkeel_model::catalogue::{Duties, SettingsChange, TableRow, Throughput};
+use evenkeel_model::catalogue::features::IndexStatus;
+use evenkeel_model::catalogue::{SettingsChange, TableFeatures, TableRow, Throughput};
 use evenkeel_wire::message::{
     self, Billing, CollectionWeight, ExpiryChange, IndexChange, StreamChange, WeighCollection,
 };
@@ -17,7 +17,7 @@ use evenkeel_wire::{DecodeError, Frame, decode, encode};
 
 /// An update of table features; omitted fields are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DutiesChange {
+pub struct FeaturesChange {
     /// A global index to create or delete.
     pub index: Option<IndexChange>,
     /// Provisioned throughput by global index name; `None` for on demand.
@@ -42,7 +42,7 @@ impl Client {
         &self,
         table: CreateTable,
         settings: SettingsChange,
-        duties: &Duties,
+        duties: &TableFeatures,
         throughputs: Vec<(String, Option<Throughput>)>,
     ) -> Result<TableRow, Error> {
         let (table, duties, billings) = (table.into_message(), duties.encode(), billings(throughputs));
@@ -59,7 +59,7 @@ impl Client {
         name: &str,
         change: TableChange,
         settings: SettingsChange,
-        duties: DutiesChange,
+        duties: FeaturesChange,
     ) -> Result<TableRow, Error> {
         let asked = message::UpdateFullTable {
             change: change.into_message(name),
@@ -93,7 +93,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]; nothing was changed.
     pub async fn weigh_collection(&self, table: &TableRow, key: &[u8]) -> Result<u64, Error> {
-        self.inner().call(&Weigh { table, key }, self.deadline()).await
+        self.inner().call(&GetCollectionSize { table, key }, self.deadline()).await
     }
 }
 
@@ -102,7 +102,7 @@ impl Client {
 /// # Errors
 /// If the index does not exist, is still backfilling, or cannot be queried by a single partition key.
 pub(crate) fn find_index(table: &TableRow, name: &str) -> Result<(KeySchema, Option<u8>), Error> {
-    let Duties { local, global, .. } = &table.duties;
+    let TableFeatures { local, global, .. } = &table.duties;
     if let Some(index) = local.iter().find(|index| index.name == name) {
         let (partition, sort) = (table.schema.partition.clone(), Some(index.sort.clone()));
         return Ok((KeySchema { partition, sort }, Some(index.id)));
@@ -129,12 +129,12 @@ pub(crate) fn find_index(table: &TableRow, name: &str) -> Result<(KeySchema, Opt
 }
 
 /// Requests the size of a key's item collection.
-struct Weigh<'a> {
+struct GetCollectionSize<'a> {
     table: &'a TableRow,
     key: &'a [u8],
 }
 
-impl Request for Weigh<'_> {
+impl Request for GetCollectionSize<'_> {
     type Answer = u64;
     const EFFECT: Effect = Effect::Read;
 

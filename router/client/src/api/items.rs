@@ -29,7 +29,7 @@ pub use update::UpdateItem;
 pub use value::{Binary, Decimal, Set, ToItem, ToValue};
 
 use crate::client::Client;
-use change::{Deed, Demands};
+use change::{WriteAction, WriteRequirements};
 use evenkeel_caller::{Consistency, Error, StoredItem, Written};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -64,17 +64,17 @@ impl Items {
 
     /// Puts an item, replacing any with the same key.
     pub fn put(&self, item: impl ToItem) -> WriteItem {
-        self.order(item.into_item().map(Deed::Put))
+        self.order(item.into_item().map(WriteAction::Put))
     }
 
     /// Deletes the item with this key, if it is there.
     pub fn delete(&self, key: impl ToKey) -> WriteItem {
-        self.order(Ok(Deed::Delete(key.into_key())))
+        self.order(Ok(WriteAction::Delete(key.into_key())))
     }
 
     /// Updates or creates the item with this key.
     pub fn update(&self, key: impl ToKey) -> UpdateItem {
-        let (changes, demands) = (Changes::default(), Demands::default());
+        let (changes, demands) = (Changes::default(), WriteRequirements::default());
         UpdateItem { items: self.clone(), key: key.into_key(), changes, demands }
     }
 
@@ -93,21 +93,21 @@ impl Items {
         Index { items: self.clone(), name: name.into() }
     }
 
-    fn order(&self, deed: Result<Deed, ItemFault>) -> WriteItem {
-        WriteItem { items: self.clone(), deed, demands: Demands::default() }
+    fn order(&self, action: Result<WriteAction, ItemFault>) -> WriteItem {
+        WriteItem { items: self.clone(), action, demands: WriteRequirements::default() }
     }
 }
 
 /// The future of a running request.
-type Begun<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+type RequestFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 macro_rules! awaited {
     ($($request:ident => $output:ty;)*) => {$(
         impl IntoFuture for $request {
             type Output = $output;
-            type IntoFuture = Begun<$output>;
+            type IntoFuture = RequestFuture<$output>;
 
-            fn into_future(self) -> Begun<$output> {
+            fn into_future(self) -> RequestFuture<$output> {
                 Box::pin(self.carry_out())
             }
         }

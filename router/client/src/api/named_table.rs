@@ -3,7 +3,7 @@
 
 use crate::api::table_lookup::KeyHint;
 use crate::client::Client;
-use crate::limits::CONFIRM_PATIENCE;
+use crate::limits::CONFIRM_TIMEOUT;
 use evenkeel_caller::Error;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::limits::{ITEM_KEY_BYTES_MAX, KEY_ATTRIBUTE_NAME_BYTES_MAX, PARTITION_KEY_BYTES_MAX};
@@ -55,7 +55,7 @@ impl Client {
             }
             true
         };
-        timeout(CONFIRM_PATIENCE, asking).await.unwrap_or(true)
+        timeout(CONFIRM_TIMEOUT, asking).await.unwrap_or(true)
     }
 }
 

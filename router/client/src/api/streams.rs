@@ -7,7 +7,7 @@ use crate::routing::fan_out::ask_each;
 use bytes::Bytes;
 use evenkeel_caller::{Destination, Effect, Error, LaneChoice, Request, Route, StoredItem, stored};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::changes::Turn;
+use evenkeel_model::changes::FeedPosition;
 use evenkeel_model::limits::PAGE_BYTES_MAX;
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_wire::message::{ArchivedRow, AskFeed, Changes, FeedState, ReadChanges, ShardState};
@@ -15,7 +15,7 @@ use evenkeel_wire::{DecodeError, Frame, decode, encode};
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Bytes of a [`Turn`] in a key.
+/// Bytes of a [`FeedPosition`] in a key.
 const TURN_BYTES: usize = 10;
 
 /// A stream shard: the records written by one partition.
@@ -41,11 +41,11 @@ pub struct FeedShard {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeedPage {
     /// Where to resume; `None` if the shard has ended.
-    pub next: Option<Turn>,
+    pub next: Option<FeedPosition>,
     /// The oldest retained record.
-    pub oldest: Turn,
+    pub oldest: FeedPosition,
     /// The changes and their positions, for [`Change::parse`](crate::model::changes::Change::parse).
-    pub changes: Vec<(Turn, StoredItem)>,
+    pub changes: Vec<(FeedPosition, StoredItem)>,
 }
 
 impl Client {
@@ -89,7 +89,7 @@ impl Client {
         let is_it = |shard: &FeedShard| shard.partition == partition;
         let known = self.inner().shards.get(table.id, deadline, |_, all| all.iter().any(is_it), ask).await?;
         let Some(known) = known.iter().find(|shard| is_it(shard)) else { return Ok(None) };
-        let (_, feed) = self.inner().call(&AskShards { table, key: &known.lower }, deadline).await?;
+        let (_, feed) = self.inner().call(&ListShards { table, key: &known.lower }, deadline).await?;
         let now = feed.shards.iter().find(|now| now.partition == partition);
         Ok(now.map(|now| FeedShard::of(now, &feed)))
     }
@@ -98,7 +98,7 @@ impl Client {
         let table = Arc::new(table.clone());
         let feeds = ask_each(|key| {
             let (client, table) = (self.clone(), table.clone());
-            async move { client.inner().call(&AskShards { table: &table, key: &key }, deadline).await }
+            async move { client.inner().call(&ListShards { table: &table, key: &key }, deadline).await }
         });
         let mut shards = Vec::new();
         for feed in feeds.await? {
@@ -117,7 +117,7 @@ impl Client {
         &self,
         table: &TableRow,
         shard: &FeedShard,
-        from: Turn,
+        from: FeedPosition,
         records_max: u32,
     ) -> Result<FeedPage, Error> {
         let stream = table.duties.stream.ok_or_else(|| Error::invalid("the table has no stream"))?;
@@ -128,7 +128,7 @@ impl Client {
             return Ok(page);
         }
         // After a split the left child continues the feed, but its records belong to another shard.
-        let (_, feed) = self.inner().call(&AskShards { table, key }, deadline).await?;
+        let (_, feed) = self.inner().call(&ListShards { table, key }, deadline).await?;
         let now = feed.shards.iter().find(|now| now.partition == shard.partition);
         // An unlisted shard ended without records, or its records were trimmed.
         let end = now.map_or(Some(Slot(0)), |now| now.ends);
@@ -157,12 +157,12 @@ impl FeedPage {
 }
 
 /// Requests the feed state and key range of the partition that owns a key.
-struct AskShards<'a> {
+struct ListShards<'a> {
     table: &'a TableRow,
     key: &'a [u8],
 }
 
-impl Request for AskShards<'_> {
+impl Request for ListShards<'_> {
     type Answer = (Bounds, FeedState);
     const EFFECT: Effect = Effect::Read;
 
@@ -185,7 +185,7 @@ struct ReadShard<'a> {
     table: &'a TableRow,
     shard: &'a FeedShard,
     stream: u64,
-    from: Turn,
+    from: FeedPosition,
     records_max: u32,
 }
 
@@ -211,7 +211,7 @@ impl Request for ReadShard<'_> {
         let change = |row: &ArchivedRow<'_>| Some((turn_of(&row.key)?, stored(frame, Some(&*row.item))?));
         let changes: Option<Vec<_>> = page.rows.iter().map(change).collect();
         Ok(FeedPage {
-            next: page.next.as_ref().map(Turn::from),
+            next: page.next.as_ref().map(FeedPosition::from),
             oldest: (&page.oldest).into(),
             changes: changes.ok_or_else(|| DecodeError::Malformed("invalid change record key".to_owned()))?,
         })
@@ -219,8 +219,8 @@ impl Request for ReadShard<'_> {
 }
 
 /// The feed position at the end of a change's key.
-fn turn_of(key: &[u8]) -> Option<Turn> {
-    Turn::from_bytes(key.last_chunk::<TURN_BYTES>()?)
+fn turn_of(key: &[u8]) -> Option<FeedPosition> {
+    FeedPosition::from_bytes(key.last_chunk::<TURN_BYTES>()?)
 }
 
 #[cfg(test)]
@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn a_page_ends_with_its_shard() {
-        let turn = |slot| Turn::first_of(Slot(slot));
+        let turn = |slot| FeedPosition::first_of(Slot(slot));
         let page = |next, slots: &[u64]| {
             let change = |slot: &u64| (turn(*slot), StoredItem::new(Bytes::new()));
             FeedPage { next: Some(turn(next)), oldest: turn(1), changes: slots.iter().map(change).collect() }

@@ -2,10 +2,10 @@
 //! and the partition.
 
 use crate::client::Client;
-use crate::limits::CONFIRM_PATIENCE;
+use crate::limits::CONFIRM_TIMEOUT;
 use evenkeel_caller::{Error, LookupMode, lock};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_wire::message::{LookUp, Sought};
+use evenkeel_wire::message::{Lookup, LookupTarget};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::time::{Instant, timeout_at};
@@ -50,11 +50,11 @@ impl Client {
         }
         let hint = hint();
         let (sought, key) = match &hint {
-            KeyHint::Nothing => (Sought::Nothing, b"".as_slice()),
-            KeyHint::Encoded(key) => (Sought::Owner, key.as_slice()),
-            KeyHint::Item(item) => (Sought::Item, item.as_slice()),
+            KeyHint::Nothing => (LookupTarget::Nothing, b"".as_slice()),
+            KeyHint::Encoded(key) => (LookupTarget::Owner, key.as_slice()),
+            KeyHint::Item(item) => (LookupTarget::Item, item.as_slice()),
         };
-        let look_up = LookUp { table: name, sought, key };
+        let look_up = Lookup { table: name, sought, key };
         let (table, route) = self.caller().find_table(look_up, self.is_sure, deadline).await?;
         let mut client = self.clone();
         client.prefetched = route.map(Arc::new);
@@ -97,7 +97,7 @@ impl Client {
     /// Call this before rejecting a request for a table's properties, since the table may have been recreated.
     /// [`Client::are_current`] checks single tables more cheaply. Returns false if there is no prompt response.
     pub async fn has_changed_since(&self, version: u64) -> bool {
-        let soon = self.deadline().min(Instant::now() + CONFIRM_PATIENCE);
+        let soon = self.deadline().min(Instant::now() + CONFIRM_TIMEOUT);
         timeout_at(soon, self.renew_tables(version, soon)).await.unwrap_or(false)
     }
 
@@ -110,7 +110,7 @@ impl Client {
         };
         if !lookups.servers.are_missing() {
             // No table has an empty name. The server responds once it has caught up with all tables.
-            let nothing = LookUp { table: "", sought: Sought::Nothing, key: b"" };
+            let nothing = Lookup { table: "", sought: LookupTarget::Nothing, key: b"" };
             if lookups.ask(LookupMode::Consistent, nothing, deadline).answer(deadline).await.is_err() {
                 return false;
             }

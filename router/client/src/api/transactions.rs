@@ -8,10 +8,10 @@ use crate::telemetry::latency::Operation;
 use bytes::Bytes;
 use evenkeel_availability::{READS, WRITES};
 use evenkeel_caller::{
-    Backoff, Caller, Error, GotTogether, Options, Transact, TransactName, Transacted, TransactionHost,
-    check_actions, check_items, delete_ledger_row, transact,
+    Backoff, Caller, Error, Options, Transact, TransactGetOutcome, TransactName, TransactOutcome,
+    TransactionHost, check_actions, check_items, delete_ledger_row, transact,
 };
-use evenkeel_model::catalogue::duties::LEDGER;
+use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::{TableRow, TableStatus};
 use evenkeel_wire::message::MakeLedger;
 use std::sync::Arc;
@@ -26,9 +26,9 @@ impl Client {
         &self,
         actions: &[Transact],
         name: Option<TransactName>,
-    ) -> Result<Transacted, Error> {
+    ) -> Result<TransactOutcome, Error> {
         check_actions(actions)?;
-        let _begun = self.inner().under_way.begin()?;
+        let _begun = self.inner().in_flight.begin()?;
         let timed = self.inner().timing.begin(Operation::Transact, actions[0].table.id);
         let done = transact(&Host(self.clone()), actions, name, self.options()).await;
         timed.end();
@@ -40,9 +40,9 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`]; nothing was changed.
-    pub async fn get_together(&self, keys: &[(Arc<TableRow>, Vec<u8>)]) -> Result<GotTogether, Error> {
+    pub async fn get_together(&self, keys: &[(Arc<TableRow>, Vec<u8>)]) -> Result<TransactGetOutcome, Error> {
         check_items(keys.iter().map(|(table, key)| (&**table, key.as_slice())))?;
-        let _begun = self.inner().under_way.begin()?;
+        let _begun = self.inner().in_flight.begin()?;
         let timed = self.inner().timing.begin(Operation::Together, keys[0].0.id);
         let got = self.caller().get_together(keys, self.options()).await;
         timed.end();

@@ -47,13 +47,13 @@ pub(crate) struct Leader {
 
 /// The known catalogue replicas.
 #[derive(Default)]
-pub(crate) struct Holders {
+pub(crate) struct CatalogueReplicas {
     route: ArcSwapOption<Route>,
     /// Held during discovery, so that concurrent callers share one attempt.
     looking: Mutex<()>,
 }
 
-impl Holders {
+impl CatalogueReplicas {
     /// The route, once the cluster has been discovered.
     pub(crate) fn route(&self) -> Option<Arc<Route>> {
         self.route.load_full()

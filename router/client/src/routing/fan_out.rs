@@ -21,15 +21,15 @@ where
     F: Future<Output = Result<(Bounds, T), Error>> + Send + 'static,
 {
     let mut left: Vec<Bounds> = vec![(Vec::new(), None)];
-    let (mut under_way, mut answers) = (JoinSet::new(), BTreeMap::new());
+    let (mut in_flight, mut answers) = (JoinSet::new(), BTreeMap::new());
     loop {
-        while under_way.len() < PARTITIONS_ASKED_MAX
+        while in_flight.len() < PARTITIONS_ASKED_MAX
             && let Some((lower, upper)) = left.pop()
         {
             let asking = ask(middle(&lower, upper.as_deref()));
-            under_way.spawn(async move { ((lower, upper), asking.await) });
+            in_flight.spawn(async move { ((lower, upper), asking.await) });
         }
-        let Some(ended) = under_way.join_next().await else { return Ok(answers.into_values().collect()) };
+        let Some(ended) = in_flight.join_next().await else { return Ok(answers.into_values().collect()) };
         let ((lower, upper), answer) = ended.map_err(Error::internal)?;
         let ((first, behind), answer) = answer?;
         if lower < first {

@@ -12,18 +12,18 @@ use tokio::sync;
 use tokio::time::{Instant, timeout_at};
 
 /// A table's latest fan-out result and its start time. The lock is held during a fan-out.
-type Last<T> = sync::Mutex<Option<(Instant, Arc<[T]>)>>;
+type CachedResponses<T> = sync::Mutex<Option<(Instant, Arc<[T]>)>>;
 
 /// The results of one kind of fan-out, by table.
-pub(crate) struct Heard<T>(Mutex<HashMap<TableId, Arc<Last<T>>>>);
+pub(crate) struct FanOutCache<T>(Mutex<HashMap<TableId, Arc<CachedResponses<T>>>>);
 
-impl<T> Default for Heard<T> {
-    fn default() -> Heard<T> {
-        Heard(Mutex::default())
+impl<T> Default for FanOutCache<T> {
+    fn default() -> FanOutCache<T> {
+        FanOutCache(Mutex::default())
     }
 }
 
-impl<T> Heard<T> {
+impl<T> FanOutCache<T> {
     /// Returns the results from all partitions. Runs `ask`, unless another fan-out started after this call or the
     /// cached result `suffices`.
     ///
@@ -52,7 +52,7 @@ impl<T> Heard<T> {
         Ok(said)
     }
 
-    fn of(&self, table: TableId) -> Arc<Last<T>> {
+    fn of(&self, table: TableId) -> Arc<CachedResponses<T>> {
         let mut tables = lock(&self.0);
         if tables.len() >= TABLES_HEARD_MAX && !tables.contains_key(&table) {
             tables.clear();
@@ -73,7 +73,7 @@ mod tests {
     /// Fake partitions with a different result for each fan-out.
     #[derive(Default)]
     struct Partitions {
-        heard: Heard<usize>,
+        heard: FanOutCache<usize>,
         asked: AtomicUsize,
     }
 
@@ -110,7 +110,7 @@ mod tests {
 
     #[tokio::test]
     async fn nobody_waits_for_others_beyond_the_deadline() {
-        let (heard, soon) = (Heard::<usize>::default(), Instant::now() + Duration::from_millis(1));
+        let (heard, soon) = (FanOutCache::<usize>::default(), Instant::now() + Duration::from_millis(1));
         let of_table = heard.of(TABLE);
         let _asking = of_table.lock().await;
         let late = heard.get(TABLE, soon, |_, _| true, async { Ok(Vec::new()) }).await;

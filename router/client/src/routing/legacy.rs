@@ -4,13 +4,13 @@
 use crate::client::Inner;
 use crate::limits::{CATALOGUE_READ_TIMEOUT, WATCH_TIMEOUT};
 use crate::routing::catalogue::{CATALOGUE_GENERATION, of_table};
-use evenkeel_caller::{Answered, Error, LaneChoice, lock};
+use evenkeel_caller::{Error, LaneChoice, LookupOutcome, lock};
 use evenkeel_metadata::Map;
 use evenkeel_model::catalogue::{TableRow, nodes_prefix, partitions_prefix, table_key, users_prefix};
 use evenkeel_model::key::successor;
 use evenkeel_model::{ItemView, PartitionId, Slot};
 use evenkeel_wire::message::{
-    Changed, KeptRow, LookUp, LookUps, LookedUp, MapsCompared, Sought, ToldRange, Watch,
+    Changed, LookUps, Lookup, LookupResponse, LookupTarget, MapRange, MapRow, MapsCompared, Watch,
 };
 use evenkeel_wire::{decode, encode, frame};
 use tokio::time::Instant;
@@ -20,10 +20,10 @@ impl Inner {
     pub(crate) async fn look_up_formerly(
         &self,
         table: &str,
-        sought: Sought,
+        sought: LookupTarget,
         key: &[u8],
         deadline: Instant,
-    ) -> Result<Answered, Error> {
+    ) -> Result<LookupOutcome, Error> {
         let (mut map, mut found) = (Map::new(), None);
         let put = |map: &mut Map, key: &[u8], row: &[u8]| {
             if let Err(error) = map.put(key, row) {
@@ -45,11 +45,11 @@ impl Inner {
             let read = |key: &[u8], row: &[u8]| put(&mut map, key, row);
             self.read_pages(partitions_prefix(), Some(&filter), deadline, read).await?;
         }
-        let asked = LookUps { is_sure: true, asked: vec![LookUp { table, sought, key }] };
+        let asked = LookUps { is_sure: true, asked: vec![Lookup { table, sought, key }] };
         let asked = frame::open(encode(&asked, 0, 0)).map_err(Error::internal)?;
         let answer = map.look_up(decode::<LookUps>(&asked).map_err(Error::internal)?);
         let answer = frame::open(encode(&answer, 0, 0)).map_err(Error::internal)?;
-        let answer = decode::<LookedUp>(&answer).map_err(Error::internal)?;
+        let answer = decode::<LookupResponse>(&answer).map_err(Error::internal)?;
         Ok(lock(&self.lookups.cache).take(&[table], answer).pop().unwrap_or_default())
     }
 
@@ -74,10 +74,10 @@ impl Inner {
             return Ok(MapsCompared { slot, ..MapsCompared::default() });
         }
         let (lower, mut rows) = (users_prefix(), Vec::new());
-        let read = |key: &[u8], row: &[u8]| rows.push(KeptRow { key: key.to_vec(), row: row.to_vec() });
+        let read = |key: &[u8], row: &[u8]| rows.push(MapRow { key: key.to_vec(), row: row.to_vec() });
         let deadline = Instant::now() + CATALOGUE_READ_TIMEOUT;
         let slot = self.read_pages(lower.clone(), None, deadline, read).await?;
-        let told = ToldRange { upper: successor(&lower), lower, rows, routes: Vec::new() };
+        let told = MapRange { upper: successor(&lower), lower, rows, routes: Vec::new() };
         Ok(MapsCompared { slot, differing: Vec::new(), told: vec![told] })
     }
 }

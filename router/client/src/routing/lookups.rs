@@ -7,14 +7,16 @@
 //! and the client wakes once. For a write, or if that shard is not a server, the look-up is marked non-urgent, and the
 //! server piggybacks the response on a later one.
 
-use crate::limits::{LOOK_UPS_AT_ONCE_MAX, LOOK_UPS_WAITING_MAX};
+use crate::limits::{LOOKUPS_AT_ONCE_MAX, LOOKUPS_WAITING_MAX};
 use crate::routing::metadata_servers::Servers;
 use crate::transport::exchange::{connected, microseconds_until};
 use crate::transport::links::{Link, Links};
-use crate::transport::pending::{Errand, Unanswered};
+use crate::transport::pending::{InlineRequest, NoResponse};
 use bytes::Bytes;
-use evenkeel_caller::{Answered, Counters, Effect, Failure, LookupMode, Outcome, RouteCache, lock, refusal};
-use evenkeel_wire::message::{LOOK_UPS_UNAWAITED_US, LookUp, LookUps, LookedUp, Sought};
+use evenkeel_caller::{
+    Counters, Effect, Failure, LookupMode, LookupOutcome, Outcome, RouteCache, lock, refusal,
+};
+use evenkeel_wire::message::{LOOKUPS_UNAWAITED_US, LookUps, Lookup, LookupResponse, LookupTarget};
 use evenkeel_wire::{Frame, RefusalCode, decode, encode};
 use std::fmt::Display;
 use std::pin::pin;
@@ -31,14 +33,14 @@ pub(crate) struct Lookups {
     links: Arc<Links>,
     counters: Arc<Counters>,
     /// Unsent batches and their queries.
-    gathering: Mutex<Vec<(Arc<Batch>, Questions)>>,
+    gathering: Mutex<Vec<(Arc<Batch>, LookupQueries)>>,
     /// The number of pending queries.
     waiting: AtomicUsize,
 }
 
 /// The queries of one batch.
-struct Questions {
-    each: Vec<Question>,
+struct LookupQueries {
+    each: Vec<LookupQuery>,
     /// Their table names, concatenated.
     tables: String,
     /// All their keys.
@@ -50,8 +52,8 @@ struct Questions {
 }
 
 /// A query's other fields, and the end offsets of its name and key.
-struct Question {
-    sought: Sought,
+struct LookupQuery {
+    sought: LookupTarget,
     table_end: usize,
     key_end: usize,
 }
@@ -63,13 +65,13 @@ struct Batch {
     server: Option<Arc<Link>>,
     is_sure: bool,
     /// Set when the batch is closed to new queries.
-    questions: OnceLock<Questions>,
-    answers: OnceLock<Result<Vec<Answered>, Failure>>,
+    questions: OnceLock<LookupQueries>,
+    answers: OnceLock<Result<Vec<LookupOutcome>, Failure>>,
     are_there: Notify,
 }
 
 /// A handle to a submitted query.
-pub(crate) struct Asked {
+pub(crate) struct PendingLookup {
     batch: Arc<Batch>,
     place: usize,
 }
@@ -95,11 +97,11 @@ impl Lookups {
     pub(crate) fn ask(
         self: &Arc<Self>,
         mode: LookupMode<&Arc<Link>>,
-        look_up: LookUp<'_>,
+        look_up: Lookup<'_>,
         deadline: Instant,
-    ) -> Asked {
+    ) -> PendingLookup {
         self.counters.lookups.add(1);
-        if self.waiting.load(Ordering::Relaxed) >= LOOK_UPS_WAITING_MAX {
+        if self.waiting.load(Ordering::Relaxed) >= LOOKUPS_WAITING_MAX {
             return self.refused();
         }
         let (server, is_sure) = (self.servers.pick(mode), mode.is_consistent());
@@ -112,14 +114,14 @@ impl Lookups {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         let mut gathering = lock(&self.gathering);
         let open = gathering.iter().rposition(|(batch, questions)| {
-            batch.is_for(server.as_ref(), is_sure) && questions.each.len() < LOOK_UPS_AT_ONCE_MAX
+            batch.is_for(server.as_ref(), is_sure) && questions.each.len() < LOOKUPS_AT_ONCE_MAX
         });
         let at = open.unwrap_or_else(|| {
-            gathering.push((self.batch(server, is_sure), Questions::new(deadline)));
+            gathering.push((self.batch(server, is_sure), LookupQueries::new(deadline)));
             gathering.len() - 1
         });
         let (batch, questions) = &mut gathering[at];
-        let asked = Asked { batch: batch.clone(), place: questions.add(look_up, deadline) };
+        let asked = PendingLookup { batch: batch.clone(), place: questions.add(look_up, deadline) };
         questions.is_urgent |= is_urgent;
         drop(gathering);
         if open.is_none() {
@@ -134,11 +136,11 @@ impl Lookups {
     }
 
     /// A query that fails without being sent.
-    fn refused(self: &Arc<Self>) -> Asked {
-        let message = format!("{LOOK_UPS_WAITING_MAX} metadata lookups are already pending");
+    fn refused(self: &Arc<Self>) -> PendingLookup {
+        let message = format!("{LOOKUPS_WAITING_MAX} metadata lookups are already pending");
         let batch = self.batch(None, false);
         batch.tell(Err(Failure { outcome: Outcome::Refusal(RefusalCode::Overloaded), message }));
-        Asked { batch, place: 0 }
+        PendingLookup { batch, place: 0 }
     }
 
     /// Sends a batch on the endpoint's next turn, or once connected.
@@ -162,12 +164,12 @@ impl Lookups {
     }
 
     /// Applies a response to the cache.
-    fn read(&self, frame: &Frame, asked: &Questions) -> Result<Vec<Answered>, Failure> {
+    fn read(&self, frame: &Frame, asked: &LookupQueries) -> Result<Vec<LookupOutcome>, Failure> {
         if let Some((_, message)) = refusal(frame) {
             // The server is still loading, or no longer serves metadata. Try another.
             return Err(unanswered(message));
         }
-        let answer = decode::<LookedUp>(frame).map_err(unanswered)?;
+        let answer = decode::<LookupResponse>(frame).map_err(unanswered)?;
         let tables: Vec<&str> = asked.look_ups().map(|look_up| look_up.table).collect();
         if answer.answers.len() != tables.len() {
             return Err(unanswered(format_args!(
@@ -192,7 +194,7 @@ impl Batch {
     }
 
     /// Closes the batch and returns its queries.
-    fn questions(&self) -> &Questions {
+    fn questions(&self) -> &LookupQueries {
         self.questions.get_or_init(|| {
             let mut gathering = lock(&self.lookups.gathering);
             let at = gathering.iter().position(|(batch, _)| ptr::eq(&**batch, self));
@@ -208,18 +210,18 @@ impl Batch {
         self.end(Err(failure));
     }
 
-    fn end(&self, answers: Result<Vec<Answered>, Failure>) {
+    fn end(&self, answers: Result<Vec<LookupOutcome>, Failure>) {
         self.lookups.waiting.fetch_sub(self.questions().each.len(), Ordering::Relaxed);
         self.tell(answers);
     }
 
-    fn tell(&self, answers: Result<Vec<Answered>, Failure>) {
+    fn tell(&self, answers: Result<Vec<LookupOutcome>, Failure>) {
         assert!(self.answers.set(answers).is_ok(), "a message ends once");
         self.are_there.notify_waiters();
     }
 }
 
-impl Errand for Batch {
+impl InlineRequest for Batch {
     fn frame(&self, id: u64) -> Bytes {
         let questions = self.questions();
         encode(
@@ -233,59 +235,65 @@ impl Errand for Batch {
         self.questions().deadline
     }
 
-    fn settle(&self, outcome: Result<Frame, Unanswered>) {
+    fn settle(&self, outcome: Result<Frame, NoResponse>) {
         match outcome.map(|frame| self.lookups.read(&frame, self.questions())) {
             Ok(Ok(answers)) => self.end(Ok(answers)),
             Ok(Err(failure)) => self.fail(failure),
-            Err(Unanswered::Lost(lost)) => self.fail(unanswered(lost)),
+            Err(NoResponse::Lost(lost)) => self.fail(unanswered(lost)),
             // The liveness check closes connections to unresponsive servers. A timeout never causes a resend.
-            Err(Unanswered::Late) => self.end(Err(late())),
+            Err(NoResponse::Late) => self.end(Err(late())),
         }
     }
 }
 
-impl Questions {
-    fn new(deadline: Instant) -> Questions {
-        Questions { each: Vec::new(), tables: String::new(), keys: Vec::new(), is_urgent: false, deadline }
+impl LookupQueries {
+    fn new(deadline: Instant) -> LookupQueries {
+        LookupQueries {
+            each: Vec::new(),
+            tables: String::new(),
+            keys: Vec::new(),
+            is_urgent: false,
+            deadline,
+        }
     }
 
     /// The remaining time, as sent to the server.
     fn left_us(&self) -> u64 {
-        if self.is_urgent { microseconds_until(self.deadline) } else { LOOK_UPS_UNAWAITED_US }
+        if self.is_urgent { microseconds_until(self.deadline) } else { LOOKUPS_UNAWAITED_US }
     }
 
     /// Adds a query and returns its index.
-    fn add(&mut self, LookUp { table, sought, key }: LookUp<'_>, deadline: Instant) -> usize {
+    fn add(&mut self, Lookup { table, sought, key }: Lookup<'_>, deadline: Instant) -> usize {
         self.tables.push_str(table);
         self.keys.extend_from_slice(key);
-        self.each.push(Question { sought, table_end: self.tables.len(), key_end: self.keys.len() });
+        self.each.push(LookupQuery { sought, table_end: self.tables.len(), key_end: self.keys.len() });
         self.deadline = self.deadline.max(deadline);
         self.each.len() - 1
     }
 
-    fn look_ups(&self) -> impl Iterator<Item = LookUp<'_>> {
+    fn look_ups(&self) -> impl Iterator<Item = Lookup<'_>> {
         let (mut table_at, mut key_at) = (0, 0);
-        let look_up = move |&Question { sought, table_end, key_end }: &Question| {
+        let look_up = move |&LookupQuery { sought, table_end, key_end }: &LookupQuery| {
             let (table, key) = (&self.tables[table_at..table_end], &self.keys[key_at..key_end]);
             (table_at, key_at) = (table_end, key_end);
-            LookUp { table, sought, key }
+            Lookup { table, sought, key }
         };
         self.each.iter().map(look_up)
     }
 }
 
-impl Asked {
+impl PendingLookup {
     /// The destination server, if any was known.
     pub(crate) fn server(&self) -> Option<&Arc<Link>> {
         self.batch.server.as_ref()
     }
 
     /// Waits for the result until the deadline.
-    pub(crate) async fn answer(&self, deadline: Instant) -> Result<Answered, Failure> {
+    pub(crate) async fn answer(&self, deadline: Instant) -> Result<LookupOutcome, Failure> {
         timeout_at(deadline, self.settled()).await.unwrap_or_else(|_| Err(late()))
     }
 
-    async fn settled(&self) -> Result<Answered, Failure> {
+    async fn settled(&self) -> Result<LookupOutcome, Failure> {
         loop {
             let mut are_there = pin!(self.batch.are_there.notified());
             are_there.as_mut().enable();
@@ -305,22 +313,22 @@ mod tests {
     #[test]
     fn questions_are_gathered_in_one_piece_and_wait_for_the_most_patient() {
         let now = Instant::now();
-        let asked: [LookUp<'_>; 3] = [
-            LookUp { table: "berths", sought: Sought::Owner, key: b"Hull" },
-            LookUp { table: "ships", sought: Sought::Nothing, key: b"" },
-            LookUp { table: "berths", sought: Sought::Below, key: b"z" },
+        let asked: [Lookup<'_>; 3] = [
+            Lookup { table: "berths", sought: LookupTarget::Owner, key: b"Hull" },
+            Lookup { table: "ships", sought: LookupTarget::Nothing, key: b"" },
+            Lookup { table: "berths", sought: LookupTarget::Below, key: b"z" },
         ];
-        let mut gathered = Questions::new(now);
+        let mut gathered = LookupQueries::new(now);
         let places = [3, 9, 5]
             .into_iter()
             .zip(asked)
             .map(|(seconds, look_up)| gathered.add(look_up, now + Duration::from_secs(seconds)));
         assert_eq!(places.collect::<Vec<_>>(), [0, 1, 2]);
         assert_eq!(gathered.deadline, now + Duration::from_secs(9));
-        assert_eq!(gathered.left_us(), LOOK_UPS_UNAWAITED_US);
+        assert_eq!(gathered.left_us(), LOOKUPS_UNAWAITED_US);
         gathered.is_urgent = true;
         assert!(gathered.left_us() <= 9_000_000);
-        let parts = |look_up: &LookUp<'_>| (look_up.table.to_owned(), look_up.sought, look_up.key.to_vec());
+        let parts = |look_up: &Lookup<'_>| (look_up.table.to_owned(), look_up.sought, look_up.key.to_vec());
         let found: Vec<_> = gathered.look_ups().map(|look_up| parts(&look_up)).collect();
         assert_eq!(found, asked.iter().map(parts).collect::<Vec<_>>());
     }

@@ -11,7 +11,7 @@ use crate::transport::exchange::ask_once;
 use crate::transport::links::{Link, Links};
 use arc_swap::ArcSwap;
 use evenkeel_caller::{LookupMode, Target};
-use evenkeel_model::{Place, ShardId};
+use evenkeel_model::{ShardAddr, ShardId};
 use evenkeel_wire::frame::OWNERS_TOLD_FROM;
 use evenkeel_wire::message::{AskMetadata, MetadataServer, MetadataState};
 use evenkeel_wire::{Kind, decode};
@@ -26,7 +26,7 @@ pub(crate) struct Servers {
     links: Arc<Links>,
     /// The seed of this client's ranking.
     random: u64,
-    known: ArcSwap<Known>,
+    known: ArcSwap<KnownServers>,
     /// Whether the leader of the catalogue is of a version without metadata servers.
     are_missing: AtomicBool,
     wanted: Notify,
@@ -34,14 +34,14 @@ pub(crate) struct Servers {
 
 /// The servers in this client's order.
 #[derive(Default)]
-struct Known {
+struct KnownServers {
     told: Vec<MetadataServer>,
     servers: Vec<Server>,
 }
 
 struct Server {
     /// Its shard; `None` for a standalone server.
-    place: Option<Place>,
+    place: Option<ShardAddr>,
     link: Arc<Link>,
     /// Set after a timeout or rejection. The server is avoided until it recovers.
     is_left: AtomicBool,
@@ -58,7 +58,7 @@ impl Server {
     }
 }
 
-impl Known {
+impl KnownServers {
     /// The first matching healthy server, or else the first matching one.
     fn first(&self, wanted: impl Fn(&Server) -> bool) -> Option<&Server> {
         let mut all = self.servers.iter().filter(|server| wanted(server));
@@ -132,7 +132,7 @@ impl Servers {
             is_left: AtomicBool::new(false),
         };
         let servers = told.iter().map(server).collect();
-        self.known.store(Arc::new(Known { told, servers }));
+        self.known.store(Arc::new(KnownServers { told, servers }));
     }
 
     fn link(&self, server: &MetadataServer) -> Arc<Link> {

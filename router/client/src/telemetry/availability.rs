@@ -7,7 +7,7 @@ use crate::admin::availability::{AGAIN_AFTER, LOOK_EVERY, now_s};
 use crate::client::{Client, Inner, random};
 use crate::config::ClientConfig;
 use arc_swap::ArcSwap;
-use evenkeel_availability::{Tally, Teller, TellerKind, Windows, is_own};
+use evenkeel_availability::{Reporter, ReporterKind, Tally, Windows, is_own};
 use evenkeel_caller::{Blame, Error, lock};
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::TableRow;
@@ -22,25 +22,25 @@ const TABLES_MAX: usize = 1000;
 /// Timeout of the final report at shutdown.
 const LAST_WORD: Duration = Duration::from_secs(1);
 
-type Tables = HashMap<TableId, Arc<TableFelt>>;
+type Tables = HashMap<TableId, Arc<TableAvailability>>;
 
 /// A client's unreported operation outcomes.
-pub(crate) struct Felt {
-    teller: Teller,
+pub(crate) struct AvailabilityRecorder {
+    teller: Reporter,
     tables: ArcSwap<Tables>,
     /// All tables beyond the limit.
-    others: TableFelt,
+    others: TableAvailability,
     windows: Mutex<Windows>,
 }
 
 /// One table's completed, failed and throttled reads and writes.
 #[derive(Default)]
-struct TableFelt {
+struct TableAvailability {
     name: Option<String>,
     counts: [[AtomicU64; 3]; 2],
 }
 
-impl TableFelt {
+impl TableAvailability {
     /// Takes and resets the counts, if any.
     fn take(&self) -> Option<[Tally; 2]> {
         let became = self.counts.each_ref().map(|way| {
@@ -51,18 +51,18 @@ impl TableFelt {
     }
 }
 
-impl Felt {
+impl AvailabilityRecorder {
     /// Creates empty counters; `None` if the configuration names no application.
-    pub(crate) fn new(config: &ClientConfig) -> Option<Felt> {
-        let teller = Teller {
-            kind: TellerKind::Client,
+    pub(crate) fn new(config: &ClientConfig) -> Option<AvailabilityRecorder> {
+        let teller = Reporter {
+            kind: ReporterKind::Client,
             // Several clients of an application may begin in the same second.
             name: format!("{} {:08x}", config.tells_as.as_ref()?, random() as u32),
             zone: config.zone.clone(),
             started_s: now_s(),
         };
         let (tables, others, windows) = Default::default();
-        Some(Felt { teller, tables, others, windows })
+        Some(AvailabilityRecorder { teller, tables, others, windows })
     }
 
     /// Counts an operation that has ended, maybe with an error.
@@ -73,7 +73,7 @@ impl Felt {
             Some(error) if error.blame() == Blame::Application => return,
             Some(_) => 1,
         };
-        let add = |of: &TableFelt| of.counts[way][outcome].fetch_add(1, Ordering::Relaxed);
+        let add = |of: &TableAvailability| of.counts[way][outcome].fetch_add(1, Ordering::Relaxed);
         let tables = self.tables.load();
         match tables.get(&table.id) {
             Some(known) => add(known),
@@ -82,10 +82,10 @@ impl Felt {
         };
     }
 
-    fn begin(&self, table: &TableRow) -> Arc<TableFelt> {
+    fn begin(&self, table: &TableRow) -> Arc<TableAvailability> {
         // Index reads count towards the base table.
         let name = table.name.split(':').next().map(str::to_owned);
-        let fresh = Arc::new(TableFelt { name, ..TableFelt::default() });
+        let fresh = Arc::new(TableAvailability { name, ..TableAvailability::default() });
         let mut begun = fresh.clone();
         self.tables.rcu(|tables| {
             let mut tables = Tables::clone(tables);
@@ -100,7 +100,7 @@ impl Felt {
     fn gather(&self, now_s: u64) {
         let tables = self.tables.load();
         // Skip internal tables, or an idle client would report its own reports forever.
-        let told = |of: &&TableFelt| !of.name.as_deref().is_some_and(is_own);
+        let told = |of: &&TableAvailability| !of.name.as_deref().is_some_and(is_own);
         for of in tables.values().map(|of| &**of).chain([&self.others]).filter(told) {
             if let Some(became) = of.take() {
                 lock(&self.windows).at(now_s).add(of.name.as_deref(), became);
@@ -112,8 +112,8 @@ impl Felt {
 impl Inner {
     /// Counts an item operation's outcome, if reporting is enabled. Catalogue operations are excluded.
     pub(crate) fn count<T>(&self, table: &TableRow, way: usize, result: &Result<T, Error>) {
-        if let Some(felt) = self.felt.as_ref().filter(|_| table.id != TableId::CATALOGUE) {
-            felt.count(table, way, result.as_ref().err());
+        if let Some(observed) = self.observed.as_ref().filter(|_| table.id != TableId::CATALOGUE) {
+            observed.count(table, way, result.as_ref().err());
         }
     }
 
@@ -124,7 +124,7 @@ impl Inner {
         way: usize,
         result: &Result<T, Error>,
     ) {
-        if self.felt.is_some() {
+        if self.observed.is_some() {
             let tables: HashMap<TableId, &TableRow> = tables.map(|table| (table.id, table)).collect();
             tables.values().for_each(|table| self.count(table, way, result));
         }
@@ -134,10 +134,10 @@ impl Inner {
 impl Client {
     /// Reports the remaining counts, with a short timeout.
     pub(crate) async fn tell_the_rest(&self) {
-        if let Some(felt) = &self.inner().felt {
-            felt.gather(now_s());
+        if let Some(observed) = &self.inner().observed {
+            observed.gather(now_s());
             // Best effort during shutdown.
-            let _ = timeout(LAST_WORD, self.tell_ended(&felt.windows, &felt.teller, u64::MAX)).await;
+            let _ = timeout(LAST_WORD, self.tell_ended(&observed.windows, &observed.teller, u64::MAX)).await;
         }
     }
 }
@@ -148,13 +148,13 @@ pub(crate) async fn run_teller(find: impl Fn() -> Option<Client>) {
     loop {
         sleep(LOOK_EVERY).await;
         let Some(client) = find() else { return };
-        let Some(felt) = &client.inner().felt else { return };
+        let Some(observed) = &client.inner().observed else { return };
         let now_s = now_s();
-        felt.gather(now_s);
+        observed.gather(now_s);
         if Instant::now() < tell_at {
             continue;
         }
-        if let Err(error) = client.tell_ended(&felt.windows, &felt.teller, now_s).await {
+        if let Err(error) = client.tell_ended(&observed.windows, &observed.teller, now_s).await {
             tracing::debug!(%error, "cannot send the availability report yet");
             tell_at = Instant::now() + AGAIN_AFTER;
         }
@@ -165,7 +165,7 @@ pub(crate) async fn run_teller(find: impl Fn() -> Option<Client>) {
 mod tests {
     use super::*;
     use crate::testing::{Cluster, Failure, RefusalCode, Request};
-    use crate::{CreateTable, KeyType, Told, attribute};
+    use crate::{AvailabilityRecord, CreateTable, KeyType, attribute};
     use evenkeel_availability::{DAY_S, READS, WRITES};
 
     /// A client of an application, which makes one attempt, and the table `ships`.
@@ -193,9 +193,9 @@ mod tests {
         cluster.fail_next(Request::Get, Failure::Overloaded);
         assert!(matches!(ships.get("Meteor").await, Err(Error::Overloaded { .. })));
 
-        let felt = client.inner().felt.as_ref().unwrap();
-        felt.gather(0);
-        let mut windows = lock(&felt.windows);
+        let observed = client.inner().observed.as_ref().unwrap();
+        observed.gather(0);
+        let mut windows = lock(&observed.windows);
         let became = windows.at(0).tables["ships"];
         assert_eq!(became[READS], Tally { failed: 1, lost: 1, ..Tally::default() });
         assert_eq!(became[WRITES], Tally { done: 2, throttled: 1, ..Tally::default() });
@@ -212,14 +212,14 @@ mod tests {
         for day in [day, day + 1] {
             reader.told_of(day, |row| told.push(row)).await.unwrap();
         }
-        let [Told::Window(row)] = &told[..] else { panic!("{told:?}") };
+        let [AvailabilityRecord::Window(row)] = &told[..] else { panic!("{told:?}") };
         assert!(row.teller.name.starts_with("harbour ") && row.all[WRITES].done == 1, "{row:?}");
     }
 
     #[tokio::test]
     async fn only_a_client_that_tells_counts_and_it_ends_with_its_last_clone() {
         let cluster = Cluster::start().await;
-        assert!(cluster.client().await.inner().felt.is_none());
+        assert!(cluster.client().await.inner().observed.is_none());
         let client = telling(&cluster).await;
         let find = client.weak();
         assert!(find().is_some());

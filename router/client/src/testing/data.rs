@@ -5,13 +5,13 @@ use evenkeel_metadata::Map;
 use evenkeel_model::catalogue::{
     NodeRow, PartitionRow, PlannedSplit, TableRow, node_key, partition_key, table_key,
 };
-use evenkeel_model::changes::Turn;
+use evenkeel_model::changes::FeedPosition;
 use evenkeel_model::key::even_bounds;
 use evenkeel_model::{
-    Attributes, Ballot, ClusterId, Generation, ItemView, MemberId, MemberKind, NodeId, NodeLife, PartitionId,
-    Place, Seat, ShardId, Slot, TableId, encode_item,
+    Attributes, Ballot, ClusterId, Generation, ItemView, MemberId, MemberKind, NodeId, NodeStatus,
+    PartitionId, ReplicaDescriptor, ShardAddr, ShardId, Slot, TableId, encode_item,
 };
-use evenkeel_wire::message::{ArchivedWriteToken, NodeAddress, ShardState, Whereabouts, Word};
+use evenkeel_wire::message::{ArchivedWriteToken, NodeAddress, PartitionLocation, RouteVersion, ShardState};
 use std::collections::BTreeMap;
 
 /// The id of every in-memory cluster.
@@ -32,7 +32,7 @@ pub struct Data {
     /// The protocol version in handshakes.
     pub version: u16,
     /// Request counts by node.
-    pub asked: BTreeMap<NodeId, Asked>,
+    pub asked: BTreeMap<NodeId, RequestCounts>,
     /// The route map, according to the catalogue.
     pub(super) map: Map,
     /// The number of tables created by clients.
@@ -41,7 +41,7 @@ pub struct Data {
 
 /// A node's request counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Asked {
+pub struct RequestCounts {
     /// Table and route look-ups.
     pub look_ups: u64,
     /// Item requests.
@@ -59,11 +59,11 @@ pub struct Partition {
     /// Its table; `None` for the catalogue.
     pub(super) table: Option<TableRow>,
     /// Write results by session and sequence number, to deduplicate retries.
-    done: BTreeMap<(u128, u64), Done>,
+    done: BTreeMap<(u128, u64), WriteResult>,
     /// Counts the writes of items.
     pub(super) written: Slot,
     /// The records of its table's stream.
-    pub(super) records: Vec<(Turn, Vec<u8>)>,
+    pub(super) records: Vec<(FeedPosition, Vec<u8>)>,
     /// The stream shards of its ancestors.
     pub(super) ended: Vec<ShardState>,
     /// Prepared transactions, by ID.
@@ -74,15 +74,15 @@ pub struct Partition {
 
 /// The content of a write response.
 #[derive(Clone)]
-pub(super) struct Done {
+pub(super) struct WriteResult {
     pub(super) old: Option<Vec<u8>>,
     pub(super) new: Option<Vec<u8>>,
 }
 
 /// The first replica of a partition.
-pub(super) fn replica(node: NodeId) -> Seat {
-    let place = Place { node, shard: ShardId(0) };
-    Seat { member: MemberId(1), kind: MemberKind::Storage, place }
+pub(super) fn replica(node: NodeId) -> ReplicaDescriptor {
+    let place = ShardAddr { node, shard: ShardId(0) };
+    ReplicaDescriptor { member: MemberId(1), kind: MemberKind::Storage, place }
 }
 
 impl Data {
@@ -131,7 +131,7 @@ impl Data {
             shards,
             store: id.0.into(),
             replaces: None,
-            life: NodeLife::Up,
+            life: NodeStatus::Up,
             since_ms: 0,
         };
         self.write_row(node_key(id), &row.to_attributes());
@@ -214,30 +214,35 @@ impl Data {
 
 impl Partition {
     /// Its route, as its leader would report it.
-    pub(super) fn whereabouts(&self) -> Whereabouts {
+    pub(super) fn whereabouts(&self) -> PartitionLocation {
         let PartitionRow { table, id: partition, generation, .. } = self.row;
-        let that_keep = |kind: MemberKind| -> Vec<Place> {
-            self.row.replicas.iter().filter(|seat| seat.kind == kind).map(|seat| seat.place).collect()
+        let that_keep = |kind: MemberKind| -> Vec<ShardAddr> {
+            self.row
+                .replicas
+                .iter()
+                .filter(|descriptor| descriptor.kind == kind)
+                .map(|descriptor| descriptor.place)
+                .collect()
         };
         let ballot = Ballot { round: self.round, replica: self.row.replicas[0].member.0 };
-        Whereabouts {
+        PartitionLocation {
             table,
             lower: self.row.lower.clone(),
             upper: self.row.upper.clone(),
-            word: Word { partition, generation, version: 1, ballot },
+            word: RouteVersion { partition, generation, version: 1, ballot },
             copies: that_keep(MemberKind::Storage),
             logs: that_keep(MemberKind::Log),
         }
     }
 
     /// The result of the write with this token, if applied.
-    pub(super) fn done(&self, token: &ArchivedWriteToken) -> Option<&Done> {
+    pub(super) fn done(&self, token: &ArchivedWriteToken) -> Option<&WriteResult> {
         let name = (u128::from(token.session), u64::from(token.sequence));
         self.done.get(&name)
     }
 
     /// Keeps a write's result for as long as its client may retry.
-    pub(super) fn keep(&mut self, token: &ArchivedWriteToken, done: Done) {
+    pub(super) fn keep(&mut self, token: &ArchivedWriteToken, done: WriteResult) {
         let (session, lowest) = (u128::from(token.session), u64::from(token.lowest));
         self.done.retain(|(writer, sequence), _| *writer != session || *sequence >= lowest);
         self.done.insert((session, token.sequence.into()), done);

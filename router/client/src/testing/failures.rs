@@ -1,6 +1,6 @@
 //! Fault injection.
 
-use super::nodes::{Arrived, State};
+use super::nodes::{IncomingRequest, State};
 use evenkeel_caller::lock;
 use evenkeel_model::PartitionId;
 use evenkeel_wire::message::{Get, Range};
@@ -43,7 +43,7 @@ pub enum Failure {
 
 impl State {
     /// The fault scheduled for an incoming request.
-    pub(super) fn failure_of(&self, arrived: &Arrived) -> Option<Failure> {
+    pub(super) fn failure_of(&self, arrived: &IncomingRequest) -> Option<Failure> {
         let mut failures = lock(&self.failures);
         if failures.is_empty() {
             return None;
@@ -54,7 +54,7 @@ impl State {
     }
 }
 
-impl Arrived {
+impl IncomingRequest {
     /// The kind of item request. The client's own catalogue reads are excluded.
     pub(super) fn request(&self) -> Option<Request> {
         let of_table = |id: PartitionId, request| (id != PartitionId::CATALOGUE).then_some(request);

@@ -1,20 +1,22 @@
 //! The in-memory cluster's handlers for handshakes and item requests.
 
-use super::data::{CLUSTER, Data, Done, Partition};
-use super::nodes::Arrived;
+use super::data::{CLUSTER, Data, Partition, WriteResult};
+use super::nodes::IncomingRequest;
 use crate::limits::RANGE_BYTES_MAX;
 use bytes::Bytes;
 use evenkeel_caller::{Change, lock};
 use evenkeel_expression::{ConditionView, UpdateView};
-use evenkeel_model::catalogue::{Duties, SettingsChange};
-use evenkeel_model::item::{Wanted, outline, stored_item_bytes};
-use evenkeel_model::{Generation, ItemView, NodeId, PartitionId, Place, Seat, ShardId, Slot, encode_item};
+use evenkeel_model::catalogue::{SettingsChange, TableFeatures};
+use evenkeel_model::item::{ReturnContent, outline, stored_item_bytes};
+use evenkeel_model::{
+    Generation, ItemView, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId, Slot, encode_item,
+};
 use evenkeel_wire::frame::OWNERS_TOLD_FROM;
 use evenkeel_wire::message::{
-    ArchivedAttempt, ArchivedRange, ArchivedTerms, Changed, ConditionFailed, CreateTable, CreateTableWith,
-    Delete, DeleteTable, Found, Get, Hello, LookUpAnswer, LookedUp, Members, NodeAddress, Page,
-    PartitionCounts, PartitionStatistics, Put, Range, Redirect, Row, Update, UpdateTable, UpdateTableWith,
-    Watch, Welcome, Whereabouts, Written,
+    ArchivedAttempt, ArchivedRange, ArchivedWriteOptions, Changed, ConditionFailed, CreateTable,
+    CreateTableWith, Delete, DeleteTable, Get, GetResponse, Hello, LookupResponse, LookupResult, Members,
+    NodeAddress, Page, PartitionCounts, PartitionLocation, PartitionStatistics, Put, Range, Redirect, Row,
+    Update, UpdateTable, UpdateTableWith, Watch, Welcome, Written,
 };
 use evenkeel_wire::{Kind, Refusal, RefusalCode, decode};
 use std::borrow::Cow;
@@ -27,14 +29,14 @@ use tokio::time::timeout;
 pub(super) type Answer = Result<Bytes, Refusal>;
 
 /// A partition as a request names it.
-type Named = (PartitionId, Generation);
+type PartitionRef = (PartitionId, Generation);
 
 /// The rejection of an invalid request.
 pub(super) fn invalid(error: impl Display) -> Refusal {
     Refusal::new(RefusalCode::Invalid, error.to_string())
 }
 
-impl Arrived {
+impl IncomingRequest {
     /// Executes the request and returns the response frame. Pings get none.
     pub async fn carried_out(&self) -> Option<Bytes> {
         let unchanged = SettingsChange::default();
@@ -55,10 +57,10 @@ impl Arrived {
             Some(Kind::AskMetadata) => self.metadata_state(),
             Some(Kind::CreateTable) => decode::<CreateTable>(frame)
                 .map_err(invalid)
-                .and_then(|table| self.create_table(table, unchanged, Duties::default())),
+                .and_then(|table| self.create_table(table, unchanged, TableFeatures::default())),
             Some(Kind::CreateTableWith) => {
                 decode::<CreateTableWith>(frame).map_err(invalid).and_then(|asked| {
-                    self.create_table(&asked.table, (&asked.settings).into(), Duties::default())
+                    self.create_table(&asked.table, (&asked.settings).into(), TableFeatures::default())
                 })
             }
             Some(Kind::UpdateTable) => decode::<UpdateTable>(frame)
@@ -102,10 +104,10 @@ impl Arrived {
         Ok(self.reply(&Welcome {
             cluster: CLUSTER,
             version,
-            place: Place { node: self.node(), shard: ShardId(0) },
+            place: ShardAddr { node: self.node(), shard: ShardId(0) },
             incarnation: 1,
             nodes,
-            catalogue: vec![Place { node: NodeId(1), shard: ShardId(0) }],
+            catalogue: vec![ShardAddr { node: NodeId(1), shard: ShardId(0) }],
         }))
     }
 
@@ -116,7 +118,7 @@ impl Arrived {
     /// If the partition does not exist or the action rejects the request.
     pub fn on_partition(
         &self,
-        (id, generation): Named,
+        (id, generation): PartitionRef,
         must_lead: bool,
         use_it: impl FnOnce(&mut Partition) -> Answer,
     ) -> Answer {
@@ -126,7 +128,7 @@ impl Arrived {
         let found = partitions.get_mut(&id).filter(|partition| partition.row.generation == generation);
         let moved = || Refusal::new(RefusalCode::WrongPartition, format!("partition {id} is not here"));
         let partition = found.ok_or_else(moved)?;
-        let mut nodes = partition.row.replicas.iter().map(|seat| seat.place.node);
+        let mut nodes = partition.row.replicas.iter().map(|descriptor| descriptor.place.node);
         let is_here =
             if must_lead { nodes.next() == Some(self.node()) } else { nodes.any(|node| node == self.node()) };
         match is_here {
@@ -138,16 +140,16 @@ impl Arrived {
         }
     }
 
-    fn name_owner(&self, route: Whereabouts, known: &[NodeAddress]) -> Bytes {
+    fn name_owner(&self, route: PartitionLocation, known: &[NodeAddress]) -> Bytes {
         let is_there = |node: &&NodeAddress| route.copies.iter().any(|place| place.node == node.id);
         let nodes = known.iter().filter(is_there).map(Cow::Borrowed).collect();
-        let answers = vec![LookUpAnswer { table: None, route: Some(route) }];
-        self.reply(&LookedUp { tables: Vec::new(), nodes, answers })
+        let answers = vec![LookupResult { table: None, route: Some(route) }];
+        self.reply(&LookupResponse { tables: Vec::new(), nodes, answers })
     }
 
-    fn redirect(&self, leader: Seat) -> Bytes {
+    fn redirect(&self, leader: ReplicaDescriptor) -> Bytes {
         let member = leader.member.0;
-        let members = Members { version: 0, id_max: member, seats: vec![leader] };
+        let members = Members { version: 0, id_max: member, descriptors: vec![leader] };
         self.reply(&Redirect { leader: Some(member), members })
     }
 
@@ -155,7 +157,7 @@ impl Arrived {
         let get = decode::<Get>(self.frame()).map_err(invalid)?;
         let named = ((&get.partition).into(), (&get.generation).into());
         self.on_partition(named, get.consistent, |partition| {
-            Ok(self.reply(&Found { item: partition.items.get(&*get.key).map(Vec::as_slice) }))
+            Ok(self.reply(&GetResponse { item: partition.items.get(&*get.key).map(Vec::as_slice) }))
         })
     }
 
@@ -178,7 +180,13 @@ impl Arrived {
         self.write(named, &update.key, &update.terms, change)
     }
 
-    fn write(&self, named: Named, key: &[u8], terms: &ArchivedTerms<'_>, change: Change<'_>) -> Answer {
+    fn write(
+        &self,
+        named: PartitionRef,
+        key: &[u8],
+        terms: &ArchivedWriteOptions<'_>,
+        change: Change<'_>,
+    ) -> Answer {
         let condition = terms.condition.as_ref().map(|condition| ConditionView::check(condition));
         let condition = condition.transpose().map_err(invalid)?;
         let token = match &terms.attempt {
@@ -202,7 +210,7 @@ impl Arrived {
             let after = changed(change, view.as_ref())?;
             partition.check_indexes(after.as_deref())?;
             let before = partition.store(key, after.clone());
-            let done = |tells_sizes| Done {
+            let done = |tells_sizes| WriteResult {
                 old: told(before.as_deref(), terms.return_old.into(), tells_sizes),
                 new: told(after.as_deref(), terms.return_new.into(), tells_sizes),
             };
@@ -214,7 +222,7 @@ impl Arrived {
         })
     }
 
-    fn written(&self, Done { old, new }: &Done) -> Bytes {
+    fn written(&self, WriteResult { old, new }: &WriteResult) -> Bytes {
         self.reply(&Written { slot: Slot(1), old: old.as_deref(), new: new.as_deref() })
     }
 
@@ -262,9 +270,9 @@ impl Arrived {
     async fn watch(&self) -> Answer {
         let after = Slot::from(&decode::<Watch>(self.frame()).map_err(invalid)?.after);
         let mut applied = self.state().applied.subscribe();
-        let patience = Duration::from_micros(self.frame().header.timeout_us) / 2;
+        let max_wait = Duration::from_micros(self.frame().header.timeout_us) / 2;
         // On timeout, respond without a change.
-        let _ = timeout(patience, applied.wait_for(|applied| *applied > after.0)).await;
+        let _ = timeout(max_wait, applied.wait_for(|applied| *applied > after.0)).await;
         let applied = Slot(*self.state().applied.borrow());
         Ok(self.reply(&Changed { applied }))
     }
@@ -294,11 +302,11 @@ pub(super) fn changed(change: Change<'_>, before: Option<&ItemView<'_>>) -> Resu
 
 /// The part of an item returned by a write. If none is requested, the response may carry its size, 0 for a missing
 /// item.
-fn told(item: Option<&[u8]>, wanted: Wanted, tells_sizes: bool) -> Option<Vec<u8>> {
+fn told(item: Option<&[u8]>, wanted: ReturnContent, tells_sizes: bool) -> Option<Vec<u8>> {
     let size = || outline(item.map_or(0, stored_item_bytes) as u32).to_vec();
     match wanted {
-        Wanted::Nothing => tells_sizes.then(size),
-        Wanted::Item => item.map(<[u8]>::to_vec),
-        Wanted::Size => item.is_some().then(size),
+        ReturnContent::Nothing => tells_sizes.then(size),
+        ReturnContent::Item => item.map(<[u8]>::to_vec),
+        ReturnContent::Size => item.is_some().then(size),
     }
 }

@@ -2,11 +2,11 @@
 
 use super::data::Partition;
 use super::items::{Answer, invalid};
-use super::nodes::Arrived;
+use super::nodes::IncomingRequest;
 use evenkeel_caller::lock;
-use evenkeel_model::{PartitionId, Place, ShardId, Slot};
+use evenkeel_model::{PartitionId, ShardAddr, ShardId, Slot};
 use evenkeel_wire::message::{
-    AskLed, CompareMaps, Led, LookUps, MetadataServer, MetadataState, NodeAddress, Whereabouts,
+    AskLed, CompareMaps, LedResponse, LookUps, MetadataServer, MetadataState, NodeAddress, PartitionLocation,
 };
 use evenkeel_wire::{Refusal, RefusalCode, decode};
 use std::ops::Bound;
@@ -14,17 +14,17 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// Maximum look-ups per request.
-const LOOK_UPS_MAX: usize = 256;
+const LOOKUPS_MAX: usize = 256;
 /// Maximum groups per response.
 const LED_MAX: usize = 64;
 
-impl Arrived {
+impl IncomingRequest {
     pub(super) fn look_up(&self) -> Answer {
         let asked = decode::<LookUps>(self.frame()).map_err(invalid)?;
         let count = asked.asked.len();
-        if count > LOOK_UPS_MAX {
+        if count > LOOKUPS_MAX {
             return Err(invalid(format_args!(
-                "{count} lookups in one message exceed the limit of {LOOK_UPS_MAX}"
+                "{count} lookups in one message exceed the limit of {LOOKUPS_MAX}"
             )));
         }
         let mut data = lock(&self.state().data);
@@ -42,11 +42,11 @@ impl Arrived {
         let behind = data.partitions.range((Bound::Excluded(turn), Bound::Unbounded));
         let leads_here = |partition: &&Partition| partition.row.replicas[0].place.node == self.node();
         let here = behind.map(|(_, partition)| partition).filter(leads_here);
-        let groups: Vec<Whereabouts> = here.take(LED_MAX).map(Partition::whereabouts).collect();
+        let groups: Vec<PartitionLocation> = here.take(LED_MAX).map(Partition::whereabouts).collect();
         // Wrap around after the last one.
         let last = groups.last().filter(|_| groups.len() == LED_MAX);
         let turn = last.map_or(PartitionId::CATALOGUE, |last| last.word.partition);
-        Ok(self.reply(&Led { incarnation: 1, upto: *self.state().applied.borrow(), turn, groups }))
+        Ok(self.reply(&LedResponse { incarnation: 1, upto: *self.state().applied.borrow(), turn, groups }))
     }
 
     pub(super) async fn compare_maps(&self) -> Answer {
@@ -67,7 +67,7 @@ impl Arrived {
         let data = lock(&self.state().data);
         let server = |node: &NodeAddress| MetadataServer {
             address: format!("{}:{}", node.host, node.port_base),
-            place: Some(Place { node: node.id, shard: ShardId(0) }),
+            place: Some(ShardAddr { node: node.id, shard: ShardId(0) }),
         };
         let servers = data.nodes.iter().filter(|node| data.servers.contains(&node.id));
         let asked = data.asked.get(&self.node()).copied().unwrap_or_default();
@@ -120,8 +120,8 @@ mod tests {
         assert_eq!((map.table_count(), map.partition_count(), map.nodes().count()), (1, 4, 2));
 
         for node in &nodes {
-            let frame = ask(&client, node, &AskLed::default(), Kind::Led).await;
-            let Led { groups, turn, .. } = decode::<Led>(&frame).unwrap().into();
+            let frame = ask(&client, node, &AskLed::default(), Kind::LedResponse).await;
+            let LedResponse { groups, turn, .. } = decode::<LedResponse>(&frame).unwrap().into();
             assert_eq!((groups.len(), turn), (2, PartitionId::CATALOGUE));
             assert!(groups.iter().all(|group| group.copies[0].node == node.id && map.hear(group)));
         }
@@ -141,7 +141,7 @@ mod tests {
         client.create_table(berths("north")).await.unwrap();
         let frame = ask(&client, &nodes[1], &AskMetadata {}, Kind::MetadataState).await;
         let state = MetadataState::from(decode::<MetadataState>(&frame).unwrap());
-        let place = Some(Place { node: NodeId(1), shard: ShardId(0) });
+        let place = Some(ShardAddr { node: NodeId(1), shard: ShardId(0) });
         assert_eq!(state.servers, [MetadataServer { address: cluster.seed(0), place }]);
         assert_eq!((state.is_whole, state.tables, state.partitions, state.requests), (false, 1, 4, 0));
     }

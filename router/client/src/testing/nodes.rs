@@ -6,7 +6,7 @@ use bytes::Bytes;
 use evenkeel_caller::lock;
 use evenkeel_model::NodeId;
 use evenkeel_wire::message::NodeAddress;
-use evenkeel_wire::{Cutter, Frame, FrameError, Kind, Message, encode, frame};
+use evenkeel_wire::{Frame, FrameDecoder, FrameError, Kind, Message, encode, frame};
 use quinn::{Connection, Endpoint, RecvStream, SendStream, ServerConfig};
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::{mpsc, watch};
 
 /// Sees every request first, and may consume it.
-type Interceptor = Box<dyn Fn(Arrived) -> Option<Arrived> + Send + Sync>;
+type Interceptor = Box<dyn Fn(IncomingRequest) -> Option<IncomingRequest> + Send + Sync>;
 
 /// What all nodes share.
 pub(super) struct State {
@@ -48,7 +48,7 @@ struct Lane {
 }
 
 /// A request that has arrived at a node.
-pub struct Arrived {
+pub struct IncomingRequest {
     lane: Lane,
     frame: Frame,
 }
@@ -98,10 +98,10 @@ async fn write(mut stream: SendStream, mut outgoing: mpsc::UnboundedReceiver<Byt
 
 impl Lane {
     async fn read(self, mut stream: RecvStream) {
-        let mut cutter = Cutter::default();
+        let mut decoder = FrameDecoder::default();
         while let Ok(Some(chunk)) = stream.read_chunk(usize::MAX, true).await {
             let mut opened = Vec::new();
-            let cut = cutter.push(chunk.bytes, |bytes| opened.push(frame::open(bytes)));
+            let cut = decoder.push(chunk.bytes, |bytes| opened.push(frame::open(bytes)));
             let frames: Result<Vec<Frame>, FrameError> = cut.and_then(|()| opened.into_iter().collect());
             match frames {
                 Ok(frames) => frames.into_iter().for_each(|frame| self.take(frame)),
@@ -111,7 +111,7 @@ impl Lane {
     }
 
     fn take(&self, frame: Frame) {
-        let arrived = Arrived { lane: self.clone(), frame };
+        let arrived = IncomingRequest { lane: self.clone(), frame };
         if arrived.request().is_some() {
             lock(&self.state.data).asked.entry(self.node).or_default().requests += 1;
         }
@@ -126,7 +126,7 @@ impl Lane {
     }
 }
 
-impl Arrived {
+impl IncomingRequest {
     /// The message kind, if known.
     pub fn kind(&self) -> Option<Kind> {
         Kind::from_number(self.frame.header.kind)
@@ -138,8 +138,8 @@ impl Arrived {
     }
 
     /// The same sender with another request.
-    pub fn with_frame(self, frame: Frame) -> Arrived {
-        Arrived { frame, ..self }
+    pub fn with_frame(self, frame: Frame) -> IncomingRequest {
+        IncomingRequest { frame, ..self }
     }
 
     /// The receiving node.

@@ -2,9 +2,11 @@
 
 use super::data::Data;
 use super::items::{Answer, invalid};
-use super::nodes::Arrived;
-use evenkeel_model::catalogue::duties::index_table;
-use evenkeel_model::catalogue::{Duties, SettingsChange, TableRow, TableSettings, TableStatus, Throughput};
+use super::nodes::IncomingRequest;
+use evenkeel_model::catalogue::features::index_table;
+use evenkeel_model::catalogue::{
+    SettingsChange, TableFeatures, TableRow, TableSettings, TableStatus, Throughput,
+};
 use evenkeel_model::key::ArchivedKeyAttribute;
 use evenkeel_model::limits::{KEY_ATTRIBUTE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MIN};
 use evenkeel_model::{KeyAttribute, KeySchema, KeyType, encode_item};
@@ -15,12 +17,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// Partitions per new table; several, so that tests cross partition boundaries.
 pub(super) const PARTITIONS: usize = 4;
 
-impl Arrived {
+impl IncomingRequest {
     pub(super) fn create_table(
         &self,
         asked: &ArchivedCreateTable,
         settings: SettingsChange,
-        duties: Duties,
+        duties: TableFeatures,
     ) -> Answer {
         let (name, schema) = (table_name(&asked.name)?, schema(asked)?);
         let (throughput, now_ms) = (throughput(&asked.billing), now_ms());
@@ -44,7 +46,7 @@ impl Arrived {
                 is_split: false,
                 duties,
             };
-            data.begin_duties(&mut table);
+            data.begin_features(&mut table);
             data.add_table(&table, PARTITIONS);
             Ok(table)
         });

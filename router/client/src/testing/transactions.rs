@@ -3,13 +3,13 @@
 
 use super::data::Partition;
 use super::items::{Answer, changed, invalid};
-use super::nodes::Arrived;
+use super::nodes::IncomingRequest;
 use evenkeel_caller::Change;
 use evenkeel_expression::ConditionView;
 use evenkeel_model::ItemView;
 use evenkeel_wire::message::{
-    ActionKind, ArchivedTransactAction, Done, Finish, FoundTogether, GetTogether, Prepare, Prepared,
-    PreparedState, Reason, ReasonCode, RequestName, Versioned,
+    ActionKind, ArchivedTransactAction, Done, Finish, GetTogether, Prepare, Prepared, PreparedState, Reason,
+    ReasonCode, RequestName, TransactGetResponse, Versioned,
 };
 use evenkeel_wire::{Refusal, RefusalCode, decode};
 
@@ -27,7 +27,7 @@ type NewItem = Option<Vec<u8>>;
 /// Why an action is rejected.
 type Fault = (ReasonCode, String);
 
-impl Arrived {
+impl IncomingRequest {
     pub(super) fn prepare(&self) -> Answer {
         let asked = decode::<Prepare>(self.frame()).map_err(invalid)?;
         let named = ((&asked.partition).into(), (&asked.generation).into());
@@ -81,7 +81,7 @@ impl Arrived {
             let version = partition.written.0;
             let item = |key: &[u8]| Versioned { version, item: partition.items.get(key).map(Vec::as_slice) };
             let items = asked.keys.iter().map(|key| item(key)).collect();
-            Ok(self.reply(&FoundTogether { is_steady: true, items }))
+            Ok(self.reply(&TransactGetResponse { is_steady: true, items }))
         })
     }
 }

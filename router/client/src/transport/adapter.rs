@@ -1,17 +1,17 @@
 //! Runs [`evenkeel_caller`] on QUIC and tokio.
 
 use crate::client::{Inner, random};
-use crate::routing::lookups::Asked;
+use crate::routing::lookups::PendingLookup;
 use crate::telemetry::trace::{Trace, note_answer, note_asked};
 use crate::transport::exchange::connected;
 use crate::transport::links::Link;
 use bytes::Bytes;
 use evenkeel_caller::{
-    Answered, CallerState, Error, Failure, Hint, LaneChoice, LookupMode, Route, RouteCache, Target,
+    CallerState, Error, Failure, Hint, LaneChoice, LookupMode, LookupOutcome, Route, RouteCache, Target,
     Transport, lock,
 };
-use evenkeel_model::{Place, TableId};
-use evenkeel_wire::message::{LookUp, Traced};
+use evenkeel_model::{ShardAddr, TableId};
+use evenkeel_wire::message::{Lookup, Traced};
 use evenkeel_wire::{Frame, encode};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
@@ -22,7 +22,7 @@ impl Transport for Inner {
     type Instant = Instant;
     type Elapsed = Elapsed;
     type Link = Arc<Link>;
-    type Lookup = Asked;
+    type Lookup = PendingLookup;
     type Trace = Trace;
 
     fn state(&self) -> &CallerState {
@@ -62,7 +62,7 @@ impl Transport for Inner {
     }
 
     /// Nodes know newer addresses than metadata servers, which may know more nodes.
-    fn address(&self, place: Place) -> Option<Target> {
+    fn address(&self, place: ShardAddr) -> Option<Target> {
         self.links.dialer().target(place).or_else(|| lock(&self.lookups.cache).target(place))
     }
 
@@ -96,15 +96,24 @@ impl Transport for Inner {
         connection.request(lane, encode, sent).await.map_err(|lost| lost.to_string())
     }
 
-    fn start_lookup(&self, mode: LookupMode<&Arc<Link>>, query: LookUp<'_>, deadline: Instant) -> Asked {
+    fn start_lookup(
+        &self,
+        mode: LookupMode<&Arc<Link>>,
+        query: Lookup<'_>,
+        deadline: Instant,
+    ) -> PendingLookup {
         self.lookups.ask(mode, query, deadline)
     }
 
-    async fn lookup_result(&self, lookup: &Asked, deadline: Instant) -> Result<Answered, Failure> {
+    async fn lookup_result(
+        &self,
+        lookup: &PendingLookup,
+        deadline: Instant,
+    ) -> Result<LookupOutcome, Failure> {
         lookup.answer(deadline).await
     }
 
-    fn lookup_server(lookup: &Asked) -> Option<&Arc<Link>> {
+    fn lookup_server(lookup: &PendingLookup) -> Option<&Arc<Link>> {
         lookup.server()
     }
 
@@ -112,7 +121,11 @@ impl Transport for Inner {
         !self.lookups.servers.are_missing()
     }
 
-    async fn lookup_in_catalogue(&self, query: LookUp<'_>, deadline: Instant) -> Result<Answered, Error> {
+    async fn lookup_in_catalogue(
+        &self,
+        query: Lookup<'_>,
+        deadline: Instant,
+    ) -> Result<LookupOutcome, Error> {
         self.look_up_formerly(query.table, query.sought, query.key, deadline).await
     }
 

@@ -7,13 +7,13 @@ use crate::limits::{
     SMALL_BODY_BYTES_MAX, WATCH_TICK,
 };
 use crate::tls::SERVER_NAME;
-use crate::transport::endpoint::{Endpoint, Lane, Line};
+use crate::transport::endpoint::{Endpoint, Lane, SharedConnection};
 use crate::transport::identity::ClientTls;
-use crate::transport::pending::{Errand, Lost};
+use crate::transport::pending::{ConnectionLost, InlineRequest};
 use crate::transport::race::first;
 use bytes::Bytes;
 use evenkeel_caller::{Counters, LaneChoice, Target, lock};
-use evenkeel_model::{ClusterId, Place};
+use evenkeel_model::{ClusterId, ShardAddr};
 use evenkeel_wire::message::{ArchivedWelcome, Hello, NodeAddress, Ping, Welcome};
 use evenkeel_wire::{
     Frame, HEADER_BYTES, Kind, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, decode, encode,
@@ -31,39 +31,39 @@ use tokio::time::{sleep, sleep_until, timeout};
 
 /// A node's handshake information about itself and its cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct Greeting {
+pub(crate) struct Handshake {
     pub(crate) cluster: ClusterId,
     /// The highest protocol version that both sides speak.
     pub(crate) version: u16,
-    pub(crate) place: Place,
+    pub(crate) place: ShardAddr,
     pub(crate) nodes: Vec<NodeAddress>,
-    pub(crate) catalogue: Vec<Place>,
+    pub(crate) catalogue: Vec<ShardAddr>,
 }
 
-impl From<&ArchivedWelcome> for Greeting {
-    fn from(welcome: &ArchivedWelcome) -> Greeting {
-        Greeting {
+impl From<&ArchivedWelcome> for Handshake {
+    fn from(welcome: &ArchivedWelcome) -> Handshake {
+        Handshake {
             cluster: ClusterId(welcome.cluster.0.into()),
             version: welcome.version.into(),
             place: (&welcome.place).into(),
             nodes: welcome.nodes.iter().map(NodeAddress::from).collect(),
-            catalogue: welcome.catalogue.iter().map(Place::from).collect(),
+            catalogue: welcome.catalogue.iter().map(ShardAddr::from).collect(),
         }
     }
 }
 
 /// A connection that may still be handshaking. Dropping it closes it.
-struct Open(Arc<Line>);
+struct OpenConnection(Arc<SharedConnection>);
 
-impl Deref for Open {
-    type Target = Arc<Line>;
+impl Deref for OpenConnection {
+    type Target = Arc<SharedConnection>;
 
-    fn deref(&self) -> &Arc<Line> {
+    fn deref(&self) -> &Arc<SharedConnection> {
         &self.0
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenConnection {
     fn drop(&mut self) {
         self.0.lose("the connection is no longer needed");
     }
@@ -71,9 +71,9 @@ impl Drop for Open {
 
 /// An established connection. Dropping it closes it.
 pub(crate) struct Connection {
-    line: Open,
+    line: OpenConnection,
     in_flight: Semaphore,
-    greeting: Greeting,
+    greeting: Handshake,
 }
 
 /// A readable connection error.
@@ -122,7 +122,7 @@ impl Dialer {
     }
 
     /// A shard's address, if its node is known.
-    pub(crate) fn target(&self, place: Place) -> Option<Target> {
+    pub(crate) fn target(&self, place: ShardAddr) -> Option<Target> {
         Target::find(&lock(&self.nodes), place)
     }
 
@@ -184,13 +184,13 @@ impl Dialer {
 
     async fn dial_one(&self, address: SocketAddr, name: &str) -> Result<Connection, ConnectFailure> {
         let config = quic_config(self.tls.get()).map_err(ConnectFailure::new)?;
-        let line = Open(self.endpoint.connect(config, address, name));
+        let line = OpenConnection(self.endpoint.connect(config, address, name));
         let greeting = self.greet(&line).await?;
         tokio::spawn(watch(line.clone(), self.started));
         Ok(Connection { line, in_flight: Semaphore::new(REQUESTS_IN_FLIGHT_MAX), greeting })
     }
 
-    async fn greet(&self, line: &Arc<Line>) -> Result<Greeting, ConnectFailure> {
+    async fn greet(&self, line: &Arc<SharedConnection>) -> Result<Handshake, ConnectFailure> {
         let hello = Hello {
             cluster: self.cluster,
             version_min: PROTOCOL_VERSION_MIN,
@@ -211,7 +211,7 @@ impl Dialer {
             let text = format_args!("the node chose protocol version {version}, which was not offered");
             return Err(ConnectFailure::new(text));
         }
-        let greeting = Greeting::from(welcome);
+        let greeting = Handshake::from(welcome);
         match self.cluster {
             Some(wanted) if wanted != greeting.cluster => {
                 let found = greeting.cluster;
@@ -224,7 +224,7 @@ impl Dialer {
 
 /// Closes the connection if requests are outstanding and the node sends nothing. Otherwise only sends keep-alives.
 /// Stops soon after the connection closes.
-async fn watch(line: Arc<Line>, started: Instant) {
+async fn watch(line: Arc<SharedConnection>, started: Instant) {
     // A live node acknowledges this, however slow its responses are.
     let ping = || line.send(Lane::Small, encode(&Ping {}, 0, 0));
     let (mut heard, mut silent) = (line.heard(), 0);
@@ -239,7 +239,7 @@ async fn watch(line: Arc<Line>, started: Instant) {
             }
         }
         sleep(WATCH_TICK).await;
-        line.pending.give_up_late_errands(tokio::time::Instant::now());
+        line.pending.give_up_late_inline_requests(tokio::time::Instant::now());
         let now = line.heard();
         if now != heard || !line.pending.is_waiting() {
             (heard, silent) = (now, 0);
@@ -260,7 +260,7 @@ fn next_keep_alive(started: Instant, now: Instant) -> Instant {
 }
 
 impl Connection {
-    pub(crate) fn greeting(&self) -> &Greeting {
+    pub(crate) fn greeting(&self) -> &Handshake {
         &self.greeting
     }
 
@@ -268,9 +268,9 @@ impl Connection {
         self.line.pending.is_lost()
     }
 
-    /// See [`Line::run`].
-    pub(crate) fn run(&self, errand: Arc<dyn Errand>) {
-        self.line.run(errand);
+    /// See [`SharedConnection::run`].
+    pub(crate) fn run(&self, inline_request: Arc<dyn InlineRequest>) {
+        self.line.run(inline_request);
     }
 
     /// Sends the frame that `encode` builds from a request ID, and waits for the response. `sent` becomes true before
@@ -280,7 +280,7 @@ impl Connection {
         choice: LaneChoice,
         encode: impl FnOnce(u64) -> Bytes,
         sent: &mut bool,
-    ) -> Result<Frame, Lost> {
+    ) -> Result<Frame, ConnectionLost> {
         let _permit = self.in_flight.acquire().await.expect("the semaphore is never closed");
         let waiter = self.line.pending.wait()?;
         let frame = encode(waiter.id());

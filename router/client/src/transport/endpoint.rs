@@ -17,10 +17,10 @@ mod socket;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use handle::{Lane, Line};
+pub(crate) use handle::{Lane, SharedConnection};
 
-use commands::{Dial, Order, Orders};
-use driver::Turns;
+use commands::{Command, CommandQueue, Dial};
+use driver::Driver;
 use evenkeel_caller::Counters;
 use quinn::{AsyncUdpSocket, ClientConfig};
 use socket2::{Domain, Protocol, Socket, Type};
@@ -35,7 +35,7 @@ const CLOSED: &str = "the client was closed";
 
 /// Owns a client's connections. Dropping it closes them.
 pub(crate) struct Endpoint {
-    orders: Arc<Orders>,
+    orders: Arc<CommandQueue>,
     counters: Arc<Counters>,
     is_ipv6: bool,
     /// Its sender lives as long as the task.
@@ -50,8 +50,8 @@ impl Endpoint {
 
     fn on(socket: Arc<dyn AsyncUdpSocket>, counters: Arc<Counters>) -> io::Result<Endpoint> {
         let is_ipv6 = socket.local_addr()?.is_ipv6();
-        let orders = Arc::new(Orders::default());
-        let mut turns = Turns::new(socket, orders.clone());
+        let orders = Arc::new(CommandQueue::default());
+        let mut turns = Driver::new(socket, orders.clone());
         let (is_running, task) = watch::channel(());
         tokio::spawn(async move {
             poll_fn(|context| turns.take(context)).await;
@@ -62,8 +62,13 @@ impl Endpoint {
 
     /// Starts connecting to a peer with this certificate name. Frames are queued until the handshake completes. If it
     /// fails, the connection is marked lost.
-    pub(crate) fn connect(&self, config: ClientConfig, address: SocketAddr, name: &str) -> Arc<Line> {
-        let line = Arc::new(Line::new(self.orders.clone(), self.counters.clone()));
+    pub(crate) fn connect(
+        &self,
+        config: ClientConfig,
+        address: SocketAddr,
+        name: &str,
+    ) -> Arc<SharedConnection> {
+        let line = Arc::new(SharedConnection::new(self.orders.clone(), self.counters.clone()));
         let address = match (address, self.is_ipv6) {
             (SocketAddr::V4(address), true) => (address.ip().to_ipv6_mapped(), address.port()).into(),
             (SocketAddr::V6(_), false) => {
@@ -73,7 +78,7 @@ impl Endpoint {
             _ => address,
         };
         let dial = Box::new(Dial { config, address, name: name.to_owned() });
-        if !self.orders.give(Order::Connect(line.clone(), dial)) {
+        if !self.orders.give(Command::Connect(line.clone(), dial)) {
             line.end(CLOSED);
         }
         line
@@ -81,7 +86,7 @@ impl Endpoint {
 
     /// Closes all connections. No more are made.
     pub(crate) fn close(&self) {
-        self.orders.give(Order::End);
+        self.orders.give(Command::End);
     }
 
     /// Waits until the endpoint is closed and peers are notified.

@@ -1,7 +1,7 @@
 //! Single requests on a link, without retries.
 
 use crate::client::Inner;
-use crate::limits::{CONNECT_PATIENCE, CONNECT_TIMEOUT};
+use crate::limits::{CONNECT_MAX_WAIT, CONNECT_TIMEOUT};
 use crate::transport::connection::Connection;
 use crate::transport::links::Link;
 use evenkeel_caller::{LaneChoice, Target, refusal};
@@ -17,8 +17,8 @@ pub(crate) fn microseconds_until(deadline: Instant) -> u64 {
 
 /// The link's connection, unless connecting takes so long that another replica should be tried.
 pub(crate) async fn connected(link: &Arc<Link>) -> Result<Arc<Connection>, String> {
-    let late = |_| format!("no connection within {CONNECT_PATIENCE:?}");
-    timeout(CONNECT_PATIENCE, link.connection()).await.map_err(late)?.map_err(|failure| failure.to_string())
+    let late = |_| format!("no connection within {CONNECT_MAX_WAIT:?}");
+    timeout(CONNECT_MAX_WAIT, link.connection()).await.map_err(late)?.map_err(|failure| failure.to_string())
 }
 
 /// Sends one request, ignoring leadership. Returns a response of the expected kind or an error.
@@ -38,7 +38,7 @@ pub(crate) async fn ask_once<M: Message>(
     if frame.header.kind == wanted as u16 {
         return Ok(frame);
     }
-    if [Kind::Redirect as u16, Kind::LookedUp as u16].contains(&frame.header.kind) {
+    if [Kind::Redirect as u16, Kind::LookupResponse as u16].contains(&frame.header.kind) {
         return Err("not the leader".to_owned());
     }
     let refused = refusal(&frame).map(|(_, message)| message);

@@ -15,11 +15,11 @@ pub struct ClientTls(Arc<Source>);
 
 struct Source {
     newest: ArcSwap<rustls::ClientConfig>,
-    watched: Option<Watched>,
+    watched: Option<WatchedFiles>,
 }
 
 /// Files that are read again for each new connection.
-struct Watched {
+struct WatchedFiles {
     files: TlsFiles,
     seen: Mutex<Contents>,
 }
@@ -54,7 +54,7 @@ impl ClientTls {
         let contents = Contents::read(&files)?;
         let unusable = |source| ClientFileError::Tls { path: named_in.to_owned(), source };
         let newest = ArcSwap::new(contents.config().map_err(unusable)?);
-        let watched = Some(Watched { files, seen: Mutex::new(contents) });
+        let watched = Some(WatchedFiles { files, seen: Mutex::new(contents) });
         Ok(ClientTls(Arc::new(Source { newest, watched })))
     }
 
@@ -73,7 +73,7 @@ impl ClientTls {
     }
 }
 
-impl Watched {
+impl WatchedFiles {
     /// Reloads the files if they have changed and are valid.
     fn look(&self, newest: &ArcSwap<rustls::ClientConfig>) {
         // Lock first, or an earlier reader could overwrite newer contents.

@@ -8,15 +8,15 @@ use crate::tls::{METADATA_SERVER_NAME, SERVER_NAME};
 use crate::transport::connection::{ConnectFailure, Connection, Dialer};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use evenkeel_caller::{Target, lock};
-use evenkeel_model::Place;
+use evenkeel_model::ShardAddr;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-type Made = Option<Result<Arc<Connection>, ConnectFailure>>;
-type LinkTable = HashMap<Place, Arc<Link>>;
+type ConnectResult = Option<Result<Arc<Connection>, ConnectFailure>>;
+type LinkTable = HashMap<ShardAddr, Arc<Link>>;
 
 /// The links of a client.
 pub(crate) struct Links {
@@ -35,7 +35,7 @@ pub(crate) struct Link {
     connection: ArcSwapOption<Connection>,
     /// Other shards are preferred until this time, in microseconds of the dialer's clock.
     suspected_until_us: AtomicU64,
-    making: Mutex<Option<watch::Receiver<Made>>>,
+    making: Mutex<Option<watch::Receiver<ConnectResult>>>,
 }
 
 impl Links {
@@ -64,7 +64,7 @@ impl Links {
 
     /// A link to a standalone metadata server, which identifies itself as shard 0 of the nonexistent node 0.
     pub(crate) fn apart(&self, address: &str) -> Arc<Link> {
-        let target = Target { place: Place::default(), address: address.into(), zone: "".into() };
+        let target = Target { place: ShardAddr::default(), address: address.into(), zone: "".into() };
         self.unlisted(target, METADATA_SERVER_NAME, None)
     }
 
@@ -160,9 +160,9 @@ impl Link {
         }
     }
 
-    async fn make(self: Arc<Link>, result: watch::Sender<Made>) {
+    async fn make(self: Arc<Link>, result: watch::Sender<ConnectResult>) {
         let dialed = self.dialer.dial_as(&self.target.address, self.name).await.and_then(|connection| {
-            let Place { node, shard } = connection.greeting().place;
+            let ShardAddr { node, shard } = connection.greeting().place;
             if connection.greeting().place == self.target.place {
                 return Ok(Arc::new(connection));
             }
@@ -170,7 +170,7 @@ impl Link {
             Err(ConnectFailure(format!("{address} is used by node {node}, shard {shard}").into()))
         });
         let described = dialed.map_err(|failure| {
-            let Target { place: Place { node, shard }, address, .. } = &self.target;
+            let Target { place: ShardAddr { node, shard }, address, .. } = &self.target;
             ConnectFailure(match self.name {
                 METADATA_SERVER_NAME => format!("the metadata server at {address}: {failure}").into(),
                 _ => format!("node {node}, shard {shard} at {address}: {failure}").into(),

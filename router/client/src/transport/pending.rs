@@ -18,37 +18,37 @@ use tokio::time::Instant;
 /// Why a connection is gone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Lost(pub(crate) Arc<str>);
+pub(crate) struct ConnectionLost(pub(crate) Arc<str>);
 
 /// An inline request, without its own task. The endpoint task encodes it just before sending, and delivers the response
 /// by callback.
-pub(crate) trait Errand: Send + Sync {
+pub(crate) trait InlineRequest: Send + Sync {
     /// Encodes the frame for immediate sending.
     fn frame(&self, id: u64) -> Bytes;
     /// When the request times out.
     fn deadline(&self) -> Instant;
     /// Receives the outcome. Called once, with no lock held.
-    fn settle(&self, outcome: Result<Frame, Unanswered>);
+    fn settle(&self, outcome: Result<Frame, NoResponse>);
 }
 
 /// Why an inline request got no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Unanswered {
-    Lost(Lost),
+pub(crate) enum NoResponse {
+    Lost(ConnectionLost),
     Late,
 }
 
 /// Scratch space for the requests to notify after unlocking.
 #[derive(Default)]
-pub(crate) struct Told {
+pub(crate) struct WakeList {
     wakers: Vec<Waker>,
-    errands: Vec<(Arc<dyn Errand>, Result<Frame, Unanswered>)>,
+    inline_requests: Vec<(Arc<dyn InlineRequest>, Result<Frame, NoResponse>)>,
 }
 
-impl Told {
+impl WakeList {
     fn tell(&mut self) {
         self.wakers.drain(..).for_each(Waker::wake);
-        self.errands.drain(..).for_each(|(errand, outcome)| errand.settle(outcome));
+        self.inline_requests.drain(..).for_each(|(inline_request, outcome)| inline_request.settle(outcome));
     }
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct Pending {
 struct Table {
     slots: Vec<Slot>,
     free: Vec<u32>,
-    lost: Option<Lost>,
+    lost: Option<ConnectionLost>,
     /// Whether a task is waiting for the next request.
     is_awaited: bool,
 }
@@ -80,7 +80,7 @@ enum State {
     Free,
     Waiting(Option<Waker>),
     Answered(Frame),
-    Errand(Arc<dyn Errand>),
+    Errand(Arc<dyn InlineRequest>),
 }
 
 /// A pending request; dropping it discards the response.
@@ -91,17 +91,17 @@ pub(crate) struct Waiter<'a> {
 
 impl Pending {
     /// Takes a slot for a request.
-    pub(crate) fn wait(&self) -> Result<Waiter<'_>, Lost> {
+    pub(crate) fn wait(&self) -> Result<Waiter<'_>, ConnectionLost> {
         Ok(Waiter { pending: self, id: self.take_slot(State::Waiting(None))? })
     }
 
     /// Registers an inline request and returns its ID, or fails it if the connection is lost.
-    pub(crate) fn run(&self, errand: &Arc<dyn Errand>) -> Option<u64> {
-        let id = self.take_slot(State::Errand(errand.clone()));
-        id.map_err(|lost| errand.settle(Err(Unanswered::Lost(lost)))).ok()
+    pub(crate) fn run(&self, inline_request: &Arc<dyn InlineRequest>) -> Option<u64> {
+        let id = self.take_slot(State::Errand(inline_request.clone()));
+        id.map_err(|lost| inline_request.settle(Err(NoResponse::Lost(lost)))).ok()
     }
 
-    fn take_slot(&self, state: State) -> Result<u64, Lost> {
+    fn take_slot(&self, state: State) -> Result<u64, ConnectionLost> {
         let mut table = lock(&self.table);
         if let Some(lost) = &table.lost {
             return Err(lost.clone());
@@ -142,7 +142,7 @@ impl Pending {
     }
 
     /// Delivers responses. Returns how many had no waiter.
-    pub(crate) fn answer(&self, frames: impl Iterator<Item = Frame>, told: &mut Told) -> u64 {
+    pub(crate) fn answer(&self, frames: impl Iterator<Item = Frame>, told: &mut WakeList) -> u64 {
         let mut late = 0;
         let mut table = lock(&self.table);
         for frame in frames {
@@ -153,7 +153,7 @@ impl Pending {
                         told.wakers.extend(waker);
                     }
                 }
-                Some(State::Errand(_)) => table.end_errand(id as u32, Ok(frame), told),
+                Some(State::Errand(_)) => table.end_inline_request(id as u32, Ok(frame), told),
                 Some(State::Free | State::Answered(_)) | None => late += 1,
             }
         }
@@ -163,11 +163,12 @@ impl Pending {
     }
 
     /// Times out overdue inline requests. Other requests time out in their own tasks.
-    pub(crate) fn give_up_late_errands(&self, now: Instant) {
-        let (mut table, mut told) = (lock(&self.table), Told::default());
+    pub(crate) fn give_up_late_inline_requests(&self, now: Instant) {
+        let (mut table, mut told) = (lock(&self.table), WakeList::default());
         for index in 0..table.slots.len() {
-            if matches!(&table.slots[index].state, State::Errand(errand) if errand.deadline() <= now) {
-                table.end_errand(index as u32, Err(Unanswered::Late), &mut told);
+            if matches!(&table.slots[index].state, State::Errand(inline_request) if inline_request.deadline() <= now)
+            {
+                table.end_inline_request(index as u32, Err(NoResponse::Late), &mut told);
             }
         }
         drop(table);
@@ -176,18 +177,18 @@ impl Pending {
 
     /// Fails all pending and future requests. Returns whether this was the first call.
     pub(crate) fn lose(&self, reason: &str) -> bool {
-        let (mut table, mut told) = (lock(&self.table), Told::default());
+        let (mut table, mut told) = (lock(&self.table), WakeList::default());
         if table.lost.is_some() {
             return false;
         }
-        let lost = Lost(reason.into());
+        let lost = ConnectionLost(reason.into());
         table.lost = Some(lost.clone());
         self.is_lost.store(true, Ordering::Release);
         for index in 0..table.slots.len() {
             match &mut table.slots[index].state {
                 State::Waiting(waker) => told.wakers.extend(waker.take()),
                 State::Errand(_) => {
-                    table.end_errand(index as u32, Err(Unanswered::Lost(lost.clone())), &mut told)
+                    table.end_inline_request(index as u32, Err(NoResponse::Lost(lost.clone())), &mut told)
                 }
                 State::Free | State::Answered(_) => {}
             }
@@ -222,9 +223,11 @@ impl Table {
         mem::replace(&mut slot.state, State::Free)
     }
 
-    fn end_errand(&mut self, index: u32, outcome: Result<Frame, Unanswered>, told: &mut Told) {
-        let State::Errand(errand) = self.release(index) else { unreachable!("looked at under the lock") };
-        told.errands.push((errand, outcome));
+    fn end_inline_request(&mut self, index: u32, outcome: Result<Frame, NoResponse>, told: &mut WakeList) {
+        let State::Errand(inline_request) = self.release(index) else {
+            unreachable!("looked at under the lock")
+        };
+        told.inline_requests.push((inline_request, outcome));
     }
 }
 
@@ -236,7 +239,7 @@ impl Waiter<'_> {
 }
 
 impl Future for Waiter<'_> {
-    type Output = Result<Frame, Lost>;
+    type Output = Result<Frame, ConnectionLost>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let mut table = lock(&self.pending.table);
@@ -293,7 +296,7 @@ mod tests {
         frame::open(encode(&Done {}, id, 0)).unwrap()
     }
 
-    fn poll(waiter: &mut Waiter<'_>, woken: &Arc<Woken>) -> Poll<Result<u64, Lost>> {
+    fn poll(waiter: &mut Waiter<'_>, woken: &Arc<Woken>) -> Poll<Result<u64, ConnectionLost>> {
         let waker = Waker::from(woken.clone());
         let polled = Pin::new(waiter).poll(&mut Context::from_waker(&waker));
         polled.map(|result| result.map(|frame| frame.header.request_id))
@@ -305,7 +308,7 @@ mod tests {
         let mut waiters: Vec<_> = (0..10).map(|_| pending.wait().unwrap()).collect();
         assert!(waiters.iter_mut().all(|waiter| poll(waiter, &woken).is_pending()));
         let ids: Vec<u64> = waiters.iter().map(Waiter::id).collect();
-        let late = pending.answer(ids.iter().rev().map(|id| answer_to(*id)), &mut Told::default());
+        let late = pending.answer(ids.iter().rev().map(|id| answer_to(*id)), &mut WakeList::default());
         assert_eq!((late, woken.0.load(Ordering::SeqCst)), (0, 10));
         for (waiter, id) in waiters.iter_mut().zip(ids) {
             assert_eq!(poll(waiter, &woken), Poll::Ready(Ok(id)));
@@ -319,22 +322,22 @@ mod tests {
         let mut next = pending.wait().unwrap();
         assert_eq!(next.id() as u32, abandoned as u32);
         assert_eq!(
-            pending.answer([answer_to(abandoned), answer_to(7 << 32)].into_iter(), &mut Told::default()),
+            pending.answer([answer_to(abandoned), answer_to(7 << 32)].into_iter(), &mut WakeList::default()),
             2
         );
         assert!(poll(&mut next, &woken).is_pending());
         let twice = [answer_to(next.id()), answer_to(next.id())];
-        assert_eq!(pending.answer(twice.into_iter(), &mut Told::default()), 1);
+        assert_eq!(pending.answer(twice.into_iter(), &mut WakeList::default()), 1);
         assert_eq!(poll(&mut next, &woken), Poll::Ready(Ok(next.id())));
     }
 
     /// An inline request that records its outcome.
-    struct Noted {
+    struct RecordingRequest {
         deadline: Instant,
-        outcomes: Mutex<Vec<Result<u64, Unanswered>>>,
+        outcomes: Mutex<Vec<Result<u64, NoResponse>>>,
     }
 
-    impl Errand for Noted {
+    impl InlineRequest for RecordingRequest {
         fn frame(&self, id: u64) -> Bytes {
             encode(&Done {}, id, 0)
         }
@@ -343,30 +346,32 @@ mod tests {
             self.deadline
         }
 
-        fn settle(&self, outcome: Result<Frame, Unanswered>) {
+        fn settle(&self, outcome: Result<Frame, NoResponse>) {
             lock(&self.outcomes).push(outcome.map(|frame| frame.header.request_id));
         }
     }
 
     #[test]
-    fn an_errand_is_settled_once_by_its_answer_its_deadline_or_the_loss_of_the_connection() {
+    fn an_inline_request_is_settled_once_by_its_answer_its_deadline_or_the_loss_of_the_connection() {
         let (pending, now) = (Pending::default(), Instant::now());
         let run = |seconds| {
             let deadline = now + Duration::from_secs(seconds);
-            let errand = Arc::new(Noted { deadline, outcomes: Mutex::default() });
-            (pending.run(&(errand.clone() as Arc<dyn Errand>)), errand)
+            let inline_request = Arc::new(RecordingRequest { deadline, outcomes: Mutex::default() });
+            (pending.run(&(inline_request.clone() as Arc<dyn InlineRequest>)), inline_request)
         };
         let [(answered, first), (late, second), (_, third)] = [1, 1, 2].map(run);
-        let answer = |id: Option<u64>| pending.answer(id.map(answer_to).into_iter(), &mut Told::default());
+        let answer =
+            |id: Option<u64>| pending.answer(id.map(answer_to).into_iter(), &mut WakeList::default());
         assert_eq!([answered, answered].map(answer), [0, 1]);
-        pending.give_up_late_errands(now + Duration::from_secs(1));
+        pending.give_up_late_inline_requests(now + Duration::from_secs(1));
         assert_eq!(answer(late), 1);
         pending.lose("gone");
         let (refused, fourth) = run(3);
         assert!(refused.is_none() && !pending.is_waiting());
-        let lost = Err(Unanswered::Lost(Lost("gone".into())));
-        let outcomes = [first, second, third, fourth].map(|errand| lock(&errand.outcomes).clone());
-        assert_eq!(outcomes, [[Ok(answered.unwrap())], [Err(Unanswered::Late)], [lost.clone()], [lost]]);
+        let lost = Err(NoResponse::Lost(ConnectionLost("gone".into())));
+        let outcomes =
+            [first, second, third, fourth].map(|inline_request| lock(&inline_request.outcomes).clone());
+        assert_eq!(outcomes, [[Ok(answered.unwrap())], [Err(NoResponse::Late)], [lost.clone()], [lost]]);
     }
 
     #[test]
@@ -388,10 +393,10 @@ mod tests {
         let (pending, woken) = (Pending::default(), Arc::new(Woken::default()));
         let (mut answered, mut waiting) = (pending.wait().unwrap(), pending.wait().unwrap());
         assert!(poll(&mut waiting, &woken).is_pending());
-        pending.answer([answer_to(answered.id())].into_iter(), &mut Told::default());
+        pending.answer([answer_to(answered.id())].into_iter(), &mut WakeList::default());
         assert!(pending.lose("gone") && !pending.lose("again"));
         assert_eq!(woken.0.load(Ordering::SeqCst), 1);
-        let lost = Lost("gone".into());
+        let lost = ConnectionLost("gone".into());
         assert!(matches!(poll(&mut answered, &woken), Poll::Ready(Ok(_))));
         assert_eq!(poll(&mut waiting, &woken), Poll::Ready(Err(lost.clone())));
         assert_eq!(pending.wait().err(), Some(lost));

@@ -19,7 +19,7 @@ where
     let (mut running, mut failures) = (Vec::<(usize, Pin<Box<F>>)>::new(), BTreeMap::new());
     loop {
         let next = waiting.next();
-        let patience = if next.is_some() { head_start } else { Duration::MAX };
+        let max_wait = if next.is_some() { head_start } else { Duration::MAX };
         running.extend(next.map(|(place, future)| (place, Box::pin(future))));
         if running.is_empty() {
             return Err(failures.into_values().collect());
@@ -32,7 +32,7 @@ where
             });
             ended.map_or(Poll::Pending, Poll::Ready)
         });
-        let ended = timeout(patience, ending).await;
+        let ended = timeout(max_wait, ending).await;
         let Ok((at, output)) = ended else { continue };
         let (place, _) = running.swap_remove(at);
         match output {

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use evenkeel_client::testing;
 pub use evenkeel_client::testing::inside::CLUSTER;
-use evenkeel_client::testing::inside::{Arrived, Data};
+use evenkeel_client::testing::inside::{Data, IncomingRequest};
 use evenkeel_model::catalogue::{NodeRow, TableRow, node_key, partition_key};
 use evenkeel_model::units::Usage;
 use evenkeel_model::{
-    Generation, KeyAttribute, KeySchema, KeyType, MemberId, MemberKind, NodeId, NodeLife, PartitionId, Place,
-    Seat, ShardId, TableId, Units,
+    Generation, KeyAttribute, KeySchema, KeyType, MemberId, MemberKind, NodeId, NodeStatus, PartitionId,
+    ReplicaDescriptor, ShardAddr, ShardId, TableId, Units,
 };
 use evenkeel_wire::message::{
     ArchivedAttempt, Done, FindTrace, KeepTrace, NodeAddress, Put, Shares, TableShare, TableUse, TakeShares,
@@ -26,7 +26,7 @@ pub enum Action {
     Refuse(RefusalCode),
     CloseConnection,
     /// No answer; the request goes to the test, which may answer it later.
-    Hold(mpsc::UnboundedSender<Held>),
+    Hold(mpsc::UnboundedSender<HeldRequest>),
     /// Bytes that are not a frame.
     Garbage,
     /// The right response with one bit changed.
@@ -34,8 +34,8 @@ pub enum Action {
 }
 
 /// A request that waits for the test.
-pub struct Held {
-    request: Arrived,
+pub struct HeldRequest {
+    request: IncomingRequest,
 }
 
 /// The scripted actions and recorded requests.
@@ -73,9 +73,9 @@ pub fn table_row(id: u64, name: &str, sort: Option<KeyType>) -> TableRow {
 }
 
 /// A replica on a node.
-fn replica(member: usize, node: NodeId) -> Seat {
-    let place = Place { node, shard: ShardId(0) };
-    Seat { member: MemberId(member as u32), kind: MemberKind::Storage, place }
+fn replica(member: usize, node: NodeId) -> ReplicaDescriptor {
+    let place = ShardAddr { node, shard: ShardId(0) };
+    ReplicaDescriptor { member: MemberId(member as u32), kind: MemberKind::Storage, place }
 }
 
 impl Cluster {
@@ -132,7 +132,7 @@ impl Cluster {
         self.change(|data| {
             let NodeAddress { zone, host, shards, .. } =
                 data.nodes.iter().find(|node| node.id == id).unwrap().clone();
-            let (store, replaces, life, since_ms) = (id.0.into(), None, NodeLife::Up, 0);
+            let (store, replaces, life, since_ms) = (id.0.into(), None, NodeStatus::Up, 0);
             let row = NodeRow { id, zone, host, port_base, shards, store, replaces, life, since_ms };
             data.write_row(node_key(id), &row.to_attributes());
         });
@@ -144,7 +144,7 @@ impl Cluster {
     }
 
     /// Holds the next `count` requests of this kind.
-    pub fn hold(&self, kind: Kind, count: usize) -> mpsc::UnboundedReceiver<Held> {
+    pub fn hold(&self, kind: Kind, count: usize) -> mpsc::UnboundedReceiver<HeldRequest> {
         let (sender, held) = mpsc::unbounded_channel();
         for _ in 0..count {
             self.next(kind, Action::Hold(sender.clone()));
@@ -188,7 +188,7 @@ fn tell(data: &mut Data, id: PartitionId) {
     data.write_row(partition_key(id), &row);
 }
 
-impl Held {
+impl HeldRequest {
     pub async fn answer(self) {
         self.request.answer().await;
     }
@@ -199,7 +199,7 @@ impl Held {
 }
 
 /// Records a request, and consumes it if an action is scripted.
-fn act(script: &Mutex<Script>, request: Arrived) -> Option<Arrived> {
+fn act(script: &Mutex<Script>, request: IncomingRequest) -> Option<IncomingRequest> {
     let mut script = script.lock().unwrap();
     let kind = request.kind().unwrap();
     script.see(kind, &request);
@@ -211,7 +211,7 @@ fn act(script: &Mutex<Script>, request: Arrived) -> Option<Arrived> {
             request.send(request.reply(&Refusal::new(code, format!("{code:?} by the fake"))));
         }
         Some(Action::CloseConnection) => request.close_connection(),
-        Some(Action::Hold(sender)) => drop(sender.send(Held { request })),
+        Some(Action::Hold(sender)) => drop(sender.send(HeldRequest { request })),
         Some(Action::Garbage) => request.send(Bytes::from_static(&[0xAB; 100])),
         Some(Action::FlippedBit) => {
             tokio::spawn(async move {
@@ -225,7 +225,7 @@ fn act(script: &Mutex<Script>, request: Arrived) -> Option<Arrived> {
 }
 
 /// Grants every caller the remaining write limit.
-fn shares(request: &Arrived) -> Bytes {
+fn shares(request: &IncomingRequest) -> Bytes {
     let asked = TakeShares::from(decode::<TakeShares>(request.frame()).unwrap());
     let share = |told: &TableUse| {
         let writes = Units::whole(told.limit.write_units.unwrap()) - told.used.writes;
@@ -237,7 +237,7 @@ fn shares(request: &Arrived) -> Bytes {
 }
 
 impl Script {
-    fn see(&mut self, kind: Kind, request: &Arrived) {
+    fn see(&mut self, kind: Kind, request: &IncomingRequest) {
         self.seen.push((kind, request.lane()));
         if kind == Kind::Put {
             let put = decode::<Put>(request.frame()).unwrap();
@@ -250,7 +250,7 @@ impl Script {
     }
 
     /// Handles tracing messages, and returns any request still to be served.
-    fn follow(&mut self, kind: Kind, request: Arrived) -> Option<Arrived> {
+    fn follow(&mut self, kind: Kind, request: IncomingRequest) -> Option<IncomingRequest> {
         match kind {
             Kind::Traced => {
                 let traced = decode::<Traced>(request.frame()).unwrap();

@@ -2,10 +2,12 @@
 
 use crate::number;
 use evenkeel_client::testing::{Cluster, Failure, RefusalCode, Request};
-use evenkeel_client::{Change, Client, Consistency, CreateTable, Error, RangeRequest, TableChange, Terms};
+use evenkeel_client::{
+    Change, Client, Consistency, CreateTable, Error, RangeRequest, TableChange, WriteOptions,
+};
 use evenkeel_expression::{Action, Comparator, Condition, Operand, Path, Test, Update};
 use evenkeel_model::catalogue::{TableRow, TableStatus, Throughput};
-use evenkeel_model::item::Wanted;
+use evenkeel_model::item::ReturnContent;
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, KeyValue, encode_item};
 use std::time::Duration;
@@ -40,7 +42,7 @@ async fn moor(client: &Client, table: &TableRow) -> Result<AttributeValue, Error
     let actions = vec![Action::Add(Path::attribute("ships"), number(1))];
     let (program, key_item) = (Update { operands: vec![], actions }.encode(), encode_item(&port("Hull")));
     let key = encode_key(&KeyValue::S("Hull".to_owned()), None);
-    let terms = Terms { return_new: Wanted::Item, ..Terms::default() };
+    let terms = WriteOptions { return_new: ReturnContent::Item, ..WriteOptions::default() };
     let change = Change::Update { program: &program, key_item: &key_item };
     let new = client.write_encoded(table, &key, change, terms).await?.new.unwrap();
     Ok(new.view().unwrap().to_attributes().get("ships").unwrap().clone())
@@ -94,7 +96,11 @@ async fn updates_and_conditions_do_what_they_do_on_nodes() {
     let key = encode_key(&KeyValue::S("Hull".to_owned()), None);
     for (than, is_deleted) in [(2, false), (3, true)] {
         let condition = fewer_ships(than);
-        let terms = Terms { condition: Some(&condition), return_old_on_failure: true, ..Terms::default() };
+        let terms = WriteOptions {
+            condition: Some(&condition),
+            return_old_on_failure: true,
+            ..WriteOptions::default()
+        };
         match client.write_encoded(&table, &key, Change::Delete, terms).await {
             Ok(written) => assert!(is_deleted && written.old.is_none()),
             Err(Error::ConditionFailed { old: Some(old), .. }) => {

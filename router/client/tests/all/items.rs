@@ -2,7 +2,7 @@
 
 use crate::fake::{Action, Cluster, table_row};
 use crate::{item, key, number, plain, text};
-use evenkeel_client::{Change, Consistency, Error, Query, RangeRequest, SortCondition, Terms};
+use evenkeel_client::{Change, Consistency, Error, Query, RangeRequest, SortCondition, WriteOptions};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{Attributes, KeyType, KeyValue, Number, encode_item};
 use evenkeel_wire::{Kind, RefusalCode};
@@ -39,7 +39,7 @@ async fn a_size_that_is_told_is_never_taken_for_an_item() {
         (Change::Delete, true, 0),
     ];
     for (change, return_old, bytes) in cases {
-        let terms = Terms { return_old: return_old.into(), ..Terms::default() };
+        let terms = WriteOptions { return_old: return_old.into(), ..WriteOptions::default() };
         let written = client.write_encoded(&table, &encoded, change, terms).await.unwrap();
         assert_eq!(written.old.is_some(), return_old && bytes > 0, "{change:?}");
         assert_eq!((written.new, written.charged_bytes), (None, Some(bytes)), "{change:?}");

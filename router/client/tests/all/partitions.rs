@@ -3,20 +3,22 @@
 use evenkeel_client::testing::{Cluster, RefusalCode};
 use evenkeel_client::{CreateTable, KeyType, PartitionDescription};
 use evenkeel_model::catalogue::{PartitionRow, partition_key};
-use evenkeel_model::{Ballot, MemberId, MemberKind, NodeId, PartitionId, Place, Seat, ShardId, Slot};
+use evenkeel_model::{
+    Ballot, MemberId, MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId, Slot,
+};
 use evenkeel_wire::message::{Members, Redirect, ReplicaState};
 use evenkeel_wire::{Kind, Refusal};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A member whose ID equals its node's.
-fn seat(number: u32, kind: MemberKind) -> Seat {
-    let place = Place { node: NodeId(number), shard: ShardId(0) };
-    Seat { member: MemberId(number), kind, place }
+fn descriptor(number: u32, kind: MemberKind) -> ReplicaDescriptor {
+    let place = ShardAddr { node: NodeId(number), shard: ShardId(0) };
+    ReplicaDescriptor { member: MemberId(number), kind, place }
 }
 
 /// The state reported by a member of this group.
-fn state(member: u32, leads: bool, seats: Vec<Seat>) -> ReplicaState {
+fn state(member: u32, leads: bool, descriptors: Vec<ReplicaDescriptor>) -> ReplicaState {
     ReplicaState {
         member,
         leads,
@@ -30,7 +32,7 @@ fn state(member: u32, leads: bool, seats: Vec<Seat>) -> ReplicaState {
         content_hash: 0,
         items: 0,
         bytes: 0,
-        redirect: Redirect { leader: None, members: Members { version: 2, id_max: 4, seats } },
+        redirect: Redirect { leader: None, members: Members { version: 2, id_max: 4, descriptors } },
     }
 }
 
@@ -50,10 +52,11 @@ async fn replicas_are_those_that_the_leader_names_or_else_those_that_the_catalog
         if request.kind() != Some(Kind::PartitionState) {
             return Some(request);
         }
-        let (node, seats) = (request.node().0, members.map(|(number, kind)| seat(number, kind)).to_vec());
+        let (node, descriptors) =
+            (request.node().0, members.map(|(number, kind)| descriptor(number, kind)).to_vec());
         request.send(match node {
             3 => request.reply(&Refusal::new(RefusalCode::WrongPartition, "it is gone")),
-            _ => request.reply(&state(node, node == 1 && leads.load(Ordering::Relaxed), seats)),
+            _ => request.reply(&state(node, node == 1 && leads.load(Ordering::Relaxed), descriptors)),
         });
         None
     });
@@ -63,7 +66,7 @@ async fn replicas_are_those_that_the_leader_names_or_else_those_that_the_catalog
     cluster.change(|data| {
         let rows: Vec<PartitionRow> = data.partitions.values().map(|known| known.row.clone()).collect();
         for row in rows.into_iter().filter(|row| row.id != PartitionId::CATALOGUE) {
-            let replicas = [1, 2, 3].map(|number| seat(number, MemberKind::Storage)).to_vec();
+            let replicas = [1, 2, 3].map(|number| descriptor(number, MemberKind::Storage)).to_vec();
             data.write_row(partition_key(row.id), &PartitionRow { replicas, ..row }.to_attributes());
         }
     });

@@ -7,7 +7,7 @@ use evenkeel_client::testing::{Failure, Request};
 use evenkeel_client::{
     Client, Error, ItemView, Transaction, TransactionFailure, attribute, encode_item, now_s,
 };
-use evenkeel_model::catalogue::duties::ledger::GONE_AT;
+use evenkeel_model::catalogue::features::ledger::GONE_AT;
 use evenkeel_wire::{Kind, RefusalCode};
 use std::time::Duration;
 

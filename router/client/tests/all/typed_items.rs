@@ -4,9 +4,9 @@ use evenkeel_client::testing::{Cluster, Failure, Request};
 use evenkeel_client::{
     CreateTable, Error, Items, KeyAttribute, KeyType, Set, SortCondition, StoredItem, TableStatus, attribute,
 };
-use evenkeel_model::catalogue::duties::{GlobalIndex, IndexStatus, LocalIndex, Stream, StreamView};
-use evenkeel_model::catalogue::{Duties, SettingsChange};
-use evenkeel_model::changes::{Change, Turn};
+use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, LocalIndex, Stream, StreamView};
+use evenkeel_model::catalogue::{SettingsChange, TableFeatures};
+use evenkeel_model::changes::{Change, FeedPosition};
 use evenkeel_model::index::{IndexKey, Projection};
 use evenkeel_model::{AttributeValue, ItemView, TableId};
 use serde::{Deserialize, Serialize};
@@ -267,11 +267,11 @@ async fn full_berths() -> (Cluster, Items) {
         projection: Projection::All,
     };
     let (name, sort, projection) = ("ships".to_owned(), key("ship", KeyType::S), Projection::All);
-    let duties = Duties {
+    let duties = TableFeatures {
         local: vec![LocalIndex { id: 0, name, sort, projection }],
         global: vec![by_ship],
         stream: Some(Stream { view: StreamView::NewAndOldImages, since: 0, made_ms: 0, is_on: true }),
-        ..Duties::default()
+        ..TableFeatures::default()
     };
     client.create_full_table(table("berths"), SettingsChange::default(), &duties, Vec::new()).await.unwrap();
     (cluster, client.items("berths"))
@@ -323,7 +323,7 @@ async fn a_stream_has_each_change_once_and_in_order() {
     let table = client.describe_table("berths").await.unwrap();
     let mut changes = Vec::new();
     for shard in client.feed_shards(&table).await.unwrap() {
-        let mut next = Some(Turn::first_of(shard.begins));
+        let mut next = Some(FeedPosition::first_of(shard.begins));
         while let Some(from) = next {
             let page = client.read_changes(&table, &shard, from, 1).await.unwrap();
             next = page.next.filter(|_| !page.changes.is_empty());

@@ -4,7 +4,7 @@ use crate::until;
 use evenkeel_client::Client;
 use evenkeel_client::testing::Cluster;
 use evenkeel_model::Slot;
-use evenkeel_model::catalogue::{AccessKeyRow, Rights, UserRow, user_key};
+use evenkeel_model::catalogue::{AccessKeyRow, Permissions, UserRow, user_key};
 use evenkeel_wire::frame::OWNERS_TOLD_FROM;
 use evenkeel_wire::message::{CompareMaps, MapsCompared};
 use evenkeel_wire::{Kind, Refusal, RefusalCode, decode};
@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 /// Creates or updates a user with these permissions.
 fn put(cluster: &Cluster, name: &str, rights: &str) {
     let key = AccessKeyRow { id: format!("key of {name}"), sealed_secret: vec![1], created_ms: 0 };
-    let row = UserRow { rights: Rights::parse([rights]).unwrap(), ..UserRow::new(name, key) };
+    let row = UserRow { rights: Permissions::parse([rights]).unwrap(), ..UserRow::new(name, key) };
     cluster.change(|data| data.write_row(user_key(name), &row.to_attributes()));
 }
 
@@ -33,13 +33,13 @@ async fn users_are_followed_in_clusters_of_this_version_and_of_the_one_before() 
         cluster.data().version = version;
         put(&cluster, "ann", "read");
         let client = follower(&cluster).await;
-        let rights = |name: &str| client.known_user(name).map(|user| Rights::clone(&user.rights));
-        assert_eq!(rights("ann"), Rights::parse(["read"]).ok());
+        let rights = |name: &str| client.known_user(name).map(|user| Permissions::clone(&user.rights));
+        assert_eq!(rights("ann"), Permissions::parse(["read"]).ok());
 
         put(&cluster, "bob", "write");
         until(|| rights("bob").is_some()).await;
         put(&cluster, "ann", "all");
-        until(|| rights("ann") == Some(Rights::All)).await;
+        until(|| rights("ann") == Some(Permissions::All)).await;
         cluster.change(|data| data.remove_row(&user_key("ann")));
         until(|| rights("ann").is_none()).await;
         assert_eq!(client.access_key("key of ann").await, Ok(None));

@@ -412,9 +412,9 @@ mod tests {
     fn keys_of_several_attributes_take_values_from_the_left() {
         // city, hall; seat, kind, pk; pk, sk
         let rows: Vec<Vec<KeyValue>> = [(1, 1, "x"), (1, 2, "x"), (1, 2, "y"), (2, 2, "x")]
-            .map(|(hall, seat, kind)| {
+            .map(|(hall, descriptor, kind)| {
                 let (pk, sk) = (text("a"), number(1));
-                vec![text("York"), number(hall), number(seat), text(kind), pk.clone(), pk, sk]
+                vec![text("York"), number(hall), number(descriptor), text(kind), pk.clone(), pk, sk]
             })
             .to_vec();
         let read = |condition: &str| {

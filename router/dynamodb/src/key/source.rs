@@ -6,7 +6,7 @@ use crate::expression::Projection;
 use crate::request::ReadPage;
 use evenkeel_expression::{Condition, Path, Step};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::catalogue::duties::{GlobalIndex, IndexStatus, LocalIndex};
+use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, LocalIndex};
 use evenkeel_model::index::{in_local_index, local_key, project, projected, row_values};
 use evenkeel_model::key::{encode_key, sort_prefix};
 use evenkeel_model::{Attributes, ItemView, KeyAttribute, KeyValue};
@@ -278,7 +278,7 @@ fn roots(projection: &Projection) -> impl Iterator<Item = &str> {
 pub(crate) mod tests {
     use super::*;
     use crate::request::{Query, Scan};
-    use evenkeel_model::catalogue::Duties;
+    use evenkeel_model::catalogue::TableFeatures;
     use evenkeel_model::index::{IndexKey, Projection as Held};
     use evenkeel_model::{KeySchema, KeyType, TableId};
 
@@ -302,18 +302,18 @@ pub(crate) mod tests {
         let place = attribute("place", text);
         let by_place = LocalIndex { id: 1, name: "byPlace".into(), sort: place, projection: Held::KeysOnly };
         let city = IndexKey { partition: vec![attribute("city", text)], sort: Vec::new() };
-        let seat = IndexKey {
+        let descriptor = IndexKey {
             partition: vec![attribute("city", text), attribute("hall", number)],
             sort: vec![attribute("seat", number), attribute("kind", text), attribute("pk", text)],
         };
         let include = Held::Include(vec!["note".into()]);
         let schema = KeySchema { partition: attribute("pk", text), sort: Some(attribute("sk", number)) };
-        let duties = Duties {
+        let duties = TableFeatures {
             version: 1,
             told: 1,
             local: vec![by_place],
-            global: vec![global("byCity", city, Held::All), global("bySeat", seat, include)],
-            ..Duties::default()
+            global: vec![global("byCity", city, Held::All), global("bySeat", descriptor, include)],
+            ..TableFeatures::default()
         };
         TableRow { duties, ..TableRow::new(TableId(1), "abc", schema) }
     }

@@ -76,7 +76,7 @@ impl Where {
 }
 
 /// A parsed subexpression.
-enum Found {
+enum ParsedTerm {
     Operand(Operand),
     Condition(Where),
 }
@@ -88,21 +88,21 @@ pub fn condition(parser: &mut Parser<'_>) -> Result<Where, Fault> {
 }
 
 /// Returns a boolean subexpression; otherwise records `fault`.
-fn truth(parser: &mut Parser<'_>, found: Found, fault: &str) -> Where {
+fn truth(parser: &mut Parser<'_>, found: ParsedTerm, fault: &str) -> Where {
     match found {
-        Found::Condition(condition) => condition,
-        Found::Operand(_) => {
+        ParsedTerm::Condition(condition) => condition,
+        ParsedTerm::Operand(_) => {
             parser.note(fault);
             Where::Test(constant(false))
         }
     }
 }
 
-fn or(parser: &mut Parser<'_>) -> Result<Found, Fault> {
+fn or(parser: &mut Parser<'_>) -> Result<ParsedTerm, Fault> {
     combined(parser, "OR", and, Where::Or)
 }
 
-fn and(parser: &mut Parser<'_>) -> Result<Found, Fault> {
+fn and(parser: &mut Parser<'_>) -> Result<ParsedTerm, Fault> {
     combined(parser, "AND", not, Where::And)
 }
 
@@ -110,9 +110,9 @@ fn and(parser: &mut Parser<'_>) -> Result<Found, Fault> {
 fn combined(
     parser: &mut Parser<'_>,
     word: &str,
-    part: fn(&mut Parser<'_>) -> Result<Found, Fault>,
+    part: fn(&mut Parser<'_>) -> Result<ParsedTerm, Fault>,
     all: fn(Vec<Where>) -> Where,
-) -> Result<Found, Fault> {
+) -> Result<ParsedTerm, Fault> {
     const FAULT: &str = "The arguments to AND/OR must be Expressions";
     let first = part(parser)?;
     if !parser.is_words(&[word]) {
@@ -124,10 +124,10 @@ fn combined(
         let next = part(parser)?;
         parts.push(truth(parser, next, FAULT));
     }
-    Ok(Found::Condition(all(parts)))
+    Ok(ParsedTerm::Condition(all(parts)))
 }
 
-fn not(parser: &mut Parser<'_>) -> Result<Found, Fault> {
+fn not(parser: &mut Parser<'_>) -> Result<ParsedTerm, Fault> {
     let mut count = 0;
     while parser.accept_word("NOT") {
         parser.operator()?;
@@ -138,17 +138,17 @@ fn not(parser: &mut Parser<'_>) -> Result<Found, Fault> {
         return Ok(found);
     }
     let condition = truth(parser, found, "The argument to NOT must be a Type or Expression");
-    Ok(Found::Condition(negated(condition, count % 2 == 1)))
+    Ok(ParsedTerm::Condition(negated(condition, count % 2 == 1)))
 }
 
 fn negated(condition: Where, is_negated: bool) -> Where {
     if is_negated { Where::Not(Box::new(condition)) } else { condition }
 }
 
-fn comparison(parser: &mut Parser<'_>) -> Result<Found, Fault> {
+fn comparison(parser: &mut Parser<'_>) -> Result<ParsedTerm, Fault> {
     let first = match primary(parser)? {
-        Found::Operand(operand) => operand,
-        Found::Condition(condition) => return compared(parser, condition).map(Found::Condition),
+        ParsedTerm::Operand(operand) => operand,
+        ParsedTerm::Condition(condition) => return compared(parser, condition).map(ParsedTerm::Condition),
     };
     let is_negated = ["IN", "BETWEEN"].into_iter().any(|word| parser.is_words(&["NOT", word]));
     if is_negated {
@@ -161,19 +161,19 @@ fn comparison(parser: &mut Parser<'_>) -> Result<Found, Fault> {
         parser.infix()?;
         one_of(parser, first)?
     } else if parser.accept_word("IS") {
-        return is(parser, first).map(Found::Condition);
+        return is(parser, first).map(ParsedTerm::Condition);
     } else {
         // The expression language has only one spelling of this operator.
         let symbol = parser.peek().map_or("", |token| if token.text == "!=" { "<>" } else { token.text });
         let Some(comparator) = comparator(symbol) else {
-            return check_operator(parser).map(|()| Found::Operand(first));
+            return check_operator(parser).map(|()| ParsedTerm::Operand(first));
         };
         parser.advance();
         parser.infix()?;
         let second = operand(parser)?;
         operators::compare(parser, (symbol, comparator), first, second)
     };
-    Ok(Found::Condition(negated(Where::Test(test), is_negated)))
+    Ok(ParsedTerm::Condition(negated(Where::Test(test), is_negated)))
 }
 
 /// A condition that may be compared with TRUE or FALSE.
@@ -243,15 +243,15 @@ fn operand(parser: &mut Parser<'_>) -> Result<Operand, Fault> {
     let found = primary(parser)?;
     check_operator(parser)?;
     Ok(match found {
-        Found::Operand(operand) => operand,
-        Found::Condition(_) => {
+        ParsedTerm::Operand(operand) => operand,
+        ParsedTerm::Condition(_) => {
             parser.note("A condition is not allowed as an operand");
             Operand::Value(AttributeValue::Null)
         }
     })
 }
 
-fn primary(parser: &mut Parser<'_>) -> Result<Found, Fault> {
+fn primary(parser: &mut Parser<'_>) -> Result<ParsedTerm, Fault> {
     if parser.is("(") {
         return parser.in_brackets(|parser| {
             let found = or(parser)?;
@@ -259,15 +259,15 @@ fn primary(parser: &mut Parser<'_>) -> Result<Found, Fault> {
         });
     }
     if is_value(parser) {
-        return value(parser).map(|value| Found::Operand(Operand::Value(value)));
+        return value(parser).map(|value| ParsedTerm::Operand(Operand::Value(value)));
     }
     match parser.called() {
         Some(function) => call(parser, &function),
-        None => parser.path().map(|path| Found::Operand(Operand::Path(path))),
+        None => parser.path().map(|path| ParsedTerm::Operand(Operand::Path(path))),
     }
 }
 
-fn call(parser: &mut Parser<'_>, function: &Token<'_>) -> Result<Found, Fault> {
+fn call(parser: &mut Parser<'_>, function: &Token<'_>) -> Result<ParsedTerm, Fault> {
     let name = function.text.to_ascii_lowercase();
     parser.operator()?;
     parser.advance();
@@ -285,7 +285,7 @@ fn call(parser: &mut Parser<'_>, function: &Token<'_>) -> Result<Found, Fault> {
     let mut next = || operands.next().unwrap_or(Operand::Value(AttributeValue::Null));
     let (first, second) = (next(), next());
     Ok(match is_test {
-        true => Found::Condition(Where::Test(operators::function(parser, &name, first, second))),
-        false => Found::Operand(operators::size(parser, first)),
+        true => ParsedTerm::Condition(Where::Test(operators::function(parser, &name, first, second))),
+        false => ParsedTerm::Operand(operators::size(parser, first)),
     })
 }

@@ -1,13 +1,13 @@
 //! Plans statements into requests, given the table's key schema.
 
 use super::condition::Where;
+use super::key_ranges::{ItemRange, check_type, order, places};
 use super::next_token::Position;
-use super::places::{Place, check_type, order, places};
 use super::statement::{Statement, Verb, equality, leaf};
 use crate::error::ApiError;
 use crate::expression::{KeyComparison, KeyCondition, Projection};
 use crate::operation::Operation;
-use crate::reply::Shown;
+use crate::reply::ItemFormat;
 use crate::request::{
     Capacity, ConditionCheck, DeleteItem, GetItem, PutItem, Query, ReadPage, ReturnValues, Scan,
     TransactWrite, UpdateItem, WriteRequest,
@@ -19,7 +19,7 @@ use std::ops::Deref;
 
 /// A statement's execution and response options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StatementTerms {
+pub struct StatementOptions {
     /// Whether reads are strongly consistent.
     pub consistent: bool,
     /// Whether a condition failure returns the current item.
@@ -78,15 +78,15 @@ impl Selection {
 
 impl Statement {
     /// The projection of the returned items.
-    pub fn shown(&self) -> Shown {
+    pub fn shown(&self) -> ItemFormat {
         match &self.verb {
             Verb::Select { columns: Some(columns), .. } => {
-                Shown::Leaves(columns.iter().map(|path| (leaf(path), path.clone())).collect())
+                ItemFormat::Leaves(columns.iter().map(|path| (leaf(path), path.clone())).collect())
             }
             Verb::Update { update, returns: ReturnValues::UpdatedOld | ReturnValues::UpdatedNew } => {
-                Shown::Parts(Projection::new(update.targets()))
+                ItemFormat::Parts(Projection::new(update.targets()))
             }
-            _ => Shown::Whole,
+            _ => ItemFormat::Whole,
         }
     }
 
@@ -94,7 +94,7 @@ impl Statement {
     ///
     /// # Errors
     /// DynamoDB's messages if it does not match the table's or index's key schema.
-    pub fn selection(&self, table: &TableRow, terms: StatementTerms) -> Result<Selection, ApiError> {
+    pub fn selection(&self, table: &TableRow, terms: StatementOptions) -> Result<Selection, ApiError> {
         let keys = self.keys(table, terms.consistent)?;
         let places = self.condition.as_ref().map_or(Ok(None), |condition| places(condition, &keys));
         let places = places.map_err(ApiError::validation)?;
@@ -122,7 +122,7 @@ impl Statement {
     pub fn get(
         &self,
         table: &TableRow,
-        terms: StatementTerms,
+        terms: StatementOptions,
         within: Operation,
     ) -> Result<GetItem, ApiError> {
         let name = within.name();
@@ -148,7 +148,7 @@ impl Statement {
     ///
     /// # Errors
     /// DynamoDB's messages if it does not match the key schema.
-    pub fn write(&self, table: &TableRow, terms: StatementTerms) -> Result<TransactWrite, ApiError> {
+    pub fn write(&self, table: &TableRow, terms: StatementOptions) -> Result<TransactWrite, ApiError> {
         let partition = &table.schema.partition.name;
         if let Verb::Insert(item) = &self.verb {
             check_inserted(&table.schema, item)?;
@@ -211,7 +211,7 @@ impl Statement {
     }
 
     /// Whether ORDER BY is descending for the partition key and for the sort key.
-    fn directions(&self, keys: &KeySchema, places: Option<&[Place]>) -> Result<[bool; 2], ApiError> {
+    fn directions(&self, keys: &KeySchema, places: Option<&[ItemRange]>) -> Result<[bool; 2], ApiError> {
         let Verb::Select { order, .. } = &self.verb else { return Ok([false; 2]) };
         let refused = |text: &str| Err(ApiError::validation(text));
         if order.is_empty() {
@@ -247,7 +247,7 @@ impl Statement {
         (!terms.is_empty()).then(|| Where::And(terms).to_condition())
     }
 
-    fn page(&self, terms: StatementTerms, filter: Option<Condition>) -> ReadPage {
+    fn page(&self, terms: StatementOptions, filter: Option<Condition>) -> ReadPage {
         let projection = match &self.verb {
             Verb::Select { columns: Some(columns), .. } => Some(Projection::new(columns)),
             _ => None,
@@ -287,7 +287,7 @@ impl Statement {
 
     fn request(
         &self,
-        terms: StatementTerms,
+        terms: StatementOptions,
         condition: Option<Condition>,
         return_values: ReturnValues,
     ) -> WriteRequest {
@@ -320,7 +320,7 @@ fn check_inserted(schema: &KeySchema, item: &Attributes) -> Result<(), ApiError>
 }
 
 /// Plans the read of one range. `page` holds the options shared by all of the statement's reads.
-fn read(place: Place, keys: &KeySchema, page: &ReadPage, reverse: bool) -> Read {
+fn read(place: ItemRange, keys: &KeySchema, page: &ReadPage, reverse: bool) -> Read {
     let partition = place.partition.map(|value| (&keys.partition, KeyComparison::Equal(value)));
     let conditions = partition.into_iter().chain(keys.sort.as_ref().zip(place.sort));
     let conditions: Vec<KeyCondition> = conditions

@@ -1,13 +1,13 @@
 //! The bodies of ExecuteStatement, BatchExecuteStatement and ExecuteTransaction.
 
 use super::next_token::{Position, hash};
-use super::plan::StatementTerms;
+use super::plan::StatementOptions;
 use super::statement::Statement;
 use crate::attribute::JsonValue;
 use crate::constraint::Constraints;
 use crate::decode::{decode, flag, whole};
 use crate::error::ApiError;
-use crate::request::{Capacity, Named};
+use crate::request::{Capacity, TableAccess};
 use evenkeel_model::AttributeValue;
 use evenkeel_model::limits::{BATCH_WRITE_ITEMS_MAX, EXPRESSION_VALUES_BYTES_MAX, TRANSACTION_ITEMS_MAX};
 use serde::Deserialize;
@@ -41,14 +41,14 @@ struct ListJson {
 
 /// A statement with its options.
 #[derive(Clone, Debug, PartialEq)]
-pub struct AskedStatement {
+pub struct RequestedStatement {
     /// The statement.
     pub statement: Statement,
     /// Its options.
-    pub terms: StatementTerms,
+    pub terms: StatementOptions,
 }
 
-impl Named for AskedStatement {
+impl TableAccess for RequestedStatement {
     fn tables(&self) -> impl Iterator<Item = &str> {
         self.statement.tables()
     }
@@ -71,20 +71,20 @@ impl StatementJson {
     }
 
     /// Parses the statement, and also returns its parameters.
-    fn read(self, capacity: Capacity) -> Result<(AskedStatement, Vec<AttributeValue>), ApiError> {
+    fn read(self, capacity: Capacity) -> Result<(RequestedStatement, Vec<AttributeValue>), ApiError> {
         let parameters = self.parameters.unwrap_or_default();
         let parameters: Vec<AttributeValue> = parameters.into_iter().map(|parameter| parameter.0).collect();
         if parameters.iter().map(AttributeValue::size_bytes).sum::<usize>() > EXPRESSION_VALUES_BYTES_MAX {
             return Err(ApiError::validation("Parameters exceeds max size"));
         }
-        let terms = StatementTerms {
+        let terms = StatementOptions {
             consistent: self.consistent_read.unwrap_or(false),
             return_old_on_failure: self.return_values_on_condition_check_failure.as_deref()
                 == Some("ALL_OLD"),
             capacity,
         };
         let statement = Statement::parse(self.statement.as_deref().unwrap_or_default(), &parameters)?;
-        Ok((AskedStatement { statement, terms }, parameters))
+        Ok((RequestedStatement { statement, terms }, parameters))
     }
 }
 
@@ -92,7 +92,7 @@ impl StatementJson {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExecuteStatement {
     /// The statement.
-    pub asked: AskedStatement,
+    pub asked: RequestedStatement,
     /// Maximum items evaluated per page.
     pub limit: Option<u32>,
     /// Where the page begins.
@@ -127,7 +127,7 @@ impl ExecuteStatement {
     }
 }
 
-impl Named for ExecuteStatement {
+impl TableAccess for ExecuteStatement {
     fn tables(&self) -> impl Iterator<Item = &str> {
         self.asked.tables()
     }
@@ -141,7 +141,7 @@ impl Named for ExecuteStatement {
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchExecuteStatement {
     /// The statements, or their parse errors.
-    pub statements: Vec<Result<AskedStatement, ApiError>>,
+    pub statements: Vec<Result<RequestedStatement, ApiError>>,
     /// Whether to return consumed capacity.
     pub capacity: Capacity,
 }
@@ -166,7 +166,7 @@ impl BatchExecuteStatement {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExecuteTransaction {
     /// The statements.
-    pub statements: Vec<AskedStatement>,
+    pub statements: Vec<RequestedStatement>,
     /// The idempotency token.
     pub token: Option<String>,
     /// Whether to return consumed capacity.

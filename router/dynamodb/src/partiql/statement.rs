@@ -6,7 +6,7 @@ use super::{update, value};
 use crate::error::ApiError;
 use crate::expression::{KeyComparison, key_condition, overlap};
 use crate::operation::Operation;
-use crate::request::{Named, ReturnValues};
+use crate::request::{ReturnValues, TableAccess};
 use crate::table_name::{TableName, is_name};
 use evenkeel_expression::{Path, Step, Update};
 use evenkeel_model::limits::{TABLE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MIN};
@@ -95,7 +95,7 @@ impl Statement {
     }
 }
 
-impl Named for Statement {
+impl TableAccess for Statement {
     fn tables(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&*self.table)
     }

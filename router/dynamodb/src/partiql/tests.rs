@@ -1,6 +1,6 @@
 //! Tests statements against equivalent requests and expected error messages.
 
-use super::{Read, Selection, Statement, StatementTerms};
+use super::{Read, Selection, Statement, StatementOptions};
 use crate::error::ApiError;
 use crate::expression::{KeyComparison, KeyCondition};
 use crate::operation::Operation;
@@ -9,7 +9,7 @@ use crate::request::{
 };
 use evenkeel_expression::{Condition, ConditionView};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::catalogue::duties::{Duties, GlobalIndex, IndexStatus};
+use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, TableFeatures};
 use evenkeel_model::index::{IndexKey, Projection};
 use evenkeel_model::{
     AttributeValue, Attributes, ItemView, KeyAttribute, KeySchema, KeyType, Number, TableId, encode_item,
@@ -17,8 +17,8 @@ use evenkeel_model::{
 use proptest::prelude::*;
 use std::cmp::Ordering;
 
-const TERMS: StatementTerms =
-    StatementTerms { consistent: false, return_old_on_failure: false, capacity: Capacity::None };
+const TERMS: StatementOptions =
+    StatementOptions { consistent: false, return_old_on_failure: false, capacity: Capacity::None };
 
 fn table() -> TableRow {
     let key = |name: &str, key_type| KeyAttribute { name: name.to_owned(), key_type };
@@ -35,7 +35,7 @@ fn table() -> TableRow {
         index("byTwo", vec![key("x", KeyType::N), key("y", KeyType::N)]),
     ];
     let schema = KeySchema { partition: key("pk", KeyType::S), sort: Some(key("sk", KeyType::N)) };
-    let duties = Duties { version: 1, global, ..Duties::default() };
+    let duties = TableFeatures { version: 1, global, ..TableFeatures::default() };
     TableRow { duties, ..TableRow::new(TableId(1), "orders", schema) }
 }
 

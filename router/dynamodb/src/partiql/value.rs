@@ -19,20 +19,20 @@ const NOT_IN_SET: &str =
     "Unsupported data type in Bag. DynamoDB only supports either numbers or strings in bags";
 
 /// A value's path within its enclosing value.
-enum Place<'p> {
+enum ValuePath<'p> {
     /// An item, whose attributes are each top-level values.
     Item,
     Root,
-    Entry(&'p Place<'p>, &'p str),
-    Element(&'p Place<'p>, usize),
+    Entry(&'p ValuePath<'p>, &'p str),
+    Element(&'p ValuePath<'p>, usize),
 }
 
-impl Display for Place<'_> {
+impl Display for ValuePath<'_> {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Place::Item | Place::Root => out.write_str("root"),
-            Place::Entry(map, name) => write!(out, "{map}.{name}"),
-            Place::Element(list, index) => write!(out, "{list}[{index}]"),
+            ValuePath::Item | ValuePath::Root => out.write_str("root"),
+            ValuePath::Entry(map, name) => write!(out, "{map}.{name}"),
+            ValuePath::Element(list, index) => write!(out, "{list}[{index}]"),
         }
     }
 }
@@ -49,14 +49,14 @@ pub fn is_value(parser: &Parser<'_>) -> bool {
 
 /// A value that an attribute may have, or be compared with.
 pub fn value(parser: &mut Parser<'_>) -> Result<AttributeValue, Fault> {
-    let value = within(parser, NESTING_LEVELS_READ_MAX, &Place::Root)?;
+    let value = within(parser, NESTING_LEVELS_READ_MAX, &ValuePath::Root)?;
     check_nesting(parser, [&value]);
     Ok(value)
 }
 
 /// An item as a whole.
 pub fn item(parser: &mut Parser<'_>) -> Result<Attributes, Fault> {
-    match within(parser, NESTING_LEVELS_READ_MAX, &Place::Item)? {
+    match within(parser, NESTING_LEVELS_READ_MAX, &ValuePath::Item)? {
         AttributeValue::M(entries) => {
             check_nesting(parser, entries.iter().map(|entry| &entry.value));
             Ok(Attributes::new(entries))
@@ -77,7 +77,7 @@ fn check_nesting<'v>(parser: &mut Parser<'_>, values: impl IntoIterator<Item = &
 }
 
 /// A value in which lists and maps are written `levels` deep.
-fn within(parser: &mut Parser<'_>, levels: usize, place: &Place<'_>) -> Result<AttributeValue, Fault> {
+fn within(parser: &mut Parser<'_>, levels: usize, place: &ValuePath<'_>) -> Result<AttributeValue, Fault> {
     let token = parser.peek().ok_or_else(|| parser.unexpected())?;
     let inner = || levels.checked_sub(1).ok_or_else(|| TOO_DEEP.to_owned());
     match (token.kind, token.text) {
@@ -93,7 +93,7 @@ fn within(parser: &mut Parser<'_>, levels: usize, place: &Place<'_>) -> Result<A
             let mut count = 0;
             let list = parser.list("]", |parser| {
                 count += 1;
-                within(parser, levels, &Place::Element(place, count - 1))
+                within(parser, levels, &ValuePath::Element(place, count - 1))
             });
             list.map(AttributeValue::L)
         }
@@ -112,7 +112,7 @@ fn within(parser: &mut Parser<'_>, levels: usize, place: &Place<'_>) -> Result<A
     }
 }
 
-fn constant(parser: &mut Parser<'_>, place: &Place<'_>) -> Result<AttributeValue, Fault> {
+fn constant(parser: &mut Parser<'_>, place: &ValuePath<'_>) -> Result<AttributeValue, Fault> {
     if let Some(function) = parser.called() {
         let (name, position) = (function.text.to_ascii_lowercase(), parser.position(&function));
         return Err(format!("Unsupported data type: {name} under key {place} at {position}"));
@@ -127,7 +127,7 @@ fn constant(parser: &mut Parser<'_>, place: &Place<'_>) -> Result<AttributeValue
 }
 
 /// A number with any signs before it.
-fn number(parser: &mut Parser<'_>, place: &Place<'_>) -> Result<Number, Fault> {
+fn number(parser: &mut Parser<'_>, place: &ValuePath<'_>) -> Result<Number, Fault> {
     let mut is_negative = false;
     let mut last = "";
     while let Some(sign) = ["+", "-"].into_iter().find(|sign| parser.accept(sign)) {
@@ -142,7 +142,7 @@ fn number(parser: &mut Parser<'_>, place: &Place<'_>) -> Result<Number, Fault> {
 }
 
 /// `'name': value`
-fn entry(parser: &mut Parser<'_>, levels: usize, place: &Place<'_>) -> Result<Attribute, Fault> {
+fn entry(parser: &mut Parser<'_>, levels: usize, place: &ValuePath<'_>) -> Result<Attribute, Fault> {
     let token = parser.peek().filter(|token| token.kind == Kind::Text);
     let token = token.ok_or_else(|| parser.unexpected())?;
     parser.advance();
@@ -151,8 +151,8 @@ fn entry(parser: &mut Parser<'_>, levels: usize, place: &Place<'_>) -> Result<At
     }
     let name = token.unquoted();
     let value = match place {
-        Place::Item => within(parser, levels, &Place::Root),
-        map => within(parser, levels, &Place::Entry(map, &name)),
+        ValuePath::Item => within(parser, levels, &ValuePath::Root),
+        map => within(parser, levels, &ValuePath::Entry(map, &name)),
     }?;
     Ok(Attribute { name, value })
 }

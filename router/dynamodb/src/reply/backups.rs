@@ -190,7 +190,7 @@ fn write_features(out: &mut Vec<u8>, table: &TableRow) {
 mod tests {
     use super::*;
     use crate::key::indexed_table;
-    use evenkeel_model::catalogue::duties::{Expiry, Stream, StreamView};
+    use evenkeel_model::catalogue::features::{Expiry, Stream, StreamView};
     use evenkeel_model::{BackupKind, JobId, Timestamp};
     use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use super::tables::{table_arn, write_units, write_warm};
 use super::{member, push, write_list, write_model, write_string};
-use evenkeel_model::catalogue::duties::{GlobalIndex, IndexStatus, LocalIndex, Stream, index_table};
+use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, LocalIndex, Stream, index_table};
 use evenkeel_model::catalogue::{TableRow, TableStatus, Throughput};
 use evenkeel_model::index::Projection;
 use evenkeel_model::{Attributes, KeyAttribute};
@@ -14,7 +14,7 @@ const GB: u64 = 1 << 30;
 
 /// A global index's throughput and statistics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct IndexFigures {
+pub struct IndexStatistics {
     /// Its provisioned throughput, or `None` for on demand.
     pub throughput: Option<Throughput>,
     /// Its warm throughput, if its hidden table exists.
@@ -52,7 +52,7 @@ pub(super) fn write_key_schema<'a>(
 
 /// Writes the members of a table's description that are about its indexes. `figures` are those of its global indexes, in
 /// their order.
-pub(super) fn write_indexes(out: &mut Vec<u8>, region: &str, table: &TableRow, figures: &[IndexFigures]) {
+pub(super) fn write_indexes(out: &mut Vec<u8>, region: &str, table: &TableRow, figures: &[IndexStatistics]) {
     let duties = &table.duties;
     if !duties.local.is_empty() {
         member(out, "LocalSecondaryIndexes");
@@ -61,7 +61,7 @@ pub(super) fn write_indexes(out: &mut Vec<u8>, region: &str, table: &TableRow, f
     // As in DynamoDB, a table that is being deleted has none any more.
     if !duties.global.is_empty() && table.status != TableStatus::Deleting {
         member(out, "GlobalSecondaryIndexes");
-        let figures = figures.iter().copied().chain(std::iter::repeat(IndexFigures::default()));
+        let figures = figures.iter().copied().chain(std::iter::repeat(IndexStatistics::default()));
         write_list(out, *b"[]", duties.global.iter().zip(figures), |out, (index, figures)| {
             write_global(out, region, table, index, figures);
         });
@@ -79,7 +79,7 @@ fn write_global(
     region: &str,
     table: &TableRow,
     index: &GlobalIndex,
-    figures: IndexFigures,
+    figures: IndexStatistics,
 ) {
     begin_index(out, &index.name);
     write_key_schema(out, &index.key.partition, &index.key.sort);
@@ -210,12 +210,12 @@ mod tests {
     use crate::key::{attributes, indexed_table};
     use crate::reply::{RestoreSource, TableDescription, write_table};
     use evenkeel_model::TableId;
-    use evenkeel_model::catalogue::duties::{Expiry, StreamView};
+    use evenkeel_model::catalogue::features::{Expiry, StreamView};
     use evenkeel_model::catalogue::{Restored, WARM_ON_DEMAND};
     use serde_json::{Value, json};
 
     fn described(table: &TableRow) -> Value {
-        let figures = IndexFigures { items: 3, bytes: 40, warm: Some(WARM_ON_DEMAND), throughput: None };
+        let figures = IndexStatistics { items: 3, bytes: 40, warm: Some(WARM_ON_DEMAND), throughput: None };
         let source = RestoreSource { table: Some("the old one"), backup: None };
         let described = TableDescription { row: table, items: 5, bytes: 60, indexes: &[figures], source };
         let mut out = Vec::new();
@@ -284,10 +284,10 @@ mod tests {
         let mut table = indexed_table();
         assert_eq!(described(&table)["RestoreSummary"], Value::Null);
         table.settings.restored = Some(Restored { source: TableId(7), at_ms: 1500 });
-        for (status, is_under_way) in [(TableStatus::Creating, true), (TableStatus::Active, false)] {
+        for (status, is_in_flight) in [(TableStatus::Creating, true), (TableStatus::Active, false)] {
             table.status = status;
             let summary = json!({
-                "RestoreInProgress": is_under_way, "SourceTableArn": "the old one", "RestoreDateTime": 1.5
+                "RestoreInProgress": is_in_flight, "SourceTableArn": "the old one", "RestoreDateTime": 1.5
             });
             assert_eq!(described(&table)["RestoreSummary"], summary);
         }

@@ -1,7 +1,7 @@
 //! PartiQL responses.
 
 use super::{
-    CapacityParts, begin_fault, consumed, consumed_of_each, member, projected, write_attributes, write_item,
+    CapacityParts, begin_fault, consumed, consumed_of_each, member, projection, write_attributes, write_item,
     write_list, write_model, write_string, write_value,
 };
 use crate::error::{ApiError, ErrorKind};
@@ -16,7 +16,7 @@ pub(super) const DUPLICATE_ITEM: &str = "Duplicate primary key exists in table";
 
 /// The projection of a response's items.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Shown {
+pub enum ItemFormat {
     /// Complete items.
     Whole,
     /// The values at these paths, each by a name of its own.
@@ -26,7 +26,7 @@ pub enum Shown {
 }
 
 /// A statement's consumed capacity.
-pub struct StatementUsed<'a> {
+pub struct StatementCapacity<'a> {
     /// The requested level of detail.
     pub capacity: Capacity,
     /// By table.
@@ -34,29 +34,29 @@ pub struct StatementUsed<'a> {
 }
 
 /// The result of one statement in a batch.
-pub struct StatementDone<I> {
+pub struct StatementResult<I> {
     /// Its table, if the statement reached execution.
     pub table: Option<String>,
     /// The item that it returns, if there is one, or why it has failed.
     pub outcome: Result<Option<I>, ApiError>,
     /// The item's projection.
-    pub shown: Shown,
+    pub shown: ItemFormat,
 }
 
-impl Shown {
+impl ItemFormat {
     /// Whether the item appears in the response under this projection.
     pub(super) fn has_any(&self, item: &ItemView<'_>) -> bool {
         match self {
-            Shown::Parts(parts) => projected::any(item.attributes(), parts),
-            Shown::Whole | Shown::Leaves(_) => true,
+            ItemFormat::Parts(parts) => projection::any(item.attributes(), parts),
+            ItemFormat::Whole | ItemFormat::Leaves(_) => true,
         }
     }
 
     pub(super) fn write(&self, out: &mut Vec<u8>, item: &ItemView<'_>) {
         match self {
-            Shown::Whole => write_attributes(out, item.attributes()),
-            Shown::Parts(parts) => write_item(out, item, Some(parts)),
-            Shown::Leaves(leaves) => {
+            ItemFormat::Whole => write_attributes(out, item.attributes()),
+            ItemFormat::Parts(parts) => write_item(out, item, Some(parts)),
+            ItemFormat::Leaves(leaves) => {
                 let found = leaves.iter().filter_map(|(name, path)| Some((name, value_at(item, path)?)));
                 write_list(out, *b"{}", found, |out, (name, value)| {
                     write_string(out, name);
@@ -90,9 +90,9 @@ fn value_at<'a>(item: &ItemView<'a>, path: &Path) -> Option<&'a Value> {
 pub fn write_statement<I: Deref<Target = [u8]>>(
     out: &mut Vec<u8>,
     items: &[I],
-    shown: &Shown,
+    shown: &ItemFormat,
     next: Option<(&str, Option<&Attributes>)>,
-    used: &StatementUsed<'_>,
+    used: &StatementCapacity<'_>,
 ) -> Result<(), ItemError> {
     let items = items.iter().map(|item| ItemView::parse(item)).collect::<Result<Vec<_>, _>>()?;
     out.extend_from_slice(b"{\"Items\":");
@@ -119,8 +119,8 @@ pub fn write_statement<I: Deref<Target = [u8]>>(
 /// A stored item that is malformed.
 pub fn write_statements<I: Deref<Target = [u8]>>(
     out: &mut Vec<u8>,
-    statements: &[StatementDone<I>],
-    used: &StatementUsed<'_>,
+    statements: &[StatementResult<I>],
+    used: &StatementCapacity<'_>,
 ) -> Result<(), ItemError> {
     out.extend_from_slice(b"{\"Responses\":[");
     for (number, done) in statements.iter().enumerate() {

@@ -5,8 +5,8 @@ use super::tables::write_time;
 use super::{member, push, write_attributes, write_list, write_model, write_string};
 use crate::request::sequence_number;
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::catalogue::duties::{Stream, StreamView};
-use evenkeel_model::changes::{Cause, Change, Turn};
+use evenkeel_model::catalogue::features::{Stream, StreamView};
+use evenkeel_model::changes::{Cause, Change, FeedPosition};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::key::decode_key;
 use evenkeel_model::{Attributes, ItemError, ItemView, KeySchema, PartitionId, Slot};
@@ -35,7 +35,7 @@ pub struct StreamRecords<'a, I> {
     /// The partition that wrote them.
     pub partition: PartitionId,
     /// The stored records with their feed positions.
-    pub records: &'a [(Turn, I)],
+    pub records: &'a [(FeedPosition, I)],
     /// The next iterator, unless the shard has ended.
     pub next: Option<&'a str>,
 }
@@ -113,7 +113,7 @@ pub fn write_stream_description(
 }
 
 fn write_shard(out: &mut Vec<u8>, ShardDescription { id, parent, begins, ends }: &ShardDescription) {
-    let number = |slot: Slot| sequence_number(Turn::first_of(slot));
+    let number = |slot: Slot| sequence_number(FeedPosition::first_of(slot));
     push(out, format_args!("{{\"ShardId\":\"{id}\",\"SequenceNumberRange\":{{"));
     push(out, format_args!("\"StartingSequenceNumber\":\"{}\"", number(begins.next())));
     if let Some(ends) = ends {
@@ -152,7 +152,7 @@ pub fn write_records<I: Deref<Target = [u8]>>(
 fn write_record<I>(
     out: &mut Vec<u8>,
     page: &StreamRecords<'_, I>,
-    turn: Turn,
+    turn: FeedPosition,
     image: &[u8],
 ) -> Result<(), ItemError> {
     let malformed = || ItemError::Malformed("a record of a stream".to_owned());
@@ -244,7 +244,7 @@ mod tests {
         let mut image = change.encode();
         let timestamp = Timestamp(MADE_MS * 1_000_000);
         stamp_item(&mut image, StoredHeader { item_bytes: 0, timestamp, slot: Slot(7) });
-        let turn = Turn { slot: Slot(7), ordinal: 1 };
+        let turn = FeedPosition { slot: Slot(7), ordinal: 1 };
         let (region, partition) = ("eu-west-1", PartitionId(3));
         let page = StreamRecords { region, table: &table, partition, records: &[(turn, image)], next: None };
         written(|out| write_records(out, &page).unwrap())["Records"][0].take()

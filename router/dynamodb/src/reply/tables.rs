@@ -1,9 +1,9 @@
 //! Table operation responses.
 
-use super::indexes::{IndexFigures, write_indexes, write_key_schema, write_stream};
+use super::indexes::{IndexStatistics, write_indexes, write_key_schema, write_stream};
 use super::{ACCOUNT, member, push, write_list, write_string};
 use crate::key::key_attributes;
-use evenkeel_model::catalogue::duties::IndexStatus;
+use evenkeel_model::catalogue::features::IndexStatus;
 use evenkeel_model::catalogue::{Rates, TableRow, TableStatus, Throughput};
 
 /// Writes the response to ListTables.
@@ -26,7 +26,7 @@ pub struct TableDescription<'a> {
     /// Their size, with their rows in local indexes.
     pub bytes: u64,
     /// The figures of its global indexes, in order.
-    pub indexes: &'a [IndexFigures],
+    pub indexes: &'a [IndexStatistics],
     /// What it was restored from.
     pub source: RestoreSource<'a>,
 }
@@ -108,8 +108,8 @@ pub(super) fn write_units(out: &mut Vec<u8>, throughput: Option<Throughput>) {
 /// Writes the restore summary, if the table was restored.
 fn write_restored(out: &mut Vec<u8>, table: &TableRow, source: RestoreSource<'_>) {
     let Some(restored) = table.settings.restored else { return };
-    let is_under_way = table.status == TableStatus::Creating;
-    push(out, format_args!(",\"RestoreSummary\":{{\"RestoreInProgress\":{is_under_way}"));
+    let is_in_flight = table.status == TableStatus::Creating;
+    push(out, format_args!(",\"RestoreSummary\":{{\"RestoreInProgress\":{is_in_flight}"));
     for (name, arn) in [("SourceTableArn", source.table), ("SourceBackupArn", source.backup)] {
         if let Some(arn) = arn {
             member(out, name);

@@ -1,8 +1,8 @@
 //! Transaction responses and cancellation reasons.
 
 use super::{
-    CapacityParts, CollectionSize, DUPLICATE_ITEM, Shown, member, push, write_attributes, write_collections,
-    write_list, write_parts, write_string,
+    CapacityParts, CollectionSize, DUPLICATE_ITEM, ItemFormat, member, push, write_attributes,
+    write_collections, write_list, write_parts, write_string,
 };
 use crate::error::{ApiError, ErrorKind};
 use crate::request::Capacity;
@@ -166,7 +166,7 @@ fn write_used(out: &mut Vec<u8>, capacity: Capacity, units: &str, used: &[(Strin
 pub fn write_transact_get<I: Deref<Target = [u8]>>(
     out: &mut Vec<u8>,
     capacity: Capacity,
-    shown: &[Shown],
+    shown: &[ItemFormat],
     found: &[Option<I>],
     used: &[(String, CapacityParts)],
 ) -> Result<(), ItemError> {

@@ -1,6 +1,6 @@
 //! Export and import descriptions: request parameters and job state.
 
-use crate::request::Asked;
+use crate::request::RequestFields;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
@@ -18,7 +18,7 @@ pub enum JobStatus {
 
 /// A time in Unix milliseconds, serialized as seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Moment(pub u64);
+pub struct EpochMillis(pub u64);
 
 /// Why an export or import failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -39,10 +39,10 @@ pub struct ExportState {
     /// Its status.
     pub export_status: JobStatus,
     /// When it began.
-    pub start_time: Moment,
+    pub start_time: EpochMillis,
     /// When it ended.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub end_time: Option<Moment>,
+    pub end_time: Option<EpochMillis>,
     /// The manifest's name, once it is written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub export_manifest: Option<String>,
@@ -51,7 +51,7 @@ pub struct ExportState {
     /// Its id.
     pub table_id: String,
     /// The point in time exported.
-    pub export_time: Moment,
+    pub export_time: EpochMillis,
     /// The file format.
     pub export_format: &'static str,
     /// Size of the items.
@@ -72,10 +72,10 @@ pub struct ImportState {
     /// Its status.
     pub import_status: JobStatus,
     /// When it began.
-    pub start_time: Moment,
+    pub start_time: EpochMillis,
     /// When it ended.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub end_time: Option<Moment>,
+    pub end_time: Option<EpochMillis>,
     /// The table.
     pub table_arn: String,
     /// Its id.
@@ -93,14 +93,14 @@ pub struct ImportState {
     pub failure: Option<Failure>,
 }
 
-impl Serialize for Moment {
+impl Serialize for EpochMillis {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_f64(self.0 as f64 / 1000.0)
     }
 }
 
 /// A description: the members of the request, and those of the state.
-pub fn described(asked: &Asked, state: &impl Serialize) -> Map<String, Value> {
+pub fn described(asked: &RequestFields, state: &impl Serialize) -> Map<String, Value> {
     let mut description = asked.clone();
     if let Ok(Value::Object(state)) = serde_json::to_value(state) {
         description.extend(state);
@@ -155,16 +155,17 @@ mod tests {
 
     #[test]
     fn a_description_repeats_the_request_and_says_what_became_of_it() {
-        let asked: Asked = serde_json::from_str(r#"{"S3Bucket":"b","ExportTime":1,"TableArn":"t"}"#).unwrap();
+        let asked: RequestFields =
+            serde_json::from_str(r#"{"S3Bucket":"b","ExportTime":1,"TableArn":"t"}"#).unwrap();
         let mut state = ExportState {
             export_arn: "t/export/1".to_owned(),
             export_status: JobStatus::InProgress,
-            start_time: Moment(1500),
+            start_time: EpochMillis(1500),
             end_time: None,
             export_manifest: None,
             table_arn: "whole".to_owned(),
             table_id: "id".to_owned(),
-            export_time: Moment(1000),
+            export_time: EpochMillis(1000),
             export_format: "ION",
             billed_size_bytes: 0,
             item_count: 0,

@@ -180,12 +180,12 @@ pub struct BatchKeys {
     /// The projection; `None` for whole items.
     pub projection: Option<Projection>,
     /// The projection as it was requested; it is returned with the keys that were not read.
-    pub asked: AskedProjection,
+    pub asked: RequestedProjection,
 }
 
 /// A projection as given in the request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AskedProjection {
+pub struct RequestedProjection {
     /// ProjectionExpression.
     pub expression: Option<String>,
     /// ExpressionAttributeNames.
@@ -252,7 +252,7 @@ impl BatchGetItem {
                 keys: keys.into_iter().map(|key| key.0).collect(),
                 consistent: json.consistent_read.unwrap_or(false),
                 projection,
-                asked: AskedProjection {
+                asked: RequestedProjection {
                     expression: json.projection_expression,
                     names: json.expression_attribute_names.unwrap_or_default(),
                     attributes: json.attributes_to_get,

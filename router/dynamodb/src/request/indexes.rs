@@ -1,7 +1,7 @@
 //! Index definitions in table requests.
 
-mod kept;
 pub(super) mod keys;
+mod restored;
 #[cfg(test)]
 mod tests;
 mod updates;
@@ -10,7 +10,7 @@ use super::settings::{OnDemandThroughput, WarmThroughput};
 use super::tables::{ThroughputJson, check_units, units};
 use crate::constraint::Constraints;
 use crate::error::ApiError;
-use evenkeel_model::catalogue::duties::{GlobalIndex, IndexStatus, LocalIndex};
+use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, LocalIndex};
 use evenkeel_model::catalogue::{Throughput, WARM_ON_DEMAND};
 use evenkeel_model::index::Projection;
 use evenkeel_model::limits::{
@@ -21,9 +21,9 @@ use keys::{Definition, Element, GLOBAL_KEY_ELEMENTS_MAX, KEY_ELEMENTS_MAX, globa
 use serde::Deserialize;
 use std::collections::BTreeSet;
 
-pub(super) use kept::{check_kept, kept_global, kept_local};
+pub(super) use restored::{check_kept, kept_global, kept_local};
 pub(super) use updates::{Changed, IndexUpdateJson, check_updates, read_updates};
-pub use updates::{IndexChanges, IndexUpdate, index_under_way};
+pub use updates::{IndexChanges, IndexUpdate, index_in_flight};
 
 /// Attributes that the projection of one index names, at most.
 const NON_KEY_ATTRIBUTES_MAX: usize = 20;
@@ -32,7 +32,7 @@ const PROJECTIONS: [&str; 3] = ["ALL", "INCLUDE", "KEYS_ONLY"];
 /// An index as a request describes it.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct AskedIndex {
+pub struct RequestedIndex {
     index_name: Option<String>,
     key_schema: Option<Vec<Element>>,
     projection: Option<ProjectionJson>,
@@ -48,7 +48,7 @@ struct ProjectionJson {
     non_key_attributes: Option<Vec<String>>,
 }
 
-impl AskedIndex {
+impl RequestedIndex {
     /// Its name, once that was checked.
     fn name(&self) -> &str {
         self.index_name.as_deref().unwrap_or_default()
@@ -160,9 +160,9 @@ impl AskedIndex {
 }
 
 /// The lists of indexes in a request for a new table.
-pub(super) struct AskedIndexes<'a> {
-    pub local: Option<&'a [AskedIndex]>,
-    pub global: Option<&'a [AskedIndex]>,
+pub(super) struct RequestedIndexes<'a> {
+    pub local: Option<&'a [RequestedIndex]>,
+    pub global: Option<&'a [RequestedIndex]>,
 }
 
 /// The indexes of a new table.
@@ -174,7 +174,7 @@ pub(super) struct NewIndexes {
     pub throughputs: Vec<(String, Option<Throughput>)>,
 }
 
-impl AskedIndexes<'_> {
+impl RequestedIndexes<'_> {
     /// Records violations in each index.
     pub fn check(&self, constraints: &mut Constraints) {
         for (path, most, list) in [
@@ -190,7 +190,7 @@ impl AskedIndexes<'_> {
     /// Rejects a list that is present but empty.
     pub fn check_lists(&self) -> Result<(), ApiError> {
         let lists = [("LocalSecondaryIndexes", self.local), ("GlobalSecondaryIndexes", self.global)];
-        match lists.into_iter().find(|(_, list)| list.is_some_and(<[AskedIndex]>::is_empty)) {
+        match lists.into_iter().find(|(_, list)| list.is_some_and(<[RequestedIndex]>::is_empty)) {
             None => Ok(()),
             Some((name, _)) => Err(ApiError::invalid_values(format_args!("List of {name} is empty"))),
         }

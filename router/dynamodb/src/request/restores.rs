@@ -1,15 +1,15 @@
 //! Restore requests, from a point in time or a backup.
 
-use super::indexes::{AskedIndex, check_kept, kept_global, kept_local};
-use super::settings::{EncryptionJson, OnDemandThroughput, WithoutEffect};
+use super::indexes::{RequestedIndex, check_kept, kept_global, kept_local};
+use super::settings::{EncryptionJson, IgnoredParameter, OnDemandThroughput};
 use super::tables::{BILLING_MODES, ThroughputJson, check_units_at, units, without_effect};
-use super::{Named, Outcome};
+use super::{Outcome, TableAccess};
 use crate::constraint::Constraints;
 use crate::decode::{decode, flag, time};
 use crate::error::ApiError;
 use crate::job_arn::JobArn;
 use crate::table_name::TableName;
-use evenkeel_model::catalogue::{Duties, Rates, SettingsChange, TableRow, Throughput};
+use evenkeel_model::catalogue::{Rates, SettingsChange, TableFeatures, TableRow, Throughput};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -27,8 +27,8 @@ struct RestoreJson {
     billing_mode_override: Option<String>,
     provisioned_throughput_override: Option<ThroughputJson>,
     on_demand_throughput_override: Option<OnDemandThroughput>,
-    local_secondary_index_override: Option<Vec<AskedIndex>>,
-    global_secondary_index_override: Option<Vec<AskedIndex>>,
+    local_secondary_index_override: Option<Vec<RequestedIndex>>,
+    global_secondary_index_override: Option<Vec<RequestedIndex>>,
     vector_index_override: Option<Vec<IgnoredAny>>,
     #[serde(rename = "SSESpecificationOverride")]
     encryption_override: Option<EncryptionJson>,
@@ -65,10 +65,10 @@ pub struct Overrides {
     is_on_demand: Option<bool>,
     throughput: Option<Throughput>,
     on_demand: OnDemandThroughput,
-    local: Option<Vec<AskedIndex>>,
-    global: Option<Vec<AskedIndex>>,
+    local: Option<Vec<RequestedIndex>>,
+    global: Option<Vec<RequestedIndex>>,
     /// A data protection parameter that has no effect.
-    pub without_effect: Option<WithoutEffect>,
+    pub without_effect: Option<IgnoredParameter>,
 }
 
 /// A restored table's configuration, apart from its key schema.
@@ -79,7 +79,7 @@ pub struct RestoredTable {
     /// Its settings.
     pub settings: SettingsChange,
     /// Its indexes.
-    pub duties: Duties,
+    pub duties: TableFeatures,
 }
 
 impl RestoreTableToPointInTime {
@@ -171,10 +171,10 @@ impl Overrides {
         }
         let settings =
             SettingsChange { class: source.settings.class, on_demand_max, ..SettingsChange::default() };
-        let duties = Duties {
+        let duties = TableFeatures {
             local: kept_local(self.local.as_deref(), source)?,
             global: kept_global(self.global.as_deref(), source, throughput)?,
-            ..Duties::default()
+            ..TableFeatures::default()
         };
         Ok(RestoredTable { throughput, settings, duties })
     }
@@ -198,7 +198,7 @@ impl Overrides {
     }
 }
 
-impl Named for RestoreTableToPointInTime {
+impl TableAccess for RestoreTableToPointInTime {
     fn tables(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&*self.target)
     }
@@ -208,7 +208,7 @@ impl Named for RestoreTableToPointInTime {
     }
 }
 
-impl Named for RestoreTableFromBackup {
+impl TableAccess for RestoreTableFromBackup {
     fn tables(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&*self.target)
     }

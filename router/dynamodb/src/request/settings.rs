@@ -161,16 +161,16 @@ impl EncryptionJson {
 
 /// A data protection parameter that has no effect in Evenkeel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WithoutEffect(pub(super) &'static str);
+pub struct IgnoredParameter(pub(super) &'static str);
 
-impl WithoutEffect {
+impl IgnoredParameter {
     /// Rejects such a parameter, unless the router is configured to accept them.
     ///
     /// # Errors
     /// A ValidationException that names it.
-    pub fn check(parameter: Option<WithoutEffect>, is_accepted: bool) -> Result<(), ApiError> {
+    pub fn check(parameter: Option<IgnoredParameter>, is_accepted: bool) -> Result<(), ApiError> {
         match parameter {
-            Some(WithoutEffect(name)) if !is_accepted => Err(ApiError::validation(format!(
+            Some(IgnoredParameter(name)) if !is_accepted => Err(ApiError::validation(format!(
                 "The parameter {name} is not supported yet: it is not enforced. Set accept_without_effect = \
                  true in the router's configuration to accept it anyway"
             ))),

@@ -2,13 +2,13 @@
 
 mod iterator;
 
-use super::{Named, Outcome};
+use super::{Outcome, TableAccess};
 use crate::constraint::Constraints;
 use crate::decode::decode;
 use crate::error::{ApiError, ErrorKind};
 use crate::table_name::TableName;
 use evenkeel_model::Slot;
-use evenkeel_model::changes::Turn;
+use evenkeel_model::changes::FeedPosition;
 use serde::Deserialize;
 use std::ops::RangeInclusive;
 
@@ -67,18 +67,18 @@ pub struct GetShardIterator {
     /// The id of the shard.
     pub shard: String,
     /// The starting position.
-    pub place: ShardPlace,
+    pub place: ShardPosition,
 }
 
 /// Where to begin in a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ShardPlace {
+pub enum ShardPosition {
     /// At the oldest retained record.
     Oldest,
     /// At the next record to be written.
     Latest,
     /// At or after this position.
-    At(Turn),
+    At(FeedPosition),
 }
 
 /// Reads records of a shard.
@@ -133,15 +133,15 @@ struct RecordsJson {
 }
 
 /// The sequence number of a record.
-pub(crate) fn sequence_number(turn: Turn) -> u128 {
+pub(crate) fn sequence_number(turn: FeedPosition) -> u128 {
     SEQUENCE_BASE + (u128::from(turn.slot.0) << u16::BITS) + u128::from(turn.ordinal)
 }
 
 /// The record that a sequence number names.
-fn turn_of(number: &str) -> Option<Turn> {
+fn turn_of(number: &str) -> Option<FeedPosition> {
     let number = number.parse::<u128>().ok()?.checked_sub(SEQUENCE_BASE)?;
     let slot = Slot(u64::try_from(number >> u16::BITS).ok()?);
-    Some(Turn { slot, ordinal: (number & u128::from(u16::MAX)) as u16 })
+    Some(FeedPosition { slot, ordinal: (number & u128::from(u16::MAX)) as u16 })
 }
 
 impl Constraints {
@@ -271,8 +271,8 @@ impl GetShardIterator {
         constraints.check()?;
         let stream = StreamName::parse(json.stream_arn.as_deref())?;
         let place = match (kind.as_str(), number) {
-            ("TRIM_HORIZON", None) => ShardPlace::Oldest,
-            ("LATEST", None) => ShardPlace::Latest,
+            ("TRIM_HORIZON", None) => ShardPosition::Oldest,
+            ("LATEST", None) => ShardPosition::Latest,
             ("TRIM_HORIZON" | "LATEST", Some(_)) => {
                 let text = "SequenceNumber should not be passed for this iterator type";
                 return Err(ApiError::invalid_values(text));
@@ -281,7 +281,7 @@ impl GetShardIterator {
             (kind, Some(number)) => {
                 let turn =
                     turn_of(number).ok_or_else(|| ApiError::invalid_values("Invalid SequenceNumber"))?;
-                ShardPlace::At(if kind == "AT_SEQUENCE_NUMBER" { turn } else { behind(turn) })
+                ShardPosition::At(if kind == "AT_SEQUENCE_NUMBER" { turn } else { behind(turn) })
             }
         };
         Ok(GetShardIterator { stream, shard: shard.unwrap_or_default(), place })
@@ -289,10 +289,10 @@ impl GetShardIterator {
 }
 
 /// The next feed position.
-fn behind(turn: Turn) -> Turn {
+fn behind(turn: FeedPosition) -> FeedPosition {
     match turn.ordinal.checked_add(1) {
-        Some(ordinal) => Turn { ordinal, ..turn },
-        None => Turn::first_of(Slot(turn.slot.0.saturating_add(1))),
+        Some(ordinal) => FeedPosition { ordinal, ..turn },
+        None => FeedPosition::first_of(Slot(turn.slot.0.saturating_add(1))),
     }
 }
 
@@ -316,25 +316,25 @@ impl GetRecords {
     }
 }
 
-impl Named for ListStreams {
+impl TableAccess for ListStreams {
     fn tables(&self) -> impl Iterator<Item = &str> {
         self.table.iter().map(|table| &**table)
     }
 }
 
-impl Named for DescribeStream {
+impl TableAccess for DescribeStream {
     fn tables(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&*self.stream.table)
     }
 }
 
-impl Named for GetShardIterator {
+impl TableAccess for GetShardIterator {
     fn tables(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&*self.stream.table)
     }
 }
 
-impl Named for GetRecords {
+impl TableAccess for GetRecords {
     fn tables(&self) -> impl Iterator<Item = &str> {
         std::iter::once(self.iterator.table.as_str())
     }
@@ -351,7 +351,7 @@ mod tests {
         parse(format!(r#"{{"StreamArn":"{STREAM}"{members}}}"#).as_bytes()).unwrap_err().message
     }
 
-    fn place(kind: &str, number: &str) -> Result<ShardPlace, String> {
+    fn place(kind: &str, number: &str) -> Result<ShardPosition, String> {
         let shard = "x".repeat(28);
         let body =
             format!(r#"{{"StreamArn":"{STREAM}","ShardId":"{shard}","ShardIteratorType":"{kind}"{number}}}"#);
@@ -403,17 +403,17 @@ mod tests {
 
     #[test]
     fn a_place_needs_a_sequence_number_or_none() {
-        let turn = Turn { slot: Slot(u64::MAX), ordinal: 7 };
+        let turn = FeedPosition { slot: Slot(u64::MAX), ordinal: 7 };
         let number = format!(r#","SequenceNumber":"{}""#, sequence_number(turn));
         let number = number.as_str();
         let invalid = |text: &str| Err(format!("One or more parameter values were invalid: {text}"));
         let unneeded = "SequenceNumber should not be passed for this iterator type";
         let cases = [
-            ("TRIM_HORIZON", "", Ok(ShardPlace::Oldest)),
-            ("LATEST", "", Ok(ShardPlace::Latest)),
+            ("TRIM_HORIZON", "", Ok(ShardPosition::Oldest)),
+            ("LATEST", "", Ok(ShardPosition::Latest)),
             ("LATEST", number, invalid(unneeded)),
-            ("AT_SEQUENCE_NUMBER", number, Ok(ShardPlace::At(turn))),
-            ("AFTER_SEQUENCE_NUMBER", number, Ok(ShardPlace::At(Turn { ordinal: 8, ..turn }))),
+            ("AT_SEQUENCE_NUMBER", number, Ok(ShardPosition::At(turn))),
+            ("AFTER_SEQUENCE_NUMBER", number, Ok(ShardPosition::At(FeedPosition { ordinal: 8, ..turn }))),
             ("AT_SEQUENCE_NUMBER", "", invalid("SequenceNumber cannot be null")),
             (
                 "AT_SEQUENCE_NUMBER",
@@ -431,7 +431,7 @@ mod tests {
     #[test]
     fn sequence_numbers_have_the_order_of_their_records() {
         let turns = [(0, 0), (0, u16::MAX), (1, 0), (u64::MAX, u16::MAX)];
-        let turns = turns.map(|(slot, ordinal)| Turn { slot: Slot(slot), ordinal });
+        let turns = turns.map(|(slot, ordinal)| FeedPosition { slot: Slot(slot), ordinal });
         let numbers = turns.map(|turn| sequence_number(turn).to_string());
         assert!(numbers.is_sorted() && numbers.iter().all(|number| number.len() == 30), "{numbers:?}");
         assert_eq!(numbers.map(|number| turn_of(&number)), turns.map(Some));

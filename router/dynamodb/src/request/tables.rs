@@ -6,13 +6,13 @@ use crate::error::ApiError;
 use crate::request::indexes::keys::{
     Definition, Element, KEY_ELEMENTS_MAX, check_definitions, check_elements, check_used, table_key,
 };
-use crate::request::indexes::{AskedIndex, AskedIndexes, NewIndexes};
+use crate::request::indexes::{NewIndexes, RequestedIndex, RequestedIndexes};
 use crate::request::resources::{TagJson, tags};
-use crate::request::settings::{EncryptionJson, OnDemandThroughput, WarmThroughput, WithoutEffect};
+use crate::request::settings::{EncryptionJson, IgnoredParameter, OnDemandThroughput, WarmThroughput};
 use crate::table_name::TableName;
 use evenkeel_model::KeySchema;
-use evenkeel_model::catalogue::duties::{Stream, StreamView};
-use evenkeel_model::catalogue::{Duties, SettingsChange, TableClass, Throughput};
+use evenkeel_model::catalogue::features::{Stream, StreamView};
+use evenkeel_model::catalogue::{SettingsChange, TableClass, TableFeatures, Throughput};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -33,8 +33,8 @@ struct CreateJson {
     billing_mode: Option<String>,
     provisioned_throughput: Option<ThroughputJson>,
     deletion_protection_enabled: Option<bool>,
-    local_secondary_indexes: Option<Vec<AskedIndex>>,
-    global_secondary_indexes: Option<Vec<AskedIndex>>,
+    local_secondary_indexes: Option<Vec<RequestedIndex>>,
+    global_secondary_indexes: Option<Vec<RequestedIndex>>,
     stream_specification: Option<StreamJson>,
     table_class: Option<String>,
     tags: Option<Vec<TagJson>>,
@@ -78,11 +78,11 @@ pub struct CreateTable {
     /// Its other settings.
     pub settings: SettingsChange,
     /// Its indexes and its stream.
-    pub duties: Duties,
+    pub duties: TableFeatures,
     /// Provisioned throughput by global index name; other indexes are billed like the table.
     pub throughputs: Vec<(String, Option<Throughput>)>,
     /// A data protection parameter that has no effect.
-    pub without_effect: Option<WithoutEffect>,
+    pub without_effect: Option<IgnoredParameter>,
 }
 
 impl CreateTable {
@@ -112,7 +112,7 @@ impl CreateTable {
         let definitions = constraints.required("attributeDefinitions", json.attribute_definitions.as_deref());
         let definitions = definitions.unwrap_or_default();
         check_definitions(&mut constraints, definitions);
-        let indexes = AskedIndexes {
+        let indexes = RequestedIndexes {
             local: json.local_secondary_indexes.as_deref(),
             global: json.global_secondary_indexes.as_deref(),
         };
@@ -141,7 +141,7 @@ impl CreateTable {
             throughput,
             deletion_protection: json.deletion_protection_enabled.unwrap_or(false),
             settings,
-            duties: Duties { local, global, stream, ..Duties::default() },
+            duties: TableFeatures { local, global, stream, ..TableFeatures::default() },
             throughputs,
             without_effect: without_effect(json.encryption.as_ref(), json.resource_policy.is_some())?,
             tags: tags(&json.tags.unwrap_or_default())?,
@@ -185,10 +185,10 @@ pub(super) fn table_class(constraints: &mut Constraints, name: Option<&str>) -> 
 pub(super) fn without_effect(
     encryption: Option<&EncryptionJson>,
     policy: bool,
-) -> Result<Option<WithoutEffect>, ApiError> {
+) -> Result<Option<IgnoredParameter>, ApiError> {
     let encrypted = encryption.map(EncryptionJson::is_wanted).transpose()? == Some(true);
     let parameters = [("SSESpecification", encrypted), ("ResourcePolicy", policy)];
-    Ok(parameters.into_iter().find(|(_, given)| *given).map(|(name, _)| WithoutEffect(name)))
+    Ok(parameters.into_iter().find(|(_, given)| *given).map(|(name, _)| IgnoredParameter(name)))
 }
 
 fn refuse_unsupported(json: &CreateJson) -> Result<(), ApiError> {

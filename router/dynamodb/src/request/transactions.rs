@@ -2,7 +2,9 @@
 
 use super::reads::ReadJson;
 use super::writes::WriteJson;
-use super::{Capacity, DeleteItem, GetItem, Named, Outcome, PutItem, ReturnValues, UpdateItem, WriteRequest};
+use super::{
+    Capacity, DeleteItem, GetItem, Outcome, PutItem, ReturnValues, TableAccess, UpdateItem, WriteRequest,
+};
 use crate::constraint::Constraints;
 use crate::decode::decode;
 use crate::error::{ApiError, ErrorKind};
@@ -302,7 +304,7 @@ impl TransactWrite {
     }
 }
 
-impl Named for TransactWriteItems {
+impl TableAccess for TransactWriteItems {
     fn tables(&self) -> impl Iterator<Item = &str> {
         self.actions.iter().map(|action| &**action.table())
     }
@@ -312,7 +314,7 @@ impl Named for TransactWriteItems {
     }
 }
 
-impl Named for TransactGetItems {
+impl TableAccess for TransactGetItems {
     fn tables(&self) -> impl Iterator<Item = &str> {
         self.gets.iter().map(|get| &*get.table)
     }

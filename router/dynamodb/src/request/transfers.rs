@@ -3,7 +3,7 @@
 mod export;
 mod import;
 
-use super::{Named, Outcome};
+use super::{Outcome, TableAccess};
 use crate::constraint::Constraints;
 use crate::decode::{decode, whole};
 use crate::error::{ApiError, ErrorKind};
@@ -28,7 +28,7 @@ const TOKEN_DIGITS: usize = 16;
 const TOKEN_PARTS: usize = 7;
 
 /// The request members that descriptions echo. They also define request equality.
-pub type Asked = Map<String, Value>;
+pub type RequestFields = Map<String, Value>;
 
 /// Describes an export or an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,8 +49,8 @@ pub struct ListJobs {
 }
 
 /// The members of a request that are known.
-fn asked(body: &[u8], known: &[&str]) -> Outcome<Asked> {
-    let mut asked: Asked = decode(body)?;
+fn asked(body: &[u8], known: &[&str]) -> Outcome<RequestFields> {
+    let mut asked: RequestFields = decode(body)?;
     asked.retain(|name, value| known.contains(&name.as_str()) && !value.is_null());
     Ok(asked)
 }
@@ -188,7 +188,7 @@ fn import_in(token: &str) -> Option<JobId> {
     (import_token(id) == token).then_some(id)
 }
 
-impl Named for ListJobs {
+impl TableAccess for ListJobs {
     fn tables(&self) -> impl Iterator<Item = &str> {
         self.table.iter().map(|table| &**table)
     }

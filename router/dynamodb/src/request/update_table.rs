@@ -2,7 +2,7 @@
 
 use super::indexes::keys::{Definition, check_definitions};
 use super::indexes::{Changed, IndexChanges, IndexUpdate, IndexUpdateJson, check_updates, read_updates};
-use super::settings::{EncryptionJson, OnDemandThroughput, WarmThroughput, WithoutEffect};
+use super::settings::{EncryptionJson, IgnoredParameter, OnDemandThroughput, WarmThroughput};
 use super::tables::{
     BILLING_MODES, StreamJson, ThroughputJson, check_units, table_class, units, without_effect,
 };
@@ -10,7 +10,7 @@ use crate::constraint::Constraints;
 use crate::decode::decode;
 use crate::error::ApiError;
 use crate::table_name::TableName;
-use evenkeel_model::catalogue::duties::StreamView;
+use evenkeel_model::catalogue::features::StreamView;
 use evenkeel_model::catalogue::{SettingsChange, TableClass, TableRow, Throughput};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -59,7 +59,7 @@ pub struct UpdateTable {
     /// The view type of a new stream, or `Some(None)` to disable the stream.
     pub stream: Option<Option<StreamView>>,
     /// A data protection parameter that has no effect.
-    pub without_effect: Option<WithoutEffect>,
+    pub without_effect: Option<IgnoredParameter>,
 }
 
 const NOTHING_TO_CHANGE: &str = "At least one of ProvisionedThroughput, BillingMode, UpdateStreamEnabled, GlobalSecondaryIndexUpdates or SSESpecification or ReplicaUpdates is required";

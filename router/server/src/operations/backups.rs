@@ -4,8 +4,8 @@
 use super::recovery::{backing_up, exists, ms_of};
 use super::tables::counts;
 use super::{ANSWER_BYTES, Call};
-use crate::answer::{Answer, api_error, malformed};
-use crate::archive::{Archive, Sought, new_id, now_ms, store_error};
+use crate::archive::{Archive, JobFilter, new_id, now_ms, store_error};
+use crate::response::{ApiResponse, api_error, malformed};
 use bytes::Bytes;
 use evenkeel_archive_format::names::backups;
 use evenkeel_client::{Error, TableStatus};
@@ -23,14 +23,14 @@ pub(super) const CUT_WITHIN: Duration = Duration::from_secs(25);
 const DELETED_KEPT: Duration = Duration::from_secs(35 * 24 * 3600);
 
 /// CreateBackup.
-pub async fn create(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn create(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::CreateBackup::parse).await?;
     let archive = call.archive()?;
     exists(call, &request.table).await?;
     let made = make(call, archive, &request.table, request.name, BackupKind::User).await?;
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_backup_details(&mut out, &made.describe(call.region));
-    Ok(Answer::done(out))
+    Ok(ApiResponse::done(out))
 }
 
 /// Creates a backup of a table's current state.
@@ -40,7 +40,7 @@ async fn make(
     table: &str,
     name: String,
     kind: BackupKind,
-) -> Result<Kept, ApiError> {
+) -> Result<StoredBackup, ApiError> {
     let _place = archive.place_for_backup()?;
     archive.switch_on(call.client).await?;
     let cut = call.client.within(CUT_WITHIN).cut_table(table, None).await;
@@ -60,7 +60,7 @@ async fn make(
         parts: cut.parts,
     };
     archive.store.put(&object(archive, id), Bytes::from(backup.encode())).await.map_err(store_error)?;
-    Ok(Kept { backup, table: cut.table })
+    Ok(StoredBackup { backup, table: cut.table })
 }
 
 /// Backs up a table before deletion, if point-in-time recovery is enabled.
@@ -90,20 +90,20 @@ pub(super) async fn before_deletion(call: &Call<'_>, archive: &Archive, table: &
 }
 
 /// A backup, with the table's row that it holds.
-pub(super) struct Kept {
+pub(super) struct StoredBackup {
     pub backup: Backup,
     pub table: TableRow,
 }
 
-impl Kept {
-    fn read(object: &[u8]) -> Result<Kept, ApiError> {
+impl StoredBackup {
+    fn read(object: &[u8]) -> Result<StoredBackup, ApiError> {
         let unreadable = |error: RowError| {
             let text = "The backup cannot be read: it is corrupt, or was created by a later version";
             ApiError::new(ErrorKind::InternalServerError, text).because(error.to_string())
         };
         let backup = Backup::decode(object).map_err(unreadable)?;
         let row = ItemView::parse(&backup.table).map_err(malformed)?.to_attributes();
-        Ok(Kept { table: TableRow::from_attributes(&row).map_err(unreadable)?, backup })
+        Ok(StoredBackup { table: TableRow::from_attributes(&row).map_err(unreadable)?, backup })
     }
 
     fn describe<'a>(&'a self, region: &'a str) -> BackupDescription<'a> {
@@ -122,36 +122,36 @@ fn object(archive: &Archive, id: JobId) -> String {
 }
 
 /// The backup with this id, if there is one.
-async fn look_up(archive: &Archive, id: JobId) -> Result<Option<Kept>, ApiError> {
+async fn look_up(archive: &Archive, id: JobId) -> Result<Option<StoredBackup>, ApiError> {
     match archive.store.get(&object(archive, id)).await {
-        Ok(object) => Ok(Some(Kept::read(&object)?).filter(|kept| !kept.is_over())),
+        Ok(object) => Ok(Some(StoredBackup::read(&object)?).filter(|kept| !kept.is_over())),
         Err(ObjectError::Absent(_)) => Ok(None),
         Err(error) => Err(store_error(error)),
     }
 }
 
 /// The backup that a request names.
-pub(super) async fn find(archive: &Archive, asked: &JobArn) -> Result<Kept, ApiError> {
+pub(super) async fn find(archive: &Archive, asked: &JobArn) -> Result<StoredBackup, ApiError> {
     // Permissions were checked against the ARN's table, so it must match.
     let found = look_up(archive, asked.id).await?.filter(|kept| kept.table.name == asked.table);
     found.ok_or_else(|| no_such_job(ArnKind::Backup, &asked.asked))
 }
 
 /// DescribeBackup.
-pub async fn describe(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::OneBackup::parse).await?;
     let found = find(call.mounted_archive().await?, &request.backup).await?;
     Ok(described(call, &found, false))
 }
 
-fn described(call: &Call<'_>, found: &Kept, is_deleted: bool) -> Answer {
+fn described(call: &Call<'_>, found: &StoredBackup, is_deleted: bool) -> ApiResponse {
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_backup(&mut out, &found.describe(call.region), is_deleted);
-    Answer::done(out)
+    ApiResponse::done(out)
 }
 
 /// DeleteBackup.
-pub async fn delete(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::OneBackup::parse).await?;
     let archive = call.mounted_archive().await?;
     let found = find(archive, &request.backup).await?;
@@ -175,17 +175,17 @@ pub async fn delete(call: &Call<'_>) -> Result<Answer, ApiError> {
 }
 
 /// ListBackups, filtered by the caller's permissions.
-pub async fn list(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::ListBackups::parse).await?;
     let archive = call.mounted_archive().await?;
-    let is_wanted = |kept: &Kept| {
+    let is_wanted = |kept: &StoredBackup| {
         let is_of_table = request.table.as_ref().is_none_or(|table| **table == *kept.table.name);
         let is_of_kind = request.kind.is_none_or(|kind| kind == kept.backup.kind) && !request.is_of_others;
         is_of_table && is_of_kind && call.caller.sees(&kept.table.name)
     };
     let folder = backups(archive.cluster);
     let request::ListBackups { after, from_ms, to_ms, limit, .. } = request;
-    let sought = Sought { folder: &folder, after, from_ms, to_ms, limit };
+    let sought = JobFilter { folder: &folder, after, from_ms, to_ms, limit };
     let read = async |id| match look_up(archive, id).await {
         // One unreadable backup must not hide the others.
         Err(error) if error.kind == ErrorKind::InternalServerError => {
@@ -201,5 +201,5 @@ pub async fn list(call: &Call<'_>) -> Result<Answer, ApiError> {
     let last = last.map(|id| ArnKind::Backup.arn(call.region, table.unwrap_or("backups"), id));
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_backups(&mut out, &described, last.as_deref());
-    Ok(Answer::done(out))
+    Ok(ApiResponse::done(out))
 }

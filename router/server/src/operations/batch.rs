@@ -1,18 +1,18 @@
 //! Batch operations. Items are processed independently and concurrently.
 
 use super::items::{wanted_for, weigh};
-use super::{ANSWER_BYTES, Call, Opened, consistency};
-use crate::answer::{Answer, api_error, malformed, told};
-use crate::beside::sized;
-use evenkeel_client::{Change, Client, Error, KeyHint, StoredItem, Terms};
+use super::{ANSWER_BYTES, Call, OpenTable, consistency};
+use crate::offload::sized;
+use crate::response::{ApiResponse, api_error, malformed, told};
+use evenkeel_client::{Change, Client, Error, KeyHint, StoredItem, WriteOptions};
 use evenkeel_dynamodb::key::{batch_item_key, check_index_keys, exact_key};
-use evenkeel_dynamodb::reply::{self, CapacityParts, CollectionSize, GotOfTable};
+use evenkeel_dynamodb::reply::{self, BatchGetResult, CapacityParts, CollectionSize};
 use evenkeel_dynamodb::request::{BatchGetItem, BatchKeys, BatchWrite, BatchWriteItem};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
-use evenkeel_model::aside::collection_of;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::BATCH_GET_BYTES_MAX;
+use evenkeel_model::system_rows::collection_of;
 use evenkeel_model::{Attributes, encode_item};
 use std::collections::HashSet;
 use std::future::{Future, poll_fn};
@@ -93,7 +93,7 @@ impl<'a> Progress<'a> {
 }
 
 /// BatchWriteItem.
-pub async fn write(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(BatchWriteItem::parse).await?;
     let writes = call.writes();
     let asked =
@@ -107,10 +107,10 @@ pub async fn write(call: &Call<'_>) -> Result<Answer, ApiError> {
     let of_tables = clients.iter().zip(&tables).zip(&encoded);
     let sent = of_tables.flat_map(|(at, writes)| writes.iter().map(move |write| (at, write)));
     let sent = sent.enumerate().map(|(number, (at, write))| {
-        let terms = Terms {
+        let terms = WriteOptions {
             return_old: wanted_for(capacity, at.1),
             attempt: writes.attempt(number),
-            ..Terms::default()
+            ..WriteOptions::default()
         };
         write_one(call, at, write, terms)
     });
@@ -140,7 +140,7 @@ pub async fn write(call: &Call<'_>) -> Result<Answer, ApiError> {
     };
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_batch(&mut out, &unprocessed, &collections, capacity, &units);
-    Ok(Answer::done(out))
+    Ok(ApiResponse::done(out))
 }
 
 /// The sizes of the collections that a batch writes to, by table, for those tables that have local indexes.
@@ -156,7 +156,7 @@ async fn collections<'a>(
         if table.duties.local.is_empty() {
             continue;
         }
-        let opened = Opened { client: client.clone(), table: table.clone() };
+        let opened = OpenTable { client: client.clone(), table: table.clone() };
         let mut seen = HashSet::new();
         let first =
             writes.iter().zip(encoded).filter(|(_, encoded)| seen.insert(collection_of(&encoded.key)));
@@ -170,7 +170,7 @@ async fn collections<'a>(
 pub(super) async fn open_all<'a>(
     call: &Call<'_>,
     asked: impl Iterator<Item = (&'a str, Option<&'a Attributes>)>,
-) -> Vec<Result<Opened, ApiError>> {
+) -> Vec<Result<OpenTable, ApiError>> {
     let open = |(name, first): (&'a str, Option<&'a Attributes>)| {
         call.open(name, move || first.map_or(KeyHint::Nothing, KeyHint::among))
     };
@@ -225,7 +225,7 @@ async fn write_one(
     call: &Call<'_>,
     (client, table): (&Client, &Arc<TableRow>),
     write: &EncodedWrite,
-    terms: Terms<'_>,
+    terms: WriteOptions<'_>,
 ) -> Result<CapacityParts, Error> {
     let change = write.item.as_deref().map_or(Change::Delete, Change::Put);
     let new_bytes = write.item.as_deref().map_or(0, stored_item_bytes);
@@ -236,7 +236,7 @@ async fn write_one(
 }
 
 /// BatchGetItem.
-pub async fn get(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(BatchGetItem::parse).await?;
     let opened = open_all(call, request.tables.iter().map(|asked| (&*asked.table, asked.keys.first()))).await;
     let mut wanted = Vec::with_capacity(request.tables.len());
@@ -257,7 +257,7 @@ pub async fn get(call: &Call<'_>) -> Result<Answer, ApiError> {
     let answer = move || {
         let mut out = Vec::with_capacity(ANSWER_BYTES + bytes);
         reply::write_batch_get(&mut out, request.capacity, &request.tables, &found).map_err(malformed)?;
-        Ok(Answer::done(out))
+        Ok(ApiResponse::done(out))
     };
     sized(bytes, answer).await
 }
@@ -265,13 +265,13 @@ pub async fn get(call: &Call<'_>) -> Result<Answer, ApiError> {
 /// Reads one table's items with bounded concurrency until the response is full; `bytes` tracks its size.
 async fn get_of_table<'a>(
     call: &Call<'_>,
-    Opened { client, table }: &'a Opened,
+    OpenTable { client, table }: &'a OpenTable,
     keys: &[Vec<u8>],
     asked: &BatchKeys,
     bytes: &mut u64,
     progress: &mut Progress<'a>,
-) -> Result<GotOfTable<StoredItem>, ApiError> {
-    let mut got = GotOfTable { items: Vec::with_capacity(keys.len()), half_units: 0, left: Vec::new() };
+) -> Result<BatchGetResult<StoredItem>, ApiError> {
+    let mut got = BatchGetResult { items: Vec::with_capacity(keys.len()), half_units: 0, left: Vec::new() };
     for (chunk, keys) in keys.chunks(READS_AT_ONCE).enumerate() {
         let places = chunk * READS_AT_ONCE..;
         if *bytes >= BATCH_GET_BYTES_MAX {

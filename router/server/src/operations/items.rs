@@ -2,10 +2,10 @@
 
 mod pages;
 
-use super::{Call, Opened, consistency};
-use crate::answer::{Answer, malformed};
-use crate::beside::sized;
-use evenkeel_client::{Change, Error, ItemPage, KeyHint, StoredItem, Terms};
+use super::{Call, OpenTable, consistency};
+use crate::offload::sized;
+use crate::response::{ApiResponse, malformed};
+use evenkeel_client::{Change, Error, ItemPage, KeyHint, StoredItem, WriteOptions};
 use evenkeel_dynamodb::ApiError;
 use evenkeel_dynamodb::expression::Projection;
 use evenkeel_dynamodb::key::{
@@ -15,13 +15,13 @@ use evenkeel_dynamodb::key::{
 use evenkeel_dynamodb::reply::{self, CapacityParts, CollectionSize, ItemWritten};
 use evenkeel_dynamodb::request::{self, Capacity, ReturnValues, WriteRequest};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::item::{Wanted, stored_item_bytes};
+use evenkeel_model::item::{ReturnContent, stored_item_bytes};
 use evenkeel_model::key::encode_item_key;
 use evenkeel_model::{Attributes, encode_item};
 use std::pin::pin;
 
 /// The result of a get.
-pub struct Found {
+pub struct GetResult {
     /// The item, if there is one.
     pub item: Option<StoredItem>,
     /// The consumed capacity.
@@ -39,7 +39,7 @@ pub struct Written {
 }
 
 /// A page of items.
-pub struct PageFound {
+pub struct PageResult {
     /// The items.
     pub page: ItemPage,
     /// The last evaluated key, if more items may follow.
@@ -49,33 +49,33 @@ pub struct PageFound {
 }
 
 /// GetItem.
-pub async fn get(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::GetItem::parse).await?;
     // Pinned, because moving a future into another one copies all of it.
-    let Found { item, used } = pin!(run_get(call, &request)).await?;
+    let GetResult { item, used } = pin!(run_get(call, &request)).await?;
     let stored_bytes = item.as_ref().map_or(0, |stored| stored.len());
     let answer = move || {
         let mut out = Vec::with_capacity(2 * stored_bytes + 64);
         reply::write_get(&mut out, &request, item.as_deref(), &used).map_err(malformed)?;
-        Ok(Answer::done(out))
+        Ok(ApiResponse::done(out))
     };
     sized(stored_bytes, answer).await
 }
 
 /// Reads an item.
-pub async fn run_get(call: &Call<'_>, request: &request::GetItem) -> Result<Found, ApiError> {
-    let Opened { client, table } = call.open(&request.table, || KeyHint::among(&request.key)).await?;
+pub async fn run_get(call: &Call<'_>, request: &request::GetItem) -> Result<GetResult, ApiError> {
+    let OpenTable { client, table } = call.open(&request.table, || KeyHint::among(&request.key)).await?;
     let key = exact_key(&table.schema, &request.key)?;
     let reading = pin!(client.get_encoded(&table, &key, consistency(request.consistent)));
     let size = |stored: &Option<StoredItem>| stored.as_deref().map_or(0, stored_item_bytes);
     let item = call.throughput.read(&table, call.began, request.consistent, reading, size).await;
     let item = item.map_err(|error| call.item_error(&table, error))?;
     let half_units = reply::read_half_units(size(&item), request.consistent);
-    Ok(Found { item, used: CapacityParts::of_table(half_units) })
+    Ok(GetResult { item, used: CapacityParts::of_table(half_units) })
 }
 
 /// PutItem.
-pub async fn put(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn put(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let read = |body: &[u8]| {
         let request = request::PutItem::parse(body)?;
         let item = encode_item(&request.item);
@@ -95,7 +95,7 @@ pub async fn run_put(call: &Call<'_>, request: &request::PutItem, item: &[u8]) -
 }
 
 /// DeleteItem.
-pub async fn delete(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::DeleteItem::parse).await?;
     let done = run_delete(call, &request).await?;
     answer(call, &request.write, &request.key, &done, None).await
@@ -109,7 +109,7 @@ pub async fn run_delete(call: &Call<'_>, request: &request::DeleteItem) -> Resul
 }
 
 /// UpdateItem.
-pub async fn update(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::UpdateItem::parse).await?;
     let done = run_update(call, &request).await?;
     answer(call, &request.write, &request.key, &done, Some(&request.named())).await
@@ -129,21 +129,21 @@ pub async fn run_update(call: &Call<'_>, request: &request::UpdateItem) -> Resul
 
 /// What the node must return of the old or new item to compute capacity: its size, or all of it if the table has
 /// indexes.
-pub(super) fn wanted_for(capacity: Capacity, table: &TableRow) -> Wanted {
+pub(super) fn wanted_for(capacity: Capacity, table: &TableRow) -> ReturnContent {
     let duties = &table.duties;
     match capacity {
-        Capacity::None => Wanted::Nothing,
+        Capacity::None => ReturnContent::Nothing,
         Capacity::Total | Capacity::Indexes if duties.local.is_empty() && duties.global.is_empty() => {
-            Wanted::Size
+            ReturnContent::Size
         }
-        Capacity::Total | Capacity::Indexes => Wanted::Item,
+        Capacity::Total | Capacity::Indexes => ReturnContent::Item,
     }
 }
 
 /// Executes a write. `new_bytes` is the new item's size, if known in advance.
 async fn write(
     call: &Call<'_>,
-    Opened { client, table }: &Opened,
+    OpenTable { client, table }: &OpenTable,
     request: &WriteRequest,
     (key, change): (&[u8], Change<'_>),
     new_bytes: u64,
@@ -152,15 +152,15 @@ async fn write(
     let values = request.return_values;
     let is_update = matches!(change, Change::Update { .. });
     let condition = request.condition.as_ref().map(evenkeel_dynamodb::Condition::encode);
-    let terms = Terms {
+    let terms = WriteOptions {
         return_old: match values {
-            ReturnValues::AllOld | ReturnValues::UpdatedOld => Wanted::Item,
+            ReturnValues::AllOld | ReturnValues::UpdatedOld => ReturnContent::Item,
             _ => charged,
         },
         return_new: match values {
-            ReturnValues::AllNew | ReturnValues::UpdatedNew => Wanted::Item,
+            ReturnValues::AllNew | ReturnValues::UpdatedNew => ReturnContent::Item,
             _ if is_update => charged,
-            _ => Wanted::Nothing,
+            _ => ReturnContent::Nothing,
         },
         return_old_on_failure: request.return_old_on_failure,
         condition: condition.as_deref(),
@@ -192,7 +192,7 @@ async fn write(
 /// The size of an item's collection, if its table has local indexes. `attributes` include the key. It is only an
 /// estimate, so errors are ignored.
 pub(super) async fn weigh(
-    Opened { client, table }: &Opened,
+    OpenTable { client, table }: &OpenTable,
     attributes: &Attributes,
 ) -> Option<CollectionSize> {
     if table.duties.local.is_empty() {
@@ -212,7 +212,7 @@ async fn answer(
     attributes: &Attributes,
     Written { old, new, used }: &Written,
     named: Option<&Projection>,
-) -> Result<Answer, ApiError> {
+) -> Result<ApiResponse, ApiError> {
     let collection = match request.metrics {
         // The table is known by now.
         true => match call.open(&request.table, || KeyHint::among(attributes)).await {
@@ -225,18 +225,18 @@ async fn answer(
     let mut out = Vec::with_capacity(64);
     let written = ItemWritten { old, new, named, used, collection };
     reply::write_written(&mut out, request, &written).map_err(malformed)?;
-    Ok(Answer::done(out))
+    Ok(ApiResponse::done(out))
 }
 
 /// Query.
-pub async fn query(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn query(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::Query::parse).await?;
     let found = run_query(call, &request).await?;
     pages::answer(request.page, found).await
 }
 
 /// Reads consecutive items of one partition key.
-pub async fn run_query(call: &Call<'_>, request: &request::Query) -> Result<PageFound, ApiError> {
+pub async fn run_query(call: &Call<'_>, request: &request::Query) -> Result<PageResult, ApiError> {
     let opened = call.open(&request.page.table, || KeyHint::among(&request.known_key())).await?;
     let source = Source::of(&opened.table, &request.page)?;
     let range = query_range(&source, request)?;
@@ -245,14 +245,14 @@ pub async fn run_query(call: &Call<'_>, request: &request::Query) -> Result<Page
 }
 
 /// Scan.
-pub async fn scan(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn scan(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::Scan::parse).await?;
     let found = run_scan(call, &request).await?;
     pages::answer(request.page, found).await
 }
 
 /// Reads items in the order of their encoded keys.
-pub async fn run_scan(call: &Call<'_>, request: &request::Scan) -> Result<PageFound, ApiError> {
+pub async fn run_scan(call: &Call<'_>, request: &request::Scan) -> Result<PageResult, ApiError> {
     let hint = || match &request.page.start {
         Some(start) => KeyHint::among(start),
         None => KeyHint::at(request.segment.map_or_else(Vec::new, |segment| segment.bounds().0)),

@@ -1,18 +1,18 @@
 //! PartiQL operations. A statement is authorized, its table is opened, and it is then planned into ordinary requests.
 
 use super::batch::all;
-use super::items::{self, Found, PageFound, Written};
-use super::transactions::{self, Done};
-use super::{ANSWER_BYTES, Call, Opened, is_by_tables};
-use crate::answer::{Answer, malformed};
-use crate::beside::{parsed, sized};
+use super::items::{self, GetResult, PageResult, Written};
+use super::transactions::{self, TransactResult};
+use super::{ANSWER_BYTES, Call, OpenTable, is_by_tables};
+use crate::offload::{parsed, sized};
+use crate::response::{ApiResponse, malformed};
 use bytes::Bytes;
 use evenkeel_client::{Client, KeyHint, StoredItem};
 use evenkeel_dynamodb::partiql::{
-    AskedStatement, BatchExecuteStatement, ExecuteStatement, ExecuteTransaction, Position, Read, Selection,
-    in_transaction,
+    BatchExecuteStatement, ExecuteStatement, ExecuteTransaction, Position, Read, RequestedStatement,
+    Selection, in_transaction,
 };
-use evenkeel_dynamodb::reply::{self, Cancellation, CapacityParts, StatementDone, StatementUsed};
+use evenkeel_dynamodb::reply::{self, Cancellation, CapacityParts, StatementCapacity, StatementResult};
 use evenkeel_dynamodb::request::{
     GetItem, ReturnValues, TransactGetItems, TransactWrite, TransactWriteItems,
 };
@@ -26,24 +26,24 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// ExecuteStatement.
-pub async fn execute(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn execute(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = parsed(call.body, ExecuteStatement::parse).await?;
-    let Opened { client, table } = open(call, &request.asked).await?;
+    let OpenTable { client, table } = open(call, &request.asked).await?;
     let call = &through(call, &client);
     if request.asked.statement.is_select() {
         return select(call, &table, request).await;
     }
-    let AskedStatement { statement, terms } = &request.asked;
+    let RequestedStatement { statement, terms } = &request.asked;
     let (item, used) = write(call, statement.write(&table, *terms)?).await?;
-    let used = StatementUsed { capacity: terms.capacity, tables: &[(statement.table.to_string(), used)] };
+    let used = StatementCapacity { capacity: terms.capacity, tables: &[(statement.table.to_string(), used)] };
     let items: Vec<StoredItem> = item.into_iter().collect();
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_statement(&mut out, &items, &statement.shown(), None, &used).map_err(malformed)?;
-    Ok(Answer::done(out))
+    Ok(ApiResponse::done(out))
 }
 
 /// Checks permissions and opens a statement's table.
-async fn open(call: &Call<'_>, asked: &AskedStatement) -> Result<Opened, ApiError> {
+async fn open(call: &Call<'_>, asked: &RequestedStatement) -> Result<OpenTable, ApiError> {
     let statement = &asked.statement;
     call.caller.check(statement.operation(), call.region, asked)?;
     if !statement.is_select() {
@@ -57,8 +57,12 @@ fn through<'a>(call: &Call<'a>, client: &'a Client) -> Call<'a> {
     Call { client, ..*call }
 }
 
-async fn select(call: &Call<'_>, table: &TableRow, request: ExecuteStatement) -> Result<Answer, ApiError> {
-    let AskedStatement { statement, terms } = &request.asked;
+async fn select(
+    call: &Call<'_>,
+    table: &TableRow,
+    request: ExecuteStatement,
+) -> Result<ApiResponse, ApiError> {
+    let RequestedStatement { statement, terms } = &request.asked;
     let selection = statement.selection(table, *terms)?;
     let Selected { items, next, used, bytes } = read(call, &selection, &request).await?;
     let next = next.map(|position| (request.next_token(&position), position));
@@ -68,9 +72,9 @@ async fn select(call: &Call<'_>, table: &TableRow, request: ExecuteStatement) ->
         let items = selection.keep(items).map_err(malformed)?;
         let next = next.as_ref().map(|(token, position)| (token.as_str(), selection.last_key(position)));
         let mut out = Vec::with_capacity(ANSWER_BYTES);
-        let used = StatementUsed { capacity, tables: &tables };
+        let used = StatementCapacity { capacity, tables: &tables };
         reply::write_statement(&mut out, &items, &shown, next, &used).map_err(malformed)?;
-        Ok(Answer::done(out))
+        Ok(ApiResponse::done(out))
     };
     sized(bytes, answer).await
 }
@@ -98,7 +102,7 @@ async fn read(
     for (number, read) in selection.reads.iter().enumerate().skip(request.from.read) {
         let (examined, next) = match read {
             Read::Get(get) => {
-                let Found { item, used } = items::run_get(call, get).await?;
+                let GetResult { item, used } = items::run_get(call, get).await?;
                 selected.used.add(&used);
                 selected.bytes += item.as_deref().map_or(0, <[u8]>::len);
                 let examined = u64::from(item.is_some());
@@ -132,8 +136,8 @@ async fn read(
 
 impl Selected {
     /// Adds a page, and returns its evaluated count and last evaluated key.
-    fn take(&mut self, found: PageFound) -> (u64, Option<Attributes>) {
-        let PageFound { page, next, used } = found;
+    fn take(&mut self, found: PageResult) -> (u64, Option<Attributes>) {
+        let PageResult { page, next, used } = found;
         let examined = page.scanned();
         self.used.add(&used);
         self.bytes += usize::try_from(page.scanned_bytes()).unwrap_or(usize::MAX);
@@ -202,10 +206,10 @@ impl Planned {
     }
 }
 
-async fn plan(call: &Call<'_>, asked: Result<&AskedStatement, &ApiError>) -> Result<Planned, ApiError> {
+async fn plan(call: &Call<'_>, asked: Result<&RequestedStatement, &ApiError>) -> Result<Planned, ApiError> {
     let asked = asked.map_err(ApiError::clone)?;
-    let Opened { client, table } = open(call, asked).await?;
-    let AskedStatement { statement, terms } = asked;
+    let OpenTable { client, table } = open(call, asked).await?;
+    let RequestedStatement { statement, terms } = asked;
     let action = match statement.is_select() {
         true => Action::Get(statement.get(&table, *terms, call.operation)?),
         false => Action::Write(statement.write(&table, *terms)?),
@@ -216,7 +220,7 @@ async fn plan(call: &Call<'_>, asked: Result<&AskedStatement, &ApiError>) -> Res
 /// Plans statements concurrently. On a schema mismatch, the table is looked up again.
 async fn plan_all(
     call: &Call<'_>,
-    statements: &[Result<&AskedStatement, &ApiError>],
+    statements: &[Result<&RequestedStatement, &ApiError>],
 ) -> Vec<Result<Planned, ApiError>> {
     let planned = all(statements.iter().map(|asked| plan(call, *asked))).await;
     let is_unsuited = planned.iter().any(|planned| planned.as_ref().is_err_and(is_by_tables));
@@ -229,7 +233,7 @@ async fn plan_all(
 }
 
 /// BatchExecuteStatement.
-pub async fn execute_batch(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn execute_batch(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = parsed(call.body, BatchExecuteStatement::parse).await?;
     let statements: Vec<_> = request.statements.iter().map(Result::as_ref).collect();
     let planned = plan_all(call, &statements).await;
@@ -249,9 +253,9 @@ pub async fn execute_batch(call: &Call<'_>) -> Result<Answer, ApiError> {
     let capacity = request.capacity;
     let answer = move || {
         let mut out = Vec::with_capacity(ANSWER_BYTES);
-        let used = StatementUsed { capacity, tables: &used };
+        let used = StatementCapacity { capacity, tables: &used };
         reply::write_statements(&mut out, &done, &used).map_err(malformed)?;
-        Ok(Answer::done(out))
+        Ok(ApiResponse::done(out))
     };
     sized(bytes, answer).await
 }
@@ -282,25 +286,25 @@ fn check_batch<'a>(planned: impl Iterator<Item = &'a Planned>) -> Result<(), Api
 async fn carry_out(
     call: &Call<'_>,
     planned: Result<Planned, ApiError>,
-    asked: Result<&AskedStatement, &ApiError>,
+    asked: Result<&RequestedStatement, &ApiError>,
     (request, number): (u128, usize),
-) -> (StatementDone<StoredItem>, Option<CapacityParts>) {
-    let shown = asked.map_or(reply::Shown::Whole, |asked| asked.statement.shown());
+) -> (StatementResult<StoredItem>, Option<CapacityParts>) {
+    let shown = asked.map_or(reply::ItemFormat::Whole, |asked| asked.statement.shown());
     let Planned { client, table, action } = match planned {
         Ok(planned) => planned,
-        Err(error) => return (StatementDone { table: None, outcome: Err(error), shown }, None),
+        Err(error) => return (StatementResult { table: None, outcome: Err(error), shown }, None),
     };
     let body = Bytes::from([&request.to_le_bytes()[..], &number.to_le_bytes()[..]].concat());
     let call = &Call { body: &body, ..through(call, &client) };
     let outcome = match action {
-        Action::Get(get) => items::run_get(call, &get).await.map(|Found { item, used }| (item, used)),
+        Action::Get(get) => items::run_get(call, &get).await.map(|GetResult { item, used }| (item, used)),
         Action::Write(request) => write(call, request).await,
     };
     let (outcome, used) = match outcome {
         Ok((item, used)) => (Ok(item), Some(used)),
         Err(error) => (Err(error), None),
     };
-    (StatementDone { table: Some(table.name.clone()), outcome, shown }, used)
+    (StatementResult { table: Some(table.name.clone()), outcome, shown }, used)
 }
 
 fn add(used: &mut Vec<(String, CapacityParts)>, table: &str, parts: CapacityParts) {
@@ -311,7 +315,7 @@ fn add(used: &mut Vec<(String, CapacityParts)>, table: &str, parts: CapacityPart
 }
 
 /// ExecuteTransaction.
-pub async fn execute_transaction(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn execute_transaction(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = parsed(call.body, ExecuteTransaction::parse).await?;
     let statements: Vec<_> = request.statements.iter().map(Ok).collect();
     let planned = plan_all(call, &statements).await;
@@ -343,10 +347,10 @@ pub async fn execute_transaction(call: &Call<'_>) -> Result<Answer, ApiError> {
         return transactions::run_reads(call, TransactGetItems { gets, capacity }, shown).await;
     }
     let writes = TransactWriteItems { actions, token: request.token, capacity, metrics: false };
-    let Done { was_before, used } = transactions::run_writes(call, writes).await?;
+    let TransactResult { was_before, used } = transactions::run_writes(call, writes).await?;
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_transacted_statements(&mut out, capacity, was_before, &used);
-    Ok(Answer::done(out))
+    Ok(ApiResponse::done(out))
 }
 
 #[cfg(test)]

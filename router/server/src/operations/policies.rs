@@ -2,12 +2,12 @@
 
 use super::Call;
 use super::tables::named_row;
-use crate::answer::Answer;
+use crate::response::ApiResponse;
 use evenkeel_dynamodb::request::PolicyOfTable;
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 
 /// PutResourcePolicy: rejected, unless the router's configuration accepts settings without effect.
-pub async fn put(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn put(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     if !call.accept_without_effect {
         let text = "The operation PutResourcePolicy is not supported yet: policies are not enforced. Set \
              accept_without_effect = true in the router's configuration to accept it anyway";
@@ -15,23 +15,23 @@ pub async fn put(call: &Call<'_>) -> Result<Answer, ApiError> {
     }
     let request = call.read(PolicyOfTable::parse_put).await?;
     named_row(call.client, &request.table).await?;
-    Ok(Answer::done(br#"{"RevisionId":"0"}"#.to_vec()))
+    Ok(ApiResponse::done(br#"{"RevisionId":"0"}"#.to_vec()))
 }
 
 /// GetResourcePolicy.
-pub async fn get(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(PolicyOfTable::parse).await?;
     named_row(call.client, &request.table).await?;
     Err(not_found(&request))
 }
 
 /// DeleteResourcePolicy: succeeds, because there is no policy, unless the request names a revision.
-pub async fn delete(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(PolicyOfTable::parse).await?;
     named_row(call.client, &request.table).await?;
     match request.expects_revision {
         true => Err(not_found(&request)),
-        false => Ok(Answer::done(b"{}".to_vec())),
+        false => Ok(ApiResponse::done(b"{}".to_vec())),
     }
 }
 

@@ -1,8 +1,8 @@
 //! Point-in-time recovery: its status and restorable window.
 
 use super::{ANSWER_BYTES, Call};
-use crate::answer::{Answer, api_error};
 use crate::archive::{Archive, store_error, unavailable};
+use crate::response::{ApiResponse, api_error};
 use evenkeel_archive_format::gaps::{Gap, Span, lacking};
 use evenkeel_client::{Error, RecoveryChange};
 use evenkeel_dynamodb::reply::{self, ContinuousBackups};
@@ -17,7 +17,7 @@ const CHANGED_WITHIN: Duration = Duration::from_secs(10);
 const NS_PER_MS: u64 = 1_000_000;
 
 /// DescribeContinuousBackups.
-pub async fn describe(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(DescribeOfTable::parse).await?;
     let backups = match call.archive {
         Some(archive) => look(call, archive, &request.table, None).await?,
@@ -30,7 +30,7 @@ pub async fn describe(call: &Call<'_>) -> Result<Answer, ApiError> {
 }
 
 /// UpdateContinuousBackups.
-pub async fn update(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(UpdateContinuousBackups::parse).await?;
     let archive = call.archive()?;
     exists(call, &request.table).await?;
@@ -44,10 +44,10 @@ pub async fn update(call: &Call<'_>) -> Result<Answer, ApiError> {
     Ok(answer(&look(call, archive, &request.table, Some(change)).await?))
 }
 
-fn answer(backups: &ContinuousBackups) -> Answer {
+fn answer(backups: &ContinuousBackups) -> ApiResponse {
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_continuous_backups(&mut out, backups);
-    Answer::done(out)
+    ApiResponse::done(out)
 }
 
 /// Rejects a backup request for a missing table.

@@ -4,20 +4,20 @@ use super::Call;
 use super::backups::{self, CUT_WITHIN};
 use super::recovery::{self, backing_up, exists, ms_of, timestamp};
 use super::tables::created;
-use crate::answer::{Answer, api_error};
 use crate::archive::unavailable;
+use crate::response::{ApiResponse, api_error};
 use evenkeel_archive_format::gaps::{Gap, Span};
 use evenkeel_client::{CreateTable, Error, RestoreTable};
 use evenkeel_dynamodb::reply::{ContinuousBackups, RestoreSource, table_arn, time_text};
-use evenkeel_dynamodb::request::{self, Overrides, RestoredTable, WithoutEffect};
+use evenkeel_dynamodb::request::{self, IgnoredParameter, Overrides, RestoredTable};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
-use evenkeel_model::catalogue::{Duties, Restored, TableRow, TableStatus};
+use evenkeel_model::catalogue::{Restored, TableFeatures, TableRow, TableStatus};
 use evenkeel_model::{Part, Timestamp};
 
 /// RestoreTableToPointInTime.
-pub async fn to_point_in_time(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn to_point_in_time(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::RestoreTableToPointInTime::parse).await?;
-    WithoutEffect::check(request.overrides.without_effect, call.accept_without_effect)?;
+    IgnoredParameter::check(request.overrides.without_effect, call.accept_without_effect)?;
     let (archive, source) = (call.archive()?, &*request.source);
     let backups = recovery::look(call, archive, source, None).await?;
     need_recovery(&backups, source)?;
@@ -35,9 +35,9 @@ pub async fn to_point_in_time(call: &Call<'_>) -> Result<Answer, ApiError> {
 }
 
 /// RestoreTableFromBackup.
-pub async fn from_backup(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn from_backup(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::RestoreTableFromBackup::parse).await?;
-    WithoutEffect::check(request.overrides.without_effect, call.accept_without_effect)?;
+    IgnoredParameter::check(request.overrides.without_effect, call.accept_without_effect)?;
     let found = backups::find(call.mounted_archive().await?, &request.backup).await?;
     is_free(call, &request.target).await?;
     let arn = table_arn(call.region, &found.table.name);
@@ -117,7 +117,7 @@ async fn restore(
     target: &str,
     overrides: &Overrides,
     content: Content<'_>,
-) -> Result<Answer, ApiError> {
+) -> Result<ApiResponse, ApiError> {
     let Content { row, time, parts, source: (table, backup) } = content;
     let RestoredTable { throughput, settings, duties } = overrides.apply(row)?;
     call.archive()?.check_restorable(&parts).await?;
@@ -130,7 +130,7 @@ async fn restore(
             tags: Vec::new(),
         },
         settings,
-        duties: if duties == Duties::default() { Vec::new() } else { duties.encode() },
+        duties: if duties == TableFeatures::default() { Vec::new() } else { duties.encode() },
         restored: Restored { source: row.id, at_ms: ms_of(time) },
         parts,
     };

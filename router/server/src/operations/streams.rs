@@ -3,26 +3,26 @@
 //! A stream has one shard per partition that has written records. A split ends the parent's shard, and each child
 //! partition starts one. All reader state is in the iterator, so any router can continue a read.
 
-use super::{ANSWER_BYTES, Call, Opened};
-use crate::answer::{Answer, api_error, malformed};
-use crate::beside::sized;
+use super::{ANSWER_BYTES, Call, OpenTable};
+use crate::offload::sized;
+use crate::response::{ApiResponse, api_error, malformed};
 use evenkeel_client::{Error, FeedShard, KeyHint};
 use evenkeel_dynamodb::reply::{
     self, ShardDescription, StreamRecords, partition_of_shard, shard_id, stream_labelled,
 };
 use evenkeel_dynamodb::request::{
-    DescribeStream, GetRecords, GetShardIterator, ListStreams, ShardIterator, ShardPlace, StreamName,
+    DescribeStream, GetRecords, GetShardIterator, ListStreams, ShardIterator, ShardPosition, StreamName,
 };
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::Slot;
-use evenkeel_model::catalogue::duties::Stream;
+use evenkeel_model::catalogue::features::Stream;
 use evenkeel_model::catalogue::{TableRow, TableStatus};
-use evenkeel_model::changes::Turn;
+use evenkeel_model::changes::FeedPosition;
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// ListStreams.
-pub async fn list(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(ListStreams::parse).await?;
     let mut tables = match &request.table {
         None => call.client.tables().await.map_err(api_error)?,
@@ -41,7 +41,7 @@ pub async fn list(call: &Call<'_>) -> Result<Answer, ApiError> {
     tables.truncate(request.limit);
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_streams(&mut out, call.region, &tables, more);
-    Ok(Answer::done(out))
+    Ok(ApiResponse::done(out))
 }
 
 /// Opens the table of a stream; `absent` is the error if there is no such stream.
@@ -49,7 +49,7 @@ async fn open(
     call: &Call<'_>,
     name: &StreamName,
     absent: impl Fn() -> ApiError,
-) -> Result<(Opened, Stream), ApiError> {
+) -> Result<(OpenTable, Stream), ApiError> {
     let opened = call.open(&name.table, || KeyHint::Nothing).await;
     let opened = opened.map_err(|error| match error.kind {
         ErrorKind::ResourceNotFound => absent(),
@@ -62,7 +62,7 @@ async fn open(
 /// A stream's shards by ID, which sorts parents before children. Later pages may use a recently cached list, until it
 /// is exhausted.
 async fn shards_of(
-    Opened { client, table }: &Opened,
+    OpenTable { client, table }: &OpenTable,
     after: Option<&str>,
 ) -> Result<BTreeMap<String, FeedShard>, ApiError> {
     let id = |shard: &FeedShard| shard_id(shard.began_ms, shard.partition);
@@ -73,7 +73,7 @@ async fn shards_of(
 }
 
 /// DescribeStream.
-pub async fn describe(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(DescribeStream::parse).await?;
     let (opened, stream) = open(call, &request.stream, || request.stream.not_found()).await?;
     let limit = request.limit()?;
@@ -105,7 +105,7 @@ pub async fn describe(call: &Call<'_>) -> Result<Answer, ApiError> {
     listed.truncate(limit);
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_stream_description(&mut out, call.region, &opened.table, &stream, &listed, more);
-    Ok(Answer::done(out))
+    Ok(ApiResponse::done(out))
 }
 
 /// The not-found error of shard read operations.
@@ -115,10 +115,10 @@ fn absent(what: &str) -> ApiError {
 }
 
 /// GetShardIterator.
-pub async fn begin(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn begin(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(GetShardIterator::parse).await?;
     let (opened, stream) = open(call, &request.stream, || absent("Stream")).await?;
-    let Opened { client, table } = &opened;
+    let OpenTable { client, table } = &opened;
     let shard = match partition_of_shard(&request.shard) {
         Some(partition) => client.feed_shard(table, partition).await.map_err(api_error)?,
         None => None,
@@ -137,31 +137,32 @@ pub async fn begin(call: &Call<'_>) -> Result<Answer, ApiError> {
         is_exact,
         made_ms: now_ms(),
     };
-    Ok(Answer::done(format!("{{\"ShardIterator\":\"{}\"}}", iterator.encode()).into_bytes()))
+    Ok(ApiResponse::done(format!("{{\"ShardIterator\":\"{}\"}}", iterator.encode()).into_bytes()))
 }
 
 /// The first record to read, and whether it is an error if it was trimmed.
-fn place_in(shard: &FeedShard, place: ShardPlace) -> Result<(Turn, bool), ApiError> {
-    let first = Turn::first_of(shard.begins.next());
+fn place_in(shard: &FeedShard, place: ShardPosition) -> Result<(FeedPosition, bool), ApiError> {
+    let first = FeedPosition::first_of(shard.begins.next());
     match place {
-        ShardPlace::Oldest => Ok((first, false)),
-        ShardPlace::Latest => Ok((Turn::first_of(shard.last.next()).max(first), false)),
+        ShardPosition::Oldest => Ok((first, false)),
+        ShardPosition::Latest => Ok((FeedPosition::first_of(shard.last.next()).max(first), false)),
         // A shard's starting sequence number means its oldest retained record.
-        ShardPlace::At(turn) if turn <= first => Ok((first, false)),
-        ShardPlace::At(turn) if shard.ends.is_some_and(|end| turn.slot > end) => {
+        ShardPosition::At(turn) if turn <= first => Ok((first, false)),
+        ShardPosition::At(turn) if shard.ends.is_some_and(|end| turn.slot > end) => {
             Err(ApiError::invalid_values("Invalid SequenceNumber for the shard"))
         }
-        ShardPlace::At(turn) => Ok((turn, true)),
+        ShardPosition::At(turn) => Ok((turn, true)),
     }
 }
 
 /// GetRecords.
-pub async fn read(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn read(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let GetRecords { iterator, limit } = call.read(GetRecords::parse).await?;
     if iterator.is_expired(now_ms()) {
         return Err(ApiError::new(ErrorKind::ExpiredIterator, "Shard iterator has expired"));
     }
-    let Opened { client, table } = call.open(&iterator.table, || KeyHint::at(iterator.lower.clone())).await?;
+    let OpenTable { client, table } =
+        call.open(&iterator.table, || KeyHint::at(iterator.lower.clone())).await?;
     if !is_current(&iterator, &table) {
         return Err(absent("Stream"));
     }
@@ -182,7 +183,7 @@ pub async fn read(call: &Call<'_>) -> Result<Answer, ApiError> {
         let mut out = Vec::with_capacity(ANSWER_BYTES);
         let page = StreamRecords { region, table: &table, partition, records: &records, next };
         reply::write_records(&mut out, &page).map_err(malformed)?;
-        Ok(Answer::done(out))
+        Ok(ApiResponse::done(out))
     };
     sized(bytes, answer).await
 }
@@ -329,7 +330,7 @@ mod tests {
 
     #[test]
     fn a_place_is_in_its_shard() {
-        let turn = |slot, ordinal| Turn { slot: Slot(slot), ordinal };
+        let turn = |slot, ordinal| FeedPosition { slot: Slot(slot), ordinal };
         let shard = FeedShard {
             lower: Vec::new(),
             partition: PartitionId(1),
@@ -340,11 +341,11 @@ mod tests {
             began_ms: 0,
         };
         let cases = [
-            (ShardPlace::Oldest, Some((turn(4, 0), false))),
-            (ShardPlace::Latest, Some((turn(8, 0), false))),
-            (ShardPlace::At(turn(2, 5)), Some((turn(4, 0), false))),
-            (ShardPlace::At(turn(5, 1)), Some((turn(5, 1), true))),
-            (ShardPlace::At(turn(10, 0)), None),
+            (ShardPosition::Oldest, Some((turn(4, 0), false))),
+            (ShardPosition::Latest, Some((turn(8, 0), false))),
+            (ShardPosition::At(turn(2, 5)), Some((turn(4, 0), false))),
+            (ShardPosition::At(turn(5, 1)), Some((turn(5, 1), true))),
+            (ShardPosition::At(turn(10, 0)), None),
         ];
         for (place, expected) in cases {
             assert_eq!(place_in(&shard, place).ok(), expected, "{place:?}");

@@ -2,26 +2,26 @@
 
 use super::batch::all;
 use super::{ANSWER_BYTES, Call, backups, restores};
-use crate::answer::{Answer, api_error};
-use evenkeel_client::{Client, CreateTable, DutiesChange, Error, IndexChange, StreamChange, TableChange};
-use evenkeel_dynamodb::reply::{self, IndexFigures, RestoreSource, TableDescription};
-use evenkeel_dynamodb::request::{self, IndexChanges, WithoutEffect};
+use crate::response::{ApiResponse, api_error};
+use evenkeel_client::{Client, CreateTable, Error, FeaturesChange, IndexChange, StreamChange, TableChange};
+use evenkeel_dynamodb::reply::{self, IndexStatistics, RestoreSource, TableDescription};
+use evenkeel_dynamodb::request::{self, IgnoredParameter, IndexChanges};
 use evenkeel_dynamodb::{ApiError, ErrorKind, resource_not_found};
-use evenkeel_model::catalogue::duties::index_table;
-use evenkeel_model::catalogue::{Duties, TableRow, TableStatus};
+use evenkeel_model::catalogue::features::index_table;
+use evenkeel_model::catalogue::{TableFeatures, TableRow, TableStatus};
 
 /// Names read per page when filtering tables by permission.
 const NAMES_AT_ONCE: usize = 100;
 
 /// CreateTable.
-pub async fn create(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn create(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::CreateTable::parse).await?;
     created(call, &make(call, request).await?, RestoreSource::default()).await
 }
 
 /// Creates a table and returns its row.
 pub(super) async fn make(call: &Call<'_>, request: request::CreateTable) -> Result<TableRow, ApiError> {
-    WithoutEffect::check(request.without_effect, call.accept_without_effect)?;
+    IgnoredParameter::check(request.without_effect, call.accept_without_effect)?;
     let name = request.table.to_string();
     let table = CreateTable {
         name: name.clone(),
@@ -31,7 +31,7 @@ pub(super) async fn make(call: &Call<'_>, request: request::CreateTable) -> Resu
         tags: request.tags,
     };
     let (settings, duties) = (request.settings, request.duties);
-    let made = match duties == Duties::default() {
+    let made = match duties == TableFeatures::default() {
         true => call.client.create_table_with(table, settings).await,
         false => call.client.create_full_table(table, settings, &duties, request.throughputs).await,
     };
@@ -46,13 +46,13 @@ pub(super) async fn created(
     call: &Call<'_>,
     row: &TableRow,
     source: RestoreSource<'_>,
-) -> Result<Answer, ApiError> {
+) -> Result<ApiResponse, ApiError> {
     let indexes = figures(call.client, row).await?;
     Ok(table_answer("TableDescription", call.region, row, (0, 0), &indexes, source))
 }
 
 /// DeleteTable.
-pub async fn delete(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::DeleteTable::parse).await?;
     let name = &request.table;
     if let Some(archive) = call.archive {
@@ -68,9 +68,9 @@ pub async fn delete(call: &Call<'_>) -> Result<Answer, ApiError> {
 }
 
 /// UpdateTable.
-pub async fn update(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::UpdateTable::parse).await?;
-    WithoutEffect::check(request.without_effect, call.accept_without_effect)?;
+    IgnoredParameter::check(request.without_effect, call.accept_without_effect)?;
     let name = &request.table;
     let before = named_row(call.client, name).await?;
     let change = TableChange {
@@ -79,16 +79,16 @@ pub async fn update(call: &Call<'_>) -> Result<Answer, ApiError> {
         ..TableChange::default()
     };
     let settings = request.settings_of(&before)?;
-    let duties = duties_change(call.client, &request, &before).await?;
+    let duties = features_change(call.client, &request, &before).await?;
     let is_of_index = duties.index.is_some();
-    let changed = match duties == DutiesChange::default() {
+    let changed = match duties == FeaturesChange::default() {
         true => call.client.update_table_with(name, change, settings).await,
         false => call.client.update_full_table(name, change, settings, duties).await,
     };
     let row = changed.map_err(|error| match error {
         // The table was just ACTIVE, so a concurrent request has started an index change.
         Error::TableInUse { .. } if is_of_index && before.status == TableStatus::Active => {
-            request::index_under_way()
+            request::index_in_flight()
         }
         error => changing(name, error),
     })?;
@@ -96,17 +96,17 @@ pub async fn update(call: &Call<'_>) -> Result<Answer, ApiError> {
 }
 
 /// What a request changes about the indexes and the stream of a table.
-async fn duties_change(
+async fn features_change(
     client: &Client,
     request: &request::UpdateTable,
     before: &TableRow,
-) -> Result<DutiesChange, ApiError> {
+) -> Result<FeaturesChange, ApiError> {
     request.check_stream(before)?;
     let hidden = hidden_tables(client, before).await?;
     let throughputs: Vec<_> = hidden.iter().map(|index| index.as_ref()?.throughput).collect();
     let IndexChanges { create, delete, throughputs } = request.indexes_of(before, &throughputs)?;
     let create = create.map(|index| IndexChange::Create(index.encode()));
-    Ok(DutiesChange {
+    Ok(FeaturesChange {
         index: create.or(delete.map(IndexChange::Delete)),
         throughputs,
         stream: request.stream.map(|view| view.map_or(StreamChange::Off, StreamChange::On)),
@@ -127,16 +127,16 @@ async fn hidden_tables(client: &Client, table: &TableRow) -> Result<Vec<Option<T
 }
 
 /// The throughput and statistics of a table's global indexes, in order.
-async fn figures(client: &Client, table: &TableRow) -> Result<Vec<IndexFigures>, ApiError> {
+async fn figures(client: &Client, table: &TableRow) -> Result<Vec<IndexStatistics>, ApiError> {
     let hidden = hidden_tables(client, table).await?;
     let figures = all(hidden.iter().map(|index| figures_of(client, index.as_ref()))).await;
     figures.into_iter().collect()
 }
 
-async fn figures_of(client: &Client, index: Option<&TableRow>) -> Result<IndexFigures, ApiError> {
-    let Some(index) = index else { return Ok(IndexFigures::default()) };
+async fn figures_of(client: &Client, index: Option<&TableRow>) -> Result<IndexStatistics, ApiError> {
+    let Some(index) = index else { return Ok(IndexStatistics::default()) };
     let (items, bytes) = counts(client, index).await?;
-    Ok(IndexFigures { throughput: index.throughput, warm: Some(index.warm()), items, bytes })
+    Ok(IndexStatistics { throughput: index.throughput, warm: Some(index.warm()), items, bytes })
 }
 
 /// A table's item count and size; 0 while it is being created or deleted.
@@ -152,7 +152,7 @@ pub(super) async fn counts(client: &Client, table: &TableRow) -> Result<(u64, u6
 }
 
 /// The response that describes a table, as its member `name`.
-async fn describe_as(name: &str, call: &Call<'_>, row: &TableRow) -> Result<Answer, ApiError> {
+async fn describe_as(name: &str, call: &Call<'_>, row: &TableRow) -> Result<ApiResponse, ApiError> {
     let (counts, indexes) = (counts(call.client, row).await?, figures(call.client, row).await?);
     let source = restores::source_arn(call, row).await?;
     let source = RestoreSource { table: source.as_deref(), backup: None };
@@ -179,14 +179,14 @@ pub(super) async fn named_row(client: &Client, name: &str) -> Result<TableRow, A
 }
 
 /// TagResource.
-pub async fn tag(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn tag(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::TagResource::parse).await?;
     let change = TableChange { tags_set: request.tags, ..TableChange::default() };
     change_tags(call.client, &request.table, change, &request.arn).await
 }
 
 /// UntagResource.
-pub async fn untag(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn untag(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::UntagResource::parse).await?;
     let change = TableChange { tags_removed: request.keys, ..TableChange::default() };
     change_tags(call.client, &request.table, change, &request.arn).await
@@ -198,9 +198,9 @@ async fn change_tags(
     table: &str,
     change: TableChange,
     arn: &str,
-) -> Result<Answer, ApiError> {
+) -> Result<ApiResponse, ApiError> {
     match client.update_table(table, change).await {
-        Ok(_) => Ok(Answer::done(Vec::new())),
+        Ok(_) => Ok(ApiResponse::done(Vec::new())),
         Err(Error::TableNotFound { .. }) => Err(resource_not_found(arn)),
         // Everything else was checked when the request was read.
         Err(Error::Invalid { .. }) => Err(request::too_many_tags()),
@@ -209,7 +209,7 @@ async fn change_tags(
 }
 
 /// ListTagsOfResource.
-pub async fn list_tags(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn list_tags(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::ListTagsOfResource::parse).await?;
     let row = call.client.describe_table(&request.table).await.map_err(|error| match error {
         Error::TableNotFound { .. } => resource_not_found(&request.arn),
@@ -217,41 +217,41 @@ pub async fn list_tags(call: &Call<'_>) -> Result<Answer, ApiError> {
     })?;
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_tags(&mut out, &row);
-    Ok(Answer::done(out))
+    Ok(ApiResponse::done(out))
 }
 
 /// DescribeLimits.
-pub fn describe_limits() -> Answer {
+pub fn describe_limits() -> ApiResponse {
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_limits(&mut out);
-    Answer::done(out)
+    ApiResponse::done(out)
 }
 
 /// DescribeEndpoints.
-pub fn describe_endpoints(host: &str) -> Answer {
+pub fn describe_endpoints(host: &str) -> ApiResponse {
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_endpoints(&mut out, host);
-    Answer::done(out)
+    ApiResponse::done(out)
 }
 
 /// DescribeTimeToLive.
-pub async fn describe_time_to_live(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn describe_time_to_live(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::DescribeOfTable::parse).await?;
     let row = named_row(call.client, &request.table).await?;
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_time_to_live(&mut out, &row);
-    Ok(Answer::done(out))
+    Ok(ApiResponse::done(out))
 }
 
 /// DescribeTable.
-pub async fn describe(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::DescribeTable::parse).await?;
     let row = named_row(call.client, &request.table).await?;
     describe_as("Table", call, &row).await
 }
 
 /// ListTables, filtered by the caller's permissions.
-pub async fn list(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::ListTables::parse).await?;
     let (mut names, mut after) = (Vec::new(), request.after.as_deref().map(str::to_owned));
     let mut wanted = request.limit;
@@ -267,7 +267,7 @@ pub async fn list(call: &Call<'_>) -> Result<Answer, ApiError> {
     names.truncate(request.limit);
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_list_tables(&mut out, &names, more);
-    Ok(Answer::done(out))
+    Ok(ApiResponse::done(out))
 }
 
 fn table_answer(
@@ -275,12 +275,12 @@ fn table_answer(
     region: &str,
     row: &TableRow,
     (items, bytes): (u64, u64),
-    indexes: &[IndexFigures],
+    indexes: &[IndexStatistics],
     source: RestoreSource<'_>,
-) -> Answer {
+) -> ApiResponse {
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_table(&mut out, member, region, &TableDescription { row, items, bytes, indexes, source });
-    Answer::done(out)
+    ApiResponse::done(out)
 }
 
 fn in_use(message: String) -> ApiError {

@@ -3,26 +3,26 @@
 mod archives;
 
 use super::{Call, done_by, run, used_up};
-use crate::answer::Answer;
 use crate::archive::Archive;
-use crate::consumption::ShownTables;
-use crate::felt::{Asked, Became, UnderWay};
+use crate::availability::{InFlight, RequestOutcome, RequestTarget};
+use crate::consumption::LabelledTables;
 use crate::invocation::Attempts;
-use crate::live::Live;
-use crate::rights::Caller;
+use crate::permissions::Caller;
+use crate::response::ApiResponse;
+use crate::settings::LiveSettings;
 use crate::throughput::{SHARE_USED, Throughput};
 use bytes::Bytes;
 use evenkeel_availability::{READS, Tally, WRITES, Window, Windows};
 use evenkeel_client::testing::Cluster;
 use evenkeel_client::{Client, CreateTable, Error, KeyType, Quota};
-use evenkeel_dynamodb::{Exceeded, Operation};
+use evenkeel_dynamodb::{ExceededLimit, Operation};
 use evenkeel_wire::Kind;
 use std::cell::Cell;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 fn throughput() -> Throughput {
-    Throughput::new(Arc::new(Live::with_throttle(false)), ShownTables::default())
+    Throughput::new(Arc::new(LiveSettings::with_throttle(false)), LabelledTables::default())
 }
 
 /// The status and the body of the response to a request.
@@ -47,8 +47,8 @@ async fn carried_out(
     operation: Operation,
     body: &str,
 ) -> (u16, String) {
-    let (forbidden, asked, began) = (Cell::new(0), Asked::default(), Instant::now());
-    let under_way = UnderWay::begin(throughput.consumption(), &asked, operation, Attempts::default(), began);
+    let (forbidden, asked, began) = (Cell::new(0), RequestTarget::default(), Instant::now());
+    let in_flight = InFlight::begin(throughput.consumption(), &asked, operation, Attempts::default(), began);
     let call = Call {
         operation,
         began,
@@ -65,9 +65,9 @@ async fn carried_out(
     };
     let result = run(&call).await;
     let error = result.as_ref().err().map(|error| error.kind);
-    let answer = result.unwrap_or_else(Answer::from);
-    if let Some(under_way) = under_way {
-        under_way.end(Became::of(answer.status, error), Instant::now());
+    let answer = result.unwrap_or_else(ApiResponse::from);
+    if let Some(in_flight) = in_flight {
+        in_flight.end(RequestOutcome::of(answer.status, error), Instant::now());
     }
     (answer.status, String::from_utf8(answer.body.to_vec()).unwrap())
 }
@@ -162,7 +162,7 @@ async fn a_request_has_the_time_that_its_look_up_leaves() {
 }
 
 /// What a worker has counted.
-fn felt(throughput: &Throughput) -> Window {
+fn observed(throughput: &Throughput) -> Window {
     let windows = Mutex::<Windows>::default();
     throughput.report(0, &windows);
     windows.into_inner().unwrap().at(0).clone()
@@ -199,9 +199,9 @@ async fn an_answer_counts_once_for_each_of_its_tables() {
         let answer = counted(&throughput, &client, operation, body).await;
         assert_eq!(answer.0, status, "{answer:?}");
     }
-    let felt = felt(&throughput);
-    assert_eq!((felt.tables["ships"][WRITES], felt.tables["berths"][WRITES]), (done(2), done(1)));
-    assert_eq!((felt.all, felt.latency[WRITES].iter().sum::<u64>()), ([done(0), done(3)], 2));
+    let observed = observed(&throughput);
+    assert_eq!((observed.tables["ships"][WRITES], observed.tables["berths"][WRITES]), (done(2), done(1)));
+    assert_eq!((observed.all, observed.latency[WRITES].iter().sum::<u64>()), ([done(0), done(3)], 2));
 }
 
 #[tokio::test]
@@ -226,17 +226,17 @@ async fn transactions_and_statements_count_like_other_requests() {
         let answer = counted(&throughput, &client, operation, &body).await;
         assert_eq!(answer.0, status, "{answer:?}");
     }
-    let felt = felt(&throughput);
-    assert_eq!((felt.tables["ships"], felt.tables["berths"][WRITES]), ([done(1), done(2)], done(1)));
+    let observed = observed(&throughput);
+    assert_eq!((observed.tables["ships"], observed.tables["berths"][WRITES]), ([done(1), done(2)], done(1)));
 }
 
 #[test]
 fn a_table_is_not_blamed_for_an_index_that_is_behind() {
     let throttled = |quota, message: &str| used_up(&Error::Throttled { quota, message: message.to_owned() });
-    assert_eq!(throttled(Quota::Table, SHARE_USED), Some(Exceeded::Table));
-    assert_eq!(throttled(Quota::OnDemand, SHARE_USED), Some(Exceeded::Table));
-    assert_eq!(throttled(Quota::Table, "an index lacks too many changes"), Some(Exceeded::Index));
-    assert_eq!(throttled(Quota::KeyRange, "too many for these keys"), Some(Exceeded::KeyRange));
+    assert_eq!(throttled(Quota::Table, SHARE_USED), Some(ExceededLimit::Table));
+    assert_eq!(throttled(Quota::OnDemand, SHARE_USED), Some(ExceededLimit::Table));
+    assert_eq!(throttled(Quota::Table, "an index lacks too many changes"), Some(ExceededLimit::Index));
+    assert_eq!(throttled(Quota::KeyRange, "too many for these keys"), Some(ExceededLimit::KeyRange));
     assert_eq!(used_up(&Error::Closed), None);
 }
 
@@ -265,20 +265,20 @@ async fn a_table_that_cannot_be_opened_is_still_charged_with_the_failure() {
         let answer = counted(&throughput, &hasty, Operation::Scan, &scan(table)).await;
         assert!(answer.0 >= 500, "{answer:?}");
     }
-    let felt = felt(&throughput);
+    let observed = observed(&throughput);
     let lost = |count| Tally { failed: count, lost: count, ..done(1) };
-    assert_eq!((felt.tables.len(), felt.tables["ships"][READS]), (1, lost(1)));
-    assert_eq!(felt.all, [lost(2), done(0)], "nobody has seen the other table");
+    assert_eq!((observed.tables.len(), observed.tables["ships"][READS]), (1, lost(1)));
+    assert_eq!(observed.all, [lost(2), done(0)], "nobody has seen the other table");
 }
 
 #[test]
-fn a_sender_who_gives_up_after_a_second_felt_a_failure() {
-    let (throughput, asked, now) = (throughput(), Asked::default(), Instant::now());
+fn a_sender_who_gives_up_after_a_second_observed_a_failure() {
+    let (throughput, asked, now) = (throughput(), RequestTarget::default(), Instant::now());
     for (operation, waited_ms) in [(Operation::GetItem, 100), (Operation::PutItem, 1000)] {
         let since = now.checked_sub(Duration::from_millis(waited_ms)).unwrap();
         let attempts = Attempts::default();
-        drop(UnderWay::begin(throughput.consumption(), &asked, operation, attempts, since));
+        drop(InFlight::begin(throughput.consumption(), &asked, operation, attempts, since));
     }
     let lost = Tally { failed: 1, lost: 1, ..Tally::default() };
-    assert_eq!(felt(&throughput).all, [done(0), lost]);
+    assert_eq!(observed(&throughput).all, [done(0), lost]);
 }

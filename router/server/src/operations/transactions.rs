@@ -4,29 +4,29 @@ mod indexes;
 
 use super::batch::{all, open_all};
 use super::items::weigh;
-use super::{ANSWER_BYTES, Call, Opened};
-use crate::answer::{Answer, api_error, malformed};
-use crate::beside::sized;
-use evenkeel_admission::Way;
+use super::{ANSWER_BYTES, Call, OpenTable};
+use crate::offload::sized;
+use crate::response::{ApiResponse, api_error, malformed};
+use evenkeel_admission::AccessKind;
 use evenkeel_client::{
-    Attempt, Client, Error, GotTogether, ReasonCode, StoredItem, Transact, TransactKind, TransactName,
-    TransactReason, Transacted,
+    Attempt, Client, Error, ReasonCode, StoredItem, Transact, TransactGetOutcome, TransactKind, TransactName,
+    TransactOutcome, TransactReason,
 };
 use evenkeel_dynamodb::key::{
     check_index_keys, check_updated_types, check_updated_values, exact_key, item_key,
 };
 use evenkeel_dynamodb::reply::{
-    self, Cancellation, CapacityParts, CollectionSize, Shown, read_half_units, write_half_units,
+    self, Cancellation, CapacityParts, CollectionSize, ItemFormat, read_half_units, write_half_units,
 };
 use evenkeel_dynamodb::request::{
     Capacity, ConditionCheck, DeleteItem, GetItem, PutItem, TransactGetItems, TransactWrite,
     TransactWriteItems, too_much_data,
 };
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation, TableName};
-use evenkeel_model::aside::collection_of;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::TRANSACTION_BYTES_MAX;
+use evenkeel_model::system_rows::collection_of;
 use evenkeel_model::{Attributes, TableId, Units, encode_item};
 use indexes::{needs_old, used_of_indexes};
 use std::collections::HashSet;
@@ -36,41 +36,41 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// A transaction's consumed capacity, by table name as given in the request.
-pub type Used = Vec<(String, CapacityParts)>;
+pub type UsedCapacity = Vec<(String, CapacityParts)>;
 
 /// The tables of a transaction, each opened once.
 struct Tables {
     /// The tables, under the name first used in the request.
-    opened: Vec<(String, Opened)>,
+    opened: Vec<(String, OpenTable)>,
     /// Each item's table, as an index into them.
     of_items: Vec<usize>,
 }
 
 /// The result of a write transaction.
-pub struct Done {
+pub struct TransactResult {
     /// Whether an earlier request with the same token committed it.
     pub was_before: bool,
     /// The consumed capacity.
-    pub used: Used,
+    pub used: UsedCapacity,
 }
 
 /// TransactWriteItems.
-pub async fn write(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(TransactWriteItems::parse).await?;
     let tables = Tables::of_writes(call, &request).await?;
     let (request, actions) = encoded(call, request, &tables).await?;
-    let Done { was_before, used } = pin!(carry_out(call, &tables, &request, &actions)).await?;
+    let TransactResult { was_before, used } = pin!(carry_out(call, &tables, &request, &actions)).await?;
     let collections = match request.metrics {
         true => Box::pin(tables.collections(&request, &actions)).await,
         false => Vec::new(),
     };
     let mut out = Vec::with_capacity(64);
     reply::write_transacted(&mut out, request.capacity, was_before, &used, &collections);
-    Ok(Answer::done(out))
+    Ok(ApiResponse::done(out))
 }
 
 /// Executes the writes of several statements atomically.
-pub async fn run_writes(call: &Call<'_>, request: TransactWriteItems) -> Result<Done, ApiError> {
+pub async fn run_writes(call: &Call<'_>, request: TransactWriteItems) -> Result<TransactResult, ApiError> {
     let tables = Tables::of_writes(call, &request).await?;
     let (request, actions) = encoded(call, request, &tables).await?;
     carry_out(call, &tables, &request, &actions).await
@@ -159,22 +159,23 @@ async fn carry_out(
     tables: &Tables,
     request: &TransactWriteItems,
     actions: &Arc<[Transact]>,
-) -> Result<Done, ApiError> {
+) -> Result<TransactResult, ApiError> {
     let new_bytes = |action: &Transact| match &action.kind {
         TransactKind::Put(item) => stored_item_bytes(item),
         TransactKind::Check | TransactKind::Delete | TransactKind::Update { .. } => 0,
     };
     let least = tables.units(actions.iter().map(|action| write_half_units(new_bytes(action))));
     let uses = tables.uses(least);
-    let charges = call.throughput.take_each(Way::Write, call.began, &uses).await;
+    let charges = call.throughput.take_each(AccessKind::Write, call.began, &uses).await;
     let charges = charges.map_err(|(table, error)| tables.refused(call, Some(table), error))?;
     let done = tables.client().transact(actions, name_of(call, request.token.as_deref(), actions)).await;
     let units = match &done {
-        Ok(Transacted::Done { bytes, .. }) => tables.units(bytes.iter().copied().map(write_half_units)),
-        Ok(Transacted::Cancelled(reasons)) => {
+        Ok(TransactOutcome::Done { bytes, .. }) => tables.units(bytes.iter().copied().map(write_half_units)),
+        Ok(TransactOutcome::Cancelled(reasons)) => {
             tables.units(reasons.iter().map(|reason| write_half_units(reason.bytes)))
         }
-        Ok(Transacted::Before | Transacted::OtherRequest | Transacted::InProgress) | Err(_) => {
+        Ok(TransactOutcome::Before | TransactOutcome::OtherRequest | TransactOutcome::InProgress)
+        | Err(_) => {
             vec![0; uses.len()]
         }
     };
@@ -183,28 +184,28 @@ async fn carry_out(
         charges.settle(units.iter().copied().map(Units::whole));
     }
     match done {
-        Ok(Transacted::Done { old, .. }) => {
+        Ok(TransactOutcome::Done { old, .. }) => {
             let mut used = tables.used(units);
             let of_indexes = used_of_indexes(request.capacity, actions, old, call.body.len()).await;
             for (place, more) in tables.of_items.iter().zip(&of_indexes) {
                 used[*place].1.add(more);
             }
-            Ok(Done { was_before: false, used })
+            Ok(TransactResult { was_before: false, used })
         }
-        Ok(Transacted::Before) => {
+        Ok(TransactOutcome::Before) => {
             // As in DynamoDB, which reads the items.
             let read = actions.iter().map(|action| read_half_units(new_bytes(action), true));
-            Ok(Done { was_before: true, used: tables.used(tables.units(read)) })
+            Ok(TransactResult { was_before: true, used: tables.used(tables.units(read)) })
         }
-        Ok(Transacted::OtherRequest) => Err(ApiError::new(
+        Ok(TransactOutcome::OtherRequest) => Err(ApiError::new(
             ErrorKind::IdempotentParameterMismatch,
             "DynamoDB rejected the request because you retried a request with a different payload but with an idempotent token that was already used.",
         )),
-        Ok(Transacted::InProgress) => Err(ApiError::new(
+        Ok(TransactOutcome::InProgress) => Err(ApiError::new(
             ErrorKind::TransactionInProgress,
             "Transaction from previous request is still in progress",
         )),
-        Ok(Transacted::Cancelled(reasons)) => {
+        Ok(TransactOutcome::Cancelled(reasons)) => {
             let reasons = request.actions.iter().zip(&reasons);
             Err(cancelled(reasons.map(|(action, reason)| cancellation(call, action, reason)).collect()))
         }
@@ -243,10 +244,10 @@ fn cancellation<'r>(call: &Call<'_>, action: &TransactWrite, reason: &'r Transac
 }
 
 /// TransactGetItems.
-pub async fn get(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let mut request = call.read(TransactGetItems::parse).await?;
     let parts = request.gets.iter_mut().map(|get| get.projection.take());
-    let shown = parts.map(|parts| parts.map_or(Shown::Whole, Shown::Parts)).collect();
+    let shown = parts.map(|parts| parts.map_or(ItemFormat::Whole, ItemFormat::Parts)).collect();
     run_reads(call, request, shown).await
 }
 
@@ -254,14 +255,14 @@ pub async fn get(call: &Call<'_>) -> Result<Answer, ApiError> {
 pub async fn run_reads(
     call: &Call<'_>,
     request: TransactGetItems,
-    shown: Vec<Shown>,
-) -> Result<Answer, ApiError> {
+    shown: Vec<ItemFormat>,
+) -> Result<ApiResponse, ApiError> {
     let (items, used) = pin!(read_together(call, &request)).await?;
     let found_bytes = items.iter().flatten().map(|item| item.len()).sum::<usize>();
     let answer = move || {
         let mut out = Vec::with_capacity(ANSWER_BYTES);
         reply::write_transact_get(&mut out, request.capacity, &shown, &items, &used).map_err(malformed)?;
-        Ok(Answer::done(out))
+        Ok(ApiResponse::done(out))
     };
     sized(found_bytes, answer).await
 }
@@ -270,7 +271,7 @@ pub async fn run_reads(
 async fn read_together(
     call: &Call<'_>,
     request: &TransactGetItems,
-) -> Result<(Vec<Option<StoredItem>>, Used), ApiError> {
+) -> Result<(Vec<Option<StoredItem>>, UsedCapacity), ApiError> {
     let gets = &request.gets;
     let tables = Tables::open(call, gets.iter().map(|get| (&get.table, &get.key))).await?;
     let key = |(place, (GetItem { key, .. }, table)): (usize, (&GetItem, Arc<TableRow>))| {
@@ -281,11 +282,11 @@ async fn read_together(
     let keys = keys.collect::<Result<Vec<(Arc<TableRow>, Vec<u8>)>, ApiError>>()?;
     check_distinct(keys.iter().map(|(table, key)| (table.id, key.as_slice())))?;
     let uses = tables.uses(tables.units(gets.iter().map(|_| read_half_units(0, true))));
-    let charges = call.throughput.take_each(Way::Read, call.began, &uses).await;
+    let charges = call.throughput.take_each(AccessKind::Read, call.began, &uses).await;
     let charges = charges.map_err(|(table, error)| tables.refused(call, Some(table), error))?;
     let items = match tables.client().get_together(&keys).await {
-        Ok(GotTogether::Items(items)) => items,
-        Ok(GotTogether::Conflict(which)) => {
+        Ok(TransactGetOutcome::Items(items)) => items,
+        Ok(TransactGetOutcome::Conflict(which)) => {
             charges.settle(repeat(Units::ZERO));
             let reason = |is_busy| if is_busy { Cancellation::Conflict } else { Cancellation::None };
             return Err(cancelled(which.into_iter().map(reason).collect()));
@@ -354,7 +355,7 @@ impl Tables {
     }
 
     /// The units in the form used in responses.
-    fn used(&self, units: Vec<u64>) -> Used {
+    fn used(&self, units: Vec<u64>) -> UsedCapacity {
         let names = self.opened.iter().map(|(name, _)| name.clone());
         names.zip(units).map(|(name, units)| (name, CapacityParts::of_table(2 * units))).collect()
     }

@@ -3,20 +3,21 @@
 use super::recovery::{backing_up, look, timestamp};
 use super::restores::need_recovery;
 use super::{ANSWER_BYTES, Call, tables};
-use crate::answer::Answer;
 use crate::archive::{new_id, now_ms};
-use crate::transfers::{ExportOrder, ImportOrder, Jobs, begin};
+use crate::response::ApiResponse;
+use crate::transfers::{ExportJob, ImportJob, Jobs, begin};
 use evenkeel_archive_format::gaps::Gap;
 use evenkeel_archive_format::names::JobKind;
 use evenkeel_dynamodb::reply::{
-    self, ContinuousBackups, ExportState, ImportState, JobStatus, Moment, table_arn, table_uuid, time_text,
+    self, ContinuousBackups, EpochMillis, ExportState, ImportState, JobStatus, table_arn, table_uuid,
+    time_text,
 };
 use evenkeel_dynamodb::request::{
-    Asked, ExportTable, ImportTable, ListJobs, OneJob, import_token, no_such_job,
+    ExportTable, ImportTable, ListJobs, OneJob, RequestFields, import_token, no_such_job,
 };
 use evenkeel_dynamodb::{ApiError, ArnKind, ErrorKind};
 use evenkeel_model::Timestamp;
-use evenkeel_transfer::export::{About, ExportPlace};
+use evenkeel_transfer::export::{ExportInfo, ExportLocation};
 use serde_json::Value;
 use std::ops::RangeInclusive;
 
@@ -24,7 +25,7 @@ use std::ops::RangeInclusive;
 const PERIOD_MS: RangeInclusive<u64> = 15 * 60 * 1000..=24 * 3600 * 1000;
 
 /// ExportTableToPointInTime.
-pub async fn export(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(ExportTable::parse).await?;
     let (archive, name) = (call.mounted_archive().await?, &*request.table);
     if let Some(known) = Jobs::new(archive, JobKind::Export).repeated(&request.asked).await? {
@@ -39,18 +40,18 @@ pub async fn export(call: &Call<'_>) -> Result<Answer, ApiError> {
     let state = ExportState {
         export_arn: ArnKind::Export.arn(call.region, name, id),
         export_status: JobStatus::InProgress,
-        start_time: Moment(id.ms),
+        start_time: EpochMillis(id.ms),
         end_time: None,
         export_manifest: None,
         table_arn: table_arn(call.region, name),
         table_id: table_uuid(&row),
-        export_time: Moment(times.at_ms),
+        export_time: EpochMillis(times.at_ms),
         export_format: request.format.name(),
         billed_size_bytes: 0,
         item_count: 0,
         failure: None,
     };
-    let order = ExportOrder {
+    let order = ExportJob {
         client: call.client.untraced(),
         about: about(&request, &state, &times),
         table: row.name,
@@ -58,7 +59,7 @@ pub async fn export(call: &Call<'_>) -> Result<Answer, ApiError> {
         time: times.last,
         since: times.since.map(|(from_ms, has_old)| (before(from_ms), has_old)),
         bucket: request.bucket,
-        place: ExportPlace { prefix: request.prefix, id, is_incremental: times.since.is_some() },
+        place: ExportLocation { prefix: request.prefix, id, is_incremental: times.since.is_some() },
         format: request.format,
     };
     let place = archive.place_for_job()?;
@@ -68,9 +69,9 @@ pub async fn export(call: &Call<'_>) -> Result<Answer, ApiError> {
 }
 
 /// The export's summary manifest.
-fn about(request: &ExportTable, state: &ExportState, times: &Times) -> About {
+fn about(request: &ExportTable, state: &ExportState, times: &Times) -> ExportInfo {
     let asked = |name: &str| request.asked.get(name).and_then(Value::as_str).map(str::to_owned);
-    About {
+    ExportInfo {
         export_arn: state.export_arn.clone(),
         started_ms: state.start_time.0,
         ended_ms: 0,
@@ -154,7 +155,7 @@ fn period_fault((from_ms, to_ms): (u64, u64), created_ms: u64, now_ms: u64) -> O
 }
 
 /// ImportTable.
-pub async fn import(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn import(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let ImportTable { table, bucket, prefix, format, asked } = call.read(ImportTable::parse).await?;
     let archive = call.mounted_archive().await?;
     if let Some(known) = Jobs::new(archive, JobKind::Import).repeated(&asked).await? {
@@ -167,7 +168,7 @@ pub async fn import(call: &Call<'_>) -> Result<Answer, ApiError> {
     let state = ImportState {
         import_arn: ArnKind::Import.arn(call.region, &row.name, id),
         import_status: JobStatus::InProgress,
-        start_time: Moment(id.ms),
+        start_time: EpochMillis(id.ms),
         end_time: None,
         table_arn: table_arn(call.region, &row.name),
         table_id: table_uuid(&row),
@@ -177,7 +178,7 @@ pub async fn import(call: &Call<'_>) -> Result<Answer, ApiError> {
         error_count: 0,
         failure: None,
     };
-    let order = ImportOrder { client: call.client.untraced(), table: row.clone(), bucket, prefix, format };
+    let order = ImportJob { client: call.client.untraced(), table: row.clone(), bucket, prefix, format };
     let begun = begin((archive, place), id, asked, state, async move |running| order.run(running).await);
     match begun.await {
         Ok(begun) => Ok(described(JobKind::Import, begun)),
@@ -190,12 +191,12 @@ pub async fn import(call: &Call<'_>) -> Result<Answer, ApiError> {
 }
 
 /// DescribeExport.
-pub async fn describe_export(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn describe_export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     describe(call, ArnKind::Export, JobKind::Export, OneJob::parse_export).await
 }
 
 /// DescribeImport.
-pub async fn describe_import(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn describe_import(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     describe(call, ArnKind::Import, JobKind::Import, OneJob::parse_import).await
 }
 
@@ -204,40 +205,40 @@ async fn describe(
     arn: ArnKind,
     kind: JobKind,
     parse: fn(&[u8]) -> Result<OneJob, ApiError>,
-) -> Result<Answer, ApiError> {
+) -> Result<ApiResponse, ApiError> {
     let OneJob { job } = call.read(parse).await?;
     let found = Jobs::new(call.mounted_archive().await?, kind).find(job.id, &job.table).await?;
     Ok(described(kind, found.ok_or_else(|| no_such_job(arn, &job.asked))?))
 }
 
 /// ListExports, filtered by the caller's permissions.
-pub async fn list_exports(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn list_exports(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(ListJobs::parse_exports).await?;
     let jobs = Jobs::new(call.mounted_archive().await?, JobKind::Export);
     let (found, last) = jobs.list(&request, |table| call.caller.sees(table)).await?;
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_exports(&mut out, &found, last.map(|id| id.to_string()));
-    Ok(Answer::done(out))
+    Ok(ApiResponse::done(out))
 }
 
 /// ListImports, filtered by the caller's permissions.
-pub async fn list_imports(call: &Call<'_>) -> Result<Answer, ApiError> {
+pub async fn list_imports(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(ListJobs::parse_imports).await?;
     let jobs = Jobs::new(call.mounted_archive().await?, JobKind::Import);
     let (found, last) = jobs.list(&request, |table| call.caller.sees(table)).await?;
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_imports(&mut out, &found, last.map(import_token));
-    Ok(Answer::done(out))
+    Ok(ApiResponse::done(out))
 }
 
-fn described(kind: JobKind, description: Asked) -> Answer {
+fn described(kind: JobKind, description: RequestFields) -> ApiResponse {
     let name = match kind {
         JobKind::Export => "ExportDescription",
         JobKind::Import => "ImportTableDescription",
     };
     let mut out = Vec::with_capacity(ANSWER_BYTES);
     reply::write_job(&mut out, name, description);
-    Answer::done(out)
+    ApiResponse::done(out)
 }
 
 #[cfg(test)]

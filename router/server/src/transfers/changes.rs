@@ -1,8 +1,8 @@
 //! Computes item changes between two points in time.
 
 use evenkeel_archive_format::Item;
-use evenkeel_model::aside::is_item;
 use evenkeel_model::item::HEADER_BYTES;
+use evenkeel_model::system_rows::is_item;
 use std::cmp::Ordering;
 use std::mem::replace;
 use std::ops::ControlFlow;
@@ -80,8 +80,8 @@ pub async fn merge<E>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_model::aside::{Aside, behind_item};
     use evenkeel_model::key::encode_key;
+    use evenkeel_model::system_rows::{SystemRow, behind_item};
     use evenkeel_model::{AttributeValue, KeyValue, encode_item};
 
     fn item(name: &str, value: &str, time: u8) -> Item {
@@ -120,7 +120,7 @@ mod tests {
         // Keys begin with a hash.
         old.sort_by(|a, b| a.key.cmp(&b.key));
         new.sort_by(|a, b| a.key.cmp(&b.key));
-        let beside = Item { key: behind_item(&old[0].key, Aside::Token, b"x").into(), ..old[0].clone() };
+        let beside = Item { key: behind_item(&old[0].key, SystemRow::Token, b"x").into(), ..old[0].clone() };
         let pages = vec![vec![old[0].clone(), beside], vec![], old[1..].to_vec()];
         let mut changes = merged(pages, vec![new.clone()]).await;
         assert!(changes.is_sorted_by_key(|[old, new]| old.as_ref().or(new.as_ref()).unwrap().key.clone()));

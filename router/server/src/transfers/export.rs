@@ -1,19 +1,19 @@
 //! Exports a table as of one time from the archive to a bucket.
 
 use super::changes::{Items, merge};
-use super::running::{Calm, Running, calm};
-use crate::answer::told;
+use super::job::{RetryingStore, RunningJob, calm};
 use crate::archive::now_ms;
-use evenkeel_archive_format::{Item, RebuildError, Wanted, rebuild};
-use evenkeel_client::{Client, TableCut};
-use evenkeel_dynamodb::reply::{ExportState, Failure, Moment};
+use crate::response::told;
+use evenkeel_archive_format::{Item, RebuildError, RebuildRequest, rebuild};
+use evenkeel_client::{Client, TableRestorePoint};
+use evenkeel_dynamodb::reply::{EpochMillis, ExportState, Failure};
 use evenkeel_dynamodb::request::ExportFormat;
-use evenkeel_host::together::at_most;
+use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, Objects};
-use evenkeel_model::aside::is_item;
+use evenkeel_model::system_rows::is_item;
 use evenkeel_model::{ItemView, KeySchema, Part, Source, TableId, Timestamp};
 use evenkeel_objects::Store;
-use evenkeel_transfer::export::{About, Export, ExportPlace, File, ItemChange};
+use evenkeel_transfer::export::{Export, ExportInfo, ExportLocation, File, ItemChange};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -28,7 +28,7 @@ const PARTS_AT_ONCE: usize = 2;
 const MEMORY_BYTES: usize = 32 * 1024 * 1024;
 
 /// A table to be exported.
-pub struct ExportOrder {
+pub struct ExportJob {
     /// The native client.
     pub client: Client,
     /// The table's name.
@@ -42,17 +42,17 @@ pub struct ExportOrder {
     /// The bucket.
     pub bucket: String,
     /// Its location in the bucket.
-    pub place: ExportPlace,
+    pub place: ExportLocation,
     /// How items are written.
     pub format: ExportFormat,
     /// The summary manifest, except for the end time.
-    pub about: About,
+    pub about: ExportInfo,
 }
 
 /// Why an export ends early.
 enum Fault {
     /// An archive object turned out to be corrupt after output had begun. The next attempt avoids it.
-    Spoilt(String),
+    Corrupt(String),
     /// It cannot succeed.
     Failed(Failure),
 }
@@ -70,7 +70,7 @@ pub(super) fn bucket_failure(error: ObjectError) -> Failure {
 impl From<RebuildError> for Fault {
     fn from(error: RebuildError) -> Fault {
         match error {
-            RebuildError::Spoilt { name, .. } => Fault::Spoilt(name),
+            RebuildError::Corrupt { name, .. } => Fault::Corrupt(name),
             error => Fault::Failed(failure("ArchiveFailed", error)),
         }
     }
@@ -82,12 +82,12 @@ fn random() -> u64 {
 
 /// An attempt to write all files.
 struct Attempt<'a> {
-    order: &'a ExportOrder,
+    order: &'a ExportJob,
     schema: &'a KeySchema,
     /// The last included timestamp.
     time: Timestamp,
-    archive: &'a Calm,
-    bucket: &'a Calm,
+    archive: &'a RetryingStore,
+    bucket: &'a RetryingStore,
     /// Corrupt archive objects to avoid.
     without: &'a BTreeSet<String>,
     /// The spill directory, and its number of subdirectories.
@@ -100,17 +100,17 @@ struct Attempt<'a> {
     is_void: Cell<bool>,
 }
 
-impl ExportOrder {
+impl ExportJob {
     /// Writes the export.
     ///
     /// # Errors
     /// The failure. No file that references others is left behind.
-    pub async fn run(mut self, running: &Running<ExportState>) -> Result<(), Failure> {
-        let TableCut { table, time, parts } = self.cut().await?;
+    pub async fn run(mut self, running: &RunningJob<ExportState>) -> Result<(), Failure> {
+        let TableRestorePoint { table, time, parts } = self.cut().await?;
         if self.time.is_none() {
             // Use the cluster's clock: incremental exports continue from here, and must miss nothing.
             self.about.time_ms = time.0 / 1_000_000;
-            running.state.borrow_mut().export_time = Moment(self.about.time_ms);
+            running.state.borrow_mut().export_time = EpochMillis(self.about.time_ms);
         }
         let bucket =
             running.archive.bucket(&self.bucket).map_err(|error| failure("BucketFailed", error.message))?;
@@ -137,7 +137,7 @@ impl ExportOrder {
             match attempt.write(&parts).await {
                 Ok(()) => break attempt.finish().await?,
                 Err(Fault::Failed(failure)) => return Err(failure),
-                Err(Fault::Spoilt(name)) => {
+                Err(Fault::Corrupt(name)) => {
                     drop(attempt);
                     without.insert(name);
                 }
@@ -150,7 +150,7 @@ impl ExportOrder {
     }
 
     /// Creates the restore point to export.
-    async fn cut(&self) -> Result<TableCut, Failure> {
+    async fn cut(&self) -> Result<TableRestorePoint, Failure> {
         let cut = self.client.within(CUT_WITHIN).cut_table(&self.table, self.time).await;
         let cut = cut.map_err(|error| failure("ArchiveFailed", told(&error)))?;
         match cut.table.id == self.id {
@@ -160,7 +160,7 @@ impl ExportOrder {
     }
 }
 
-async fn put(bucket: &Calm, file: File) -> Result<(), ObjectError> {
+async fn put(bucket: &RetryingStore, file: File) -> Result<(), ObjectError> {
     bucket.put(&file.name, file.content.into()).await
 }
 
@@ -189,16 +189,16 @@ impl Attempt<'_> {
     }
 
     /// Selects a part of the table as of a time.
-    fn wanted(&self, part: &Part, time: Timestamp) -> Wanted {
+    fn wanted(&self, part: &Part, time: Timestamp) -> RebuildRequest {
         let source = Source { time, ..part.source };
         let without = self.without.clone();
-        Wanted { without, ..Wanted::of(&source, &part.lower, part.upper.as_deref()) }
+        RebuildRequest { without, ..RebuildRequest::of(&source, &part.lower, part.upper.as_deref()) }
     }
 
     /// Emits a part's items until `take` stops.
     async fn read(
         &self,
-        wanted: &Wanted,
+        wanted: &RebuildRequest,
         take: impl AsyncFnMut(Vec<Item>) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
         let folder = self.folders.replace(self.folders.get() + 1).to_string();
@@ -265,7 +265,7 @@ impl Attempt<'_> {
     async fn finish(self) -> Result<(u64, u64), Failure> {
         let export = self.export.into_inner();
         let counts = (export.items(), export.bytes());
-        let about = About { ended_ms: now_ms(), ..self.order.about.clone() };
+        let about = ExportInfo { ended_ms: now_ms(), ..self.order.about.clone() };
         for file in export.finish(&about) {
             put(self.bucket, file).await.map_err(bucket_failure)?;
         }

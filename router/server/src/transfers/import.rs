@@ -4,8 +4,8 @@ mod files;
 mod tally;
 
 use super::export::failure;
+use super::job::{RunningJob, calm};
 use super::remote::Remote;
-use super::running::{Running, calm};
 use evenkeel_client::{Client, Error, Lanes, TableRow, TableStatus};
 use evenkeel_dynamodb::reply::{Failure, ImportState};
 use evenkeel_dynamodb::request::ImportFormat;
@@ -14,7 +14,7 @@ use evenkeel_model::encode_item;
 use evenkeel_objects::Store;
 use evenkeel_transfer::convert::{Change, Format};
 use evenkeel_transfer::input::manifest::DataFile;
-use evenkeel_transfer::records::{CsvForm, Notation};
+use evenkeel_transfer::records::{CsvDialect, Notation};
 use evenkeel_transfer::{Feed, Origin, READER_STACK_BYTES, Sink, input};
 use files::Files;
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ const ACTIVE_WITHIN: Duration = Duration::from_secs(120);
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
 /// Files to be imported.
-pub struct ImportOrder {
+pub struct ImportJob {
     /// The native client.
     pub client: Client,
     /// The new table.
@@ -53,17 +53,17 @@ fn notation(format: &ImportFormat) -> Notation {
         ImportFormat::Ion => Notation::Ion,
         ImportFormat::Csv { delimiter, header } => {
             let header = header.clone().map(Arc::from);
-            Notation::CsvAs(CsvForm { delimiter: *delimiter, header })
+            Notation::CsvAs(CsvDialect { delimiter: *delimiter, header })
         }
     }
 }
 
-impl ImportOrder {
+impl ImportJob {
     /// Reads all files, and writes what is in them.
     ///
     /// # Errors
     /// Why not every record was imported. What was written stays.
-    pub async fn run(self, running: &Running<ImportState>) -> Result<(), Failure> {
+    pub async fn run(self, running: &RunningJob<ImportState>) -> Result<(), Failure> {
         let table = self.until_active().await?;
         let bucket = running.archive.bucket(&self.bucket);
         let bucket = bucket.map_err(|error| failure("BucketFailed", error.message))?;

@@ -1,8 +1,8 @@
 //! Export and import records in the archive.
 
-use crate::archive::{Archive, Sought, now_ms, store_error};
+use crate::archive::{Archive, JobFilter, now_ms, store_error};
 use evenkeel_archive_format::names::{JobKind, jobs};
-use evenkeel_dynamodb::request::{Asked, ListJobs};
+use evenkeel_dynamodb::request::{ListJobs, RequestFields};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_model::{AttributeValue, ItemView, JobId, Number, encode_item};
@@ -20,9 +20,9 @@ const KEPT: Duration = Duration::from_secs(90 * 24 * 3600);
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
     /// The request.
-    pub asked: Asked,
+    pub asked: RequestFields,
     /// The job's description.
-    pub description: Asked,
+    pub description: RequestFields,
     /// When this was written, in milliseconds since the Unix epoch.
     pub told_ms: u64,
 }
@@ -30,7 +30,7 @@ pub struct Record {
 impl Record {
     /// Encodes the record as an item. Readers ignore unknown attributes.
     pub fn encode(&self) -> Vec<u8> {
-        let text = |members: &Asked| AttributeValue::S(Value::Object(members.clone()).to_string());
+        let text = |members: &RequestFields| AttributeValue::S(Value::Object(members.clone()).to_string());
         let told = AttributeValue::N(Number::from(self.told_ms));
         let attributes =
             [("asked", text(&self.asked)), ("description", text(&self.description)), ("told_ms", told)];
@@ -52,7 +52,7 @@ impl Record {
     }
 
     /// The description as of this time.
-    fn described(self, kind: JobKind, now_ms: u64) -> Asked {
+    fn described(self, kind: JobKind, now_ms: u64) -> RequestFields {
         let Record { mut description, told_ms, .. } = self;
         let is_lost = told_ms + (SILENCE_MAX.as_millis() as u64) < now_ms;
         let status = status_of(kind);
@@ -83,7 +83,7 @@ fn status_of(kind: JobKind) -> &'static str {
 }
 
 /// The name of a description's table.
-fn table_of(description: &Asked) -> &str {
+fn table_of(description: &RequestFields) -> &str {
     let arn = description.get("TableArn").and_then(Value::as_str).unwrap_or_default();
     arn.rsplit('/').next().unwrap_or_default()
 }
@@ -126,7 +126,7 @@ impl<'a> Jobs<'a> {
     ///
     /// # Errors
     /// If the object store fails.
-    pub async fn find(&self, id: JobId, table: &str) -> Result<Option<Asked>, ApiError> {
+    pub async fn find(&self, id: JobId, table: &str) -> Result<Option<RequestFields>, ApiError> {
         let found = self.read(id).await?.map(|record| record.described(self.kind, now_ms()));
         Ok(found.filter(|description| table_of(description) == table))
     }
@@ -140,13 +140,13 @@ impl<'a> Jobs<'a> {
         &self,
         request: &ListJobs,
         sees: impl Fn(&str) -> bool,
-    ) -> Result<(Vec<Asked>, Option<JobId>), ApiError> {
-        let is_wanted = |description: &Asked| {
+    ) -> Result<(Vec<RequestFields>, Option<JobId>), ApiError> {
+        let is_wanted = |description: &RequestFields| {
             let table = table_of(description);
             request.table.as_ref().is_none_or(|wanted| **wanted == *table) && sees(table)
         };
         let &ListJobs { after, limit, .. } = request;
-        let sought = Sought { folder: &self.folder, after, from_ms: None, to_ms: None, limit };
+        let sought = JobFilter { folder: &self.folder, after, from_ms: None, to_ms: None, limit };
         let read = async |id| {
             let found = self.read(id).await;
             found.map(|found| found.map(|found| found.described(self.kind, now_ms())).filter(is_wanted))
@@ -158,10 +158,10 @@ impl<'a> Jobs<'a> {
     ///
     /// # Errors
     /// If a different request used the same ClientToken, or the object store fails.
-    pub async fn repeated(&self, asked: &Asked) -> Result<Option<Asked>, ApiError> {
+    pub async fn repeated(&self, asked: &RequestFields) -> Result<Option<RequestFields>, ApiError> {
         let Some(token) = asked.get("ClientToken") else { return Ok(None) };
         let from_ms = Some(now_ms().saturating_sub(REPEATED_WITHIN.as_millis() as u64));
-        let sought = Sought { folder: &self.folder, after: None, from_ms, to_ms: None, limit: 1 };
+        let sought = JobFilter { folder: &self.folder, after: None, from_ms, to_ms: None, limit: 1 };
         let read = async |id| {
             self.read(id).await.map(|found| found.filter(|record: &Record| record.token() == Some(token)))
         };
@@ -183,7 +183,7 @@ impl<'a> Jobs<'a> {
     /// If the object store fails. The next run continues.
     pub(super) async fn tidy(&self) -> Result<(), ApiError> {
         let to_ms = Some(now_ms().saturating_sub(KEPT.as_millis() as u64));
-        let sought = Sought { folder: &self.folder, after: None, from_ms: None, to_ms, limit: usize::MAX };
+        let sought = JobFilter { folder: &self.folder, after: None, from_ms: None, to_ms, limit: usize::MAX };
         let delete = async |id| {
             let deleted = self.archive.store.delete(&self.object(id)).await;
             deleted.map(|()| None::<()>).map_err(store_error)
@@ -196,7 +196,7 @@ impl<'a> Jobs<'a> {
 mod tests {
     use super::*;
 
-    fn members(text: &str) -> Asked {
+    fn members(text: &str) -> RequestFields {
         serde_json::from_str(text).unwrap()
     }
 
@@ -215,7 +215,7 @@ mod tests {
     fn an_export_has_failed_if_nobody_has_spoken_of_it_for_a_minute() {
         let described = |status: &str, now_ms| {
             let description = members(&format!(r#"{{"ExportStatus":"{status}"}}"#));
-            let record = Record { asked: Asked::new(), description, told_ms: 1000 };
+            let record = Record { asked: RequestFields::new(), description, told_ms: 1000 };
             record.described(JobKind::Export, now_ms)
         };
         assert_eq!(described("IN_PROGRESS", 61_000)["ExportStatus"], "IN_PROGRESS");

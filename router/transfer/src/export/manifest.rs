@@ -1,6 +1,6 @@
 //! Export manifests.
 
-use super::ExportPlace;
+use super::ExportLocation;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use evenkeel_dynamodb::reply::time_text;
@@ -17,7 +17,7 @@ const VERSIONS: [&str; 2] = ["2020-06-30", "2023-08-01"];
 
 /// An export's metadata. Times are in Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct About {
+pub struct ExportInfo {
     /// Its ARN.
     pub export_arn: String,
     /// When it began.
@@ -95,8 +95,8 @@ pub fn write_file(out: &mut Vec<u8>, name: &str, items: u64, content: &[u8]) {
 
 /// The summary manifest, with this item count and size.
 pub fn summary(
-    about: &About,
-    place: &ExportPlace,
+    about: &ExportInfo,
+    place: &ExportLocation,
     format: ExportFormat,
     (items, bytes): (u64, u64),
 ) -> Vec<u8> {

@@ -54,9 +54,9 @@ fn stored(item: &Attributes, written_us: u64) -> Vec<u8> {
     stored
 }
 
-fn place(is_incremental: bool) -> ExportPlace {
+fn place(is_incremental: bool) -> ExportLocation {
     let id = JobId { ms: 1_489_602_797_149, random: 0x73d8_d5bc };
-    ExportPlace { prefix: Some("some/prefix/".to_owned()), id, is_incremental }
+    ExportLocation { prefix: Some("some/prefix/".to_owned()), id, is_incremental }
 }
 
 fn begin(format: ExportFormat, is_incremental: bool) -> (Export<impl FnMut() -> u64>, File) {
@@ -114,7 +114,7 @@ fn exported_files_read_back_equal_the_items_of_every_type() {
         }
         let root = tempfile::tempdir().unwrap();
         write_all(root.path(), &[started]);
-        write_all(root.path(), &export.finish(&About::default()));
+        write_all(root.path(), &export.finish(&ExportInfo::default()));
         let found = changes(&root.path().join("some/prefix"));
         let found: Vec<Attributes> = found.into_iter().map(|change| change.item.unwrap()).collect();
         assert_eq!(found, items, "{format:?}");
@@ -126,7 +126,7 @@ fn manifests_count_what_is_there_and_have_its_checksums() {
     let (mut export, started) = begin(ExportFormat::Json, false);
     let stored = stored(&everything("a"), 1);
     export.add_item(&ItemView::parse(&stored).unwrap());
-    let about = About { table_id: "id".to_owned(), time_ms: 1_604_474_914_028, ..About::default() };
+    let about = ExportInfo { table_id: "id".to_owned(), time_ms: 1_604_474_914_028, ..ExportInfo::default() };
     let files = export.finish(&about);
     let folder = "some/prefix/AWSDynamoDB/01489602797149-73d8d5bc";
     assert_eq!((started.name, started.content), (format!("{folder}/_started"), Vec::new()));
@@ -153,7 +153,7 @@ fn manifests_count_what_is_there_and_have_its_checksums() {
 
 #[test]
 fn an_export_of_nothing_has_an_empty_file() {
-    let files = begin(ExportFormat::Ion, false).0.finish(&About::default());
+    let files = begin(ExportFormat::Ion, false).0.finish(&ExportInfo::default());
     let root = tempfile::tempdir().unwrap();
     write_all(root.path(), &files);
     assert_eq!((files.len(), changes(root.path().join("some/prefix").as_path())), (5, Vec::new()));
@@ -195,7 +195,7 @@ fn changes_are_written_as_dynamodb_writes_them() {
     for format in [ExportFormat::Json, ExportFormat::Ion] {
         let (mut export, _) = begin(format, true);
         [put, deleted].iter().for_each(|change| assert_eq!(export.add_change(change), None));
-        let about = About { since: Some((1000, true)), ..About::default() };
+        let about = ExportInfo { since: Some((1000, true)), ..ExportInfo::default() };
         let root = tempfile::tempdir().unwrap();
         write_all(root.path(), &export.finish(&about));
         let folder = root.path().join("some/prefix/AWSDynamoDB");

@@ -14,7 +14,7 @@ const MAGIC_BYTES: usize = 6;
 /// The file has an unsupported compression or archive format.
 #[derive(Debug, thiserror::Error)]
 #[error("this is {what}; {remedy}")]
-struct Packed {
+struct UnsupportedArchive {
     what: &'static str,
     remedy: &'static str,
 }
@@ -28,7 +28,8 @@ pub fn decompress(raw: impl Read + Send + 'static) -> io::Result<Box<dyn Read + 
     let mut magic = Vec::with_capacity(MAGIC_BYTES);
     raw.by_ref().take(MAGIC_BYTES as u64).read_to_end(&mut magic)?;
     let whole = Cursor::new(magic.clone()).chain(raw);
-    let packed = |what, remedy| Err(io::Error::new(io::ErrorKind::InvalidData, Packed { what, remedy }));
+    let packed =
+        |what, remedy| Err(io::Error::new(io::ErrorKind::InvalidData, UnsupportedArchive { what, remedy }));
     match magic[..] {
         [0x1F, 0x8B, ..] => Ok(Box::new(MultiGzDecoder::new(whole))),
         [b'B', b'Z', b'h', b'1'..=b'9', ..] => Ok(Box::new(bzip2::bufread::MultiBzDecoder::new(whole))),

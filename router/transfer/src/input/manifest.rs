@@ -87,14 +87,14 @@ impl DataFile {
     }
 
     /// Wraps a reader of the file, so that it fails at the end if the checksum differs.
-    pub fn verifying<R: Read>(&self, reader: R) -> Verifying<R> {
+    pub fn verifying<R: Read>(&self, reader: R) -> VerifyingReader<R> {
         let expects_gzip = self.data_file_s3_key.ends_with(".gz");
-        Verifying { reader, md5: Md5::new(), stated: self.md5_checksum.clone(), expects_gzip }
+        VerifyingReader { reader, md5: Md5::new(), stated: self.md5_checksum.clone(), expects_gzip }
     }
 }
 
 /// See [`DataFile::verifying`].
-pub struct Verifying<R> {
+pub struct VerifyingReader<R> {
     reader: R,
     md5: Md5,
     stated: Option<String>,
@@ -102,7 +102,7 @@ pub struct Verifying<R> {
     expects_gzip: bool,
 }
 
-impl<R: Read> Read for Verifying<R> {
+impl<R: Read> Read for VerifyingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if buffer.is_empty() {
             return Ok(0);

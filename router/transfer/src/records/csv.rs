@@ -6,7 +6,7 @@
 mod splitter;
 
 use super::json::VALUE_BYTES_MAX;
-use super::{CsvForm, Unreadable};
+use super::{CsvDialect, Unreadable};
 use crate::convert::cells::CellType;
 use crate::input::Text;
 use splitter::{Separator, Split, Splitter, is_line_break};
@@ -54,7 +54,7 @@ impl Header {
     }
 
     /// The header in a given dialect: the supplied names, or else the first row. `None` if that row is incomplete.
-    pub fn known(text: &[u8], is_last: bool, form: &CsvForm) -> Option<Result<Header, Unreadable>> {
+    pub fn known(text: &[u8], is_last: bool, form: &CsvDialect) -> Option<Result<Header, Unreadable>> {
         let separator = Separator { delimiter: form.delimiter, spaced: false };
         if let Some(names) = &form.header {
             return Some(Ok(Header { names: names.to_vec(), separator, end: 0 }));

@@ -4,7 +4,7 @@
 //! JSON Lines record or pretty-printed array element loses only itself.
 
 use super::Unreadable;
-use super::scanner::{Found, Scanner};
+use super::scanner::{ScanResult, Scanner};
 use crate::input::Text;
 use std::io;
 
@@ -120,9 +120,9 @@ impl Values {
                         let found = scan(&mut self.text, &mut scanner)?;
                         self.has_next_page |= scanner.has_next_page;
                         match found {
-                            Found::End(end) => drop(self.text.take(end)),
-                            Found::Broken(at) => return self.broken(at),
-                            Found::More => return Ok(Some(Err(Unreadable::Unclosed))),
+                            ScanResult::End(end) => drop(self.text.take(end)),
+                            ScanResult::Broken(at) => return self.broken(at),
+                            ScanResult::More => return Ok(Some(Err(Unreadable::Unclosed))),
                         }
                     }
                 }
@@ -135,11 +135,11 @@ impl Values {
                             self.text.take(items);
                             self.open.push(List::Items);
                         }
-                        (None, Found::End(end)) if end <= VALUE_BYTES_MAX && self.may_end(end)? => {
+                        (None, ScanResult::End(end)) if end <= VALUE_BYTES_MAX && self.may_end(end)? => {
                             return Ok(Some(Ok(end)));
                         }
-                        (None, Found::End(at) | Found::Broken(at)) => return self.broken(at),
-                        (None, Found::More) => return self.broken(self.text.held().len()),
+                        (None, ScanResult::End(at) | ScanResult::Broken(at)) => return self.broken(at),
+                        (None, ScanResult::More) => return self.broken(self.text.held().len()),
                     }
                 }
                 (Some(_), None) => return self.broken(0),
@@ -201,10 +201,10 @@ impl Values {
 }
 
 /// Reads until the value ends, or the size limit or end of input is reached.
-fn scan(text: &mut Text, scanner: &mut Scanner<'_>) -> io::Result<Found> {
+fn scan(text: &mut Text, scanner: &mut Scanner<'_>) -> io::Result<ScanResult> {
     loop {
         let found = scanner.advance(text.held());
-        if found != Found::More || text.held().len() > VALUE_BYTES_MAX || !text.read_on()? {
+        if found != ScanResult::More || text.held().len() > VALUE_BYTES_MAX || !text.read_on()? {
             return Ok(found);
         }
     }

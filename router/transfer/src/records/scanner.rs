@@ -9,7 +9,7 @@ const _: () = assert!(DEPTH_MAX > 2 * evenkeel_model::limits::NESTING_LEVELS_MAX
 
 /// The scan result so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum ScanResult {
     /// More input is needed.
     More,
     /// It ends before this offset.
@@ -96,13 +96,13 @@ impl<'a> Scanner<'a> {
     }
 
     /// Continues scanning. `text` starts at the value's first byte and has grown since the last call.
-    pub fn advance(&mut self, text: &[u8]) -> Found {
+    pub fn advance(&mut self, text: &[u8]) -> ScanResult {
         while let Some(&byte) = text.get(self.at) {
             match (self.next, byte) {
                 (Next::NameText | Next::ValueText, _) => match self.pass_string(text) {
                     Some(true) => {}
-                    Some(false) => return Found::Broken(self.at),
-                    None => return Found::More,
+                    Some(false) => return ScanResult::Broken(self.at),
+                    None => return ScanResult::More,
                 },
                 (
                     Next::Word,
@@ -142,13 +142,13 @@ impl<'a> Scanner<'a> {
                 (Next::FirstElement | Next::Value, b'-' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z') => {
                     self.next = Next::Word;
                 }
-                _ => return Found::Broken(self.at),
+                _ => return ScanResult::Broken(self.at),
             }
             if self.open.is_empty() && self.next == Next::Comma {
-                return Found::End(self.at);
+                return ScanResult::End(self.at);
             }
         }
-        Found::More
+        ScanResult::More
     }
 
     fn begin_string(&mut self, next: Next) {
@@ -202,12 +202,13 @@ mod tests {
     use super::*;
 
     /// Scans a text whole and byte by byte, and checks that the results match.
-    fn scan(text: &str) -> (Found, Option<usize>) {
+    fn scan(text: &str) -> (ScanResult, Option<usize>) {
         let mut whole = Scanner::new("pk");
         let found = whole.advance(text.as_bytes());
         let mut pieces = Scanner::new("pk");
         let piecewise = (1..=text.len()).map(|end| pieces.advance(&text.as_bytes()[..end]));
-        let first = piecewise.into_iter().find(|&found| found != Found::More).unwrap_or(Found::More);
+        let first =
+            piecewise.into_iter().find(|&found| found != ScanResult::More).unwrap_or(ScanResult::More);
         assert_eq!((first, pieces.items()), (found, whole.items()), "{text}");
         (found, whole.items())
     }
@@ -224,12 +225,16 @@ mod tests {
         ];
         for value in values {
             for behind in ["", "\n{", "}", ",", " x"] {
-                assert_eq!(scan(&format!("{value}{behind}")).0, Found::End(value.len()), "{value}{behind}");
+                assert_eq!(
+                    scan(&format!("{value}{behind}")).0,
+                    ScanResult::End(value.len()),
+                    "{value}{behind}"
+                );
             }
             let cut = &value[..value.len() - 1];
-            assert_eq!(scan(cut).0, Found::More, "{cut}");
+            assert_eq!(scan(cut).0, ScanResult::More, "{cut}");
         }
-        assert_eq!(scan("1.5]").0, Found::End(3));
+        assert_eq!(scan("1.5]").0, ScanResult::End(3));
     }
 
     #[test]
@@ -247,10 +252,10 @@ mod tests {
             ("[1 2]", 3),
         ];
         for (text, at) in cases {
-            assert_eq!(scan(text).0, Found::Broken(at), "{text}");
+            assert_eq!(scan(text).0, ScanResult::Broken(at), "{text}");
         }
-        assert_eq!(scan(&"[".repeat(DEPTH_MAX + 1)).0, Found::Broken(DEPTH_MAX));
-        assert_eq!(scan(&"[".repeat(DEPTH_MAX)).0, Found::More);
+        assert_eq!(scan(&"[".repeat(DEPTH_MAX + 1)).0, ScanResult::Broken(DEPTH_MAX));
+        assert_eq!(scan(&"[".repeat(DEPTH_MAX)).0, ScanResult::More);
     }
 
     #[test]
@@ -276,7 +281,7 @@ mod tests {
 
     #[test]
     fn the_rest_of_an_object_ends_with_it() {
-        assert_eq!(Scanner::behind_member().advance(br#" , "Count": 2} {"#), Found::End(14));
-        assert_eq!(Scanner::behind_member().advance(b"}"), Found::End(1));
+        assert_eq!(Scanner::behind_member().advance(br#" , "Count": 2} {"#), ScanResult::End(14));
+        assert_eq!(Scanner::behind_member().advance(b"}"), ScanResult::End(1));
     }
 }

@@ -5,13 +5,13 @@
 //! whole copies again.
 
 use super::ChaosError;
-use super::leaving::Leaving;
+use super::decommission::Decommission;
 use super::machines::{CACHED_ROUTES, MACHINES, Machines};
 use super::members::{LISTED_WITHIN, Members};
 use super::network::{self, End};
 use super::schedule::{Fault, Kind, Schedule};
-use crate::rot::RottenLeaf;
-use crate::rot::frames::RottenFrame;
+use crate::bit_rot::CorruptLeaf;
+use crate::bit_rot::frames::CorruptFrame;
 use evenkeel_gameday::Clock;
 use evenkeel_gameday::gaps::Span;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +26,7 @@ const VACANT_MAX: Duration = Duration::from_secs(60);
 
 /// What went wrong, and when.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Mark {
+pub struct FaultEvent {
     /// When it began, since the run did.
     pub began: Duration,
     /// When it was taken back.
@@ -43,7 +43,7 @@ pub struct Mark {
     pub text: String,
 }
 
-impl Mark {
+impl FaultEvent {
     /// When it was, and what.
     pub fn span(&self) -> Span {
         Span { from: self.began, until: self.ended, text: self.text.clone() }
@@ -51,40 +51,40 @@ impl Mark {
 }
 
 #[cfg(test)]
-impl Mark {
+impl FaultEvent {
     /// A fault of a test, with times in seconds.
-    pub fn planted(kind: Kind, node: u32, began: f64, ended: f64) -> Mark {
+    pub fn planted(kind: Kind, node: u32, began: f64, ended: f64) -> FaultEvent {
         let [began, ended] = [began, ended].map(Duration::from_secs_f64);
         let text = kind.name().to_owned();
-        Mark { began, ended, kind, node, gone: None, cuts: Vec::new(), text }
+        FaultEvent { began, ended, kind, node, gone: None, cuts: Vec::new(), text }
     }
 }
 
 /// A fault that is under way.
 struct Active {
     fault: Fault,
-    mark: Mark,
+    mark: FaultEvent,
     until: Duration,
     /// The node that is drained.
-    leaving: Option<Leaving>,
+    leaving: Option<Decommission>,
     /// Whether the process is stopped in turns.
     stutters: bool,
-    rotten: Rotten,
+    corrupt: Corruption,
 }
 
 /// What a fault has damaged on a disk.
 #[derive(Default)]
-struct Rotten {
-    leaves: Vec<RottenLeaf>,
-    frames: Vec<RottenFrame>,
+struct Corruption {
+    leaves: Vec<CorruptLeaf>,
+    frames: Vec<CorruptFrame>,
 }
 
 /// Inflicts the faults of a schedule on machines until it is told to stop; then takes back those under way.
-pub struct Tormentor {
+pub struct Nemesis {
     /// The machines.
     pub machines: Machines,
     /// What went wrong so far.
-    pub marks: Vec<Mark>,
+    pub marks: Vec<FaultEvent>,
     members: Members,
     schedule: Schedule,
     active: Vec<Active>,
@@ -99,11 +99,11 @@ pub struct Tormentor {
     clock: Clock,
 }
 
-impl Tormentor {
+impl Nemesis {
     /// Nothing is wrong yet.
-    pub fn new(machines: Machines, members: Members, schedule: Schedule, clock: Clock) -> Tormentor {
+    pub fn new(machines: Machines, members: Members, schedule: Schedule, clock: Clock) -> Nemesis {
         let now = clock.now();
-        Tormentor {
+        Nemesis {
             machines,
             marks: Vec::new(),
             members,
@@ -193,15 +193,15 @@ impl Tormentor {
         let possible = self.possible();
         let Some(fault) = self.schedule.draw(&possible) else { return Ok(()) };
         self.next = now + fault.pause.map_or(fault.lasts / 2, |pause| fault.lasts + pause);
-        let mut rotten = Rotten::default();
+        let mut corrupt = Corruption::default();
         let is_there = match fault.kind {
             Kind::RottenPages => {
-                rotten.leaves = self.machines.rot_leaves(fault.machine)?;
-                !rotten.leaves.is_empty()
+                corrupt.leaves = self.machines.rot_leaves(fault.machine)?;
+                !corrupt.leaves.is_empty()
             }
             Kind::RottenLog => {
-                rotten.frames = self.machines.rot_frames(fault.machine)?;
-                !rotten.frames.is_empty()
+                corrupt.frames = self.machines.rot_frames(fault.machine)?;
+                !corrupt.frames.is_empty()
             }
             _ => true,
         };
@@ -210,7 +210,7 @@ impl Tormentor {
             self.schedule.put_back(fault.kind);
             return Ok(());
         }
-        let mut active = Active { rotten, ..self.enter(fault, now) };
+        let mut active = Active { corrupt, ..self.enter(fault, now) };
         self.inflict(&mut active)?;
         self.active.push(active);
         Ok(())
@@ -224,7 +224,7 @@ impl Tormentor {
             false => (format!(", {:.1} s", fault.lasts.as_secs_f64()), now + fault.lasts),
         };
         println!("{:>8.2} s  {text}{lasts}", now.as_secs_f64());
-        let mark = Mark {
+        let mark = FaultEvent {
             began: now,
             ended: now,
             kind: fault.kind,
@@ -233,7 +233,7 @@ impl Tormentor {
             cuts: fault.cuts.clone(),
             text,
         };
-        Active { fault, mark, until, leaving: None, stutters: false, rotten: Rotten::default() }
+        Active { fault, mark, until, leaving: None, stutters: false, corrupt: Corruption::default() }
     }
 
     fn describe(&self, fault: &Fault) -> String {
@@ -268,7 +268,7 @@ impl Tormentor {
                 self.lose(at)?;
                 active.until = active.mark.began + VACANT_MAX;
             }
-            Kind::Drain => active.leaving = Some(Leaving::new(self.machines.node(at))),
+            Kind::Drain => active.leaving = Some(Decommission::new(self.machines.node(at))),
             // Its pages or frames have rotted already.
             Kind::RottenPages | Kind::RottenLog => self.hurt_at = self.clock.now(),
             Kind::Join | Kind::CutOneWay | Kind::CutBothWays | Kind::Isolate | Kind::CutRouter => {}
@@ -296,7 +296,7 @@ impl Tormentor {
 
     /// Takes back a fault.
     fn end_one(&mut self, index: usize) -> Result<(), ChaosError> {
-        let Active { fault, mut mark, stutters, rotten, .. } = self.active.swap_remove(index);
+        let Active { fault, mut mark, stutters, corrupt, .. } = self.active.swap_remove(index);
         let at = fault.machine;
         // Two faults may cut the same way: it is open again once both are over.
         let is_cut = |cut| self.active.iter().any(|active| active.fault.cuts.contains(cut));
@@ -318,10 +318,10 @@ impl Tormentor {
                 self.machines.slow(at, false);
             }
             Kind::RottenPages => {
-                self.machines.restore(rotten.leaves)?;
+                self.machines.restore(corrupt.leaves)?;
                 self.hurt_at = self.clock.now();
             }
-            Kind::RottenLog => self.salvage(at, rotten.frames)?,
+            Kind::RottenLog => self.salvage(at, corrupt.frames)?,
             Kind::Lose | Kind::Drain if self.machines.is_vacant(at) => self.join(at)?,
             // The run ends while it is drained. It may stay.
             Kind::Lose | Kind::Drain => {}
@@ -335,7 +335,7 @@ impl Tormentor {
 
     /// Has a node start on a log that has lost frames. What was merged since then needs none of them, so some of the
     /// newest are damaged too, just before the node is killed.
-    fn salvage(&mut self, at: usize, mut lost: Vec<RottenFrame>) -> Result<(), ChaosError> {
+    fn salvage(&mut self, at: usize, mut lost: Vec<CorruptFrame>) -> Result<(), ChaosError> {
         lost.extend(self.machines.rot_frames(at)?);
         self.machines.restart_without(at, &lost)?;
         self.hurt_at = self.clock.now();

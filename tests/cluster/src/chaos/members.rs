@@ -8,7 +8,9 @@ use evenkeel_gameday::Clock;
 use evenkeel_gameday::workload::{Native, Record};
 use evenkeel_model::catalogue::{NodeRow, PartitionRow, RowError, TableRow, nodes_prefix, partitions_prefix};
 use evenkeel_model::key::successor;
-use evenkeel_model::{Attributes, ItemView, MemberId, MemberKind, NodeId, PartitionId, Seat, TableId};
+use evenkeel_model::{
+    Attributes, ItemView, MemberId, MemberKind, NodeId, PartitionId, ReplicaDescriptor, TableId,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -23,7 +25,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
 /// The rows of all partitions, until others were listed.
 #[derive(Clone, Debug)]
-pub struct Listed {
+pub struct PartitionRows {
     /// When they were asked for first.
     pub since: Duration,
     /// The rows.
@@ -38,7 +40,7 @@ pub struct Listing {
     /// How many listings there have been, with this one.
     pub number: u64,
     /// All that was listed, with what is listed now.
-    pub past: Vec<Listed>,
+    pub past: Vec<PartitionRows>,
     zones: BTreeMap<NodeId, String>,
     /// When each member was asked that has answered last, since the run began.
     pub heard: BTreeMap<(PartitionId, MemberId), Duration>,
@@ -67,7 +69,7 @@ impl Members {
                 listing.number += 1;
                 listing.zones = zones;
                 if listing.rows() != rows {
-                    listing.past.push(Listed { since: at, rows });
+                    listing.past.push(PartitionRows { since: at, rows });
                 }
                 record.wrong.borrow_mut().extend(listing.crowded());
             }
@@ -96,23 +98,24 @@ impl Listing {
     }
 
     /// All rows of which some were true at this time: those listed then, and those listed soon after.
-    pub fn around(&self, at: Duration) -> &[Listed] {
+    pub fn around(&self, at: Duration) -> &[PartitionRows] {
         let count = |at: Duration| self.past.partition_point(|listed| listed.since <= at);
         &self.past[count(at).saturating_sub(1)..count(at + LISTED_WITHIN)]
     }
 
     /// When [`Listing::around`] yields something else.
     pub fn turns(&self) -> impl Iterator<Item = Duration> {
-        let turns = |listed: &Listed| [listed.since.saturating_sub(LISTED_WITHIN), listed.since];
+        let turns = |listed: &PartitionRows| [listed.since.saturating_sub(LISTED_WITHIN), listed.since];
         self.past.iter().flat_map(turns)
     }
 
     /// Whether each group has three whole copies, none of them on one of these nodes.
     pub fn is_whole_without(&self, lost: &[u32]) -> bool {
         let copies = |row: &PartitionRow| {
-            let is_copy = |seat: &&Seat| {
-                let is_made = seat.kind == MemberKind::Storage && !row.unmade.contains(&seat.member);
-                is_made && !lost.contains(&seat.place.node.0)
+            let is_copy = |descriptor: &&ReplicaDescriptor| {
+                let is_made =
+                    descriptor.kind == MemberKind::Storage && !row.unmade.contains(&descriptor.member);
+                is_made && !lost.contains(&descriptor.place.node.0)
             };
             row.replicas.iter().filter(is_copy).count()
         };
@@ -123,8 +126,8 @@ impl Listing {
     /// listed until a fresh one, with a number of its own, has all that the others have.
     pub fn has_heard(&self, node: u32, since: Duration) -> bool {
         let are_heard = |row: &PartitionRow| {
-            let mut own = row.replicas.iter().filter(|seat| seat.place.node == NodeId(node));
-            own.all(|seat| self.has_answered(row.id, seat.member, since))
+            let mut own = row.replicas.iter().filter(|descriptor| descriptor.place.node == NodeId(node));
+            own.all(|descriptor| self.has_answered(row.id, descriptor.member, since))
         };
         self.rows().iter().all(are_heard)
     }
@@ -137,12 +140,13 @@ impl Listing {
     /// The groups with more than one member in a zone, in words.
     fn crowded(&self) -> Vec<String> {
         let describe = |row: &PartitionRow| {
-            let zone = |seat: &Seat| self.zones.get(&seat.place.node).map(String::as_str);
+            let zone =
+                |descriptor: &ReplicaDescriptor| self.zones.get(&descriptor.place.node).map(String::as_str);
             let zones: Vec<&str> = row.replicas.iter().filter_map(zone).collect();
             let is_crowded = zones.iter().collect::<BTreeSet<_>>().len() < zones.len();
             is_crowded.then(|| {
                 let nodes: Vec<String> =
-                    row.replicas.iter().map(|seat| seat.place.node.to_string()).collect();
+                    row.replicas.iter().map(|descriptor| descriptor.place.node.to_string()).collect();
                 let (nodes, zones) = (nodes.join(" "), zones.join(" "));
                 format!("partition {} has two members in one zone: nodes {nodes}, zones {zones}", row.id)
             })
@@ -188,19 +192,19 @@ async fn rows<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_model::{Place, ShardId};
+    use evenkeel_model::{ShardAddr, ShardId};
 
     /// One group with members on these nodes. Nodes 1 and 4 are in zone a, 2 and 5 in b, 3 and 6 in c.
     fn listing(nodes: [u32; 3]) -> Listing {
-        let seat = |node: u32| Seat {
+        let descriptor = |node: u32| ReplicaDescriptor {
             member: MemberId(node),
             kind: MemberKind::Storage,
-            place: Place { node: NodeId(node), shard: ShardId(0) },
+            place: ShardAddr { node: NodeId(node), shard: ShardId(0) },
         };
         let zones = (1..=6).zip(["a", "b", "c"].into_iter().cycle());
-        let rows = vec![PartitionRow::catalogue(nodes.map(seat).to_vec())];
+        let rows = vec![PartitionRow::catalogue(nodes.map(descriptor).to_vec())];
         Listing {
-            past: vec![Listed { since: Duration::ZERO, rows }],
+            past: vec![PartitionRows { since: Duration::ZERO, rows }],
             zones: zones.map(|(node, zone)| (NodeId(node), zone.to_owned())).collect(),
             ..Listing::default()
         }

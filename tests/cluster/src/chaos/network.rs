@@ -7,7 +7,7 @@
 //! to be removed here.
 
 use super::ChaosError;
-use evenkeel_gameday::workload::Asker;
+use evenkeel_gameday::workload::ClientKind;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::Command;
@@ -48,11 +48,11 @@ impl End {
     }
 }
 
-impl From<Asker> for End {
-    fn from(asker: Asker) -> End {
+impl From<ClientKind> for End {
+    fn from(asker: ClientKind) -> End {
         match asker {
-            Asker::Client => End::Clients,
-            Asker::Router => End::Router,
+            ClientKind::Client => End::Clients,
+            ClientKind::Router => End::Router,
         }
     }
 }

@@ -1,14 +1,14 @@
 //! What is told of a run when it is over, and whether it has passed.
 
 use super::ChaosError;
-use super::copies::Past;
-use super::faults::Mark;
-use super::felt::{self, Summary};
+use super::client_impact::{self, Summary};
+use super::faults::FaultEvent;
 use super::members::Listing;
+use super::quorum::FaultHistory;
 use super::run::Options;
 use super::schedule::Kind;
+use evenkeel_gameday::checker::{self, Violation};
 use evenkeel_gameday::gaps::{self, Gaps};
-use evenkeel_gameday::judge::{self, Violation};
 use evenkeel_gameday::workload::{Record, Success};
 use evenkeel_history::History;
 use evenkeel_report::pace;
@@ -28,7 +28,7 @@ pub struct Report<'a> {
     /// What clients did and saw.
     pub record: &'a Record,
     /// What went wrong.
-    pub marks: &'a [Mark],
+    pub marks: &'a [FaultEvent],
     /// Processes that ended although nobody had told them to.
     pub ended: &'a [String],
     /// The members of all groups.
@@ -48,7 +48,7 @@ impl Report<'_> {
         let gap = gaps.of_one.lasted.as_secs_f64();
         let title =
             format!("seed {}: successful writes; longest gap of one partition {gap:.2} s", self.options.seed);
-        let span = |mark: &Mark| Span {
+        let span = |mark: &FaultEvent| Span {
             from_seconds: mark.began.as_secs_f64(),
             until_seconds: mark.ended.as_secs_f64(),
             label: mark.kind.name().to_owned(),
@@ -84,7 +84,7 @@ impl Report<'_> {
     pub fn print(&self, run: Duration) -> Result<(), ChaosError> {
         let mut successes = self.record.successes.borrow().clone();
         successes.sort_by_key(|success| success.at);
-        let faults: Vec<gaps::Span> = self.marks.iter().map(Mark::span).collect();
+        let faults: Vec<gaps::Span> = self.marks.iter().map(FaultEvent::span).collect();
         let gaps = Gaps::of(&successes, &faults, self.record.ranges.count(), run);
         print!("{gaps}");
         for kind in Kind::ALL {
@@ -92,7 +92,7 @@ impl Report<'_> {
         }
         self.draw(&successes, &gaps, run)?;
         let history = self.record.history.borrow();
-        let mut count = self.print_felt(&history) + self.print_seen(&history);
+        let mut count = self.print_observed(&history) + self.print_seen(&history);
         let missing: Vec<&str> =
             Kind::ALL.into_iter().filter(|kind| self.count(*kind) == 0).map(Kind::name).collect();
         if !missing.is_empty() {
@@ -117,10 +117,10 @@ impl Report<'_> {
     }
 
     /// Tells what users felt; yields the number of violations.
-    fn print_felt(&self, history: &History) -> usize {
-        let (felt, ranges) = (self.record.felt.borrow(), &self.record.ranges);
-        let past = Past::new(self.marks, self.listing, self.homes);
-        let summary = Summary::of(&felt, |partition, asker| {
+    fn print_observed(&self, history: &History) -> usize {
+        let (observed, ranges) = (self.record.observed.borrow(), &self.record.ranges);
+        let past = FaultHistory::new(self.marks, self.listing, self.homes);
+        let summary = Summary::of(&observed, |partition, asker| {
             past.excuses(&|row| ranges.is_listed(partition, row), asker.into())
         });
         print!("{summary}");
@@ -131,7 +131,7 @@ impl Report<'_> {
             return 1;
         }
         for one in summary.violations.iter().take(SHOWN_MAX) {
-            let lines = felt::describe(one, history, self.marks);
+            let lines = client_impact::describe(one, history, self.marks);
             println!("VIOLATION: seed {}: more than retried requests: {}", self.options.seed, lines[0]);
             lines[1..].iter().for_each(|line| println!("    {line}"));
         }
@@ -162,14 +162,14 @@ impl Report<'_> {
             println!("VIOLATION: ended by itself: {text}");
             count += 1;
         }
-        let violations = judge::judge(history);
+        let violations = checker::judge(history);
         for Violation { what, key } in &violations {
             println!("VIOLATION: seed {}: {what}", self.options.seed);
-            judge::operations_of(history, key).iter().for_each(|line| println!("    {line}"));
+            checker::operations_of(history, key).iter().for_each(|line| println!("    {line}"));
         }
         if !violations.is_empty() {
             let file = self.options.out.join(format!("history-{}.jsonl", self.options.seed));
-            match judge::save(history, &file) {
+            match checker::save(history, &file) {
                 Ok(()) => println!("the whole history: {}", file.display()),
                 Err(error) => println!("the history cannot be kept in {}: {error}", file.display()),
             }

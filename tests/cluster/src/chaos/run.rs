@@ -1,6 +1,6 @@
 //! One run: a cluster, its clients, its faults, the healing and the verdict.
 
-use super::faults::Tormentor;
+use super::faults::Nemesis;
 use super::machines::{MACHINES, Machines, ZONES};
 use super::members::Members;
 use super::report::Report;
@@ -8,8 +8,8 @@ use super::schedule::Schedule;
 use super::{ChaosError, network};
 use crate::native;
 use evenkeel_client::{Client, CreateTable, Error, PartitionDescription, ReplicaComparison};
-use evenkeel_gameday::over_http::OverHttp;
-use evenkeel_gameday::workload::{self, Habits, Native, Ranges, Record, Way};
+use evenkeel_gameday::http_transport::HttpTransport;
+use evenkeel_gameday::workload::{self, LoadProfile, Native, Ranges, Record, Transport};
 use evenkeel_gameday::{Clock, Random};
 use evenkeel_history::{Consistency, Outcome, Request};
 use evenkeel_http::Endpoint;
@@ -27,7 +27,7 @@ use tokio::time::{sleep, timeout};
 /// The table that is written.
 const TABLE: &str = "chaos";
 /// Patience with an answer over HTTP; the router gives up before.
-const HTTP_PATIENCE: Duration = Duration::from_secs(15);
+const HTTP_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the cluster may take to serve all requests again when everything is healed.
 const WHOLE_WITHIN: Duration = Duration::from_secs(60);
 /// How long it may take to have three whole copies of everything. A node that has failed often gets its copies back
@@ -83,7 +83,7 @@ async fn run_in(options: &Options, data: &Path) -> Result<(), ChaosError> {
     let natives = natives.map_err(|error| ChaosError::NotRun(format!("no client can connect: {error}")))?;
     let ranges = make_table(&natives[0]).await?;
     let clock = Clock::start();
-    let record = Record::new(ranges, Habits::default(), clock);
+    let record = Record::new(ranges, LoadProfile::default(), clock);
     let mut ways = Vec::new();
     for client in &natives {
         ways.push(native_way(client.clone()).await?);
@@ -98,10 +98,10 @@ async fn run_in(options: &Options, data: &Path) -> Result<(), ChaosError> {
     let schedule = Schedule::new(options.seed, options.lasts);
     let torment = {
         let stop = Arc::clone(&stop);
-        let mut tormentor = Tormentor::new(machines, members.clone(), schedule, clock);
+        let mut nemesis = Nemesis::new(machines, members.clone(), schedule, clock);
         thread::spawn(move || {
-            let result = tormentor.run(&stop);
-            (tormentor, result)
+            let result = nemesis.run(&stop);
+            (nemesis, result)
         })
     };
     while clock.now() < options.lasts && !torment.is_finished() {
@@ -111,8 +111,8 @@ async fn run_in(options: &Options, data: &Path) -> Result<(), ChaosError> {
     while !torment.is_finished() {
         sleep(LOOK_PAUSE).await;
     }
-    let (tormentor, result) = torment.join().expect("the tormentor does not panic");
-    let Tormentor { mut machines, marks, .. } = tormentor;
+    let (nemesis, result) = torment.join().expect("the tormentor does not panic");
+    let Nemesis { mut machines, marks, .. } = nemesis;
     comparing.abort();
     result?;
     let healed = clock.now();
@@ -177,10 +177,10 @@ async fn native_way(client: Client) -> Result<Native, ChaosError> {
     way.map_err(|error| ChaosError::NotRun(format!("the table is not found: {error}")))
 }
 
-fn http_way(random: Random) -> OverHttp {
+fn http_way(random: Random) -> HttpTransport {
     let address = format!("http://{}", Machines::http_address()).parse().expect("an address");
     let router = Endpoint::with_key(&address, None, None).expect("it needs no certificates");
-    OverHttp::new([router], TABLE, HTTP_PATIENCE, random)
+    HttpTransport::new([router], TABLE, HTTP_TIMEOUT, random)
 }
 
 /// Waits until every partition takes writes from every kind of client, every key can be read, and no copy lags.
@@ -254,7 +254,7 @@ async fn insist(
     record: &Record,
     key: &str,
     request: Request,
-    way: &mut impl Way,
+    way: &mut impl Transport,
     since: Duration,
     clock: Clock,
     what: &str,

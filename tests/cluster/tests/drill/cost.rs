@@ -16,7 +16,7 @@ const PROCESSOR_TIME_MAX: f64 = 1.03;
 const P99_MAX: f64 = 1.10;
 
 /// What one cluster needed for a turn.
-struct Turn {
+struct Round {
     ticks: u64,
     p99_us: f64,
 }
@@ -70,26 +70,26 @@ async fn an_archive_takes_little_processor_time_and_delays_nobody() {
     let rate = format!("{:.0}", most["per_second"].as_f64().expect("a number") / 3.0);
     println!("at {rate} puts a second");
 
-    let mut turns: [Vec<Turn>; 2] = [Vec::new(), Vec::new()];
+    let mut turns: [Vec<Round>; 2] = [Vec::new(), Vec::new()];
     let mut begun = [0, 0];
     // What a cluster does behind a turn belongs to it. So each turn is counted until the next one begins, and the last one
     // only ends the one before.
     for round in 0..=ROUNDS {
         for (side, cluster) in [&without, &with].into_iter().enumerate() {
             let now = ticks(cluster);
-            if let Some(Turn { ticks, .. }) = turns[side].last_mut() {
+            if let Some(Round { ticks, .. }) = turns[side].last_mut() {
                 *ticks = now - begun[side];
             }
             begun[side] = now;
             if round < ROUNDS {
                 let figures = load(cluster, &["--no-fill", "--rate", &rate, "--duration", TURN]).await;
                 let p99_us = figures["intended"]["p99_us"].as_f64().expect("a number");
-                turns[side].push(Turn { ticks: 0, p99_us });
+                turns[side].push(Round { ticks: 0, p99_us });
             }
         }
     }
     let [without, with] = turns;
-    let ratio = |of: fn(&Turn) -> f64| {
+    let ratio = |of: fn(&Round) -> f64| {
         median(without.iter().zip(&with).map(|(without, with)| of(with) / of(without)).collect())
     };
     let (processor_time, p99) = (ratio(|turn| turn.ticks as f64), ratio(|turn| turn.p99_us));

@@ -54,7 +54,7 @@ fn wall_ns() -> u64 {
 }
 
 impl Write {
-    fn is_under_way(&self, time_ns: u64) -> bool {
+    fn is_in_flight(&self, time_ns: u64) -> bool {
         (self.from_ns..self.until_ns).contains(&time_ns)
     }
 }
@@ -130,11 +130,11 @@ async fn put(client: &Client, items: &BTreeSet<u64>, value: u64) {
 }
 
 /// For each write that was under way at a time: whether each of its items has it in this content.
-fn under_way(writes: &Writes, time_ns: u64, content: &Content) -> Vec<Vec<bool>> {
+fn in_flight(writes: &Writes, time_ns: u64, content: &Content) -> Vec<Vec<bool>> {
     // A client makes one write at a time.
     let mut of_clients: HashMap<u64, Vec<bool>> = HashMap::new();
     for (item, writes) in writes {
-        if let Some(write) = writes.iter().find(|write| write.is_under_way(time_ns)) {
+        if let Some(write) = writes.iter().find(|write| write.is_in_flight(time_ns)) {
             of_clients.entry(item % CLIENTS).or_default().push(content[item] == write.value);
         }
     }
@@ -145,8 +145,8 @@ fn under_way(writes: &Writes, time_ns: u64, content: &Content) -> Vec<Vec<bool>>
 fn may_be(value: u64, writes: Option<&Vec<Write>>, time_ns: u64) -> bool {
     let writes = writes.map(Vec::as_slice).unwrap_or_default();
     let over = writes.iter().rfind(|write| write.until_ns <= time_ns).map_or(0, |write| write.value);
-    let mut under_way = writes.iter().filter(|write| write.is_under_way(time_ns));
-    value == over || under_way.any(|write| write.value == value)
+    let mut in_flight = writes.iter().filter(|write| write.is_in_flight(time_ns));
+    value == over || in_flight.any(|write| write.value == value)
 }
 
 /// Puts all items, each with the value 0.
@@ -228,11 +228,11 @@ async fn a_million_items_come_back_to_a_second_and_again_when_their_cluster_is_l
         let writes = writes.get(item);
         assert!(may_be(*value, writes, second * NS_PER_SECOND), "item {item} came back with {value}");
     }
-    let under_way = under_way(&writes, second * NS_PER_SECOND, &then);
-    println!("which items of the writes under way came back with them: {under_way:?}");
-    assert!(under_way.iter().any(|items| items.len() > 1), "no transaction was under way");
+    let in_flight = in_flight(&writes, second * NS_PER_SECOND, &then);
+    println!("which items of the writes under way came back with them: {in_flight:?}");
+    assert!(in_flight.iter().any(|items| items.len() > 1), "no transaction was under way");
     let is_whole = |items: &Vec<bool>| items.iter().all(|has_it| *has_it == items[0]);
-    assert!(under_way.iter().all(is_whole), "a part of a transaction came back");
+    assert!(in_flight.iter().all(is_whole), "a part of a transaction came back");
 
     let now = content(&cluster.client, TABLE).await;
     for table in [TABLE, COPY] {

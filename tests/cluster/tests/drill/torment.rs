@@ -3,7 +3,7 @@
 use super::{CUT_WITHIN, LOOK_PAUSE, archive_at, protect, server, text};
 use evenkeel_cluster_tests::applications::{Applications, TABLE};
 use evenkeel_cluster_tests::binary::{printed, run};
-use evenkeel_cluster_tests::unreliable::{Unreliable, Weather};
+use evenkeel_cluster_tests::flaky_proxy::{FaultProfile, FlakyProxy};
 use evenkeel_cluster_tests::{Cluster, Random, binary, data_directory};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -37,7 +37,7 @@ async fn an_archive_names_what_it_misses_when_nodes_are_killed_and_the_store_fai
     let minutes = std::env::var("EVENKEEL_MINUTES").map_or(MINUTES, |text| text.parse().expect("a number"));
     let lasts = Duration::from_secs(60 * minutes);
     let mut random = Random::from_environment();
-    let (store, directory) = (Unreliable::start(server, random.clone()), data_directory());
+    let (store, directory) = (FlakyProxy::start(server, random.clone()), data_directory());
     let change = |node: &mut toml::Table| {
         archive_at(node, store.address(), "torment");
         let archive = node["archive"].as_table_mut().expect("it was just put there");
@@ -54,14 +54,14 @@ async fn an_archive_names_what_it_misses_when_nodes_are_killed_and_the_store_fai
     let began = Instant::now();
     while began.elapsed() < lasts {
         let is_away = (lasts / 3..lasts * 2 / 3).contains(&began.elapsed());
-        store.turn(if is_away { Weather::Away } else { Weather::Foul });
+        store.turn(if is_away { FaultProfile::Away } else { FaultProfile::Foul });
         applications.more(REQUESTS).await;
         let node = random.below(3) as usize;
         cluster.kill(node).await;
         cluster.start_again(node, binary::evenkeel()).await;
         cluster.until_whole().await;
     }
-    store.turn(Weather::Fair);
+    store.turn(FaultProfile::Fair);
     applications.stop(&mut cluster.http().await).await;
     assert!(load.wait().await.is_ok_and(|status| status.success()), "the load has failed");
     for table in [TABLE, LOADED] {

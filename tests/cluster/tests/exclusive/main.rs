@@ -9,12 +9,12 @@ mod tables;
 use std::sync::{Arc, Weak};
 use tokio::sync::{Mutex, MutexGuard};
 
-type Turn = MutexGuard<'static, ()>;
+type Round = MutexGuard<'static, ()>;
 
 /// Waits until no test of another module runs, and keeps them out until the result is dropped.
-async fn take_turn(module: &'static str) -> Arc<Turn> {
+async fn take_turn(module: &'static str) -> Arc<Round> {
     static MACHINE: Mutex<()> = Mutex::const_new(());
-    static HOLDER: Mutex<(&str, Weak<Turn>)> = Mutex::const_new(("", Weak::new()));
+    static HOLDER: Mutex<(&str, Weak<Round>)> = Mutex::const_new(("", Weak::new()));
     let mut holder = HOLDER.lock().await;
     if let Some(turn) = holder.1.upgrade().filter(|_| holder.0 == module) {
         return turn;

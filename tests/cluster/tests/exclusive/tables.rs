@@ -11,7 +11,7 @@ const TOGETHER: usize = 200;
 /// Far more than it takes to make them, or to delete them.
 const DONE_WITHIN: Duration = Duration::from_secs(60);
 /// How long DeleteTable waits until its table is gone.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// Far more than it takes to tell a few partitions the settings of their table.
 const TOLD_WITHIN: Duration = Duration::from_secs(30);
 
@@ -47,7 +47,7 @@ async fn make_and_wait(http: &mut Http, table: &str, keys: &[(&str, &str)]) {
 async fn delete_and_wait(http: &mut Http, table: &str) {
     let began = Instant::now();
     http.call("DeleteTable", named(table)).await;
-    let has_waited_in_vain = began.elapsed() >= PATIENCE;
+    let has_waited_in_vain = began.elapsed() >= TIMEOUT;
     while has_waited_in_vain
         && http.try_call("DescribeTable", &named(table)).await.expect("an answer").status.is_success()
     {

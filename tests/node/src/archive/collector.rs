@@ -1,14 +1,14 @@
 //! The collector reports as chosen exactly what recovery finds chosen in the same WAL.
 
 use crate::harness::{GENERATION, TestEngine, open_engine, place, small_engine};
-use evenkeel_archive::form::encode_log;
+use evenkeel_archive::format::encode_log;
 use evenkeel_archive::names::Folder;
-use evenkeel_archive::testing::{About, Behind, Collector, Keeps, Stretch};
+use evenkeel_archive::testing::{Buffering, Collector, LogRun, PartitionInfo, Suffix};
 use evenkeel_host::memory::{MemoryDisk, Random, TestRuntime, seeds};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Ballot, ClusterId, PartitionId, Slot, TableId, Timestamp, encode_item};
 use evenkeel_partition::{CoreConfig, Shard};
-use evenkeel_storage::{Child, EngineConfig, Entry, LogRead, NoteBytes, Position, Recovery, WalConfig};
+use evenkeel_storage::{Child, EngineConfig, Entry, LogRead, MetadataBytes, Position, Recovery, WalConfig};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::rc::Rc;
@@ -61,7 +61,7 @@ struct World {
     /// The entries that were applied.
     applied: BTreeMap<(PartitionId, Slot), Position>,
     /// Whether a checkpoint has released part of the WAL.
-    is_flipped: bool,
+    is_checkpointed: bool,
 }
 
 impl World {
@@ -80,7 +80,7 @@ impl World {
             here: Vec::new(),
             count: 0,
             applied: BTreeMap::new(),
-            is_flipped: false,
+            is_checkpointed: false,
         };
         (0..3).for_each(|_| world.create());
         world
@@ -108,7 +108,7 @@ impl World {
             slot,
             ballot: Ballot { round: self.random.below(99), replica: 1 },
             timestamp: Timestamp(self.random.below(1 << 60)),
-            note: NoteBytes::from_vec(note),
+            note: MetadataBytes::from_vec(note),
             chosen: self.engine.applied(id).slot,
             ..Entry::default()
         };
@@ -170,10 +170,10 @@ impl World {
                 self.runtime.block_on(&self.disk, dropped).unwrap();
                 self.here.retain(|here| *here != id);
             }
-            96 if self.is_flipped => {
+            96 if self.is_checkpointed => {
                 // Children that still share a tree are skipped.
                 let _ = self.runtime.block_on(&self.disk, self.engine.checkpoint(id, b"state"));
-                self.runtime.block_on(&self.disk, self.engine.flip()).unwrap();
+                self.runtime.block_on(&self.disk, self.engine.commit_checkpoint()).unwrap();
             }
             97 => self.restart(),
             _ => {}
@@ -202,19 +202,19 @@ impl World {
 
     fn check(&self, recovery: &Recovery) {
         let mut collector = Collector::new(self.runtime.clone(), Duration::from_secs(5));
-        let about = |_, _| About { keeps: Keeps::Records, table: Some(TABLE) };
+        let about = |_, _| PartitionInfo { keeps: Buffering::Records, table: Some(TABLE) };
         let reading = self.engine.read_log(0, u64::MAX, |frame, record| collector.take(frame, record, about));
         let read = self.runtime.block_on(&self.disk, reading);
         assert!(matches!(read, LogRead::Upto(_)), "{read:?}");
         for found in &recovery.partitions {
             let stretch = collector.current(found.id);
-            let place = stretch.and_then(Stretch::place).unwrap_or_default();
-            if !self.is_flipped {
+            let place = stretch.and_then(LogRun::place).unwrap_or_default();
+            if !self.is_checkpointed {
                 assert_eq!(place, found.applied, "partition {}", found.id);
             }
             let applied = self.applied.get(&(found.id, place.slot)).copied().unwrap_or_default();
             assert!(place == applied && place.slot <= found.applied.slot, "{place:?}, {found:?}");
-            if let Some(Behind::Records(records)) = stretch.map(|one| one.behind(Position::default())) {
+            if let Some(Suffix::Records(records)) = stretch.map(|one| one.behind(Position::default())) {
                 let folder = Folder { cluster: ClusterId(1), table: TABLE, partition: found.id };
                 let (name, _) = encode_log(folder, GENERATION, Position::default(), records);
                 assert_eq!(Position { slot: name.last, checksum: name.after }, place);
@@ -228,7 +228,7 @@ fn what_is_called_chosen_is_what_a_start_applies() {
     let descriptions = Rc::new(descriptions());
     for seed in seeds(30) {
         let mut world = World::new(seed, &descriptions);
-        world.is_flipped = seed % 2 == 1;
+        world.is_checkpointed = seed % 2 == 1;
         (0..400).for_each(|_| world.step());
         world.restart();
     }

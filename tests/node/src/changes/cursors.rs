@@ -44,7 +44,7 @@ fn late_repeated_and_early_batches_are_answered_with_what_is_there() {
 }
 
 #[test]
-fn both_halves_of_a_partition_know_what_it_has() {
+fn both_children_of_a_partition_know_what_it_has() {
     let mut world = World::new(1);
     let partition = world.partitions(INDEXES).remove(0);
     take(&world, &partition, (0, 5), 1).unwrap();

@@ -1,13 +1,13 @@
 //! A global index converges to its table under faults.
 
 use crate::changes::world::*;
-use evenkeel_changes::mistakes::{FILLED_TOO_SOON, INDEX_BY_NAME};
+use evenkeel_changes::mutants::{FILLED_TOO_SOON, INDEX_BY_NAME};
 use evenkeel_host::memory::seeds;
-use evenkeel_host::{Mistake, Runtime};
+use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::TableId;
-use evenkeel_model::catalogue::Duties;
-use evenkeel_model::catalogue::duties::{GlobalIndex, IndexStatus};
-use evenkeel_model::changes::Turn;
+use evenkeel_model::catalogue::TableFeatures;
+use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus};
+use evenkeel_model::changes::FeedPosition;
 use std::time::Duration;
 
 /// This many items, those with the lowest ids, are repeatedly written or deleted.
@@ -78,7 +78,7 @@ fn changes_go_when_the_index_has_them_and_then_nothing_happens_any_more() {
     (0..100).for_each(|_| write_some(&mut world));
     world.pass(20 * SECOND);
     let partition = world.partitions(TABLES).remove(0);
-    let changes = world.run(partition.changelog().changes(Turn::default(), 1, usize::MAX)).unwrap();
+    let changes = world.run(partition.changelog().changes(FeedPosition::default(), 1, usize::MAX)).unwrap();
     assert!(changes.rows.is_empty(), "all of them are sent");
     let state = |world: &World| (partition.applied(), world.network.batches.get());
     let before = state(&world);
@@ -93,7 +93,7 @@ fn an_index_that_the_table_has_no_more_gets_nothing() {
     world.renew(TABLES, with_index());
     world.write(1, Some(attributes(1, &[("group", text("a")), ("value", number(1))])));
     world.until("that the index has it", World::is_filled);
-    world.renew(TABLES, Duties::default());
+    world.renew(TABLES, TableFeatures::default());
     world.write(1, None);
     world.pass(10 * SECOND);
     assert_eq!(world.content(INDEXES).len(), 1);
@@ -101,9 +101,9 @@ fn an_index_that_the_table_has_no_more_gets_nothing() {
 
 /// Withholds the last changes from an index while its backfill scan ends, then delivers them one by one. Returns
 /// whether the index is complete when first reported as backfilled.
-fn is_whole_when_filled(mistakes: &'static [Mistake]) -> bool {
+fn is_whole_when_filled(mutants: &'static [Mutant]) -> bool {
     let mut world = World::new(1);
-    world.runtime.set_mistakes(mistakes);
+    world.runtime.set_mutants(mutants);
     // One such change fills a page, and a backfill step finds three items.
     let large = |id: u64, value: u64| {
         let kept = text(&"x".repeat(300_000));
@@ -134,11 +134,11 @@ fn an_index_is_not_filled_before_it_has_what_the_walk_found_last() {
 
 /// Recreates an index while its table still propagates to the old one. Returns whether the new index of the same name
 /// receives rows.
-fn reaches_a_later_index(mistakes: &'static [Mistake]) -> bool {
+fn reaches_a_later_index(mutants: &'static [Mutant]) -> bool {
     let mut world = World::new(1);
-    world.runtime.set_mistakes(mistakes);
+    world.runtime.set_mutants(mutants);
     let former = GlobalIndex { table: TableId(INDEX.0 - 1), ..by_group(IndexStatus::Active) };
-    world.renew(TABLES, Duties { global: vec![former], ..Duties::default() });
+    world.renew(TABLES, TableFeatures { global: vec![former], ..TableFeatures::default() });
     world.write(1, Some(attributes(1, &[("group", text("a")), ("value", number(1))])));
     world.pass(5 * SECOND);
     !world.content(INDEXES).is_empty()

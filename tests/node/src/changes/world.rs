@@ -4,20 +4,22 @@
 
 pub use crate::harness::{SECOND, TestPartition, TestShard};
 use crate::harness::{open_alone, place, small_engine};
-use evenkeel_changes::{Asked, Counts, Named, Owner, Pace, Reply, Told, Way, orders, tend};
+use evenkeel_changes::{
+    Counts, Owner, RateLimits, Reply, TableRef, Transport, WorkerReply, WorkerRequest, handlers, run_workers,
+};
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::{MemoryDisk, Random, TestRuntime};
-use evenkeel_model::aside::split_key;
-use evenkeel_model::catalogue::duties::{GlobalIndex, IndexStatus, Role, index_table};
-use evenkeel_model::catalogue::{Duties, PartitionRow, PlannedSplit, TableRow};
+use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, Role, index_table};
+use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableFeatures, TableRow};
 use evenkeel_model::index::{IndexKey, Projection, project};
 use evenkeel_model::key::encode_item_key;
+use evenkeel_model::system_rows::split_key;
 use evenkeel_model::{
-    AttributeValue, Attributes, ItemView, KeyAttribute, KeySchema, KeyType, PartitionId, Place, TableId,
+    AttributeValue, Attributes, ItemView, KeyAttribute, KeySchema, KeyType, PartitionId, ShardAddr, TableId,
     encode_item,
 };
 use evenkeel_partition::{RangeRequest, WriteError};
-use evenkeel_wire::message::{FeedState, SentState, TakeChanges, Whereabouts, Word};
+use evenkeel_wire::message::{FeedState, IndexCursorState, PartitionLocation, RouteVersion, TakeChanges};
 use evenkeel_wire::{Frame, RefusalCode, decode, encode, frame};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -62,18 +64,18 @@ impl Network {
     }
 
     /// Delivers an encoded batch to a core.
-    async fn take(&self, shard: &TestShard, sent: &Frame) -> Told {
-        match orders::take_changes(shard, decode::<TakeChanges>(sent).unwrap()).await {
-            Ok(taken) => Told::Taken(taken.upto),
-            Err(WriteError::NotOwned(_)) => Told::Refused(RefusalCode::WrongPartition),
-            Err(WriteError::NotLeader(_)) => Told::Elsewhere(None),
-            Err(_) => Told::Refused(RefusalCode::Overloaded),
+    async fn take(&self, shard: &TestShard, sent: &Frame) -> WorkerReply {
+        match handlers::take_changes(shard, decode::<TakeChanges>(sent).unwrap()).await {
+            Ok(taken) => WorkerReply::Taken(taken.upto),
+            Err(WriteError::NotOwned(_)) => WorkerReply::Refused(RefusalCode::WrongPartition),
+            Err(WriteError::NotLeader(_)) => WorkerReply::Elsewhere(None),
+            Err(_) => WorkerReply::Refused(RefusalCode::Overloaded),
         }
     }
 
-    async fn answer(self: &Rc<Self>, shard: Rc<TestShard>, asked: Asked<'_>) -> Told {
+    async fn answer(self: &Rc<Self>, shard: Rc<TestShard>, asked: WorkerRequest<'_>) -> WorkerReply {
         match asked {
-            Asked::Take(batch) => {
+            WorkerRequest::Take(batch) => {
                 self.batches.set(self.batches.get() + 1);
                 let sent = frame::open(encode(&batch, 1, 0)).unwrap();
                 if self.happens() {
@@ -89,25 +91,27 @@ impl Network {
                 }
                 self.take(&shard, &sent).await
             }
-            Asked::Feed(asked) => {
+            WorkerRequest::Feed(asked) => {
                 let partition = shard.serving(asked.partition, asked.generation);
-                let Some(partition) = partition else { return Told::Refused(RefusalCode::WrongPartition) };
+                let Some(partition) = partition else {
+                    return WorkerReply::Refused(RefusalCode::WrongPartition);
+                };
                 let Ok(Some(report)) = partition.changelog().feed_report() else {
-                    return Told::Refused(RefusalCode::Overloaded);
+                    return WorkerReply::Refused(RefusalCode::Overloaded);
                 };
                 let sent = report.sent.into_iter();
-                let sent = sent.map(|(index, upto, is_filled)| SentState { index, upto, is_filled });
+                let sent = sent.map(|(index, upto, is_filled)| IndexCursorState { index, upto, is_filled });
                 let (feed, end) = (report.feed, report.end);
-                Told::Feed(FeedState { feed, end, sent: sent.collect(), ..FeedState::default() })
+                WorkerReply::Feed(FeedState { feed, end, sent: sent.collect(), ..FeedState::default() })
             }
-            Asked::Clock => Told::Clock(self.runtime.wall_ns()),
-            _ => Told::Refused(RefusalCode::Unsupported),
+            WorkerRequest::Clock => WorkerReply::Clock(self.runtime.wall_ns()),
+            _ => WorkerReply::Refused(RefusalCode::Unsupported),
         }
     }
 }
 
-impl Way for Port {
-    fn find<'a>(&'a self, table: Named<'a>, key: &'a [u8]) -> Reply<'a, Owner> {
+impl Transport for Port {
+    fn find<'a>(&'a self, table: TableRef<'a>, key: &'a [u8]) -> Reply<'a, Owner> {
         let id = if table.name == "orders" { TABLE } else { INDEX };
         if table.id.is_some_and(|meant| meant != id) {
             return Box::pin(async { Owner::NoTable });
@@ -115,25 +119,26 @@ impl Way for Port {
         let is_owner = |(_, one): &(usize, Rc<TestPartition>)| one.row().table == id && one.row().owns(key);
         let found = self.0.partitions().into_iter().find(is_owner).map(|(core, partition)| {
             let row = partition.row();
-            let word = Word { partition: row.id, generation: row.generation, ..Word::default() };
+            let word =
+                RouteVersion { partition: row.id, generation: row.generation, ..RouteVersion::default() };
             let (lower, upper, copies) = (row.lower.clone(), row.upper.clone(), vec![place(core)]);
-            Rc::new(Whereabouts { table: id, lower, upper, word, copies, logs: Vec::new() })
+            Rc::new(PartitionLocation { table: id, lower, upper, word, copies, logs: Vec::new() })
         });
         Box::pin(async move { found.map_or(Owner::Unknown, Owner::At) })
     }
 
-    fn ask<'a>(&'a self, at: Place, asked: Asked<'a>) -> Reply<'a, Told> {
+    fn ask<'a>(&'a self, at: ShardAddr, asked: WorkerRequest<'a>) -> Reply<'a, WorkerReply> {
         Box::pin(async move {
             let network = &self.0;
             network.runtime.sleep(Duration::from_micros(200)).await;
             let shard = network.shards.borrow()[at.node.0 as usize - 1].clone();
             let told = match shard.filter(|_| !network.happens()) {
                 Some(shard) => network.answer(shard, asked).await,
-                None => Told::Silent,
+                None => WorkerReply::Silent,
             };
-            if matches!(told, Told::Silent) || network.happens() {
+            if matches!(told, WorkerReply::Silent) || network.happens() {
                 network.runtime.sleep(SILENCE).await;
-                return Told::Silent;
+                return WorkerReply::Silent;
             }
             told
         })
@@ -181,7 +186,7 @@ impl World {
             let row = encode_item(&row.to_attributes());
             world.run(world.shard(core).create(id, &row)).unwrap();
         }
-        let duties = Duties { role: Role::Index, ..Duties::default() };
+        let duties = TableFeatures { role: Role::Index, ..TableFeatures::default() };
         world.renew(INDEXES, duties);
         world
     }
@@ -190,13 +195,13 @@ impl World {
         let life = self.runtime.begin_life();
         let shard = Rc::new(open_alone(&life, &self.disks[core], small_engine(place(core), 16 << 20)));
         self.network.shards.borrow_mut()[core] = Some(shard.clone());
-        let pace = Pace {
+        let pace = RateLimits {
             refill_bytes_per_second: Box::new(|| 64 * 1024),
             expired_per_second: Box::new(|| 1000),
             expiry_delay: Box::new(|| Duration::ZERO),
         };
         let (way, counts) = (Rc::new(Port(self.network.clone())), self.counts.clone());
-        life.spawn(tend(shard, way, life.clone(), Rc::new(pace), counts));
+        life.spawn(run_workers(shard, way, life.clone(), Rc::new(pace), counts));
         self.lives[core] = Some(life);
     }
 
@@ -241,7 +246,7 @@ impl World {
     }
 
     /// Sends new table features to all partitions of a core.
-    pub fn renew(&mut self, core: usize, duties: Duties) {
+    pub fn renew(&mut self, core: usize, duties: TableFeatures) {
         self.next += 1;
         let row = encode_item(&table(core, self.next, duties).to_attributes());
         for partition in self.partitions(core) {
@@ -354,17 +359,17 @@ pub fn by_group(status: IndexStatus) -> GlobalIndex {
 }
 
 /// The features of a table with this index.
-pub fn with_index() -> Duties {
-    Duties { global: vec![by_group(IndexStatus::Backfilling)], ..Duties::default() }
+pub fn with_index() -> TableFeatures {
+    TableFeatures { global: vec![by_group(IndexStatus::Backfilling)], ..TableFeatures::default() }
 }
 
 /// The row of the table of a core.
-fn table(core: usize, version: u64, duties: Duties) -> TableRow {
+fn table(core: usize, version: u64, duties: TableFeatures) -> TableRow {
     let (id, name) = match core {
         TABLES => (TABLE, "orders".to_owned()),
         _ => (INDEX, index_table("orders", "byGroup")),
     };
-    TableRow { version, duties: Duties { version, ..duties }, ..TableRow::new(id, name, schema()) }
+    TableRow { version, duties: TableFeatures { version, ..duties }, ..TableRow::new(id, name, schema()) }
 }
 
 /// The encoded key of an item of the table.

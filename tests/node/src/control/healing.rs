@@ -1,11 +1,11 @@
 //! A cluster repairs, grows and shrinks by itself. No group ever has two members in one zone.
 
 use crate::control::cluster::{Cluster, REPLACE_AFTER, SECOND, place, zone};
-use evenkeel_control::Unfinished;
-use evenkeel_host::together::all as all_of;
+use evenkeel_control::ReconfigureError;
+use evenkeel_host::join::all as all_of;
 use evenkeel_model::{
-    AttributeValue, Attributes, Generation, MemberId, MemberKind, NodeId, PartitionId, Place, Seat,
-    encode_item,
+    AttributeValue, Attributes, Generation, MemberId, MemberKind, NodeId, PartitionId, ReplicaDescriptor,
+    ShardAddr, encode_item,
 };
 use evenkeel_wire::message::{NodeChange, PassLead, TakeBack};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,34 +13,36 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The total timeout for snapshot transfers and planning intervals.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
-pub type Groups = BTreeMap<PartitionId, Vec<Seat>>;
+pub type Groups = BTreeMap<PartitionId, Vec<ReplicaDescriptor>>;
 
 /// The groups, none of which may have two members in one zone.
 pub fn groups(cluster: &Cluster) -> Groups {
     let groups = cluster.groups();
-    for (id, seats) in &groups {
-        let zones: BTreeSet<u32> = seats.iter().map(|seat| zone(seat.place.node)).collect();
-        assert_eq!(zones.len(), seats.len(), "partition {id}: {seats:?}");
+    for (id, descriptors) in &groups {
+        let zones: BTreeSet<u32> = descriptors.iter().map(|descriptor| zone(descriptor.place.node)).collect();
+        assert_eq!(zones.len(), descriptors.len(), "partition {id}: {descriptors:?}");
     }
     groups
 }
 
 /// Whether `count` groups have a leader and three members that satisfy `holds`.
-fn all(cluster: &Cluster, count: usize, holds: impl Fn(&Seat) -> bool) -> bool {
+fn all(cluster: &Cluster, count: usize, holds: impl Fn(&ReplicaDescriptor) -> bool) -> bool {
     let groups = groups(cluster);
-    groups.len() == count && groups.values().all(|seats| seats.len() == 3 && seats.iter().all(&holds))
+    groups.len() == count
+        && groups.values().all(|descriptors| descriptors.len() == 3 && descriptors.iter().all(&holds))
 }
 
-pub fn is_copy(seat: &Seat) -> bool {
-    seat.kind == MemberKind::Storage
+pub fn is_copy(descriptor: &ReplicaDescriptor) -> bool {
+    descriptor.kind == MemberKind::Storage
 }
 
 /// Where the members of all groups live.
-fn places(cluster: &Cluster) -> BTreeMap<PartitionId, BTreeSet<Place>> {
-    let places = |seats: Vec<Seat>| seats.iter().map(|seat| seat.place).collect();
-    groups(cluster).into_iter().map(|(id, seats)| (id, places(seats))).collect()
+fn places(cluster: &Cluster) -> BTreeMap<PartitionId, BTreeSet<ShardAddr>> {
+    let places =
+        |descriptors: Vec<ReplicaDescriptor>| descriptors.iter().map(|descriptor| descriptor.place).collect();
+    groups(cluster).into_iter().map(|(id, descriptors)| (id, places(descriptors))).collect()
 }
 
 /// Six nodes, two in each zone, with the catalogue and a table of six partitions.
@@ -53,27 +55,27 @@ pub fn with_table_on(nodes: u32) -> Cluster {
     let cluster = Cluster::new(nodes, 3);
     cluster.pass(3 * SECOND);
     cluster.create_table("orders");
-    assert!(cluster.until(PATIENCE, |cluster| all(cluster, nodes as usize + 1, is_copy)).is_some());
+    assert!(cluster.until(TIMEOUT, |cluster| all(cluster, nodes as usize + 1, is_copy)).is_some());
     cluster
 }
 
 /// The members of a group that do not lead.
-pub fn followers(cluster: &Cluster, id: PartitionId) -> Vec<Seat> {
-    let mut seats = groups(cluster).remove(&id).expect("it is led");
+pub fn followers(cluster: &Cluster, id: PartitionId) -> Vec<ReplicaDescriptor> {
+    let mut descriptors = groups(cluster).remove(&id).expect("it is led");
     let leader = NodeId(cluster.leader(id));
-    seats.retain(|seat| seat.place.node != leader);
-    seats
+    descriptors.retain(|descriptor| descriptor.place.node != leader);
+    descriptors
 }
 
 /// A group of the table, and its members that do not lead, each with another node in its zone.
-pub fn any_followers(cluster: &Cluster) -> (PartitionId, [(Seat, Place); 2]) {
+pub fn any_followers(cluster: &Cluster) -> (PartitionId, [(ReplicaDescriptor, ShardAddr); 2]) {
     let (&id, _) = groups(cluster).last_key_value().expect("there is a table");
-    let seats = followers(cluster, id);
-    let beside = |seat: Seat| match seat.place.node.0 {
-        node @ 1..=3 => (seat, place(node + 3)),
-        node => (seat, place(node - 3)),
+    let descriptors = followers(cluster, id);
+    let beside = |descriptor: ReplicaDescriptor| match descriptor.place.node.0 {
+        node @ 1..=3 => (descriptor, place(node + 3)),
+        node => (descriptor, place(node - 3)),
     };
-    (id, [seats[0], seats[1]].map(beside))
+    (id, [descriptors[0], descriptors[1]].map(beside))
 }
 
 #[test]
@@ -90,7 +92,9 @@ fn a_change_of_members_does_not_undo_one_that_has_overtaken_it() {
     cluster.pass(SECOND / 2);
     cluster.network.cut_off.set(None);
     let is_in = |cluster: &Cluster| {
-        groups(cluster).get(&id).is_some_and(|seats| seats.iter().any(|seat| seat.member >= stand_in))
+        groups(cluster)
+            .get(&id)
+            .is_some_and(|descriptors| descriptors.iter().any(|descriptor| descriptor.member >= stand_in))
     };
     assert!(cluster.until(10 * SECOND, is_in).is_some(), "{:?}", groups(&cluster));
 }
@@ -100,22 +104,25 @@ fn a_log_replica_moves_only_while_both_copies_are_there_and_a_lost_one_is_replac
     let mut cluster = with_table_on(9);
     let (id, [(lost, _), _]) = any_followers(&cluster);
     cluster.kill(lost.place.node.0);
-    let is_elsewhere = |seat: &Seat| seat.place.node != lost.place.node;
-    assert!(cluster.until(PATIENCE, |cluster| all(cluster, 10, is_elsewhere)).is_some());
+    let is_elsewhere = |descriptor: &ReplicaDescriptor| descriptor.place.node != lost.place.node;
+    assert!(cluster.until(TIMEOUT, |cluster| all(cluster, 10, is_elsewhere)).is_some());
 
     let others = followers(&cluster, id);
-    let other = |has_tree| others.iter().copied().find(|seat| is_copy(seat) == has_tree);
+    let other = |has_tree| others.iter().copied().find(|descriptor| is_copy(descriptor) == has_tree);
     let (log, copy) = (other(false).expect("it stands in"), other(true).expect("it follows"));
     cluster.kill(copy.place.node.0);
     cluster.pass(2 * SECOND);
-    let is_free = |at: &Place| ![log, lost].iter().any(|seat| seat.place == *at);
+    let is_free = |at: &ShardAddr| ![log, lost].iter().any(|descriptor| descriptor.place == *at);
     let mut beside = (1..=9).map(place).filter(|at| zone(at.node) == zone(log.place.node));
     cluster.replace(id, &log, beside.find(is_free).expect("a third one"), MemberKind::Log);
-    let is_left = |seat: &Seat| ![lost, copy].iter().any(|gone| gone.place == seat.place);
+    let is_left =
+        |descriptor: &ReplicaDescriptor| ![lost, copy].iter().any(|gone| gone.place == descriptor.place);
     let is_whole = |cluster: &Cluster| {
-        groups(cluster).get(&id).is_some_and(|seats| seats.len() == 3 && seats.iter().all(is_left))
+        groups(cluster)
+            .get(&id)
+            .is_some_and(|descriptors| descriptors.len() == 3 && descriptors.iter().all(is_left))
     };
-    assert!(cluster.until(REPLACE_AFTER + PATIENCE, is_whole).is_some(), "{:?}", groups(&cluster));
+    assert!(cluster.until(REPLACE_AFTER + TIMEOUT, is_whole).is_some(), "{:?}", groups(&cluster));
 }
 
 #[test]
@@ -136,7 +143,7 @@ fn a_new_member_may_not_go_while_its_coming_may_be_chosen() {
     let leader = cluster.machine(cluster.leader(id));
     let group = leader.serving(id).unwrap();
     let member = cluster.run(group.membership().reserve_number()).unwrap();
-    let new = Seat { member, kind: MemberKind::Storage, place: to };
+    let new = ReplicaDescriptor { member, kind: MemberKind::Storage, place: to };
     let (row, shard) = (group.row(), cluster.machine(to.node.0).shard.clone());
     let stored = encode_item(&row.to_attributes());
     cluster.run(shard.create_member(id, &stored, &row.founders, new.into())).unwrap();
@@ -147,8 +154,8 @@ fn a_new_member_may_not_go_while_its_coming_may_be_chosen() {
     });
     assert!(is_proposed && !group.redirect().members.configuration.contains(member), "it is too late");
     let asked = TakeBack { partition: id, generation: Generation(1), member, kind: new.kind, at: to };
-    let answer = leader.succession.take_back(&asked);
-    assert!(matches!(answer, Err(Unfinished::UnderWay(_))), "{answer:?}");
+    let answer = leader.reconfigurator.take_back(&asked);
+    assert!(matches!(answer, Err(ReconfigureError::InProgress(_))), "{answer:?}");
 }
 
 #[test]
@@ -170,18 +177,22 @@ fn a_new_control_plane_makes_no_member_again_that_a_group_has_brought_in() {
     [5, 6].into_iter().for_each(|node| cluster.kill(node));
     cluster.create_table("orders");
     let has_log = |cluster: &Cluster, node| {
-        groups(cluster).values().flatten().any(|seat| !is_copy(seat) && seat.place == place(node))
+        groups(cluster)
+            .values()
+            .flatten()
+            .any(|descriptor| !is_copy(descriptor) && descriptor.place == place(node))
     };
     let have_logs = |cluster: &Cluster| has_log(cluster, 2) && has_log(cluster, 3);
-    assert!(cluster.until(PATIENCE, have_logs).is_some(), "{:?}", groups(&cluster));
+    assert!(cluster.until(TIMEOUT, have_logs).is_some(), "{:?}", groups(&cluster));
     // By then the catalogue lists them.
     cluster.pass(3 * SECOND);
     assert_eq!(groups(&cluster).len(), 6, "one group has not begun, so the table is still being created");
 
     let (partition, generation) = (PartitionId::CATALOGUE, Generation(1));
     let order = PassLead { partition, generation, to: followers(&cluster, partition)[0].member };
-    let is_passed =
-        |cluster: &Cluster| cluster.machine(cluster.leader(partition)).succession.pass_lead(&order).is_ok();
+    let is_passed = |cluster: &Cluster| {
+        cluster.machine(cluster.leader(partition)).reconfigurator.pass_lead(&order).is_ok()
+    };
     assert!(cluster.until(10 * SECOND, is_passed).is_some());
     cluster.pass(5 * SECOND);
     let mut later = cluster.network.ordered.take();
@@ -197,7 +208,7 @@ fn a_member_that_is_made_late_goes_with_its_table() {
     let late = followers(&cluster, PartitionId::CATALOGUE)[0].place.node.0;
     cluster.network.cut_off.set(Some(late));
     cluster.create_table("orders");
-    assert!(cluster.until(PATIENCE, |cluster| groups(cluster).len() == 4).is_some());
+    assert!(cluster.until(TIMEOUT, |cluster| groups(cluster).len() == 4).is_some());
     assert_eq!(cluster.held(late), 1, "it has a member of the catalogue only");
 
     cluster.network.ordered.take();
@@ -217,7 +228,8 @@ fn pass_catalogue(cluster: &Cluster, to: u32) {
     let order = PassLead { partition, generation, to: MemberId(to) };
     let leads = |cluster: &Cluster| {
         let leader = cluster.led_by(partition);
-        let is_told = leader.is_some_and(|node| cluster.machine(node).succession.pass_lead(&order).is_ok());
+        let is_told =
+            leader.is_some_and(|node| cluster.machine(node).reconfigurator.pass_lead(&order).is_ok());
         is_told && leader == Some(to)
     };
     assert!(cluster.until(10 * SECOND, leads).is_some());
@@ -258,32 +270,32 @@ fn with_table_on_lost_nodes() -> Cluster {
 }
 
 fn is_made_elsewhere(cluster: &Cluster) -> bool {
-    all(cluster, 7, |seat| is_copy(seat) && ![5, 6].contains(&seat.place.node.0))
+    all(cluster, 7, |descriptor| is_copy(descriptor) && ![5, 6].contains(&descriptor.place.node.0))
 }
 
 #[test]
 fn a_table_that_loses_nodes_before_it_is_made_is_laid_out_again() {
     let mut cluster = with_table_on_lost_nodes();
-    for (heir, old) in [(8, 5), (9, 6)] {
-        cluster.start(heir);
-        cluster.join_for(heir, Some(NodeId(old)));
+    for (successor, old) in [(8, 5), (9, 6)] {
+        cluster.start(successor);
+        cluster.join_for(successor, Some(NodeId(old)));
     }
     let is_made = |cluster: &Cluster| is_made_elsewhere(cluster) && !cluster.has_row(PartitionId(2));
-    assert!(cluster.until(PATIENCE, is_made).is_some(), "{:?}", groups(&cluster));
+    assert!(cluster.until(TIMEOUT, is_made).is_some(), "{:?}", groups(&cluster));
 }
 
 #[test]
 fn a_new_table_waits_no_longer_for_lost_nodes_than_an_old_one() {
     let cluster = with_table_on_lost_nodes();
-    assert!(cluster.until(REPLACE_AFTER + PATIENCE, is_made_elsewhere).is_some(), "{:?}", groups(&cluster));
+    assert!(cluster.until(REPLACE_AFTER + TIMEOUT, is_made_elsewhere).is_some(), "{:?}", groups(&cluster));
 }
 
 #[test]
 fn a_group_that_nobody_writes_to_soon_needs_no_member_that_was_replaced() {
     let mut cluster = with_table();
     cluster.kill(6);
-    let is_elsewhere = |seat: &Seat| seat.place.node != NodeId(6);
-    assert!(cluster.until(PATIENCE, |cluster| all(cluster, 7, is_elsewhere)).is_some());
+    let is_elsewhere = |descriptor: &ReplicaDescriptor| descriptor.place.node != NodeId(6);
+    assert!(cluster.until(TIMEOUT, |cluster| all(cluster, 7, is_elsewhere)).is_some());
     assert!(cluster.until(5 * SECOND, |cluster| cluster.unsettled() == 0).is_some());
 }
 
@@ -293,20 +305,25 @@ fn a_lost_node_costs_no_group_its_third_voter_for_long_and_is_replaced_later() {
     // It may lead the catalogue.
     let lost = NodeId(1);
     cluster.kill(lost.0);
-    let is_elsewhere = |seat: &Seat| seat.place.node != lost;
-    let took = cluster.until(PATIENCE, |cluster| all(cluster, 7, is_elsewhere));
+    let is_elsewhere = |descriptor: &ReplicaDescriptor| descriptor.place.node != lost;
+    let took = cluster.until(TIMEOUT, |cluster| all(cluster, 7, is_elsewhere));
     assert!(took.is_some_and(|took| took <= 3 * SECOND), "three voters after {took:?}");
-    assert!(groups(&cluster).values().flatten().any(|seat| !is_copy(seat)), "log replicas stand in");
+    assert!(
+        groups(&cluster).values().flatten().any(|descriptor| !is_copy(descriptor)),
+        "log replicas stand in"
+    );
 
-    let whole = |cluster: &Cluster| all(cluster, 7, |seat| is_copy(seat) && is_elsewhere(seat));
-    let took = cluster.until(REPLACE_AFTER + PATIENCE, whole);
+    let whole =
+        |cluster: &Cluster| all(cluster, 7, |descriptor| is_copy(descriptor) && is_elsewhere(descriptor));
+    let took = cluster.until(REPLACE_AFTER + TIMEOUT, whole);
     assert!(took.is_some_and(|took| took >= REPLACE_AFTER / 2), "it is waited for: {took:?}");
 
     cluster.start(lost.0);
-    let counted =
-        |cluster: &Cluster| groups(cluster).values().flatten().filter(|seat| seat.place.node == lost).count();
+    let counted = |cluster: &Cluster| {
+        groups(cluster).values().flatten().filter(|descriptor| descriptor.place.node == lost).count()
+    };
     let is_tidy = |cluster: &Cluster| cluster.held(lost.0) == counted(cluster);
-    assert!(cluster.until(PATIENCE, is_tidy).is_some(), "copies that nobody needs are dropped");
+    assert!(cluster.until(TIMEOUT, is_tidy).is_some(), "copies that nobody needs are dropped");
 }
 
 #[test]
@@ -319,7 +336,7 @@ fn a_node_that_is_back_in_time_has_its_copies_again() {
         assert_ne!(places(&cluster), before, "log replicas stand in");
         cluster.start(5);
         let is_as_before = |cluster: &Cluster| all(cluster, 7, is_copy) && places(cluster) == before;
-        assert!(cluster.until(PATIENCE, is_as_before).is_some(), "{:?}", groups(&cluster));
+        assert!(cluster.until(TIMEOUT, is_as_before).is_some(), "{:?}", groups(&cluster));
     }
 }
 
@@ -350,8 +367,8 @@ fn with_copies_that_wait(mut cluster: Cluster) -> (Cluster, Vec<PartitionId>) {
     lost.retain(|_, places| places.contains(&place(5)));
     let lost: Vec<PartitionId> = lost.into_keys().collect();
     cluster.kill(5);
-    let do_without = |cluster: &Cluster| all(cluster, 7, |seat| seat.place != place(5));
-    assert!(cluster.until(PATIENCE, do_without).is_some());
+    let do_without = |cluster: &Cluster| all(cluster, 7, |descriptor| descriptor.place != place(5));
+    assert!(cluster.until(TIMEOUT, do_without).is_some());
     cluster.start(5);
     let have_heard = |cluster: &Cluster| {
         let back = cluster.machine(5);
@@ -367,8 +384,9 @@ fn with_copies_that_wait(mut cluster: Cluster) -> (Cluster, Vec<PartitionId>) {
 /// How many of these partitions have a voting storage replica on node 5.
 fn count_back(cluster: &Cluster, waiting: &[PartitionId]) -> usize {
     let groups = groups(cluster);
-    let is_back = |seat: &Seat| is_copy(seat) && seat.place == place(5);
-    let are_back = |id: &&PartitionId| groups.get(*id).is_some_and(|seats| seats.iter().any(is_back));
+    let is_back = |descriptor: &ReplicaDescriptor| is_copy(descriptor) && descriptor.place == place(5);
+    let are_back =
+        |id: &&PartitionId| groups.get(*id).is_some_and(|descriptors| descriptors.iter().any(is_back));
     waiting.iter().filter(are_back).count()
 }
 
@@ -388,8 +406,8 @@ fn a_copy_that_waits_is_not_lost_although_it_could_not_ask_for_long() {
     assert_eq!(count_back(&cluster, &waiting), 0);
     cluster.kill(2);
     let are_lost = |cluster: &Cluster| {
-        let is_log = |seat: &Seat| !is_copy(seat) && seat.place == place(5);
-        groups(cluster).iter().any(|(id, seats)| waiting.contains(id) && seats.iter().any(is_log))
+        let is_log = |descriptor: &ReplicaDescriptor| !is_copy(descriptor) && descriptor.place == place(5);
+        groups(cluster).iter().any(|(id, descriptors)| waiting.contains(id) && descriptors.iter().any(is_log))
     };
     let is_over = |cluster: &Cluster| are_lost(cluster) || count_back(cluster, &waiting) == waiting.len();
     let is_over = cluster.until(10 * SECOND, is_over).is_some();
@@ -400,16 +418,17 @@ fn a_copy_that_waits_is_not_lost_although_it_could_not_ask_for_long() {
 fn a_copy_that_had_to_make_room_for_a_log_replica_is_soon_made_anew() {
     let (cluster, waiting) = with_copies_that_wait(with_table());
     let id = waiting[0];
-    let log = followers(&cluster, id).into_iter().find(|seat| !is_copy(seat)).expect("it stands in");
+    let log =
+        followers(&cluster, id).into_iter().find(|descriptor| !is_copy(descriptor)).expect("it stands in");
     cluster.replace(id, &log, place(5), MemberKind::Log);
-    let has = |cluster: &Cluster, wanted: &dyn Fn(&Seat) -> bool| {
-        groups(cluster).get(&id).is_some_and(|seats| seats.iter().any(wanted))
+    let has = |cluster: &Cluster, wanted: &dyn Fn(&ReplicaDescriptor) -> bool| {
+        groups(cluster).get(&id).is_some_and(|descriptors| descriptors.iter().any(wanted))
     };
-    let is_moved = |seat: &Seat| !is_copy(seat) && seat.place == place(5);
+    let is_moved = |descriptor: &ReplicaDescriptor| !is_copy(descriptor) && descriptor.place == place(5);
     assert!(cluster.until(5 * SECOND, |cluster| has(cluster, &is_moved)).is_some());
     // All nodes are up, and nothing is left that could come back.
-    let is_anew = |seat: &Seat| is_copy(seat) && seat.place == place(2);
-    assert!(cluster.until(PATIENCE, |cluster| has(cluster, &is_anew)).is_some(), "{:?}", groups(&cluster));
+    let is_anew = |descriptor: &ReplicaDescriptor| is_copy(descriptor) && descriptor.place == place(2);
+    assert!(cluster.until(TIMEOUT, |cluster| has(cluster, &is_anew)).is_some(), "{:?}", groups(&cluster));
 }
 
 #[test]
@@ -417,17 +436,19 @@ fn only_a_copy_that_is_still_there_takes_the_place_of_a_log_replica() {
     let mut cluster = with_table_on(9);
     let (id, [(lost, _), _]) = any_followers(&cluster);
     cluster.kill(lost.place.node.0);
-    let is_elsewhere = |seat: &Seat| seat.place != lost.place;
-    assert!(cluster.until(PATIENCE, |cluster| all(cluster, 10, is_elsewhere)).is_some());
+    let is_elsewhere = |descriptor: &ReplicaDescriptor| descriptor.place != lost.place;
+    assert!(cluster.until(TIMEOUT, |cluster| all(cluster, 10, is_elsewhere)).is_some());
     assert!(cluster.until(5 * SECOND, |cluster| cluster.unsettled() == 0).is_some());
-    let log = followers(&cluster, id).into_iter().find(|seat| !is_copy(seat)).expect("it stands in");
-    let is_free = |at: &Place| zone(at.node) == zone(log.place.node) && ![log.place, lost.place].contains(at);
+    let log =
+        followers(&cluster, id).into_iter().find(|descriptor| !is_copy(descriptor)).expect("it stands in");
+    let is_free =
+        |at: &ShardAddr| zone(at.node) == zone(log.place.node) && ![log.place, lost.place].contains(at);
     let beside = (1..=9).map(place).find(is_free).expect("a third one");
     // A stale request from a replica whose shard now has the log replica, and one from another log replica, which has
     // no data.
     for (kind, at) in [(MemberKind::Storage, log.place), (MemberKind::Log, beside)] {
         let asked = TakeBack { partition: id, generation: Generation(1), member: lost.member, kind, at };
-        let answer = cluster.machine(cluster.leader(id)).succession.take_back(&asked);
+        let answer = cluster.machine(cluster.leader(id)).reconfigurator.take_back(&asked);
         assert_eq!(answer.is_ok(), kind == MemberKind::Log, "{answer:?}");
         cluster.pass(5 * SECOND);
         assert!(followers(&cluster, id).contains(&log), "{:?}", groups(&cluster));
@@ -438,8 +459,10 @@ fn only_a_copy_that_is_still_there_takes_the_place_of_a_log_replica() {
 fn a_node_that_stops_now_and_then_leaves_its_work_to_others_and_moves_no_data() {
     let cluster = with_table();
     let before = places(&cluster);
-    let is_sick = |seat: &Seat| seat.place.node == NodeId(6);
-    let count = |cluster: &Cluster| groups(cluster).values().flatten().filter(|seat| is_sick(seat)).count();
+    let is_degraded = |descriptor: &ReplicaDescriptor| descriptor.place.node == NodeId(6);
+    let count = |cluster: &Cluster| {
+        groups(cluster).values().flatten().filter(|descriptor| is_degraded(descriptor)).count()
+    };
     let (all_members, mut rounds) = (count(&cluster), 0);
     assert!(all_members > 0);
     while count(&cluster) > 0 {
@@ -451,7 +474,7 @@ fn a_node_that_stops_now_and_then_leaves_its_work_to_others_and_moves_no_data() 
         assert!(rounds < 20, "{:?}", groups(&cluster));
     }
     let is_same = |cluster: &Cluster| all(cluster, 7, is_copy) && places(cluster) == before;
-    assert!(cluster.until(10 * PATIENCE, is_same).is_some(), "{:?}", groups(&cluster));
+    assert!(cluster.until(10 * TIMEOUT, is_same).is_some(), "{:?}", groups(&cluster));
 }
 
 #[test]
@@ -459,12 +482,12 @@ fn a_cluster_begun_on_one_node_grows_up_when_a_third_zone_joins() {
     let mut cluster = Cluster::new(1, 1);
     cluster.pass(3 * SECOND);
     cluster.create_table("orders");
-    assert!(groups(&cluster).values().all(|seats| seats.len() == 1));
+    assert!(groups(&cluster).values().all(|descriptors| descriptors.len() == 1));
     for node in [2, 3] {
         cluster.start(node);
         cluster.join(node);
     }
-    let grown = cluster.until(REPLACE_AFTER + PATIENCE, |cluster| all(cluster, 2, is_copy));
+    let grown = cluster.until(REPLACE_AFTER + TIMEOUT, |cluster| all(cluster, 2, is_copy));
     assert!(grown.is_some(), "{:?}", groups(&cluster));
     cluster.kill(1);
     let goes_on = cluster.until(10 * SECOND, |cluster| groups(cluster).len() == 2);
@@ -480,7 +503,7 @@ fn a_seventh_node_takes_its_share_once_it_has_been_up_for_a_while() {
     assert_eq!(cluster.held(7), 0, "it may be gone again in a moment");
     // It is the third node of a zone with seven replicas, of which the catalogue's stays.
     let has_share = |cluster: &Cluster| all(cluster, 7, is_copy) && cluster.held(7) >= 2;
-    assert!(cluster.until(REPLACE_AFTER + PATIENCE, has_share).is_some(), "{:?}", groups(&cluster));
+    assert!(cluster.until(REPLACE_AFTER + TIMEOUT, has_share).is_some(), "{:?}", groups(&cluster));
 }
 
 #[test]
@@ -494,7 +517,7 @@ fn a_seventh_node_takes_nothing_while_groups_of_another_zone_lack_copies() {
     assert_eq!(cluster.held(7), 0, "{:?}", groups(&cluster));
     cluster.start(5);
     let has_share = |cluster: &Cluster| all(cluster, 7, is_copy) && cluster.held(7) >= 2;
-    assert!(cluster.until(PATIENCE, has_share).is_some(), "{:?}", groups(&cluster));
+    assert!(cluster.until(TIMEOUT, has_share).is_some(), "{:?}", groups(&cluster));
 }
 
 #[test]
@@ -503,7 +526,7 @@ fn a_drained_node_can_be_switched_off() {
     let drained = cluster.run(cluster.control().change_node(NodeId(4), NodeChange::Drain));
     assert!(drained.is_ok(), "{drained:?}");
     let is_empty = |cluster: &Cluster| all(cluster, 7, is_copy) && cluster.held(4) == 0;
-    assert!(cluster.until(10 * PATIENCE, is_empty).is_some(), "{:?}", groups(&cluster));
+    assert!(cluster.until(10 * TIMEOUT, is_empty).is_some(), "{:?}", groups(&cluster));
     cluster.kill(4);
     cluster.pass(5 * SECOND);
     assert!(all(&cluster, 7, is_copy), "nobody notices");
@@ -516,20 +539,21 @@ fn copies_that_cannot_be_made_on_one_node_are_made_on_another() {
     assert!(drained.is_ok(), "{drained:?}");
     // The plan that empties it does not know yet that one of the two other nodes of its zone is lost.
     cluster.network.cut_off.set(Some(7));
-    let is_elsewhere = |seat: &Seat| is_copy(seat) && ![4, 7].contains(&seat.place.node.0);
-    let took = cluster.until(10 * PATIENCE, |cluster| all(cluster, 10, is_elsewhere));
+    let is_elsewhere =
+        |descriptor: &ReplicaDescriptor| is_copy(descriptor) && ![4, 7].contains(&descriptor.place.node.0);
+    let took = cluster.until(10 * TIMEOUT, |cluster| all(cluster, 10, is_elsewhere));
     assert!(took.is_some(), "{:?}", groups(&cluster));
 }
 
 #[test]
 fn a_lead_that_nobody_can_take_over_is_refused_and_not_waited_for() {
     let cluster = with_table();
-    let (partition, [(heir, _), _]) = any_followers(&cluster);
-    cluster.network.cut_off.set(Some(heir.place.node.0));
+    let (partition, [(successor, _), _]) = any_followers(&cluster);
+    cluster.network.cut_off.set(Some(successor.place.node.0));
     cluster.pass(3 * SECOND);
-    let order = PassLead { partition, generation: Generation(1), to: heir.member };
-    let refused = cluster.machine(cluster.leader(partition)).succession.pass_lead(&order);
-    assert!(matches!(refused, Err(Unfinished::Failed(_))), "{refused:?}");
+    let order = PassLead { partition, generation: Generation(1), to: successor.member };
+    let refused = cluster.machine(cluster.leader(partition)).reconfigurator.pass_lead(&order);
+    assert!(matches!(refused, Err(ReconfigureError::Failed(_))), "{refused:?}");
 }
 
 #[test]
@@ -537,47 +561,50 @@ fn a_shard_that_stops_does_not_wait_until_a_log_replica_may_go() {
     let mut cluster = with_table();
     let (id, [(lost, beside), (other, _)]) = any_followers(&cluster);
     cluster.kill(lost.place.node.0);
-    let is_elsewhere = |seat: &Seat| seat.place != lost.place;
-    assert!(cluster.until(PATIENCE, |cluster| all(cluster, 7, is_elsewhere)).is_some());
+    let is_elsewhere = |descriptor: &ReplicaDescriptor| descriptor.place != lost.place;
+    assert!(cluster.until(TIMEOUT, |cluster| all(cluster, 7, is_elsewhere)).is_some());
     assert!(cluster.until(5 * SECOND, |cluster| cluster.unsettled() == 0).is_some());
     // A log replica occupies the zone's last shard. It must stay while another member is unreachable.
     cluster.network.cut_off.set(Some(other.place.node.0));
-    let log = followers(&cluster, id).into_iter().find(|seat| seat.place == beside);
+    let log = followers(&cluster, id).into_iter().find(|descriptor| descriptor.place == beside);
     cluster.replace(id, &log.expect("it stands in"), beside, MemberKind::Storage);
     cluster.pass(SECOND / 2);
     let leader = cluster.machine(cluster.leader(id));
-    leader.succession.close();
+    leader.reconfigurator.close();
     cluster.pass(SECOND);
-    assert!(leader.succession.is_idle());
+    assert!(leader.reconfigurator.is_idle());
 }
 
 #[test]
 fn a_log_replica_that_was_replaced_while_it_was_cut_off_is_dropped() {
     let mut cluster = with_table_on(9);
     cluster.kill(6);
-    let do_without =
-        |cluster: &Cluster, nodes: &[u32]| all(cluster, 10, |seat| !nodes.contains(&seat.place.node.0));
-    assert!(cluster.until(PATIENCE, |cluster| do_without(cluster, &[6])).is_some());
-    let log = groups(&cluster).into_values().flatten().find(|seat| !is_copy(seat));
+    let do_without = |cluster: &Cluster, nodes: &[u32]| {
+        all(cluster, 10, |descriptor| !nodes.contains(&descriptor.place.node.0))
+    };
+    assert!(cluster.until(TIMEOUT, |cluster| do_without(cluster, &[6])).is_some());
+    let log = groups(&cluster).into_values().flatten().find(|descriptor| !is_copy(descriptor));
     let node = log.expect("log replicas stand in").place.node.0;
     cluster.network.cut_off.set(Some(node));
-    assert!(cluster.until(PATIENCE, |cluster| do_without(cluster, &[6, node])).is_some());
+    assert!(cluster.until(TIMEOUT, |cluster| do_without(cluster, &[6, node])).is_some());
     cluster.network.cut_off.set(None);
     let counted = |cluster: &Cluster| {
-        groups(cluster).values().flatten().filter(|seat| seat.place.node.0 == node).count()
+        groups(cluster).values().flatten().filter(|descriptor| descriptor.place.node.0 == node).count()
     };
-    let is_tidy = cluster.until(PATIENCE, |cluster| cluster.held(node) == counted(cluster)).is_some();
+    let is_tidy = cluster.until(TIMEOUT, |cluster| cluster.held(node) == counted(cluster)).is_some();
     assert!(is_tidy, "node {node} holds {} members, and {} count", cluster.held(node), counted(&cluster));
 }
 
 /// Moves a replica to the other node of its zone. The old replica misses that entry and keeps following its leader.
 /// Returns the partition and both addresses.
-fn moved_without_a_word(cluster: &Cluster) -> (PartitionId, Place, Place) {
+fn moved_without_a_word(cluster: &Cluster) -> (PartitionId, ShardAddr, ShardAddr) {
     let (id, [(moved, to), _]) = any_followers(cluster);
     cluster.network.uninformed.set(Some(moved.place.node.0));
     cluster.replace(id, &moved, to, MemberKind::Storage);
     let has_moved = |cluster: &Cluster| {
-        groups(cluster).get(&id).is_some_and(|seats| seats.iter().any(|seat| seat.place == to))
+        groups(cluster)
+            .get(&id)
+            .is_some_and(|descriptors| descriptors.iter().any(|descriptor| descriptor.place == to))
     };
     assert!(cluster.until(10 * SECOND, has_moved).is_some(), "{:?}", groups(cluster));
     cluster.network.uninformed.set(None);
@@ -591,7 +618,9 @@ fn a_copy_that_missed_that_it_was_replaced_makes_room_when_its_place_is_needed()
     // Only its previous node can replace it.
     cluster.kill(lost.node.0);
     let is_back = |cluster: &Cluster| {
-        groups(cluster).get(&id).is_some_and(|seats| seats.iter().any(|seat| seat.place == before))
+        groups(cluster)
+            .get(&id)
+            .is_some_and(|descriptors| descriptors.iter().any(|descriptor| descriptor.place == before))
     };
     assert!(cluster.until(10 * SECOND, is_back).is_some(), "{:?}", groups(&cluster));
 }
@@ -600,16 +629,17 @@ fn a_copy_that_missed_that_it_was_replaced_makes_room_when_its_place_is_needed()
 fn a_copy_that_missed_that_it_was_replaced_goes_although_nobody_needs_its_place() {
     let cluster = with_table();
     let (_, before, _) = moved_without_a_word(&cluster);
-    let counted =
-        |cluster: &Cluster| groups(cluster).values().flatten().filter(|seat| seat.place == before).count();
+    let counted = |cluster: &Cluster| {
+        groups(cluster).values().flatten().filter(|descriptor| descriptor.place == before).count()
+    };
     let is_tidy = |cluster: &Cluster| cluster.held(before.node.0) == counted(cluster);
-    assert!(cluster.until(PATIENCE, is_tidy).is_some(), "{:?}", groups(&cluster));
+    assert!(cluster.until(TIMEOUT, is_tidy).is_some(), "{:?}", groups(&cluster));
 }
 
 /// Whether these nodes hold the members of the catalogue and nothing else.
 fn hold_only_the_catalogue(cluster: &Cluster, mut nodes: RangeInclusive<u32>) -> bool {
-    let seats = groups(cluster).remove(&PartitionId::CATALOGUE).unwrap_or_default();
-    let holders: BTreeSet<u32> = seats.iter().map(|seat| seat.place.node.0).collect();
+    let descriptors = groups(cluster).remove(&PartitionId::CATALOGUE).unwrap_or_default();
+    let holders: BTreeSet<u32> = descriptors.iter().map(|descriptor| descriptor.place.node.0).collect();
     nodes.all(|node| cluster.held(node) == usize::from(holders.contains(&node)))
 }
 
@@ -620,11 +650,11 @@ fn nothing_is_left_of_a_table_that_was_deleted_while_a_node_was_away() {
     // Log replicas exist by now, some perhaps unknown to the catalogue.
     cluster.pass(SECOND * 5 / 2);
     cluster.run(cluster.control().delete_table("orders", 10 * SECOND)).unwrap();
-    assert!(cluster.until(PATIENCE, |cluster| groups(cluster).len() == 1).is_some());
+    assert!(cluster.until(TIMEOUT, |cluster| groups(cluster).len() == 1).is_some());
     cluster.start(5);
     let held = |cluster: &Cluster| (1..=6).map(|node| cluster.held(node)).collect::<Vec<usize>>();
     let at_first = held(&cluster);
-    let is_tidy = cluster.until(PATIENCE, |cluster| hold_only_the_catalogue(cluster, 1..=6)).is_some();
+    let is_tidy = cluster.until(TIMEOUT, |cluster| hold_only_the_catalogue(cluster, 1..=6)).is_some();
     assert!(is_tidy, "at first {at_first:?}, now {:?}", held(&cluster));
 }
 
@@ -634,7 +664,9 @@ fn a_table_is_deleted_with_members_that_the_catalogue_has_not_heard_of() {
     let (id, [(lost, beside), _]) = any_followers(&cluster);
     cluster.replace(id, &lost, beside, MemberKind::Log);
     let is_in = |cluster: &Cluster| {
-        groups(cluster).get(&id).is_some_and(|seats| seats.iter().any(|seat| seat.place == beside))
+        groups(cluster)
+            .get(&id)
+            .is_some_and(|descriptors| descriptors.iter().any(|descriptor| descriptor.place == beside))
     };
     assert!(cluster.until(10 * SECOND, is_in).is_some(), "{:?}", groups(&cluster));
     cluster.run(cluster.control().delete_table("orders", 10 * SECOND)).unwrap();
@@ -645,28 +677,32 @@ fn a_table_is_deleted_with_members_that_the_catalogue_has_not_heard_of() {
 fn a_deleted_table_does_not_wait_for_a_node_that_is_given_up() {
     let mut cluster = with_table();
     let before = groups(&cluster);
-    let has_member = |seats: &[Seat], node| seats.iter().any(|seat| seat.place.node == NodeId(node));
-    assert!(before.values().any(|seats| has_member(seats, 5) && has_member(seats, 6)));
+    let has_member = |descriptors: &[ReplicaDescriptor], node| {
+        descriptors.iter().any(|descriptor| descriptor.place.node == NodeId(node))
+    };
+    assert!(before.values().any(|descriptors| has_member(descriptors, 5) && has_member(descriptors, 6)));
     let rows = |cluster: &Cluster| before.keys().filter(|id| cluster.has_row(**id)).count();
     cluster.kill(5);
     cluster.run(cluster.control().delete_table("orders", 10 * SECOND)).unwrap();
     assert!(rows(&cluster) > 1, "it may come back soon");
-    let is_forgotten = cluster.until(REPLACE_AFTER + PATIENCE, |cluster| rows(cluster) == 1);
+    let is_forgotten = cluster.until(REPLACE_AFTER + TIMEOUT, |cluster| rows(cluster) == 1);
     assert!(is_forgotten.is_some(), "{} rows", rows(&cluster));
 
     // It returns anyway. One of the nodes that its replicas query is gone by now.
     cluster.kill(6);
     cluster.run(cluster.control().change_node(NodeId(6), NodeChange::Remove)).unwrap();
     cluster.start(5);
-    let is_tidy = cluster.until(PATIENCE, |cluster| hold_only_the_catalogue(cluster, 1..=5)).is_some();
+    let is_tidy = cluster.until(TIMEOUT, |cluster| hold_only_the_catalogue(cluster, 1..=5)).is_some();
     assert!(is_tidy, "node 5 holds {} members", cluster.held(5));
 }
 
 #[test]
 fn of_two_nodes_that_are_down_only_one_is_removed_if_a_group_has_members_on_both() {
     let mut cluster = with_table();
-    let is_on = |seats: &[Seat], node| seats.iter().any(|seat| seat.place == place(node));
-    assert!(groups(&cluster).values().any(|seats| is_on(seats, 5) && is_on(seats, 6)));
+    let is_on = |descriptors: &[ReplicaDescriptor], node| {
+        descriptors.iter().any(|descriptor| descriptor.place == place(node))
+    };
+    assert!(groups(&cluster).values().any(|descriptors| is_on(descriptors, 5) && is_on(descriptors, 6)));
     [5, 6].into_iter().for_each(|node| cluster.kill(node));
     cluster.pass(15 * SECOND);
     let control = cluster.control();
@@ -679,17 +715,17 @@ fn of_two_nodes_that_are_down_only_one_is_removed_if_a_group_has_members_on_both
 #[test]
 fn the_move_of_a_member_that_is_not_there_is_proven_at_once() {
     let cluster = with_table();
-    let (id, [(moved, to), (heir, _)]) = any_followers(&cluster);
+    let (id, [(moved, to), (successor, _)]) = any_followers(&cluster);
     let machine = cluster.machine(moved.place.node.0);
     assert!(cluster.run(machine.shard.drop_partition(id, Generation(1), None)).is_ok());
     // The next leader never learns of it.
-    let order = PassLead { partition: id, generation: Generation(1), to: heir.member };
-    assert!(cluster.machine(cluster.leader(id)).succession.pass_lead(&order).is_ok());
-    assert!(cluster.until(SECOND, |cluster| cluster.led_by(id) == Some(heir.place.node.0)).is_some());
+    let order = PassLead { partition: id, generation: Generation(1), to: successor.member };
+    assert!(cluster.machine(cluster.leader(id)).reconfigurator.pass_lead(&order).is_ok());
+    assert!(cluster.until(SECOND, |cluster| cluster.led_by(id) == Some(successor.place.node.0)).is_some());
 
     cluster.replace(id, &moved, to, MemberKind::Storage);
-    let is_moved = |cluster: &Cluster| followers(cluster, id).iter().any(|seat| seat.place == to);
-    assert!(cluster.until(PATIENCE, is_moved).is_some(), "{:?}", groups(&cluster));
+    let is_moved = |cluster: &Cluster| followers(cluster, id).iter().any(|descriptor| descriptor.place == to);
+    assert!(cluster.until(TIMEOUT, is_moved).is_some(), "{:?}", groups(&cluster));
     assert!(cluster.until(SECOND / 10, |cluster| cluster.unsettled() == 0).is_some());
 }
 
@@ -702,9 +738,13 @@ fn a_member_that_is_gone_from_a_shard_that_is_up_is_replaced_there() {
     assert!(cluster.run(machine.shard.drop_partition(id, leader.row().generation, None)).is_ok());
     assert!(cluster.run(leader.delete(&[leader.row().lower.as_slice(), &[1]].concat())).is_ok());
 
-    let is_new = |seat: &Seat| seat.place == lost.place && seat.member > lost.member && is_copy(seat);
-    let is_whole = |cluster: &Cluster| groups(cluster).get(&id).is_some_and(|seats| seats.iter().any(is_new));
-    assert!(cluster.until(PATIENCE, is_whole).is_some(), "{:?}", groups(&cluster));
+    let is_new = |descriptor: &ReplicaDescriptor| {
+        descriptor.place == lost.place && descriptor.member > lost.member && is_copy(descriptor)
+    };
+    let is_whole = |cluster: &Cluster| {
+        groups(cluster).get(&id).is_some_and(|descriptors| descriptors.iter().any(is_new))
+    };
+    assert!(cluster.until(TIMEOUT, is_whole).is_some(), "{:?}", groups(&cluster));
     cluster.pass(SECOND);
     assert_eq!(machine.serving(id).map(|copy| copy.counts().items), Some(2));
 }

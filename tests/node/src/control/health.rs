@@ -45,10 +45,12 @@ fn write(cluster: &Cluster, id: PartitionId) {
 
 /// Moves the leadership of a partition to the follower on node 1 or 2.
 fn move_leader(cluster: &Cluster, partition: PartitionId) {
-    let to =
-        followers(cluster, partition).into_iter().find(|seat| seat.place.node.0 < 3).expect("one follows");
+    let to = followers(cluster, partition)
+        .into_iter()
+        .find(|descriptor| descriptor.place.node.0 < 3)
+        .expect("one follows");
     let order = PassLead { partition, generation: Generation(1), to: to.member };
-    let begun = cluster.machine(cluster.leader(partition)).succession.pass_lead(&order);
+    let begun = cluster.machine(cluster.leader(partition)).reconfigurator.pass_lead(&order);
     let has_moved = |cluster: &Cluster| cluster.led_by(partition) == Some(to.place.node.0);
     assert!(cluster.until(5 * SECOND, has_moved).is_some(), "{begun:?}");
 }

@@ -1,14 +1,14 @@
 //! Adding, backfilling and deleting global indexes of an existing table.
 
-use crate::control::duties::{HIDDEN, TABLE, index, lose_control_in, received, with_index};
-use crate::control::world::{PATIENCE, World, place};
+use crate::control::features::{HIDDEN, TABLE, index, lose_control_in, received, with_index};
+use crate::control::world::{TIMEOUT, World, place};
 use evenkeel_host::Runtime;
 use evenkeel_model::PartitionId;
-use evenkeel_model::catalogue::duties::IndexStatus;
-use evenkeel_model::catalogue::{Duties, PartitionRow, partition_key};
+use evenkeel_model::catalogue::features::IndexStatus;
+use evenkeel_model::catalogue::{PartitionRow, TableFeatures, partition_key};
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{
-    Billing, IndexChange, ShardWishes, SplitReason, SplitWish, UpdateFullTable, UpdateTable,
+    Billing, IndexChange, ShardWishes, SplitReason, SplitRequest, UpdateFullTable, UpdateTable,
 };
 
 fn change(index: IndexChange) -> UpdateFullTable {
@@ -27,7 +27,7 @@ impl World {
     /// A table of partitions 2 and 3, with a new index that only the first has backfilled.
     fn with_slow_index() -> World {
         let world = World::apart();
-        world.make(&Duties::default());
+        world.make(&TableFeatures::default());
         world.node.groups.are_slow.set(true);
         world.fill_from(2);
         let answered = world.update(adding("byItem")).map(|table| table.duties.global[0].status);
@@ -62,10 +62,10 @@ impl World {
 #[test]
 fn an_index_is_active_once_each_partition_has_filled_it_and_nothing_else_is_begun_before() {
     let world = World::with_slow_index();
-    let under_way = "an index of table orders is being created or deleted; wait for that to finish";
-    assert_eq!(world.update(adding("byOther")).map(drop), Err(under_way.to_owned()));
-    let deleted = world.run(world.control.delete_table(TABLE, PATIENCE));
-    assert_eq!(deleted.map_err(|error| error.to_string()), Err(under_way.to_owned()));
+    let in_flight = "an index of table orders is being created or deleted; wait for that to finish";
+    assert_eq!(world.update(adding("byOther")).map(drop), Err(in_flight.to_owned()));
+    let deleted = world.run(world.control.delete_table(TABLE, TIMEOUT));
+    assert_eq!(deleted.map_err(|error| error.to_string()), Err(in_flight.to_owned()));
     world.fill_from(3);
     world.wait();
     assert!(world.has_index());
@@ -89,16 +89,16 @@ fn an_index_that_is_being_filled_can_be_deleted() {
 }
 
 #[test]
-fn both_halves_of_a_partition_that_was_split_have_to_fill_an_index() {
+fn both_children_of_a_partition_that_was_split_have_to_fill_an_index() {
     let world = World::with_slow_index();
     let whole = world.partition_rows().find(|row| row.id == PartitionId(3)).unwrap();
-    let wish = SplitWish {
+    let wish = SplitRequest {
         partition: whole.id,
         generation: whole.generation,
         key: [&whole.lower[..], &[1]].concat(),
         reason: SplitReason::Size,
     };
-    world.control.hear_wishes(&ShardWishes { place: place(0), wishes: vec![wish] }).unwrap();
+    world.control.handle_split_requests(&ShardWishes { place: place(0), wishes: vec![wish] }).unwrap();
     world.wait();
     let halves: Vec<u64> =
         world.partition_rows().filter(|row| row.parent == Some(whole.id)).map(|row| row.id.0).collect();
@@ -138,14 +138,14 @@ fn begin(world: &World, asked: UpdateFullTable) {
     let (control, asked) = (world.control.clone(), received(&UpdateFullTable { change, ..asked }));
     world.life.spawn(async move {
         let asked = decode::<UpdateFullTable>(&asked).expect("it was written here");
-        let updated = control.update_full_table(asked, PATIENCE).await;
+        let updated = control.update_full_table(asked, TIMEOUT).await;
         assert!(updated.is_ok(), "{updated:?}");
     });
 }
 
 #[test]
 fn an_index_is_added_or_not_whenever_the_control_plane_is_lost() {
-    let prepare = |world: &World| drop(world.make(&Duties::default()));
+    let prepare = |world: &World| drop(world.make(&TableFeatures::default()));
     let add = |world: &World| begin(world, adding("byItem"));
     assert_eq!(lose_control_in(prepare, add, World::has_index), (false, true));
 }

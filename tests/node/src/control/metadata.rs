@@ -1,14 +1,14 @@
 //! Metadata maps on four nodes, three of which host the catalogue, with lost responses.
 
 use crate::control::cluster::{Cluster, SECOND, TestPartition, TestShard, place};
-use evenkeel_control::metadata::{Keeper, LedGroups, Sources};
+use evenkeel_control::metadata::{LedGroups, MapUpdater, Sources};
 use evenkeel_control::{CallError, Nodes, Reply};
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::TestRuntime;
 use evenkeel_metadata::{Comparison, Map};
 use evenkeel_model::catalogue::{sequence_key, table_key};
-use evenkeel_model::{PartitionId, Place, ShardId, Slot, TableId};
-use evenkeel_wire::message::{AskLed, CompareMaps, Led, MapPart, MapsCompared};
+use evenkeel_model::{PartitionId, ShardAddr, ShardId, Slot, TableId};
+use evenkeel_wire::message::{AskLed, CompareMaps, LedResponse, MapPart, MapsCompared};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
@@ -19,14 +19,14 @@ const NODES: u32 = 4;
 const ELSEWHERE: u32 = 4;
 const DELAY: Duration = Duration::from_micros(200);
 
-type TestKeeper = Keeper<TestRuntime>;
+type TestMapUpdater = MapUpdater<TestRuntime>;
 
 /// The nodes' maps and the network faults.
 struct Maps {
     runtime: TestRuntime,
     shards: BTreeMap<u32, Rc<TestShard>>,
     led: BTreeMap<u32, LedGroups>,
-    keepers: RefCell<BTreeMap<u32, Weak<TestKeeper>>>,
+    map_updaters: RefCell<BTreeMap<u32, Weak<TestMapUpdater>>>,
     /// One in this many responses is lost; none if 0.
     losses: Cell<u64>,
     /// Only this node receives route updates from leaders.
@@ -47,8 +47,8 @@ fn catalogue(shard: &TestShard) -> Option<Rc<TestPartition>> {
 }
 
 impl Maps {
-    fn keeper(&self, node: u32) -> Rc<TestKeeper> {
-        self.keepers.borrow()[&node].upgrade().unwrap()
+    fn map_updater(&self, node: u32) -> Rc<TestMapUpdater> {
+        self.map_updaters.borrow()[&node].upgrade().unwrap()
     }
 
     /// Whether every map matches the leaders of all groups.
@@ -62,7 +62,7 @@ impl Maps {
                 })
         };
         (1..=NODES).all(|node| {
-            self.keeper(node).read(|map| {
+            self.map_updater(node).read(|map| {
                 let mut shards = self.shards.iter();
                 shards.all(|(&leader, shard)| shard.led().iter().all(|group| is_known(map, leader, group)))
             })
@@ -72,14 +72,15 @@ impl Maps {
     /// Whether the maps of two nodes have the same in every part.
     fn are_equal(&self, one: u32, other: u32) -> bool {
         [MapPart::Rows, MapPart::Routes, MapPart::Words].into_iter().all(|part| {
-            let question = self.keeper(one).read(|map| Comparison::new(part).question(map, false)).unwrap();
-            let answer = self.keeper(other).read(|map| map.compare(&question, Slot(1)));
+            let question =
+                self.map_updater(one).read(|map| Comparison::new(part).question(map, false)).unwrap();
+            let answer = self.map_updater(other).read(|map| map.compare(&question, Slot(1)));
             answer.told.is_empty() && answer.differing.is_empty()
         })
     }
 
     /// Delivers an answer after a while, unless it is lost.
-    async fn deliver<T>(&self, at: Place, answer: Option<T>) -> Result<T, CallError> {
+    async fn deliver<T>(&self, at: ShardAddr, answer: Option<T>) -> Result<T, CallError> {
         self.runtime.sleep(DELAY).await;
         let is_lost = self.losses.get() > 0 && self.runtime.random().is_multiple_of(self.losses.get());
         let reason = "the answer is lost".to_owned();
@@ -88,24 +89,24 @@ impl Maps {
 }
 
 impl Sources for Port {
-    fn compare<'a>(&'a self, at: Place, question: &'a CompareMaps) -> Reply<'a, MapsCompared> {
+    fn compare<'a>(&'a self, at: ShardAddr, question: &'a CompareMaps) -> Reply<'a, MapsCompared> {
         Box::pin(async move {
             let is_heard = question.part != MapPart::Words || self.maps.are_words_compared.get();
-            let keeper = self.maps.keepers.borrow().get(&at.node.0).and_then(Weak::upgrade);
-            let answer = match keeper.filter(|_| is_heard && at.node.0 != self.own) {
-                Some(keeper) => Some(keeper.compare(question, 4 * SECOND).await),
+            let map_updater = self.maps.map_updaters.borrow().get(&at.node.0).and_then(Weak::upgrade);
+            let answer = match map_updater.filter(|_| is_heard && at.node.0 != self.own) {
+                Some(map_updater) => Some(map_updater.compare(question, 4 * SECOND).await),
                 None => None,
             };
             self.maps.deliver(at, answer).await
         })
     }
 
-    fn led(&self, at: Place, question: AskLed) -> Reply<'_, Led> {
+    fn led(&self, at: ShardAddr, question: AskLed) -> Reply<'_, LedResponse> {
         Box::pin(async move {
             let is_heard = self.maps.hearer.get().is_none_or(|hearer| hearer == self.own);
-            let errs = |mistake| self.maps.runtime.errs(mistake);
+            let mutant_enabled = |mutant| self.maps.runtime.mutant_enabled(mutant);
             let answer = self.maps.led.get(&at.node.0).filter(|_| is_heard);
-            self.maps.deliver(at, answer.map(|led| led.answer(question, errs))).await
+            self.maps.deliver(at, answer.map(|led| led.answer(question, mutant_enabled))).await
         })
     }
 
@@ -130,7 +131,7 @@ fn cluster() -> (Cluster, Rc<Maps>) {
         runtime: runtime.clone(),
         shards: (1..=NODES).map(|node| (node, cluster.machine(node).shard.clone())).collect(),
         led: (1..=NODES).map(|node| (node, LedGroups::new(node.into()))).collect(),
-        keepers: RefCell::default(),
+        map_updaters: RefCell::default(),
         losses: Cell::default(),
         hearer: Cell::default(),
         are_words_compared: Cell::new(true),
@@ -139,10 +140,10 @@ fn cluster() -> (Cluster, Rc<Maps>) {
     for node in 1..=NODES {
         let port = Rc::new(Port { maps: maps.clone(), own: node });
         let nodes = Rc::new(Nodes::new(Vec::new(), (1..=3).map(place).collect()));
-        let keeper = Rc::new(Keeper::new(runtime.clone(), port, nodes));
-        maps.keepers.borrow_mut().insert(node, Rc::downgrade(&keeper));
+        let map_updater = Rc::new(MapUpdater::new(runtime.clone(), port, nodes));
+        maps.map_updaters.borrow_mut().insert(node, Rc::downgrade(&map_updater));
         let shard = maps.shards[&node].clone();
-        runtime.spawn(async move { keeper.run(|| catalogue(&shard)).await });
+        runtime.spawn(async move { map_updater.run(|| catalogue(&shard)).await });
         let (maps, runtime) = (maps.clone(), runtime.clone());
         cluster.runtime.spawn(async move {
             let news = maps.shards[&node].led_news();
@@ -157,7 +158,7 @@ fn cluster() -> (Cluster, Rc<Maps>) {
 
 /// Whether a node's map has a table of this name.
 fn knows(maps: &Maps, node: u32, name: &str) -> bool {
-    maps.keeper(node).read(|map| map.rows(&table_key(name)).next().is_some())
+    maps.map_updater(node).read(|map| map.rows(&table_key(name)).next().is_some())
 }
 
 #[test]
@@ -167,7 +168,7 @@ fn every_map_follows_the_catalogue_and_leaders_even_if_answers_are_lost() {
     let is_known = |_: &Cluster| (1..=NODES).all(|node| knows(&maps, node, "berths"));
     assert!(cluster.until(2 * SECOND, is_known).is_some());
     assert!(cluster.until(3 * SECOND, |_| maps.are_true()).is_some());
-    assert!((1..=NODES).all(|node| maps.keeper(node).is_whole()));
+    assert!((1..=NODES).all(|node| maps.map_updater(node).is_whole()));
 
     maps.losses.set(3);
     for name in ["boats", "buoys", "captains"] {
@@ -182,7 +183,7 @@ fn every_map_follows_the_catalogue_and_leaders_even_if_answers_are_lost() {
         are_equal && !knows(&maps, ELSEWHERE, "berths") && maps.are_true()
     };
     assert!(cluster.until(20 * SECOND, is_calm).is_some());
-    assert_eq!(maps.keeper(ELSEWHERE).read(|map| map.table_count()), 3);
+    assert_eq!(maps.map_updater(ELSEWHERE).read(|map| map.table_count()), 3);
 }
 
 #[test]
@@ -193,28 +194,28 @@ fn a_new_leader_is_known_to_all_if_either_way_to_hear_of_it_is_open() {
         assert!(cluster.until(10 * SECOND, |_| maps.are_true()).is_some());
         maps.are_words_compared.set(!is_told);
         maps.hearer.set((!is_told).then_some(1));
-        let before = maps.keeper(ELSEWHERE).counts();
+        let before = maps.map_updater(ELSEWHERE).counts();
         assert!((1..=NODES).map(|node| cluster.machine(node).shard.hand_over()).sum::<usize>() > 0);
         cluster.pass(SECOND);
         assert!(cluster.until(30 * SECOND, |_| maps.are_true()).is_some());
-        let counts = maps.keeper(ELSEWHERE).counts();
-        assert_eq!((counts.words > before.words, counts.mended > before.mended), (is_told, !is_told));
+        let counts = maps.map_updater(ELSEWHERE).counts();
+        assert_eq!((counts.words > before.words, counts.repaired > before.repaired), (is_told, !is_told));
     }
 }
 
 #[test]
 fn whoever_must_be_sure_knows_a_table_at_once_and_shares_the_question() {
     let (cluster, maps) = cluster();
-    assert!(cluster.until(2 * SECOND, |_| maps.keeper(ELSEWHERE).is_whole()).is_some());
+    assert!(cluster.until(2 * SECOND, |_| maps.map_updater(ELSEWHERE).is_whole()).is_some());
     cluster.create_table("berths");
-    cluster.run(maps.keeper(ELSEWHERE).until_sure()).unwrap();
+    cluster.run(maps.map_updater(ELSEWHERE).until_sure()).unwrap();
     assert!(knows(&maps, ELSEWHERE, "berths"));
 
     let (asked, sure) = (maps.latest.get(), Rc::new(Cell::new(0)));
     for _ in 0..10 {
-        let (keeper, sure) = (maps.keeper(ELSEWHERE), sure.clone());
+        let (map_updater, sure) = (maps.map_updater(ELSEWHERE), sure.clone());
         cluster.runtime.spawn(async move {
-            keeper.until_sure().await.unwrap();
+            map_updater.until_sure().await.unwrap();
             sure.set(sure.get() + 1);
         });
     }
@@ -229,30 +230,30 @@ fn whoever_must_be_sure_knows_a_table_at_once_and_shares_the_question() {
 #[test]
 fn a_map_that_nobody_keeps_any_more_says_so() {
     let (cluster, maps) = cluster();
-    let keeper = maps.keeper(ELSEWHERE);
-    assert!(cluster.until(2 * SECOND, |_| keeper.is_whole()).is_some());
-    keeper.close();
+    let map_updater = maps.map_updater(ELSEWHERE);
+    assert!(cluster.until(2 * SECOND, |_| map_updater.is_whole()).is_some());
+    map_updater.close();
     cluster.create_table("berths");
     cluster.pass(SECOND);
-    assert!(matches!(cluster.run(keeper.until_sure()), Err(CallError::Unreachable { .. })));
+    assert!(matches!(cluster.run(map_updater.until_sure()), Err(CallError::Unreachable { .. })));
     assert!(!knows(&maps, ELSEWHERE, "berths") && knows(&maps, 1, "berths"));
 }
 
 #[test]
 fn a_question_that_waits_does_not_hold_up_a_keeper_that_is_closed() {
     let (cluster, maps) = cluster();
-    let (keeper, is_answered) = (maps.keeper(ELSEWHERE), Rc::new(Cell::new(false)));
-    assert!(cluster.until(2 * SECOND, |_| keeper.is_whole()).is_some());
+    let (map_updater, is_answered) = (maps.map_updater(ELSEWHERE), Rc::new(Cell::new(false)));
+    assert!(cluster.until(2 * SECOND, |_| map_updater.is_whole()).is_some());
     // There are no tables, so nothing will differ.
-    let question = keeper.read(|map| Comparison::new(MapPart::Routes).question(map, true)).unwrap();
-    let (asked, answered) = (keeper.clone(), is_answered.clone());
+    let question = map_updater.read(|map| Comparison::new(MapPart::Routes).question(map, true)).unwrap();
+    let (asked, answered) = (map_updater.clone(), is_answered.clone());
     cluster.runtime.spawn(async move {
         asked.compare(&question, 60 * SECOND).await;
         answered.set(true);
     });
     cluster.pass(SECOND);
     assert!(!is_answered.get());
-    keeper.close();
+    map_updater.close();
     cluster.pass(SECOND / 10);
     assert!(is_answered.get());
 }

@@ -14,8 +14,8 @@ use evenkeel_model::{
 };
 use evenkeel_partition::RangeRequest;
 use evenkeel_wire::message::{
-    Billing, CreateTable, Recovery, RecoveryChange, RestoreTable, ShardWishes, SplitReason, SplitWish,
-    TableCut,
+    Billing, CreateTable, Recovery, RecoveryChange, RestoreTable, ShardWishes, SplitReason, SplitRequest,
+    TableRestorePoint,
 };
 use evenkeel_wire::{Frame, decode, encode, frame};
 use std::cell::RefCell;
@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const TABLE: &str = "orders";
 const COPY: &str = "orders-again";
 const RESTORED: Restored = Restored { source: TableId(1), at_ms: 7 };
@@ -35,7 +35,7 @@ fn with_table(nodes: u32) -> Cluster {
     cluster.pass(3 * SECOND);
     cluster.create_table(TABLE);
     let are_led = |cluster: &Cluster| cluster.groups().len() == 1 + nodes as usize;
-    assert!(cluster.until(PATIENCE, are_led).is_some());
+    assert!(cluster.until(TIMEOUT, are_led).is_some());
     cluster
 }
 
@@ -74,8 +74,8 @@ fn begun(cluster: &Cluster) -> Option<Vec<PartitionRow>> {
     Some(rows.filter(|row| row.generation == Generation::WITH_CONTENT).collect())
 }
 
-fn cut(cluster: &Cluster) -> TableCut {
-    cluster.run(cluster.control().cut_table(TABLE, None, PATIENCE)).unwrap()
+fn cut(cluster: &Cluster) -> TableRestorePoint {
+    cluster.run(cluster.control().cut_table(TABLE, None, TIMEOUT)).unwrap()
 }
 
 /// The request to restore a table from these parts.
@@ -97,11 +97,11 @@ fn restore(
     cluster: &Cluster,
     name: &str,
     parts: &[Part],
-    patience: Duration,
+    max_wait: Duration,
 ) -> Result<TableRow, ControlError> {
     let order = order(name, parts);
     let order = decode::<RestoreTable>(&order).unwrap();
-    let row = cluster.run(cluster.control().restore_table(order, patience))?;
+    let row = cluster.run(cluster.control().restore_table(order, max_wait))?;
     Ok(TableRow::from_attributes(&attributes(&row)).unwrap())
 }
 
@@ -122,7 +122,7 @@ fn lose_leader(cluster: &mut Cluster) {
 fn is_restored(cluster: &Cluster, partitions: usize) -> bool {
     let (Some(rows), groups) = (begun(cluster), cluster.groups()) else { return false };
     let is_whole = |row: &PartitionRow| {
-        let zones = groups.get(&row.id).into_iter().flatten().map(|seat| zone(seat.place.node));
+        let zones = groups.get(&row.id).into_iter().flatten().map(|descriptor| zone(descriptor.place.node));
         zones.collect::<BTreeSet<_>>().len() == 3
     };
     is_open(cluster, COPY) && rows.len() == partitions && rows.iter().all(is_whole)
@@ -137,7 +137,7 @@ fn every_partition_is_in_a_cut_once() {
     let (control, made) = (cluster.control(), Rc::new(RefCell::new(None)));
     let told = made.clone();
     cluster.runtime.spawn(async move {
-        let cut = control.cut_table(TABLE, None, PATIENCE).await;
+        let cut = control.cut_table(TABLE, None, TIMEOUT).await;
         told.replace(Some(cut));
     });
     cluster.pass(SECOND);
@@ -146,12 +146,16 @@ fn every_partition_is_in_a_cut_once() {
     // One partition that the restore point already covers, and the one that it does not.
     for id in &ids[..2] {
         let key = [cluster.row(*id).unwrap().lower, vec![5]].concat();
-        let wish = SplitWish { partition: *id, generation: Generation(1), key, reason: SplitReason::Traffic };
-        cluster.control().hear_wishes(&ShardWishes { place: place(1), wishes: vec![wish] }).unwrap();
-        assert!(cluster.until(PATIENCE, |cluster| cluster.row(*id).is_none()).is_some());
+        let wish =
+            SplitRequest { partition: *id, generation: Generation(1), key, reason: SplitReason::Traffic };
+        cluster
+            .control()
+            .handle_split_requests(&ShardWishes { place: place(1), wishes: vec![wish] })
+            .unwrap();
+        assert!(cluster.until(TIMEOUT, |cluster| cluster.row(*id).is_none()).is_some());
     }
-    assert!(cluster.until(PATIENCE, |_| made.borrow().is_some()).is_some());
-    let TableCut { time, parts, .. } = made.take().unwrap().unwrap();
+    assert!(cluster.until(TIMEOUT, |_| made.borrow().is_some()).is_some());
+    let TableRestorePoint { time, parts, .. } = made.take().unwrap().unwrap();
     assert_eq!((parts.len(), parts[0].lower.is_empty(), &parts[3].upper), (4, true, &None));
     assert!(parts.windows(2).all(|pair| pair[0].upper.as_ref() == Some(&pair[1].lower)), "{parts:?}");
     let sources: Vec<PartitionId> = parts.iter().map(|part| part.source.partition).collect();
@@ -166,10 +170,10 @@ fn a_cut_that_takes_long_says_what_it_waits_for_and_goes_on_under_another_leader
     let last = cluster.groups().into_keys().next_back().unwrap();
     cluster.network.archive.held_up.borrow_mut().insert(last);
     let late = cluster.run(cluster.control().cut_table(TABLE, Some(Timestamp(5)), SECOND)).unwrap_err();
-    assert!(matches!(&late, ControlError::UnderWay(text) if text.contains("it is being sent")), "{late}");
+    assert!(matches!(&late, ControlError::InProgress(text) if text.contains("it is being sent")), "{late}");
     lose_leader(&mut cluster);
     cluster.network.archive.held_up.borrow_mut().clear();
-    let made = cluster.run(cluster.control().cut_table(TABLE, Some(Timestamp(5)), PATIENCE)).unwrap();
+    let made = cluster.run(cluster.control().cut_table(TABLE, Some(Timestamp(5)), TIMEOUT)).unwrap();
     assert_eq!((made.time, made.parts.len()), (Timestamp(5), 3));
 
     let ahead = Some(Timestamp(cluster.runtime.wall_ns() + 10_000_000_000));
@@ -197,10 +201,10 @@ fn a_restored_table_is_open_once_all_its_copies_are_there() {
     assert!(lines.iter().any(|waits| waits == line), "{lines:?}");
 
     archive.is_slow.set(false);
-    assert!(cluster.until(PATIENCE, |cluster| is_open(cluster, COPY)).is_some());
+    assert!(cluster.until(TIMEOUT, |cluster| is_open(cluster, COPY)).is_some());
     let rows = begun(&cluster).unwrap();
     let is_whole = |row: &PartitionRow| {
-        let zones = row.replicas.iter().map(|seat| zone(seat.place.node));
+        let zones = row.replicas.iter().map(|descriptor| zone(descriptor.place.node));
         zones.collect::<BTreeSet<_>>().len() == 3
     };
     assert!(rows.len() == 3 && rows.iter().all(is_whole), "{rows:?}");
@@ -225,7 +229,7 @@ fn a_restore_goes_on_whoever_leads_the_catalogue() {
         cluster.pass(Duration::from_millis(milliseconds));
         lose_leader(&mut cluster);
         let is_over = |cluster: &Cluster| is_restored(cluster, 3);
-        assert!(cluster.until(PATIENCE, is_over).is_some(), "after {milliseconds} ms");
+        assert!(cluster.until(TIMEOUT, is_over).is_some(), "after {milliseconds} ms");
     }
 }
 
@@ -237,7 +241,7 @@ fn nothing_is_left_of_a_restore_whose_leader_was_lost_before_its_table_had_a_row
         let (control, order) = (cluster.control(), order(COPY, &parts));
         cluster.runtime.spawn(async move {
             // Its leader is lost, so there may never be an answer.
-            drop(control.restore_table(decode::<RestoreTable>(&order).unwrap(), PATIENCE).await);
+            drop(control.restore_table(decode::<RestoreTable>(&order).unwrap(), TIMEOUT).await);
         });
         cluster.pass(Duration::from_micros(microseconds));
         lose_leader(&mut cluster);
@@ -245,7 +249,7 @@ fn nothing_is_left_of_a_restore_whose_leader_was_lost_before_its_table_had_a_row
             Some(_) => is_restored(cluster, 3),
             None => begun(cluster).is_some_and(|rows| rows.is_empty()),
         };
-        assert!(cluster.until(PATIENCE, is_settled).is_some(), "after {microseconds} µs");
+        assert!(cluster.until(TIMEOUT, is_settled).is_some(), "after {microseconds} µs");
     }
 }
 
@@ -273,7 +277,7 @@ fn a_restore_that_has_begun_with_three_zones_waits_for_the_one_that_is_lost_and_
     assert!(cluster.until(REPLACE_AFTER / 2, says_why).is_some());
     assert!(!is_open(&cluster, COPY), "one disk would have all there is");
     cluster.start(away);
-    assert!(cluster.until(PATIENCE, |cluster| is_restored(cluster, 3)).is_some());
+    assert!(cluster.until(TIMEOUT, |cluster| is_restored(cluster, 3)).is_some());
 }
 
 /// Whether these nodes have replicas of all restored partitions, with their initial data.
@@ -301,16 +305,16 @@ fn a_table_is_restored_while_a_zone_is_away_and_gets_its_third_copies_when_that_
     assert!(have_copies(&cluster, &others), "a majority has all there is");
     let rows = begun(&cluster).unwrap();
     let lacks = |row: &PartitionRow| {
-        let unmade = row.replicas.iter().filter(|seat| row.unmade.contains(&seat.member));
-        unmade.map(|seat| seat.place).eq([place(away)])
+        let unmade = row.replicas.iter().filter(|descriptor| row.unmade.contains(&descriptor.member));
+        unmade.map(|descriptor| descriptor.place).eq([place(away)])
     };
     assert!(rows.len() == 3 && rows.iter().all(lacks), "{rows:?}");
 
     cluster.start(away);
-    assert!(cluster.until(PATIENCE, |cluster| have_copies(cluster, &[1, 2, 3])).is_some());
+    assert!(cluster.until(TIMEOUT, |cluster| have_copies(cluster, &[1, 2, 3])).is_some());
     let are_noted = |rows: Vec<PartitionRow>| rows.iter().all(|row| row.unmade.is_empty());
     let is_over = |cluster: &Cluster| is_restored(cluster, 3) && begun(cluster).is_some_and(are_noted);
-    assert!(cluster.until(PATIENCE, is_over).is_some(), "{:?}", begun(&cluster));
+    assert!(cluster.until(TIMEOUT, is_over).is_some(), "{:?}", begun(&cluster));
 }
 
 #[test]
@@ -325,10 +329,10 @@ fn a_restore_with_two_zones_goes_on_whoever_leads_the_catalogue() {
         cluster.pass(Duration::from_millis(milliseconds));
         lose_leader(&mut cluster);
         let is_open = |cluster: &Cluster| is_open(cluster, COPY);
-        assert!(cluster.until(PATIENCE, is_open).is_some(), "after {milliseconds} ms");
+        assert!(cluster.until(TIMEOUT, is_open).is_some(), "after {milliseconds} ms");
         cluster.start(away);
         let is_whole = |cluster: &Cluster| is_restored(cluster, 3) && have_copies(cluster, &[1, 2, 3]);
-        assert!(cluster.until(PATIENCE, is_whole).is_some(), "after {milliseconds} ms");
+        assert!(cluster.until(TIMEOUT, is_whole).is_some(), "after {milliseconds} ms");
     }
 }
 
@@ -349,13 +353,13 @@ fn a_restore_with_two_zones_outlives_a_node_that_was_to_take_content_in() {
     let lost = (4..=6).filter(|node| *node != away + 3).find(holds).unwrap();
     cluster.kill(lost);
     let has_moved = |cluster: &Cluster| begun(cluster).is_some_and(|rows| rows.len() > 6);
-    assert!(cluster.until(REPLACE_AFTER + PATIENCE, has_moved).is_some());
+    assert!(cluster.until(REPLACE_AFTER + TIMEOUT, has_moved).is_some());
     cluster.network.archive.is_slow.set(false);
-    assert!(cluster.until(PATIENCE, |cluster| is_open(cluster, COPY)).is_some());
+    assert!(cluster.until(TIMEOUT, |cluster| is_open(cluster, COPY)).is_some());
 
     [away, away + 3, lost].into_iter().for_each(|node| cluster.start(node));
     let is_over = |cluster: &Cluster| is_restored(cluster, 6);
-    assert!(cluster.until(PATIENCE, is_over).is_some(), "{:?}", begun(&cluster));
+    assert!(cluster.until(TIMEOUT, is_over).is_some(), "{:?}", begun(&cluster));
 }
 
 #[test]
@@ -371,14 +375,14 @@ fn a_founder_that_is_lost_has_a_successor_elsewhere() {
     let lost = (4..=6).find(holds).unwrap();
     cluster.kill(lost);
     let has_moved = |cluster: &Cluster| begun(cluster).is_some_and(|rows| rows.len() > 6);
-    assert!(cluster.until(REPLACE_AFTER + PATIENCE, has_moved).is_some());
+    assert!(cluster.until(REPLACE_AFTER + TIMEOUT, has_moved).is_some());
     cluster.network.archive.is_slow.set(false);
-    assert!(cluster.until(PATIENCE, |cluster| is_open(cluster, COPY)).is_some());
+    assert!(cluster.until(TIMEOUT, |cluster| is_open(cluster, COPY)).is_some());
     assert!(table(&cluster, COPY).unwrap().is_split, "its partitions do not stand in a row");
 
     cluster.start(lost);
     let is_over = |cluster: &Cluster| is_restored(cluster, 6);
-    assert!(cluster.until(PATIENCE, is_over).is_some(), "{:?}", begun(&cluster));
+    assert!(cluster.until(TIMEOUT, is_over).is_some(), "{:?}", begun(&cluster));
 }
 
 #[test]
@@ -390,9 +394,9 @@ fn a_founder_that_its_core_may_have_forgotten_begins_under_another_number() {
     let lost = begun(&cluster).unwrap().swap_remove(0);
     let at = lost.replicas[0].place;
     let is_seen_to = |cluster: &Cluster| cluster.run(cluster.control().rejoin(at, 7)).unwrap();
-    assert!(cluster.until(PATIENCE, is_seen_to).is_some());
+    assert!(cluster.until(TIMEOUT, is_seen_to).is_some());
     cluster.network.archive.is_slow.set(false);
-    assert!(cluster.until(PATIENCE, |cluster| is_restored(cluster, 3)).is_some());
+    assert!(cluster.until(TIMEOUT, |cluster| is_restored(cluster, 3)).is_some());
     assert!(!cluster.has_row(lost.id));
 }
 
@@ -405,13 +409,13 @@ fn a_table_goes_if_the_archive_lacks_what_it_should_begin_with() {
     let is_gone = |cluster: &Cluster| {
         table(cluster, COPY).is_none() && begun(cluster).is_some_and(|rows| rows.is_empty())
     };
-    assert!(cluster.until(PATIENCE, is_gone).is_some());
+    assert!(cluster.until(TIMEOUT, is_gone).is_some());
     let state = cluster.run(cluster.control().ask_restore(COPY)).unwrap();
     assert_eq!(state.waits, [format!("the restore was aborted: {LACKING}")]);
 
     cluster.network.archive.is_lost.set(false);
     restore(&cluster, COPY, &parts, SECOND).unwrap();
-    assert!(cluster.until(PATIENCE, |cluster| is_restored(cluster, 3)).is_some());
+    assert!(cluster.until(TIMEOUT, |cluster| is_restored(cluster, 3)).is_some());
 }
 
 #[test]
@@ -445,7 +449,7 @@ fn a_table_can_be_restored_from_when_on_the_archive_has_had_all_its_partitions()
     cluster.network.archive.held_up.borrow_mut().clear();
     let begins = |now: Recovery| now.earliest_ms.is_some() && now.earliest_ms <= now.latest_ms;
     let has_begun = |cluster: &Cluster| recovery(cluster, None).is_ok_and(begins);
-    assert!(cluster.until(PATIENCE, has_begun).is_some(), "the next leader goes on");
+    assert!(cluster.until(TIMEOUT, has_begun).is_some(), "the next leader goes on");
     let since_ms = recovery(&cluster, None).unwrap().earliest_ms;
     let longer = recovery(&cluster, Some(RecoveryChange::On(None))).unwrap();
     assert_eq!((longer.days, longer.earliest_ms), (Some(7), since_ms), "what was there stays");
@@ -459,6 +463,6 @@ fn a_table_can_be_restored_from_when_on_the_archive_has_had_all_its_partitions()
     assert!(again.days == Some(35) && again.earliest_ms > since_ms, "{again:?}");
     let wrong = recovery(&cluster, Some(RecoveryChange::On(Some(36)))).unwrap_err();
     assert!(wrong.contains("1 to 35 days"), "{wrong}");
-    cluster.run(cluster.control().delete_table(TABLE, PATIENCE)).unwrap();
+    cluster.run(cluster.control().delete_table(TABLE, TIMEOUT)).unwrap();
     assert!(!has_row(&cluster));
 }

@@ -2,12 +2,14 @@
 
 use crate::control::cluster::{Cluster, SECOND, TestPartition, place};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{AttributeValue, Attributes, Generation, MemberKind, PartitionId, Seat, encode_item};
-use evenkeel_wire::message::{ShardWishes, SplitReason, SplitWish};
+use evenkeel_model::{
+    AttributeValue, Attributes, Generation, MemberKind, PartitionId, ReplicaDescriptor, encode_item,
+};
+use evenkeel_wire::message::{ShardWishes, SplitReason, SplitRequest};
 use std::rc::Rc;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// Every step of a split takes longer than this.
 const MOMENT: Duration = Duration::from_micros(100);
 /// The last bytes of two keys in the parent, and of the split key between them.
@@ -26,20 +28,20 @@ enum Stage {
 }
 
 /// A partition of the only table.
-struct Whole {
+struct Parent {
     id: PartitionId,
     lower: Vec<u8>,
 }
 
-impl Whole {
+impl Parent {
     /// A key that it owns.
     fn key(&self, end: u8) -> Vec<u8> {
         [self.lower.as_slice(), &[end]].concat()
     }
 
-    fn wish(&self, end: u8) -> SplitWish {
+    fn wish(&self, end: u8) -> SplitRequest {
         let (partition, generation, key) = (self.id, Generation(1), self.key(end));
-        SplitWish { partition, generation, key, reason: SplitReason::Traffic }
+        SplitRequest { partition, generation, key, reason: SplitReason::Traffic }
     }
 
     /// The children's rows, if they have replaced the parent's and both have three replicas.
@@ -47,9 +49,10 @@ impl Whole {
         let halves = Vec::from_iter(cluster.halves(self.id));
         let &[left, right] = halves.as_slice() else { return None };
         let (rows, groups) = ([cluster.row(left)?, cluster.row(right)?], cluster.groups());
-        let is_copy = |seat: &&Seat| seat.kind == MemberKind::Storage;
+        let is_copy = |descriptor: &&ReplicaDescriptor| descriptor.kind == MemberKind::Storage;
         let is_whole = |row: &PartitionRow| {
-            let copies = groups.get(&row.id).map_or(0, |seats| seats.iter().filter(is_copy).count());
+            let copies =
+                groups.get(&row.id).map_or(0, |descriptors| descriptors.iter().filter(is_copy).count());
             row.unmade.is_empty() && copies == 3
         };
         (cluster.row(self.id).is_none() && rows.iter().all(is_whole)).then_some(rows)
@@ -77,14 +80,14 @@ impl Whole {
 }
 
 /// Three nodes, and a table of three partitions. One of them has items at both ends.
-fn with_table() -> (Cluster, Whole) {
+fn with_table() -> (Cluster, Parent) {
     let cluster = Cluster::new(3, 3);
     cluster.pass(3 * SECOND);
     cluster.create_table("orders");
     let are_led = |cluster: &Cluster| cluster.groups().len() == 4;
-    assert!(cluster.until(PATIENCE, are_led).is_some());
+    assert!(cluster.until(TIMEOUT, are_led).is_some());
     let id = *cluster.groups().keys().nth(2).expect("that of the catalogue is the first");
-    let whole = Whole { id, lower: cluster.row(id).expect("it was created").lower };
+    let whole = Parent { id, lower: cluster.row(id).expect("it was created").lower };
     for end in ENDS {
         let written = cluster.run(led(&cluster, id).put(&whole.key(end), &item(end)));
         assert!(written.is_ok(), "{written:?}");
@@ -103,14 +106,14 @@ fn led(cluster: &Cluster, id: PartitionId) -> Rc<TestPartition> {
 }
 
 /// Delivers a shard's split requests.
-fn hear(cluster: &Cluster, wishes: Vec<SplitWish>) {
-    let heard = cluster.control().hear_wishes(&ShardWishes { place: place(1), wishes });
+fn hear(cluster: &Cluster, wishes: Vec<SplitRequest>) {
+    let heard = cluster.control().handle_split_requests(&ShardWishes { place: place(1), wishes });
     assert!(heard.is_ok(), "{heard:?}");
 }
 
 /// Waits for a split and checks that the children have the parent's data.
-fn check_halves(cluster: &Cluster, whole: &Whole) -> [PartitionRow; 2] {
-    let took = cluster.until(PATIENCE, |cluster| whole.halves(cluster).is_some());
+fn check_children(cluster: &Cluster, whole: &Parent) -> [PartitionRow; 2] {
+    let took = cluster.until(TIMEOUT, |cluster| whole.halves(cluster).is_some());
     assert!(took.is_some(), "{:?}, {:?}", cluster.row(whole.id), cluster.groups());
     let halves = whole.halves(cluster).expect("they were there a moment ago");
     let [left, right] = &halves;
@@ -124,10 +127,10 @@ fn check_halves(cluster: &Cluster, whole: &Whole) -> [PartitionRow; 2] {
 }
 
 #[test]
-fn the_halves_take_the_place_of_a_partition_and_are_led_by_two_nodes() {
+fn the_children_take_the_place_of_a_partition_and_are_led_by_two_nodes() {
     let (cluster, whole) = with_table();
     hear(&cluster, vec![whole.wish(MIDDLE)]);
-    let [left, right] = check_halves(&cluster, &whole).map(|half| half.id);
+    let [left, right] = check_children(&cluster, &whole).map(|half| half.id);
     let are_apart = |cluster: &Cluster| {
         cluster.led_by(left).zip(cluster.led_by(right)).is_some_and(|(one, other)| one != other)
     };
@@ -144,7 +147,7 @@ fn a_split_goes_on_when_the_leader_of_the_catalogue_is_lost_however_far_it_has_c
         cluster.kill(lost);
         cluster.pass(5 * SECOND);
         cluster.start(lost);
-        check_halves(&cluster, &whole);
+        check_children(&cluster, &whole);
     }
 }
 
@@ -161,7 +164,7 @@ fn nothing_is_left_of_a_table_that_is_deleted_while_a_partition_is_split() {
             (rows.collect::<Vec<u64>>(), [1, 2, 3].map(|node| cluster.held(node)))
         };
         let only_the_catalogue = (Vec::new(), [1; 3]);
-        let is_tidy = cluster.until(PATIENCE, |cluster| left(cluster) == only_the_catalogue);
+        let is_tidy = cluster.until(TIMEOUT, |cluster| left(cluster) == only_the_catalogue);
         assert!(is_tidy.is_some(), "{:?}", left(&cluster));
     }
 }
@@ -171,7 +174,7 @@ fn of_two_wishes_for_one_partition_the_first_is_granted() {
     let (cluster, whole) = with_table();
     hear(&cluster, vec![whole.wish(MIDDLE), whole.wish(MIDDLE + 1)]);
     hear(&cluster, vec![whole.wish(MIDDLE - 1)]);
-    check_halves(&cluster, &whole);
+    check_children(&cluster, &whole);
     cluster.pass(3 * SECOND);
     assert_eq!(cluster.groups().len(), 5);
 }
@@ -187,11 +190,11 @@ fn a_wish_that_cannot_be_granted_now_changes_nothing() {
     hear(
         &cluster,
         vec![
-            SplitWish { key: whole.lower.clone(), ..wish() },
-            SplitWish { key: vec![u8::MAX], ..wish() },
-            SplitWish { generation: Generation(2), ..wish() },
-            SplitWish { partition: PartitionId::CATALOGUE, ..wish() },
-            SplitWish { partition: PartitionId(1000), ..wish() },
+            SplitRequest { key: whole.lower.clone(), ..wish() },
+            SplitRequest { key: vec![u8::MAX], ..wish() },
+            SplitRequest { generation: Generation(2), ..wish() },
+            SplitRequest { partition: PartitionId::CATALOGUE, ..wish() },
+            SplitRequest { partition: PartitionId(1000), ..wish() },
         ],
     );
     assert!(is_untouched(&cluster));
@@ -208,6 +211,6 @@ fn a_wish_that_cannot_be_granted_now_changes_nothing() {
         hear(cluster, vec![wish()]);
         !is_untouched(cluster)
     };
-    assert!(cluster.until(PATIENCE, is_granted).is_some());
-    check_halves(&cluster, &whole);
+    assert!(cluster.until(TIMEOUT, is_granted).is_some());
+    check_children(&cluster, &whole);
 }

@@ -1,19 +1,20 @@
 //! The control plane over one node's in-memory shards: tables and node states.
 
-use crate::control::world::{PATIENCE, World, place};
-use evenkeel_control::reporting::{Reporter, Told, report};
+use crate::control::world::{TIMEOUT, World, place};
+use evenkeel_control::heartbeat::{HeartbeatOutcome, Reporter, report};
 use evenkeel_control::{ControlError, Nodes};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{
-    FIRST_VERSION, NodeRow, PartitionRow, PartitionSettings, SettingsChange, TableStatus, ToldRow, UserRow,
-    node_key, partition_key, told_key, user_key,
+    FIRST_VERSION, NodeRow, PartitionRow, PartitionSettings, SettingsAckRow, SettingsChange, TableStatus,
+    UserRow, node_key, partition_key, told_key, user_key,
 };
 use evenkeel_model::{
-    Generation, KeyAttribute, KeySchema, KeyType, MemberId, NodeId, NodeLife, PartitionId, Place, TableId,
+    Generation, KeyAttribute, KeySchema, KeyType, MemberId, NodeId, NodeStatus, PartitionId, ShardAddr,
+    TableId,
 };
 use evenkeel_wire::message::{
-    Billing, ChangeUser, CreateTable, Heard, NewAccessKey, NodeAddress, NodeChange, SetUser, ShardLoad,
-    ShardReport, ShardWishes, SplitReason, SplitWish, UpdateTable, UserAction,
+    Billing, ChangeUser, CreateTable, NewAccessKey, NodeAddress, NodeChange, SetUser, ShardLoad, ShardReport,
+    ShardReportAck, ShardWishes, SplitReason, SplitRequest, UpdateTable, UserAction,
 };
 use evenkeel_wire::{decode, encode, frame};
 use std::cell::{Cell, RefCell};
@@ -24,7 +25,7 @@ const TABLE: &str = "orders";
 
 impl World {
     /// The node state in its row.
-    fn life(&self) -> NodeLife {
+    fn life(&self) -> NodeStatus {
         NodeRow::from_attributes(&self.row(&node_key(NodeId(1))).unwrap()).unwrap().life
     }
 
@@ -47,7 +48,7 @@ impl World {
 
     /// The acknowledged settings version of the first table.
     fn told(&self) -> Option<u64> {
-        self.row(&told_key(TableId(1))).map(|row| ToldRow::from_attributes(&row).unwrap().version)
+        self.row(&told_key(TableId(1))).map(|row| SettingsAckRow::from_attributes(&row).unwrap().version)
     }
 
     fn create_table(&self) {
@@ -61,7 +62,7 @@ impl World {
         };
         let create = frame::open(encode(&create, 0, 0)).unwrap();
         let create = decode::<CreateTable>(&create).unwrap();
-        let created = self.control.create_table(create, SettingsChange::default(), PATIENCE);
+        let created = self.control.create_table(create, SettingsChange::default(), TIMEOUT);
         self.runtime.block_on(&self.disk, created).unwrap();
     }
 
@@ -75,7 +76,7 @@ impl World {
     }
 
     fn delete_table(&self) {
-        self.runtime.block_on(&self.disk, self.control.delete_table(TABLE, PATIENCE)).unwrap();
+        self.runtime.block_on(&self.disk, self.control.delete_table(TABLE, TIMEOUT)).unwrap();
     }
 }
 
@@ -147,8 +148,8 @@ fn a_table_is_split_for_its_traffic_only_as_far_as_shards_can_share_that() {
     let split_last = |reason| {
         let last = partitions().into_iter().find(|row| row.upper.is_none()).unwrap();
         let key = [last.lower.as_slice(), &[1]].concat();
-        let wish = SplitWish { partition: last.id, generation: last.generation, key, reason };
-        world.control.hear_wishes(&ShardWishes { place: place(0), wishes: vec![wish] }).unwrap();
+        let wish = SplitRequest { partition: last.id, generation: last.generation, key, reason };
+        world.control.handle_split_requests(&ShardWishes { place: place(0), wishes: vec![wish] }).unwrap();
         world.pass();
         partitions().len()
     };
@@ -166,17 +167,17 @@ fn a_node_is_up_while_all_its_shards_report_and_down_when_they_have_long_been_si
     let World { runtime, disk, control, .. } = &world;
     let hear = |shard, version| runtime.block_on(disk, control.hear(&word(shard, version))).unwrap();
     let joining = hear(0, 0).map.unwrap();
-    assert_eq!((world.life(), joining.nodes[0].life), (NodeLife::Joining, NodeLife::Joining));
+    assert_eq!((world.life(), joining.nodes[0].life), (NodeStatus::Joining, NodeStatus::Joining));
     let up = hear(1, joining.version).map.unwrap();
-    assert_eq!((world.life(), up.nodes[0].life), (NodeLife::Up, NodeLife::Up));
+    assert_eq!((world.life(), up.nodes[0].life), (NodeStatus::Up, NodeStatus::Up));
     assert_eq!((up.catalogue, hear(0, up.version).map), (vec![place(0)], None));
     runtime.pass(disk, Duration::from_secs(5));
-    assert_eq!((world.life(), hear(0, 0).map.unwrap().nodes[0].life), (NodeLife::Up, NodeLife::Suspect));
+    assert_eq!((world.life(), hear(0, 0).map.unwrap().nodes[0].life), (NodeStatus::Up, NodeStatus::Suspect));
     runtime.pass(disk, Duration::from_secs(8));
-    assert_eq!(world.life(), NodeLife::Down, "one shard was heard, the other one was not");
+    assert_eq!(world.life(), NodeStatus::Down, "one shard was heard, the other one was not");
     (0..2).for_each(|shard| drop(hear(shard, 0)));
     runtime.pass(disk, Duration::from_secs(2));
-    assert_eq!(world.life(), NodeLife::Up);
+    assert_eq!(world.life(), NodeStatus::Up);
 }
 
 #[test]
@@ -190,16 +191,16 @@ fn a_node_is_drained_and_kept_on_and_not_removed_while_it_is_needed() {
     assert_eq!((whole.healing, whole.replace_after_ms), (None, 300_000));
     let overview = control.overview().unwrap();
     assert_eq!((overview.partitions, overview.copies_missing), (whole.partitions, 0));
-    assert_eq!(overview.nodes, NodeLife::ALL.map(|life| u64::from(life == NodeLife::Up)));
+    assert_eq!(overview.nodes, NodeStatus::ALL.map(|life| u64::from(life == NodeStatus::Up)));
 
     world.change(1, NodeChange::Drain).unwrap();
     let draining = describe();
-    assert_eq!((world.life(), draining.nodes[0].life), (NodeLife::Draining, NodeLife::Draining));
+    assert_eq!((world.life(), draining.nodes[0].life), (NodeStatus::Draining, NodeStatus::Draining));
     assert_eq!(draining.healing.map(|healing| (healing.left, healing.total)), Some((1, 1)));
     let refused = world.change(1, NodeChange::Remove).unwrap_err().to_string();
     assert!(refused.starts_with("node 1 cannot be removed: it holds 1 replica"), "{refused}");
     world.change(1, NodeChange::KeepOn).unwrap();
-    assert_eq!((world.life(), describe().healing), (NodeLife::Up, None));
+    assert_eq!((world.life(), describe().healing), (NodeStatus::Up, None));
 
     runtime.pass(disk, Duration::from_secs(12));
     let refused = world.change(1, NodeChange::Remove).unwrap_err().to_string();
@@ -218,10 +219,10 @@ fn a_shard_says_once_a_second_what_it_leads_and_learns_the_map() {
     let world = World::new();
     let World { runtime, disk, node, nodes, catalogue, control, .. } = &world;
     let (is_heard, said) = (Cell::new(false), RefCell::new(Vec::new()));
-    let ask = |at: Place, report: Rc<ShardReport>| {
+    let ask = |at: ShardAddr, report: Rc<ShardReport>| {
         said.borrow_mut().push((at, report.clone()));
         let control = control.clone();
-        async move { Told::from(control.hear(&report).await) }
+        async move { HeartbeatOutcome::from(control.hear(&report).await) }
     };
     let reporter = Reporter::new(place(0), 5);
     let reporting = report(runtime, &node.shards[0], nodes, reporter, || 99, ask, &is_heard);
@@ -234,7 +235,7 @@ fn a_shard_says_once_a_second_what_it_leads_and_learns_the_map() {
     assert_eq!((first.changed.len(), first.led[0].partition), (0, catalogue.row().id));
     assert_eq!((said[1].1.map_version, nodes.map().nodes.len()), (nodes.map().version, 1));
     let group = control.reports().group(catalogue.row().id).unwrap();
-    assert_eq!((group.leader, group.seats), (MemberId(1), catalogue.row().replicas.clone()));
+    assert_eq!((group.leader, group.descriptors), (MemberId(1), catalogue.row().replicas.clone()));
 }
 
 #[test]
@@ -242,12 +243,12 @@ fn a_shard_that_nobody_has_heard_yet_asks_one_node_after_the_other() {
     let world = World::new();
     let World { runtime, disk, node, .. } = &world;
     let (is_heard, asked) = (Cell::new(false), RefCell::new(Vec::new()));
-    let ask = |at: Place, _: Rc<ShardReport>| {
+    let ask = |at: ShardAddr, _: Rc<ShardReport>| {
         asked.borrow_mut().push(at.node.0);
         // Node 2 has just started too.
         let told = match at.node.0 {
-            3 => Told::Heard(Heard { upto: 0, map: None }),
-            _ => Told::Elsewhere(None),
+            3 => HeartbeatOutcome::Heard(ShardReportAck { upto: 0, map: None }),
+            _ => HeartbeatOutcome::Elsewhere(None),
         };
         async move { told }
     };

@@ -2,7 +2,7 @@
 
 use crate::partition::world::{World, item};
 use evenkeel_host::memory::allocations;
-use evenkeel_partition::{Change, Outcome, RequestToken, Terms};
+use evenkeel_partition::{Change, Outcome, RequestToken, WriteOptions};
 use std::task::{Context, Poll, Waker};
 
 /// For its key and its item, which the log, memtable and messages share.
@@ -20,7 +20,7 @@ fn put(world: &mut World, leader: usize, count: usize, written: &mut u64) -> u64
         .map(|(key, item)| {
             *written += 1;
             let token = RequestToken { session: 7, sequence: *written, lowest };
-            let terms = Terms { token: Some(token), ..Terms::default() };
+            let terms = WriteOptions { token: Some(token), ..WriteOptions::default() };
             Box::pin(partition.write(key, Change::Put(item), terms))
         })
         .collect();

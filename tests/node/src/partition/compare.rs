@@ -58,7 +58,7 @@ fn whoever_differs_from_most_is_found_with_the_range_and_copies_again() {
         let wrong = (leader + (seed % 3) as usize) % 3;
         falsify(&mut world, wrong, 77);
         let found = compared(&mut world, leader);
-        assert_eq!((found.failure.as_deref(), &found.copying[..]), (None, &[seat(wrong).member][..]));
+        assert_eq!((found.failure.as_deref(), &found.copying[..]), (None, &[descriptor(wrong).member][..]));
         for difference in &found.differences {
             let holds = |range: &evenkeel_storage::tree::compare::KeyRange| {
                 key(77)[..] >= range.lower[..]
@@ -67,8 +67,8 @@ fn whoever_differs_from_most_is_found_with_the_range_and_copies_again() {
             assert!(difference.ranges.len() == 1 && holds(&difference.ranges[0]), "{difference:?}");
         }
         assert_eq!(found.differences.len(), if wrong == leader { 2 } else { 1 });
-        let is_mended = |world: &World| world.shard(wrong).mended_count() == 1;
-        assert!(world.until(20 * SECOND, is_mended), "{}", world.describe(wrong));
+        let is_repaired = |world: &World| world.shard(wrong).repaired_count() == 1;
+        assert!(world.until(20 * SECOND, is_repaired), "{}", world.describe(wrong));
         world.settle(&[0, 1, 2]);
         let leader = world.leader();
         assert_eq!(compared(&mut world, leader).differences, []);
@@ -82,8 +82,8 @@ fn a_difference_is_found_at_the_next_mark_without_being_asked_for() {
         let wrong = (leader + 1) % 3;
         falsify(&mut world, wrong, 5);
         write(&mut world, leader, 9, "second");
-        let is_mended = |world: &World| world.shard(wrong).mended_count() == 1;
-        assert!(world.until(30 * SECOND, is_mended), "{:?}", world.partition(leader).scrub().comparison());
+        let is_repaired = |world: &World| world.shard(wrong).repaired_count() == 1;
+        assert!(world.until(30 * SECOND, is_repaired), "{:?}", world.partition(leader).scrub().comparison());
         let told = world.shard(leader).take_differences();
         assert_eq!(told.len(), 1, "{told:?}");
         assert_eq!(world.shard(leader).comparison_counts().1, 1);

@@ -2,11 +2,11 @@
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
-use evenkeel_host::{Mistake, Runtime};
+use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::Slot;
-use evenkeel_model::catalogue::Duties;
-use evenkeel_model::catalogue::duties::Role;
-use evenkeel_partition::mistakes::CURSOR_APART;
+use evenkeel_model::catalogue::TableFeatures;
+use evenkeel_model::catalogue::features::Role;
+use evenkeel_partition::mutants::CURSOR_APART;
 use evenkeel_partition::{Batch, WriteError};
 
 /// Three items of this size fill a replication message, so later proposals go into the next.
@@ -24,19 +24,19 @@ async fn take(partition: &TestPartition, (after, upto): (u64, u64), value: &str)
 
 /// Kills the leader when a follower has only the first entry of a batch, then sends the next leader a late duplicate of
 /// an earlier batch. Returns whether that restores an old row.
-fn goes_back(mistakes: &'static [Mistake]) -> bool {
+fn goes_back(mutants: &'static [Mutant]) -> bool {
     let mut world = World::new(3, 16 << 20);
-    world.runtime.set_mistakes(mistakes);
+    world.runtime.set_mutants(mutants);
     let leader = world.leader();
-    renew(&mut world, leader, 5, Duties { role: Role::Index, ..Duties::default() }).unwrap();
+    renew(&mut world, leader, 5, TableFeatures { role: Role::Index, ..TableFeatures::default() }).unwrap();
     world.settle(&[0, 1, 2]);
-    let (heir, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (successor, other) = ((leader + 1) % 3, (leader + 2) % 3);
     world.cut(leader, other, true);
-    let (partition, end) = (world.partition(leader), world.partition(heir).report().end);
+    let (partition, end) = (world.partition(leader), world.partition(successor).report().end);
     let batch = async move { drop(take(&partition, (0, 5), &"x".repeat(LARGE_BYTES)).await) };
     world.runtime.spawn(batch);
-    assert!(world.until(SECOND, |world| world.partition(heir).report().end > end));
-    world.cut(leader, heir, true);
+    assert!(world.until(SECOND, |world| world.partition(successor).report().end > end));
+    world.cut(leader, successor, true);
     world.crash(leader);
 
     let next = world.leader();

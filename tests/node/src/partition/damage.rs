@@ -3,7 +3,7 @@
 use crate::harness::SECOND;
 use crate::partition::world::*;
 use evenkeel_partition::{ReadError, WriteError};
-use evenkeel_paxos::Standing;
+use evenkeel_paxos::ReplicaRole;
 
 const KEYS: u8 = 200;
 
@@ -48,7 +48,7 @@ fn have_lead(world: &mut World, core: usize) {
     let leads = |world: &World| world.partition(core).serves();
     while !leads(world) {
         let leader = world.leader();
-        world.partition(leader).transfer(Some(seat(core).member));
+        world.partition(leader).transfer(Some(descriptor(core).member));
         world.until(SECOND, leads);
     }
 }
@@ -183,7 +183,7 @@ fn where_nobody_is_whole_what_can_be_read_is_read_and_the_rest_refused_by_name()
     assert!(world.until(10 * SECOND, all_know));
     let leads = |world: &World| (0..3).any(|core| world.partition(core).serves());
     assert!(world.until(10 * SECOND, leads), "somebody leads all the same");
-    let leader = (0..3).find(|&core| world.partition(core).standing() == Standing::Leader).unwrap();
+    let leader = (0..3).find(|&core| world.partition(core).standing() == ReplicaRole::Leader).unwrap();
     let partition = world.partition(leader);
     let read = world.run(5 * SECOND, async move { partition.get(&key(3)).await }).unwrap();
     let error = read.unwrap_err();

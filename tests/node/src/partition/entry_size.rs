@@ -2,13 +2,13 @@
 
 use crate::partition::world::*;
 use evenkeel_host::Runtime;
-use evenkeel_model::catalogue::Duties;
-use evenkeel_model::catalogue::duties::LocalIndex;
+use evenkeel_model::catalogue::TableFeatures;
+use evenkeel_model::catalogue::features::LocalIndex;
 use evenkeel_model::index::Projection;
 use evenkeel_model::item::set_aside;
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{AttributeValue, KeyValue, Timestamp};
-use evenkeel_partition::{Action, Change, Preparation, PreparedAs, WriteError};
+use evenkeel_partition::{Action, Change, Preparation, PrepareOutcome, WriteError};
 use evenkeel_storage::Refused;
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ fn prepare(world: &mut World, core: usize, count: u64, item: Vec<u8>) -> Result<
         partition.transactions().prepare(&all).await
     };
     let prepared = world.run(TIMEOUT, preparing).unwrap()?;
-    assert!(matches!(prepared, PreparedAs::Ready(_)), "{prepared:?}");
+    assert!(matches!(prepared, PrepareOutcome::Ready(_)), "{prepared:?}");
     Ok(())
 }
 
@@ -79,7 +79,7 @@ fn is_too_large(result: Result<(), WriteError>) -> bool {
 fn a_commit_counts_the_rows_of_local_indexes() {
     let (mut world, leader) = start();
     let index = |id| LocalIndex { id, projection: Projection::All, ..by_value().local.remove(0) };
-    renew(&mut world, leader, 2, Duties { local: (1..=5).map(index).collect(), ..stream(2) }).unwrap();
+    renew(&mut world, leader, 2, TableFeatures { local: (1..=5).map(index).collect(), ..stream(2) }).unwrap();
     let item = item_of(&[("value", number(1)), ("bytes", AttributeValue::B(vec![0; 50_000]))]);
     prepare(&mut world, leader, 30, item).unwrap();
     commit(&mut world, leader, 30);

@@ -21,7 +21,7 @@ struct Client {
 
 async fn live(client: Rc<Client>, network: Rc<Network>, runtime: TestRuntime) {
     let mut random = Random::new(client.session as u64);
-    let patience = Duration::from_millis(400);
+    let max_wait = Duration::from_millis(400);
     let someone = |random: &mut Random| network.serving(random.below(3) as usize);
     while !client.stop.get() {
         let sequence = client.acknowledged.get() + 1;
@@ -29,7 +29,7 @@ async fn live(client: Rc<Client>, network: Rc<Network>, runtime: TestRuntime) {
         loop {
             if let Some(partition) = someone(&mut random) {
                 let write = count_up(&partition, &client.key, token);
-                if let Some(Ok(count)) = runtime.within(patience, write).await {
+                if let Some(Ok(count)) = runtime.within(max_wait, write).await {
                     assert_eq!(count, sequence, "applied once, in order");
                     client.acknowledged.set(count);
                     break;
@@ -39,7 +39,7 @@ async fn live(client: Rc<Client>, network: Rc<Network>, runtime: TestRuntime) {
         }
         if let Some(partition) = someone(&mut random) {
             let read = partition.get(&client.key);
-            if let Some(Ok(found)) = runtime.within(patience, read).await {
+            if let Some(Ok(found)) = runtime.within(max_wait, read).await {
                 let count = found.as_deref().map_or(0, count_of);
                 assert_eq!(count, sequence, "a strongly consistent read is never old");
                 client.reads.set(client.reads.get() + 1);

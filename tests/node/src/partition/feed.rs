@@ -2,19 +2,24 @@
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
-use evenkeel_model::aside::Aside;
-use evenkeel_model::catalogue::{Duties, PartitionRow, PlannedSplit};
-use evenkeel_model::changes::{Cause, Change, Head, Origin, Turn, Walk};
+use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableFeatures};
+use evenkeel_model::changes::{Backfill, Cause, Change, FeedPosition, Head, Origin};
+use evenkeel_model::system_rows::SystemRow;
 use evenkeel_model::{PartitionId, Slot, TableId, Timestamp, encode_item};
 use evenkeel_partition::{ChangePage, RangeRequest, ReadError, WriteError};
 use std::rc::Rc;
 
 /// All table features that need a feed.
-fn all(since: u64) -> Duties {
-    Duties { stream: stream(since).stream, expiry: expiry().expiry, ..by_group(9) }
+fn all(since: u64) -> TableFeatures {
+    TableFeatures { stream: stream(since).stream, expiry: expiry().expiry, ..by_group(9) }
 }
 
-fn changes(world: &mut World, partition: &Rc<TestPartition>, from: Turn, rows_max: usize) -> ChangePage {
+fn changes(
+    world: &mut World,
+    partition: &Rc<TestPartition>,
+    from: FeedPosition,
+    rows_max: usize,
+) -> ChangePage {
     let partition = partition.clone();
     let read = async move { partition.changelog().changes(from, rows_max, usize::MAX).await };
     world.run(5 * SECOND, read).unwrap().unwrap()
@@ -22,7 +27,7 @@ fn changes(world: &mut World, partition: &Rc<TestPartition>, from: Turn, rows_ma
 
 fn head(world: &mut World, partition: &Rc<TestPartition>) -> Option<Head> {
     let partition = partition.clone();
-    let read = async move { partition.changelog().head(partition.reign().unwrap()).await };
+    let read = async move { partition.changelog().head(partition.term().unwrap()).await };
     world.run(5 * SECOND, read).unwrap().unwrap()
 }
 
@@ -35,19 +40,19 @@ fn changes_are_read_in_pages_and_gone_when_they_are_trimmed() {
         put(&mut world, leader, 11, value).unwrap().unwrap();
     }
     let partition = world.partition(leader);
-    let whole = changes(&mut world, &partition, Turn::default(), 10);
-    let turns: Vec<Turn> = whole.rows.iter().map(|(turn, _)| *turn).collect();
+    let whole = changes(&mut world, &partition, FeedPosition::default(), 10);
+    let turns: Vec<FeedPosition> = whole.rows.iter().map(|(turn, _)| *turn).collect();
     assert!(turns.len() == 3 && whole.applied >= turns[2].slot);
     assert_eq!(partition.changelog().feed_end(), turns[2].slot);
-    let first = changes(&mut world, &partition, Turn::default(), 2);
+    let first = changes(&mut world, &partition, FeedPosition::default(), 2);
     assert_eq!((first.rows.len(), first.applied), (2, turns[1].slot), "there is more behind it");
-    let rest = changes(&mut world, &partition, Turn::first_of(first.applied.next()), 2);
+    let rest = changes(&mut world, &partition, FeedPosition::first_of(first.applied.next()), 2);
     assert!(rest.rows.len() == 1 && rest.applied >= turns[2].slot);
 
     let (trimmed, gone) = (partition.clone(), turns[..2].to_vec());
-    let trim = async move { trimmed.changelog().trim(trimmed.reign().unwrap(), gone).await };
+    let trim = async move { trimmed.changelog().trim(trimmed.term().unwrap(), gone).await };
     world.run(5 * SECOND, trim).unwrap().unwrap();
-    let left = changes(&mut world, &partition, Turn::default(), 10);
+    let left = changes(&mut world, &partition, FeedPosition::default(), 10);
     assert_eq!(left.rows.iter().map(|(turn, _)| *turn).collect::<Vec<_>>(), [turns[2]]);
 }
 
@@ -64,7 +69,7 @@ fn a_leader_says_what_indexes_have_once_it_has_read_the_head() {
     let changed = partition.clone();
     let fill = async move {
         let fill = |head: &mut Head| (head.sent[0].filled, head.walks) = (Slot(begins.0 + 1), Vec::new());
-        changed.changelog().change_head(changed.reign().unwrap(), fill).await
+        changed.changelog().change_head(changed.term().unwrap(), fill).await
     };
     world.run(5 * SECOND, fill).unwrap().unwrap();
     partition.changelog().note_sent(TableId(9), begins.next(), 0);
@@ -86,13 +91,13 @@ fn a_table_is_told_once_and_only_if_all_members_can_follow() {
     renew(&mut world, leader, 5, all(5)).unwrap();
     let end = world.partition(leader).report().end;
     for version in [4, 5] {
-        renew(&mut world, leader, version, Duties::default()).unwrap();
+        renew(&mut world, leader, version, TableFeatures::default()).unwrap();
     }
     assert_eq!(world.partition(leader).report().end, end);
     world.network.old.set(Some((leader + 1) % 3));
-    let refused = renew(&mut world, leader, 6, Duties::default());
+    let refused = renew(&mut world, leader, 6, TableFeatures::default());
     assert!(matches!(refused, Err(WriteError::Refused(_))), "{refused:?}");
-    let refused = renew(&mut world, (leader + 1) % 3, 6, Duties::default());
+    let refused = renew(&mut world, (leader + 1) % 3, 6, TableFeatures::default());
     assert!(matches!(refused, Err(WriteError::NotLeader(_))), "{refused:?}");
 }
 
@@ -127,10 +132,10 @@ fn a_split_leaves_the_feed_to_the_left_half_and_begins_another_one() {
         assert_eq!(left.shards[0].ends, Some(end));
         assert_eq!((right.feed, right.begins), (12, end));
         assert_eq!(right.parent, Some(Origin { feed: ID.0, lower: vec![10] }));
-        let from = |index| Walk { index: TableId(index), from: split.key.clone() };
+        let from = |index| Backfill { index: TableId(index), from: split.key.clone() };
         assert_eq!(right.walks, [from(9), from(0)]);
         for (half, expected) in halves.iter().zip([&[11, 18, 11][..], &[18][..]]) {
-            let page = changes(&mut world, half, Turn::default(), 10);
+            let page = changes(&mut world, half, FeedPosition::default(), 10);
             let keys = page.rows.iter().map(|(_, image)| Change::parse(image).unwrap().1.key[0]);
             assert_eq!(keys.collect::<Vec<_>>(), expected);
         }
@@ -164,7 +169,7 @@ fn readers_of_items_pass_over_a_hundred_thousand_changes_without_reading_them() 
     };
     let (change, margin) = (change.encode(), margin());
     let changes = (1..=CHANGES).map(move |slot| {
-        let key = margin.key(Aside::Change, &Turn::first_of(Slot(slot)).to_bytes());
+        let key = margin.key(SystemRow::Change, &FeedPosition::first_of(Slot(slot)).to_bytes());
         (key, change.clone())
     });
     let items = (11..19).map(|key| (vec![key], item("a")));

@@ -5,8 +5,8 @@ use crate::partition::world::*;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{PartitionId, encode_item};
-use evenkeel_partition::{Change, Terms, WriteError};
-use evenkeel_paxos::Standing;
+use evenkeel_partition::{Change, WriteError, WriteOptions};
+use evenkeel_paxos::ReplicaRole;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ fn a_follower_says_who_leads_and_answers_eventual_reads_only() {
     let other = (leader + 1) % 3;
     let refused = put(&mut world, other, 11, "b").unwrap().unwrap_err();
     let WriteError::NotLeader(redirect) = refused else { panic!("{refused}") };
-    assert_eq!(redirect.leader, Some(seat(leader).member));
-    let seats: Vec<_> = redirect.members.seats().collect();
-    assert_eq!(seats, [seat(0), seat(1), seat(2)]);
+    assert_eq!(redirect.leader, Some(descriptor(leader).member));
+    let descriptors: Vec<_> = redirect.members.descriptors().collect();
+    assert_eq!(descriptors, [descriptor(0), descriptor(1), descriptor(2)]);
     assert_eq!(get(&mut world, other, 11), None);
     let partition = world.partition(other);
     let read = world.run(SECOND, async move { partition.get_eventual(&[11]).await }).unwrap();
@@ -34,14 +34,14 @@ fn who_follows_a_lost_leader_names_none_until_there_is_another() {
         let mut world = World::new(seed, 1 << 20);
         let leader = world.leader();
         let follower = world.partition((leader + 1) % 3);
-        assert_eq!(follower.redirect().leader, Some(seat(leader).member), "seed={seed}");
+        assert_eq!(follower.redirect().leader, Some(descriptor(leader).member), "seed={seed}");
         world.crash(leader);
         let asked = follower.clone();
         let unknown = world.until(Duration::from_millis(1100), move |_| asked.redirect().leader.is_none());
         assert!(unknown, "seed={seed}");
         let led = async move { follower.until_led(Duration::from_secs(5)).await.leader };
         let next = world.run(Duration::from_secs(5), led).flatten();
-        assert!(next.is_some_and(|id| id != seat(leader).member), "seed={seed}: {next:?}");
+        assert!(next.is_some_and(|id| id != descriptor(leader).member), "seed={seed}: {next:?}");
     }
 }
 
@@ -50,9 +50,9 @@ fn leadership_is_handed_over_without_a_wait() {
     let mut world = World::new(4, 1 << 20);
     let old = world.leader();
     let new = (old + 1) % 3;
-    world.partition(old).transfer(Some(seat(new).member));
+    world.partition(old).transfer(Some(descriptor(new).member));
     let next = world.partition(new);
-    let leads = |_: &World| next.standing() == Standing::Leader;
+    let leads = |_: &World| next.standing() == ReplicaRole::Leader;
     assert!(world.until(Duration::from_millis(50), leads), "no support has to run out");
     put(&mut world, new, 11, "a").unwrap().unwrap();
     assert_eq!(get(&mut world, new, 11), Some(Some("a".to_owned())));
@@ -63,8 +63,8 @@ fn an_orderly_stop_hands_leadership_over_within_milliseconds() {
     for seed in seeds(4) {
         let mut world = World::new(seed, 1 << 20);
         let leader = world.leader();
-        let reign = world.partition(leader).reign();
-        assert!(reign.is_some(), "seed={seed}");
+        let term = world.partition(leader).term();
+        assert!(term.is_some(), "seed={seed}");
         world.are_disks_prompt = true;
         assert_eq!(world.shard(leader).hand_over(), 1, "seed={seed}");
         let asked = world.partition(leader);
@@ -72,7 +72,7 @@ fn an_orderly_stop_hands_leadership_over_within_milliseconds() {
         let next = world.run(Duration::from_millis(20), led).flatten();
         assert!(next.is_some_and(|id| id.0 as usize != leader + 1), "seed={seed}: {next:?}");
         assert_eq!(world.shard(leader).hand_over(), 0, "seed={seed}: it leads no more");
-        assert_eq!(world.partition(leader).reign(), None, "seed={seed}");
+        assert_eq!(world.partition(leader).term(), None, "seed={seed}");
     }
 }
 
@@ -87,13 +87,13 @@ fn nobody_waits_for_a_leader_that_was_dropped_from_its_shard() {
 }
 
 #[test]
-fn a_write_bound_to_a_reign_is_not_made_in_another() {
+fn a_write_bound_to_a_term_is_not_made_in_another() {
     let mut world = World::new(3, 1 << 20);
     let leader = world.leader();
     let partition = world.partition(leader);
-    let reign = partition.reign();
+    let term = partition.term();
     let write = move |partition: Rc<TestPartition>| async move {
-        let terms = Terms { reign, ..Terms::default() };
+        let terms = WriteOptions { term, ..WriteOptions::default() };
         partition.write(&[11], Change::Put(&item("x")), terms).await.map(drop)
     };
     let made = world.run(Duration::from_secs(5), write(partition.clone())).unwrap();
@@ -103,8 +103,8 @@ fn a_write_bound_to_a_reign_is_not_made_in_another() {
     world.leader();
     let others: Vec<usize> = (0..3).filter(|&core| core != leader).collect();
     let back = world.until(Duration::from_secs(30), |world| {
-        others.iter().for_each(|&core| world.partition(core).transfer(Some(seat(leader).member)));
-        world.partition(leader).reign().is_some()
+        others.iter().for_each(|&core| world.partition(core).transfer(Some(descriptor(leader).member)));
+        world.partition(leader).term().is_some()
     });
     assert!(back);
     let refused = world.run(Duration::from_secs(5), write(partition)).unwrap();
@@ -120,8 +120,8 @@ fn a_group_whose_disks_take_long_to_make_its_members_elects_a_leader() {
     for core in 0..3 {
         let (shard, stored) = (world.shard(core), stored.clone());
         world.runtime.spawn(async move {
-            let founders = [seat(0), seat(1), seat(2)];
-            shard.create_member(id, &stored, &founders, seat(core).into()).await.unwrap();
+            let founders = [descriptor(0), descriptor(1), descriptor(2)];
+            shard.create_member(id, &stored, &founders, descriptor(core).into()).await.unwrap();
         });
     }
     let written_ns = world.runtime.now_ns() + 3_000_000_000;

@@ -4,7 +4,7 @@ use crate::harness::SECOND;
 use crate::partition::world::*;
 use evenkeel_host::Runtime;
 use evenkeel_partition::WriteError;
-use evenkeel_paxos::Standing;
+use evenkeel_paxos::ReplicaRole;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -37,7 +37,8 @@ fn a_deposed_leader_answers_no_strong_read() {
         });
         let new = loop {
             world.pass(Duration::from_millis(50));
-            let leads = |core: &usize| *core != old && world.partition(*core).standing() == Standing::Leader;
+            let leads =
+                |core: &usize| *core != old && world.partition(*core).standing() == ReplicaRole::Leader;
             if let Some(new) = (0..3).find(leads) {
                 break new;
             }
@@ -58,9 +59,9 @@ fn a_deposed_leader_answers_no_strong_read() {
 }
 
 /// Whether a strongly consistent read at a core succeeds; `None` on timeout.
-fn get_within(world: &mut World, core: usize, patience: Duration) -> Option<bool> {
+fn get_within(world: &mut World, core: usize, max_wait: Duration) -> Option<bool> {
     let partition = world.partition(core);
-    world.run(patience, async move { partition.get(&[11]).await.is_ok() })
+    world.run(max_wait, async move { partition.get(&[11]).await.is_ok() })
 }
 
 #[test]

@@ -2,10 +2,10 @@
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
-use evenkeel_partition::LedNews;
+use evenkeel_partition::LeadershipWatch;
 
 /// Whether a core reports a change for the group, and whether it leads it.
-fn heard(world: &World, news: &[LedNews], core: usize) -> (bool, bool) {
+fn heard(world: &World, news: &[LeadershipWatch], core: usize) -> (bool, bool) {
     let (is_news, led) = (news[core].take().contains(&ID), world.shard(core).led_one(ID));
     assert_eq!(world.shard(core).leader_count(), usize::from(led.is_some()));
     (is_news, led.is_some())
@@ -15,7 +15,7 @@ fn heard(world: &World, news: &[LedNews], core: usize) -> (bool, bool) {
 fn a_core_says_what_it_leads_once_and_again_when_that_changes() {
     let mut world = World::new(41, 1 << 20);
     let leader = world.leader();
-    let news: Vec<LedNews> = (0..3).map(|core| world.shard(core).led_news()).collect();
+    let news: Vec<LeadershipWatch> = (0..3).map(|core| world.shard(core).led_news()).collect();
     for core in 0..3 {
         assert_eq!(heard(&world, &news, core), (core == leader, core == leader));
     }
@@ -41,12 +41,12 @@ fn a_core_knows_whether_any_group_has_a_leader_that_can_answer() {
     let follower = (leader + 1) % 3;
     world.pass(SECOND);
     assert!([leader, follower].iter().all(|&core| world.shard(core).is_any_led()));
-    assert!(world.shard(follower).forlorn().is_empty());
+    assert!(world.shard(follower).orphan_candidates().is_empty());
     world.cut_off(follower, true);
     world.pass(3 * SECOND);
     let (alone, others) = (world.shard(follower), world.shard(leader));
     assert_eq!((alone.is_any_led(), others.is_any_led()), (false, true));
-    assert_eq!((alone.forlorn().len(), others.forlorn().len()), (1, 0));
+    assert_eq!((alone.orphan_candidates().len(), others.orphan_candidates().len()), (1, 0));
     world.cut_off(follower, false);
     assert!(world.until(5 * SECOND, |world| world.shard(follower).is_any_led()));
 }

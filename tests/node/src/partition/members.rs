@@ -3,9 +3,9 @@
 use crate::harness::SECOND;
 use crate::partition::world::*;
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{PartitionId, Seat, encode_item};
+use evenkeel_model::{PartitionId, ReplicaDescriptor, encode_item};
 use evenkeel_partition::WriteError;
-use evenkeel_paxos::{MemberId, MemberKind, Refused};
+use evenkeel_paxos::{MemberId, MemberKind, ProposeError};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
@@ -42,7 +42,7 @@ fn leader(world: &mut World) -> usize {
 }
 
 /// Creates the partition and two members that may join it.
-fn create(world: &mut World) -> [Seat; 2] {
+fn create(world: &mut World) -> [ReplicaDescriptor; 2] {
     let row = || encode_item(&PartitionRow { id: SINGLE, ..row() }.to_attributes());
     let shard = world.shard(0);
     world.run(5 * SECOND, async move { shard.create(SINGLE, &row()).await }).unwrap().unwrap();
@@ -50,21 +50,25 @@ fn create(world: &mut World) -> [Seat; 2] {
     [1, 2].map(|core| {
         let partition = single(world, 0).unwrap();
         let reserved = world.run(5 * SECOND, async move { partition.membership().reserve_number().await });
-        let add = Seat { member: reserved.unwrap().unwrap(), kind: MemberKind::Storage, place: place(core) };
+        let add = ReplicaDescriptor {
+            member: reserved.unwrap().unwrap(),
+            kind: MemberKind::Storage,
+            place: place(core),
+        };
         let shard = world.shard(core);
-        let made = async move { shard.create_member(SINGLE, &row(), &[seat(0)], add.into()).await };
+        let made = async move { shard.create_member(SINGLE, &row(), &[descriptor(0)], add.into()).await };
         world.run(5 * SECOND, made).unwrap().unwrap();
         add
     })
 }
 
 /// Tells the leader to grow, and waits for a while; returns whether there are three members.
-fn grow(world: &mut World, add: [Seat; 2]) -> bool {
+fn grow(world: &mut World, add: [ReplicaDescriptor; 2]) -> bool {
     let leader = leader(world);
     let partition = single(world, leader).unwrap();
     // Rejected if it has already grown.
     let _ = partition.membership().grow(add);
-    world.until(5 * SECOND, |_| partition.redirect().members.seats().count() == 3)
+    world.until(5 * SECOND, |_| partition.redirect().members.descriptors().count() == 3)
 }
 
 #[test]
@@ -89,8 +93,11 @@ fn a_follower_gives_no_number_and_none_comes_in_that_was_not_given() {
     let follower = world.partition(other);
     let refused = world.run(SECOND, async move { follower.membership().reserve_number().await }).unwrap();
     assert!(matches!(refused, Err(WriteError::NotLeader(_))), "{refused:?}");
-    let add = Seat { member: MemberId(4), kind: MemberKind::Storage, place: place(3) };
-    assert_eq!(world.partition(leader).membership().swap(seat(other).member, add), Err(Refused::BadSwap));
+    let add = ReplicaDescriptor { member: MemberId(4), kind: MemberKind::Storage, place: place(3) };
+    assert_eq!(
+        world.partition(leader).membership().swap(descriptor(other).member, add),
+        Err(ProposeError::BadSwap)
+    );
 }
 
 #[test]
@@ -111,26 +118,30 @@ fn a_write_behind_a_change_that_is_not_chosen_yet_is_told_so() {
 }
 
 /// An idle group with a new replica on the spare core. Returns the world, the leader and that replica.
-fn with_newcomer(seed: u64) -> (World, usize, Seat) {
+fn with_newcomer(seed: u64) -> (World, usize, ReplicaDescriptor) {
     let mut world = World::new(seed, 1 << 20);
     let leader = world.leader();
     world.start(3);
-    let add = Seat { member: world.reserve_number(leader), kind: MemberKind::Storage, place: place(3) };
+    let add = ReplicaDescriptor {
+        member: world.reserve_number(leader),
+        kind: MemberKind::Storage,
+        place: place(3),
+    };
     world.create(3, add.into());
     world.pass(2 * SECOND);
     (world, leader, add)
 }
 
 /// Starts admitting the new member, which at first receives no messages.
-fn swap_unheard(world: &mut World, leader: usize, add: Seat) {
+fn swap_unheard(world: &mut World, leader: usize, add: ReplicaDescriptor) {
     world.cut_off(3, true);
-    world.partition(leader).membership().swap(seat((leader + 1) % 3).member, add).unwrap();
+    world.partition(leader).membership().swap(descriptor((leader + 1) % 3).member, add).unwrap();
     world.pass(Duration::from_millis(20));
     world.cut_off(3, false);
 }
 
-fn is_listed(world: &World, leader: usize, seat: Seat) -> bool {
-    world.partition(leader).redirect().members.seats().any(|listed| listed == seat)
+fn is_listed(world: &World, leader: usize, descriptor: ReplicaDescriptor) -> bool {
+    world.partition(leader).redirect().members.descriptors().any(|listed| listed == descriptor)
 }
 
 #[test]
@@ -146,7 +157,7 @@ fn a_new_member_that_was_given_up_does_not_come_in() {
     swap_unheard(&mut world, leader, add);
     world.partition(leader).membership().abandon(&[add]);
     assert!(!world.until(5 * SECOND, |world| is_listed(world, leader, add)));
-    world.partition(leader).membership().swap(seat((leader + 1) % 3).member, add).unwrap();
+    world.partition(leader).membership().swap(descriptor((leader + 1) % 3).member, add).unwrap();
     assert!(world.until(10 * SECOND, |world| is_listed(world, leader, add)), "{}", world.describe(leader));
 }
 

@@ -1,10 +1,10 @@
 //! Table settings across crashes, snapshots and late commands.
 
 use crate::harness::SECOND;
-use crate::partition::world::{World, item, place, seat, seeds};
+use crate::partition::world::{World, descriptor, item, place, seeds};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{PartitionSettings, Throughput};
-use evenkeel_model::{Seat, Slot};
+use evenkeel_model::{ReplicaDescriptor, Slot};
 use evenkeel_partition::WriteError;
 use evenkeel_paxos::MemberKind;
 use std::cell::Cell;
@@ -70,9 +70,9 @@ fn a_new_member_knows_the_settings_whatever_it_keeps() {
         let gone = (leader + 1) % 3;
         world.crash(gone);
         world.start(3);
-        let add = Seat { member: world.reserve_number(leader), kind, place: place(3) };
+        let add = ReplicaDescriptor { member: world.reserve_number(leader), kind, place: place(3) };
         world.create(3, add.into());
-        world.partition(leader).membership().swap(seat(gone).member, add).unwrap();
+        world.partition(leader).membership().swap(descriptor(gone).member, add).unwrap();
         let knows = |world: &World| world.partition(3).settings() == settings(3);
         assert!(world.until(10 * SECOND, knows), "{kind:?}");
         world.crash(3);
@@ -91,10 +91,10 @@ fn a_log_replica_that_begins_anew_knows_the_settings_whatever_is_lost_on_the_way
         world.crash(gone);
         world.start(3);
         let member = world.reserve_number(leader);
-        let add = Seat { member, kind: MemberKind::Log, place: place(3) };
+        let add = ReplicaDescriptor { member, kind: MemberKind::Log, place: place(3) };
         world.create(3, add.into());
         world.network.faults.set(3);
-        world.partition(leader).membership().swap(seat(gone).member, add).unwrap();
+        world.partition(leader).membership().swap(descriptor(gone).member, add).unwrap();
         let has_begun = |world: &World| world.partition(3).applied() > Slot(0);
         assert!(world.until(30 * SECOND, has_begun));
         assert_eq!(world.partition(3).settings(), settings(3));
@@ -110,7 +110,7 @@ fn a_follower_refuses_settings_and_names_the_leader() {
 }
 
 #[test]
-fn an_older_version_is_not_written_behind_a_newer_one_that_is_under_way() {
+fn an_older_version_is_not_written_behind_a_newer_one_that_is_in_flight() {
     let mut world = World::new(5, 1 << 20);
     let leader = world.leader();
     world.settle(&[0, 1, 2]);

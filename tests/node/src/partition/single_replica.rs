@@ -1,17 +1,17 @@
 //! A shard of partitions on the engine and a disk in memory, whose writes complete when the test says so.
 
 use crate::partition::world::{
-    GENERATION, ID, TestPartition, TestShard, engine_config, item, place, row, seat, text, text_is,
+    GENERATION, ID, TestPartition, TestShard, descriptor, engine_config, item, place, row, text, text_is,
 };
 use evenkeel_expression::{Action, ConditionView, Path, SetOperand, Update, UpdateView};
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_host::{FileId, Runtime};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
-use evenkeel_model::item::Wanted;
+use evenkeel_model::item::ReturnContent;
 use evenkeel_model::{AttributeValue, Attributes, ItemView, PartitionId, Slot, encode_item};
 use evenkeel_partition::{
-    Change, CoreConfig, Counts, CreateError, Outcome, RangeRequest, ReadError, RecoverError, Shard, Terms,
-    WriteError, Written,
+    Change, CoreConfig, Counts, CreateError, Outcome, RangeRequest, ReadError, RecoverError, Shard,
+    WriteError, WriteOptions, Written,
 };
 use evenkeel_paxos::{Member, MemberId, MemberKind};
 use evenkeel_storage::wal::frame::{self, FrameHeader};
@@ -66,7 +66,10 @@ async fn write(
     change: Change<'_>,
     return_old: bool,
 ) -> Result<Written, WriteError> {
-    match partition.write(key, change, Terms { return_old: return_old.into(), ..Terms::default() }).await? {
+    match partition
+        .write(key, change, WriteOptions { return_old: return_old.into(), ..WriteOptions::default() })
+        .await?
+    {
         Outcome::Written(written) => Ok(written),
         Outcome::ConditionFailed { .. } => panic!("there is no condition"),
     }
@@ -172,7 +175,7 @@ fn at_the_budget_puts_are_refused_until_a_checkpoint_has_made_room() {
         let begun = poll_fn(|context| Poll::Ready(first.as_mut().poll(context).is_pending())).await;
         assert!(begun, "it waits for the log");
         let refused = put(&partition, &[12], &large, false).await.unwrap_err();
-        assert!(matches!(refused, WriteError::Refused(Refused::TableFull { .. })), "{refused}");
+        assert!(matches!(refused, WriteError::Refused(Refused::MemtableFull { .. })), "{refused}");
         first.await.unwrap();
         sleeper.sleep(Duration::from_millis(10)).await;
         let slot = put(&partition, &[12], &large, false).await.unwrap().slot;
@@ -244,7 +247,7 @@ fn a_partition_is_created_once_and_dropped_once_and_repeating_either_is_fine() {
 }
 
 #[test]
-fn a_watcher_is_told_of_a_change_or_of_the_end_of_its_patience() {
+fn a_watcher_is_told_of_a_change_or_of_the_end_of_its_timeout() {
     let (runtime, disk, _shard, partition) = with_partition(1 << 20);
     let seen: Rc<RefCell<Option<Slot>>> = Rc::default();
     let watcher = (partition.clone(), seen.clone());
@@ -282,10 +285,10 @@ fn a_condition_is_held_against_the_newest_proposed_item_and_its_failure_waits_fo
         let (partition, answers) = (partition.clone(), answers.clone());
         runtime.spawn(async move {
             let condition = wanted.map(text_is);
-            let terms = Terms {
+            let terms = WriteOptions {
                 condition: condition.as_deref().map(|bytes| ConditionView::check(bytes).unwrap()),
                 return_old_on_failure: true,
-                ..Terms::default()
+                ..WriteOptions::default()
             };
             let outcome = partition.write(&[11], Change::Put(&item(value)), terms).await.unwrap();
             answers.borrow_mut().push(match outcome {
@@ -319,7 +322,11 @@ fn an_update_changes_the_item_or_makes_it_from_its_key() {
         for count in 1..=3u64 {
             let change =
                 Change::Update { program: UpdateView::check(&program).unwrap(), key_item: &key_item };
-            let terms = Terms { return_old: Wanted::Item, return_new: Wanted::Item, ..Terms::default() };
+            let terms = WriteOptions {
+                return_old: ReturnContent::Item,
+                return_new: ReturnContent::Item,
+                ..WriteOptions::default()
+            };
             let Outcome::Written(written) = partition.write(&[11], change, terms).await.unwrap() else {
                 panic!("there is no condition")
             };
@@ -418,7 +425,7 @@ fn the_only_copy_that_has_lost_its_description_is_reminded_of_it() {
     let refused = runtime.block_on(&disk, shard.accept_loss(ID));
     assert!(matches!(refused, Err(RecoverError::HasOthers(ID))), "{refused:?}");
 
-    shard.remind(ID, &encode_item(&row().to_attributes()), seat(0));
+    shard.remind(ID, &encode_item(&row().to_attributes()), descriptor(0));
     runtime.block_on(&disk, shard.accept_loss(ID)).unwrap();
     let partition = shard.serving(ID, GENERATION).unwrap();
     for key in 11..17 {
@@ -429,7 +436,7 @@ fn the_only_copy_that_has_lost_its_description_is_reminded_of_it() {
 #[test]
 fn a_member_that_no_group_has_taken_in_gives_way_to_a_later_one() {
     let member = |number| Member { id: MemberId(number), kind: MemberKind::Storage };
-    let founders = [0, 1, 2].map(seat);
+    let founders = [0, 1, 2].map(descriptor);
     let stored = encode_item(&row().to_attributes());
     for (made, stays) in [([4, 4, 7, 4], [4, 4, 7, 7]), ([1, 4, 7, 1], [1, 1, 1, 1])] {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
@@ -477,7 +484,7 @@ fn no_split_is_proposed_while_the_own_log_is_older() {
     runtime.block_on(&disk, shard.adopt_log_version()).unwrap();
     assert!(partition.splitter().reads_splits());
     split().unwrap();
-    assert_eq!(shard.heirs(ID).len(), 2);
+    assert_eq!(shard.children(ID).len(), 2);
 }
 
 #[test]
@@ -497,7 +504,8 @@ fn a_quarantined_replica_is_saved_at_the_start_and_replaced_only_on_request() {
 
     let (stored, member) =
         (encode_item(&row().to_attributes()), Member { id: MemberId(9), kind: MemberKind::Storage });
-    let founders = [evenkeel_model::Seat { member: MemberId(1), kind: member.kind, place: place(0) }];
+    let founders =
+        [evenkeel_model::ReplicaDescriptor { member: MemberId(1), kind: member.kind, place: place(0) }];
     let replace = || runtime.block_on(&disk, shard.create_member(ID, &stored, &founders, member));
     assert!(matches!(replace(), Err(CreateError::Quarantined { .. })));
     shard.allow_rebuild(ID);

@@ -5,7 +5,9 @@ use crate::partition::world::*;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, PlannedSplit};
 use evenkeel_model::{Generation, PartitionId, Slot, encode_item};
-use evenkeel_partition::{Change, CreateError, Outcome, RangeRequest, RequestToken, Terms, WriteError};
+use evenkeel_partition::{
+    Change, CreateError, Outcome, RangeRequest, RequestToken, WriteError, WriteOptions,
+};
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
@@ -50,7 +52,7 @@ fn write(world: &mut World, key: u8, value: &str, sequence: u64) -> Slot {
         let (partition, item) = (owner(world, key).unwrap(), item(value));
         let written = world.run(5 * SECOND, async move {
             let token = Some(RequestToken { session: 7, sequence, lowest: 0 });
-            let terms = Terms { token, is_repeated: attempt > 0, ..Terms::default() };
+            let terms = WriteOptions { token, is_repeated: attempt > 0, ..WriteOptions::default() };
             partition.write(&[key], Change::Put(&item), terms).await
         });
         match written {
@@ -69,7 +71,7 @@ fn write_each(world: &mut World, value: &str, sequence: u64) -> Vec<Slot> {
 
 /// A core's items in both children.
 fn content(world: &mut World, core: usize) -> Items {
-    let halves = world.shard(core).heirs(ID);
+    let halves = world.shard(core).children(ID);
     let read = async move {
         let mut items = Vec::new();
         for half in halves {
@@ -87,7 +89,7 @@ fn content(world: &mut World, core: usize) -> Items {
 /// Waits until all cores have applied the same slots in both children. Returns their values.
 fn settle(world: &mut World) -> Vec<(u8, String)> {
     let applied = |world: &World, core: usize| -> Vec<Slot> {
-        world.shard(core).heirs(ID).iter().map(|half| half.applied()).collect()
+        world.shard(core).children(ID).iter().map(|half| half.applied()).collect()
     };
     let is_level = |world: &World| {
         let first = applied(world, 0);
@@ -100,7 +102,7 @@ fn settle(world: &mut World) -> Vec<(u8, String)> {
 }
 
 #[test]
-fn a_partition_that_is_split_goes_on_in_its_halves() {
+fn a_partition_that_is_split_goes_on_in_its_children() {
     let settings = PartitionSettings { version: 7, ..PartitionSettings::default() };
     for seed in seeds(10) {
         let mut world = World::new(seed, 1 << 20);
@@ -114,7 +116,7 @@ fn a_partition_that_is_split_goes_on_in_its_halves() {
         let shard = world.shard(leader);
         assert!(shard.serving(ID, GENERATION).is_none());
         assert_eq!(shard.split_count(), 1);
-        let halves = shard.heirs(ID);
+        let halves = shard.children(ID);
         let range = |half: &Rc<TestPartition>| (half.row().lower.clone(), half.row().upper.clone());
         assert_eq!(halves[0].row().id, plan().left);
         assert_eq!(range(&halves[0]), (vec![10], Some(vec![15])));
@@ -157,7 +159,7 @@ fn a_split_outside_the_range_or_that_a_member_cannot_follow_is_refused() {
 
 /// Creates a child's replica on a core, unless it exists.
 fn make(world: &mut World, core: usize, row: &PartitionRow) -> Result<(), CreateError> {
-    let founder = *row.founders.iter().find(|seat| seat.place == place(core)).unwrap();
+    let founder = *row.founders.iter().find(|descriptor| descriptor.place == place(core)).unwrap();
     let (shard, row) = (world.shard(core), row.clone());
     let made = async move {
         let stored = encode_item(&row.to_attributes());
@@ -169,7 +171,7 @@ fn make(world: &mut World, core: usize, row: &PartitionRow) -> Result<(), Create
 /// Acts as the control plane: splits the partition, then creates missing child replicas until all cores have both.
 fn finish(world: &mut World) {
     for _ in 0..60 {
-        let halves = [0, 1, 2].map(|core| world.shard(core).heirs(ID));
+        let halves = [0, 1, 2].map(|core| world.shard(core).children(ID));
         if halves.iter().all(|halves| halves.len() == 2) {
             return;
         }
@@ -233,7 +235,7 @@ fn a_member_that_the_last_entry_did_not_reach_gets_it_before_the_others_stop() {
 }
 
 #[test]
-fn halves_and_the_outcomes_that_they_know_survive_a_restart() {
+fn children_and_the_outcomes_that_they_know_survive_a_restart() {
     for seed in seeds(10) {
         let mut world = World::new(seed, 1 << 20);
         let leader = world.leader();
@@ -252,7 +254,7 @@ fn halves_and_the_outcomes_that_they_know_survive_a_restart() {
 }
 
 #[test]
-fn a_member_that_missed_the_split_gives_way_to_the_halves_after_a_while() {
+fn a_member_that_missed_the_split_gives_way_to_the_children_after_a_while() {
     let mut world = World::new(5, 1 << 20);
     let leader = world.leader();
     write_each(&mut world, "first", 0);
@@ -263,7 +265,7 @@ fn a_member_that_missed_the_split_gives_way_to_the_halves_after_a_while() {
     world.cut_off(behind, false);
     write_each(&mut world, "second", 100);
     let rows: Vec<PartitionRow> =
-        world.shard(leader).heirs(ID).iter().map(|half| half.row().clone()).collect();
+        world.shard(leader).children(ID).iter().map(|half| half.row().clone()).collect();
     for _ in 0..2 {
         let refused = make(&mut world, behind, &rows[0]);
         assert!(matches!(refused, Err(CreateError::Present { partition: ID, .. })), "{refused:?}");
@@ -282,7 +284,7 @@ fn a_half_that_is_said_to_be_made_survives_a_crash() {
         let leader = world.leader();
         split(&mut world, leader);
         let follower = (leader + 1) % 3;
-        let halves = world.shard(leader).heirs(ID);
+        let halves = world.shard(leader).children(ID);
         for row in halves.iter().map(|half| half.row()) {
             while make(&mut world, follower, row).is_err() {
                 world.pass(SECOND / 10);
@@ -290,7 +292,7 @@ fn a_half_that_is_said_to_be_made_survives_a_crash() {
         }
         world.crash(follower);
         world.start(follower);
-        assert_eq!(world.shard(follower).heirs(ID).len(), 2);
+        assert_eq!(world.shard(follower).children(ID).len(), 2);
     }
 }
 
@@ -312,7 +314,7 @@ fn a_split_holds_up_clients_for_less_than_50_ms() {
 }
 
 #[test]
-fn whoever_deletes_a_partition_finds_its_halves_without_their_generation() {
+fn whoever_deletes_a_partition_finds_its_children_without_their_generation() {
     let mut world = World::new(4, 1 << 20);
     let leader = world.leader();
     split(&mut world, leader);
@@ -326,7 +328,7 @@ fn whoever_deletes_a_partition_finds_its_halves_without_their_generation() {
         let shard = world.shard(leader);
         let dropped = async move { shard.drop_partition(id, generation, None).await };
         world.run(5 * SECOND, dropped).unwrap().unwrap();
-        assert_eq!(world.shard(leader).heirs(ID).len(), left, "{id} {generation:?}");
+        assert_eq!(world.shard(leader).children(ID).len(), left, "{id} {generation:?}");
     }
 }
 
@@ -348,11 +350,11 @@ fn the_only_member_of_a_group_splits_alone() {
     world.run(5 * SECOND, splitting).unwrap().unwrap();
     for _ in 0..2 {
         let serve = |world: &World| {
-            let halves = world.shard(0).heirs(single);
+            let halves = world.shard(0).children(single);
             halves.len() == 2 && halves.iter().all(|half| half.serves())
         };
         assert!(world.until(5 * SECOND, serve));
-        let left = world.shard(0).heirs(single)[0].clone();
+        let left = world.shard(0).children(single)[0].clone();
         let found = world.run(5 * SECOND, async move { left.get(&[11]).await }).unwrap().unwrap();
         assert_eq!(found.map(|item| text(&item)).as_deref(), Some("a"));
         create(&mut world);

@@ -2,7 +2,7 @@
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
-use evenkeel_model::Seat;
+use evenkeel_model::ReplicaDescriptor;
 use evenkeel_model::catalogue::{PartitionSettings, Rates};
 use evenkeel_partition::{CreateError, ReadError, WriteError};
 use evenkeel_paxos::{MemberId, MemberKind};
@@ -20,13 +20,15 @@ fn write(world: &mut World, core: usize, number: u8, value: &str) -> Result<(), 
     world.run(5 * SECOND, async move { partition.put(&[11, number], &item).await }).expect("it is answered")
 }
 
-fn storage(member: MemberId, core: usize) -> Seat {
-    Seat { member, kind: MemberKind::Storage, place: place(core) }
+fn storage(member: MemberId, core: usize) -> ReplicaDescriptor {
+    ReplicaDescriptor { member, kind: MemberKind::Storage, place: place(core) }
 }
 
-fn swap(world: &mut World, leader: usize, remove: MemberId, add: Seat) {
+fn swap(world: &mut World, leader: usize, remove: MemberId, add: ReplicaDescriptor) {
     world.partition(leader).membership().swap(remove, add).unwrap();
-    let joined = |world: &World| world.partition(leader).redirect().members.seats().any(|seat| seat == add);
+    let joined = |world: &World| {
+        world.partition(leader).redirect().members.descriptors().any(|descriptor| descriptor == add)
+    };
     assert!(world.until(20 * SECOND, joined), "{}", world.describe(leader));
 }
 
@@ -47,7 +49,7 @@ fn with_a_copy_left(seed: u64) -> (World, usize, usize, MemberId) {
     world.start(SPARE);
     let add = storage(world.reserve_number(leader), SPARE);
     world.create(SPARE, add.into());
-    swap(&mut world, leader, seat(away).member, add);
+    swap(&mut world, leader, descriptor(away).member, add);
     for number in 0..20 {
         write(&mut world, leader, number, "second").unwrap();
     }
@@ -91,10 +93,17 @@ fn a_member_that_may_still_count_is_not_replaced_and_a_late_drop_harms_no_newer_
     let leader = world.leader();
     write(&mut world, leader, 1, "first").unwrap();
     let core = (leader + 1) % 3;
-    let (shard, present) = (world.shard(core), seat(core).member);
+    let (shard, present) = (world.shard(core), descriptor(core).member);
     let row = evenkeel_model::encode_item(&row().to_attributes());
     let creating = async move {
-        shard.create_member(ID, &row, &[seat(0), seat(1), seat(2)], storage(MemberId(9), core).into()).await
+        shard
+            .create_member(
+                ID,
+                &row,
+                &[descriptor(0), descriptor(1), descriptor(2)],
+                storage(MemberId(9), core).into(),
+            )
+            .await
     };
     let refused = world.run(5 * SECOND, creating).unwrap();
     assert!(matches!(refused, Err(CreateError::Present { here, .. }) if here == present), "{refused:?}");
@@ -115,7 +124,9 @@ fn a_late_order_brings_no_founder_back_that_was_dropped() {
     let row = evenkeel_model::encode_item(&row().to_attributes());
     let late = async move {
         shard.drop_partition(ID, GENERATION, None).await?;
-        shard.create_member(ID, &row, &[seat(0), seat(1), seat(2)], seat(core).into()).await
+        shard
+            .create_member(ID, &row, &[descriptor(0), descriptor(1), descriptor(2)], descriptor(core).into())
+            .await
     };
     let refused = world.run(5 * SECOND, late).unwrap();
     assert!(matches!(refused, Err(CreateError::Forgotten { .. })), "{refused:?}");

@@ -3,11 +3,11 @@
 use crate::harness::SECOND;
 use crate::partition::world::*;
 use evenkeel_expression::{Condition, ConditionView};
-use evenkeel_host::{Mistake, Runtime};
+use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::catalogue::PlannedSplit;
 use evenkeel_model::{AttributeValue, PartitionId, Timestamp};
 use evenkeel_partition::{
-    Action, Change, FaultKind, Preparation, PreparedAs, ReadError, Together, WriteError, mistakes,
+    Action, Change, FaultKind, Preparation, PrepareOutcome, ReadError, TransactionalRead, WriteError, mutants,
 };
 use evenkeel_storage::Refused;
 use std::cell::Cell;
@@ -15,14 +15,14 @@ use std::rc::Rc;
 
 /// A transaction's action on the item with this key.
 #[derive(Clone)]
-enum Wish {
+enum Intent {
     Put(u8, String),
     Delete(u8),
     /// The item must have this text.
     Check(u8, &'static str),
 }
 
-use Wish::{Check, Delete, Put};
+use Intent::{Check, Delete, Put};
 
 /// What a coordinator sends.
 #[derive(Clone)]
@@ -32,23 +32,23 @@ struct Message {
     request: (u128, u64),
     is_alone: bool,
     has_first: bool,
-    wishes: Vec<Wish>,
+    wishes: Vec<Intent>,
 }
 
 impl Message {
     /// The only one of a transaction, or one of several.
-    fn new(world: &World, number: u128, is_alone: bool, wishes: impl Into<Vec<Wish>>) -> Message {
+    fn new(world: &World, number: u128, is_alone: bool, wishes: impl Into<Vec<Intent>>) -> Message {
         let (time, wishes) = (world.runtime.wall_ns(), wishes.into());
         Message { number, time, request: (number, 1), is_alone, has_first: is_alone, wishes }
     }
 }
 
-fn put_all(keys: impl Iterator<Item = u8>, text: &str) -> Vec<Wish> {
+fn put_all(keys: impl Iterator<Item = u8>, text: &str) -> Vec<Intent> {
     keys.map(|key| Put(key, text.to_owned())).collect()
 }
 
-async fn send(partition: &TestPartition, message: &Message) -> Result<PreparedAs, WriteError> {
-    let part = |wish: &Wish| match wish {
+async fn send(partition: &TestPartition, message: &Message) -> Result<PrepareOutcome, WriteError> {
+    let part = |wish: &Intent| match wish {
         Put(key, text) => ([*key], item(text)),
         Delete(key) => ([*key], Vec::new()),
         Check(key, text) => ([*key], Condition::equals("text", AttributeValue::S((*text).into())).encode()),
@@ -75,7 +75,7 @@ async fn send(partition: &TestPartition, message: &Message) -> Result<PreparedAs
     partition.transactions().prepare(&preparation).await
 }
 
-fn prepare(world: &mut World, core: usize, message: &Message) -> Result<PreparedAs, WriteError> {
+fn prepare(world: &mut World, core: usize, message: &Message) -> Result<PrepareOutcome, WriteError> {
     let (partition, message) = (world.partition(core), message.clone());
     world.run(5 * SECOND, async move { send(&partition, &message).await }).expect("it is answered")
 }
@@ -87,7 +87,11 @@ fn finish(world: &mut World, core: usize, number: u128, commits: bool) {
     finished.expect("it is answered").unwrap();
 }
 
-fn read_together(world: &mut World, core: usize, keys: &'static [u8]) -> Result<Together, ReadError> {
+fn read_together(
+    world: &mut World,
+    core: usize,
+    keys: &'static [u8],
+) -> Result<TransactionalRead, ReadError> {
     let partition = world.partition(core);
     let keys: Vec<&[u8]> = keys.chunks(1).collect();
     world
@@ -96,9 +100,9 @@ fn read_together(world: &mut World, core: usize, keys: &'static [u8]) -> Result<
 }
 
 /// A group with these mutants enabled, and its leader.
-fn careless(mistakes: &'static [Mistake]) -> (World, usize) {
+fn careless(mutants: &'static [Mutant]) -> (World, usize) {
     let mut world = World::new(11, 1 << 20);
-    world.runtime.set_mistakes(mistakes);
+    world.runtime.set_mutants(mutants);
     let leader = world.leader();
     world.settle(&[0, 1, 2]);
     (world, leader)
@@ -126,9 +130,9 @@ fn halves(world: &mut World, is_split: &Cell<bool>) -> [Rc<TestPartition>; 2] {
 }
 
 /// Each action's error, and the text of the item returned with it.
-fn faults(refused: Result<PreparedAs, WriteError>) -> Vec<(FaultKind, Option<String>)> {
+fn faults(refused: Result<PrepareOutcome, WriteError>) -> Vec<(FaultKind, Option<String>)> {
     match refused.unwrap() {
-        PreparedAs::Refused(faults) => {
+        PrepareOutcome::Refused(faults) => {
             faults.into_iter().map(|fault| (fault.kind, fault.old.as_deref().map(text))).collect()
         }
         other => panic!("it should be refused: {other:?}"),
@@ -148,14 +152,14 @@ fn a_transaction_in_one_partition_is_one_entry_and_is_made_once() {
     let ten = Message::new(&world, 1, true, put_all(10..20, "a"));
     let end = partition.report().end;
     let done = prepare(&mut world, leader, &ten);
-    assert!(matches!(&done, Ok(PreparedAs::Done(sizes)) if sizes.len() == 10), "{done:?}");
+    assert!(matches!(&done, Ok(PrepareOutcome::Done(sizes)) if sizes.len() == 10), "{done:?}");
     assert_eq!(partition.report().end, end.next());
     assert!((10..20).all(|key| found(&mut world, leader, key).as_deref() == Some("a")));
 
     let again = prepare(&mut world, leader, &ten);
-    assert!(matches!(again, Ok(PreparedAs::Before)), "{again:?}");
+    assert!(matches!(again, Ok(PrepareOutcome::Before)), "{again:?}");
     let other = prepare(&mut world, leader, &Message { request: (1, 2), ..ten });
-    assert!(matches!(other, Ok(PreparedAs::OtherRequest)), "{other:?}");
+    assert!(matches!(other, Ok(PrepareOutcome::OtherRequest)), "{other:?}");
 
     let unmet = Message::new(&world, 2, true, [Put(11, "b".into()), Check(12, "b"), Delete(13)]);
     let expected =
@@ -163,7 +167,7 @@ fn a_transaction_in_one_partition_is_one_entry_and_is_made_once() {
     assert_eq!(faults(prepare(&mut world, leader, &unmet)), expected);
     assert_eq!(partition.report().end, end.next(), "nothing is written");
     let met = Message::new(&world, 3, true, [Put(11, "b".into()), Check(12, "a"), Delete(13)]);
-    assert!(matches!(prepare(&mut world, leader, &met), Ok(PreparedAs::Done(_))));
+    assert!(matches!(prepare(&mut world, leader, &met), Ok(PrepareOutcome::Done(_))));
     assert_eq!(
         [11, 12, 13].map(|key| found(&mut world, leader, key)),
         [Some("b".into()), Some("a".into()), None]
@@ -185,7 +189,7 @@ fn a_prepared_item_stays_as_it_is_until_the_decision_and_nobody_else_writes_it()
         let message = Message { wishes: vec![Put(11, "new".into()), Delete(12)], ..message };
         for _ in 0..2 {
             let ready = prepare(&mut world, leader, &message);
-            assert!(matches!(ready, Ok(PreparedAs::Ready(_))), "{ready:?}");
+            assert!(matches!(ready, Ok(PrepareOutcome::Ready(_))), "{ready:?}");
         }
         assert_eq!(
             [11, 12].map(|key| found(&mut world, leader, key)),
@@ -203,7 +207,7 @@ fn a_prepared_item_stays_as_it_is_until_the_decision_and_nobody_else_writes_it()
         let texts = together.items.iter().map(|(_, item)| item.as_deref().map(text));
         assert!(texts.eq(expected.map(|text| text.map(str::to_owned))));
         finish(&mut world, leader, 1, commits);
-        assert!(matches!(prepare(&mut world, leader, &other), Ok(PreparedAs::Done(_))));
+        assert!(matches!(prepare(&mut world, leader, &other), Ok(PrepareOutcome::Done(_))));
         world.settle(&[0, 1, 2]);
     }
 }
@@ -215,7 +219,7 @@ fn whoever_leads_next_knows_what_is_prepared() {
         let first = world.leader();
         put(&mut world, first, 11, "old").unwrap().unwrap();
         let message = Message::new(&world, 1, false, put_all(11..13, "new"));
-        assert!(matches!(prepare(&mut world, first, &message), Ok(PreparedAs::Ready(_))));
+        assert!(matches!(prepare(&mut world, first, &message), Ok(PrepareOutcome::Ready(_))));
         world.crash(first);
         let leader = world.leader();
         assert!(matches!(put(&mut world, leader, 12, "x"), Some(Err(WriteError::Conflict))));
@@ -253,46 +257,49 @@ fn a_late_copy_of_a_message_prepares_nothing() {
     let mut leader = world.leader();
     let [committed, overtaken, slow] =
         [1, 2, 3].map(|number| Message::new(&world, number, false, put_all(11..13, "new")));
-    assert!(matches!(prepare(&mut world, leader, &committed), Ok(PreparedAs::Ready(_))));
+    assert!(matches!(prepare(&mut world, leader, &committed), Ok(PrepareOutcome::Ready(_))));
     finish(&mut world, leader, 1, true);
     finish(&mut world, leader, 2, false);
     put(&mut world, leader, 11, "newer").unwrap().unwrap();
     for late in [&committed, &overtaken] {
         let refused = prepare(&mut world, leader, late);
-        assert!(matches!(refused, Ok(PreparedAs::OtherTime(_))), "{refused:?}");
+        assert!(matches!(refused, Ok(PrepareOutcome::OtherTime(_))), "{refused:?}");
     }
     // A merely slow prepare is not a late duplicate, whatever others have written meanwhile.
-    assert!(matches!(prepare(&mut world, leader, &slow), Ok(PreparedAs::Ready(_))));
+    assert!(matches!(prepare(&mut world, leader, &slow), Ok(PrepareOutcome::Ready(_))));
     finish(&mut world, leader, 3, false);
 
     world.crash(leader);
     leader = world.leader();
     let refused = prepare(&mut world, leader, &committed);
-    let Ok(PreparedAs::OtherTime(above)) = refused else { panic!("{refused:?}") };
+    let Ok(PrepareOutcome::OtherTime(above)) = refused else { panic!("{refused:?}") };
     let again = Message { number: 4, time: above.0 + 1, ..committed };
-    assert!(matches!(prepare(&mut world, leader, &again), Ok(PreparedAs::Ready(_))));
+    assert!(matches!(prepare(&mut world, leader, &again), Ok(PrepareOutcome::Ready(_))));
     let ahead = Message { number: 5, time: again.time + 3_600_000_000_000, ..again };
     let ahead = Message { wishes: put_all(14..15, "new"), request: (5, 1), ..ahead };
-    assert!(matches!(prepare(&mut world, leader, &ahead), Ok(PreparedAs::OtherTime(_))), "by a wrong clock");
+    assert!(
+        matches!(prepare(&mut world, leader, &ahead), Ok(PrepareOutcome::OtherTime(_))),
+        "by a wrong clock"
+    );
 }
 
 #[test]
-fn a_request_that_is_under_way_is_not_begun_again() {
+fn a_request_that_is_in_flight_is_not_begun_again() {
     let mut world = World::new(9, 1 << 20);
     let leader = world.leader();
     let first = Message { has_first: true, ..Message::new(&world, 1, false, put_all(11..12, "new")) };
-    assert!(matches!(prepare(&mut world, leader, &first), Ok(PreparedAs::Ready(_))));
+    assert!(matches!(prepare(&mut world, leader, &first), Ok(PrepareOutcome::Ready(_))));
     let again = Message { number: 2, ..first };
-    assert!(matches!(prepare(&mut world, leader, &again), Ok(PreparedAs::InProgress)));
+    assert!(matches!(prepare(&mut world, leader, &again), Ok(PrepareOutcome::InProgress)));
     finish(&mut world, leader, 1, true);
-    assert!(matches!(prepare(&mut world, leader, &again), Ok(PreparedAs::Before)));
+    assert!(matches!(prepare(&mut world, leader, &again), Ok(PrepareOutcome::Before)));
 }
 
 #[test]
 fn a_partition_is_split_when_nothing_is_prepared() {
     let (mut world, leader) = careless(&[]);
     let open = Message::new(&world, 2, false, put_all(11..12, "new"));
-    assert!(matches!(prepare(&mut world, leader, &open), Ok(PreparedAs::Ready(_))));
+    assert!(matches!(prepare(&mut world, leader, &open), Ok(PrepareOutcome::Ready(_))));
 
     let is_split = begin_split(&world, leader);
     world.pass(SECOND);
@@ -307,10 +314,10 @@ fn a_partition_is_split_when_nothing_is_prepared() {
 }
 
 /// Commits a transaction prepared before a split request. Returns the item in the right child.
-fn committed_around_a_split(mistakes: &'static [Mistake]) -> Option<String> {
-    let (mut world, leader) = careless(mistakes);
+fn committed_around_a_split(mutants: &'static [Mutant]) -> Option<String> {
+    let (mut world, leader) = careless(mutants);
     let open = Message::new(&world, 1, false, put_all(16..17, "new"));
-    assert!(matches!(prepare(&mut world, leader, &open), Ok(PreparedAs::Ready(_))));
+    assert!(matches!(prepare(&mut world, leader, &open), Ok(PrepareOutcome::Ready(_))));
     let is_split = begin_split(&world, leader);
     let is_early = world.until(3 * SECOND, |_| is_split.get());
     let owner = if is_early { half(&mut world, 1) } else { world.partition(leader) };
@@ -328,14 +335,14 @@ fn committed_around_a_split(mistakes: &'static [Mistake]) -> Option<String> {
 fn a_split_loses_nothing_that_is_prepared() {
     assert_eq!(committed_around_a_split(&[]).as_deref(), Some("new"));
     // The child reports success because it knows of no prepared writes.
-    assert_eq!(committed_around_a_split(&[mistakes::SPLIT_WHILE_PREPARED]), None);
+    assert_eq!(committed_around_a_split(&[mutants::SPLIT_WHILE_PREPARED]), None);
 }
 
 /// Commits a request, splits the partition and retries the request. Returns the right child's response.
-fn repeated_behind_a_split(mistakes: &'static [Mistake]) -> PreparedAs {
-    let (mut world, leader) = careless(mistakes);
+fn repeated_behind_a_split(mutants: &'static [Mutant]) -> PrepareOutcome {
+    let (mut world, leader) = careless(mutants);
     let first = Message::new(&world, 1, true, put_all(16..17, "a"));
-    assert!(matches!(prepare(&mut world, leader, &first), Ok(PreparedAs::Done(_))));
+    assert!(matches!(prepare(&mut world, leader, &first), Ok(PrepareOutcome::Done(_))));
     let is_split = begin_split(&world, leader);
     let [_, right] = halves(&mut world, &is_split);
     // A client without a response retries with the same token and a new transaction id.
@@ -346,10 +353,10 @@ fn repeated_behind_a_split(mistakes: &'static [Mistake]) -> PreparedAs {
 #[test]
 fn a_half_knows_the_requests_that_were_carried_out_for_its_items() {
     let said = repeated_behind_a_split(&[]);
-    assert!(matches!(said, PreparedAs::Before), "{said:?}");
+    assert!(matches!(said, PrepareOutcome::Before), "{said:?}");
     // It is written twice.
-    let said = repeated_behind_a_split(&[mistakes::TOKEN_LEFT_BEHIND]);
-    assert!(matches!(said, PreparedAs::Done(_)), "{said:?}");
+    let said = repeated_behind_a_split(&[mutants::TOKEN_LEFT_BEHIND]);
+    assert!(matches!(said, PrepareOutcome::Done(_)), "{said:?}");
 }
 
 #[test]
@@ -367,7 +374,7 @@ fn transactions_go_on_while_a_split_waits_for_a_copy() {
     assert!(matches!(refused, Err(WriteError::Refused(_))), "{refused:?}");
     let message = Message::new(&world, 1, false, put_all(11..12, "new"));
     let ready = prepare(&mut world, leader, &message);
-    assert!(matches!(ready, Ok(PreparedAs::Ready(_))), "{ready:?}");
+    assert!(matches!(ready, Ok(PrepareOutcome::Ready(_))), "{ready:?}");
 }
 
 #[test]
@@ -376,7 +383,7 @@ fn what_one_entry_cannot_hold_is_written_by_several() {
     let leader = world.leader();
     let partition = world.partition(leader);
     let large = Message::new(&world, 1, false, put_all(11..16, &"x".repeat(390_000)));
-    assert!(matches!(prepare(&mut world, leader, &large), Ok(PreparedAs::Ready(_))));
+    assert!(matches!(prepare(&mut world, leader, &large), Ok(PrepareOutcome::Ready(_))));
     let end = partition.report().end;
     finish(&mut world, leader, 1, true);
     assert!(partition.report().end > end.next());
@@ -388,11 +395,11 @@ fn what_one_entry_cannot_hold_is_written_by_several() {
 }
 
 /// Reads an item transactionally while its commit is proposed but not applied.
-fn read_during_commit(mistakes: &'static [Mistake]) -> Result<Together, ReadError> {
-    let (mut world, leader) = careless(mistakes);
+fn read_during_commit(mutants: &'static [Mutant]) -> Result<TransactionalRead, ReadError> {
+    let (mut world, leader) = careless(mutants);
     put(&mut world, leader, 11, "old").unwrap().unwrap();
     let message = Message::new(&world, 1, false, put_all(11..12, "new"));
-    assert!(matches!(prepare(&mut world, leader, &message), Ok(PreparedAs::Ready(_))));
+    assert!(matches!(prepare(&mut world, leader, &message), Ok(PrepareOutcome::Ready(_))));
     // The commit reaches no follower.
     world.cut_off(leader, true);
     let (partition, decided) = (world.partition(leader), Timestamp(world.runtime.wall_ns()));
@@ -407,21 +414,21 @@ fn an_item_is_not_read_together_with_others_before_its_commit_is_applied() {
     let refused = read_during_commit(&[]);
     assert!(matches!(refused, Err(ReadError::Conflict)), "{refused:?}");
     // Another partition may show the new item of the same transaction by then.
-    let shown = read_during_commit(&[mistakes::LOCK_LET_GO_EARLY]).unwrap();
+    let shown = read_during_commit(&[mutants::LOCK_LET_GO_EARLY]).unwrap();
     assert_eq!(shown.items[0].1.as_deref().map(text).as_deref(), Some("old"));
 }
 
 /// Sends an unknowingly deposed leader the commit for a transaction that its successor prepared.
-fn finish_at_deposed_leader(mistakes: &'static [Mistake]) -> Result<(), WriteError> {
-    let (mut world, deposed) = careless(mistakes);
+fn finish_at_deposed_leader(mutants: &'static [Mutant]) -> Result<(), WriteError> {
+    let (mut world, deposed) = careless(mutants);
     world.cut_off(deposed, true);
     let next = |world: &World| (0..3).find(|&core| core != deposed && world.partition(core).serves());
     assert!(world.until(5 * SECOND, |world| next(world).is_some()));
     let leader = next(&world).unwrap();
     let message = Message::new(&world, 1, false, put_all(11..12, "new"));
-    assert!(matches!(prepare(&mut world, leader, &message), Ok(PreparedAs::Ready(_))));
+    assert!(matches!(prepare(&mut world, leader, &message), Ok(PrepareOutcome::Ready(_))));
     let (partition, decided) = (world.partition(deposed), Timestamp(world.runtime.wall_ns()));
-    assert!(partition.reign().is_some(), "it knows that it is deposed");
+    assert!(partition.term().is_some(), "it knows that it is deposed");
     world
         .run(5 * SECOND, async move { partition.transactions().finish(1, true, decided).await })
         .expect("it is answered")
@@ -431,7 +438,7 @@ fn finish_at_deposed_leader(mistakes: &'static [Mistake]) -> Result<(), WriteErr
 fn only_a_leader_that_is_sure_says_that_nothing_is_prepared() {
     assert!(finish_at_deposed_leader(&[]).is_err());
     // After this response the coordinator deletes the ledger row, and the item is never written.
-    finish_at_deposed_leader(&[mistakes::NOTHING_PREPARED_UNSURE]).unwrap();
+    finish_at_deposed_leader(&[mutants::NOTHING_PREPARED_UNSURE]).unwrap();
 }
 
 #[test]
@@ -442,13 +449,13 @@ fn what_is_late_of_an_attempt_does_not_touch_the_next_one_which_has_another_numb
         let former = world.leader();
         put(&mut world, former, 11, "old").unwrap().unwrap();
         let first = Message::new(&world, 1, false, put_all(11..12, "new"));
-        assert!(matches!(prepare(&mut world, former, &first), Ok(PreparedAs::Ready(_))));
+        assert!(matches!(prepare(&mut world, former, &first), Ok(PrepareOutcome::Ready(_))));
         finish(&mut world, former, 1, false);
         // The next leader does not know the ids of finished transactions.
         world.crash(former);
         let leader = world.leader();
         let second = Message::new(&world, next, false, put_all(11..12, "new"));
-        assert!(matches!(prepare(&mut world, leader, &second), Ok(PreparedAs::Ready(_))));
+        assert!(matches!(prepare(&mut world, leader, &second), Ok(PrepareOutcome::Ready(_))));
         finish(&mut world, leader, 1, false);
         finish(&mut world, leader, next, true);
         assert_eq!(found(&mut world, leader, 11).as_deref(), Some(expected));
@@ -525,5 +532,5 @@ fn later_deletes_of_other_keys_do_not_cancel_a_write_transaction_on_absent_keys(
     let message = Message::new(&world, 1, false, [Put(11, "x".into()), Delete(13)]);
     let partition = world.partition(leader);
     put_and_delete(&mut world, &partition, 12);
-    assert!(matches!(prepare(&mut world, leader, &message), Ok(PreparedAs::Ready(_))));
+    assert!(matches!(prepare(&mut world, leader, &message), Ok(PrepareOutcome::Ready(_))));
 }

@@ -2,9 +2,9 @@
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
-use evenkeel_host::{Mistake, Runtime};
+use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::{PartitionId, Slot};
-use evenkeel_partition::{Body, CoreConfig, WriteError, mistakes};
+use evenkeel_partition::{Body, CoreConfig, WriteError, mutants};
 use evenkeel_paxos::Message;
 use evenkeel_storage::{EngineConfig, Operation};
 use std::cell::Cell;
@@ -55,7 +55,7 @@ impl Link {
                 self.pieces_in_flight_max.update(|most| most.max(in_flight));
                 piece.items.iter().map(size).sum()
             }
-            Body::PieceWanted { number, .. } if !is_window_announcement(body) => {
+            Body::PieceRequest { number, .. } if !is_window_announcement(body) => {
                 self.requested.set(*number);
                 0
             }
@@ -74,7 +74,7 @@ impl Link {
 }
 
 fn is_window_announcement(body: &Body) -> bool {
-    matches!(body, Body::PieceWanted { base: Some(Slot(u64::MAX)), .. })
+    matches!(body, Body::PieceRequest { base: Some(Slot(u64::MAX)), .. })
 }
 
 /// Clients that keep overwriting items.
@@ -94,11 +94,11 @@ struct Transfer {
 }
 
 impl Transfer {
-    fn new(seed: u64, mutants: &'static [Mistake]) -> Transfer {
+    fn new(seed: u64, mutants: &'static [Mutant]) -> Transfer {
         println!("seed={seed} mutants={mutants:?}");
         let mut world = World::tuned(seed, 64 << 10, None, small);
         world.are_disks_prompt = true;
-        world.runtime.set_mistakes(mutants);
+        world.runtime.set_mutants(mutants);
         let leader = world.leader();
         let (receiver, link) = ((leader + 1) % 3, Rc::new(Link::default()));
         world.crash(receiver);
@@ -120,7 +120,7 @@ impl Transfer {
         let load = Rc::new(Load::default());
         let replicas = (0..3).filter(|&core| self.world.is_up(core));
         let mut replicas = replicas.filter_map(|core| self.world.shard(core).serving(id, GENERATION));
-        let leader = replicas.find(|replica| replica.reign().is_some()).unwrap();
+        let leader = replicas.find(|replica| replica.term().is_some()).unwrap();
         for client in 0..clients {
             let (load, leader, runtime) = (load.clone(), leader.clone(), self.world.runtime.clone());
             self.world.runtime.spawn(async move {
@@ -186,7 +186,7 @@ fn a_transfer_finishes_under_writes_that_are_faster_than_its_link() {
         transfer.world.pass(10 * SECOND);
         assert_eq!(transfer.temporary_bytes(), 0);
     }
-    let mut transfer = Transfer::new(0, &[mistakes::WRITES_NOT_THROTTLED]);
+    let mut transfer = Transfer::new(0, &[mutants::WRITES_NOT_THROTTLED]);
     let load = transfer.load(ID, 8, 4 * MILLISECOND);
     assert!(!transfer.finishes(&load));
 }
@@ -204,7 +204,7 @@ fn a_transfer_finishes_while_another_partition_recycles_the_wal() {
     let finishes = |mutants| {
         let (mut transfer, other) = (Transfer::new(0, mutants), PartitionId(8));
         transfer.link.loses.set(Some(|_| true));
-        (0..3).for_each(|core| transfer.world.create_of(other, core, seat(core).into()));
+        (0..3).for_each(|core| transfer.world.create_of(other, core, descriptor(core).into()));
         transfer.world.pass(3 * SECOND);
         transfer.link.loses.set(None);
         let (load, noise) =
@@ -215,7 +215,7 @@ fn a_transfer_finishes_while_another_partition_recycles_the_wal() {
         finishes
     };
     assert!(finishes(&[]));
-    assert!(!finishes(&[mistakes::BACKLOG_NOT_KEPT]));
+    assert!(!finishes(&[mutants::BACKLOG_NOT_KEPT]));
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn a_lost_report_of_the_install_starts_no_second_transfer() {
         transfer.finishes(&load)
     };
     assert!(finishes(&[]));
-    assert!(!finishes(&[mistakes::BEGIN_PAST_SNAPSHOT]));
+    assert!(!finishes(&[mutants::BEGIN_PAST_SNAPSHOT]));
 }
 
 #[test]
@@ -281,5 +281,5 @@ fn a_dead_or_stalled_receiver_stops_slowing_writes_and_its_backlog_is_dropped() 
         recovers
     };
     assert!(writes_recover(true, &[]) && writes_recover(false, &[]));
-    assert!(!writes_recover(false, &[mistakes::STALLED_RECEIVER_THROTTLES]));
+    assert!(!writes_recover(false, &[mutants::STALLED_RECEIVER_THROTTLES]));
 }

@@ -5,8 +5,8 @@ use crate::partition::world::*;
 use evenkeel_expression::ConditionView;
 use evenkeel_host::Runtime;
 use evenkeel_model::PartitionId;
-use evenkeel_partition::{Change, Outcome, Progress, Terms, Written};
-use evenkeel_paxos::Standing;
+use evenkeel_partition::{Change, Outcome, Progress, WriteOptions, Written};
+use evenkeel_paxos::ReplicaRole;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ fn whoever_follows_a_write_sees_it_reach_each_disk_and_then_be_applied() {
             following.borrow_mut().push(next);
         }
     });
-    let write = async move { writing.write(&[11], Change::Put(&item("a")), Terms::default()).await };
+    let write = async move { writing.write(&[11], Change::Put(&item("a")), WriteOptions::default()).await };
     let Some(Ok(Outcome::Written(Written { slot, .. }))) = world.run(5 * SECOND, write) else {
         panic!("it is not written");
     };
@@ -41,7 +41,7 @@ fn whoever_follows_a_write_sees_it_reach_each_disk_and_then_be_applied() {
 /// The member of a group that leads, if there is one.
 fn leading(world: &World, id: PartitionId) -> Option<Rc<TestPartition>> {
     let mut members = (0..3).filter_map(|core| world.shard(core).serving(id, GENERATION));
-    members.find(|member| member.standing() == Standing::Leader)
+    members.find(|member| member.standing() == ReplicaRole::Leader)
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn writes_that_are_made_together_are_sent_and_acknowledged_together() {
     const WRITES: u8 = 50;
     let mut world = World::new(5, 1 << 20);
     world.are_disks_prompt = true;
-    (0..3).for_each(|core| world.create_of(GROUPS[1], core, seat(core).into()));
+    (0..3).for_each(|core| world.create_of(GROUPS[1], core, descriptor(core).into()));
     // With this, messages arrive in the order in which they were sent.
     world.network.work.set(Duration::from_micros(1));
     let all_led = |world: &World| GROUPS.iter().all(|&id| leading(world, id).is_some());
@@ -95,7 +95,7 @@ fn a_failed_condition_waits_for_the_pending_write_it_was_held_against() {
             world.runtime.spawn(async move {
                 let condition = text_is(wanted);
                 let condition = Some(ConditionView::check(&condition).unwrap());
-                let terms = Terms { condition, ..Terms::default() };
+                let terms = WriteOptions { condition, ..WriteOptions::default() };
                 let answer = match partition.write(&[11], Change::Put(&item(value)), terms).await {
                     Ok(Outcome::Written(_)) => "written".to_owned(),
                     Ok(Outcome::ConditionFailed { .. }) => "failed".to_owned(),

@@ -4,12 +4,12 @@ use super::CLUSTER;
 use bytes::Bytes;
 use evenkeel_archive::names::marker;
 use evenkeel_host::memory::{MemoryObjects, TestRuntime};
-use evenkeel_host::{Listed, Mistake, ObjectError, Objects, Runtime};
+use evenkeel_host::{Mutant, ObjectError, ObjectListing, Objects, Runtime};
 use std::cell::Cell;
 use std::rc::Rc;
 
 /// Requests go to whatever store is mounted, and a backup's objects are not checked.
-pub const EMPTY_STORE_USED: Mistake = Mistake("archive: a store without the marker is used");
+pub const EMPTY_STORE_USED: Mutant = Mutant("archive: a store without the marker is used");
 
 /// One core's view of the store. Like `evenkeel-objects`, which needs real I/O, it rejects an empty store for its
 /// missing marker.
@@ -25,7 +25,7 @@ impl Mount {
     fn current(&self) -> Result<&MemoryObjects<TestRuntime>, ObjectError> {
         match self.is_replaced.get() {
             false => Ok(&self.store),
-            true if self.runtime.errs(EMPTY_STORE_USED) => Ok(&self.empty),
+            true if self.runtime.mutant_enabled(EMPTY_STORE_USED) => Ok(&self.empty),
             true => Err(ObjectError::Away(format!("{} is missing", marker(CLUSTER)))),
         }
     }
@@ -40,7 +40,7 @@ impl Objects for Mount {
         self.current()?.get(name).await
     }
 
-    async fn list(&self, folder: &str, after: &str) -> Result<Listed, ObjectError> {
+    async fn list(&self, folder: &str, after: &str) -> Result<ObjectListing, ObjectError> {
         self.current()?.list(folder, after).await
     }
 

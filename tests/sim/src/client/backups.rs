@@ -4,18 +4,18 @@
 use super::transactions::{Fault, options, run_with_fault};
 use super::transport::{SimTransport, target};
 use crate::archives::Archive;
-use crate::cluster::{Place, RESTORED_TABLE};
+use crate::cluster::{CoreAddr, RESTORED_TABLE};
 use crate::items;
 use crate::names::table_name;
-use evenkeel_caller::{Error, LaneChoice, Transact, TransactKind, Transacted, Transport};
+use evenkeel_caller::{Error, LaneChoice, Transact, TransactKind, TransactOutcome, Transport};
 use evenkeel_host::Runtime;
+use evenkeel_host::join::{all, unless};
 use evenkeel_host::memory::Random;
-use evenkeel_host::together::{all, unless};
 use evenkeel_model::catalogue::TableStatus;
 use evenkeel_model::{TableId, Timestamp, encode_item};
 use evenkeel_wire::message::{
     Billing, ChangeRecovery, CreateTable, CutTable, DeleteTable, MakeLedger, Recovery, RecoveryChange,
-    TableCut,
+    TableRestorePoint,
 };
 use evenkeel_wire::{Frame, Kind, Message, decode, encode};
 use std::cell::RefCell;
@@ -40,7 +40,7 @@ pub struct Insert {
 
 /// A restore point that the cluster has confirmed.
 pub struct Backup {
-    pub cut: TableCut,
+    pub cut: TableRestorePoint,
     /// From request to response; `None` if a past time was requested.
     pub taken_ns: Option<Range<u64>>,
 }
@@ -94,8 +94,8 @@ pub async fn insert(client: Rc<SimTransport>, journal: Rc<Journal>) {
         let result = run_with_fault(&client, &actions, None, fault).await;
         let insert = &mut journal.inserts.borrow_mut()[index];
         match result {
-            Ok(Transacted::Done { .. }) => insert.acknowledged_ns = Some(runtime.now_ns()),
-            Ok(Transacted::InProgress) | Err(Error::OutcomeUnknown { .. }) => {}
+            Ok(TransactOutcome::Done { .. }) => insert.acknowledged_ns = Some(runtime.now_ns()),
+            Ok(TransactOutcome::InProgress) | Err(Error::OutcomeUnknown { .. }) => {}
             _ => insert.is_rejected = true,
         }
     }
@@ -104,8 +104,8 @@ pub async fn insert(client: Rc<SimTransport>, journal: Rc<Journal>) {
 /// Sends a request to all cores. Returns the first response that accepts it.
 async fn request(client: &SimTransport, message: &impl Message) -> Option<Frame> {
     let (timeout_us, places) =
-        (ADMIN_TIMEOUT.as_micros() as u64, Vec::<Place>::from_iter(client.env.shape.places()));
-    let attempt = async |place: Place| {
+        (ADMIN_TIMEOUT.as_micros() as u64, Vec::<CoreAddr>::from_iter(client.env.shape.places()));
+    let attempt = async |place: CoreAddr| {
         let encode = |id| encode(message, id, timeout_us);
         let reply = client.exchange(&target(place), LaneChoice::BySize, encode, &mut false).await.ok()?;
         let is_rejected =
@@ -150,7 +150,9 @@ pub async fn administer(client: Rc<SimTransport>, journal: Rc<Journal>, archive:
         let time = random.once_in(3).then(|| at(earliest_ms + random.below(latest_ms - earliest_ms + 1)));
         let sent_ns = runtime.now_ns();
         let reply = request(&client, &CutTable { table: name.clone(), time }).await;
-        let Some(cut) = reply.and_then(|reply| Some(TableCut::from(decode::<TableCut>(&reply).ok()?))) else {
+        let Some(cut) =
+            reply.and_then(|reply| Some(TableRestorePoint::from(decode::<TableRestorePoint>(&reply).ok()?)))
+        else {
             continue;
         };
         let taken_ns = time.is_none().then(|| sent_ns..runtime.now_ns());

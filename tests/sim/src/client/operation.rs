@@ -10,7 +10,7 @@ use evenkeel_expression::{Action, Condition, Path, SetOperand, Update};
 use evenkeel_history::{Consistency, Image, Outcome, Request};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::{AttributeValue, encode_item};
-use evenkeel_wire::message::{Attempt, Terms};
+use evenkeel_wire::message::{Attempt, WriteOptions};
 use std::time::Duration;
 
 /// The timeout of an operation.
@@ -169,7 +169,7 @@ impl Operation {
             Request::Increment { .. } => Change::Update { program: &self.program, key_item: &self.item },
             _ => Change::Put(&self.item),
         };
-        let terms = Terms {
+        let terms = WriteOptions {
             return_old: matches!(self.request, Request::Put { .. }).into(),
             return_new: matches!(self.request, Request::Increment { .. }).into(),
             return_old_on_failure: true,

@@ -4,21 +4,21 @@
 
 use super::transport::SimTransport;
 use crate::cluster::CLIENTS_TABLE;
-use crate::deals::{Deal, Mood, draw};
-use crate::focus::Habits;
+use crate::focus::EventRates;
 use crate::items::{self, Items, MARK, UNTIL, VALUE, mark_in};
 use crate::names::table_name;
+use crate::transactions::{ClientMode, TransactionPlan, draw};
 use evenkeel_caller::{
-    Caller, Change, Error, GotTogether, Options, Step, Transact, TransactKind, TransactName, Transacted,
-    TransactionHost, Transport, Verdict, WriteItem, delete_ledger_row, transact,
+    Caller, Change, Error, Options, Step, Transact, TransactGetOutcome, TransactKind, TransactName,
+    TransactOutcome, TransactionHost, Transport, Verdict, WriteItem, delete_ledger_row, transact,
 };
 use evenkeel_expression::{Action, Condition, Path, Update};
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::Random;
-use evenkeel_model::catalogue::duties::LEDGER;
+use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::{TableRow, TableStatus};
 use evenkeel_model::{AttributeValue, Attributes, encode_item};
-use evenkeel_wire::message::Terms;
+use evenkeel_wire::message::WriteOptions;
 use std::cell::Cell;
 use std::future::{pending, poll_fn};
 use std::pin::pin;
@@ -61,9 +61,9 @@ pub enum Fault {
 }
 
 impl Fault {
-    fn draw(deal: &Deal, random: &mut Random) -> Fault {
+    fn draw(txn: &TransactionPlan, random: &mut Random) -> Fault {
         // Each partition prepares and finishes; the ledger row is created, decided and deleted.
-        let step = random.below(2 * deal.adds.len() as u64 + 3);
+        let step = random.below(2 * txn.adds.len() as u64 + 3);
         match random.below(4) {
             0 => Fault::Pause { step, pause: Duration::from_nanos(random.below(SHORT_PAUSE_NS_MAX)) },
             1 => Fault::LateDecision {
@@ -93,7 +93,7 @@ impl Host {
         self.fault.set(Fault::None);
         self.client.env.seen.note("coordinator stood still");
         self.client.sleep(pause).await;
-        self.has_crashed.set(self.client.env.watch.deals().mood() != Mood::Busy);
+        self.has_crashed.set(self.client.env.watch.transactions().mood() != ClientMode::Busy);
     }
 }
 
@@ -147,29 +147,31 @@ pub fn options(client: &SimTransport) -> Options<'static, SimTransport> {
 /// Runs one operation after the other, until the end of the run.
 pub async fn run(client: Rc<SimTransport>, items: Rc<Items>) {
     let mut random = Random::new(client.random());
-    let (deals, shape) = (client.env.watch.deals(), &client.env.shape);
-    let Habits { pause_ns_max, sessions, reads, .. } = deals.habits();
+    let (transactions, shape) = (client.env.watch.transactions(), &client.env.shape);
+    let EventRates { pause_ns_max, sessions, reads, .. } = transactions.habits();
     loop {
         client.sleep(Duration::from_nanos(random.below(pause_ns_max))).await;
         let opened = client.open_table(&table_name(CLIENTS_TABLE), b"", client.now() + TIMEOUT).await;
         let Ok((table, _)) = opened else { continue };
-        match (deals.mood(), random.below(8)) {
-            (Mood::Busy, drawn) if drawn < sessions => renew_session(&client, &table, &mut random).await,
-            (Mood::Busy, drawn) if drawn < sessions + reads => {
+        match (transactions.mood(), random.below(8)) {
+            (ClientMode::Busy, drawn) if drawn < sessions => {
+                renew_session(&client, &table, &mut random).await
+            }
+            (ClientMode::Busy, drawn) if drawn < sessions + reads => {
                 read_snapshot(&client, &table, &items, &mut random).await
             }
             _ => {
-                if let Some(deal) =
-                    deals.take(shape.partitions, items.count() / shape.partitions, &mut random)
+                if let Some(txn) =
+                    transactions.take(shape.partitions, items.count() / shape.partitions, &mut random)
                 {
-                    coordinate(&client, &deal, &actions(&table, &items, &deal), &mut random).await;
+                    coordinate(&client, &txn, &actions(&table, &items, &txn), &mut random).await;
                 }
             }
         }
     }
 }
 
-fn actions(table: &Arc<TableRow>, items: &Items, deal: &Deal) -> Vec<Transact> {
+fn actions(table: &Arc<TableRow>, items: &Items, txn: &TransactionPlan) -> Vec<Transact> {
     let action = |key, kind, condition| Transact {
         table: Arc::clone(table),
         key: items.encoded(key),
@@ -177,7 +179,7 @@ fn actions(table: &Arc<TableRow>, items: &Items, deal: &Deal) -> Vec<Transact> {
         condition,
         return_old_on_failure: false,
     };
-    let mut increment = Update::set(MARK, items::mark(deal.number).1);
+    let mut increment = Update::set(MARK, items::mark(txn.number).1);
     increment.actions.push(Action::Add(Path::attribute(VALUE), AttributeValue::N(1.into())));
     let update = |&key: &usize| {
         let key_item = encode_item(&Attributes::from_iter(items.key_attributes(key)));
@@ -186,7 +188,7 @@ fn actions(table: &Arc<TableRow>, items: &Items, deal: &Deal) -> Vec<Transact> {
     let check = |(key, mark)| {
         action(key, TransactKind::Check, Some(Condition::equals(MARK, items::mark(mark).1).encode()))
     };
-    deal.adds.iter().map(update).chain(deal.condition.map(check)).collect()
+    txn.adds.iter().map(update).chain(txn.condition.map(check)).collect()
 }
 
 /// Runs a transaction whose coordinator suffers a fault.
@@ -195,7 +197,7 @@ pub async fn run_with_fault(
     actions: &[Transact],
     name: Option<TransactName>,
     fault: Fault,
-) -> Result<Transacted, Error> {
+) -> Result<TransactOutcome, Error> {
     let (host, mut options) = (Host::new(client, fault), options(client));
     if let Fault::Pause { pause, .. } | Fault::LateDecision { pause, .. } = fault {
         options.deadline += pause;
@@ -211,27 +213,32 @@ pub async fn run_with_fault(
     result.await
 }
 
-async fn coordinate(client: &Rc<SimTransport>, deal: &Deal, actions: &[Transact], random: &mut Random) {
-    let deals = client.env.watch.deals();
-    let fault = match deal.is_left {
+async fn coordinate(
+    client: &Rc<SimTransport>,
+    txn: &TransactionPlan,
+    actions: &[Transact],
+    random: &mut Random,
+) {
+    let transactions = client.env.watch.transactions();
+    let fault = match txn.is_left {
         true => Fault::PartialCommit,
-        false if random.once_in(deals.habits().halts_once_in) => Fault::draw(deal, random),
+        false if random.once_in(transactions.habits().halts_once_in) => Fault::draw(txn, random),
         false => Fault::None,
     };
-    let name = deal.is_asked_again().then(|| TransactName::new(deal.number.into(), actions));
+    let name = txn.is_asked_again().then(|| TransactName::new(txn.number.into(), actions));
     let result = run_with_fault(client, actions, name, fault);
     let verdict = match result.await.inspect_err(|error| client.check_error(error)) {
-        Ok(Transacted::Done { .. } | Transacted::Before) => Verdict::Committed,
-        Ok(Transacted::InProgress) | Err(Error::OutcomeUnknown { .. }) => Verdict::Unknown,
-        Ok(Transacted::Cancelled(_)) | Err(_) => Verdict::Refused,
-        Ok(Transacted::OtherRequest) => {
-            return client.env.watch.report(format!("transaction {} is taken for another one", deal.number));
+        Ok(TransactOutcome::Done { .. } | TransactOutcome::Before) => Verdict::Committed,
+        Ok(TransactOutcome::InProgress) | Err(Error::OutcomeUnknown { .. }) => Verdict::Unknown,
+        Ok(TransactOutcome::Cancelled(_)) | Err(_) => Verdict::Refused,
+        Ok(TransactOutcome::OtherRequest) => {
+            return client.env.watch.report(format!("transaction {} is taken for another one", txn.number));
         }
     };
-    tracing::debug!(transaction = deal.number, ?verdict, "transaction ended");
-    deals.hear(deal.number, verdict);
-    if deal.is_left {
-        deals.leave();
+    tracing::debug!(transaction = txn.number, ?verdict, "transaction ended");
+    transactions.hear(txn.number, verdict);
+    if txn.is_left {
+        transactions.leave();
     }
 }
 
@@ -243,8 +250,12 @@ async fn renew_session(client: &SimTransport, table: &TableRow, random: &mut Ran
     let numbers = numbers.map(|(name, number)| (name, AttributeValue::N(number.into())));
     let own = items::identity(&id).into_iter().chain([items::mark(random.bits() | SESSION_MARK)]);
     let item = encode_item(&own.chain(numbers).chain(items::group(value.cast_signed())).collect());
-    let write =
-        WriteItem { table, key: &items::encode_id(&id), change: Change::Put(&item), terms: Terms::default() };
+    let write = WriteItem {
+        table,
+        key: &items::encode_id(&id),
+        change: Change::Put(&item),
+        terms: WriteOptions::default(),
+    };
     if let Err(error) = Caller(client).write(write, options(client)).await {
         client.check_error(&error);
     }
@@ -252,17 +263,18 @@ async fn renew_session(client: &SimTransport, table: &TableRow, random: &mut Ran
 
 /// Reads some items as of one moment, often those of the latest transaction.
 async fn read_snapshot(client: &SimTransport, table: &Arc<TableRow>, items: &Items, random: &mut Random) {
-    let deals = client.env.watch.deals();
-    let keys = deals.last().filter(|_| random.once_in(2)).unwrap_or_else(|| draw(items.count(), random));
+    let transactions = client.env.watch.transactions();
+    let keys =
+        transactions.last().filter(|_| random.once_in(2)).unwrap_or_else(|| draw(items.count(), random));
     let encoded: Vec<_> = keys.iter().map(|key| (Arc::clone(table), items.encoded(*key))).collect();
     match Caller(client).get_together(&encoded, options(client)).await {
-        Ok(GotTogether::Items(found)) => {
+        Ok(TransactGetOutcome::Items(found)) => {
             client.env.seen.note("items read together");
-            deals.see(
+            transactions.see(
                 keys.into_iter().zip(found).filter_map(|(key, item)| Some((key, mark_in(&item?)?))).collect(),
             );
         }
-        Ok(GotTogether::Conflict(_)) => {}
+        Ok(TransactGetOutcome::Conflict(_)) => {}
         Err(error) => client.check_error(&error),
     }
 }

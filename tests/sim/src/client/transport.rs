@@ -2,20 +2,20 @@
 //!
 //! It injects client-side faults, and checks the use of the route cache.
 
-use crate::cluster::{CLIENTS_TABLE, Place, Shape};
+use crate::cluster::{CLIENTS_TABLE, CoreAddr, Shape};
+use crate::coverage::Coverage;
 use crate::names::{place, table_name, there};
-use crate::seen::Seen;
-use crate::watch::Watch;
+use crate::watch::PromiseChecker;
 use bytes::Bytes;
 use evenkeel_caller::{
-    Answered, BudgetPolicy, Caller, CallerState, Error, Failure, HedgePolicy, Hedging, LaneChoice,
-    LookupMode, Outcome, PrefetchedRoute, RetryBudget, RetryPolicy, Route, RouteCache, Target, Tokens,
+    BudgetPolicy, Caller, CallerState, Error, Failure, HedgePolicy, Hedging, LaneChoice, LookupMode,
+    LookupOutcome, Outcome, PrefetchedRoute, RetryBudget, RetryPolicy, Route, RouteCache, Target, Tokens,
     Transport, lock, refusal,
 };
 use evenkeel_host::memory::TestRuntime;
-use evenkeel_host::{Mistake, Runtime};
+use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_wire::message::{LookUp, LookUps, LookedUp, Prepare, Sought, Word};
+use evenkeel_wire::message::{LookUps, Lookup, LookupResponse, LookupTarget, Prepare, RouteVersion};
 use evenkeel_wire::{Frame, Kind, RefusalCode, decode, encode, frame};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// The reply to a look-up replaces a newer cached route.
-pub const OLDER_ANSWER_TAKEN: Mistake = Mistake("client: an older answer takes the place of a newer route");
+pub const OLDER_ANSWER_TAKEN: Mutant = Mutant("client: an older answer takes the place of a newer route");
 
 /// More routes than a run has partitions.
 const ROUTES_MAX: usize = 10_000;
@@ -40,10 +40,10 @@ const REPLAYER: u64 = 999;
 pub struct Environment {
     pub runtime: TestRuntime,
     pub shape: Rc<Shape>,
-    pub seen: Seen,
-    pub watch: Watch,
+    pub seen: Coverage,
+    pub watch: PromiseChecker,
     /// Requests that the network has not taken yet, with their clients and destinations.
-    pub outgoing: RefCell<Vec<(u64, Place, Frame)>>,
+    pub outgoing: RefCell<Vec<(u64, CoreAddr, Frame)>>,
 }
 
 /// How a client's connections misbehave. A rate of 0 means never.
@@ -78,20 +78,20 @@ pub struct SimTransport {
     faults: Faults,
     cache: Mutex<RouteCache>,
     /// The newest route version that was ever cached for each key.
-    versions: RefCell<BTreeMap<Vec<u8>, Word>>,
+    versions: RefCell<BTreeMap<Vec<u8>, RouteVersion>>,
     waiting: RefCell<BTreeMap<u64, oneshot::Sender<Frame>>>,
     /// The index of the usual metadata server.
     server: Cell<usize>,
 }
 
 /// A look-up in flight.
-pub struct Lookup {
+pub struct PendingLookup {
     server: Target,
-    result: Cell<Option<oneshot::Receiver<Option<Answered>>>>,
+    result: Cell<Option<oneshot::Receiver<Option<LookupOutcome>>>>,
 }
 
 /// The simulated network needs no address.
-pub fn target(at: Place) -> Target {
+pub fn target(at: CoreAddr) -> Target {
     Target { place: place(at, 0), address: "".into(), zone: "".into() }
 }
 
@@ -146,14 +146,14 @@ impl SimTransport {
         if let Some(table) = lock(&self.cache).table(table) {
             return Ok((table, None));
         }
-        Caller(self).find_table(LookUp { table, sought: Sought::Owner, key }, false, deadline).await
+        Caller(self).find_table(Lookup { table, sought: LookupTarget::Owner, key }, false, deadline).await
     }
 
     /// The cached route to a key of the clients' table.
     pub fn cached_route(&self, key: &[u8]) -> Option<Arc<Route>> {
         let mut cache = lock(&self.cache);
         let table = cache.table(&table_name(CLIENTS_TABLE))?;
-        cache.find(table.id, Sought::Owner, key)
+        cache.find(table.id, LookupTarget::Owner, key)
     }
 
     pub fn drop_cache(&self) {
@@ -188,7 +188,7 @@ impl SimTransport {
         }
     }
 
-    fn send(&self, to: Place, request: Frame) -> oneshot::Receiver<Frame> {
+    fn send(&self, to: CoreAddr, request: Frame) -> oneshot::Receiver<Frame> {
         let (waiter, reply) = oneshot::channel();
         self.waiting.borrow_mut().insert(request.header.request_id, waiter);
         self.env.outgoing.borrow_mut().push((self.id, to, request));
@@ -199,7 +199,7 @@ impl SimTransport {
         count > 0 && self.random().is_multiple_of(count)
     }
 
-    fn replay_later(&self, to: Place, request: &Frame) {
+    fn replay_later(&self, to: CoreAddr, request: &Frame) {
         // A partition does not remember that it has rejected a single-partition transaction.
         if decode::<Prepare>(request).is_ok_and(|prepare| prepare.is_alone) {
             return;
@@ -215,10 +215,10 @@ impl SimTransport {
     }
 
     /// Takes the reply to a look-up into the cache; `None` if the server has rejected it.
-    fn refresh_cache(&self, table: &str, key: &[u8], reply: &Frame) -> Option<Answered> {
-        let found = decode::<LookedUp>(reply).ok()?;
+    fn refresh_cache(&self, table: &str, key: &[u8], reply: &Frame) -> Option<LookupOutcome> {
+        let found = decode::<LookupResponse>(reply).ok()?;
         self.check_route_version(key);
-        if self.errs(OLDER_ANSWER_TAKEN) {
+        if self.mutant_enabled(OLDER_ANSWER_TAKEN) {
             lock(&self.cache).forget_tables();
         }
         let answered = lock(&self.cache).take(&[table], found).pop();
@@ -245,7 +245,7 @@ impl Transport for SimTransport {
     type Instant = Duration;
     type Elapsed = ();
     type Link = Target;
-    type Lookup = Lookup;
+    type Lookup = PendingLookup;
     type Trace = ();
 
     fn state(&self) -> &CallerState {
@@ -280,7 +280,7 @@ impl Transport for SimTransport {
         self.env.runtime.within(deadline.saturating_sub(self.now()), future).await.ok_or(())
     }
 
-    fn address(&self, place: evenkeel_model::Place) -> Option<Target> {
+    fn address(&self, place: evenkeel_model::ShardAddr) -> Option<Target> {
         Some(Target { place, ..target(there(place)) })
     }
 
@@ -289,7 +289,7 @@ impl Transport for SimTransport {
             return wanted.clone();
         }
         let Shape { nodes, cores, .. } = *self.env.shape;
-        target(Place { node: self.random() as usize % nodes, core: self.random() as usize % cores })
+        target(CoreAddr { node: self.random() as usize % nodes, core: self.random() as usize % cores })
     }
 
     fn peer(link: &Target) -> &Target {
@@ -325,7 +325,7 @@ impl Transport for SimTransport {
         reply.and_then(Result::ok).ok_or_else(|| "connection lost".to_owned())
     }
 
-    fn start_lookup(&self, mode: LookupMode<&Target>, query: LookUp<'_>, _: Duration) -> Lookup {
+    fn start_lookup(&self, mode: LookupMode<&Target>, query: Lookup<'_>, _: Duration) -> PendingLookup {
         let is_first =
             !self.lookup_failed.take() && matches!(mode, LookupMode::Usual | LookupMode::Piggyback(..));
         self.first_lookups.update(|count| count + u64::from(is_first));
@@ -349,10 +349,14 @@ impl Transport for SimTransport {
             // Most look-ups are not awaited.
             let _ = done.send(answered);
         });
-        Lookup { server: target(servers[index]), result: Cell::new(Some(result)) }
+        PendingLookup { server: target(servers[index]), result: Cell::new(Some(result)) }
     }
 
-    async fn lookup_result(&self, lookup: &Lookup, deadline: Duration) -> Result<Answered, Failure> {
+    async fn lookup_result(
+        &self,
+        lookup: &PendingLookup,
+        deadline: Duration,
+    ) -> Result<LookupOutcome, Failure> {
         let result = lookup.result.take().expect("a look-up is awaited once");
         let outcome = match self.timeout_at(deadline, result).await {
             Ok(Ok(Some(answered))) => return Ok(answered),
@@ -363,7 +367,7 @@ impl Transport for SimTransport {
         Err(Failure { outcome, message: "the metadata server is unavailable".to_owned() })
     }
 
-    fn lookup_server(lookup: &Lookup) -> Option<&Target> {
+    fn lookup_server(lookup: &PendingLookup) -> Option<&Target> {
         Some(&lookup.server)
     }
 
@@ -371,7 +375,7 @@ impl Transport for SimTransport {
         true
     }
 
-    async fn lookup_in_catalogue(&self, _: LookUp<'_>, _: Duration) -> Result<Answered, Error> {
+    async fn lookup_in_catalogue(&self, _: Lookup<'_>, _: Duration) -> Result<LookupOutcome, Error> {
         unreachable!("simulated clusters have metadata servers")
     }
 
@@ -379,7 +383,7 @@ impl Transport for SimTransport {
         unreachable!("only the operator calls the control plane")
     }
 
-    fn errs(&self, mistake: Mistake) -> bool {
-        self.env.runtime.errs(mistake)
+    fn mutant_enabled(&self, mutant: Mutant) -> bool {
+        self.env.runtime.mutant_enabled(mutant)
     }
 }

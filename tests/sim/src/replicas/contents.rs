@@ -11,7 +11,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-type Reading = Pin<Box<dyn Future<Output = Option<Rows>>>>;
+type PendingRead = Pin<Box<dyn Future<Output = Option<Rows>>>>;
 
 /// The reads of one core, by partition and whether somebody has a ticket for them.
 #[derive(Default)]
@@ -23,7 +23,7 @@ pub struct Contents {
 struct Content {
     /// For whom the last read was begun.
     ticket: Option<u64>,
-    reading: Option<Reading>,
+    reading: Option<PendingRead>,
     read: Option<Rc<Rows>>,
 }
 
@@ -45,7 +45,7 @@ impl Contents {
         if let Some(read) = content.read.clone().filter(is_fresh) {
             return Some(read);
         }
-        let begin = || -> Reading { Box::pin(all_rows(Rc::clone(partition), engine.clone())) };
+        let begin = || -> PendingRead { Box::pin(all_rows(Rc::clone(partition), engine.clone())) };
         let reading = content.reading.get_or_insert_with(begin);
         let Poll::Ready(read) = reading.as_mut().poll(&mut Context::from_waker(Waker::noop())) else {
             return None;
@@ -58,7 +58,7 @@ impl Contents {
 
 /// Everything in a partition, unless somebody else has led it meanwhile.
 async fn all_rows(partition: Rc<Local>, engine: LocalEngine) -> Option<Rows> {
-    let (reign, applied) = (partition.reign()?, partition.applied().0);
+    let (term, applied) = (partition.term()?, partition.applied().0);
     let query = RangeQuery {
         lower: Vec::new(),
         upper: None,
@@ -69,6 +69,6 @@ async fn all_rows(partition: Rc<Local>, engine: LocalEngine) -> Option<Rows> {
     let page = engine.range(partition.row().id, query).await.ok()?;
     assert!(!page.more, "partitions are small");
     // What was applied while it was read may be in it or not.
-    let is_sure = partition.reign() == Some(reign) && partition.serves();
+    let is_sure = partition.term() == Some(term) && partition.serves();
     is_sure.then_some(Rows { applied, rows: page.items })
 }

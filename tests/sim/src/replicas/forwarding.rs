@@ -2,9 +2,9 @@
 //!
 //! A scan may be rejected, but one that completes returns every key of both children once, in order.
 
-use super::looking::all_items;
 use super::node::Node;
 use super::observers::refusal_code;
+use super::replica_reader::all_items;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_wire::message::{Get, Page, Range};
@@ -30,7 +30,7 @@ impl Node {
             let parents = parents.filter(|parent| self.shard.serving(parent.id, parent.generation).is_none());
             if let Some(parent) = parents.min_by_key(|_| self.runtime.random()) {
                 let state = || -> Vec<_> {
-                    let children = self.shard.heirs(parent.id).into_iter();
+                    let children = self.shard.children(parent.id).into_iter();
                     children
                         .map(|child| (child.row().id, child.member(), child.applied(), child.is_split()))
                         .collect()
@@ -51,7 +51,7 @@ impl Node {
 
     /// Returns `None` if a child cannot be read now.
     async fn probe(&self, parent: &PartitionRow) -> Option<Result<(), String>> {
-        let (children, mut expected) = (self.shard.heirs(parent.id), Vec::new());
+        let (children, mut expected) = (self.shard.children(parent.id), Vec::new());
         for child in &children {
             let items = all_items(Rc::clone(child)).await.ok().filter(|_| !child.is_split())?.items;
             expected.extend(items.iter().map(|(key, _)| key.to_vec()));

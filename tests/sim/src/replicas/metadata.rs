@@ -1,21 +1,21 @@
 //! The two metadata servers of a run, one inside a node and one dedicated, and their maps as the checkers read them.
 
-use super::listing;
+use super::catalogue_reader;
 use super::node::{Node, settings};
 use super::transport::ShardTransport;
 use crate::archives::CLUSTER;
 use crate::cluster::{Start, Table};
-use crate::maps::{Located, Mapped};
+use crate::maps::{ClusterView, LocatedPartition};
 use crate::names::{node_number, partition_number, there};
 use evenkeel_control::Nodes;
-use evenkeel_control::metadata::Keeper;
+use evenkeel_control::metadata::MapUpdater;
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_metadata::Map;
 use evenkeel_model::catalogue::{nodes_prefix, tables_prefix};
-use evenkeel_model::{Attributes, ItemView, Place, TableId};
+use evenkeel_model::{Attributes, ItemView, ShardAddr, TableId};
 use evenkeel_node_service::MetadataService;
-use evenkeel_wire::message::Whereabouts;
+use evenkeel_wire::message::PartitionLocation;
 use std::collections::BTreeMap;
 use std::iter::successors;
 use std::rc::Rc;
@@ -65,39 +65,42 @@ impl Node {
     }
 
     /// Reads the keeper of the dedicated server, or else that of the shard.
-    pub fn with_keeper<T>(&self, read: impl FnOnce(&Keeper<TestRuntime>) -> T) -> Option<T> {
+    pub fn with_keeper<T>(&self, read: impl FnOnce(&MapUpdater<TestRuntime>) -> T) -> Option<T> {
         match &*self.dedicated.borrow() {
-            Some(server) => Some(read(&server.service.keeper)),
-            None => self.service.keeper().map(|keeper| read(&keeper)),
+            Some(server) => Some(read(&server.service.map_updater)),
+            None => self.service.map_updater().map(|map_updater| read(&map_updater)),
         }
     }
 
     /// The content of that keeper's map.
-    pub fn mapped(&self) -> Option<Mapped> {
-        self.with_keeper(|keeper| if keeper.is_whole() { keeper.read(mapped) } else { Mapped::default() })
+    pub fn mapped(&self) -> Option<ClusterView> {
+        self.with_keeper(|map_updater| {
+            if map_updater.is_whole() { map_updater.read(mapped) } else { ClusterView::default() }
+        })
     }
 }
 
 /// All that a map says.
-fn mapped(map: &Map) -> Mapped {
+fn mapped(map: &Map) -> ClusterView {
     let row = |(_, row): (&[u8], &[u8])| -> Attributes {
         ItemView::parse(row).expect("maps have whole rows").to_attributes()
     };
     let (tables, nodes) = (tables_prefix(), nodes_prefix());
-    let tables: BTreeMap<u32, Table> = map.rows(&tables).map(|found| listing::table(&row(found))).collect();
-    let nodes = map.rows(&nodes).map(|found| listing::node(&row(found))).collect();
+    let tables: BTreeMap<u32, Table> =
+        map.rows(&tables).map(|found| catalogue_reader::table(&row(found))).collect();
+    let nodes = map.rows(&nodes).map(|found| catalogue_reader::node(&row(found))).collect();
     let partitions = tables.values().flat_map(|table| {
         let first = map.owner(TableId(table.id), &[]);
         successors(first, move |before| map.owner(before.table, before.upper.as_deref()?))
     });
     let partitions = partitions.map(|found| (partition_number(found.word.partition), located(&found)));
-    Mapped { partitions: partitions.collect(), tables, nodes }
+    ClusterView { partitions: partitions.collect(), tables, nodes }
 }
 
-fn located(found: &Whereabouts) -> Located {
-    let member = |place: &Place, is_log| (there(*place), node_number(place.node).1, is_log);
+fn located(found: &PartitionLocation) -> LocatedPartition {
+    let member = |place: &ShardAddr, is_log| (there(*place), node_number(place.node).1, is_log);
     let copies = found.copies.iter().map(|place| member(place, false));
-    Located {
+    LocatedPartition {
         generation: found.word.generation.0,
         lower: found.lower.clone(),
         upper: found.upper.clone(),

@@ -1,25 +1,25 @@
 //! Hosts the real service on a simulated core, as `node/server` does on a real one.
 
+use super::message_tap::{Envelope, ObservedOutbox};
 use super::metadata::DedicatedServer;
 use super::observers::refusal_code;
 use super::throughput::Throughput;
 use super::transport::{Calls, ShardTransport, open_frame};
-use super::watching::{Addressed, Way};
 use super::{Local, LocalEngine, LocalShard, RETRY};
 use crate::archives::{Archive, CLUSTER};
 use crate::cluster::{Outbox, Shape, Start, Throttle};
-use crate::names::{address, addresses, catalogue_seats, partition_number, place};
+use crate::names::{address, addresses, catalogue_replicas, partition_number, place};
 use crate::tables::Feed;
 use evenkeel_control::Nodes;
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
-use evenkeel_model::{NodeId, PartitionId, Place};
+use evenkeel_model::{NodeId, PartitionId, ShardAddr};
 use evenkeel_node_service::archive::{self, Attachment, ShardArchive};
 use evenkeel_node_service::{
     Halt, Identity, Principal, Request, Service, Session, Settings, bootstrap_catalogue,
 };
 use evenkeel_partition::Shard;
-use evenkeel_storage::{Recovery, Uncut};
+use evenkeel_storage::{PendingTreeSplit, Recovery};
 use evenkeel_wire::{Frame, FrameHeader, Kind, Message, RefusalCode};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -36,13 +36,13 @@ pub struct Node {
     pub shard: Rc<LocalShard>,
     pub engine: LocalEngine,
     pub runtime: TestRuntime,
-    pub outbox: Outbox<Addressed>,
-    pub start: Start<Addressed>,
+    pub outbox: Outbox<Envelope>,
+    pub start: Start<Envelope>,
     pub calls: Rc<Calls>,
     /// The dedicated metadata server that runs beside this core, if any.
     pub dedicated: RefCell<Option<DedicatedServer>>,
     /// Partitions that were split before the restart, and whose pages are still shared.
-    pub uncut: RefCell<Vec<Uncut>>,
+    pub uncut: RefCell<Vec<PendingTreeSplit>>,
     /// The feeds whose state this core has requested.
     pub awaited: RefCell<BTreeSet<PartitionId>>,
     pub throughput: RefCell<Throughput>,
@@ -75,7 +75,7 @@ fn connect(archive: &Archive, runtime: &TestRuntime) -> archive::Archive {
     runtime.spawn(async move { attaching.run(store, clock).await });
     archive::Archive {
         cluster: CLUSTER,
-        courier: archive.courier(runtime),
+        store_proxy: archive.store_proxy(runtime),
         every: Duration::from_millis(500),
         // So little that records have to be read from disk again.
         kept_bytes: 64 * 1024,
@@ -87,20 +87,22 @@ fn connect(archive: &Archive, runtime: &TestRuntime) -> archive::Archive {
 impl Node {
     /// Opens the shard and starts its service.
     pub async fn start(
-        start: Start<Addressed>,
-        own: Place,
+        start: Start<Envelope>,
+        own: ShardAddr,
         engine: LocalEngine,
         recovery: Recovery,
     ) -> Rc<Node> {
         let (runtime, outbox) = (start.runtime.clone(), start.outbox.clone());
         let archive = start.archive.as_ref().map(|archive| connect(archive, &runtime));
         let archive = ShardArchive::new(archive, start.node.settings.clone(), &engine, runtime.clone());
-        let mut config =
-            super::core_config(own, Way { from: own, outbox: outbox.clone(), is_old: start.is_old });
-        config.referee = archive.referee();
+        let mut config = super::core_config(
+            own,
+            ObservedOutbox { from: own, outbox: outbox.clone(), is_old: start.is_old },
+        );
+        config.verifier = archive.verifier();
         let shard = Shard::open(engine.clone(), runtime.clone(), config, &recovery);
         let shard = Rc::new(shard.expect("what was written can be read"));
-        let founders = catalogue_seats(&start.incarnations);
+        let founders = catalogue_replicas(&start.incarnations);
         let holders = founders.iter().map(|founder| founder.place).collect();
         let nodes = Rc::new(Nodes::new(addresses(&start.shape, &start.incarnations), holders));
         let former = start.incarnations[start.place.node].checked_sub(1);

@@ -1,15 +1,15 @@
 //! Checks and counts the requests and responses that enter and leave a core. Nothing here changes them.
 
 use super::LocalShard;
+use super::message_tap::check_read;
 use super::node::Node;
-use super::watching::check_read;
 use crate::cluster::may_be_founder;
 use crate::names::partition_number;
-use evenkeel_changes::orders::first_key;
+use evenkeel_changes::handlers::first_key;
 use evenkeel_model::{MemberId, PartitionId, Slot};
 use evenkeel_wire::message::{
-    AskFeed, AskLed, ChangesTaken, CreatePartition, Finish, Found, Get, Led, SplitPartition, TakeChanges,
-    Whereabouts,
+    AskFeed, AskLed, ChangesAck, CreatePartition, Finish, Get, GetResponse, LedResponse, PartitionLocation,
+    SplitPartition, TakeChanges,
 };
 use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode};
 use std::rc::Rc;
@@ -33,7 +33,7 @@ impl Node {
                     self.shard.owner((&get.partition).into(), (&get.generation).into(), &get.key)?;
                 Some(Box::new(move |response| {
                     // After a split, a child may have served the read.
-                    if let Ok(found) = decode::<Found>(response)
+                    if let Ok(found) = decode::<GetResponse>(response)
                         && !replica.is_split()
                     {
                         check_read(&replica, found.item.as_deref(), node.outbox.watch());
@@ -69,7 +69,7 @@ impl Node {
         let cursor = |id| self.outbox.watch().taken(partition_number(id), feed);
         let before = cursor(first.row().id).max(first.row().parent.map_or(0, cursor));
         Some(Box::new(move |response| {
-            if let (Ok(taken), Some(owner)) = (decode::<ChangesTaken>(response), owner(&self.shard)) {
+            if let (Ok(taken), Some(owner)) = (decode::<ChangesAck>(response), owner(&self.shard)) {
                 self.outbox.watch().takes(
                     partition_number(owner.row().id),
                     feed,
@@ -91,7 +91,7 @@ impl Node {
         } else if let Ok(batch) = decode::<TakeChanges>(request) {
             // A feed has the id of the partition in which it began.
             let feed = PartitionId(batch.feed.into());
-            if let Some(sender) = self.local(feed).filter(|sender| sender.reign().is_some()) {
+            if let Some(sender) = self.local(feed).filter(|sender| sender.term().is_some()) {
                 assert!(
                     Slot::from(&batch.upto) <= sender.applied(),
                     "feed {feed} sends changes that are not chosen"
@@ -103,9 +103,9 @@ impl Node {
     /// Counts the rare events that the response to such a request reveals.
     pub fn observe_response(&self, request: &Frame, response: &Frame, is_dedicated: bool) {
         let event = || match Kind::from_number(response.header.kind)? {
-            Kind::ChangesTaken => {
+            Kind::ChangesAck => {
                 let sent = Slot::from(&decode::<TakeChanges>(request).ok()?.upto);
-                let taken = Slot::from(&decode::<ChangesTaken>(response).ok()?.upto);
+                let taken = Slot::from(&decode::<ChangesAck>(response).ok()?.upto);
                 (sent != taken).then_some("index had other changes than were expected")
             }
             // The control plane polls feeds too, so its core is not counted.
@@ -125,8 +125,8 @@ impl Node {
                 true => "transaction committed by others",
                 false => "transaction cancelled by others",
             }),
-            Kind::Led if is_dedicated == self.dedicated.borrow().is_some() => {
-                let led = Led::from(decode::<Led>(response).ok()?);
+            Kind::LedResponse if is_dedicated == self.dedicated.borrow().is_some() => {
+                let led = LedResponse::from(decode::<LedResponse>(response).ok()?);
                 // Nothing has changed on that node, so the first report of this route was lost.
                 let is_repeat = AskLed::from(decode::<AskLed>(request).ok()?).after == led.upto;
                 (is_repeat && led.groups.iter().any(|route| self.is_newer(route)))
@@ -138,8 +138,9 @@ impl Node {
     }
 
     /// Whether the map here has an older route of the same partition.
-    fn is_newer(&self, route: &Whereabouts) -> bool {
-        let known = self.with_keeper(|keeper| keeper.read(|map| map.owner(route.table, &route.lower)));
+    fn is_newer(&self, route: &PartitionLocation) -> bool {
+        let known =
+            self.with_keeper(|map_updater| map_updater.read(|map| map.owner(route.table, &route.lower)));
         known
             .flatten()
             .is_some_and(|known| known.word.partition == route.word.partition && known.word < route.word)

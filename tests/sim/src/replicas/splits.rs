@@ -2,9 +2,9 @@
 //! made.
 
 use super::Local;
-use super::looking::Looks;
+use super::message_tap::{Envelope, Payload};
 use super::node::Node;
-use super::watching::{Addressed, Said};
+use super::replica_reader::ReplicaReads;
 use crate::cluster::{Outgoing, may_be_founder};
 use crate::names::partition_number;
 use evenkeel_model::{MemberId, PartitionId, Slot};
@@ -24,10 +24,10 @@ pub struct Splits {
 
 impl Splits {
     /// Looks at what a core sends at the end of a turn. Yields whether it begins to propose a split with that.
-    pub fn look_for_ends(&mut self, node: &Node, sent: &[Outgoing<Addressed>]) -> bool {
+    pub fn look_for_ends(&mut self, node: &Node, sent: &[Outgoing<Envelope>]) -> bool {
         let before = self.ending.len();
         for partition in sent.iter().filter_map(changed_for_long) {
-            let whole = node.local(partition).filter(|whole| whole.halves_in_log().is_some());
+            let whole = node.local(partition).filter(|whole| whole.children_in_log().is_some());
             let is_new = |whole: &Rc<Local>| self.ending.iter().all(|known| !Rc::ptr_eq(known, whole));
             let whole = whole.filter(is_new);
             self.ending.extend(whole);
@@ -37,7 +37,7 @@ impl Splits {
 
     /// Reads what partitions hold when only the last entry of their logs is under way, and what their halves begin with.
     /// Either lasts for a moment only, so this has to be called after each turn of the core.
-    pub fn compare(&mut self, node: &Node, looks: &mut Looks) {
+    pub fn compare(&mut self, node: &Node, looks: &mut ReplicaReads) {
         let (shard, outbox) = (&node.shard, &node.outbox);
         let count = shard.split_count();
         if std::mem::replace(&mut self.count, count) != count {
@@ -53,7 +53,7 @@ impl Splits {
             seen.filter(|(slot, _)| *slot == member.applied().0).map(|(_, content)| content)
         };
         self.ending.retain(|whole| {
-            if whole.is_split() || whole.halves_in_log().is_none() {
+            if whole.is_split() || whole.children_in_log().is_none() {
                 return false;
             }
             let (id, end) = (partition_number(whole.row().id), whole.report().end.0);
@@ -76,8 +76,8 @@ impl Splits {
 }
 
 /// The partition of a message that proposes an entry whose note lasts, as the last entry of a log does.
-fn changed_for_long(sent: &Outgoing<Addressed>) -> Option<PartitionId> {
-    let Outgoing::Message { message: Addressed { said: Said::Core(message), .. }, .. } = sent else {
+fn changed_for_long(sent: &Outgoing<Envelope>) -> Option<PartitionId> {
+    let Outgoing::Message { message: Envelope { said: Payload::Core(message), .. }, .. } = sent else {
         return None;
     };
     let CoreMessage::Group(GroupMessage { partition, body, .. }) = message else { return None };
@@ -105,7 +105,7 @@ impl Node {
         }
         let half = (*partition, *generation);
         let wholes = self.shard.partitions().into_iter().filter(|whole| !whole.is_split());
-        let mut halves = wholes.filter_map(|whole| whole.halves_in_log());
+        let mut halves = wholes.filter_map(|whole| whole.children_in_log());
         if halves.any(|halves| halves.contains(&half)) {
             self.outbox.note("split learned from a half");
         }

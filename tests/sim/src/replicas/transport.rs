@@ -3,18 +3,18 @@
 //! As on a QUIC stream, a request arrives at most once. If it or its response is lost, the call times out, and the next
 //! one begins with a new handshake.
 
+use super::message_tap::{Envelope, Payload};
 use super::node::Node;
-use super::watching::{Addressed, Said};
 use crate::archives::CLUSTER;
 use crate::cluster::Outbox;
 use crate::names::there;
-use crate::swarm::News;
+use crate::swarm::RouteUpdates;
 use bytes::Bytes;
 use evenkeel_control::{CallError, Nodes, Reply};
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::TestRuntime;
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{ItemView, Place};
+use evenkeel_model::{ItemView, ShardAddr};
 use evenkeel_node_service::Transport;
 use evenkeel_node_service::limits::PEER_CALL_TIMEOUT;
 use evenkeel_node_service::transport::{Encoder, accept_welcome, encoder, hello};
@@ -35,19 +35,19 @@ pub fn open_frame(bytes: Bytes) -> Frame {
 
 /// The requests of one core.
 pub struct Calls {
-    own: Place,
+    own: ShardAddr,
     runtime: TestRuntime,
-    outbox: Outbox<Addressed>,
+    outbox: Outbox<Envelope>,
     /// By request id.
     waiting: RefCell<BTreeMap<u64, oneshot::Sender<Frame>>>,
     /// The ids of the requests that have arrived here. The network duplicates messages; streams do not.
     received: RefCell<BTreeSet<u64>>,
     /// When each peer last announced overload.
-    pub overloaded: RefCell<BTreeMap<Place, u64>>,
+    pub overloaded: RefCell<BTreeMap<ShardAddr, u64>>,
 }
 
 impl Calls {
-    pub fn new(own: Place, runtime: TestRuntime, outbox: Outbox<Addressed>) -> Calls {
+    pub fn new(own: ShardAddr, runtime: TestRuntime, outbox: Outbox<Envelope>) -> Calls {
         let (waiting, received, overloaded) = Default::default();
         Calls { own, runtime, outbox, waiting, received, overloaded }
     }
@@ -56,10 +56,10 @@ impl Calls {
         open_frame(request(self.runtime.random()))
     }
 
-    async fn exchange(&self, to: Place, request: Frame) -> Result<Frame, CallError> {
+    async fn exchange(&self, to: ShardAddr, request: Frame) -> Result<Frame, CallError> {
         let (id, (sender, receiver)) = (request.header.request_id, oneshot::channel());
         self.waiting.borrow_mut().insert(id, sender);
-        self.send(to, Said::Request(request));
+        self.send(to, Payload::Request(request));
         let response = self.runtime.within(PEER_CALL_TIMEOUT, receiver).await;
         self.waiting.borrow_mut().remove(&id);
         response
@@ -78,8 +78,8 @@ impl Calls {
         let _ = waiting.map(|waiting| waiting.send(response));
     }
 
-    pub fn send(&self, to: Place, said: Said) {
-        self.outbox.send(there(to), Addressed { from: self.own, to, said });
+    pub fn send(&self, to: ShardAddr, said: Payload) {
+        self.outbox.send(there(to), Envelope { from: self.own, to, said });
     }
 }
 
@@ -88,7 +88,7 @@ pub struct ShardTransport {
     node: Weak<Node>,
     nodes: Rc<Nodes>,
     is_dedicated: bool,
-    connected: RefCell<BTreeSet<Place>>,
+    connected: RefCell<BTreeSet<ShardAddr>>,
 }
 
 impl ShardTransport {
@@ -103,15 +103,15 @@ impl ShardTransport {
     /// Some runs block one of the two sources of route updates, so that the other one has to suffice.
     fn is_blocked(&self, request: &Frame) -> bool {
         match self.node().start.news {
-            News::All => false,
-            News::Told => decode::<CompareMaps>(request)
+            RouteUpdates::All => false,
+            RouteUpdates::Told => decode::<CompareMaps>(request)
                 .is_ok_and(|asked| CompareMaps::from(asked).part == MapPart::Words),
-            News::Compared => self.is_dedicated && request.header.kind == Kind::AskLed as u16,
+            RouteUpdates::Compared => self.is_dedicated && request.header.kind == Kind::AskLed as u16,
         }
     }
 
     /// An older release that leads the catalogue would create a restored partition empty. That must be rejected.
-    async fn create_as_older_release(&self, to: Place, request: &Frame) {
+    async fn create_as_older_release(&self, to: ShardAddr, request: &Frame) {
         let Ok(begin) = decode::<BeginWithContent>(request) else { return };
         let row = ItemView::check(&begin.row).expect("a stored item is valid").to_attributes();
         let row = PartitionRow::from_attributes(&row).expect("the control plane writes valid rows");
@@ -129,7 +129,7 @@ impl ShardTransport {
 }
 
 impl Transport for ShardTransport {
-    fn request<'a>(&'a self, to: Place, request: Encoder<'a>) -> Reply<'a, Frame> {
+    fn request<'a>(&'a self, to: ShardAddr, request: Encoder<'a>) -> Reply<'a, Frame> {
         Box::pin(async move {
             let node = self.node();
             let request = node.calls.encode(request);
@@ -150,7 +150,7 @@ impl Transport for ShardTransport {
         })
     }
 
-    fn handshake(&self, to: Place) -> Reply<'_, ()> {
+    fn handshake(&self, to: ShardAddr) -> Reply<'_, ()> {
         Box::pin(async move {
             let node = self.node();
             self.nodes.address(to).ok_or(CallError::Unknown { place: to })?;
@@ -162,21 +162,21 @@ impl Transport for ShardTransport {
         })
     }
 
-    fn failure(&self, _: Place) -> Option<String> {
+    fn failure(&self, _: ShardAddr) -> Option<String> {
         None
     }
 
     fn announce_overload(&self) {
         let node = self.node();
         let groups = node.shard.partitions().into_iter();
-        let peers: BTreeSet<Place> = groups.flat_map(|group| group.redirect().members.places).collect();
+        let peers: BTreeSet<ShardAddr> = groups.flat_map(|group| group.redirect().members.places).collect();
         peers
             .into_iter()
             .filter(|to| *to != node.calls.own)
-            .for_each(|to| node.calls.send(to, Said::Overloaded));
+            .for_each(|to| node.calls.send(to, Payload::Overloaded));
     }
 
-    fn overloaded_peers(&self) -> Vec<Place> {
+    fn overloaded_peers(&self) -> Vec<ShardAddr> {
         let node = self.node();
         let mut overloaded = node.calls.overloaded.borrow_mut();
         overloaded.retain(|_, since_ns| node.runtime.now_ns() < *since_ns + OVERLOAD_NS);
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_lost_request_times_out_and_a_duplicate_is_delivered_once() {
-        let place = |node| Place { node: NodeId(node), shard: ShardId(0) };
+        let place = |node| ShardAddr { node: NodeId(node), shard: ShardId(0) };
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let outbox = Outbox::new(Default::default(), Default::default());
         let calls = Rc::new(Calls::new(place(1), runtime.clone(), outbox.clone()));
@@ -208,7 +208,7 @@ mod tests {
         runtime.spawn(async move {
             for sent in outbox.take() {
                 let Outgoing::Message { message, .. } = sent else { panic!("there is no client") };
-                let Said::Request(request) = message.said else { panic!("{message} is no request") };
+                let Payload::Request(request) = message.said else { panic!("{message} is no request") };
                 assert!(echo.is_new(&request) && !echo.is_new(&request));
                 echo.complete(request);
             }

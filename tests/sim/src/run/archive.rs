@@ -6,17 +6,17 @@
 
 use super::{LIVENESS_NS_MAX, Plan, Simulation};
 use crate::archives::{Archive, wanted};
-use crate::cluster::{CLIENTS_TABLE, Core, Order, Place, RESTORED_TABLE, ReplicaState, Shape, Table};
+use crate::cluster::{CLIENTS_TABLE, Command, Core, CoreAddr, RESTORED_TABLE, ReplicaState, Shape, Table};
 use crate::machine::Crash;
 use crate::names::partition_number;
 use crate::routes::Part;
 use crate::swarm::Swarm;
 use crate::tables::Rows;
 use crate::violation::Violation;
-use evenkeel_archive::{Item, Until, Wanted};
+use evenkeel_archive::{Item, RebuildLimit, RebuildRequest};
 use evenkeel_history::{Consistency, Request};
 use evenkeel_host::Runtime;
-use evenkeel_model::aside::is_item;
+use evenkeel_model::system_rows::is_item;
 use evenkeel_model::{ItemView, Slot, TableId, Timestamp};
 use evenkeel_storage::item_hash;
 use std::cell::RefCell;
@@ -44,7 +44,7 @@ const AWAY_NS: u64 = 1_000_000_000;
 const MARKS: usize = 20;
 
 type Images = BTreeMap<Rc<[u8]>, Rc<[u8]>>;
-type Marks = BTreeMap<(usize, u64), (u128, Place)>;
+type Marks = BTreeMap<(usize, u64), (u128, CoreAddr)>;
 
 /// What is known of the run for the end of it.
 #[derive(Default)]
@@ -63,7 +63,7 @@ pub(super) fn begin<C: Core>(plan: &Plan, shape: &mut Shape, swarm: &mut Swarm) 
     shape.segments.1 = SEGMENTS;
     // Disaster runs make their own clock jumps.
     swarm.wall_jumps = false;
-    Some(Archive::new(plan.seed, plan.mistakes))
+    Some(Archive::new(plan.seed, plan.mutants))
 }
 
 impl<C: Core> Simulation<C> {
@@ -84,7 +84,7 @@ impl<C: Core> Simulation<C> {
     }
 
     fn wall_ns(&mut self) -> u64 {
-        self.world.slot_mut(Place { node: 0, core: 0 }).runtime.wall_ns()
+        self.world.slot_mut(CoreAddr { node: 0, core: 0 }).runtime.wall_ns()
     }
 
     /// Checks that the archive has everything, and soon has what comes later.
@@ -98,7 +98,7 @@ impl<C: Core> Simulation<C> {
         let gaps = archive.gaps();
         for request in [Request::Increment { by: 1 }, Request::Get { consistency: Consistency::Strong }] {
             for key in self.world.routes.first_keys() {
-                self.clients.send_on_errand(key, request);
+                self.clients.send_on_required_operation(key, request);
             }
             let are_idle = |simulation: &Self| simulation.clients.are_idle();
             self.until("a partition does not answer", LIVENESS_NS_MAX, are_idle)?;
@@ -165,7 +165,7 @@ impl<C: Core> Simulation<C> {
         // If all of a partition was lost by the time the store was back, its archive begins after that.
         let gaps: Vec<usize> = archive.missing().iter().map(|gap| partition_number(gap.partition)).collect();
         for &(partition, part, slot, hash) in marks.iter().step_by(marks.len().div_ceil(MARKS).max(1)) {
-            match archive.rebuild(&wanted(partition, part, Until::Slot(Slot(slot)))) {
+            match archive.rebuild(&wanted(partition, part, RebuildLimit::Slot(Slot(slot)))) {
                 Ok((rebuilt, _)) if rebuilt.hash == hash => {
                     self.world.seen.note("archive compared with a mark");
                 }
@@ -185,7 +185,7 @@ impl<C: Core> Simulation<C> {
     }
 
     /// Gives an order again and again until it is carried out.
-    fn insist(&mut self, order: Order, what: &str, done: impl Fn(&Self) -> bool) -> Result<(), Violation> {
+    fn insist(&mut self, order: Command, what: &str, done: impl Fn(&Self) -> bool) -> Result<(), Violation> {
         let end_ns = self.world.now_ns() + RESTORED_NS_MAX;
         while !done(self) {
             if self.world.now_ns() > end_ns {
@@ -218,9 +218,9 @@ impl<C: Core> Simulation<C> {
     /// Makes a table of what the clients' table held at a moment of the run, and compares it with that.
     fn restore(&mut self, archive: &Archive) -> Result<(), Violation> {
         let time_ns = self.restorable_moment(archive);
-        self.insist(Order::CutTable { time_ns }, "a table is not cut", |_| archive.cut().is_some())?;
+        self.insist(Command::CutTable { time_ns }, "a table is not cut", |_| archive.cut().is_some())?;
         let is_begun = |simulation: &Self| simulation.table(RESTORED_TABLE).is_some();
-        self.insist(Order::RestoreTable, "no table is made of the archive", is_begun)?;
+        self.insist(Command::RestoreTable, "no table is made of the archive", is_begun)?;
         self.depose();
         let is_ready = |simulation: &Self| {
             let is_ready = simulation.table(RESTORED_TABLE).is_some_and(|table| table.is_ready);
@@ -230,7 +230,7 @@ impl<C: Core> Simulation<C> {
         let cut = archive.cut().expect("it was there before");
         let mut expected = Images::new();
         for part in &cut.parts {
-            let wanted = Wanted::of(&part.source, &part.lower, part.upper.as_deref());
+            let wanted = RebuildRequest::of(&part.source, &part.lower, part.upper.as_deref());
             let rebuilt = archive.rebuild(&wanted);
             let (_, items) = rebuilt.map_err(|error| Violation::ArchiveLacks(error.to_string()))?;
             let pair = |item: Item| -> (Rc<[u8]>, Rc<[u8]>) { (Rc::from(item.key), Rc::from(item.image)) };
@@ -249,7 +249,7 @@ impl<C: Core> Simulation<C> {
 
     /// Ends the node that leads the catalogue, if the table is still being made.
     fn depose(&mut self) {
-        let leads = |(place, core): (Place, &C)| {
+        let leads = |(place, core): (CoreAddr, &C)| {
             let is_leader = core.replicas().iter().any(|copy| copy.partition == 0 && copy.serves);
             is_leader.then_some(place)
         };
@@ -288,7 +288,7 @@ fn compare(
     for Rows { applied: slot, rows } in held.iter().map(|held| &**held) {
         let hashes = rows.iter().map(|(key, image)| item_hash(key, image));
         let hash = hashes.fold(0, u128::wrapping_add);
-        match archive.rebuild(&wanted(partition, part, Until::Slot(Slot(*slot)))) {
+        match archive.rebuild(&wanted(partition, part, RebuildLimit::Slot(Slot(*slot)))) {
             Ok((rebuilt, _)) if rebuilt.hash == hash => return Ok(None),
             Ok(_) => return Err(Violation::ArchiveDiffers { partition, slot: *slot }),
             Err(error) => lacking = Some(format!("slot {slot}: {error}")),

@@ -13,10 +13,10 @@ use crate::swarm::Swarm;
 use crate::violation::Violation;
 use crate::world::Occurrence;
 use evenkeel_archive::gaps::{Gap, lacking};
-use evenkeel_archive::{Courier, Lacking, RebuildError, Until, Wanted, Watermarks};
+use evenkeel_archive::{MissingData, RebuildError, RebuildLimit, RebuildRequest, StoreProxy, Watermarks};
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::TestRuntime;
-use evenkeel_model::aside::is_item;
+use evenkeel_model::system_rows::is_item;
 use evenkeel_model::{StoredHeader, TableId, Timestamp};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -37,7 +37,7 @@ type Restored = BTreeMap<TableId, BTreeMap<Vec<u8>, Timestamp>>;
 
 /// Adapts the run if it ends in a disaster, and returns whether it does.
 pub(super) fn begin<C: Core>(plan: &Plan, shape: &mut Shape, swarm: &mut Swarm) -> bool {
-    let is_drawn = plan.seed % DISASTERS_EVERY == 9 && !plan.archives && !plan.has_duties;
+    let is_drawn = plan.seed % DISASTERS_EVERY == 9 && !plan.archives && !plan.has_features;
     if !C::KEEPS_ARCHIVES || !plan.disaster && !is_drawn {
         return false;
     }
@@ -113,10 +113,10 @@ impl<C: Core> Simulation<C> {
                 self.archived.parts.iter().filter(|(_, part)| part.table == table.0 && part.parent.is_none());
             let covers: Option<Vec<_>> =
                 roots.map(|(root, _)| self.closed_parts(*root, &watermarks)).collect();
-            let (closed, parts): (Vec<Timestamp>, Vec<Wanted>) =
+            let (closed, parts): (Vec<Timestamp>, Vec<RebuildRequest>) =
                 covers.into_iter().flatten().flatten().unzip();
-            let gaps = archive.ask(async |courier: Courier| {
-                lacking((CLUSTER, table), async |folder, after| courier.list(folder, after).await).await
+            let gaps = archive.ask(async |store_proxy: StoreProxy| {
+                lacking((CLUSTER, table), async |folder, after| store_proxy.list(folder, after).await).await
             });
             if let Some(latest) = closed.into_iter().min().filter(|latest| *latest >= earliest) {
                 windows.push((earliest.0..=latest.0, gaps.map_err(|error| error.to_string())?, parts));
@@ -146,14 +146,18 @@ impl<C: Core> Simulation<C> {
     }
 
     /// The newest partitions with watermarks that hold the keys of this one, and their closed times.
-    fn closed_parts(&self, partition: usize, watermarks: &Watermarks) -> Option<Vec<(Timestamp, Wanted)>> {
+    fn closed_parts(
+        &self,
+        partition: usize,
+        watermarks: &Watermarks,
+    ) -> Option<Vec<(Timestamp, RebuildRequest)>> {
         let children = self.archived.parts.iter().filter(|(_, part)| part.parent == Some(partition));
         let children: Vec<_> =
             children.filter_map(|(child, _)| self.closed_parts(*child, watermarks)).collect();
         if children.len() == 2 {
             return Some(children.concat());
         }
-        let wanted = wanted(partition, &self.archived.parts[&partition], Until::End);
+        let wanted = wanted(partition, &self.archived.parts[&partition], RebuildLimit::End);
         Some(vec![(watermarks.partitions.get(&wanted.folder.partition)?.time, wanted)])
     }
 }
@@ -166,21 +170,29 @@ impl Checker<'_> {
     fn check_backup(&self, Backup { cut, taken_ns }: &Backup) -> Result<(), String> {
         let mut restored = Restored::new();
         for part in &cut.parts {
-            self.restore(&Wanted::of(&part.source, &part.lower, part.upper.as_deref()), &mut restored)?;
+            self.restore(
+                &RebuildRequest::of(&part.source, &part.lower, part.upper.as_deref()),
+                &mut restored,
+            )?;
         }
         self.compare(&restored, taken_ns.clone().unwrap_or_else(|| self.around(cut.time)))
     }
 
     /// Restores a time that a watermark has closed. An idle partition has no later entry.
-    fn restore_closed(&self, all: &Wanted, time: Timestamp, into: &mut Restored) -> Result<(), String> {
-        let wanted = Wanted { until: Until::Time(time), ..all.clone() };
-        match self.archive.ask(async |courier: Courier| courier.plan(wanted.clone()).await) {
-            Err(RebuildError::Lacking(Lacking::NotYet { .. })) => self.restore(all, into),
+    fn restore_closed(
+        &self,
+        all: &RebuildRequest,
+        time: Timestamp,
+        into: &mut Restored,
+    ) -> Result<(), String> {
+        let wanted = RebuildRequest { until: RebuildLimit::Time(time), ..all.clone() };
+        match self.archive.ask(async |store_proxy: StoreProxy| store_proxy.plan(wanted.clone()).await) {
+            Err(RebuildError::Lacking(MissingData::NotYet { .. })) => self.restore(all, into),
             _ => self.restore(&wanted, into),
         }
     }
 
-    fn restore(&self, wanted: &Wanted, into: &mut Restored) -> Result<(), String> {
+    fn restore(&self, wanted: &RebuildRequest, into: &mut Restored) -> Result<(), String> {
         let (_, items) = self.archive.rebuild(wanted).map_err(|error| format!("{wanted:?}: {error}"))?;
         let table = into.entry(wanted.folder.table).or_default();
         for item in items.iter().filter(|item| is_item(&item.key)) {

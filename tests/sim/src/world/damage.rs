@@ -1,8 +1,8 @@
 //! Disks that are damaged, slow or full.
 
 use super::{Event, World};
-use crate::cluster::{Core, Place};
-use crate::harm::{Harm, HarmKind, RottenPage};
+use crate::cluster::{Core, CoreAddr};
+use crate::disk_damage::{CorruptPage, DiskDamage, DiskDamageKind};
 use crate::machine::Crash;
 use evenkeel_host::FileId;
 use evenkeel_host::memory::{Append, DamageKind};
@@ -10,34 +10,35 @@ use evenkeel_host::memory::{Append, DamageKind};
 impl<C: Core> World<C> {
     /// Whether a disk of this node may be damaged now: chosen entries must stay whole on two of three.
     pub fn may_harm(&self, node: usize) -> bool {
-        let is_healing =
-            |harm: Harm| matches!(harm.kind, HarmKind::Replaced | HarmKind::OldCopy | HarmKind::Frame);
+        let is_healing = |harm: DiskDamage| {
+            matches!(harm.kind, DiskDamageKind::Replaced | DiskDamageKind::OldCopy | DiskDamageKind::Frame)
+        };
         C::OUTLIVES_A_DISK && self.harm.is_none_or(|harm| harm.node == node && !is_healing(harm))
     }
 
     /// Changes a bit of a page in some tree, if there is one. The core that holds it must copy the partition
     /// again.
-    pub fn rot_page(&mut self, place: Place) -> bool {
+    pub fn rot_page(&mut self, place: CoreAddr) -> bool {
         let random = self.fault_random.bits();
-        let Some(page) = RottenPage::make(place, &self.slot_mut(place).disk, random) else { return false };
-        self.rotten.push(page);
+        let Some(page) = CorruptPage::make(place, &self.slot_mut(place).disk, random) else { return false };
+        self.corrupt.push(page);
         self.rots += 1;
-        if self.harm.is_none_or(|harm| harm.kind != HarmKind::Disk) {
-            self.harm = Some(Harm { node: place.node, kind: HarmKind::Pages(self.rots) });
+        if self.harm.is_none_or(|harm| harm.kind != DiskDamageKind::Disk) {
+            self.harm = Some(DiskDamage { node: place.node, kind: DiskDamageKind::Pages(self.rots) });
         }
         true
     }
 
     /// Takes note that no disk is damaged any more.
     pub fn end_harm(&mut self) {
-        for page in std::mem::take(&mut self.rotten) {
+        for page in std::mem::take(&mut self.corrupt) {
             page.restore(&self.slots[self.index(page.place())].disk);
         }
         self.harm = None;
     }
 
     /// Lets the next append to the log, or the next write of a page, be lost or go elsewhere.
-    pub fn damage_next(&mut self, place: Place, append: bool, kind: DamageKind) {
+    pub fn damage_next(&mut self, place: CoreAddr, append: bool, kind: DamageKind) {
         let random = self.fault_random.bits();
         let slot = self.slot_mut(place);
         if slot.core.is_none() || append && !slot.is_covered() {
@@ -47,17 +48,17 @@ impl<C: Core> World<C> {
         if append {
             slot.damages_next_append();
         }
-        self.harm = Some(Harm { node: place.node, kind: HarmKind::Disk });
+        self.harm = Some(DiskDamage { node: place.node, kind: DiskDamageKind::Disk });
     }
 
     /// Lets the next append to the log fail.
-    pub fn fail_append(&mut self, place: Place) {
+    pub fn fail_append(&mut self, place: CoreAddr) {
         self.slot_mut(place).disk.fail_next_append();
     }
 
     /// Changes one bit of a disk, anywhere in the page file or in the log. In the log it must have been
     /// written in this life and be known to be durable. Returns whether there was such a bit.
-    pub fn rot(&mut self, place: Place, log: bool) -> bool {
+    pub fn rot(&mut self, place: CoreAddr, log: bool) -> bool {
         let (random, at) = (self.fault_random.bits(), self.fault_random.bits());
         let slot = self.slot_mut(place);
         if slot.core.is_none() {
@@ -81,32 +82,32 @@ impl<C: Core> World<C> {
         };
         let Some(at) = at.checked_rem(bytes * 8) else { return false };
         slot.disk.rot(file, from + at / 8, u32::try_from(at % 8).expect("it is below eight"));
-        self.harm = Some(Harm { node: place.node, kind: HarmKind::Disk });
+        self.harm = Some(DiskDamage { node: place.node, kind: DiskDamageKind::Disk });
         true
     }
 
     /// Changes a bit of a frame that is known to be durable, and ends the node, so that it finds out.
-    pub fn rot_frame(&mut self, place: Place, down_ns: u64) {
+    pub fn rot_frame(&mut self, place: CoreAddr, down_ns: u64) {
         if self.harm.is_some() || !self.is_covered(place.node) {
             return;
         }
         self.rot(place, true);
         if self.harm.is_some() {
-            self.harm = Some(Harm { node: place.node, kind: HarmKind::Frame });
-            self.machines[place.node].has_rotten_frames = true;
+            self.harm = Some(DiskDamage { node: place.node, kind: DiskDamageKind::Frame });
+            self.machines[place.node].has_corrupt_frames = true;
             self.crash(place.node, Crash::Kill, down_ns);
         }
     }
 
     /// Makes a disk slow, or lets it complete nothing, for a while.
-    pub fn hamper_disk(&mut self, place: Place, stuck: bool, for_ns: u64) {
+    pub fn hamper_disk(&mut self, place: CoreAddr, stuck: bool, for_ns: u64) {
         let until = self.now_ns + for_ns;
         let slot = self.slot_mut(place);
         *(if stuck { &mut slot.stuck_until } else { &mut slot.slow_until }) = until;
     }
 
     /// Fills a disk for a while, so that no file can be made on it.
-    pub fn fill_disk(&mut self, place: Place, for_ns: u64) {
+    pub fn fill_disk(&mut self, place: CoreAddr, for_ns: u64) {
         self.slot_mut(place).disk.set_full(true);
         self.queue(for_ns, Event::Room { of: place });
     }

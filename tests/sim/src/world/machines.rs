@@ -2,10 +2,10 @@
 
 use super::{Event, IDENTITY_REUSED, World};
 use crate::clock::Clock;
-use crate::cluster::{Core, Place};
-use crate::copies::DiskCopy;
-use crate::harm::{Harm, HarmKind};
-use crate::machine::{Birth, Crash};
+use crate::cluster::{Core, CoreAddr};
+use crate::disk_copies::DiskCopy;
+use crate::disk_damage::{DiskDamage, DiskDamageKind};
+use crate::machine::{BootParameters, Crash};
 use crate::replicas::settings;
 use evenkeel_node_service::NodeState;
 use std::rc::Rc;
@@ -19,7 +19,7 @@ pub(super) struct Machine {
     /// Whether the node says which one it has replaced.
     pub announces: bool,
     /// Whether frames of its logs are rotten.
-    pub has_rotten_frames: bool,
+    pub has_corrupt_frames: bool,
 }
 
 impl<C: Core> World<C> {
@@ -84,13 +84,13 @@ impl<C: Core> World<C> {
         self.renew_clock(node);
         let machine = &mut self.machines[node];
         (machine.up, machine.announces) = (false, announces);
-        machine.has_rotten_frames = false;
-        if !self.errs(IDENTITY_REUSED) {
+        machine.has_corrupt_frames = false;
+        if !self.mutant_enabled(IDENTITY_REUSED) {
             self.machines[node].incarnation += 1;
         }
         self.slots_of(node).for_each(|index| self.slots[index].empty());
-        self.rotten.clear();
-        self.harm = Some(Harm { node, kind: HarmKind::Replaced });
+        self.corrupt.clear();
+        self.harm = Some(DiskDamage { node, kind: DiskDamageKind::Replaced });
         self.queue(down_ns, Event::Restart { node });
     }
 
@@ -108,8 +108,8 @@ impl<C: Core> World<C> {
     }
 
     /// Whether frames of a log of this node have rotted, so that members may have been lost with them.
-    pub fn has_rotten_frames(&self, node: usize) -> bool {
-        self.machines[node].has_rotten_frames
+    pub fn has_corrupt_frames(&self, node: usize) -> bool {
+        self.machines[node].has_corrupt_frames
     }
 
     /// Whether a start of this node would find all the damage on its disks.
@@ -118,7 +118,7 @@ impl<C: Core> World<C> {
     }
 
     /// Lets a core do nothing for a while. Its disk and its clock go on.
-    pub fn stall(&mut self, place: Place, for_ns: u64) {
+    pub fn stall(&mut self, place: CoreAddr, for_ns: u64) {
         let until_ns = self.now_ns + for_ns;
         let slot = self.slot_mut(place);
         slot.stalled_until = slot.stalled_until.max(until_ns);
@@ -163,13 +163,14 @@ impl<C: Core> World<C> {
         self.trace(|| format!("node {node} starts"));
         self.machines[node].clock.go_on(self.now_ns);
         let incarnations: Vec<u32> = self.machines.iter().map(|machine| machine.incarnation).collect();
-        let Machine { clock, wall_ahead_ns, announces, has_rotten_frames, .. } = self.machines[node];
-        let salvages = has_rotten_frames && self.harm != Some(Harm { node, kind: HarmKind::Disk });
+        let Machine { clock, wall_ahead_ns, announces, has_corrupt_frames, .. } = self.machines[node];
+        let salvages =
+            has_corrupt_frames && self.harm != Some(DiskDamage { node, kind: DiskDamageKind::Disk });
         let shape = Rc::clone(&self.shape);
         let shards = u16::try_from(shape.cores).expect("few cores");
         let state = NodeState::new(self.random.bits(), shards, &settings(&shape, None));
         for index in self.slots_of(node) {
-            self.slots[index].start(&Birth {
+            self.slots[index].start(&BootParameters {
                 shape: &shape,
                 seed: self.random.bits(),
                 incarnations: &incarnations,
@@ -180,7 +181,7 @@ impl<C: Core> World<C> {
                 archive: &self.archive,
                 local_ns: clock.local_ns(self.now_ns),
                 wall_ahead_ns,
-                mistakes: self.mistakes,
+                mutants: self.mutants,
             });
             self.run_core(index);
         }

@@ -7,14 +7,16 @@ mod protocol;
 
 use evenkeel_history::{Consistency, Image, Outcome, Request};
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
-use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Mistake, Runtime};
+use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Mutant, Runtime};
 use evenkeel_metadata::Map;
-use evenkeel_model::catalogue::Duties;
-use evenkeel_model::{NodeLife, key};
-use evenkeel_sim::cluster::{CLIENTS_TABLE, Catalogue, Planned, REPLICAS, ReplicaState, Resident, Table};
-use evenkeel_sim::maps::Mapped;
+use evenkeel_model::catalogue::TableFeatures;
+use evenkeel_model::{NodeStatus, key};
+use evenkeel_sim::cluster::{
+    CLIENTS_TABLE, Catalogue, HostedReplica, PlannedPartition, REPLICAS, ReplicaState, Table,
+};
+use evenkeel_sim::maps::ClusterView;
 use evenkeel_sim::routes::Part;
-use evenkeel_sim::{Core, Order, Outbox, Place, Seat, Shape, Start};
+use evenkeel_sim::{Command, Core, CoreAddr, Outbox, ReplicaLocation, Shape, Start};
 use evenkeel_wire::message::{LookUps, Members, Redirect};
 use evenkeel_wire::{Frame, Refusal, RefusalCode, decode};
 use protocol::{Call, CallToken, reply};
@@ -26,24 +28,24 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 /// The mistakes that a model can make. They are chosen when it runs: the simulator is compiled once for all of them.
-pub mod mistakes {
-    use evenkeel_host::Mistake;
+pub mod mutants {
+    use evenkeel_host::Mutant;
 
-    pub const ANSWER_BEFORE_DURABLE: Mistake = Mistake("model: a write is answered before it is durable");
-    pub const READ_BEFORE_DURABLE: Mistake = Mistake("model: a write is read before it is durable");
-    pub const NO_TOKENS: Mistake = Mistake("model: a repeated write is applied again");
-    pub const STRONG_READ_FROM_COPY: Mistake = Mistake("model: a copy answers strong reads");
-    pub const COPY_DIFFERS: Mistake = Mistake("model: a copy has something else");
-    pub const NO_RECOVERY: Mistake = Mistake("model: the fourth life does nothing");
-    pub const ALL_SERVE: Mistake = Mistake("model: all copies serve");
-    pub const NO_SYNC_AT_START: Mistake = Mistake("model: the log is believed before it is synced");
-    pub const PANIC: Mistake = Mistake("model: an assertion fails");
-    pub const NUMBER_REUSED: Mistake = Mistake("model: all members have one number");
-    pub const MEMBER_GONE: Mistake = Mistake("model: a member vanishes");
-    pub const KEYS_SHARED: Mistake = Mistake("model: a partition serves the keys of others too");
-    pub const KEYS_WITHOUT_OWNER: Mistake = Mistake("model: the catalogue lacks a partition");
-    pub const MAP_INVENTED: Mistake = Mistake("model: a map has what the catalogue never had");
-    pub const MAP_OUTDATED: Mistake = Mistake("model: a map never hears who leads");
+    pub const ANSWER_BEFORE_DURABLE: Mutant = Mutant("model: a write is answered before it is durable");
+    pub const READ_BEFORE_DURABLE: Mutant = Mutant("model: a write is read before it is durable");
+    pub const NO_TOKENS: Mutant = Mutant("model: a repeated write is applied again");
+    pub const STRONG_READ_FROM_COPY: Mutant = Mutant("model: a copy answers strong reads");
+    pub const COPY_DIFFERS: Mutant = Mutant("model: a copy has something else");
+    pub const NO_RECOVERY: Mutant = Mutant("model: the fourth life does nothing");
+    pub const ALL_SERVE: Mutant = Mutant("model: all copies serve");
+    pub const NO_SYNC_AT_START: Mutant = Mutant("model: the log is believed before it is synced");
+    pub const PANIC: Mutant = Mutant("model: an assertion fails");
+    pub const NUMBER_REUSED: Mutant = Mutant("model: all members have one number");
+    pub const MEMBER_GONE: Mutant = Mutant("model: a member vanishes");
+    pub const KEYS_SHARED: Mutant = Mutant("model: a partition serves the keys of others too");
+    pub const KEYS_WITHOUT_OWNER: Mutant = Mutant("model: the catalogue lacks a partition");
+    pub const MAP_INVENTED: Mutant = Mutant("model: a map has what the catalogue never had");
+    pub const MAP_OUTDATED: Mutant = Mutant("model: a map never hears who leads");
 }
 
 const TABLE: u64 = 1;
@@ -54,12 +56,12 @@ const RETRY: Duration = Duration::from_millis(20);
 const SHIP: Duration = Duration::from_millis(40);
 
 /// The cores that hold a partition, the home first, each in another zone.
-fn members(shape: &Shape, partition: usize) -> [Place; REPLICAS] {
+fn members(shape: &Shape, partition: usize) -> [CoreAddr; REPLICAS] {
     let core = partition / shape.nodes % shape.cores;
     std::array::from_fn(|copy| {
         let zone = (partition + copy) % REPLICAS;
         let nodes: Vec<usize> = (0..shape.nodes).filter(|&node| shape.zone(node) == zone).collect();
-        Place { node: nodes[partition / REPLICAS % nodes.len()], core }
+        CoreAddr { node: nodes[partition / REPLICAS % nodes.len()], core }
     })
 }
 
@@ -100,7 +102,7 @@ struct State {
 
 #[derive(Clone)]
 pub struct Model {
-    place: Place,
+    place: CoreAddr,
     shape: Rc<Shape>,
     outbox: Outbox<(usize, Content)>,
     runtime: TestRuntime,
@@ -119,7 +121,7 @@ impl Core for Model {
         (0..shape.partitions).for_each(|partition| outbox.watch().listed(partition, GENERATION));
         let map = Rc::new(map::map(&shape));
         let model = Model { place, shape, outbox, runtime, map, state: Rc::default() };
-        if model.errs(mistakes::NO_RECOVERY) && life > 3 {
+        if model.mutant_enabled(mutants::NO_RECOVERY) && life > 3 {
             return model;
         }
         model.runtime.spawn(model.clone().work(disk));
@@ -127,12 +129,12 @@ impl Core for Model {
         model
     }
 
-    fn receive(&self, _from: Place, (partition, content): Self::Message) {
+    fn receive(&self, _from: CoreAddr, (partition, content): Self::Message) {
         let mut state = self.state.borrow_mut();
         let mine = state.contents.entry(partition).or_default();
         if mine.slot < content.slot {
             *mine = content;
-            if self.errs(mistakes::COPY_DIFFERS) && mine.slot.is_multiple_of(10) {
+            if self.mutant_enabled(mutants::COPY_DIFFERS) && mine.slot.is_multiple_of(10) {
                 mine.images.insert(partition * self.shape.keys, Image::Value(-1));
             }
         }
@@ -148,9 +150,10 @@ impl Core for Model {
         let at_home = members[0] == self.place;
         let strong = call.request != Request::Get { consistency: Consistency::Eventual };
         let reads = !call.request.writes();
-        let lax = self.errs(mistakes::STRONG_READ_FROM_COPY) && reads;
+        let lax = self.mutant_enabled(mutants::STRONG_READ_FROM_COPY) && reads;
         if strong && !at_home && !lax || !members.contains(&self.place) {
-            let members = Members { version: 1, id_max: 3, seats: map::seats(&self.shape, call.partition) };
+            let members =
+                Members { version: 1, id_max: 3, descriptors: map::descriptors(&self.shape, call.partition) };
             return self.outbox.answer(client, reply(id, &Redirect { leader: Some(1), members }));
         }
         let mut state = self.state.borrow_mut();
@@ -168,7 +171,7 @@ impl Core for Model {
         }
     }
 
-    fn obey(&self, _order: Order) {}
+    fn obey(&self, _order: Command) {}
 
     fn stopped(&self) -> Option<String> {
         None
@@ -176,29 +179,29 @@ impl Core for Model {
 
     fn catalogue(&self) -> Option<Catalogue> {
         let planned = |partition| {
-            let (part, members) = (part(&self.shape, partition), self.seats(partition).to_vec());
-            (partition, Planned { part, members, is_made: true, is_splitting: false })
+            let (part, members) = (part(&self.shape, partition), self.descriptors(partition).to_vec());
+            (partition, PlannedPartition { part, members, is_made: true, is_splitting: false })
         };
-        let listed = usize::from(self.errs(mistakes::KEYS_WITHOUT_OWNER))..self.shape.partitions;
+        let listed = usize::from(self.mutant_enabled(mutants::KEYS_WITHOUT_OWNER))..self.shape.partitions;
         Some(Catalogue {
             tables: BTreeMap::from([(CLIENTS_TABLE, Table { id: TABLE, is_ready: true })]),
             partitions: listed.map(planned).collect(),
-            nodes: (0..self.shape.nodes).map(|node| ((node, 0), NodeLife::Up)).collect(),
-            duties: Duties::default(),
+            nodes: (0..self.shape.nodes).map(|node| ((node, 0), NodeStatus::Up)).collect(),
+            duties: TableFeatures::default(),
         })
     }
 
-    fn map(&self) -> Option<Mapped> {
+    fn map(&self) -> Option<ClusterView> {
         self.mapped()
     }
 
-    fn residents(&self) -> Option<Vec<Resident>> {
+    fn residents(&self) -> Option<Vec<HostedReplica>> {
         let resident = |partition| {
-            let Seat { member, .. } = self.seat(partition)?;
+            let ReplicaLocation { member, .. } = self.descriptor(partition)?;
             let end = self.state.borrow().contents.get(&partition).map_or(0, |content| content.slot);
-            let member = if self.errs(mistakes::NUMBER_REUSED) { 1 } else { member };
-            let is_gone = self.errs(mistakes::MEMBER_GONE) && end > 10;
-            (!is_gone).then_some(Resident { partition, member, end, let_go: None })
+            let member = if self.mutant_enabled(mutants::NUMBER_REUSED) { 1 } else { member };
+            let is_gone = self.mutant_enabled(mutants::MEMBER_GONE) && end > 10;
+            (!is_gone).then_some(HostedReplica { partition, member, end, let_go: None })
         };
         Some((0..self.shape.partitions).filter_map(resident).collect())
     }
@@ -214,16 +217,16 @@ impl Core for Model {
                 let number = if let Image::Value(value) = image { *value } else { i64::MIN };
                 (*key as u128 + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835) ^ number as u128
             };
-            let shares_keys = self.errs(mistakes::KEYS_SHARED) && content.slot > 10;
+            let shares_keys = self.mutant_enabled(mutants::KEYS_SHARED) && content.slot > 10;
             let part = part(&self.shape, partition);
             ReplicaState {
                 partition,
                 part: if shares_keys { Part { upper: None, ..part } } else { part },
                 applied: content.slot,
-                members: self.seats(partition).to_vec(),
+                members: self.descriptors(partition).to_vec(),
                 member_max: 3,
                 is_settled: true,
-                member: self.seat(partition).map_or(0, |seat| seat.member),
+                member: self.descriptor(partition).map_or(0, |descriptor| descriptor.member),
                 end: content.slot,
                 mark: None,
                 promised: (0, 0),
@@ -231,7 +234,7 @@ impl Core for Model {
                     content.slot,
                     content.images.iter().map(image).fold(0, |sum, hash| sum.rotate_left(5) ^ hash),
                 )),
-                serves: at_home && state.ready || self.errs(mistakes::ALL_SERVE),
+                serves: at_home && state.ready || self.mutant_enabled(mutants::ALL_SERVE),
                 damaged: false,
             }
         };
@@ -241,20 +244,20 @@ impl Core for Model {
 }
 
 impl Model {
-    fn errs(&self, mistake: Mistake) -> bool {
-        self.runtime.errs(mistake)
+    fn mutant_enabled(&self, mutant: Mutant) -> bool {
+        self.runtime.mutant_enabled(mutant)
     }
 
-    fn seats(&self, partition: usize) -> [Seat; 3] {
+    fn descriptors(&self, partition: usize) -> [ReplicaLocation; 3] {
         let mut member = 0;
         members(&self.shape, partition).map(|place| {
             member += 1;
-            Seat { member, is_log: false, place, incarnation: 0 }
+            ReplicaLocation { member, is_log: false, place, incarnation: 0 }
         })
     }
 
-    fn seat(&self, partition: usize) -> Option<Seat> {
-        self.seats(partition).into_iter().find(|seat| seat.place == self.place)
+    fn descriptor(&self, partition: usize) -> Option<ReplicaLocation> {
+        self.descriptors(partition).into_iter().find(|descriptor| descriptor.place == self.place)
     }
 
     async fn work(self, disk: MemoryDisk) {
@@ -267,10 +270,10 @@ impl Model {
                 answer();
                 continue;
             };
-            if self.errs(mistakes::ANSWER_BEFORE_DURABLE) {
+            if self.mutant_enabled(mutants::ANSWER_BEFORE_DURABLE) {
                 answer();
             }
-            if self.errs(mistakes::READ_BEFORE_DURABLE) {
+            if self.mutant_enabled(mutants::READ_BEFORE_DURABLE) {
                 self.apply(&record);
             }
             let block = self.state.borrow().blocks;
@@ -279,7 +282,7 @@ impl Model {
             record.write(block, &mut buffer);
             disk.append(LOG, block * BLOCK_BYTES as u64, buffer, BLOCK_BYTES).await.expect("no disk breaks");
             self.state.borrow_mut().blocks += 1;
-            if !self.errs(mistakes::READ_BEFORE_DURABLE) {
+            if !self.mutant_enabled(mutants::READ_BEFORE_DURABLE) {
                 self.apply(&record);
             }
             answer();
@@ -293,7 +296,7 @@ impl Model {
                 self.runtime.sleep(RETRY).await;
             }
         }
-        if !self.errs(mistakes::NO_SYNC_AT_START) {
+        if !self.mutant_enabled(mutants::NO_SYNC_AT_START) {
             disk.sync(LOG).await.expect("no disk breaks");
         }
         for block in 0..LOG_BLOCKS {
@@ -348,7 +351,7 @@ impl Model {
         let state = self.state.borrow();
         let content = state.contents.get(&call.partition);
         let settled = content.and_then(|content| content.settled.get(&call.token.client));
-        match settled.filter(|_| !self.errs(mistakes::NO_TOKENS)) {
+        match settled.filter(|_| !self.mutant_enabled(mutants::NO_TOKENS)) {
             Some((sequence, _)) if *sequence > call.token.sequence => return None,
             Some((sequence, outcome)) if *sequence == call.token.sequence => return Some((None, *outcome)),
             _ => {}
@@ -375,7 +378,11 @@ impl Model {
         let mut state = self.state.borrow_mut();
         let content = state.contents.entry(record.partition).or_default();
         content.slot += 1;
-        assert!(!self.errs(mistakes::PANIC) || content.slot < 40, "slot {} is too much", content.slot);
+        assert!(
+            !self.mutant_enabled(mutants::PANIC) || content.slot < 40,
+            "slot {} is too much",
+            content.slot
+        );
         content.images.insert(record.key, record.image);
         let outcome = Outcome::Ok { returned: record.returned };
         content.settled.insert(record.token.client, (record.token.sequence, outcome));

@@ -6,7 +6,9 @@ use evenkeel_model::{AttributeValue, Attributes, ItemView, Slot, encode_item};
 use evenkeel_sim::Shape;
 use evenkeel_sim::client::image;
 use evenkeel_sim::items::VALUE;
-use evenkeel_wire::message::{ArchivedAttempt, ConditionFailed, Delete, Found, Get, Put, Update, Written};
+use evenkeel_wire::message::{
+    ArchivedAttempt, ConditionFailed, Delete, Get, GetResponse, Put, Update, Written,
+};
 use evenkeel_wire::{Frame, Message, decode, encode, frame};
 
 /// Identifies a write through all its attempts.
@@ -76,7 +78,7 @@ impl Call {
             Outcome::ConditionFailed { .. } => reply(self.id, &ConditionFailed { old: item }),
             // The client reads only the image that it has requested.
             _ if self.request.writes() => reply(self.id, &Written { slot: Slot(0), old: item, new: item }),
-            _ => reply(self.id, &Found { item }),
+            _ => reply(self.id, &GetResponse { item }),
         }
     }
 }

@@ -10,13 +10,13 @@ pub struct Alarm {
     /// The denominator, for a ratio.
     pub per: Option<Value>,
     /// The firing condition.
-    pub when: When,
+    pub when: Threshold,
     /// How long that must hold, in seconds.
     pub lasts_s: u32,
     /// How urgent it is.
     pub severity: Severity,
     /// How `{value}` is written.
-    pub shown: Shown,
+    pub shown: DisplayUnit,
     /// Summary template. `{value}` expands to the value, and `{table}` to the label of that name.
     pub summary: &'static str,
     /// What it means, and what to do.
@@ -29,7 +29,7 @@ pub struct Alarm {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Value {
     /// The aggregation operator.
-    pub how: How,
+    pub how: Aggregation,
     /// The grouping labels.
     pub by: &'static [&'static str],
     /// The terms to sum.
@@ -38,7 +38,7 @@ pub struct Value {
 
 /// An aggregation operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum How {
+pub enum Aggregation {
     /// No aggregation.
     Each,
     /// Their sum.
@@ -59,12 +59,12 @@ pub struct Term {
     /// Label matchers, each with its accepted values.
     pub labels: &'static [(&'static str, &'static [&'static str])],
     /// The instant or range function.
-    pub over: Over,
+    pub over: TimeRange,
 }
 
 /// How a series is evaluated over time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Over {
+pub enum TimeRange {
     /// The current value.
     Now,
     /// The increase per second.
@@ -81,7 +81,7 @@ pub enum Over {
 
 /// A threshold condition.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum When {
+pub enum Threshold {
     /// Greater than this.
     Above(f64),
     /// Less than this.
@@ -101,20 +101,20 @@ pub enum Severity {
 
 /// A value's display format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shown {
+pub enum DisplayUnit {
     /// A plain number.
     Number,
     /// In per cent.
     Share,
 }
 
-impl When {
+impl Threshold {
     /// Whether the value meets the condition.
     pub(crate) fn holds(self, value: f64) -> bool {
         match self {
-            When::Above(bound) => value > bound,
-            When::Below(bound) => value < bound,
-            When::Equals(bound) => value == bound,
+            Threshold::Above(bound) => value > bound,
+            Threshold::Below(bound) => value < bound,
+            Threshold::Equals(bound) => value == bound,
         }
     }
 }
@@ -129,12 +129,12 @@ impl Severity {
     }
 }
 
-impl Shown {
+impl DisplayUnit {
     /// Formats a value.
     pub(crate) fn text(self, value: f64) -> String {
         match self {
-            Shown::Number => ((value * 10.0).round() / 10.0).to_string(),
-            Shown::Share => format!("{:.2} %", value * 100.0),
+            DisplayUnit::Number => ((value * 10.0).round() / 10.0).to_string(),
+            DisplayUnit::Share => format!("{:.2} %", value * 100.0),
         }
     }
 }

@@ -3,8 +3,8 @@
 //! Samples and time are passed in. Evaluation follows Prometheus, so both fire on the same conditions.
 
 use super::ALARMS;
-use super::alarm::{Alarm, How, Over, Term, Value};
-use crate::scraped::{Sample, Samples};
+use super::alarm::{Aggregation, Alarm, Term, TimeRange, Value};
+use crate::scrape::{Sample, Samples};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
@@ -20,7 +20,7 @@ pub type Labels = BTreeMap<String, String>;
 
 /// A firing alarm.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Lasting {
+pub struct FiringAlarm {
     /// The rule.
     pub alarm: &'static Alarm,
     /// The labels of this instance.
@@ -34,7 +34,7 @@ pub struct Lasting {
 }
 
 /// Series of metrics, by their names and labels.
-type Memory = BTreeMap<&'static str, BTreeMap<Labels, Series>>;
+type SeriesStore = BTreeMap<&'static str, BTreeMap<Labels, Series>>;
 
 /// A series' recent samples.
 #[derive(Debug, Default)]
@@ -45,8 +45,8 @@ struct Series {
 
 /// A condition that holds or recently held.
 #[derive(Debug)]
-struct Held {
-    lasting: Lasting,
+struct ActiveCondition {
+    lasting: FiringAlarm,
     /// Whether it has held for long enough.
     is_told: bool,
     /// Consecutive false evaluations.
@@ -55,7 +55,7 @@ struct Held {
 
 /// An evaluated value.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Found {
+struct Evaluation {
     value: f64,
     is_shared: bool,
 }
@@ -66,12 +66,12 @@ pub struct Evaluator {
     alarms: &'static [Alarm],
     /// Retention of each metric that alarms use, in seconds.
     kept_s: BTreeMap<&'static str, u64>,
-    memory: Memory,
+    memory: SeriesStore,
     /// Series dropped since the last evaluation, by metric.
     left_out: BTreeMap<&'static str, usize>,
     /// Metrics that had already dropped series before.
     were_full: BTreeSet<&'static str>,
-    held: BTreeMap<(&'static str, Labels), Held>,
+    held: BTreeMap<(&'static str, Labels), ActiveCondition>,
 }
 
 impl Evaluator {
@@ -83,7 +83,7 @@ impl Evaluator {
             *longest = span_s(term.over).max(*longest);
         }
         let (left_out, were_full) = (BTreeMap::new(), BTreeSet::new());
-        Evaluator { alarms, kept_s, memory: Memory::new(), left_out, were_full, held: BTreeMap::new() }
+        Evaluator { alarms, kept_s, memory: SeriesStore::new(), left_out, were_full, held: BTreeMap::new() }
     }
 
     /// Ingests samples taken at `now_s` (Unix seconds). `is_shared` means that all canaries see the same.
@@ -103,14 +103,14 @@ impl Evaluator {
     }
 
     /// Returns the firing alarms. Call it after ingesting all samples for `now_s`.
-    pub fn look(&mut self, now_s: u64) -> Vec<Lasting> {
+    pub fn look(&mut self, now_s: u64) -> Vec<FiringAlarm> {
         self.newly_left_out().iter().for_each(|text| tracing::warn!("{text}"));
         self.forget(now_s);
         self.held.values_mut().for_each(|held| held.looks_without += 1);
         for alarm in self.alarms {
-            for (labels, Found { value, is_shared }) in reasons(&self.memory, alarm, now_s) {
-                let new = || Held {
-                    lasting: Lasting { alarm, labels: labels.clone(), value, since_s: now_s, is_shared },
+            for (labels, Evaluation { value, is_shared }) in reasons(&self.memory, alarm, now_s) {
+                let new = || ActiveCondition {
+                    lasting: FiringAlarm { alarm, labels: labels.clone(), value, since_s: now_s, is_shared },
                     is_told: false,
                     looks_without: 0,
                 };
@@ -165,22 +165,22 @@ fn terms(alarm: &'static Alarm) -> impl Iterator<Item = &'static Term> {
 }
 
 /// The lookback in seconds.
-fn span_s(over: Over) -> u64 {
+fn span_s(over: TimeRange) -> u64 {
     match over {
-        Over::Now => 0,
-        Over::Rate { minutes } | Over::Increase { minutes } => 60 * u64::from(minutes),
+        TimeRange::Now => 0,
+        TimeRange::Rate { minutes } | TimeRange::Increase { minutes } => 60 * u64::from(minutes),
     }
 }
 
 /// The values that meet an alarm's condition, by labels.
-fn reasons(memory: &Memory, alarm: &Alarm, now_s: u64) -> BTreeMap<Labels, Found> {
+fn reasons(memory: &SeriesStore, alarm: &Alarm, now_s: u64) -> BTreeMap<Labels, Evaluation> {
     let mut found = numbers(memory, &alarm.value, now_s);
     if let Some(per) = &alarm.per {
         let all = numbers(memory, per, now_s);
-        let share = |(labels, part): (Labels, Found)| {
+        let share = |(labels, part): (Labels, Evaluation)| {
             let whole = *all.get(&labels)?;
             let is_shared = part.is_shared && whole.is_shared;
-            Some((labels, Found { value: part.value / whole.value, is_shared }))
+            Some((labels, Evaluation { value: part.value / whole.value, is_shared }))
         };
         found = found.into_iter().filter_map(share).collect();
     }
@@ -190,11 +190,11 @@ fn reasons(memory: &Memory, alarm: &Alarm, now_s: u64) -> BTreeMap<Labels, Found
 }
 
 /// Evaluates each group of series.
-fn numbers(memory: &Memory, value: &Value, now_s: u64) -> BTreeMap<Labels, Found> {
-    let mut groups: BTreeMap<Labels, Vec<(Labels, Found)>> = BTreeMap::new();
+fn numbers(memory: &SeriesStore, value: &Value, now_s: u64) -> BTreeMap<Labels, Evaluation> {
+    let mut groups: BTreeMap<Labels, Vec<(Labels, Evaluation)>> = BTreeMap::new();
     for (labels, found) in added_up(memory, value.terms, now_s) {
         let mut group = labels.clone();
-        if value.how != How::Each {
+        if value.how != Aggregation::Each {
             group.retain(|name, _| value.by.contains(&name.as_str()));
         }
         groups.entry(group).or_default().push((labels, found));
@@ -203,14 +203,14 @@ fn numbers(memory: &Memory, value: &Value, now_s: u64) -> BTreeMap<Labels, Found
 }
 
 /// The sums of terms, by labels. Series that lack one of the terms are left out.
-fn added_up(memory: &Memory, terms: &[Term], now_s: u64) -> BTreeMap<Labels, Found> {
-    let mut sums: BTreeMap<&Labels, (usize, Found)> = BTreeMap::new();
+fn added_up(memory: &SeriesStore, terms: &[Term], now_s: u64) -> BTreeMap<Labels, Evaluation> {
+    let mut sums: BTreeMap<&Labels, (usize, Evaluation)> = BTreeMap::new();
     for term in terms {
         for (labels, series) in memory.get(term.metric).into_iter().flatten() {
             let Some(value) = series.over(term.over, now_s).filter(|_| is_meant(term, labels)) else {
                 continue;
             };
-            let (count, sum) = sums.entry(labels).or_insert((0, Found { value: 0.0, is_shared: true }));
+            let (count, sum) = sums.entry(labels).or_insert((0, Evaluation { value: 0.0, is_shared: true }));
             *count += 1;
             sum.value += value;
             sum.is_shared &= series.is_shared;
@@ -228,21 +228,21 @@ fn is_meant(term: &Term, labels: &Labels) -> bool {
 }
 
 /// Aggregates a group's series.
-fn together(how: How, members: &[(Labels, Found)]) -> Option<Found> {
+fn together(how: Aggregation, members: &[(Labels, Evaluation)]) -> Option<Evaluation> {
     let values = members.iter().map(|(_, found)| found.value);
     let value = match how {
-        How::Each | How::Sum => values.sum::<f64>(),
-        How::Max => values.fold(f64::NEG_INFINITY, f64::max),
-        How::Min => values.fold(f64::INFINITY, f64::min),
-        How::Quantile99 => quantile_99(members)?,
+        Aggregation::Each | Aggregation::Sum => values.sum::<f64>(),
+        Aggregation::Max => values.fold(f64::NEG_INFINITY, f64::max),
+        Aggregation::Min => values.fold(f64::INFINITY, f64::min),
+        Aggregation::Quantile99 => quantile_99(members)?,
     };
-    Some(Found { value, is_shared: members.iter().all(|(_, found)| found.is_shared) })
+    Some(Evaluation { value, is_shared: members.iter().all(|(_, found)| found.is_shared) })
 }
 
 /// A histogram's p99, interpolated linearly within its bucket; `None` if empty.
-fn quantile_99(members: &[(Labels, Found)]) -> Option<f64> {
+fn quantile_99(members: &[(Labels, Evaluation)]) -> Option<f64> {
     let bucket =
-        |(labels, found): &(Labels, Found)| Some((labels.get("le")?.parse::<f64>().ok()?, found.value));
+        |(labels, found): &(Labels, Evaluation)| Some((labels.get("le")?.parse::<f64>().ok()?, found.value));
     let mut buckets: Vec<(f64, f64)> = members.iter().filter_map(bucket).collect();
     buckets.sort_by(|one, other| one.0.total_cmp(&other.0));
     // Several processes have the same buckets.
@@ -261,12 +261,12 @@ fn quantile_99(members: &[(Labels, Found)]) -> Option<f64> {
 
 impl Series {
     /// The value, rate or increase at `now_s`.
-    fn over(&self, over: Over, now_s: u64) -> Option<f64> {
+    fn over(&self, over: TimeRange, now_s: u64) -> Option<f64> {
         let from_s = now_s.saturating_sub(span_s(over));
         match over {
-            Over::Now => self.moments.back().filter(|(at_s, _)| *at_s == now_s).map(|(_, value)| *value),
-            Over::Rate { .. } => self.rise(from_s).map(|rise| rise / span_s(over) as f64),
-            Over::Increase { .. } => self.rise(from_s),
+            TimeRange::Now => self.moments.back().filter(|(at_s, _)| *at_s == now_s).map(|(_, value)| *value),
+            TimeRange::Rate { .. } => self.rise(from_s).map(|rise| rise / span_s(over) as f64),
+            TimeRange::Increase { .. } => self.rise(from_s),
         }
     }
 
@@ -303,34 +303,36 @@ mod tests {
         found.map(|(labels, found)| (named(labels), found.value)).collect()
     }
 
-    fn value(how: How, by: &'static [&'static str], terms: &'static [Term]) -> Value {
+    fn value(how: Aggregation, by: &'static [&'static str], terms: &'static [Term]) -> Value {
         Value { how, by, terms }
     }
 
     #[test]
     fn series_become_numbers_as_in_prometheus() {
-        const HITS: &[Term] = &[Term { metric: "hits", labels: &[], over: Over::Now }];
-        const OF_A: &[Term] = &[Term { metric: "hits", labels: &[("at", &["a", "c"])], over: Over::Now }];
-        const BOTH: &[Term] = &[HITS[0], Term { metric: "misses", labels: &[], over: Over::Now }];
-        const RISE: &[Term] = &[Term { metric: "hits", labels: &[], over: Over::Increase { minutes: 1 } }];
-        const RATE: &[Term] = &[Term { metric: "hits", labels: &[], over: Over::Rate { minutes: 1 } }];
+        const HITS: &[Term] = &[Term { metric: "hits", labels: &[], over: TimeRange::Now }];
+        const OF_A: &[Term] =
+            &[Term { metric: "hits", labels: &[("at", &["a", "c"])], over: TimeRange::Now }];
+        const BOTH: &[Term] = &[HITS[0], Term { metric: "misses", labels: &[], over: TimeRange::Now }];
+        const RISE: &[Term] =
+            &[Term { metric: "hits", labels: &[], over: TimeRange::Increase { minutes: 1 } }];
+        const RATE: &[Term] = &[Term { metric: "hits", labels: &[], over: TimeRange::Rate { minutes: 1 } }];
         let now = "hits{at=\"a\",by=\"1\"} 3\nhits{at=\"a\",by=\"2\"} 5\nhits{at=\"b\",by=\"1\"} 7\n\
                    misses{at=\"b\",by=\"1\"} 0.5";
         type Case<'a> = (Value, &'a [&'a str], &'a [(&'a str, f64)]);
         let cases: [Case<'_>; 11] = [
-            (value(How::Each, &[], HITS), &[now], &[("a 1", 3.0), ("a 2", 5.0), ("b 1", 7.0)]),
-            (value(How::Each, &[], BOTH), &[now], &[("b 1", 7.5)]),
-            (value(How::Sum, &["at"], HITS), &[now], &[("a", 8.0), ("b", 7.0)]),
-            (value(How::Sum, &[], OF_A), &[now], &[("", 8.0)]),
-            (value(How::Max, &["at"], HITS), &[now], &[("a", 5.0), ("b", 7.0)]),
-            (value(How::Min, &[], HITS), &[now], &[("", 3.0)]),
+            (value(Aggregation::Each, &[], HITS), &[now], &[("a 1", 3.0), ("a 2", 5.0), ("b 1", 7.0)]),
+            (value(Aggregation::Each, &[], BOTH), &[now], &[("b 1", 7.5)]),
+            (value(Aggregation::Sum, &["at"], HITS), &[now], &[("a", 8.0), ("b", 7.0)]),
+            (value(Aggregation::Sum, &[], OF_A), &[now], &[("", 8.0)]),
+            (value(Aggregation::Max, &["at"], HITS), &[now], &[("a", 5.0), ("b", 7.0)]),
+            (value(Aggregation::Min, &[], HITS), &[now], &[("", 3.0)]),
             // The series has disappeared.
-            (value(How::Sum, &[], HITS), &[now, ""], &[]),
-            (value(How::Each, &[], RISE), &["hits 9", "hits 1", "hits 4", "hits 6"], &[("", 5.0)]),
-            (value(How::Each, &[], RATE), &["hits 1", "hits 4", "hits 7"], &[("", 0.1)]),
-            (value(How::Each, &[], RISE), &["hits 7"], &[]),
+            (value(Aggregation::Sum, &[], HITS), &[now, ""], &[]),
+            (value(Aggregation::Each, &[], RISE), &["hits 9", "hits 1", "hits 4", "hits 6"], &[("", 5.0)]),
+            (value(Aggregation::Each, &[], RATE), &["hits 1", "hits 4", "hits 7"], &[("", 0.1)]),
+            (value(Aggregation::Each, &[], RISE), &["hits 7"], &[]),
             // A reset is not an increase, but later counts are.
-            (value(How::Each, &[], RISE), &["hits 7", "hits 0", "hits 2"], &[("", 2.0)]),
+            (value(Aggregation::Each, &[], RISE), &["hits 7", "hits 0", "hits 2"], &[("", 2.0)]),
         ];
         for (value, texts, expected) in cases {
             let found = after(value, texts);
@@ -341,11 +343,11 @@ mod tests {
 
     #[test]
     fn a_quantile_lies_within_its_bucket() {
-        const TOOK: &[Term] = &[Term { metric: "took", labels: &[], over: Over::Now }];
+        const TOOK: &[Term] = &[Term { metric: "took", labels: &[], over: TimeRange::Now }];
         let with = |[first, second, all]: [u32; 3]| {
             let text =
                 format!("took{{le=\"10\"}} {first}\ntook{{le=\"20\"}} {second}\ntook{{le=\"+Inf\"}} {all}");
-            after(value(How::Quantile99, &[], TOOK), &[&text]).first().map(|(_, value)| *value)
+            after(value(Aggregation::Quantile99, &[], TOOK), &[&text]).first().map(|(_, value)| *value)
         };
         assert_eq!(with([98, 100, 100]), Some(15.0));
         assert_eq!(with([100, 100, 100]), Some(9.9));

@@ -3,7 +3,7 @@
 //! `EVENKEEL_WRITE=1 cargo test --package evenkeel-canary alarms::page` regenerates the part below its marker.
 
 use super::ALARMS;
-use super::alarm::{Alarm, Severity, Shown, filled};
+use super::alarm::{Alarm, DisplayUnit, Severity, filled};
 use super::rules::condition;
 use evenkeel_units::duration;
 use std::fs;
@@ -17,8 +17,8 @@ fn manual(page: &str) -> PathBuf {
 
 fn section(alarm: &Alarm) -> String {
     let summary = filled(alarm.summary, |name| match (name, alarm.shown) {
-        ("value", Shown::Number) => "N".to_owned(),
-        ("value", Shown::Share) => "N %".to_owned(),
+        ("value", DisplayUnit::Number) => "N".to_owned(),
+        ("value", DisplayUnit::Share) => "N %".to_owned(),
         (label, _) => label.to_uppercase(),
     });
     let told = match alarm.lasts_s {

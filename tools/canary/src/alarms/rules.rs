@@ -1,6 +1,6 @@
 //! Renders the alarms as Prometheus rules.
 
-use super::alarm::{Alarm, How, Over, Shown, Term, Value, When, filled};
+use super::alarm::{Aggregation, Alarm, DisplayUnit, Term, Threshold, TimeRange, Value, filled};
 use evenkeel_units::duration;
 
 /// The rules as Prometheus reads them: `evenkeel dashboard --rules`.
@@ -10,8 +10,8 @@ pub fn prometheus_rules(alarms: &[Alarm]) -> String {
     let mut rules = String::from("groups:\n  - name: evenkeel\n    rules:\n");
     for alarm in alarms {
         let template = |name: &str| match (name, alarm.shown) {
-            ("value", Shown::Number) => "{{ $value }}".to_owned(),
-            ("value", Shown::Share) => "{{ $value | humanizePercentage }}".to_owned(),
+            ("value", DisplayUnit::Number) => "{{ $value }}".to_owned(),
+            ("value", DisplayUnit::Share) => "{{ $value | humanizePercentage }}".to_owned(),
             (label, _) => format!("{{{{ $labels.{label} }}}}"),
         };
         rules.push_str(&format!(
@@ -34,9 +34,9 @@ pub(super) fn condition(alarm: &Alarm) -> String {
     let value = asked(&alarm.value);
     let share = alarm.per.as_ref().map_or_else(String::new, |per| format!(" / {}", asked(per)));
     let bound = match alarm.when {
-        When::Above(bound) => format!("> {bound}"),
-        When::Below(bound) => format!("< {bound}"),
-        When::Equals(bound) => format!("== {bound}"),
+        Threshold::Above(bound) => format!("> {bound}"),
+        Threshold::Below(bound) => format!("< {bound}"),
+        Threshold::Equals(bound) => format!("== {bound}"),
     };
     format!("{value}{share} {bound}")
 }
@@ -48,11 +48,11 @@ fn asked(value: &Value) -> String {
         labels => format!(" by ({}) ", labels.join(", ")),
     };
     match value.how {
-        How::Each => terms,
-        How::Sum => format!("sum{by}({terms})"),
-        How::Max => format!("max{by}({terms})"),
-        How::Min => format!("min{by}({terms})"),
-        How::Quantile99 => {
+        Aggregation::Each => terms,
+        Aggregation::Sum => format!("sum{by}({terms})"),
+        Aggregation::Max => format!("max{by}({terms})"),
+        Aggregation::Min => format!("min{by}({terms})"),
+        Aggregation::Quantile99 => {
             let labels = [&["le"][..], value.by].concat().join(", ");
             format!("histogram_quantile(0.99, sum by ({labels}) ({terms}))")
         }
@@ -70,9 +70,9 @@ fn series(term: &Term) -> String {
     };
     let found = format!("{}{labels}", term.metric);
     match term.over {
-        Over::Now => found,
-        Over::Rate { minutes } => format!("rate({found}[{minutes}m])"),
-        Over::Increase { minutes } => format!("increase({found}[{minutes}m])"),
+        TimeRange::Now => found,
+        TimeRange::Rate { minutes } => format!("rate({found}[{minutes}m])"),
+        TimeRange::Increase { minutes } => format!("increase({found}[{minutes}m])"),
     }
 }
 

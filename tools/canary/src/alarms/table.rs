@@ -1,19 +1,19 @@
 //! The alarms as data. Prometheus' rules, what canaries evaluate and the manual all come from here.
 
-use super::alarm::{Alarm, How, Over, Severity, Shown, Term, Value, When};
+use super::alarm::{Aggregation, Alarm, DisplayUnit, Severity, Term, Threshold, TimeRange, Value};
 use Severity::{Critical, Warning};
 
 const MINUTE: u32 = 60;
 const HOUR: u32 = 60 * MINUTE;
 const DAY_S: f64 = 86_400.0;
-const FIVE_MINUTES: Over = Over::Rate { minutes: 5 };
+const FIVE_MINUTES: TimeRange = TimeRange::Rate { minutes: 5 };
 
 /// Item requests with any outcome.
 const ASKED: Term = Term { metric: "evenkeel_router_table_requests_total", labels: &[], over: FIVE_MINUTES };
 const CERTIFICATE: Value = Value {
-    how: How::Each,
+    how: Aggregation::Each,
     by: &[],
-    terms: &[Term { metric: "evenkeel_certificate_expires_seconds", labels: &[], over: Over::Now }],
+    terms: &[Term { metric: "evenkeel_certificate_expires_seconds", labels: &[], over: TimeRange::Now }],
 };
 
 /// All alarms, the most urgent ones first.
@@ -21,15 +21,15 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelDown",
         value: Value {
-            how: How::Each,
+            how: Aggregation::Each,
             by: &[],
-            terms: &[Term { metric: "up", labels: &[("job", &["evenkeel"])], over: Over::Now }],
+            terms: &[Term { metric: "up", labels: &[("job", &["evenkeel"])], over: TimeRange::Now }],
         },
         per: None,
-        when: When::Equals(0.0),
+        when: Threshold::Equals(0.0),
         lasts_s: MINUTE,
         severity: Critical,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "{instance} is unreachable",
         remedy: "The process or its machine is down. Partitions stay available while they have a quorum. \
              Restart the process; if its disk is lost, replace the node.",
@@ -38,15 +38,15 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelNotReady",
         value: Value {
-            how: How::Each,
+            how: Aggregation::Each,
             by: &[],
-            terms: &[Term { metric: "evenkeel_ready", labels: &[], over: Over::Now }],
+            terms: &[Term { metric: "evenkeel_ready", labels: &[], over: TimeRange::Now }],
         },
         per: None,
-        when: When::Equals(0.0),
+        when: Threshold::Equals(0.0),
         lasts_s: MINUTE,
         severity: Critical,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "{instance} is running but not ready",
         remedy: "Its /readyz endpoint gives the reason.",
         page: "observing.md#what-each-process-tells",
@@ -54,19 +54,19 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelPartitionsDown",
         value: Value {
-            how: How::Max,
+            how: Aggregation::Max,
             by: &[],
             terms: &[Term {
                 metric: "evenkeel_cluster_partitions",
                 labels: &[("copies", &["none"])],
-                over: Over::Now,
+                over: TimeRange::Now,
             }],
         },
         per: None,
-        when: When::Above(0.0),
+        when: Threshold::Above(0.0),
         lasts_s: MINUTE,
         severity: Critical,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "{value} partitions have no in-sync replica on a running node",
         remedy: "Requests for their items fail. `evenkeel status` lists the partitions and the nodes to bring back.",
         page: "operations.md#what-to-watch",
@@ -74,15 +74,15 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelCatalogueDown",
         value: Value {
-            how: How::Sum,
+            how: Aggregation::Sum,
             by: &[],
-            terms: &[Term { metric: "evenkeel_cluster_nodes", labels: &[], over: Over::Now }],
+            terms: &[Term { metric: "evenkeel_cluster_nodes", labels: &[], over: TimeRange::Now }],
         },
         per: None,
-        when: When::Equals(0.0),
+        when: Threshold::Equals(0.0),
         lasts_s: MINUTE,
         severity: Critical,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "The catalogue has no leader",
         remedy: "Table creation and automatic repair are blocked. A majority of the catalogue's nodes must be \
              up: start those that are down.",
@@ -91,15 +91,15 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelMetadataDown",
         value: Value {
-            how: How::Max,
+            how: Aggregation::Max,
             by: &[],
-            terms: &[Term { metric: "evenkeel_metadata_whole", labels: &[], over: Over::Now }],
+            terms: &[Term { metric: "evenkeel_metadata_whole", labels: &[], over: TimeRange::Now }],
         },
         per: None,
-        when: When::Equals(0.0),
+        when: Threshold::Equals(0.0),
         lasts_s: MINUTE,
         severity: Critical,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "No metadata server is available",
         remedy: "Requests with cached routes still succeed; others fail. Start the servers that `evenkeel status` lists.",
         page: "operations.md#metadata-servers-of-their-own",
@@ -107,7 +107,7 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelServerErrors",
         value: Value {
-            how: How::Sum,
+            how: Aggregation::Sum,
             by: &[],
             terms: &[Term {
                 metric: "evenkeel_router_requests_total",
@@ -116,14 +116,14 @@ pub const ALARMS: &[Alarm] = &[
             }],
         },
         per: Some(Value {
-            how: How::Sum,
+            how: Aggregation::Sum,
             by: &[],
             terms: &[Term { metric: "evenkeel_router_requests_total", labels: &[], over: FIVE_MINUTES }],
         }),
-        when: When::Above(0.01),
+        when: Threshold::Above(0.01),
         lasts_s: 5 * MINUTE,
         severity: Critical,
-        shown: Shown::Share,
+        shown: DisplayUnit::Share,
         summary: "{value} of requests fail",
         remedy: "Clients get retryable errors. Check `evenkeel status` for missing nodes or replicas, and the \
              dashboard for the cause.",
@@ -132,15 +132,15 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelDiskFull",
         value: Value {
-            how: How::Max,
+            how: Aggregation::Max,
             by: &["instance", "node"],
-            terms: &[Term { metric: "evenkeel_disk_full", labels: &[], over: Over::Now }],
+            terms: &[Term { metric: "evenkeel_disk_full", labels: &[], over: TimeRange::Now }],
         },
         per: None,
-        when: When::Above(0.0),
+        when: Threshold::Above(0.0),
         lasts_s: 0,
         severity: Critical,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "The disk of node {node} is full",
         remedy: "The node serves only reads and deletes. Free disk space, or add nodes to take over some replicas.",
         page: "operations.md#add-a-machine",
@@ -149,10 +149,10 @@ pub const ALARMS: &[Alarm] = &[
         name: "EvenkeelCertificateEndsNow",
         value: CERTIFICATE,
         per: None,
-        when: When::Below(7.0 * DAY_S),
+        when: Threshold::Below(7.0 * DAY_S),
         lasts_s: HOUR,
         severity: Critical,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "A certificate of {instance} expires in less than 7 days",
         remedy: "Once it expires, the process cannot connect to the cluster. Run `evenkeel certs renew` and \
              replace the files; no restart is needed.",
@@ -161,7 +161,7 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelTableFails",
         value: Value {
-            how: How::Sum,
+            how: Aggregation::Sum,
             by: &["table"],
             terms: &[Term {
                 metric: "evenkeel_router_table_requests_total",
@@ -169,11 +169,11 @@ pub const ALARMS: &[Alarm] = &[
                 over: FIVE_MINUTES,
             }],
         },
-        per: Some(Value { how: How::Sum, by: &["table"], terms: &[ASKED] }),
-        when: When::Above(0.01),
+        per: Some(Value { how: Aggregation::Sum, by: &["table"], terms: &[ASKED] }),
+        when: Threshold::Above(0.01),
         lasts_s: 10 * MINUTE,
         severity: Critical,
-        shown: Shown::Share,
+        shown: DisplayUnit::Share,
         summary: "{value} of the requests for table {table} fail",
         remedy: "`evenkeel status` lists unavailable partitions and the nodes to bring back. `evenkeel \
              availability` shows when the failures began, and the events at that time.",
@@ -182,15 +182,15 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelApplicationsNotice",
         value: Value {
-            how: How::Sum,
+            how: Aggregation::Sum,
             by: &[],
             terms: &[Term { metric: "evenkeel_router_requests_lost_total", labels: &[], over: FIVE_MINUTES }],
         },
-        per: Some(Value { how: How::Sum, by: &[], terms: &[ASKED] }),
-        when: When::Above(0.001),
+        per: Some(Value { how: Aggregation::Sum, by: &[], terms: &[ASKED] }),
+        when: Threshold::Above(0.001),
         lasts_s: 5 * MINUTE,
         severity: Critical,
-        shown: Shown::Share,
+        shown: DisplayUnit::Share,
         summary: "{value} of requests fail after all retries",
         remedy: "Applications see errors despite SDK retries. Check `evenkeel status` for missing nodes or \
              replicas, and the dashboard for the cause.",
@@ -199,19 +199,19 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelCanariesFail",
         value: Value {
-            how: How::Sum,
+            how: Aggregation::Sum,
             by: &["instance"],
             terms: &[Term {
                 metric: "evenkeel_canary_requests_total",
                 labels: &[("outcome", &["lost"])],
-                over: Over::Increase { minutes: 5 },
+                over: TimeRange::Increase { minutes: 5 },
             }],
         },
         per: None,
-        when: When::Above(2.0),
+        when: Threshold::Above(2.0),
         lasts_s: MINUTE,
         severity: Critical,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "Requests of the canary {instance} fail after all retries",
         remedy: "Applications near it see errors too. Run `evenkeel status` on that machine: its zone may be isolated.",
         page: "observing.md#canaries",
@@ -219,19 +219,19 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelWrongAnswer",
         value: Value {
-            how: How::Sum,
+            how: Aggregation::Sum,
             by: &["instance"],
             terms: &[Term {
                 metric: "evenkeel_canary_wrong_answers_total",
                 labels: &[],
-                over: Over::Increase { minutes: 10 },
+                over: TimeRange::Increase { minutes: 10 },
             }],
         },
         per: None,
-        when: When::Above(0.0),
+        when: Threshold::Above(0.0),
         lasts_s: 0,
         severity: Critical,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "The canary {instance} did not read what it had written",
         remedy: "This is a bug in Evenkeel: keep the logs of all nodes and routers. The canary's log shows the \
              item and the mismatch.",
@@ -240,19 +240,19 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelNoQuorum",
         value: Value {
-            how: How::Max,
+            how: Aggregation::Max,
             by: &[],
             terms: &[Term {
                 metric: "evenkeel_canary_partitions_without_quorum",
                 labels: &[],
-                over: Over::Now,
+                over: TimeRange::Now,
             }],
         },
         per: None,
-        when: When::Above(0.0),
+        when: Threshold::Above(0.0),
         lasts_s: MINUTE,
         severity: Critical,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "At least {value} partitions have lost their quorum and reject writes",
         remedy: "Start the nodes that `evenkeel status` names.",
         page: "operations.md#what-to-watch",
@@ -260,15 +260,15 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelPartitionQuarantined",
         value: Value {
-            how: How::Max,
+            how: Aggregation::Max,
             by: &["instance", "node", "partition"],
-            terms: &[Term { metric: "evenkeel_partition_quarantined", labels: &[], over: Over::Now }],
+            terms: &[Term { metric: "evenkeel_partition_quarantined", labels: &[], over: TimeRange::Now }],
         },
         per: None,
-        when: When::Above(0.0),
+        when: Threshold::Above(0.0),
         lasts_s: 0,
         severity: Critical,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "Partition {partition} is quarantined on node {node}",
         remedy: "Its background work crashed the node repeatedly. Other partitions keep serving. `evenkeel status` \
                  names the table and the cause. Keep the log of the node: this is a bug in Evenkeel.",
@@ -277,15 +277,19 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelClockOffset",
         value: Value {
-            how: How::Max,
+            how: Aggregation::Max,
             by: &["instance", "node"],
-            terms: &[Term { metric: "evenkeel_clock_offset_milliseconds", labels: &[], over: Over::Now }],
+            terms: &[Term {
+                metric: "evenkeel_clock_offset_milliseconds",
+                labels: &[],
+                over: TimeRange::Now,
+            }],
         },
         per: None,
-        when: When::Above(200.0),
+        when: Threshold::Above(200.0),
         lasts_s: MINUTE,
         severity: Warning,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "The clock of node {node} is off by {value} ms",
         remedy: "Check NTP on that machine. Meanwhile the node stamps writes with the time of its peers.",
         page: "health.md#clocks",
@@ -293,15 +297,15 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelTimestampsInFuture",
         value: Value {
-            how: How::Max,
+            how: Aggregation::Max,
             by: &["instance", "node"],
-            terms: &[Term { metric: "evenkeel_clock_future_seconds", labels: &[], over: Over::Now }],
+            terms: &[Term { metric: "evenkeel_clock_future_seconds", labels: &[], over: TimeRange::Now }],
         },
         per: None,
-        when: When::Above(1.0),
+        when: Threshold::Above(1.0),
         lasts_s: MINUTE,
         severity: Warning,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "A partition led by node {node} is {value} seconds in the future",
         remedy: "Backups stay complete, but times until then cannot be restored. `evenkeel status` names the table.",
         page: "health.md#clocks",
@@ -309,19 +313,19 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelTransactionStuck",
         value: Value {
-            how: How::Max,
+            how: Aggregation::Max,
             by: &["instance", "node"],
             terms: &[Term {
                 metric: "evenkeel_oldest_prepared_transaction_seconds",
                 labels: &[],
-                over: Over::Now,
+                over: TimeRange::Now,
             }],
         },
         per: None,
-        when: When::Above(60.0),
+        when: Threshold::Above(60.0),
         lasts_s: 0,
         severity: Critical,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "A transaction on node {node} has been prepared for {value} seconds",
         remedy: "Writes to its keys are rejected until it finishes. `evenkeel status` names the partition and the \
                  error. The ledger and every partition in the transaction need a leader.",
@@ -330,15 +334,15 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelBackgroundJobFails",
         value: Value {
-            how: How::Max,
+            how: Aggregation::Max,
             by: &["instance", "node", "kind"],
-            terms: &[Term { metric: "evenkeel_background_jobs_failing", labels: &[], over: Over::Now }],
+            terms: &[Term { metric: "evenkeel_background_jobs_failing", labels: &[], over: TimeRange::Now }],
         },
         per: None,
-        when: When::Above(0.0),
+        when: Threshold::Above(0.0),
         lasts_s: 5 * MINUTE,
         severity: Warning,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "Background jobs of kind {kind} keep failing on node {node}",
         remedy: "The node keeps retrying. `evenkeel status` and the log of the node show the partition and the \
                  latest error.",
@@ -348,10 +352,10 @@ pub const ALARMS: &[Alarm] = &[
         name: "EvenkeelCertificateEnds",
         value: CERTIFICATE,
         per: None,
-        when: When::Below(30.0 * DAY_S),
+        when: Threshold::Below(30.0 * DAY_S),
         lasts_s: HOUR,
         severity: Warning,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "A certificate of {instance} expires in less than 30 days",
         remedy: "Run `evenkeel certs renew` and replace the files; no restart is needed.",
         page: "certificates.md#renew-them",
@@ -359,15 +363,15 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelCopiesMissing",
         value: Value {
-            how: How::Max,
+            how: Aggregation::Max,
             by: &[],
-            terms: &[Term { metric: "evenkeel_cluster_copies_missing", labels: &[], over: Over::Now }],
+            terms: &[Term { metric: "evenkeel_cluster_copies_missing", labels: &[], over: TimeRange::Now }],
         },
         per: None,
-        when: When::Above(0.0),
+        when: Threshold::Above(0.0),
         lasts_s: 30 * MINUTE,
         severity: Warning,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "{value} replicas have been missing for 30 minutes",
         remedy: "The cluster rebuilds them automatically if it can. `evenkeel status` says what it waits for, \
              such as another node in a zone, or a replica that is catching up. Do not restart other nodes \
@@ -377,22 +381,22 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelDiskFillsUp",
         value: Value {
-            how: How::Sum,
+            how: Aggregation::Sum,
             by: &["instance", "node"],
-            terms: &[Term { metric: "evenkeel_disk_room_bytes", labels: &[], over: Over::Now }],
+            terms: &[Term { metric: "evenkeel_disk_room_bytes", labels: &[], over: TimeRange::Now }],
         },
         per: Some(Value {
-            how: How::Sum,
+            how: Aggregation::Sum,
             by: &["instance", "node"],
             terms: &[
-                Term { metric: "evenkeel_disk_room_bytes", labels: &[], over: Over::Now },
-                Term { metric: "evenkeel_disk_used_bytes", labels: &[], over: Over::Now },
+                Term { metric: "evenkeel_disk_room_bytes", labels: &[], over: TimeRange::Now },
+                Term { metric: "evenkeel_disk_used_bytes", labels: &[], over: TimeRange::Now },
             ],
         }),
-        when: When::Below(0.15),
+        when: Threshold::Below(0.15),
         lasts_s: 10 * MINUTE,
         severity: Warning,
-        shown: Shown::Share,
+        shown: DisplayUnit::Share,
         summary: "Node {node} has {value} of its space left",
         remedy: "Add nodes or larger disks before it is full. A node with a full disk rejects writes.",
         page: "operations.md#add-a-machine",
@@ -400,7 +404,7 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelWritesRefused",
         value: Value {
-            how: How::Sum,
+            how: Aggregation::Sum,
             by: &["instance", "node"],
             terms: &[
                 Term { metric: "evenkeel_refused_table_full_total", labels: &[], over: FIVE_MINUTES },
@@ -410,10 +414,10 @@ pub const ALARMS: &[Alarm] = &[
             ],
         },
         per: None,
-        when: When::Above(0.0),
+        when: Threshold::Above(0.0),
         lasts_s: 10 * MINUTE,
         severity: Warning,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "Node {node} is overloaded and rejects writes",
         remedy: "Clients get retryable errors. If this persists, add nodes or use faster disks.",
         page: "operations.md#what-to-watch",
@@ -421,19 +425,19 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelTableThrottled",
         value: Value {
-            how: How::Sum,
+            how: Aggregation::Sum,
             by: &["table"],
             terms: &[Term {
                 metric: "evenkeel_router_throttled_requests_total",
                 labels: &[],
-                over: Over::Rate { minutes: 2 },
+                over: TimeRange::Rate { minutes: 2 },
             }],
         },
         per: None,
-        when: When::Above(0.0),
+        when: Threshold::Above(0.0),
         lasts_s: 5 * MINUTE,
         severity: Warning,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "Table {table} is throttled",
         remedy: "Requests exceed its throughput. Raise it with UpdateTable, or spread the load: `evenkeel table \
              hot` lists the hottest keys.",
@@ -442,15 +446,15 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelIndexBehind",
         value: Value {
-            how: How::Max,
+            how: Aggregation::Max,
             by: &["instance", "node"],
-            terms: &[Term { metric: "evenkeel_index_lag_seconds", labels: &[], over: Over::Now }],
+            terms: &[Term { metric: "evenkeel_index_lag_seconds", labels: &[], over: TimeRange::Now }],
         },
         per: None,
-        when: When::Above(60.0),
+        when: Threshold::Above(60.0),
         lasts_s: 5 * MINUTE,
         severity: Warning,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "An index is {value} seconds behind node {node}",
         remedy: "Queries on the index return stale items, and writes to its table are throttled at five minutes \
              of lag. Check for hot index keys with `evenkeel table hot TABLE:INDEX`.",
@@ -459,7 +463,7 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelSlow",
         value: Value {
-            how: How::Quantile99,
+            how: Aggregation::Quantile99,
             by: &[],
             terms: &[Term {
                 metric: "evenkeel_router_request_microseconds_bucket",
@@ -468,10 +472,10 @@ pub const ALARMS: &[Alarm] = &[
             }],
         },
         per: None,
-        when: When::Above(100_000.0),
+        when: Threshold::Above(100_000.0),
         lasts_s: 10 * MINUTE,
         severity: Warning,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "p99 request latency is above 0.1 s",
         remedy: "`evenkeel trace` shows where a request spends its time; the dashboard shows whether disks or \
              CPUs are busy.",
@@ -480,7 +484,7 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelRouterFails",
         value: Value {
-            how: How::Sum,
+            how: Aggregation::Sum,
             by: &["router"],
             terms: &[Term {
                 metric: "evenkeel_canary_attempts_total",
@@ -489,14 +493,14 @@ pub const ALARMS: &[Alarm] = &[
             }],
         },
         per: Some(Value {
-            how: How::Sum,
+            how: Aggregation::Sum,
             by: &["router"],
             terms: &[Term { metric: "evenkeel_canary_attempts_total", labels: &[], over: FIVE_MINUTES }],
         }),
-        when: When::Above(0.5),
+        when: Threshold::Above(0.5),
         lasts_s: 5 * MINUTE,
         severity: Warning,
-        shown: Shown::Share,
+        shown: DisplayUnit::Share,
         summary: "{value} of the requests that canaries send to the router {router} fail",
         remedy: "Applications retry at other routers. Check this router's log and restart it.",
         page: "observing.md#canaries",
@@ -504,15 +508,15 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelCanarySilent",
         value: Value {
-            how: How::Max,
+            how: Aggregation::Max,
             by: &[],
-            terms: &[Term { metric: "evenkeel_canary_silent", labels: &[], over: Over::Now }],
+            terms: &[Term { metric: "evenkeel_canary_silent", labels: &[], over: TimeRange::Now }],
         },
         per: None,
-        when: When::Above(0.0),
+        when: Threshold::Above(0.0),
         lasts_s: 10 * MINUTE,
         severity: Warning,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "{value} canaries have stopped sending heartbeats",
         remedy: "Availability is not measured from their machines. Restart `evenkeel-canary` there. A removed \
              machine's canary is dropped after a day.",
@@ -521,15 +525,15 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelArchiveBehind",
         value: Value {
-            how: How::Max,
+            how: Aggregation::Max,
             by: &["instance", "node"],
-            terms: &[Term { metric: "evenkeel_archive_unsent_seconds", labels: &[], over: Over::Now }],
+            terms: &[Term { metric: "evenkeel_archive_unsent_seconds", labels: &[], over: TimeRange::Now }],
         },
         per: None,
-        when: When::Above(900.0),
+        when: Threshold::Above(900.0),
         lasts_s: 0,
         severity: Warning,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "Node {node} has sent nothing to the archive for {value} seconds",
         remedy: "The node retains unarchived WAL up to a quarter of its WAL space; beyond that, point-in-time \
              recovery has gaps. `evenkeel status` shows the object store's error.",
@@ -538,19 +542,19 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelArchiveGap",
         value: Value {
-            how: How::Sum,
+            how: Aggregation::Sum,
             by: &["instance", "node"],
             terms: &[Term {
                 metric: "evenkeel_archive_gaps_total",
                 labels: &[],
-                over: Over::Increase { minutes: 60 },
+                over: TimeRange::Increase { minutes: 60 },
             }],
         },
         per: None,
-        when: When::Above(0.0),
+        when: Threshold::Above(0.0),
         lasts_s: 0,
         severity: Warning,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "Partitions led by node {node} have gaps in point-in-time recovery",
         remedy: "The WAL was truncated before it was archived, or archive objects were lost. The node's log \
              lists the partitions and times. Later times can be restored.",
@@ -559,19 +563,19 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelArchiveDiffers",
         value: Value {
-            how: How::Sum,
+            how: Aggregation::Sum,
             by: &["instance", "node"],
             terms: &[Term {
                 metric: "evenkeel_archive_differences_total",
                 labels: &[],
-                over: Over::Increase { minutes: 60 },
+                over: TimeRange::Increase { minutes: 60 },
             }],
         },
         per: None,
-        when: When::Above(0.0),
+        when: Threshold::Above(0.0),
         lasts_s: 0,
         severity: Warning,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "The archive differs from all replicas of a partition that node {node} leads",
         remedy: "It is unknown which is correct, so nothing was repaired, and the archived version is kept for \
              a week. The log of the node names the partition; `evenkeel partition scrub --reference` shows \
@@ -581,19 +585,19 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelDamage",
         value: Value {
-            how: How::Max,
+            how: Aggregation::Max,
             by: &["instance", "node"],
             terms: &[
-                Term { metric: "evenkeel_bad_pages", labels: &[], over: Over::Now },
-                Term { metric: "evenkeel_bad_frames", labels: &[], over: Over::Now },
-                Term { metric: "evenkeel_damaged_partitions", labels: &[], over: Over::Now },
+                Term { metric: "evenkeel_bad_pages", labels: &[], over: TimeRange::Now },
+                Term { metric: "evenkeel_bad_frames", labels: &[], over: TimeRange::Now },
+                Term { metric: "evenkeel_damaged_partitions", labels: &[], over: TimeRange::Now },
             ],
         },
         per: None,
-        when: When::Above(0.0),
+        when: Threshold::Above(0.0),
         lasts_s: HOUR,
         severity: Warning,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "Node {node} has corrupt data on disk",
         remedy: "Corrupt replicas are rebuilt from healthy ones. If this recurs, replace the disk; the node's \
              log lists the files.",
@@ -602,19 +606,19 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelCheckpointsFail",
         value: Value {
-            how: How::Each,
+            how: Aggregation::Each,
             by: &[],
             terms: &[Term {
                 metric: "evenkeel_checkpoints_failed_total",
                 labels: &[],
-                over: Over::Increase { minutes: 30 },
+                over: TimeRange::Increase { minutes: 30 },
             }],
         },
         per: None,
-        when: When::Above(0.0),
+        when: Threshold::Above(0.0),
         lasts_s: 30 * MINUTE,
         severity: Warning,
-        shown: Shown::Number,
+        shown: DisplayUnit::Number,
         summary: "Checkpoints fail on node {node}",
         remedy: "New writes accumulate in the memtables and the WAL until these are full. Check the disk and \
              the node's log.",

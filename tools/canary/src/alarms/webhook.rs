@@ -1,9 +1,9 @@
 //! Webhook notifications in Alertmanager's widely supported format.
 
-use super::calls::Call;
 use super::evaluate::Labels;
+use super::notifications::Notification;
 use crate::config::AlarmsSection;
-use crate::numbers::Numbers;
+use crate::counters::Counters;
 use crate::web;
 use bytes::Bytes;
 use evenkeel_units::date::rfc3339;
@@ -66,7 +66,7 @@ pub struct Alert {
 
 impl Alert {
     /// Builds the alert for a notification.
-    pub fn new(call: &Call, sender: &Sender) -> Alert {
+    pub fn new(call: &Notification, sender: &Sender) -> Alert {
         let alarm = call.lasting.alarm;
         let mut labels = call.lasting.labels.clone();
         labels.insert("alertname".to_owned(), alarm.name.to_owned());
@@ -139,7 +139,7 @@ impl Outbox {
         &self,
         settings: impl Fn() -> AlarmsSection,
         pause: Duration,
-        numbers: &RefCell<Numbers>,
+        numbers: &RefCell<Counters>,
     ) {
         loop {
             self.send_waiting(&settings, pause, numbers).await;
@@ -153,7 +153,7 @@ impl Outbox {
         &self,
         settings: impl Fn() -> AlarmsSection,
         pause: Duration,
-        numbers: &RefCell<Numbers>,
+        numbers: &RefCell<Counters>,
     ) {
         loop {
             let alerts = self.take();
@@ -272,7 +272,7 @@ async fn send(text: &Bytes, settings: &AlarmsSection) -> Result<(), Refusal> {
 mod tests {
     use super::*;
     use crate::alarms::ALARMS;
-    use crate::alarms::evaluate::Lasting;
+    use crate::alarms::evaluate::FiringAlarm;
     use crate::metric_table::ALARMS_LOST;
     use crate::testing;
     use serde_json::Value;
@@ -280,11 +280,11 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio::select;
 
-    fn call(instance: &str, until_s: Option<u64>, is_repeated: bool) -> Call {
+    fn call(instance: &str, until_s: Option<u64>, is_repeated: bool) -> Notification {
         let labels = Labels::from([("instance".to_owned(), instance.to_owned())]);
         let lasting =
-            Lasting { alarm: &ALARMS[0], labels, value: 0.0, since_s: 1_800_000_123, is_shared: false };
-        Call { lasting, until_s, is_repeated }
+            FiringAlarm { alarm: &ALARMS[0], labels, value: 0.0, since_s: 1_800_000_123, is_shared: false };
+        Notification { lasting, until_s, is_repeated }
     }
 
     fn sender(seen_from: &str) -> Sender {
@@ -394,7 +394,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let webhook = Some(format!("http://{}/hook", listener.local_addr().unwrap()));
         let settings = AlarmsSection { webhook, ..AlarmsSection::default() };
-        let (outbox, numbers) = (Outbox::default(), RefCell::new(Numbers::new()));
+        let (outbox, numbers) = (Outbox::default(), RefCell::new(Counters::new()));
         for until_s in [None, Some(1_800_000_200)].into_iter().cycle().take(count) {
             outbox.put(Alert::new(&call("db1", until_s, false), &sender("db3")));
         }

@@ -1,11 +1,11 @@
 //! `evenkeel archive backups`: the backups in an object store, read without any cluster.
 
-use super::{Archive, ArchiveError, LookArguments, shown_moment};
+use super::{Archive, ArchiveError, ReadArguments, shown_moment};
 use crate::output::{Output, columns, print, print_json, size, tell};
 use evenkeel_archive::limits::GETS_MAX;
 use evenkeel_archive::names;
-use evenkeel_host::together::at_most;
-use evenkeel_host::{ObjectError, Objects, Stored};
+use evenkeel_host::join::at_most;
+use evenkeel_host::{ObjectError, ObjectInfo, Objects};
 use evenkeel_model::catalogue::{RowError, TableRow};
 use evenkeel_model::{Backup, ClusterId, ItemView};
 use serde_json::json;
@@ -65,8 +65,8 @@ impl StoredBackup {
 ///
 /// # Errors
 /// The store fails.
-pub async fn list_all(store: &impl Objects, folder: &str) -> Result<Vec<Stored>, ObjectError> {
-    let mut objects: Vec<Stored> = Vec::new();
+pub async fn list_all(store: &impl Objects, folder: &str) -> Result<Vec<ObjectInfo>, ObjectError> {
+    let mut objects: Vec<ObjectInfo> = Vec::new();
     loop {
         let page = store.list(folder, objects.last().map_or("", |last| &last.name)).await?;
         let is_last = !page.more || page.objects.is_empty();
@@ -77,7 +77,7 @@ pub async fn list_all(store: &impl Objects, folder: &str) -> Result<Vec<Stored>,
     }
 }
 
-pub(super) async fn run(look: &LookArguments) -> Result<(), ArchiveError> {
+pub(super) async fn run(look: &ReadArguments) -> Result<(), ArchiveError> {
     let (archive, clusters) = look.place.open_all().await?;
     let mut backups = StoredBackup::read_all(&archive, &clusters).await?;
     backups.retain(|found| look.table.as_ref().is_none_or(|name| *name == found.table.name));

@@ -1,9 +1,9 @@
 //! A cluster's catalogue, rebuilt from its archive.
 
 use super::ArchiveError;
-use super::place::Archive;
+use super::location::Archive;
 use evenkeel_archive::names::Folder;
-use evenkeel_archive::{Item, Until, Wanted};
+use evenkeel_archive::{Item, RebuildLimit, RebuildRequest};
 use evenkeel_model::catalogue::{
     PartitionRow, RecoveryRow, RowError, TableRow, UserRow, partitions_prefix, recoveries_prefix,
     tables_prefix, users_prefix,
@@ -27,9 +27,9 @@ impl Catalogue {
     ///
     /// # Errors
     /// See [`ArchiveError`].
-    pub async fn read(archive: &Archive, until: Until) -> Result<Catalogue, ArchiveError> {
+    pub async fn read(archive: &Archive, until: RebuildLimit) -> Result<Catalogue, ArchiveError> {
         let (table, partition) = (TableId::CATALOGUE, PartitionId::CATALOGUE);
-        let wanted = Wanted::all(Folder { cluster: archive.cluster, table, partition }, until);
+        let wanted = RebuildRequest::all(Folder { cluster: archive.cluster, table, partition }, until);
         let (mut catalogue, mut fault) = (Catalogue::default(), None);
         let take = |items: Vec<Item>| {
             let added = items.iter().try_for_each(|item| catalogue.add(item));
@@ -73,7 +73,7 @@ fn row<T>(item: &Item, read: impl FnOnce(&Attributes) -> Result<T, RowError>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_model::catalogue::{Rights, partition_key, recovery_key, sequence_key, user_key};
+    use evenkeel_model::catalogue::{Permissions, partition_key, recovery_key, sequence_key, user_key};
     use evenkeel_model::encode_item;
 
     #[test]
@@ -85,7 +85,7 @@ mod tests {
             let row = PartitionRow { id, table, lower, ..PartitionRow::catalogue(Vec::new()) };
             catalogue.add(&item(partition_key(id), row.to_attributes())).unwrap();
         }
-        let user = UserRow { name: "ann".to_owned(), keys: Vec::new(), rights: Rights::All, pass: None };
+        let user = UserRow { name: "ann".to_owned(), keys: Vec::new(), rights: Permissions::All, pass: None };
         catalogue.add(&item(user_key("ann"), user.to_attributes())).unwrap();
         let recovery = RecoveryRow { table: TableId(3), days: 35, since_ms: Some(1) };
         catalogue.add(&item(recovery_key(TableId(3)), recovery.to_attributes())).unwrap();

@@ -1,6 +1,6 @@
 //! `evenkeel archive init`: lets a cluster write to an empty store that replaces a lost one.
 
-use super::{ArchiveError, PlaceArguments};
+use super::{ArchiveError, LocationArguments};
 use crate::output::print;
 use evenkeel_archive::names::marker;
 use evenkeel_host::Objects;
@@ -9,7 +9,7 @@ use evenkeel_host::Objects;
 ///
 /// # Errors
 /// See [`ArchiveError`].
-pub async fn run(place: &PlaceArguments) -> Result<(), ArchiveError> {
+pub async fn run(place: &LocationArguments) -> Result<(), ArchiveError> {
     let archive = place.open().await?;
     let marker = marker(archive.cluster);
     archive.store.put(&marker, Default::default()).await?;

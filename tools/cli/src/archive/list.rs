@@ -1,9 +1,9 @@
 //! `evenkeel archive list`: the tables in an archive.
 
-use super::{Archive, ArchiveError, Catalogue, LookArguments, bases_of, shown_moment};
+use super::{Archive, ArchiveError, Catalogue, ReadArguments, bases_of, shown_moment};
 use crate::output::{Output, columns, print, print_json, size, tell};
 use evenkeel_archive::names::{GapName, LogName, parent_in, tables};
-use evenkeel_archive::{Group, Until, Walk};
+use evenkeel_archive::{Group, RebuildLimit, Walk};
 use evenkeel_model::{PartitionId, Slot, TableId, Timestamp};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ struct Summary {
 ///
 /// # Errors
 /// See [`ArchiveError`].
-pub async fn run(look: &LookArguments) -> Result<(), ArchiveError> {
+pub async fn run(look: &ReadArguments) -> Result<(), ArchiveError> {
     let archive = look.place.open().await?;
     let names = names(&archive).await;
     let mut summaries: BTreeMap<TableId, Summary> = BTreeMap::new();
@@ -54,7 +54,7 @@ pub async fn run(look: &LookArguments) -> Result<(), ArchiveError> {
 /// The names of tables by their ids. Without a catalogue they are listed by these alone.
 async fn names(archive: &Archive) -> BTreeMap<TableId, String> {
     let mut names = BTreeMap::from([(TableId::CATALOGUE, "(catalogue)".to_owned())]);
-    match Catalogue::read(archive, Until::End).await {
+    match Catalogue::read(archive, RebuildLimit::End).await {
         Ok(catalogue) => names.extend(catalogue.tables.into_iter().map(|table| (table.id, table.name))),
         Err(error) => tell(format_args!("cannot read table names: {error}")),
     }
@@ -127,8 +127,8 @@ fn as_json((table, name, summary): (TableId, Option<String>, &Summary)) -> Value
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_archive::names::{BaseName, Folder};
-    use evenkeel_host::Stored;
+    use evenkeel_archive::names::{Folder, SnapshotName};
+    use evenkeel_host::ObjectInfo;
     use evenkeel_model::ClusterId;
 
     #[test]
@@ -145,7 +145,7 @@ mod tests {
         };
         let base = |folder: Folder, time| {
             let time = second(time);
-            BaseName { slot: Slot(5), time, checksum: 0, writer: 0, is_sure: true }.in_folder(folder)
+            SnapshotName { slot: Slot(5), time, checksum: 0, writer: 0, is_sure: true }.in_folder(folder)
         };
         let (whole, half, other) = (folder(5), folder(6), folder(7));
         let mut summary = Summary::default();
@@ -154,13 +154,13 @@ mod tests {
             (half, vec![log(half, 10, 10, 60, false), half.parent(whole.partition)]),
             (other, vec![log(other, 1, 2, 45, false), log(other, 3, 4, 70, false)]),
         ] {
-            let object = |name| Stored { name, bytes: 10, modified_ms: 0 };
+            let object = |name| ObjectInfo { name, bytes: 10, modified_ms: 0 };
             let objects = names.into_iter().map(object).collect();
             summary.add(&Group { table: TableId(3), folder: Some(folder), objects });
         }
         let gap = |from, to| {
             let gap = GapName { from: second(from), to: second(to), partition: whole.partition };
-            Stored { name: gap.in_folder(whole), ..Stored::default() }
+            ObjectInfo { name: gap.in_folder(whole), ..ObjectInfo::default() }
         };
         summary.add(&Group { table: TableId(3), folder: None, objects: vec![gap(0, 40), gap(46, 48)] });
         let shown = text([(TableId(3), Some("ships".to_owned()), &summary)].into_iter());

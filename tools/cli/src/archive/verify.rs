@@ -1,12 +1,13 @@
 //! `evenkeel archive verify`: checks that every backup and recovery point can be restored.
 
-use super::{Archive, ArchiveError, Catalogue, LookArguments, bases_of, shown_moment};
+use super::{Archive, ArchiveError, Catalogue, ReadArguments, bases_of, shown_moment};
 use crate::output::{Output, print, print_json};
-use evenkeel_archive::names::{BaseName, Folder, GapName, LogName, backups, table_folder, tables};
+use evenkeel_archive::names::{Folder, GapName, LogName, SnapshotName, backups, table_folder, tables};
 use evenkeel_archive::{
-    Group, Lacking, RebuildError, Until, Walk, Wanted, check_chain, check_content, form, plan,
+    Group, MissingData, RebuildError, RebuildLimit, RebuildRequest, Walk, check_chain, check_content, format,
+    plan,
 };
-use evenkeel_host::{ObjectError, Objects, Stored};
+use evenkeel_host::{ObjectError, ObjectInfo, Objects};
 use evenkeel_model::catalogue::RecoveryRow;
 use evenkeel_model::{Backup, PartitionId, Slot, TableId, Timestamp};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -18,7 +19,7 @@ const NS_PER_MS: u64 = 1_000_000;
 const MS_PER_DAY: u64 = 24 * 3600 * 1000;
 
 /// Verification progress and findings.
-struct Verified<'a> {
+struct VerifyReport<'a> {
     archive: &'a Archive,
     catalogue: Catalogue,
     now_ms: u64,
@@ -33,9 +34,9 @@ struct Verified<'a> {
 ///
 /// # Errors
 /// See [`ArchiveError`]; [`ArchiveError::Faults`] if anything is wrong.
-pub async fn run(look: &LookArguments, reads_content: bool) -> Result<(), ArchiveError> {
+pub async fn run(look: &ReadArguments, reads_content: bool) -> Result<(), ArchiveError> {
     let archive = look.place.open().await?;
-    let catalogue = Catalogue::read(&archive, Until::End).await?;
+    let catalogue = Catalogue::read(&archive, RebuildLimit::End).await?;
     let only = match &look.table {
         None => None,
         Some(name) => {
@@ -44,7 +45,7 @@ pub async fn run(look: &LookArguments, reads_content: bool) -> Result<(), Archiv
         }
     };
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let mut verified = Verified {
+    let mut verified = VerifyReport {
         archive: &archive,
         catalogue,
         now_ms: u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX),
@@ -57,7 +58,7 @@ pub async fn run(look: &LookArguments, reads_content: bool) -> Result<(), Archiv
     verified.tables(only).await?;
     verified.backups(only).await?;
     verified.bar.finish_and_clear();
-    let Verified { partitions, bytes, faults, .. } = verified;
+    let VerifyReport { partitions, bytes, faults, .. } = verified;
     match look.output {
         Output::Table => {
             let lines: String = faults.iter().map(|fault| format!("{fault}\n")).collect();
@@ -74,7 +75,7 @@ fn bar() -> ProgressBar {
     ProgressBar::new_spinner().with_style(style.expect("the template is right"))
 }
 
-impl Verified<'_> {
+impl VerifyReport<'_> {
     async fn tables(&mut self, only: Option<TableId>) -> Result<(), ArchiveError> {
         let cluster = self.archive.cluster;
         let folder = only.map_or_else(|| tables(cluster), |table| table_folder(cluster, table));
@@ -106,7 +107,7 @@ impl Verified<'_> {
         self.bar.set_message(format!("partition {}", folder.partition));
         let logs: Vec<LogName> = group.objects.iter().filter_map(|log| LogName::parse(&log.name)).collect();
         let is_over = logs.iter().any(|log| log.is_end);
-        let last = Wanted::all(folder, Until::End);
+        let last = RebuildRequest::all(folder, RebuildLimit::End);
         // A split parent is verified through its children, as far as they depend on it.
         if !is_over {
             self.check(&last, "latest state").await?;
@@ -132,7 +133,7 @@ impl Verified<'_> {
     }
 
     /// Records a fault if content cannot be restored.
-    async fn check(&mut self, wanted: &Wanted, what: &str) -> Result<(), ArchiveError> {
+    async fn check(&mut self, wanted: &RebuildRequest, what: &str) -> Result<(), ArchiveError> {
         let Archive { store, scratch, .. } = self.archive;
         let checked = match self.reads_content {
             true => check_content(store, scratch, wanted).await.map(drop),
@@ -148,10 +149,10 @@ impl Verified<'_> {
 
     /// The same for the first second to which a partition can be restored.
     async fn check_begin(&mut self, folder: Folder, from: Timestamp) -> Result<(), ArchiveError> {
-        let wanted = Wanted::all(folder, Until::Time(from));
+        let wanted = RebuildRequest::all(folder, RebuildLimit::Time(from));
         match plan(&self.archive.store, &wanted).await {
             // Nothing was written since, so the last state still applies.
-            Err(RebuildError::Lacking(Lacking::NotYet { .. })) => Ok(()),
+            Err(RebuildError::Lacking(MissingData::NotYet { .. })) => Ok(()),
             _ => self.check(&wanted, &format!("state at {}", shown_moment(from))).await,
         }
     }
@@ -173,7 +174,7 @@ impl Verified<'_> {
         }
     }
 
-    async fn read(&mut self, folder: Folder, object: &Stored) -> Result<(), ArchiveError> {
+    async fn read(&mut self, folder: Folder, object: &ObjectInfo) -> Result<(), ArchiveError> {
         let content = match self.archive.store.get(&object.name).await {
             // The cluster garbage-collected it after the listing.
             Err(ObjectError::Absent(_)) => return Ok(()),
@@ -183,7 +184,7 @@ impl Verified<'_> {
         self.bar.inc(content.len() as u64);
         // Only the links to parents are empty; any other empty object is truncated.
         if !object.name.starts_with(&folder.parents())
-            && let Err(fault) = form::open(&content)
+            && let Err(fault) = format::open(&content)
         {
             self.fault(folder, format!("{}: {fault}", object.name));
         }
@@ -216,7 +217,7 @@ impl Verified<'_> {
         let is_expired = backup.expires_ms.is_some_and(|expires_ms| expires_ms <= self.now_ms);
         for part in backup.parts.iter().filter(|_| !is_expired) {
             if only.is_none_or(|only| only == part.source.table) {
-                let wanted = Wanted::of(&part.source, &part.lower, part.upper.as_deref());
+                let wanted = RebuildRequest::of(&part.source, &part.lower, part.upper.as_deref());
                 self.check(&wanted, &format!("backup {} of {}", backup.name, shown_moment(backup.time)))
                     .await?;
             }
@@ -241,7 +242,7 @@ fn window(row: &RecoveryRow, now_ms: u64) -> Option<Timestamp> {
 /// have a timestamp).
 fn unnamed_holes(
     mut logs: Vec<LogName>,
-    bases: &[BaseName],
+    bases: &[SnapshotName],
     gaps: &[GapName],
     from: Timestamp,
 ) -> Vec<(Slot, Slot)> {
@@ -264,7 +265,7 @@ fn unnamed_holes(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::archive::PlaceArguments;
+    use crate::archive::LocationArguments;
     use clap::Parser;
     use evenkeel_model::{ClusterId, Generation};
     use evenkeel_storage::Position;
@@ -272,7 +273,7 @@ mod tests {
     #[derive(Parser)]
     struct Command {
         #[command(flatten)]
-        place: PlaceArguments,
+        place: LocationArguments,
     }
 
     #[tokio::test]
@@ -286,11 +287,11 @@ mod tests {
         let time = Timestamp(90_000 * NS_PER_MS);
         let at = Position { slot: Slot(5), checksum: 6 };
         let (_, (base, manifest)) =
-            form::Parts::new(folder, Generation(1), at.slot, 7).finish(at, time, true);
+            format::PartBuilder::new(folder, Generation(1), at.slot, 7).finish(at, time, true);
         archive.store.put(&base.in_folder(folder), manifest).await.unwrap();
         let faults = async |since_ms| {
             let recoveries = vec![RecoveryRow { table, days: 35, since_ms: Some(since_ms) }];
-            let mut verified = Verified {
+            let mut verified = VerifyReport {
                 archive: &archive,
                 catalogue: Catalogue { recoveries, ..Catalogue::default() },
                 now_ms: 100_000,
@@ -328,8 +329,13 @@ mod tests {
         assert_eq!(holes(&[], 13), [second]);
         let gap = GapName { from: Timestamp(12), to: Timestamp(20), partition: PartitionId(1) };
         assert_eq!(holes(&[GapName { from: Timestamp(13), ..gap }], 0), [first]);
-        let base =
-            |time| BaseName { slot: Slot(8), time: Timestamp(time), checksum: 0, writer: 0, is_sure: false };
+        let base = |time| SnapshotName {
+            slot: Slot(8),
+            time: Timestamp(time),
+            checksum: 0,
+            writer: 0,
+            is_sure: false,
+        };
         let bridged = |time| unnamed_holes(logs.clone(), &[base(time)], &[], Timestamp(0));
         assert_eq!(bridged(6), [second], "nothing in the first hole has a time of its own");
         assert_eq!(bridged(7), [first, second]);

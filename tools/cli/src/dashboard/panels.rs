@@ -131,7 +131,7 @@ const REQUESTS: &[Panel] = &[
     ),
 ];
 
-const FELT: &[Panel] = &[
+const OBSERVED: &[Panel] = &[
     panel(
         "Item request error rate",
         "Server errors by table. SDK retries hide most of them.",
@@ -218,7 +218,7 @@ const THROUGHPUT: &[Panel] = &[
     ),
 ];
 
-const DUTIES: &[Panel] = &[
+const FEATURES: &[Panel] = &[
     panel(
         "Index lag",
         "Usually some milliseconds. Writes to a table are throttled while an index is minutes behind.",
@@ -400,10 +400,10 @@ const MACHINES: &[Panel] = &[
 pub const ROWS: &[Row] = &[
     row("Health", HEALTH),
     row("Applications", REQUESTS),
-    row("Client-observed availability", FELT),
+    row("Client-observed availability", OBSERVED),
     row("Canaries", CANARIES),
     row("Table throughput", THROUGHPUT),
-    row("Indexes and TTL", DUTIES),
+    row("Indexes and TTL", FEATURES),
     row("Routing metadata", METADATA),
     row("Nodes", NODES),
     row("Disks", STORAGE),

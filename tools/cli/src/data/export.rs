@@ -4,7 +4,7 @@
 
 mod folder;
 
-use super::shown::write_json;
+use super::display::write_json;
 use super::{DataError, ask};
 use crate::cluster::ClusterArguments;
 use crate::output::{Output, print, print_json, print_part, tell};
@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// Retry timeout per page; longer than an election.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -189,7 +189,7 @@ async fn read_page(client: &Client, table: &TableRow, rest: &RangeRequest) -> Re
     let began = Instant::now();
     loop {
         match client.range_encoded(table, rest).await {
-            Err(error) if error.is_retry_safe() && began.elapsed() < PATIENCE => {}
+            Err(error) if error.is_retry_safe() && began.elapsed() < TIMEOUT => {}
             settled => return Ok(settled?),
         }
         tokio::time::sleep(PAUSE).await;

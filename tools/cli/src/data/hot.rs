@@ -1,7 +1,7 @@
 //! `evenkeel table hot`: a table's hottest partitions and keys, and their mitigation.
 
 use super::DataError;
-use super::shown;
+use super::display;
 use crate::output::columns;
 use evenkeel_client::{Heat, HotKey, PartitionHeat, Remedy};
 use evenkeel_model::catalogue::{Rates, TableRow};
@@ -116,7 +116,7 @@ fn remedy(heat: &Heat) -> String {
 /// Formats the values of an encoded key or prefix; `None` if it contains none.
 fn values(key: &[u8]) -> Option<String> {
     let (partition, sort) = decode_beginning(key)?;
-    let text = |value: KeyValue| shown::cell(Some(&value.to_attribute()));
+    let text = |value: KeyValue| display::cell(Some(&value.to_attribute()));
     Some([partition].into_iter().chain(sort).map(text).collect::<Vec<_>>().join(" "))
 }
 
@@ -150,7 +150,7 @@ pub fn as_json(partitions: &[PartitionHeat], schema: &KeySchema) -> Result<Value
                 row["read_units"] = json!(heat.used.reads.as_f64());
                 row["write_units"] = json!(heat.used.writes.as_f64());
                 row["refused"] = json!(f64::from(heat.refused_permille) / 1000.0);
-                row["remedy"] = json!(evenkeel_console::shown::remedy(heat.remedy));
+                row["remedy"] = json!(evenkeel_console::json_view::remedy(heat.remedy));
                 let keys: Result<Vec<Value>, DataError> =
                     heat.keys.iter().map(|key| key_as_json(key, schema)).collect();
                 row["keys"] = Value::Array(keys?);
@@ -168,7 +168,7 @@ fn key_as_json(key: &HotKey, schema: &KeySchema) -> Result<Value, DataError> {
     let values = [partition, sort.flatten()].into_iter().flatten();
     let attributes: Attributes =
         names.zip(values).map(|(of, value)| (of.name.clone(), value.to_attribute())).collect();
-    let json = shown::json(&encode_item(&attributes))?;
+    let json = display::json(&encode_item(&attributes))?;
     let item: Value = serde_json::from_str(&json).expect("it was written as JSON");
     Ok(json!({ "key": item, "is_whole": key.is_whole, "part": f64::from(key.permille) / 1000.0 }))
 }

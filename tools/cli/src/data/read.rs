@@ -1,7 +1,7 @@
 //! `evenkeel get`, `query` and `scan`: strongly consistent reads.
 
+use super::display::{ItemPrinter, described, json};
 use super::keys::{ItemKey, value};
-use super::shown::{Shower, described, json};
 use super::{DataError, ask};
 use crate::cluster::ClusterArguments;
 use crate::output::{Output, print};
@@ -138,7 +138,7 @@ async fn show(
     limit: Option<u32>,
     page: impl AsyncFn(Option<u32>, Option<PageKey>) -> Result<ResultPage, Error>,
 ) -> Result<(), DataError> {
-    let mut shower = Shower::new(output, &table.schema);
+    let mut shower = ItemPrinter::new(output, &table.schema);
     let (mut left, mut begin) = (limit, None);
     loop {
         let ResultPage { items, after } = page(left, begin).await?;

@@ -1,13 +1,13 @@
 //! `evenkeel table`: creates, lists, describes, updates and deletes tables, and shows their hot keys.
 
-use super::duties::{self, IndexCommand};
+use super::features::{self, IndexCommand};
 use super::{DataError, ask, hot};
 use crate::cluster::ClusterArguments;
 use crate::import::key_attribute;
 use crate::output::{Output, columns, print, print_json, size, span};
 use clap::{Args, Subcommand};
 use evenkeel_client::{Client, CreateTable, StreamChange};
-use evenkeel_model::catalogue::duties::{GlobalIndex, LocalIndex};
+use evenkeel_model::catalogue::features::{GlobalIndex, LocalIndex};
 use evenkeel_model::catalogue::{SettingsChange, TableRow, TableStatus, Throughput, is_hidden};
 use evenkeel_model::{KeyAttribute, KeySchema};
 use serde_json::{Value, json};
@@ -65,7 +65,7 @@ pub enum TableCommand {
         /// Table name.
         name: String,
         /// Stream view type: keys-only, new-image, old-image or new-and-old-images; or off.
-        #[arg(value_name = "VIEW-TYPE", value_parser = duties::stream_change)]
+        #[arg(value_name = "VIEW-TYPE", value_parser = features::stream_change)]
         stream: StreamChange,
         #[command(flatten)]
         cluster: ClusterArguments,
@@ -91,10 +91,10 @@ pub struct CreateArguments {
     #[arg(long, value_name = "NAME[:S|N|B]", value_parser = key_attribute)]
     sort_key: Option<KeyAttribute>,
     /// Global secondary index; may be repeated. The default key type is S.
-    #[arg(long = "index", value_name = "NAME=KEY[,SORT-KEY]", value_parser = duties::index)]
+    #[arg(long = "index", value_name = "NAME=KEY[,SORT-KEY]", value_parser = features::index)]
     indexes: Vec<GlobalIndex>,
     /// Local secondary index; may be repeated.
-    #[arg(long = "local-index", value_name = "NAME=SORT-KEY", value_parser = duties::local_index, requires = "sort_key")]
+    #[arg(long = "local-index", value_name = "NAME=SORT-KEY", value_parser = features::local_index, requires = "sort_key")]
     local_indexes: Vec<LocalIndex>,
     /// Enable deletion protection; disable it with UpdateTable.
     #[arg(long)]
@@ -156,13 +156,13 @@ pub fn run(command: &TableCommand) -> Result<(), DataError> {
             Ok(())
         }),
         TableCommand::Index(command) => {
-            duties::run(command, |row, cluster| print_one(row, None, cluster.output))
+            features::run(command, |row, cluster| print_one(row, None, cluster.output))
         }
         TableCommand::Expiry { name, attribute, cluster, .. } => ask(cluster, async |client| {
-            print_one(&duties::expire(client, name, attribute.as_deref()).await?, None, cluster.output)
+            print_one(&features::expire(client, name, attribute.as_deref()).await?, None, cluster.output)
         }),
         TableCommand::Stream { name, stream, cluster } => ask(cluster, async |client| {
-            print_one(&duties::stream(client, name, *stream).await?, None, cluster.output)
+            print_one(&features::stream(client, name, *stream).await?, None, cluster.output)
         }),
         TableCommand::Delete { name, cluster } => ask(cluster, async |client| {
             let row = client.delete_table(name).await?;
@@ -181,7 +181,7 @@ impl CreateArguments {
         if self.indexes.is_empty() && self.local_indexes.is_empty() {
             return Ok(client.create_table(table).await?);
         }
-        let duties = duties::duties(&self.indexes, &self.local_indexes);
+        let duties = features::duties(&self.indexes, &self.local_indexes);
         // Each index gets the throughput of its table, if that has any.
         Ok(client.create_full_table(table, SettingsChange::default(), &duties, Vec::new()).await?)
     }
@@ -257,7 +257,7 @@ fn description(row: &TableRow, counts: Option<(u64, u64)>, now_ms: u64) -> Strin
         ("tags", (!tags.is_empty()).then(|| tags.join(", "))),
     ];
     let present = lines.into_iter().filter_map(|(what, value)| Some([what.to_owned(), value?]));
-    columns(["table", &row.name], &present.chain(duties::described(&row.duties)).collect::<Vec<_>>())
+    columns(["table", &row.name], &present.chain(features::described(&row.duties)).collect::<Vec<_>>())
 }
 
 fn as_json(row: &TableRow, counts: Option<(u64, u64)>) -> Value {
@@ -275,7 +275,7 @@ fn as_json(row: &TableRow, counts: Option<(u64, u64)>) -> Value {
         "deletion_protection": row.deletion_protection,
         "tags": row.tags,
     });
-    for (name, value) in duties::as_json(&row.duties) {
+    for (name, value) in features::as_json(&row.duties) {
         table[name] = value;
     }
     table

@@ -1,7 +1,7 @@
 //! `evenkeel put` and `delete`. JSON output has the old item, so that scripts can restore it.
 
+use super::display::json;
 use super::keys::ItemKey;
-use super::shown::json;
 use super::{DataError, ask};
 use crate::cluster::ClusterArguments;
 use crate::output::{Output, print};

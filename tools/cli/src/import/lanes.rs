@@ -61,10 +61,10 @@ pub enum Stop {
 }
 
 /// An in-flight record's origin and item size.
-type Sent = (Origin, Option<u64>);
+type PendingRecord = (Origin, Option<u64>);
 
-impl From<(Sent, Result<(), Error>)> for Event {
-    fn from(((origin, item_bytes), written): (Sent, Result<(), Error>)) -> Event {
+impl From<(PendingRecord, Result<(), Error>)> for Event {
+    fn from(((origin, item_bytes), written): (PendingRecord, Result<(), Error>)) -> Event {
         match written {
             Ok(()) => Event::Acknowledged { origin, item_bytes },
             Err(Error::Invalid { message } | Error::IndexKey { message }) => {
@@ -87,8 +87,8 @@ pub fn start(
     bar: ProgressBar,
 ) -> io::Result<mpsc::Receiver<Event>> {
     let (events, received) = mpsc::channel(EVENTS_MAX);
-    let lanes: Lanes<Sent> = Lanes::start(client, Arc::new(table), lanes, events.clone());
-    let mut dealer = Dealer { lanes, events, records: 0 };
+    let lanes: Lanes<PendingRecord> = Lanes::start(client, Arc::new(table), lanes, events.clone());
+    let mut dealer = Dispatcher { lanes, events, records: 0 };
     let read = move || {
         let last = match feed.read(move |bytes| bar.inc(bytes), &mut dealer) {
             Ok(ControlFlow::Continue(())) => Event::EndOfInput(dealer.records),
@@ -103,20 +103,20 @@ pub fn start(
 }
 
 /// Hands good records to the lanes, and reports bad ones.
-struct Dealer {
-    lanes: Lanes<Sent>,
+struct Dispatcher {
+    lanes: Lanes<PendingRecord>,
     events: mpsc::Sender<Event>,
     records: u64,
 }
 
-impl Dealer {
+impl Dispatcher {
     /// Returns false if the import has been stopped.
     fn send(&self, event: Event) -> bool {
         self.events.blocking_send(event).is_ok()
     }
 }
 
-impl Sink for Dealer {
+impl Sink for Dispatcher {
     fn record(&mut self, origin: Origin, change: Result<Change, String>) -> ControlFlow<()> {
         self.records += 1;
         let is_taken = match change {

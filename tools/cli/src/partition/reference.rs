@@ -1,6 +1,6 @@
 //! `evenkeel partition scrub --reference`: compares partitions with the archive.
 
-use super::scrub::{Range, Scrubbed, listed, named};
+use super::scrub::{Range, ScrubResult, listed, named};
 use super::table_name;
 use evenkeel_client::{Client, Error, ReferenceCompared};
 use evenkeel_model::PartitionId;
@@ -10,17 +10,17 @@ use std::time::{Duration, Instant};
 /// Polling interval while a comparison is under way.
 const LOOKED_AT: Duration = Duration::from_millis(200);
 /// How long a comparison waits for a reachable leader; longer than an election.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running comparison, tracked across leader changes.
-struct Followed {
+struct TrackedComparison {
     /// The leader's number for this comparison; `None` if one must be started.
     number: Option<u64>,
     /// Time of the last response from a leader.
     heard: Instant,
 }
 
-impl Followed {
+impl TrackedComparison {
     /// Handles a response and returns the result once complete. A new leader restarts the comparison.
     fn hear(&mut self, said: Result<ReferenceCompared, Error>, now: Instant) -> Option<ReferenceCompared> {
         match said {
@@ -30,7 +30,7 @@ impl Followed {
                 self.number = (!is_other).then_some(compared.number);
                 (compared.is_over && !is_other).then_some(compared)
             }
-            Err(error) if now.duration_since(self.heard) > PATIENCE => Some(failed(error.to_string())),
+            Err(error) if now.duration_since(self.heard) > TIMEOUT => Some(failed(error.to_string())),
             Err(_) => {
                 self.number = None;
                 None
@@ -61,7 +61,7 @@ pub async fn compare(
     partition: PartitionId,
     mut progress: impl FnMut(String),
 ) -> ReferenceCompared {
-    let mut followed = Followed { number: None, heard: Instant::now() };
+    let mut followed = TrackedComparison { number: None, heard: Instant::now() };
     loop {
         let said = client.compare_reference(partition, followed.number.is_none()).await;
         if let Ok(now) = &said {
@@ -79,9 +79,9 @@ fn ranges(compared: &ReferenceCompared) -> Vec<Range> {
 }
 
 /// A line for each partition that differs from the archive or could not be compared, and one for all others.
-pub fn text(found: &[Scrubbed]) -> String {
+pub fn text(found: &[ScrubResult]) -> String {
     let (mut text, mut equal, mut items) = (String::new(), 0, 0);
-    for Scrubbed { partition, copies, reference } in found {
+    for ScrubResult { partition, copies, reference } in found {
         let Some(compared) = reference else { continue };
         let what = match (&compared.failure, copies.merged.1) {
             (Some(failure), _) => format!("not compared with the archive: {failure}"),
@@ -125,20 +125,20 @@ mod tests {
     #[test]
     fn a_comparison_goes_on_while_another_leader_is_elected() {
         let began = Instant::now();
-        let mut followed = Followed { number: None, heard: began };
+        let mut followed = TrackedComparison { number: None, heard: began };
         let away = || Err(Error::Unavailable { message: "nobody leads".to_owned() });
         let compared = |number, is_over| ReferenceCompared { number, is_over, ..Default::default() };
-        assert_eq!(followed.hear(away(), began + PATIENCE), None, "nobody has led from the beginning");
-        let begun = began + PATIENCE;
+        assert_eq!(followed.hear(away(), began + TIMEOUT), None, "nobody has led from the beginning");
+        let begun = began + TIMEOUT;
         assert_eq!(followed.hear(Ok(compared(4, false)), begun), None);
         assert_eq!(followed.number, Some(4));
         // The next leader has compared something else before.
         assert_eq!(followed.hear(Ok(compared(2, true)), begun), None);
         assert_eq!(followed.hear(Ok(compared(3, false)), begun), None);
-        assert_eq!(followed.hear(away(), begun + PATIENCE), None);
+        assert_eq!(followed.hear(away(), begun + TIMEOUT), None);
         assert_eq!(followed.number, None, "the next one begins anew");
         assert_eq!(followed.hear(Ok(compared(1, true)), begun), Some(compared(1, true)));
-        let late = followed.hear(away(), begun + PATIENCE + LOOKED_AT).expect("it is given up");
+        let late = followed.hear(away(), begun + TIMEOUT + LOOKED_AT).expect("it is given up");
         assert_eq!(late.failure.as_deref(), Some("the cluster cannot be reached: nobody leads"));
     }
 
@@ -153,7 +153,7 @@ mod tests {
                 copying: Vec::new(),
                 failure: None,
             };
-            Scrubbed { partition: partition(number, "t"), copies, reference: Some(reference) }
+            ScrubResult { partition: partition(number, "t"), copies, reference: Some(reference) }
         };
         let compared = ReferenceCompared { number: 1, is_over: true, items: 40, ..Default::default() };
         let other = vec![KeyRange { lower: vec![0xab], upper: None }];

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 pub type Range = (Vec<u8>, Option<Vec<u8>>);
 
 /// A partition's scrub results.
-pub struct Scrubbed {
+pub struct ScrubResult {
     pub partition: PartitionDescription,
     /// The comparison between replicas.
     pub copies: ReplicaComparison,
@@ -22,7 +22,7 @@ pub struct Scrubbed {
     pub reference: Option<ReferenceCompared>,
 }
 
-impl Scrubbed {
+impl ScrubResult {
     fn is_equal(&self) -> bool {
         let is_kept = |found: &ReferenceCompared| found.ranges.is_empty() && found.failure.is_none();
         self.copies.differences.is_empty()
@@ -54,7 +54,7 @@ pub async fn run(
             None => None,
         };
         bar.inc(1);
-        found.push(Scrubbed { partition, copies, reference });
+        found.push(ScrubResult { partition, copies, reference });
     }
     bar.finish_and_clear();
     match output {
@@ -138,8 +138,8 @@ pub fn listed(ranges: &[Range]) -> Vec<Value> {
     ranges.iter().map(list).collect()
 }
 
-fn table(found: &[Scrubbed]) -> String {
-    let row = |Scrubbed { partition, copies: compared, .. }: &Scrubbed| {
+fn table(found: &[ScrubResult]) -> String {
+    let row = |ScrubResult { partition, copies: compared, .. }: &ScrubResult| {
         [
             partition.partition.to_string(),
             table_name(partition).to_owned(),
@@ -150,7 +150,7 @@ fn table(found: &[Scrubbed]) -> String {
     };
     let rows: Vec<_> = found.iter().map(row).collect();
     let mut text = columns(["PARTITION", "TABLE", "SLOT", "REPLICAS", "CONTENT"], &rows);
-    for Scrubbed { partition, copies, .. } in found {
+    for ScrubResult { partition, copies, .. } in found {
         for ReplicaDifference { leader, member, ranges } in &copies.differences {
             let (id, ranges) = (partition.partition, named(ranges));
             text += &format!(
@@ -161,7 +161,7 @@ fn table(found: &[Scrubbed]) -> String {
     text
 }
 
-fn as_json(Scrubbed { partition, copies, reference }: &Scrubbed) -> Value {
+fn as_json(ScrubResult { partition, copies, reference }: &ScrubResult) -> Value {
     let difference = |found: &ReplicaDifference| json!({ "leader": found.leader, "member": found.member, "ranges": listed(&found.ranges) });
     json!({
         "partition": partition.partition.0,
@@ -224,7 +224,7 @@ pub mod tests {
             copying: vec![3],
             failure: None,
         };
-        let text = table(&[Scrubbed { partition: partition(7, "t"), copies: compared, reference: None }]);
+        let text = table(&[ScrubResult { partition: partition(7, "t"), copies: compared, reference: None }]);
         assert!(text.contains("different; member 3 is being rebuilt"), "{text}");
         let expected = "members 1 and 3 differ in encoded keys from ab to the end; the beginning to 01\n";
         assert!(text.ends_with(expected), "{text}");

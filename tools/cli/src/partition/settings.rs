@@ -5,10 +5,10 @@ use evenkeel_model::catalogue::{PartitionSettings, Rates, Throughput};
 use serde_json::{Value, json};
 
 /// The leader's response, or the error.
-pub type Known = Result<PartitionSettings, Error>;
+pub type LeaderSettings = Result<PartitionSettings, Error>;
 
 /// One line of text.
-pub fn as_text(known: &Known) -> String {
+pub fn as_text(known: &LeaderSettings) -> String {
     let settings = match known {
         Err(error) => return format!("table settings: unknown, {error}"),
         Ok(PartitionSettings { version: 0, .. }) => return "table settings: none".to_owned(),
@@ -29,7 +29,7 @@ pub fn as_text(known: &Known) -> String {
 }
 
 /// JSON, with DynamoDB's billing mode names.
-pub fn as_json(known: &Known) -> Value {
+pub fn as_json(known: &LeaderSettings) -> Value {
     let PartitionSettings { version, throughput, on_demand_max } = match known {
         Err(error) => return json!({ "unknown": error.to_string() }),
         Ok(settings) => settings,

@@ -9,11 +9,11 @@ use super::progress::{ProgressFile, TableProgress};
 use super::ranges::KeyRange;
 use super::report::item_name;
 use crate::output::tell;
-use crate::restore::{kept_duties, lacks, like};
-use evenkeel_client::{Client, CreateTable, DutiesChange, Error, IndexChange, RecoveryChange, TableChange};
-use evenkeel_host::together::all;
-use evenkeel_model::catalogue::duties::{IndexStatus, index_table};
-use evenkeel_model::catalogue::{Duties, SettingsChange, TableRow, TableStatus};
+use crate::restore::{kept_features, lacks, like};
+use evenkeel_client::{Client, CreateTable, Error, FeaturesChange, IndexChange, RecoveryChange, TableChange};
+use evenkeel_host::join::all;
+use evenkeel_model::catalogue::features::{IndexStatus, index_table};
+use evenkeel_model::catalogue::{SettingsChange, TableFeatures, TableRow, TableStatus};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -92,7 +92,7 @@ impl Loader<'_> {
         let (request, settings) = like(&table.row, false);
         let request = CreateTable { throughput: None, deletion_protection: false, ..request };
         let settings = SettingsChange { on_demand_max: Default::default(), ..settings };
-        let duties = Duties { local: table.row.duties.local.clone(), ..Duties::default() };
+        let duties = TableFeatures { local: table.row.duties.local.clone(), ..TableFeatures::default() };
         match retry(|| self.client.create_full_table(request.clone(), settings, &duties, Vec::new())).await {
             // An attempt with an unknown outcome may have created it.
             Ok(_) | Err(Error::TableExists { .. }) => Ok(progress),
@@ -131,12 +131,12 @@ impl Loader<'_> {
     async fn configure(&self, old: &TableRow) -> Result<(), Error> {
         let (client, catalogue, name) = (self.client, &self.plan.catalogue, &old.name);
         let (mut current, mut throughputs) = (self.wait_until_active(name).await?, Vec::new());
-        for index in kept_duties(old).global {
+        for index in kept_features(old).global {
             if !current.duties.global.iter().any(|existing| existing.name == index.name) {
                 tell(format_args!("table {name}: rebuilding index {}", index.name));
-                let change = DutiesChange {
+                let change = FeaturesChange {
                     index: Some(IndexChange::Create(index.encode())),
-                    ..DutiesChange::default()
+                    ..FeaturesChange::default()
                 };
                 client
                     .update_full_table(name, TableChange::default(), SettingsChange::default(), change)
@@ -151,7 +151,8 @@ impl Loader<'_> {
             deletion_protection: Some(old.deletion_protection),
             ..TableChange::default()
         };
-        let duties = DutiesChange { throughputs, ..lacks(&current.duties, &old.duties).unwrap_or_default() };
+        let duties =
+            FeaturesChange { throughputs, ..lacks(&current.duties, &old.duties).unwrap_or_default() };
         // Leaving on-demand mode raises the warm throughput, and zero resets it.
         let (_, mut settings) = like(old, false);
         settings.warm.read_units.get_or_insert(0);

@@ -7,14 +7,14 @@ use super::survivors::Survivors;
 use super::transactions::{History, ItemKey, Transaction, transaction_of};
 use crate::archive::{Archive, Catalogue};
 use evenkeel_archive::names::Folder;
-use evenkeel_archive::{Item, RebuildError, Until, Wanted, heirs, plan};
-use evenkeel_model::aside::{Aside, Margin};
-use evenkeel_model::catalogue::duties::LEDGER;
+use evenkeel_archive::{Item, RebuildError, RebuildLimit, RebuildRequest, children, plan};
+use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::{
     self, NodeRow, PartitionRow, TableRow, TableStatus, is_hidden, nodes_prefix,
 };
+use evenkeel_model::system_rows::{SystemRange, SystemRow};
 use evenkeel_model::{ClusterId, ItemView, TableId};
-use evenkeel_partition::{Fate, PreparedItem};
+use evenkeel_partition::{CommitAction, PreparedItem};
 use evenkeel_storage::Counts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -148,7 +148,7 @@ impl TablePlan {
         for range in &mut self.ranges {
             let Some(best) = range.sources.first() else { continue };
             // The rows are at the start of the source's partition, which may be wider than the range.
-            let (lower, upper) = Margin::of(&best.row.lower).rows(Aside::Prepared);
+            let (lower, upper) = SystemRange::of(&best.row.lower).rows(SystemRow::Prepared);
             let usable = range.sources.iter().take_while(|source| source.row.owns(&lower)).count();
             let mut committed = Overlay::new();
             let mut resolve = async |key: &[u8], image: &[u8]| {
@@ -156,9 +156,11 @@ impl TablePlan {
                 if let Some(id) = transaction_of(key).filter(|_| range.contains(item.key)) {
                     prepared.entry(id).or_default().insert((self.row.name.clone(), item.key.to_vec()));
                     match history.commit_time(id).map(|_| item.fate) {
-                        Some(Fate::Replaced(new)) => committed.insert(item.key.into(), Some(Rc::from(new))),
-                        Some(Fate::Goes) => committed.insert(item.key.into(), None),
-                        Some(Fate::Stays) | None => None,
+                        Some(CommitAction::Replaced(new)) => {
+                            committed.insert(item.key.into(), Some(Rc::from(new)))
+                        }
+                        Some(CommitAction::Goes) => committed.insert(item.key.into(), None),
+                        Some(CommitAction::Stays) | None => None,
                     };
                 }
                 Ok::<_, RecoverError>(())
@@ -194,7 +196,7 @@ async fn archived_sources(scanner: &Scanner, listed: &[&PartitionRow]) -> Result
     let Some(Archive { store, cluster, .. }) = &scanner.archive else { return Ok(Vec::new()) };
     let (mut rows, mut sources) = (Vec::new(), Vec::new());
     for &row in listed {
-        rows.extend(heirs(store, *cluster, row.clone()).await?);
+        rows.extend(children(store, *cluster, row.clone()).await?);
     }
     for row in &rows {
         let parent = row.parent.map(|id| {
@@ -203,7 +205,7 @@ async fn archived_sources(scanner: &Scanner, listed: &[&PartitionRow]) -> Result
         });
         for row in [row.clone()].into_iter().chain(parent) {
             let folder = Folder { cluster: *cluster, table: row.table, partition: row.id };
-            let found = match plan(store, &Wanted::all(folder, Until::End)).await {
+            let found = match plan(store, &RebuildRequest::all(folder, RebuildLimit::End)).await {
                 Err(RebuildError::Lacking(_)) => continue,
                 found => found?,
             };

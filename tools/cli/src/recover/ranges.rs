@@ -101,7 +101,8 @@ fn loss(best: Option<&Source>, owners: &[&Rc<Replica>], listed: Option<&Partitio
         return Some(format!("partition {id} has missed a split, and lacks all writes since"));
     }
     let is_member = |owner: &&Rc<Replica>| {
-        owner.log.last_slot > Slot(0) && listed.replicas.iter().any(|seat| seat.place == owner.place)
+        owner.log.last_slot > Slot(0)
+            && listed.replicas.iter().any(|descriptor| descriptor.place == owner.place)
     };
     (listed.id == id && !owners.iter().any(is_member))
         .then(|| format!("partition {id} survives only outside its replica group, and may be far behind"))
@@ -173,15 +174,17 @@ impl KeyRange {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_model::{Ballot, MemberId, MemberKind, NodeId, PartitionId, Place, Seat, ShardId};
+    use evenkeel_model::{
+        Ballot, MemberId, MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId,
+    };
     use evenkeel_storage::{Counts, Missing, RecoveredPartition};
 
-    const PLACE: Place = Place { node: NodeId(1), shard: ShardId(0) };
+    const PLACE: ShardAddr = ShardAddr { node: NodeId(1), shard: ShardId(0) };
 
     fn row(id: u64, lower: &[u8], upper: Option<&[u8]>) -> PartitionRow {
-        let seat = Seat { member: MemberId(1), kind: MemberKind::Storage, place: PLACE };
+        let descriptor = ReplicaDescriptor { member: MemberId(1), kind: MemberKind::Storage, place: PLACE };
         let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
-        PartitionRow { id: PartitionId(id), lower, upper, ..PartitionRow::catalogue(vec![seat]) }
+        PartitionRow { id: PartitionId(id), lower, upper, ..PartitionRow::catalogue(vec![descriptor]) }
     }
 
     /// The checksum of a chosen entry is its slot.
@@ -252,7 +255,7 @@ mod tests {
     fn known_losses_are_reported() {
         let mut damaged = replica(9, &[]);
         damaged.log.missing = Some(Missing::default());
-        let removed = Replica { place: Place { node: NodeId(2), ..PLACE }, ..replica(5, &[]) };
+        let removed = Replica { place: ShardAddr { node: NodeId(2), ..PLACE }, ..replica(5, &[]) };
         for (replicas, expected) in [
             (vec![], "no surviving replica"),
             (vec![replica(0, &[]), log_replica(5, &[(1, 6)])], "no surviving replica"),

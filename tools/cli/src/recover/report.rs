@@ -8,7 +8,7 @@ use crate::output::{columns, size};
 use evenkeel_model::catalogue::NodeRow;
 use evenkeel_model::hex::Hex;
 use evenkeel_model::key::decode_key;
-use evenkeel_model::{KeyValue, NodeLife};
+use evenkeel_model::{KeyValue, NodeStatus};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -112,7 +112,7 @@ fn origin(source: &Source) -> String {
 
 fn node_state(plan: &Plan, node: &NodeRow) -> String {
     match plan.scanner.shards.iter().filter(|shard| shard.files.place.node == node.id).count() {
-        0 if node.life == NodeLife::Gone => "removed".to_owned(),
+        0 if node.life == NodeStatus::Gone => "removed".to_owned(),
         0 => "lost".to_owned(),
         found if found < node.shards.into() => format!("survivor, only {found} of {} shards", node.shards),
         _ => "survivor".to_owned(),

@@ -7,8 +7,8 @@ use crate::archive::Archive;
 use crate::output::tell;
 use evenkeel_archive::limits::REBUILD_BYTES_MAX;
 use evenkeel_archive::names::Folder;
-use evenkeel_archive::{Item, Until, Wanted, rebuild};
-use evenkeel_model::aside::is_item;
+use evenkeel_archive::{Item, RebuildLimit, RebuildRequest, rebuild};
+use evenkeel_model::system_rows::is_item;
 use std::ops::{Bound, ControlFlow};
 use tokio::sync::Mutex;
 
@@ -105,7 +105,11 @@ impl Scanner {
         let archive = self.archive.as_ref().expect("the source was found in the archive");
         let folder = Folder { cluster: archive.cluster, table: source.row.table, partition: source.row.id };
         let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
-        let wanted = Wanted { lower, upper, ..Wanted::all(folder, Until::Slot(source.end.slot)) };
+        let wanted = RebuildRequest {
+            lower,
+            upper,
+            ..RebuildRequest::all(folder, RebuildLimit::Slot(source.end.slot))
+        };
         let mut taken = Ok(());
         let take_page = async |items: Vec<Item>| {
             for item in items.iter().filter(|item| !overlay.contains_key(&item.key[..])) {

@@ -5,7 +5,7 @@ use super::transactions::History;
 use crate::inspect::{InspectError, LocalRuntime, ReadOnlyDisk, lock, shards};
 use crate::output::tell;
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{ClusterId, Place, TableId};
+use evenkeel_model::{ClusterId, ShardAddr, TableId};
 use evenkeel_partition::row_of;
 use evenkeel_storage::engine::offline::OfflineShard;
 use evenkeel_storage::{Counts, OpenError, RecoveredPartition};
@@ -34,7 +34,7 @@ pub struct Shard {
 pub struct Replica {
     /// Index of its [`Shard`].
     pub shard: usize,
-    pub place: Place,
+    pub place: ShardAddr,
     pub row: PartitionRow,
     pub log: RecoveredPartition,
     /// Estimated size; `None` for a log replica.

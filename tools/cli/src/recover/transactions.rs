@@ -7,11 +7,11 @@
 //! time with nothing prepared has therefore missed the transaction, which is then listed as incomplete.
 
 use super::plan::TablePlan;
-use evenkeel_model::aside::{Aside, is_item, kind_of};
-use evenkeel_model::catalogue::duties::ledger::{self, LedgerRow, State};
+use evenkeel_model::catalogue::features::ledger::{self, LedgerRow, State};
+use evenkeel_model::system_rows::{SystemRow, is_item, kind_of};
 use evenkeel_model::{ItemView, PartitionId, Slot, Timestamp};
 use evenkeel_storage::PayloadView;
-use evenkeel_storage::note::decided_in;
+use evenkeel_storage::entry_metadata::decided_in;
 use evenkeel_storage::wal::record::RecordHeader;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,7 +70,7 @@ pub struct Transaction {
 
 /// The transaction of a prepared row. The key ends with its id and a two-byte ordinal.
 pub fn transaction_of(key: &[u8]) -> Option<u128> {
-    let suffix = key.last_chunk::<18>().filter(|_| kind_of(key) == Some(Aside::Prepared))?;
+    let suffix = key.last_chunk::<18>().filter(|_| kind_of(key) == Some(SystemRow::Prepared))?;
     suffix.first_chunk().copied().map(u128::from_be_bytes)
 }
 

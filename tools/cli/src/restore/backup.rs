@@ -3,7 +3,7 @@
 use super::point::check_resolved;
 use super::target::TargetArguments;
 use super::{RestoreError, order, print_restored, until_active};
-use crate::archive::{PlaceArguments, StoredBackup, exact_moment, parse_moment};
+use crate::archive::{LocationArguments, StoredBackup, exact_moment, parse_moment};
 use crate::cluster::ClusterArguments;
 use clap::Args;
 use evenkeel_client::Client;
@@ -21,7 +21,7 @@ pub struct BackupRestore {
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     at: Option<Timestamp>,
     #[command(flatten)]
-    place: PlaceArguments,
+    place: LocationArguments,
     #[command(flatten)]
     target: TargetArguments,
     #[command(flatten)]

@@ -4,15 +4,17 @@
 //! transaction was prepared whose outcome is missing. Commit times are later than all prepare times, so the minimum over all
 //! partitions splits no transaction.
 
-use super::lost::source_of;
+use super::cluster::source_of;
 use super::{NS_PER_MS, RestoreError};
 use crate::archive::{Archive, Catalogue};
 use evenkeel_archive::gaps::{Gap, Span, lacking};
 use evenkeel_archive::limits::GETS_MAX;
 use evenkeel_archive::names::Folder;
-use evenkeel_archive::{RebuildError, Until, Wanted, Watermark, Watermarks, heirs, oldest_unresolved, plan};
+use evenkeel_archive::{
+    RebuildError, RebuildLimit, RebuildRequest, Watermark, Watermarks, children, oldest_unresolved, plan,
+};
 use evenkeel_host::Objects;
-use evenkeel_host::together::at_most;
+use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::{PartitionRow, TableRow, TableStatus, is_hidden};
 use evenkeel_model::{Part, PartitionId, TableId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -161,7 +163,7 @@ async fn survey<'a>(
     row: &PartitionRow,
 ) -> Result<(Vec<Coverage<'a>>, Vec<PartitionId>), RebuildError> {
     let (mut covered, mut vanished) = (Vec::new(), Vec::new());
-    for row in heirs(&archive.store, archive.cluster, row.clone()).await? {
+    for row in children(&archive.store, archive.cluster, row.clone()).await? {
         match (source_of(archive, table, &row, None).await?, watermarks.partitions.get(&row.id)) {
             (Some(source), _) => {
                 let found = coverage(archive, watermarks, &table.name, (&source).into()).await?;
@@ -190,7 +192,7 @@ async fn coverage<'a>(
     table: &'a str,
     folder: Folder,
 ) -> Result<Coverage<'a>, RebuildError> {
-    let plan = plan(&archive.store, &Wanted::all(folder, Until::End)).await?;
+    let plan = plan(&archive.store, &RebuildRequest::all(folder, RebuildLimit::End)).await?;
     let watermark =
         watermarks.partitions.get(&folder.partition).filter(|watermark| watermark.holds_for(&plan));
     Ok(Coverage {
@@ -209,14 +211,14 @@ async fn resolved_until(
     folder: Folder,
     closed: Timestamp,
 ) -> Result<Option<Timestamp>, RebuildError> {
-    let plan = plan(&archive.store, &Wanted::all(folder, Until::End)).await?;
+    let plan = plan(&archive.store, &RebuildRequest::all(folder, RebuildLimit::End)).await?;
     let prepared = oldest_unresolved(&archive.store, &plan, closed).await?;
     Ok(prepared.map(|prepared| Timestamp(prepared.0.saturating_sub(1))))
 }
 
 fn unless_damaged<T>(result: Result<T, RebuildError>) -> Result<Option<T>, RebuildError> {
     match result {
-        Err(RebuildError::Lacking(_) | RebuildError::Spoilt { .. }) => Ok(None),
+        Err(RebuildError::Lacking(_) | RebuildError::Corrupt { .. }) => Ok(None),
         result => result.map(Some),
     }
 }

@@ -8,8 +8,8 @@ use clap::Args;
 use evenkeel_archive::limits::GETS_MAX;
 use evenkeel_archive::names;
 use evenkeel_client::{Client, CoreArchive};
-use evenkeel_host::together::at_most;
-use evenkeel_host::{ObjectError, Objects, Stored};
+use evenkeel_host::join::at_most;
+use evenkeel_host::{ObjectError, ObjectInfo, Objects};
 use evenkeel_model::{ClusterId, TableId};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -83,7 +83,7 @@ impl Target<'_> {
             let bytes = size(missing.iter().map(|object| object.bytes).sum());
             tell(format_args!("copying {} objects ({bytes}) to the target cluster's store", missing.len()));
         }
-        let copy = async |object: &Stored| match self.source.store.get(&object.name).await {
+        let copy = async |object: &ObjectInfo| match self.source.store.get(&object.name).await {
             // Retention has deleted it since it was listed.
             Err(ObjectError::Absent(_)) => Ok(()),
             content => store.put(&object.name, content?).await,

@@ -68,13 +68,13 @@ fn left(adoptions: &[Adoption]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_client::{Spoken, Versions};
-    use evenkeel_model::{NodeId, Place, ShardId};
+    use evenkeel_client::{VersionSupport, Versions};
+    use evenkeel_model::{NodeId, ShardAddr, ShardId};
 
     #[test]
     fn a_cluster_is_finished_only_if_all_nodes_run_one_program() {
         let node = |id: u32, program: Option<&str>| {
-            let spoken = Spoken { lowest: 2, highest: 3, written: 3 };
+            let spoken = VersionSupport { lowest: 2, highest: 3, written: 3 };
             let program = program.map(str::to_owned).ok_or_else(|| "no answer".to_owned());
             let versions =
                 program.map(|program| Versions { program, requests: spoken, links: spoken, log: 2 });
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn each_core_that_did_not_follow_is_named() {
         let adoption = |shard: u16, result: Result<(), String>| Adoption {
-            core: Place { node: NodeId(3), shard: ShardId(shard) },
+            core: ShardAddr { node: NodeId(3), shard: ShardId(shard) },
             result,
         };
         assert_eq!(left(&[adoption(0, Ok(()))]), None);

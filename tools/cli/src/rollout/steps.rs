@@ -18,7 +18,7 @@ pub enum Package {
 
 /// A step's outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum StepOutcome {
     /// The step succeeded.
     Well,
     /// The step failed, or applications would notice.
@@ -50,7 +50,7 @@ pub struct Steps {
     /// Machines that are upgraded or being upgraded.
     begun: Vec<Machine>,
     /// The machines of the step under way.
-    under_way: Vec<Machine>,
+    in_flight: Vec<Machine>,
     at_once: usize,
     /// The one-line reason, if rolling back.
     reason: Option<String>,
@@ -77,24 +77,24 @@ impl Steps {
             ahead.pop_back();
             ahead.push_back(Step::Watch(watch.max(MACHINE_WATCHED)));
         }
-        Some(Steps { ahead, begun: machines, under_way: Vec::new(), at_once, reason: None })
+        Some(Steps { ahead, begun: machines, in_flight: Vec::new(), at_once, reason: None })
     }
 
-    /// Returns the next step, given the last one's outcome. Pass [`Seen::Well`] for the first.
-    pub fn next(&mut self, seen: Seen) -> Step {
+    /// Returns the next step, given the last one's outcome. Pass [`StepOutcome::Well`] for the first.
+    pub fn next(&mut self, seen: StepOutcome) -> Step {
         match (seen, self.reason.take()) {
-            (Seen::Well, reason) => self.reason = reason,
-            (Seen::Ill(reason), None) => self.turn_back(&reason),
-            (Seen::Ill(again), Some(first)) => {
-                let left = self.under_way.iter().cloned().chain(self.machines_ahead()).collect();
+            (StepOutcome::Well, reason) => self.reason = reason,
+            (StepOutcome::Ill(reason), None) => self.turn_back(&reason),
+            (StepOutcome::Ill(again), Some(first)) => {
+                let left = self.in_flight.iter().cloned().chain(self.machines_ahead()).collect();
                 return Step::Stuck(format!("{first}\nand during the rollback: {again}"), left);
             }
-            (Seen::Interrupted, None) => {
+            (StepOutcome::Interrupted, None) => {
                 if let Some(next) = self.machines_ahead().next() {
                     return Step::Stopped(next.host);
                 }
             }
-            (Seen::Interrupted, Some(reason)) => {
+            (StepOutcome::Interrupted, Some(reason)) => {
                 let left: Vec<Machine> = self.machines_ahead().collect();
                 if !left.is_empty() {
                     return Step::Stuck(reason, left);
@@ -104,7 +104,7 @@ impl Steps {
         }
         let step = self.ahead.pop_front();
         if let Some(Step::Replace(machines, package)) = &step {
-            self.under_way = machines.clone();
+            self.in_flight = machines.clone();
             if *package == Package::Next {
                 self.begun.extend_from_slice(machines);
             }
@@ -162,18 +162,19 @@ mod tests {
     }
 
     /// All steps to the end, if some of them go wrong or are interrupted.
-    fn all(mut steps: Steps, seen: &[(usize, Seen)]) -> Vec<String> {
-        let mut all = vec![steps.next(Seen::Well)];
+    fn all(mut steps: Steps, seen: &[(usize, StepOutcome)]) -> Vec<String> {
+        let mut all = vec![steps.next(StepOutcome::Well)];
         while let Some(Step::Replace(..) | Step::Watch(_)) = all.last() {
             let at = all.len() - 1;
-            let seen = seen.iter().find(|(step, _)| *step == at).map_or(Seen::Well, |(_, seen)| seen.clone());
+            let seen =
+                seen.iter().find(|(step, _)| *step == at).map_or(StepOutcome::Well, |(_, seen)| seen.clone());
             all.push(steps.next(seen));
         }
         all.iter().map(said).collect()
     }
 
-    fn ill(reason: &str) -> Seen {
-        Seen::Ill(reason.to_owned())
+    fn ill(reason: &str) -> StepOutcome {
+        StepOutcome::Ill(reason.to_owned())
     }
 
     #[test]
@@ -209,13 +210,16 @@ mod tests {
 
     #[test]
     fn whoever_interrupts_it_is_told_where_it_can_go_on() {
-        let stopped = all(steps(None, 1).unwrap(), &[(2, Seen::Interrupted)]);
+        let stopped = all(steps(None, 1).unwrap(), &[(2, StepOutcome::Interrupted)]);
         assert_eq!(stopped, ["next db1", "watch 10", "next db4", "stopped before db2"]);
         let on = all(steps(Some("db2"), 1).unwrap(), &[(0, ill("it fails"))]);
         assert_eq!(on, ["next db2", "former db2", "former db4", "former db1", "beaten: it fails"]);
-        let back = all(steps(None, 1).unwrap(), &[(2, ill("it fails")), (3, Seen::Interrupted)]);
+        let back = all(steps(None, 1).unwrap(), &[(2, ill("it fails")), (3, StepOutcome::Interrupted)]);
         assert_eq!(back[3..], ["former db4", "stuck: it fails: db1"]);
-        let last = all(steps(Some("db3"), 1).unwrap(), &[(0, Seen::Interrupted), (1, Seen::Interrupted)]);
+        let last = all(
+            steps(Some("db3"), 1).unwrap(),
+            &[(0, StepOutcome::Interrupted), (1, StepOutcome::Interrupted)],
+        );
         assert_eq!(last, ["next db3", "watch 60", "done"]);
         assert!(steps(Some("db9"), 1).is_none());
     }

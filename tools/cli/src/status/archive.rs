@@ -2,7 +2,7 @@
 
 use crate::output::{size, span};
 use evenkeel_client::{ArchiveState, ClusterState, CoreArchive};
-use evenkeel_model::{NodeId, NodeLife, Place};
+use evenkeel_model::{NodeId, NodeStatus, ShardAddr};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ const NOT_STARTED: &str =
 /// One line if all is well, and one for each fault.
 pub fn text(cores: &[CoreArchive], cluster: &ClusterState, now_ms: u64) -> String {
     let known = cores.iter().filter_map(|core| Some((core.core, core.state.as_ref().ok()?)));
-    let kept: Vec<(Place, &ArchiveState)> = known.filter(|(_, state)| state.is_on).collect();
+    let kept: Vec<(ShardAddr, &ArchiveState)> = known.filter(|(_, state)| state.is_on).collect();
     if kept.is_empty() {
         let explain = |core: &CoreArchive| match &core.state {
             Ok(_) => Some(NOT_STARTED),
@@ -42,7 +42,7 @@ pub fn text(cores: &[CoreArchive], cluster: &ClusterState, now_ms: u64) -> Strin
 }
 
 /// One line per distinct object store error.
-fn failing(kept: &[(Place, &ArchiveState)], now_ms: u64) -> Vec<String> {
+fn failing(kept: &[(ShardAddr, &ArchiveState)], now_ms: u64) -> Vec<String> {
     let mut reasons: BTreeMap<&str, (BTreeSet<NodeId>, u64)> = BTreeMap::new();
     for (core, state) in kept {
         let Some(reason) = &state.failure else { continue };
@@ -67,7 +67,7 @@ fn failing(kept: &[(Place, &ArchiveState)], now_ms: u64) -> Vec<String> {
 fn silent(cores: &[CoreArchive], cluster: &ClusterState) -> Vec<String> {
     let is_away = |id: NodeId| {
         let node = cluster.nodes.iter().find(|node| node.address.id == id);
-        node.is_some_and(|node| matches!(node.life, NodeLife::Down | NodeLife::Gone))
+        node.is_some_and(|node| matches!(node.life, NodeStatus::Down | NodeStatus::Gone))
     };
     let refused = cores.iter().filter_map(|core| Some((core.core.node, core.state.as_ref().err()?)));
     let reasons: BTreeMap<NodeId, &String> = refused.filter(|(node, _)| !is_away(*node)).collect();
@@ -102,12 +102,12 @@ mod tests {
     #[test]
     fn an_archive_takes_one_line_and_each_fault_another() {
         let cluster = state(vec![
-            node(1, "a", NodeLife::Up, 7),
-            node(2, "b", NodeLife::Up, 7),
-            node(3, "c", NodeLife::Down, 7),
+            node(1, "a", NodeStatus::Up, 7),
+            node(2, "b", NodeStatus::Up, 7),
+            node(3, "c", NodeStatus::Down, 7),
         ]);
         let core = |node, state: Result<ArchiveState, &str>| CoreArchive {
-            core: Place { node: NodeId(node), shard: ShardId(0) },
+            core: ShardAddr { node: NodeId(node), shard: ShardId(0) },
             state: state.map_err(str::to_owned),
         };
         let kept =

@@ -1,7 +1,7 @@
 //! Which alarms fired, and which should have.
 
-use super::Happened;
-use evenkeel_canary::{Alarm, Over};
+use super::InjectedFault;
+use evenkeel_canary::{Alarm, TimeRange};
 use std::time::Duration;
 
 /// How long after its fault an alarm may fire.
@@ -33,7 +33,7 @@ pub enum Verdict {
 
 /// An alarm that was fired or expected.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Judged {
+pub struct AlarmResult {
     /// Its name.
     pub name: String,
     /// The first [`Fired::at`], if it fired.
@@ -49,16 +49,16 @@ impl Fired {
         self.text.split(':').next().unwrap_or_default()
     }
 
-    fn is_of(&self, fault: &Happened) -> bool {
+    fn is_of(&self, fault: &InjectedFault) -> bool {
         (fault.from..=fault.until + FIRES_WITHIN).contains(&self.at)
     }
 }
 
 /// Compares fired alarms with the plan. `alarms` lists all known alarms.
-pub fn judge(happened: &[Happened], fired: &[Fired], alarms: &[Alarm]) -> Vec<Judged> {
-    let mut all: Vec<Judged> = Vec::new();
+pub fn judge(happened: &[InjectedFault], fired: &[Fired], alarms: &[Alarm]) -> Vec<AlarmResult> {
+    let mut all: Vec<AlarmResult> = Vec::new();
     for one in fired {
-        let is_planned = |fault: &Happened| {
+        let is_planned = |fault: &InjectedFault| {
             one.is_of(fault) && fault.alarms.iter().chain(&fault.may).any(|name| name == one.name())
         };
         let fault = happened.iter().position(is_planned);
@@ -67,7 +67,7 @@ pub fn judge(happened: &[Happened], fired: &[Fired], alarms: &[Alarm]) -> Vec<Ju
         let known = all.iter_mut().find(|known| known.name == one.name() && known.fault == fault);
         match known {
             Some(known) => known.at = known.at.min(Some(one.at)),
-            None => all.push(Judged { name: one.name().to_owned(), at: Some(one.at), fault, verdict }),
+            None => all.push(AlarmResult { name: one.name().to_owned(), at: Some(one.at), fault, verdict }),
         }
     }
     for (number, fault) in happened.iter().enumerate() {
@@ -78,7 +78,7 @@ pub fn judge(happened: &[Happened], fired: &[Fired], alarms: &[Alarm]) -> Vec<Ju
             let lasted = fault.until - fault.from;
             let is_due = alarms.iter().any(|alarm| alarm.name == name && lasted >= fires_after(alarm));
             let verdict = if is_due { Verdict::Missing } else { Verdict::TooShort };
-            all.push(Judged { name: name.clone(), at: None, fault: Some(number), verdict });
+            all.push(AlarmResult { name: name.clone(), at: None, fault: Some(number), verdict });
         }
     }
     all
@@ -88,8 +88,8 @@ pub fn judge(happened: &[Happened], fired: &[Fired], alarms: &[Alarm]) -> Vec<Ju
 /// threshold after half its window.
 fn fires_after(alarm: &Alarm) -> Duration {
     let minutes = alarm.value.terms.iter().map(|term| match term.over {
-        Over::Now => 0,
-        Over::Rate { minutes } | Over::Increase { minutes } => minutes,
+        TimeRange::Now => 0,
+        TimeRange::Rate { minutes } | TimeRange::Increase { minutes } => minutes,
     });
     let counted_s = minutes.max().unwrap_or(0) * 60 / 2;
     Duration::from_secs(u64::from(alarm.lasts_s + counted_s)) + SEEN_WITHIN
@@ -98,20 +98,20 @@ fn fires_after(alarm: &Alarm) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_canary::{How, Severity, Shown, Term, Value, When};
+    use evenkeel_canary::{Aggregation, DisplayUnit, Severity, Term, Threshold, Value};
 
-    const TERMS: &[Term] = &[Term { metric: "requests", labels: &[], over: Over::Rate { minutes: 4 } }];
+    const TERMS: &[Term] = &[Term { metric: "requests", labels: &[], over: TimeRange::Rate { minutes: 4 } }];
 
     /// It fires for certain after 5 + 2 + 1 minutes.
     fn alarm(name: &'static str) -> Alarm {
         Alarm {
             name,
-            value: Value { how: How::Sum, by: &[], terms: TERMS },
+            value: Value { how: Aggregation::Sum, by: &[], terms: TERMS },
             per: None,
-            when: When::Above(0.5),
+            when: Threshold::Above(0.5),
             lasts_s: 300,
             severity: Severity::Critical,
-            shown: Shown::Share,
+            shown: DisplayUnit::Share,
             summary: "",
             remedy: "",
             page: "",
@@ -122,10 +122,14 @@ mod tests {
         Duration::from_secs(60 * m)
     }
 
-    fn fault(from: u64, until: u64, alarms: &[&str], may: &[&str]) -> Happened {
+    fn fault(from: u64, until: u64, alarms: &[&str], may: &[&str]) -> InjectedFault {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let (alarms, may) = (names(alarms), names(may));
-        Happened { alarms, may, ..Happened::planted("cut off zone b", minutes(from), minutes(until)) }
+        InjectedFault {
+            alarms,
+            may,
+            ..InjectedFault::planted("cut off zone b", minutes(from), minutes(until))
+        }
     }
 
     #[test]
@@ -139,7 +143,7 @@ mod tests {
             fired(25, "Silent: a canary is silent"),
             fired(26, "Silent: a canary is silent"),
         ];
-        let judged = |name: &str, at: Option<u64>, fault, verdict| Judged {
+        let judged = |name: &str, at: Option<u64>, fault, verdict| AlarmResult {
             name: name.to_owned(),
             at: at.map(minutes),
             fault,

@@ -1,11 +1,11 @@
 //! Periods in which only some observers saw failures.
 
-use super::Happened;
-use crate::turns::{Observer, TURN, Turns};
+use super::InjectedFault;
+use crate::intervals::{Intervals, Observer, TURN};
 use std::time::Duration;
 
 /// Failures this long after a fault's end are still attributed to it.
-pub const FELT_AFTER: Duration = Duration::from_secs(60);
+pub const OBSERVED_AFTER: Duration = Duration::from_secs(60);
 
 /// A period in which observers disagree.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,7 +19,7 @@ pub struct Difference {
 }
 
 /// Finds all such periods, merging those with the same cause that are at most one bucket apart.
-pub fn differences(turns: &Turns, happened: &[Happened]) -> Vec<Difference> {
+pub fn differences(turns: &Intervals, happened: &[InjectedFault]) -> Vec<Difference> {
     let mut found: Vec<Difference> = Vec::new();
     for at in turns.beginnings() {
         let measured = Observer::ALL.iter().filter_map(|observer| turns.at(*observer, at));
@@ -37,23 +37,23 @@ pub fn differences(turns: &Turns, happened: &[Happened]) -> Vec<Difference> {
 }
 
 /// The most recently started fault that explains the bucket starting at `at`.
-fn cause(happened: &[Happened], at: Duration) -> Option<usize> {
-    let explains = |one: &Happened| one.from < at + TURN && one.until + FELT_AFTER > at;
+fn cause(happened: &[InjectedFault], at: Duration) -> Option<usize> {
+    let explains = |one: &InjectedFault| one.from < at + TURN && one.until + OBSERVED_AFTER > at;
     let found = happened.iter().enumerate().filter(|(_, one)| explains(one));
     found.max_by_key(|(_, one)| one.from).map(|(number, _)| number)
 }
 
 /// An observer's failed requests in a period, including partly covered buckets.
-pub fn failed(turns: &Turns, observer: Observer, from: Duration, until: Duration) -> u64 {
+pub fn failed(turns: &Intervals, observer: Observer, from: Duration, until: Duration) -> u64 {
     let touched = turns.of(observer).filter(|(at, _)| *at + TURN > from && *at < until);
     touched.map(|(_, share)| share.failed).sum()
 }
 
 /// The first observers to detect a fault, and their delay.
-pub fn noticed_first(turns: &Turns, fault: &Happened) -> Option<(Vec<Observer>, Duration)> {
+pub fn noticed_first(turns: &Intervals, fault: &InjectedFault) -> Option<(Vec<Observer>, Duration)> {
     let first = |observer: &Observer| {
-        let mut felt = turns.of(*observer).filter(|(_, share)| share.failed > 0).map(|(at, _)| at);
-        let at = felt.find(|at| *at + TURN > fault.from && *at < fault.until + FELT_AFTER)?;
+        let mut observed = turns.of(*observer).filter(|(_, share)| share.failed > 0).map(|(at, _)| at);
+        let at = observed.find(|at| *at + TURN > fault.from && *at < fault.until + OBSERVED_AFTER)?;
         Some((at, *observer))
     };
     let all: Vec<(Duration, Observer)> = Observer::ALL.iter().filter_map(first).collect();
@@ -65,15 +65,15 @@ pub fn noticed_first(turns: &Turns, fault: &Happened) -> Option<(Vec<Observer>, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::turns::Share;
+    use crate::intervals::Share;
 
     fn seconds(s: u64) -> Duration {
         Duration::from_secs(s)
     }
 
     /// Four minutes with failures for these observers and buckets.
-    fn turns(lost: &[(Observer, u64)]) -> Turns {
-        let mut turns = Turns::default();
+    fn turns(lost: &[(Observer, u64)]) -> Intervals {
+        let mut turns = Intervals::default();
         for observer in Observer::ALL {
             for at in (0..240).step_by(10) {
                 let failed = u64::from(lost.contains(&(observer, at)));
@@ -84,8 +84,8 @@ mod tests {
         turns
     }
 
-    fn cut() -> Happened {
-        Happened::planted("cut off zone b", seconds(35), seconds(65))
+    fn cut() -> InjectedFault {
+        InjectedFault::planted("cut off zone b", seconds(35), seconds(65))
     }
 
     #[test]
@@ -118,6 +118,6 @@ mod tests {
         assert_eq!(first, Some((vec![Observer::Canary, Observer::Routers], seconds(15))));
         let cost = |observer| failed(&turns, observer, fault.from, fault.until);
         assert_eq!(Observer::ALL.map(cost), [1, 0, 1, 1]);
-        assert_eq!(noticed_first(&Turns::default(), &fault), None);
+        assert_eq!(noticed_first(&Intervals::default(), &fault), None);
     }
 }

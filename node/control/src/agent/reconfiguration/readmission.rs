@@ -1,25 +1,25 @@
 //! The leader's decision on orphaned replicas: drop, keep for now, or readmit.
 
-use super::{Change, Remembered, Succession, Unfinished};
+use super::{Change, ExpiringAddresses, Reconfigurator, ReconfigureError};
 use crate::limits::{
     COPY_RETURNS_WITHIN, COPY_SPARED_AGAIN_AFTER, FULL_SHARD_AVOIDED_FOR, OVERTAKES_AGAIN_AFTER,
 };
 use crate::members::CallError;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{MemberKind, NodeLife, PartitionId, Place, Seat};
+use evenkeel_model::{MemberKind, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_partition::{Membership, Partition};
 use evenkeel_wire::message::{PartitionState, TakeBack};
 use std::rc::Rc;
 use std::time::Duration;
 
-impl<D: Disk, R: Runtime> Succession<D, R> {
+impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     /// Handles an orphan's poll. On success it may be dropped. If the group lacks a storage replica and the orphan has
     /// data, a new member is created on its shard and reuses that data.
     ///
     /// # Errors
-    /// See [`Unfinished`]; the orphan must be kept for now.
-    pub fn take_back(self: &Rc<Self>, asked: &TakeBack) -> Result<(), Unfinished> {
-        let waits = |reason: &str| Err(Unfinished::UnderWay(reason.to_owned()));
+    /// See [`ReconfigureError`]; the orphan must be kept for now.
+    pub fn take_back(self: &Rc<Self>, asked: &TakeBack) -> Result<(), ReconfigureError> {
+        let waits = |reason: &str| Err(ReconfigureError::InProgress(reason.to_owned()));
         let (id, generation) = (asked.partition, asked.generation);
         let partition = self.led(id, generation)?;
         if partition.may_count(asked.member) {
@@ -27,20 +27,23 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
         }
         let members = partition.redirect().members;
         // The request may be stale: the orphan may have tried an unreachable peer first and been dropped since.
-        if members.seats().any(|seat| seat.place == asked.at && seat.member > asked.member) {
+        if members
+            .descriptors()
+            .any(|descriptor| descriptor.place == asked.at && descriptor.member > asked.member)
+        {
             return waits("a newer replica has replaced it");
         }
-        let stand_in = members.seats().find(|seat| seat.kind == MemberKind::Log);
+        let stand_in = members.descriptors().find(|descriptor| descriptor.kind == MemberKind::Log);
         let stood_for = stand_in.filter(|_| asked.kind == MemberKind::Storage);
         if let Some(stage) = self.occupied(&members, asked, stood_for) {
             return waits(stage);
         }
-        let made_room = |log: &Seat| log.place == asked.at && asked.kind == MemberKind::Log;
-        if let Some(Seat { member: lost, place: to, kind }) = stand_in.filter(made_room) {
+        let made_room = |log: &ReplicaDescriptor| log.place == asked.at && asked.kind == MemberKind::Log;
+        if let Some(ReplicaDescriptor { member: lost, place: to, kind }) = stand_in.filter(made_room) {
             // The log replica was dropped for this replica, which ran out of space. Restore the third voter.
             return self.change(id, generation, Change::Replace { lost, to, kind });
         }
-        if let Some(Seat { member: lost, .. }) = stood_for {
+        if let Some(ReplicaDescriptor { member: lost, .. }) = stood_for {
             if !self.may_return(asked.at) {
                 return waits("its node has not been stable for long enough");
             }
@@ -60,14 +63,19 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
 
     /// The stage of the group's current change, if the orphan must wait for it. `log` is the log replica that may be
     /// substituting for the orphan.
-    fn occupied(&self, members: &Membership, asked: &TakeBack, log: Option<Seat>) -> Option<&'static str> {
-        let mut under_way = self.under_way.borrow_mut();
-        let present = under_way.get(&asked.partition).filter(|present| present.failure.is_none())?;
+    fn occupied(
+        &self,
+        members: &Membership,
+        asked: &TakeBack,
+        log: Option<ReplicaDescriptor>,
+    ) -> Option<&'static str> {
+        let mut in_flight = self.in_flight.borrow_mut();
+        let present = in_flight.get(&asked.partition).filter(|present| present.failure.is_none())?;
         let (change, stage, is_made) = (present.change, present.stage, present.made.contains(&asked.member));
         if log.is_some_and(|log| self.comes_first(members, asked, &log, &change)) {
             // The preempted command is retried by its requester. It then proceeds even if this orphan is not
             // readmitted.
-            under_way.remove(&asked.partition);
+            in_flight.remove(&asked.partition);
             self.remember(&self.overtook, asked.partition, asked.at, OVERTAKES_AGAIN_AFTER);
             return None;
         }
@@ -81,13 +89,21 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     /// Whether a returning replica preempts the current change. It does if that change rebuilds the replica of another
     /// unreachable node: the group has a single storage replica until either finishes, and the returning one lacks only
     /// recent writes.
-    fn comes_first(&self, members: &Membership, back: &TakeBack, log: &Seat, present: &Change) -> bool {
+    fn comes_first(
+        &self,
+        members: &Membership,
+        back: &TakeBack,
+        log: &ReplicaDescriptor,
+        present: &Change,
+    ) -> bool {
         let Change::Replace { lost, kind: MemberKind::Storage, .. } = *present else { return false };
-        let is_away = |seat: Seat| {
-            seat.member == lost && seat.member != log.member && self.shard.is_silent(seat.place.node)
+        let is_away = |descriptor: ReplicaDescriptor| {
+            descriptor.member == lost
+                && descriptor.member != log.member
+                && self.shard.is_silent(descriptor.place.node)
         };
-        let zone = |place: Place| self.nodes.get(place.node).map(|node| node.zone);
-        members.seats().any(is_away)
+        let zone = |place: ShardAddr| self.nodes.get(place.node).map(|node| node.zone);
+        members.descriptors().any(is_away)
             && zone(back.at) == zone(log.place)
             && self.may_return(back.at)
             && !self.remembers(&self.overtook, back.partition, back.at)
@@ -103,8 +119,10 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     ) -> Result<(), String> {
         let Change::Replace { lost, to, kind: MemberKind::Log } = *change else { return Ok(()) };
         let (id, generation) = (partition.row().id, partition.row().generation);
-        let moves = |seat: Seat| seat.member == lost && seat.kind == MemberKind::Log && seat.place != to;
-        if !partition.redirect().members.seats().any(moves) || self.remembers(&self.spared, id, to) {
+        let moves = |descriptor: ReplicaDescriptor| {
+            descriptor.member == lost && descriptor.kind == MemberKind::Log && descriptor.place != to
+        };
+        if !partition.redirect().members.descriptors().any(moves) || self.remembers(&self.spared, id, to) {
             return Ok(());
         }
         let question = PartitionState { partition: id, generation };
@@ -122,24 +140,24 @@ impl<D: Disk, R: Runtime> Succession<D, R> {
     }
 
     /// Whether the group's orphan on this shard must be readmitted early.
-    pub(crate) fn is_returning(&self, id: PartitionId, at: Place) -> bool {
+    pub(crate) fn is_returning(&self, id: PartitionId, at: ShardAddr) -> bool {
         self.remembers(&self.returning, id, at)
     }
 
-    fn remember(&self, places: &Remembered, id: PartitionId, at: Place, lasts: Duration) {
+    fn remember(&self, places: &ExpiringAddresses, id: PartitionId, at: ShardAddr, lasts: Duration) {
         let until_ns = self.runtime.now_ns() + lasts.as_nanos() as u64;
         places.borrow_mut().insert(id, (at, until_ns));
     }
 
-    fn remembers(&self, places: &Remembered, id: PartitionId, at: Place) -> bool {
+    fn remembers(&self, places: &ExpiringAddresses, id: PartitionId, at: ShardAddr) -> bool {
         let known = places.borrow().get(&id).copied();
         known.is_some_and(|(place, until_ns)| place == at && self.runtime.now_ns() < until_ns)
     }
 
     /// Whether a core's replicas may be readmitted.
-    fn may_return(&self, at: Place) -> bool {
+    fn may_return(&self, at: ShardAddr) -> bool {
         let map = self.nodes.map();
         let node = map.nodes.iter().find(|node| node.address.id == at.node);
-        node.is_some_and(|node| node.life == NodeLife::Up) && self.shard.is_steady(at)
+        node.is_some_and(|node| node.life == NodeStatus::Up) && self.shard.is_steady(at)
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::placement::*;
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{MemberId, MemberKind, NodeId, NodeLife, Place, Seat, TableId};
+use evenkeel_model::{MemberId, MemberKind, NodeId, NodeStatus, ReplicaDescriptor, ShardAddr, TableId};
 use evenkeel_wire::message::{ClusterMap, MapNode, NodeAddress};
 use std::collections::BTreeSet;
 
@@ -11,8 +11,8 @@ pub(super) const SPACE: u64 = 1 << 40;
 /// A cluster must converge within this many plans.
 const PLANS_MAX: usize = 2000;
 
-pub(super) const UP: NodeLife = NodeLife::Up;
-pub(super) const DOWN: NodeLife = NodeLife::Down;
+pub(super) const UP: NodeStatus = NodeStatus::Up;
+pub(super) const DOWN: NodeStatus = NodeStatus::Down;
 
 /// The cluster. The nodes have the ids 1, 2, 3 and so on.
 pub(super) struct World {
@@ -57,7 +57,7 @@ impl World {
         let group = |row: PartitionRow| GroupView {
             id: row.id,
             bytes,
-            seats: row.replicas,
+            descriptors: row.replicas,
             leader: Some(MemberId(1)),
             traffic: 100,
             ..GroupView::default()
@@ -66,11 +66,11 @@ impl World {
         self.view.groups.extend(rows.into_iter().map(group));
     }
 
-    pub(crate) fn life(&self, id: u32) -> NodeLife {
+    pub(crate) fn life(&self, id: u32) -> NodeStatus {
         self.view.nodes[id as usize - 1].life
     }
 
-    pub(crate) fn turn(&mut self, id: u32, life: NodeLife) {
+    pub(crate) fn turn(&mut self, id: u32, life: NodeStatus) {
         let node = &mut self.view.nodes[id as usize - 1];
         (node.life, node.since_ms) = (life, self.view.now_ms);
     }
@@ -90,14 +90,15 @@ impl World {
         let nodes = self.view.nodes.iter().map(node).collect();
         let map = ClusterMap { version: 1, nodes, catalogue: Vec::new() };
         for group in self.view.groups.iter_mut().filter(|group| group.leader.is_some()) {
-            for at in 0..group.seats.len() {
-                let lost = group.seats[at];
+            for at in 0..group.descriptors.len() {
+                let lost = group.descriptors[at];
                 if self.view.nodes[lost.place.node.0 as usize - 1].life != DOWN {
                     continue;
                 }
-                let Some(place) = stand_in(&map, group.id, lost, &group.seats) else { continue };
+                let Some(place) = stand_in(&map, group.id, lost, &group.descriptors) else { continue };
                 self.members += 1;
-                group.seats[at] = Seat { member: MemberId(self.members), kind: MemberKind::Log, place };
+                group.descriptors[at] =
+                    ReplicaDescriptor { member: MemberId(self.members), kind: MemberKind::Log, place };
                 if lost.kind == MemberKind::Storage {
                     group.former = Some(lost.place);
                 }
@@ -109,10 +110,12 @@ impl World {
     pub(crate) fn take_back(&mut self, id: u32) {
         for group in &mut self.view.groups {
             let Some(former) = group.former.filter(|former| former.node == NodeId(id)) else { continue };
-            for seat in group.seats.iter_mut().filter(|seat| seat.kind == MemberKind::Log) {
+            for descriptor in
+                group.descriptors.iter_mut().filter(|descriptor| descriptor.kind == MemberKind::Log)
+            {
                 self.members += 1;
                 let member = MemberId(self.members);
-                *seat = Seat { member, kind: MemberKind::Storage, place: former };
+                *descriptor = ReplicaDescriptor { member, kind: MemberKind::Storage, place: former };
             }
             group.former = None;
         }
@@ -122,14 +125,17 @@ impl World {
     fn elect(&mut self) {
         let View { nodes, groups, .. } = &mut self.view;
         for group in groups {
-            let works = |seat: &&Seat| {
-                !matches!(nodes[seat.place.node.0 as usize - 1].life, NodeLife::Down | NodeLife::Gone)
+            let works = |descriptor: &&ReplicaDescriptor| {
+                !matches!(
+                    nodes[descriptor.place.node.0 as usize - 1].life,
+                    NodeStatus::Down | NodeStatus::Gone
+                )
             };
-            let present: Vec<Seat> = group.seats.iter().filter(works).copied().collect();
-            let has_majority = present.len() * 2 > group.seats.len();
-            let leader = present.iter().find(|seat| Some(seat.member) == group.leader);
-            let other = present.iter().find(|seat| seat.kind == MemberKind::Storage);
-            group.leader = leader.or(other).filter(|_| has_majority).map(|seat| seat.member);
+            let present: Vec<ReplicaDescriptor> = group.descriptors.iter().filter(works).copied().collect();
+            let has_majority = present.len() * 2 > group.descriptors.len();
+            let leader = present.iter().find(|descriptor| Some(descriptor.member) == group.leader);
+            let other = present.iter().find(|descriptor| descriptor.kind == MemberKind::Storage);
+            group.leader = leader.or(other).filter(|_| has_majority).map(|descriptor| descriptor.member);
         }
     }
 
@@ -140,10 +146,11 @@ impl World {
             node.shards.fill(ShardLoad { free_bytes: SPACE, ..ShardLoad::default() });
         }
         for group in groups {
-            for seat in &group.seats {
-                let load = &mut nodes[seat.place.node.0 as usize - 1].shards[usize::from(seat.place.shard.0)];
-                load.leaders += u32::from(group.leader == Some(seat.member));
-                if seat.kind == MemberKind::Storage {
+            for descriptor in &group.descriptors {
+                let load = &mut nodes[descriptor.place.node.0 as usize - 1].shards
+                    [usize::from(descriptor.place.shard.0)];
+                load.leaders += u32::from(group.leader == Some(descriptor.member));
+                if descriptor.kind == MemberKind::Storage {
                     load.partitions += 1;
                     load.used_bytes += group.bytes;
                     load.free_bytes = load.free_bytes.checked_sub(group.bytes).expect("no shard is overfull");
@@ -169,34 +176,39 @@ impl World {
 
     pub(crate) fn carry_out(&mut self, step: &Step) {
         let (nodes, groups) = (&self.view.nodes, &mut self.view.groups);
-        let node = |place: &Place| &nodes[place.node.0 as usize - 1];
+        let node = |place: &ShardAddr| &nodes[place.node.0 as usize - 1];
         assert!(step.copies_to().iter().all(|place| node(place).life == UP), "{step:?}");
         let group = groups.iter_mut().find(|group| group.id == step.partition()).unwrap();
         self.members += 2;
         match *step {
             Step::Replace { lost, to, kind, .. } => {
                 assert_ne!(group.leader, Some(lost), "a leader is not replaced");
-                let seat = group.seats.iter_mut().find(|seat| seat.member == lost).unwrap();
-                if seat.kind == MemberKind::Log {
+                let descriptor =
+                    group.descriptors.iter_mut().find(|descriptor| descriptor.member == lost).unwrap();
+                if descriptor.kind == MemberKind::Log {
                     group.former = None;
                 }
-                *seat = Seat { member: MemberId(self.members), kind, place: to };
+                *descriptor = ReplicaDescriptor { member: MemberId(self.members), kind, place: to };
             }
             Step::Grow { to: [one, other], .. } => {
-                let seat = |number, place| {
+                let descriptor = |number, place| {
                     let member = MemberId(number);
-                    Seat { member, kind: MemberKind::Storage, place }
+                    ReplicaDescriptor { member, kind: MemberKind::Storage, place }
                 };
-                group.seats.extend([seat(self.members - 1, one), seat(self.members, other)]);
+                group
+                    .descriptors
+                    .extend([descriptor(self.members - 1, one), descriptor(self.members, other)]);
             }
             Step::Lead { member, .. } => {
-                let heir = group.seats.iter().find(|seat| seat.member == member).unwrap();
-                assert!(heir.kind == MemberKind::Storage && node(&heir.place).life == UP);
+                let successor =
+                    group.descriptors.iter().find(|descriptor| descriptor.member == member).unwrap();
+                assert!(successor.kind == MemberKind::Storage && node(&successor.place).life == UP);
                 group.leader = Some(member);
             }
         }
-        let zones: BTreeSet<&str> = group.seats.iter().map(|seat| node(&seat.place).zone.as_str()).collect();
-        assert_eq!(zones.len(), group.seats.len(), "two members in a zone after {step:?}");
+        let zones: BTreeSet<&str> =
+            group.descriptors.iter().map(|descriptor| node(&descriptor.place).zone.as_str()).collect();
+        assert_eq!(zones.len(), group.descriptors.len(), "two members in a zone after {step:?}");
     }
 
     /// Executes plans until convergence. Returns all steps.
@@ -214,10 +226,10 @@ impl World {
     }
 
     /// The storage replicas of all groups.
-    pub(crate) fn copies(&self) -> BTreeSet<(PartitionId, Place)> {
+    pub(crate) fn copies(&self) -> BTreeSet<(PartitionId, ShardAddr)> {
         let copies = |group: &GroupView| {
-            let copies = group.seats.iter().filter(|seat| seat.kind == MemberKind::Storage);
-            copies.map(|seat| (group.id, seat.place)).collect::<Vec<_>>()
+            let copies = group.descriptors.iter().filter(|descriptor| descriptor.kind == MemberKind::Storage);
+            copies.map(|descriptor| (group.id, descriptor.place)).collect::<Vec<_>>()
         };
         self.view.groups.iter().flat_map(copies).collect()
     }
@@ -228,8 +240,8 @@ impl World {
 
     pub(super) fn leads_on(&self, id: u32) -> usize {
         let leads = |group: &&GroupView| {
-            let leader = group.seats.iter().find(|seat| Some(seat.member) == group.leader);
-            leader.is_some_and(|seat| seat.place.node == NodeId(id))
+            let leader = group.descriptors.iter().find(|descriptor| Some(descriptor.member) == group.leader);
+            leader.is_some_and(|descriptor| descriptor.place.node == NodeId(id))
         };
         self.view.groups.iter().filter(leads).count()
     }
@@ -237,9 +249,10 @@ impl World {
     /// Asserts that every group has a leader and three storage replicas on running nodes.
     pub(super) fn assert_whole(&self) {
         for group in &self.view.groups {
-            let is_good =
-                |seat: &Seat| seat.kind == MemberKind::Storage && self.life(seat.place.node.0) == UP;
-            assert!(group.seats.len() == 3 && group.seats.iter().all(is_good), "{group:?}");
+            let is_good = |descriptor: &ReplicaDescriptor| {
+                descriptor.kind == MemberKind::Storage && self.life(descriptor.place.node.0) == UP
+            };
+            assert!(group.descriptors.len() == 3 && group.descriptors.iter().all(is_good), "{group:?}");
             assert!(group.leader.is_some());
         }
     }

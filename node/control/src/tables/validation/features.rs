@@ -3,17 +3,17 @@
 
 use super::is_name;
 use crate::ControlError;
-use evenkeel_model::catalogue::{Duties, TableRow};
+use evenkeel_model::catalogue::{TableFeatures, TableRow};
 use evenkeel_model::index::{IndexKey, Projection};
 use evenkeel_model::limits::{
-    DUTIES_BYTES_MAX, GLOBAL_INDEXES_MAX, INDEX_KEY_ATTRIBUTES_MAX, KEY_ATTRIBUTE_NAME_BYTES_MAX,
+    FEATURES_BYTES_MAX, GLOBAL_INDEXES_MAX, INDEX_KEY_ATTRIBUTES_MAX, KEY_ATTRIBUTE_NAME_BYTES_MAX,
     LOCAL_INDEXES_MAX, PROJECTED_ATTRIBUTES_MAX,
 };
 use evenkeel_model::{KeyAttribute, KeyType};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks a table's features against its schema.
-pub(crate) fn check_duties(table: &TableRow) -> Result<(), ControlError> {
+pub(crate) fn check_features(table: &TableRow) -> Result<(), ControlError> {
     let duties = &table.duties;
     let fault = name_fault(duties)
         .or_else(|| key_fault(table))
@@ -21,15 +21,15 @@ pub(crate) fn check_duties(table: &TableRow) -> Result<(), ControlError> {
         .or_else(|| expiry_fault(duties));
     match fault {
         Some(fault) => Err(ControlError::Invalid(fault)),
-        None if duties.encode().len() > DUTIES_BYTES_MAX => {
-            let text = format!("a table's index definitions are limited to {DUTIES_BYTES_MAX} bytes");
+        None if duties.encode().len() > FEATURES_BYTES_MAX => {
+            let text = format!("a table's index definitions are limited to {FEATURES_BYTES_MAX} bytes");
             Err(ControlError::Invalid(text))
         }
         None => Ok(()),
     }
 }
 
-fn name_fault(duties: &Duties) -> Option<String> {
+fn name_fault(duties: &TableFeatures) -> Option<String> {
     if duties.local.len() > LOCAL_INDEXES_MAX || duties.global.len() > GLOBAL_INDEXES_MAX {
         return Some(format!(
             "a table can have at most {LOCAL_INDEXES_MAX} local and {GLOBAL_INDEXES_MAX} global indexes"
@@ -86,7 +86,7 @@ fn is_whole(key: &IndexKey) -> bool {
         && names.len() == key.partition.len() + key.sort.len()
 }
 
-fn projection_fault(duties: &Duties) -> Option<String> {
+fn projection_fault(duties: &TableFeatures) -> Option<String> {
     let local = duties.local.iter().map(|index| &index.projection);
     let projections = local.chain(duties.global.iter().map(|index| &index.projection));
     let named = projections.map(|projection| match projection {
@@ -97,7 +97,7 @@ fn projection_fault(duties: &Duties) -> Option<String> {
         .then(|| format!("a table's indexes can project at most {PROJECTED_ATTRIBUTES_MAX} attributes"))
 }
 
-fn expiry_fault(duties: &Duties) -> Option<String> {
+fn expiry_fault(duties: &TableFeatures) -> Option<String> {
     let name = &duties.expiry.as_ref()?.attribute;
     let is_possible = (1..=KEY_ATTRIBUTE_NAME_BYTES_MAX).contains(&name.len());
     (!is_possible)
@@ -108,7 +108,7 @@ fn expiry_fault(duties: &Duties) -> Option<String> {
 mod tests {
     use super::*;
     use crate::tables::new_table;
-    use evenkeel_model::catalogue::duties::{Expiry, GlobalIndex, IndexStatus, LocalIndex};
+    use evenkeel_model::catalogue::features::{Expiry, GlobalIndex, IndexStatus, LocalIndex};
     use evenkeel_model::{KeySchema, TableId};
 
     fn key(name: &str, key_type: KeyType) -> KeyAttribute {
@@ -131,26 +131,26 @@ mod tests {
     }
 
     /// The error for a table keyed by `customer` and `at`, or by `customer` alone.
-    fn fault(has_sort: bool, duties: Duties) -> String {
+    fn fault(has_sort: bool, duties: TableFeatures) -> String {
         let sort = has_sort.then(|| key("at", KeyType::N));
         let schema = KeySchema { partition: key("customer", KeyType::S), sort };
         let table = TableRow { duties, ..new_table("orders".to_owned(), schema, None, 0) };
-        check_duties(&table).err().map(|error| error.to_string()).unwrap_or_default()
+        check_features(&table).err().map(|error| error.to_string()).unwrap_or_default()
     }
 
     #[test]
     fn indexes_and_expiry_that_nobody_could_carry_out_are_refused() {
         let item = || vec![key("item", KeyType::S)];
-        let with_local = |local: Vec<LocalIndex>| Duties { local, ..Duties::default() };
-        let with = |global: Vec<GlobalIndex>| Duties { global, ..Duties::default() };
+        let with_local = |local: Vec<LocalIndex>| TableFeatures { local, ..TableFeatures::default() };
+        let with = |global: Vec<GlobalIndex>| TableFeatures { global, ..TableFeatures::default() };
         let one = |partition| with(vec![global("byItem", partition, Projection::All)]);
         let by_item = || local("byItem", key("item", KeyType::S));
         let expiry = |length| Some(Expiry { attribute: "x".repeat(length) });
         assert_eq!(
-            fault(true, Duties { local: vec![by_item()], ..one(item()) }),
+            fault(true, TableFeatures { local: vec![by_item()], ..one(item()) }),
             "duplicate index name byItem"
         );
-        let fine = Duties {
+        let fine = TableFeatures {
             local: vec![local("other", key("item", KeyType::S))],
             expiry: expiry(255),
             ..one(item())
@@ -159,7 +159,7 @@ mod tests {
 
         let include = Projection::Include(vec!["a".to_owned(); 60]);
         let wide = |name: &str| global(name, item(), include.clone());
-        let long = Projection::Include(vec!["x".repeat(DUTIES_BYTES_MAX)]);
+        let long = Projection::Include(vec!["x".repeat(FEATURES_BYTES_MAX)]);
         for (duties, expected) in [
             (with_local(vec![by_item(); 6]), "at most 5 local"),
             (with_local(vec![local("a:b", key("item", KeyType::S))]), "invalid index name \"a:b\""),
@@ -173,7 +173,7 @@ mod tests {
             (one(vec![key("", KeyType::N)]), "1 to 255 bytes"),
             (with(vec![wide("one"), wide("two")]), "at most 100 attributes"),
             (with(vec![global("byItem", item(), long)]), "131072 bytes"),
-            (Duties { expiry: expiry(256), ..Duties::default() }, "TTL attribute name"),
+            (TableFeatures { expiry: expiry(256), ..TableFeatures::default() }, "TTL attribute name"),
         ] {
             let found = fault(true, duties);
             assert!(found.contains(expected), "{found:?} is not about {expected:?}");

@@ -24,16 +24,16 @@ use crate::engine::{
 use crate::{
     bytes::{u32_at, u64_at},
     error::OpenError,
-    pace::Pace,
+    memtable::Pinned,
+    pace::Pacer,
     partition::Partition,
     partitions::read_entry,
-    space::{Batch, Extent, InventoryRow, PageReference, Pages, SpaceError, StateReference},
-    table::Pinned,
+    space::{Batch, Extent, ManifestRow, PageReference, Pages, SpaceError, StateReference},
     wal::{
         record::{
             RecordFault, RecordKind, payload_bytes, read_record, record_bytes, write_payload, write_record,
         },
-        recovery::RecordPlace,
+        recovery::RecordLocation,
     },
 };
 use evenkeel_host::{BURST_BYTES, Disk, FileId, Runtime};
@@ -52,7 +52,7 @@ pub(super) async fn write<D: Disk, R: Runtime>(
     batch: &mut Batch<D, R>,
     found: &RecoveredPartition,
     memtable: &Pinned,
-    pace: &Pace<D, R>,
+    pace: &Pacer<D, R>,
 ) -> Result<Vec<StateReference>, SpaceError> {
     let (mut chunks, mut chunk) = (Vec::new(), Vec::new());
     if let Some(state) = &found.begun {
@@ -75,7 +75,7 @@ pub(super) async fn write<D: Disk, R: Runtime>(
         if chunk.len() + record_bytes(bytes) > BURST_BYTES {
             chunks.extend(write_state(batch, &chunk).await?);
             chunk.clear();
-            pace.breathe().await;
+            pace.yield_if_due().await;
         }
         let start = chunk.len();
         chunk.resize(start + record_bytes(bytes), 0);
@@ -99,7 +99,7 @@ pub(super) fn encode_index(chunks: &[StateReference]) -> Vec<u8> {
     index
 }
 
-pub(crate) fn decode_index(row: &InventoryRow, index: &[u8]) -> Result<Vec<StateReference>, OpenError> {
+pub(crate) fn decode_index(row: &ManifestRow, index: &[u8]) -> Result<Vec<StateReference>, OpenError> {
     let Some(references) =
         index.strip_prefix(MAGIC).filter(|rest| rest.len().is_multiple_of(REFERENCE_BYTES))
     else {
@@ -119,7 +119,7 @@ pub(crate) fn decode_index(row: &InventoryRow, index: &[u8]) -> Result<Vec<State
 /// The partition as it was when it was spilled. WAL replay continues from there.
 pub(crate) async fn load<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
-    row: &InventoryRow,
+    row: &ManifestRow,
     chunks: &[StateReference],
 ) -> Result<Partition, OpenError> {
     let mut partition = Partition::from_spill(row.clone());
@@ -130,7 +130,7 @@ pub(crate) async fn load<D: Disk, R: Runtime>(
     Ok(partition)
 }
 
-fn restore(partition: &mut Partition, row: &InventoryRow, mut records: &[u8]) -> Result<(), RecordFault> {
+fn restore(partition: &mut Partition, row: &ManifestRow, mut records: &[u8]) -> Result<(), RecordFault> {
     while !records.is_empty() {
         let (record, bytes) = read_record(records)?;
         records = &records[bytes..];
@@ -147,14 +147,14 @@ fn restore(partition: &mut Partition, row: &InventoryRow, mut records: &[u8]) ->
             partition.append(
                 entry,
                 record.checksum,
-                RecordPlace { segment: NOT_LOGGED, frame: row.log.frame },
+                RecordLocation { segment: NOT_LOGGED, frame: row.log.frame },
             );
         }
     }
     Ok(())
 }
 
-fn unsupported(row: &InventoryRow, RecordFault { what, found }: RecordFault) -> OpenError {
+fn unsupported(row: &ManifestRow, RecordFault { what, found }: RecordFault) -> OpenError {
     let offset = row.state.map_or(0, |state| state.page.extent.offset());
     OpenError::Unsupported { file: FileId::Pages, offset, what, found }
 }

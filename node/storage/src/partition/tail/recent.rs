@@ -1,11 +1,11 @@
 //! Cache of recently applied entries, for follower catch-up.
 
-use super::{Tail, Waypoint, entry_bytes};
+use super::{IndexPoint, Tail, entry_bytes};
 use crate::limits::RECENT_ENTRY_OVERHEAD_BYTES;
 
 /// A partition's entry cache, as accounted in the shard's budget.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Recent {
+pub(crate) struct RecentEntries {
     /// Memory that they take.
     pub(crate) bytes: u64,
     /// Eviction priority of the oldest entry, if any.
@@ -38,13 +38,13 @@ impl Tail {
         let held = self.entries.pop_front().expect("applied entries are counted while they are kept");
         let bytes = entry_bytes(&held.entry);
         self.kept_bytes -= bytes;
-        self.trail.pass(Waypoint { at: held.position(), frame: held.at.frame }, bytes);
+        self.trail.pass(IndexPoint { at: held.position(), frame: held.at.frame }, bytes);
     }
 
-    pub(crate) fn recent(&self) -> Recent {
+    pub(crate) fn recent(&self) -> RecentEntries {
         let count = self.applied.slot.0 - self.trail.end().slot.0;
         let oldest = self.entries.front().filter(|_| count > 0);
-        Recent {
+        RecentEntries {
             bytes: self.kept_bytes + count * RECENT_ENTRY_OVERHEAD_BYTES,
             order: oldest.map(|held| Order { wanted_bytes: self.kept_bytes_max, frame: held.at.frame }),
         }

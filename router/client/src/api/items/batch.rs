@@ -77,10 +77,10 @@ impl Batch {
     pub(super) async fn carry_out(self) -> Result<(), BatchFailure> {
         let mut failure = BatchFailure { done: 0, left: Vec::new() };
         let mut writes = self.writes.into_iter().enumerate();
-        let mut under_way = JoinSet::new();
+        let mut in_flight = JoinSet::new();
         let mut is_late = false;
         loop {
-            while under_way.len() < REQUESTS_AT_ONCE
+            while in_flight.len() < REQUESTS_AT_ONCE
                 && let Some((place, write)) = writes.next()
             {
                 if is_late {
@@ -89,9 +89,9 @@ impl Batch {
                     continue;
                 }
                 let client = self.client.clone();
-                under_way.spawn(async move { (place, persist(client, write).await) });
+                in_flight.spawn(async move { (place, persist(client, write).await) });
             }
-            match under_way.join_next().await {
+            match in_flight.join_next().await {
                 None => break,
                 Some(Ok((_, Ok(())))) => failure.done += 1,
                 Some(Ok((place, Err(error)))) => {
@@ -110,11 +110,11 @@ impl Batch {
 /// Retries a write until it succeeds, fails permanently or times out.
 async fn persist(client: Client, write: WriteItem) -> Result<(), Error> {
     let deadline = client.deadline();
-    let WriteItem { items, deed, demands } = write;
-    let (items, deed) = (Items { client: client.until(deadline), ..items }, deed?);
+    let WriteItem { items, action, demands } = write;
+    let (items, action) = (Items { client: client.until(deadline), ..items }, action?);
     let mut backoff = Backoff { next: PAUSE_FIRST, max: PAUSE_MAX };
     loop {
-        let Err(error) = items.write(&deed, &demands).await else { return Ok(()) };
+        let Err(error) = items.write(&action, &demands).await else { return Ok(()) };
         if !error.is_retry_safe() || !backoff.wait(client.caller(), deadline).await {
             return Err(error);
         }

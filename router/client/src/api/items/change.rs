@@ -5,23 +5,23 @@ use super::condition::Condition;
 use super::key::ItemKey;
 use super::update::{Changes, UpdateItem};
 use crate::api::attributes::{encode_checked, item_key};
-use crate::api::encoded::Terms;
+use crate::api::encoded::WriteOptions;
 use crate::api::named_table::with_table;
 use crate::api::table_lookup::KeyHint;
 use evenkeel_caller::{Change, Error, ItemFault, Written};
-use evenkeel_model::item::Wanted;
+use evenkeel_model::item::ReturnContent;
 use evenkeel_model::{Attributes, KeySchema, encode_item};
 
 /// Puts or deletes an item.
 #[must_use = "nothing is written until this is awaited"]
 pub struct WriteItem {
     pub(super) items: Items,
-    pub(super) deed: Result<Deed, ItemFault>,
-    pub(super) demands: Demands,
+    pub(super) action: Result<WriteAction, ItemFault>,
+    pub(super) demands: WriteRequirements,
 }
 
 /// The kind of write.
-pub(super) enum Deed {
+pub(super) enum WriteAction {
     Put(Attributes),
     Delete(ItemKey),
     Update(ItemKey, Changes),
@@ -29,7 +29,7 @@ pub(super) enum Deed {
 
 /// A write's condition and return values.
 #[derive(Default)]
-pub(super) struct Demands {
+pub(super) struct WriteRequirements {
     pub(super) condition: Option<Condition>,
     pub(super) return_old: bool,
     pub(super) return_new: bool,
@@ -58,37 +58,37 @@ on_terms! { WriteItem UpdateItem }
 
 impl WriteItem {
     pub(super) async fn carry_out(self) -> Result<Written, Error> {
-        self.items.write(&self.deed?, &self.demands).await
+        self.items.write(&self.action?, &self.demands).await
     }
 }
 
 impl UpdateItem {
     pub(super) async fn carry_out(self) -> Result<Written, Error> {
-        self.items.write(&Deed::Update(self.key, self.changes), &self.demands).await
+        self.items.write(&WriteAction::Update(self.key, self.changes), &self.demands).await
     }
 }
 
-impl Deed {
+impl WriteAction {
     pub(super) fn hint(&self) -> KeyHint {
         match self {
-            Deed::Put(item) => KeyHint::among(item),
-            Deed::Delete(key) | Deed::Update(key, _) => key.hint(),
+            WriteAction::Put(item) => KeyHint::among(item),
+            WriteAction::Delete(key) | WriteAction::Update(key, _) => key.hint(),
         }
     }
 
     /// The encoded key, and what the change holds: the new item, or the key attributes for an update.
     pub(super) fn encode(&self, schema: &KeySchema) -> Result<(Vec<u8>, Vec<u8>), Error> {
         Ok(match self {
-            Deed::Put(item) => (item_key(schema, item)?, encode_checked(item)?),
-            Deed::Delete(key) => (key.encode(schema)?, Vec::new()),
-            Deed::Update(key, _) => (key.encode(schema)?, encode_item(&key.attributes(schema))),
+            WriteAction::Put(item) => (item_key(schema, item)?, encode_checked(item)?),
+            WriteAction::Delete(key) => (key.encode(schema)?, Vec::new()),
+            WriteAction::Update(key, _) => (key.encode(schema)?, encode_item(&key.attributes(schema))),
         })
     }
 
     /// Adds the candidate attributes to an update error, since the node does not name them.
     fn explain(&self, error: Error) -> Error {
         match (self, error) {
-            (Deed::Update(_, changes), Error::Invalid { message }) => {
+            (WriteAction::Update(_, changes), Error::Invalid { message }) => {
                 Error::invalid(format!("{message}{}", changes.told()))
             }
             (_, error) => error,
@@ -97,28 +97,32 @@ impl Deed {
 }
 
 impl Items {
-    pub(super) async fn write(&self, deed: &Deed, demands: &Demands) -> Result<Written, Error> {
+    pub(super) async fn write(
+        &self,
+        action: &WriteAction,
+        demands: &WriteRequirements,
+    ) -> Result<Written, Error> {
         let Items { client, table } = self;
         let condition = demands.condition.as_ref().map(Condition::encode).transpose()?;
-        let terms = Terms {
-            return_old: Wanted::from(demands.return_old),
-            return_new: Wanted::from(demands.return_new),
+        let terms = WriteOptions {
+            return_old: ReturnContent::from(demands.return_old),
+            return_new: ReturnContent::from(demands.return_new),
             return_old_on_failure: demands.return_old,
             condition: condition.as_deref(),
-            ..Terms::default()
+            ..WriteOptions::default()
         };
-        with_table!(client, table, || deed.hint(), |client, table| {
-            let (key, item) = deed.encode(&table.schema)?;
+        with_table!(client, table, || action.hint(), |client, table| {
+            let (key, item) = action.encode(&table.schema)?;
             let program;
-            let change = match deed {
-                Deed::Put(_) => Change::Put(&item),
-                Deed::Delete(_) => Change::Delete,
-                Deed::Update(_, changes) => {
+            let change = match action {
+                WriteAction::Put(_) => Change::Put(&item),
+                WriteAction::Delete(_) => Change::Delete,
+                WriteAction::Update(_, changes) => {
                     program = changes.encode(&table.schema)?;
                     Change::Update { program: &program, key_item: &item }
                 }
             };
-            client.write_encoded(&table, &key, change, terms).await.map_err(|error| deed.explain(error))
+            client.write_encoded(&table, &key, change, terms).await.map_err(|error| action.explain(error))
         })
     }
 }

@@ -5,7 +5,7 @@ use super::key::ItemKey;
 use crate::api::named_table::with_table;
 use crate::api::table_lookup::KeyHint;
 use crate::api::transactions::in_conflict;
-use evenkeel_caller::{Consistency, Error, GotTogether, StoredItem};
+use evenkeel_caller::{Consistency, Error, StoredItem, TransactGetOutcome};
 use tokio::task::JoinSet;
 
 /// Maximum in-flight requests per batch.
@@ -53,15 +53,15 @@ impl GetItems {
         let GetItems { items, keys, consistency, .. } = self;
         let mut found = vec![None; keys.len()];
         let mut keys = keys.into_iter().enumerate();
-        let mut under_way = JoinSet::new();
+        let mut in_flight = JoinSet::new();
         loop {
-            while under_way.len() < REQUESTS_AT_ONCE
+            while in_flight.len() < REQUESTS_AT_ONCE
                 && let Some((place, key)) = keys.next()
             {
                 let get = GetItem { items: items.clone(), key, consistency };
-                under_way.spawn(async move { (place, get.carry_out().await) });
+                in_flight.spawn(async move { (place, get.carry_out().await) });
             }
-            let Some(ended) = under_way.join_next().await else { return Ok(found) };
+            let Some(ended) = in_flight.join_next().await else { return Ok(found) };
             let (place, item) = ended.map_err(Error::internal)?;
             found[place] = item?;
         }
@@ -73,8 +73,8 @@ impl GetItems {
             let key = |key: &ItemKey| key.encode(&table.schema).map(|key| (table.clone(), key));
             let keys = self.keys.iter().map(key).collect::<Result<Vec<_>, Error>>()?;
             match client.get_together(&keys).await? {
-                GotTogether::Items(found) => Ok(found),
-                GotTogether::Conflict(_) => Err(in_conflict()),
+                TransactGetOutcome::Items(found) => Ok(found),
+                TransactGetOutcome::Conflict(_) => Err(in_conflict()),
             }
         })
     }

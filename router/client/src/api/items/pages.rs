@@ -16,7 +16,7 @@ use crate::client::Client;
 use crate::limits::{PAGE_ITEMS_MAX, RANGE_BYTES_MAX};
 use evenkeel_caller::{Consistency, Error, StoredItem};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::catalogue::duties::index_table;
+use evenkeel_model::catalogue::features::index_table;
 use evenkeel_model::index::in_local_index;
 use evenkeel_model::key::even_bound;
 use evenkeel_model::{KeySchema, KeyValue};
@@ -30,14 +30,14 @@ use std::vec;
 /// Reads the items of one partition key, in the order of their sort keys.
 #[must_use = "nothing is read until this, or its stream, is awaited"]
 pub struct QueryItems {
-    pub(super) many: Many,
+    pub(super) many: ReadOptions,
     query: Query,
 }
 
 /// Reads all items of a table, in unspecified order.
 #[must_use = "nothing is read until this, or its stream, is awaited"]
 pub struct ScanItems {
-    pub(super) many: Many,
+    pub(super) many: ReadOptions,
     segment: Segment,
 }
 
@@ -46,7 +46,7 @@ pub struct ScanItems {
 pub struct ItemStream {
     found: vec::IntoIter<StoredItem>,
     /// Reads the next page, if there is one.
-    reading: Option<Reading>,
+    reading: Option<PageFuture>,
 }
 
 /// A secondary index of a table. Global indexes are eventually consistent.
@@ -65,7 +65,7 @@ pub struct Index {
 }
 
 /// What queries and scans have in common.
-pub(super) struct Many {
+pub(super) struct ReadOptions {
     pub(super) items: Items,
     /// The index that is read instead of the table.
     index: Option<Arc<str>>,
@@ -85,20 +85,20 @@ struct Segment {
 /// Encoded lower and upper bounds, and whether to read in reverse.
 type KeyRange = (Vec<u8>, Option<Vec<u8>>, bool);
 
-enum Wanted {
+enum ReadKind {
     Query(Query),
     Scan(Segment),
 }
 
 /// What is left to be read.
 struct Pages {
-    many: Many,
-    wanted: Wanted,
+    many: ReadOptions,
+    wanted: ReadKind,
 }
 
 /// Items, and where the next page begins if there may be more.
 type Page = (Vec<StoredItem>, Option<PageKey>);
-type Reading = Pin<Box<dyn Future<Output = (Pages, Result<Page, Error>)> + Send>>;
+type PageFuture = Pin<Box<dyn Future<Output = (Pages, Result<Page, Error>)> + Send>>;
 
 macro_rules! reads_of_many {
     ($($request:ident)*) => {$(
@@ -169,7 +169,7 @@ impl Index {
 
 impl QueryItems {
     pub(super) fn new(items: Items, partition: KeyValue) -> QueryItems {
-        QueryItems { many: Many::new(items), query: Query::new(partition) }
+        QueryItems { many: ReadOptions::new(items), query: Query::new(partition) }
     }
 
     /// Reads these sort keys only.
@@ -185,13 +185,13 @@ impl QueryItems {
     }
 
     fn pages(self) -> Pages {
-        Pages { many: self.many, wanted: Wanted::Query(self.query) }
+        Pages { many: self.many, wanted: ReadKind::Query(self.query) }
     }
 }
 
 impl ScanItems {
     pub(super) fn new(items: Items) -> ScanItems {
-        ScanItems { many: Many::new(items), segment: Segment { number: 0, of: 1 } }
+        ScanItems { many: ReadOptions::new(items), segment: Segment { number: 0, of: 1 } }
     }
 
     /// Reads one zero-based segment out of `of`, for a parallel scan.
@@ -201,23 +201,23 @@ impl ScanItems {
     }
 
     fn pages(self) -> Pages {
-        Pages { many: self.many, wanted: Wanted::Scan(self.segment) }
+        Pages { many: self.many, wanted: ReadKind::Scan(self.segment) }
     }
 }
 
-impl Many {
-    fn new(items: Items) -> Many {
+impl ReadOptions {
+    fn new(items: Items) -> ReadOptions {
         let consistency = Consistency::Strong;
-        Many { items, index: None, consistency, filter: None, limit: u64::MAX, after: None }
+        ReadOptions { items, index: None, consistency, filter: None, limit: u64::MAX, after: None }
     }
 }
 
-impl Wanted {
+impl ReadKind {
     /// The routing hint for the first or next page.
     fn hint(&self, after: Option<&PageKey>) -> KeyHint {
         match self {
-            Wanted::Query(query) => begin_hint(query_bounds(query), query.reverse, after),
-            Wanted::Scan(segment) => match segment.bounds() {
+            ReadKind::Query(query) => begin_hint(query_bounds(query), query.reverse, after),
+            ReadKind::Scan(segment) => match segment.bounds() {
                 Ok(bounds) => begin_hint(bounds, false, after),
                 Err(_) => KeyHint::Nothing,
             },
@@ -227,7 +227,7 @@ impl Wanted {
     /// The key range and direction, in a table or local index.
     fn range(&self, schema: &KeySchema, index: Option<u8>) -> Result<KeyRange, Error> {
         match self {
-            Wanted::Query(query) => {
+            ReadKind::Query(query) => {
                 check_query(schema, query)?;
                 let (lower, upper) = query_bounds_in(query, |key| match index {
                     Some(index) => in_local_index(index, key),
@@ -235,7 +235,7 @@ impl Wanted {
                 });
                 Ok((lower, upper, query.reverse))
             }
-            Wanted::Scan(segment) => {
+            ReadKind::Scan(segment) => {
                 let (lower, upper) = segment.bounds()?;
                 Ok((lower, upper, false))
             }
@@ -258,7 +258,7 @@ impl Segment {
 
 impl Pages {
     /// A future for the next page; `None` if the limit is reached.
-    fn begin(mut self) -> Option<Reading> {
+    fn begin(mut self) -> Option<PageFuture> {
         if self.many.limit == 0 {
             return None;
         }
@@ -275,7 +275,7 @@ impl Pages {
     }
 
     async fn read(&mut self) -> Result<Page, Error> {
-        let Many { items: Items { client, table }, index, filter, limit, after, .. } = &self.many;
+        let ReadOptions { items: Items { client, table }, index, filter, limit, after, .. } = &self.many;
         if *limit == 0 {
             return Ok((Vec::new(), after.clone()));
         }

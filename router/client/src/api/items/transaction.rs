@@ -1,6 +1,6 @@
 //! The transaction builder.
 
-use super::change::Deed;
+use super::change::WriteAction;
 use super::condition::Condition;
 use super::key::{ItemKey, ToKey};
 use super::update::UpdateItem;
@@ -9,7 +9,9 @@ use crate::api::named_table::is_by_table;
 use crate::api::table_lookup::KeyHint;
 use crate::api::transactions::in_conflict;
 use crate::client::Client;
-use evenkeel_caller::{Error, ItemFault, Transact, TransactKind, TransactName, TransactReason, Transacted};
+use evenkeel_caller::{
+    Error, ItemFault, Transact, TransactKind, TransactName, TransactOutcome, TransactReason,
+};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_wire::message::ReasonCode;
 use std::fmt;
@@ -42,13 +44,13 @@ pub struct Transaction {
 /// One item's change and condition.
 struct Action {
     table: Arc<str>,
-    deed: Result<Act, ItemFault>,
+    action: Result<ActionKind, ItemFault>,
     condition: Option<Condition>,
 }
 
-enum Act {
+enum ActionKind {
     Check(ItemKey),
-    Write(Deed),
+    Write(WriteAction),
 }
 
 /// Why a transaction failed. Nothing was written, unless the error is an unknown outcome.
@@ -90,12 +92,12 @@ impl Client {
 impl Transaction {
     /// Puts an item, replacing any with the same key.
     pub fn put(self, table: impl Into<Arc<str>>, item: impl ToItem) -> Transaction {
-        self.with(table.into(), item.into_item().map(|item| Act::Write(Deed::Put(item))), None)
+        self.with(table.into(), item.into_item().map(|item| ActionKind::Write(WriteAction::Put(item))), None)
     }
 
     /// Deletes the item with this key, if it is there.
     pub fn delete(self, table: impl Into<Arc<str>>, key: impl ToKey) -> Transaction {
-        self.with(table.into(), Ok(Act::Write(Deed::Delete(key.into_key()))), None)
+        self.with(table.into(), Ok(ActionKind::Write(WriteAction::Delete(key.into_key()))), None)
     }
 
     /// Updates or creates an item. `change` receives a builder like that of [`Items::update`](crate::Items::update).
@@ -107,12 +109,12 @@ impl Transaction {
     ) -> Transaction {
         let table = table.into();
         let UpdateItem { key, changes, demands, .. } = change(self.client.items(table.clone()).update(key));
-        self.with(table, Ok(Act::Write(Deed::Update(key, changes))), demands.condition)
+        self.with(table, Ok(ActionKind::Write(WriteAction::Update(key, changes))), demands.condition)
     }
 
     /// Checks a condition on an item without writing it.
     pub fn check(self, table: impl Into<Arc<str>>, key: impl ToKey, condition: Condition) -> Transaction {
-        self.with(table.into(), Ok(Act::Check(key.into_key())), Some(condition))
+        self.with(table.into(), Ok(ActionKind::Check(key.into_key())), Some(condition))
     }
 
     /// Adds a condition to the preceding action.
@@ -162,12 +164,12 @@ impl Transaction {
             client = client.surely();
         };
         match transacted {
-            Transacted::Done { .. } | Transacted::Before => Ok(()),
-            Transacted::InProgress => Err(in_conflict().into()),
-            Transacted::OtherRequest => {
+            TransactOutcome::Done { .. } | TransactOutcome::Before => Ok(()),
+            TransactOutcome::InProgress => Err(in_conflict().into()),
+            TransactOutcome::OtherRequest => {
                 Err(Error::invalid("this idempotency token was already used with different actions").into())
             }
-            Transacted::Cancelled(reasons) => {
+            TransactOutcome::Cancelled(reasons) => {
                 let refused = reasons.into_iter().map(error_of).enumerate();
                 let refused = refused.filter_map(|(place, error)| Some((place, error?)));
                 Err(TransactionFailure::Refused(refused.collect()))
@@ -178,10 +180,10 @@ impl Transaction {
     fn with(
         mut self,
         table: Arc<str>,
-        deed: Result<Act, ItemFault>,
+        action: Result<ActionKind, ItemFault>,
         condition: Option<Condition>,
     ) -> Transaction {
-        self.actions.push(Action { table, deed, condition });
+        self.actions.push(Action { table, action, condition });
         self
     }
 
@@ -190,13 +192,13 @@ impl Transaction {
         &self,
         client: &Client,
         tables: &mut Vec<Arc<TableRow>>,
-    ) -> Result<Transacted, Error> {
+    ) -> Result<TransactOutcome, Error> {
         let mut actions = Vec::with_capacity(self.actions.len());
-        for Action { table, deed, condition } in &self.actions {
-            let deed = deed.as_ref().map_err(ItemFault::clone)?;
-            let (_, table) = client.open_table(table, || deed.hint()).await?;
+        for Action { table, action, condition } in &self.actions {
+            let action = action.as_ref().map_err(ItemFault::clone)?;
+            let (_, table) = client.open_table(table, || action.hint()).await?;
             tables.push(table.clone());
-            let (key, kind) = deed.encode(&table)?;
+            let (key, kind) = action.encode(&table)?;
             let condition = condition.as_ref().map(Condition::encode).transpose()?;
             let return_old_on_failure = self.return_old;
             actions.push(Transact { table, key, kind, condition, return_old_on_failure });
@@ -206,24 +208,24 @@ impl Transaction {
     }
 }
 
-impl Act {
+impl ActionKind {
     fn hint(&self) -> KeyHint {
         match self {
-            Act::Check(key) => key.hint(),
-            Act::Write(deed) => deed.hint(),
+            ActionKind::Check(key) => key.hint(),
+            ActionKind::Write(action) => action.hint(),
         }
     }
 
     fn encode(&self, table: &TableRow) -> Result<(Vec<u8>, TransactKind), Error> {
-        let deed = match self {
-            Act::Check(key) => return Ok((key.encode(&table.schema)?, TransactKind::Check)),
-            Act::Write(deed) => deed,
+        let action = match self {
+            ActionKind::Check(key) => return Ok((key.encode(&table.schema)?, TransactKind::Check)),
+            ActionKind::Write(action) => action,
         };
-        let (key, item) = deed.encode(&table.schema)?;
-        let kind = match deed {
-            Deed::Put(_) => TransactKind::Put(item),
-            Deed::Delete(_) => TransactKind::Delete,
-            Deed::Update(_, changes) => {
+        let (key, item) = action.encode(&table.schema)?;
+        let kind = match action {
+            WriteAction::Put(_) => TransactKind::Put(item),
+            WriteAction::Delete(_) => TransactKind::Delete,
+            WriteAction::Update(_, changes) => {
                 TransactKind::Update { program: changes.encode(&table.schema)?, key_item: item }
             }
         };

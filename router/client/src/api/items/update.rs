@@ -1,7 +1,7 @@
 //! Updates of items, built into the programs that nodes run.
 
 use super::Items;
-use super::change::Demands;
+use super::change::WriteRequirements;
 use super::condition::{AttributePath, check_program, shown};
 use super::key::ItemKey;
 use super::value::ToValue;
@@ -28,7 +28,7 @@ pub struct UpdateItem {
     pub(super) items: Items,
     pub(super) key: ItemKey,
     pub(super) changes: Changes,
-    pub(super) demands: Demands,
+    pub(super) demands: WriteRequirements,
 }
 
 impl UpdateItem {

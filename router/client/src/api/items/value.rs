@@ -46,22 +46,22 @@ pub struct Set<C>(pub C);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Decimal(pub Number);
 
-type Made = Result<AttributeValue, ItemFault>;
+type ValueResult = Result<AttributeValue, ItemFault>;
 
 impl<T: Serialize + ?Sized> ToValue for &T {
-    fn into_value(self) -> Made {
+    fn into_value(self) -> ValueResult {
         self.serialize(ValueWriter)
     }
 }
 
 impl<T: Serialize> ToValue for Vec<T> {
-    fn into_value(self) -> Made {
+    fn into_value(self) -> ValueResult {
         serialized(self)
     }
 }
 
 impl<C: Serialize> ToValue for Set<C> {
-    fn into_value(self) -> Made {
+    fn into_value(self) -> ValueResult {
         serialized(self)
     }
 }
@@ -69,7 +69,7 @@ impl<C: Serialize> ToValue for Set<C> {
 macro_rules! values {
     ($($type:ty => $make:path;)*) => {$(
         impl ToValue for $type {
-            fn into_value(self) -> Made {
+            fn into_value(self) -> ValueResult {
                 $make(self)
             }
         }
@@ -97,28 +97,28 @@ values! {
     AttributeValue => in_order;
 }
 
-fn text(text: String) -> Made {
+fn text(text: String) -> ValueResult {
     Ok(AttributeValue::S(text))
 }
 
-fn serialized(value: impl Serialize) -> Made {
+fn serialized(value: impl Serialize) -> ValueResult {
     value.serialize(ValueWriter)
 }
 
-fn number(number: Number) -> Made {
+fn number(number: Number) -> ValueResult {
     Ok(AttributeValue::N(number))
 }
 
-fn binary(Binary(bytes): Binary) -> Made {
+fn binary(Binary(bytes): Binary) -> ValueResult {
     Ok(AttributeValue::B(bytes))
 }
 
-fn key_value(value: KeyValue) -> Made {
+fn key_value(value: KeyValue) -> ValueResult {
     Ok(value.to_attribute())
 }
 
 /// Sorts a value's sets and maps into stored order.
-fn in_order(value: AttributeValue) -> Made {
+fn in_order(value: AttributeValue) -> ValueResult {
     Ok(match value {
         AttributeValue::Ss(members) => AttributeValue::Ss(set(members)?),
         AttributeValue::Ns(members) => AttributeValue::Ns(set(members)?),
@@ -151,7 +151,7 @@ fn set<T: Ord>(mut members: Vec<T>) -> Result<Vec<T>, ItemFault> {
 }
 
 /// Converts a list to a set.
-pub(super) fn set_of(list: AttributeValue) -> Made {
+pub(super) fn set_of(list: AttributeValue) -> ValueResult {
     let AttributeValue::L(elements) = list else {
         return Err(ItemFault::new(format!(
             "a set must be built from a list, not from a value of type {}",

@@ -16,7 +16,7 @@ use std::fmt;
 /// The serde name of the newtype that marks a set.
 pub(super) const SET: &str = "$evenkeel::Set";
 
-type Made = Result<AttributeValue, ItemFault>;
+type ValueResult = Result<AttributeValue, ItemFault>;
 
 /// Serializes one value.
 #[derive(Clone, Copy)]
@@ -36,7 +36,7 @@ pub(super) struct MapWriter {
     name: String,
 }
 
-fn number(value: impl fmt::Display) -> Made {
+fn number(value: impl fmt::Display) -> ValueResult {
     Number::parse(&value.to_string()).map(AttributeValue::N).map_err(ItemFault::new)
 }
 
@@ -57,7 +57,7 @@ fn in_variant(variant: Option<&'static str>, value: AttributeValue) -> Attribute
 
 macro_rules! numbers {
     ($($method:ident($type:ty))*) => {
-        $(fn $method(self, value: $type) -> Made {
+        $(fn $method(self, value: $type) -> ValueResult {
             number(value)
         })*
     };
@@ -79,59 +79,59 @@ impl Serializer for ValueWriter {
         serialize_u128(u128) serialize_f32(f32) serialize_f64(f64)
     }
 
-    fn serialize_u8(self, value: u8) -> Made {
+    fn serialize_u8(self, value: u8) -> ValueResult {
         self.serialize_u64(value.into())
     }
 
-    fn serialize_u16(self, value: u16) -> Made {
+    fn serialize_u16(self, value: u16) -> ValueResult {
         self.serialize_u64(value.into())
     }
 
-    fn serialize_u32(self, value: u32) -> Made {
+    fn serialize_u32(self, value: u32) -> ValueResult {
         self.serialize_u64(value.into())
     }
 
-    fn serialize_u64(self, value: u64) -> Made {
+    fn serialize_u64(self, value: u64) -> ValueResult {
         Ok(AttributeValue::N(Number::from(value)))
     }
 
-    fn serialize_bool(self, value: bool) -> Made {
+    fn serialize_bool(self, value: bool) -> ValueResult {
         Ok(AttributeValue::Bool(value))
     }
 
-    fn serialize_char(self, value: char) -> Made {
+    fn serialize_char(self, value: char) -> ValueResult {
         Ok(AttributeValue::S(value.to_string()))
     }
 
-    fn serialize_str(self, value: &str) -> Made {
+    fn serialize_str(self, value: &str) -> ValueResult {
         Ok(AttributeValue::S(value.to_owned()))
     }
 
-    fn serialize_bytes(self, value: &[u8]) -> Made {
+    fn serialize_bytes(self, value: &[u8]) -> ValueResult {
         Ok(AttributeValue::B(value.to_vec()))
     }
 
-    fn serialize_none(self) -> Made {
+    fn serialize_none(self) -> ValueResult {
         Ok(AttributeValue::Null)
     }
 
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Made {
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> ValueResult {
         value.serialize(self)
     }
 
-    fn serialize_unit(self) -> Made {
+    fn serialize_unit(self) -> ValueResult {
         Ok(AttributeValue::Null)
     }
 
-    fn serialize_unit_struct(self, _: &'static str) -> Made {
+    fn serialize_unit_struct(self, _: &'static str) -> ValueResult {
         Ok(AttributeValue::Null)
     }
 
-    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Made {
+    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> ValueResult {
         self.serialize_str(variant)
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &'static str, value: &T) -> Made {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &'static str, value: &T) -> ValueResult {
         match (name, value.serialize(self)?) {
             (SET, list) => set_of(list),
             (NUMBER, AttributeValue::S(text)) => number(text),
@@ -145,7 +145,7 @@ impl Serializer for ValueWriter {
         _: u32,
         variant: &'static str,
         value: &T,
-    ) -> Made {
+    ) -> ValueResult {
         let value = value.serialize(self).map_err(|fault| fault.under(variant))?;
         Ok(in_variant(Some(variant), value))
     }
@@ -234,7 +234,7 @@ macro_rules! list_writers {
                 self.push(value)
             }
 
-            fn end(self) -> Made {
+            fn end(self) -> ValueResult {
                 Ok(self.finish())
             }
         })*
@@ -262,7 +262,7 @@ macro_rules! struct_writers {
                 self.push(name.to_owned(), value)
             }
 
-            fn end(self) -> Made {
+            fn end(self) -> ValueResult {
                 Ok(self.finish())
             }
         })*
@@ -292,7 +292,7 @@ impl SerializeMap for MapWriter {
         self.push(name, value)
     }
 
-    fn end(self) -> Made {
+    fn end(self) -> ValueResult {
         Ok(self.finish())
     }
 }

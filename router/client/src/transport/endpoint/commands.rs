@@ -1,7 +1,7 @@
 //! The endpoint task's command queue. It is drained all at once, so frames queued before a turn are sent together.
 
-use super::handle::{Lane, Line};
-use crate::transport::pending::Errand;
+use super::handle::{Lane, SharedConnection};
+use crate::transport::pending::InlineRequest;
 use bytes::Bytes;
 use evenkeel_caller::lock;
 use quinn::ClientConfig;
@@ -11,13 +11,13 @@ use std::sync::{Arc, Mutex};
 use std::task::Waker;
 
 /// A command.
-pub(super) enum Order {
-    Connect(Arc<Line>, Box<Dial>),
-    Send(Arc<Line>, Lane, Bytes),
+pub(super) enum Command {
+    Connect(Arc<SharedConnection>, Box<Dial>),
+    Send(Arc<SharedConnection>, Lane, Bytes),
     /// Encode the inline request with this ID and send it on the small lane.
-    Run(Arc<Line>, Arc<dyn Errand>, u64),
+    Run(Arc<SharedConnection>, Arc<dyn InlineRequest>, u64),
     /// Close an abandoned connection and notify the peer.
-    Close(Arc<Line>),
+    Close(Arc<SharedConnection>),
     /// All connections are closed, and then the task ends.
     End,
 }
@@ -31,24 +31,24 @@ pub(super) struct Dial {
 
 /// The pending commands.
 #[derive(Default)]
-pub(super) struct Orders(Mutex<Given>);
+pub(super) struct CommandQueue(Mutex<QueueState>);
 
 #[derive(Default)]
-struct Given {
-    orders: Vec<Order>,
+struct QueueState {
+    orders: Vec<Command>,
     /// The task, unless it has been woken since its last turn.
     task: Option<Waker>,
     is_ended: bool,
 }
 
-impl Orders {
-    /// Queues a command. Returns false after [`Order::End`].
-    pub(super) fn give(&self, order: Order) -> bool {
+impl CommandQueue {
+    /// Queues a command. Returns false after [`Command::End`].
+    pub(super) fn give(&self, order: Command) -> bool {
         let mut given = lock(&self.0);
         if given.is_ended {
             return false;
         }
-        given.is_ended = matches!(order, Order::End);
+        given.is_ended = matches!(order, Command::End);
         given.orders.push(order);
         let task = given.task.take();
         drop(given);
@@ -59,14 +59,14 @@ impl Orders {
     }
 
     /// Swaps the pending commands into an empty list. The next command wakes the task.
-    pub(super) fn take(&self, orders: &mut Vec<Order>, task: &Waker) {
+    pub(super) fn take(&self, orders: &mut Vec<Command>, task: &Waker) {
         let mut given = lock(&self.0);
         mem::swap(&mut given.orders, orders);
         given.task.get_or_insert_with(|| task.clone());
     }
 
     /// Closes the queue when the task exits, and returns the unprocessed commands.
-    pub(super) fn end(&self) -> Vec<Order> {
-        mem::replace(&mut *lock(&self.0), Given { is_ended: true, ..Given::default() }).orders
+    pub(super) fn end(&self) -> Vec<Command> {
+        mem::replace(&mut *lock(&self.0), QueueState { is_ended: true, ..QueueState::default() }).orders
     }
 }

@@ -4,8 +4,8 @@
 //! delivers responses, writes frames and sends datagrams. The task yields between turns, however much work remains.
 
 use super::CLOSED;
-use super::commands::{Dial, Order, Orders};
-use super::handle::{Lane, Line};
+use super::commands::{Command, CommandQueue, Dial};
+use super::handle::{Lane, SharedConnection};
 use super::peer::{Answers, Close, Peer};
 use crate::limits::{
     DATAGRAM_RECEIVED_BYTES_MAX, DATAGRAMS_PER_TRANSMIT, RECEIVED_BYTES_MAX, RECEIVES_PER_TURN,
@@ -26,10 +26,10 @@ use std::{array, mem};
 use tokio::time::{Sleep, sleep_until};
 
 /// The event loop's state.
-pub(super) struct Turns {
-    orders: Arc<Orders>,
+pub(super) struct Driver {
+    orders: Arc<CommandQueue>,
     /// Scratch buffer for one turn's commands.
-    taken: Vec<Order>,
+    taken: Vec<Command>,
     endpoint: Endpoint,
     /// The connections, by their handles.
     peers: Vec<Option<Box<Peer>>>,
@@ -58,12 +58,12 @@ struct Outlet {
     is_full: bool,
 }
 
-impl Turns {
-    pub(super) fn new(socket: Arc<dyn AsyncUdpSocket>, orders: Arc<Orders>) -> Turns {
+impl Driver {
+    pub(super) fn new(socket: Arc<dyn AsyncUdpSocket>, orders: Arc<CommandQueue>) -> Driver {
         let mut config = EndpointConfig::default();
         config.max_udp_payload_size(DATAGRAM_RECEIVED_BYTES_MAX).expect("at least 1200 bytes");
         let room = socket.clone().create_io_poller();
-        Turns {
+        Driver {
             orders,
             taken: Vec::new(),
             endpoint: Endpoint::new(Arc::new(config), None, !socket.may_fragment(), None),
@@ -80,7 +80,7 @@ impl Turns {
         }
     }
 
-    /// Runs one turn. Ready once no connection is left after [`Order::End`], or if the socket fails.
+    /// Runs one turn. Ready once no connection is left after [`Command::End`], or if the socket fails.
     pub(super) fn take(&mut self, context: &mut Context<'_>) -> Poll<()> {
         match self.turn(context) {
             Ok(_) if self.is_ending && self.endpoint.open_connections() == 0 => return Poll::Ready(()),
@@ -114,23 +114,23 @@ impl Turns {
         self.orders.take(&mut taken, context.waker());
         for order in taken.drain(..) {
             match order {
-                Order::Connect(line, dial) => self.connect(line, *dial, now),
-                Order::Send(line, lane, frame) => {
+                Command::Connect(line, dial) => self.connect(line, *dial, now),
+                Command::Send(line, lane, frame) => {
                     if let Some(peer) = self.list_line(&line) {
                         peer.queue(lane, frame);
                     }
                 }
-                Order::Run(line, errand, id) => {
+                Command::Run(line, inline_request, id) => {
                     if let Some(peer) = self.list_line(&line) {
-                        peer.queue(Lane::Small, errand.frame(id));
+                        peer.queue(Lane::Small, inline_request.frame(id));
                     }
                 }
-                Order::Close(line) => {
+                Command::Close(line) => {
                     if let Some(peer) = self.list_line(&line) {
                         peer.close(now, Close::Unwanted, CLOSED);
                     }
                 }
-                Order::End => {
+                Command::End => {
                     self.is_ending = true;
                     for handle in (0..self.peers.len()).map(ConnectionHandle) {
                         if let Some(peer) = self.list(handle) {
@@ -145,7 +145,7 @@ impl Turns {
 
     /// Kept separate: a connection passes through this stack frame, which would add pages for every turn to touch.
     #[inline(never)]
-    fn connect(&mut self, line: Arc<Line>, Dial { config, address, name }: Dial, now: Instant) {
+    fn connect(&mut self, line: Arc<SharedConnection>, Dial { config, address, name }: Dial, now: Instant) {
         match self.endpoint.connect(now, config, address, &name) {
             Ok((handle, quic)) => {
                 line.handle.set(handle).expect("a line is connected once");
@@ -167,7 +167,7 @@ impl Turns {
     }
 
     /// Schedules a connection by its shared handle, unless it is gone.
-    fn list_line(&mut self, line: &Arc<Line>) -> Option<&mut Peer> {
+    fn list_line(&mut self, line: &Arc<SharedConnection>) -> Option<&mut Peer> {
         self.list(*line.handle.get()?).filter(|peer| Arc::ptr_eq(&peer.line, line))
     }
 
@@ -279,8 +279,8 @@ impl Turns {
     /// Fails all connections without notifying peers.
     fn end_all(&mut self, reason: &str) {
         let ordered = self.orders.end().into_iter().filter_map(|order| match order {
-            Order::Connect(line, _) => Some(line),
-            Order::Send(..) | Order::Run(..) | Order::Close(_) | Order::End => None,
+            Command::Connect(line, _) => Some(line),
+            Command::Send(..) | Command::Run(..) | Command::Close(_) | Command::End => None,
         });
         for line in self.peers.drain(..).flatten().map(|peer| peer.line).chain(ordered) {
             line.end(reason);
@@ -288,7 +288,7 @@ impl Turns {
     }
 }
 
-impl Drop for Turns {
+impl Drop for Driver {
     fn drop(&mut self) {
         self.end_all("the client's runtime has shut down");
     }

@@ -1,7 +1,7 @@
 //! The connection handle: state shared between callers and the endpoint task.
 
-use super::commands::{Order, Orders};
-use crate::transport::pending::{Errand, Pending};
+use super::commands::{Command, CommandQueue};
+use crate::transport::pending::{InlineRequest, Pending};
 use bytes::Bytes;
 use evenkeel_caller::Counters;
 use quinn_proto::ConnectionHandle;
@@ -24,9 +24,9 @@ impl Lane {
 }
 
 /// A shared handle to a connection, from the start of its handshake.
-pub(crate) struct Line {
+pub(crate) struct SharedConnection {
     pub(crate) pending: Pending,
-    orders: Arc<Orders>,
+    orders: Arc<CommandQueue>,
     pub(super) counters: Arc<Counters>,
     /// The connection's index in the task. It may be reused after the connection ends.
     pub(super) handle: OnceLock<ConnectionHandle>,
@@ -39,9 +39,9 @@ pub(crate) struct Line {
     unblocked: Notify,
 }
 
-impl Line {
-    pub(super) fn new(orders: Arc<Orders>, counters: Arc<Counters>) -> Line {
-        Line {
+impl SharedConnection {
+    pub(super) fn new(orders: Arc<CommandQueue>, counters: Arc<Counters>) -> SharedConnection {
+        SharedConnection {
             pending: Pending::default(),
             orders,
             counters,
@@ -72,21 +72,21 @@ impl Line {
     }
 
     /// Queues a frame. If it cannot be sent, the connection is lost or about to be.
-    pub(crate) fn send(self: &Arc<Line>, lane: Lane, frame: Bytes) {
-        self.orders.give(Order::Send(self.clone(), lane, frame));
+    pub(crate) fn send(self: &Arc<SharedConnection>, lane: Lane, frame: Bytes) {
+        self.orders.give(Command::Send(self.clone(), lane, frame));
     }
 
     /// Sends an inline request. There is no backpressure, so callers must bound their number.
-    pub(crate) fn run(self: &Arc<Line>, errand: Arc<dyn Errand>) {
-        if let Some(id) = self.pending.run(&errand) {
-            self.orders.give(Order::Run(self.clone(), errand, id));
+    pub(crate) fn run(self: &Arc<SharedConnection>, inline_request: Arc<dyn InlineRequest>) {
+        if let Some(id) = self.pending.run(&inline_request) {
+            self.orders.give(Command::Run(self.clone(), inline_request, id));
         }
     }
 
     /// Abandons the connection.
-    pub(crate) fn lose(self: &Arc<Line>, reason: &(impl Display + ?Sized)) {
+    pub(crate) fn lose(self: &Arc<SharedConnection>, reason: &(impl Display + ?Sized)) {
         if self.end(reason) {
-            self.orders.give(Order::Close(self.clone()));
+            self.orders.give(Command::Close(self.clone()));
         }
     }
 

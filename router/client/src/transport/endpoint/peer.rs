@@ -1,10 +1,10 @@
 //! The endpoint task's side of a connection: quinn's state machine and the frame buffers of its streams.
 
-use super::handle::{Lane, Line};
+use super::handle::{Lane, SharedConnection};
 use crate::tls;
-use crate::transport::pending::Told;
+use crate::transport::pending::WakeList;
 use bytes::Bytes;
-use evenkeel_wire::{Cutter, Frame, FrameError, frame};
+use evenkeel_wire::{Frame, FrameDecoder, FrameError, frame};
 use quinn_proto::{Connection, Dir, Event, ReadError, StreamEvent, StreamId, VarInt, WriteError};
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -23,7 +23,7 @@ pub(super) enum Close {
 /// The task's state for one connection.
 pub(super) struct Peer {
     pub(super) quic: Connection,
-    pub(super) line: Arc<Line>,
+    pub(super) line: Arc<SharedConnection>,
     /// Whether it is scheduled.
     pub(super) is_listed: bool,
     /// When its next timer is due, as of when it was served last.
@@ -38,19 +38,19 @@ struct Stream {
     id: Option<StreamId>,
     /// Unwritten frames; the first may be partly written.
     unwritten: VecDeque<Bytes>,
-    cutter: Cutter,
+    decoder: FrameDecoder,
 }
 
 /// Scratch buffers for responses, shared by all connections.
 #[derive(Default)]
 pub(super) struct Answers {
     frames: Vec<Frame>,
-    told: Told,
+    told: WakeList,
 }
 
 /// Why a lane failed.
 #[derive(Debug, thiserror::Error)]
-enum Broken {
+enum LaneError {
     #[error("the node accepts no QUIC streams")]
     NotAllowed,
     #[error("the node closed a QUIC stream")]
@@ -60,7 +60,7 @@ enum Broken {
 }
 
 impl Peer {
-    pub(super) fn new(quic: Connection, line: Arc<Line>) -> Peer {
+    pub(super) fn new(quic: Connection, line: Arc<SharedConnection>) -> Peer {
         Peer { quic, line, is_listed: false, deadline: None, streams: Default::default() }
     }
 
@@ -79,7 +79,7 @@ impl Peer {
     pub(super) fn exchange(&mut self, now: Instant, answers: &mut Answers) {
         match self.take_events(answers).and_then(|()| self.write()) {
             Ok(()) => {}
-            Err(malformed @ Broken::Malformed(_)) => {
+            Err(malformed @ LaneError::Malformed(_)) => {
                 self.line.counters.malformed_frames.add(1);
                 self.close(now, Close::Malformed, &malformed);
             }
@@ -87,7 +87,7 @@ impl Peer {
         }
     }
 
-    fn take_events(&mut self, answers: &mut Answers) -> Result<(), Broken> {
+    fn take_events(&mut self, answers: &mut Answers) -> Result<(), LaneError> {
         while let Some(event) = self.quic.poll() {
             match event {
                 _ if self.line.pending.is_lost() => {}
@@ -101,15 +101,15 @@ impl Peer {
         Ok(())
     }
 
-    fn open_lanes(&mut self) -> Result<(), Broken> {
+    fn open_lanes(&mut self) -> Result<(), LaneError> {
         for stream in &mut self.streams {
-            stream.id = Some(self.quic.streams().open(Dir::Bi).ok_or(Broken::NotAllowed)?);
+            stream.id = Some(self.quic.streams().open(Dir::Bi).ok_or(LaneError::NotAllowed)?);
         }
         self.line.is_made.store(true, Ordering::Relaxed);
         Ok(())
     }
 
-    fn take_answers(&mut self, id: StreamId, answers: &mut Answers) -> Result<(), Broken> {
+    fn take_answers(&mut self, id: StreamId, answers: &mut Answers) -> Result<(), LaneError> {
         // Frames before an error are intact and still delivered.
         let read = self.read(id, &mut answers.frames);
         let late = self.line.pending.answer(answers.frames.drain(..), &mut answers.told);
@@ -119,23 +119,23 @@ impl Peer {
         read
     }
 
-    fn read(&mut self, id: StreamId, frames: &mut Vec<Frame>) -> Result<(), Broken> {
+    fn read(&mut self, id: StreamId, frames: &mut Vec<Frame>) -> Result<(), LaneError> {
         let Some(stream) = self.streams.iter_mut().find(|stream| stream.id == Some(id)) else {
             return Ok(());
         };
         let mut receiving = self.quic.recv_stream(id);
         // Dropping these grants the node flow-control credit.
-        let mut chunks = receiving.read(true).map_err(|_| Broken::Ended)?;
+        let mut chunks = receiving.read(true).map_err(|_| LaneError::Ended)?;
         loop {
             match chunks.next(usize::MAX) {
-                Ok(Some(chunk)) => cut(&mut stream.cutter, chunk.bytes, frames)?,
+                Ok(Some(chunk)) => cut(&mut stream.decoder, chunk.bytes, frames)?,
                 Err(ReadError::Blocked) => return Ok(()),
-                Ok(None) | Err(ReadError::Reset(_)) => return Err(Broken::Ended),
+                Ok(None) | Err(ReadError::Reset(_)) => return Err(LaneError::Ended),
             }
         }
     }
 
-    fn write(&mut self) -> Result<(), Broken> {
+    fn write(&mut self) -> Result<(), LaneError> {
         for (lane, Stream { id, unwritten, .. }) in Lane::ALL.into_iter().zip(&mut self.streams) {
             let Some(id) = id.filter(|_| !unwritten.is_empty()) else { continue };
             // Write again after a partial write: being blocked makes the stream request credit from the node.
@@ -143,7 +143,7 @@ impl Peer {
                 match self.quic.send_stream(id).write_chunks(unwritten.as_mut_slices().0) {
                     Ok(written) => drop(unwritten.drain(..written.chunks)),
                     Err(WriteError::Blocked) => break,
-                    Err(WriteError::Stopped(_) | WriteError::ClosedStream) => return Err(Broken::Ended),
+                    Err(WriteError::Stopped(_) | WriteError::ClosedStream) => return Err(LaneError::Ended),
                 }
             }
             self.line.set_blocked(lane, !unwritten.is_empty());
@@ -152,9 +152,9 @@ impl Peer {
     }
 }
 
-fn cut(cutter: &mut Cutter, chunk: Bytes, frames: &mut Vec<Frame>) -> Result<(), FrameError> {
+fn cut(decoder: &mut FrameDecoder, chunk: Bytes, frames: &mut Vec<Frame>) -> Result<(), FrameError> {
     let mut opened = Ok(());
-    cutter.push(chunk, |bytes| match (frame::open(bytes), &opened) {
+    decoder.push(chunk, |bytes| match (frame::open(bytes), &opened) {
         (Ok(frame), Ok(())) => frames.push(frame),
         (Err(error), Ok(())) => opened = Err(error),
         (_, Err(_)) => {}

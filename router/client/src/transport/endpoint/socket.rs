@@ -24,7 +24,7 @@ pub(super) struct Socket {
 
 /// Waits for a full socket to become writable.
 #[derive(Debug)]
-struct Room {
+struct Writable {
     socket: Arc<Socket>,
     /// A duplicate descriptor, held only while waiting.
     awaited: Option<AsyncFd<UdpSocket>>,
@@ -48,7 +48,7 @@ impl Socket {
 
 impl AsyncUdpSocket for Socket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Box::pin(Room { socket: self, awaited: None, has_yielded: false })
+        Box::pin(Writable { socket: self, awaited: None, has_yielded: false })
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
@@ -94,7 +94,7 @@ impl AsyncUdpSocket for Socket {
     }
 }
 
-impl UdpPoller for Room {
+impl UdpPoller for Writable {
     fn poll_writable(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.awaited.is_none() && !mem::take(&mut self.has_yielded) {
             let second = self.socket.watched.get_ref().try_clone();

@@ -1,7 +1,7 @@
 //! The endpoint against a plain quinn server.
 
 use super::*;
-use crate::transport::pending::Lost;
+use crate::transport::pending::ConnectionLost;
 use bytes::Bytes;
 use evenkeel_wire::{HEADER_BYTES, Kind, frame};
 use quinn::udp::{RecvMeta, Transmit};
@@ -35,17 +35,17 @@ impl Server {
         }
     }
 
-    fn dial(&self, from: &Endpoint) -> Arc<Line> {
+    fn dial(&self, from: &Endpoint) -> Arc<SharedConnection> {
         from.connect(self.trusted.clone(), self.endpoint.local_addr().unwrap(), NAME)
     }
 
     /// Both ends of a new connection.
-    async fn connect(&self, from: &Endpoint) -> (Arc<Line>, quinn::Connection) {
+    async fn connect(&self, from: &Endpoint) -> (Arc<SharedConnection>, quinn::Connection) {
         (self.dial(from), self.endpoint.accept().await.unwrap().await.unwrap())
     }
 
     /// A connection that echoes each request.
-    async fn echoing(&self, from: &Endpoint) -> Arc<Line> {
+    async fn echoing(&self, from: &Endpoint) -> Arc<SharedConnection> {
         let (line, other) = self.connect(from).await;
         tokio::spawn(async move {
             while let Ok(lane) = other.accept_bi().await {
@@ -71,25 +71,25 @@ fn request(id: u64, body: &[u8]) -> Bytes {
 }
 
 /// Sends a request and returns the response body.
-async fn ask(line: &Arc<Line>, lane: Lane, body: &[u8]) -> Result<Vec<u8>, Lost> {
+async fn ask(line: &Arc<SharedConnection>, lane: Lane, body: &[u8]) -> Result<Vec<u8>, ConnectionLost> {
     let waiter = line.pending.wait()?;
     line.ready(lane).await;
     line.send(lane, request(waiter.id(), body));
     Ok(waiter.await?.body.to_vec())
 }
 
-fn is_ready(line: &Line, lane: Lane) -> bool {
+fn is_ready(line: &SharedConnection, lane: Lane) -> bool {
     pin!(line.ready(lane)).poll(&mut Context::from_waker(Waker::noop())).is_ready()
 }
 
 /// A socket that drops its first and occasional later sends, and is full every third time.
 #[derive(Debug)]
-struct Poor {
+struct LossySocket {
     socket: Arc<dyn AsyncUdpSocket>,
     tries: AtomicUsize,
 }
 
-impl AsyncUdpSocket for Poor {
+impl AsyncUdpSocket for LossySocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         self.socket.clone().create_io_poller()
     }
@@ -118,7 +118,7 @@ impl AsyncUdpSocket for Poor {
 
 #[tokio::test]
 async fn all_is_answered_although_datagrams_are_lost_and_the_socket_is_full() {
-    let poor = Arc::new(Poor { socket: socket().unwrap(), tries: AtomicUsize::new(0) });
+    let poor = Arc::new(LossySocket { socket: socket().unwrap(), tries: AtomicUsize::new(0) });
     let (server, endpoint) = (Server::start(), Endpoint::on(poor.clone(), Arc::default()).unwrap());
     let lines = [server.echoing(&endpoint).await, server.echoing(&endpoint).await];
     let mut requests = JoinSet::new();
@@ -146,7 +146,10 @@ async fn a_lane_that_is_not_read_holds_up_its_own_senders_until_it_is_read_or_lo
         let (answer, ()) = tokio::join!(ask(&line, Lane::Bulk, b"bulk"), async {
             if is_read { drop(tokio::spawn(echo(bulk))) } else { line.lose("given up") }
         });
-        assert_eq!(answer, if is_read { Ok(b"bulk".to_vec()) } else { Err(Lost("given up".into())) });
+        assert_eq!(
+            answer,
+            if is_read { Ok(b"bulk".to_vec()) } else { Err(ConnectionLost("given up".into())) }
+        );
     }
 }
 
@@ -160,7 +163,7 @@ async fn answers_count_that_come_before_the_end_of_their_lane() {
     send.write_all(&request(first.id(), b"last")).await.unwrap();
     send.finish().unwrap();
     assert_eq!(&first.await.unwrap().body[..], b"last");
-    assert_eq!(second.await.err(), Some(Lost("the node closed a QUIC stream".into())));
+    assert_eq!(second.await.err(), Some(ConnectionLost("the node closed a QUIC stream".into())));
     other.closed().await;
     assert_eq!(line.counters.connections_lost.get(), 1);
 }
@@ -177,7 +180,7 @@ async fn a_line_that_has_ended_does_not_disturb_the_one_in_its_place() {
     let new = server.echoing(&endpoint).await;
     assert_eq!(old.handle.get(), new.handle.get());
     old.send(Lane::Small, Bytes::from_static(&[0xAB; HEADER_BYTES]));
-    endpoint.orders.give(Order::Close(old));
+    endpoint.orders.give(Command::Close(old));
     assert_eq!(ask(&new, Lane::Small, b"new").await.unwrap(), b"new");
 }
 
@@ -196,7 +199,7 @@ async fn a_closed_endpoint_tells_the_other_side_and_makes_no_more_connections() 
     let (server, endpoint) = (Server::start(), endpoint());
     let (line, other) = server.connect(&endpoint).await;
     endpoint.close();
-    let closed = Err(Lost(CLOSED.into()));
+    let closed = Err(ConnectionLost(CLOSED.into()));
     assert_eq!(ask(&line, Lane::Small, b"").await, closed);
     assert_eq!(ask(&server.dial(&endpoint), Lane::Small, b"").await, closed);
     assert!(matches!(other.closed().await, quinn::ConnectionError::ApplicationClosed(_)));
@@ -213,6 +216,9 @@ fn nobody_waits_for_a_runtime_that_has_ended() {
     });
     drop(runtime);
     for line in lines {
-        assert_eq!(line.pending.wait().err(), Some(Lost("the client's runtime has shut down".into())));
+        assert_eq!(
+            line.pending.wait().err(),
+            Some(ConnectionLost("the client's runtime has shut down".into()))
+        );
     }
 }

@@ -3,7 +3,7 @@
 use crate::ErrorKind;
 use crate::key::indexed_table;
 use crate::request::{CreateTable, IndexChanges, UpdateTable};
-use evenkeel_model::catalogue::duties::{IndexStatus, Stream, StreamView};
+use evenkeel_model::catalogue::features::{IndexStatus, Stream, StreamView};
 use evenkeel_model::catalogue::{TableRow, Throughput};
 use evenkeel_model::index::Projection;
 

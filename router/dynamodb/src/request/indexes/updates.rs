@@ -1,14 +1,14 @@
 //! Changes of a table's global indexes, of which UpdateTable takes a list.
 
 use super::keys::{Definition, GLOBAL_KEY_ELEMENTS_MAX};
-use super::{AskedIndex, check_projected};
+use super::{RequestedIndex, check_projected};
 use crate::constraint::Constraints;
 use crate::error::{ApiError, ErrorKind};
 use crate::key::{Index, key_attributes};
 use crate::request::tables::check_units;
 use crate::request::update_table::unchanged;
 use evenkeel_model::KeyAttribute;
-use evenkeel_model::catalogue::duties::{GlobalIndex, IndexStatus};
+use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus};
 use evenkeel_model::catalogue::{TableRow, Throughput};
 use evenkeel_model::limits::GLOBAL_INDEXES_MAX;
 use serde::Deserialize;
@@ -18,9 +18,9 @@ use std::slice;
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct IndexUpdateJson {
-    create: Option<AskedIndex>,
-    update: Option<AskedIndex>,
-    delete: Option<AskedIndex>,
+    create: Option<RequestedIndex>,
+    update: Option<RequestedIndex>,
+    delete: Option<RequestedIndex>,
 }
 
 /// An update of one global index.
@@ -46,7 +46,7 @@ pub struct IndexChanges {
 }
 
 /// The error when another index is already being created or deleted.
-pub fn index_under_way() -> ApiError {
+pub fn index_in_flight() -> ApiError {
     let text =
         "Subscriber limit exceeded: Only 1 online index can be created or deleted simultaneously per table";
     ApiError::new(ErrorKind::LimitExceeded, text)
@@ -79,7 +79,7 @@ pub fn read_updates(
     list: Vec<IndexUpdateJson>,
     definitions: Option<&[Definition]>,
 ) -> Result<Vec<IndexUpdate>, ApiError> {
-    let create = |asked: &AskedIndex| -> Result<IndexUpdate, ApiError> {
+    let create = |asked: &RequestedIndex| -> Result<IndexUpdate, ApiError> {
         let undefined = || {
             let name = asked.name();
             ApiError::invalid_values(format_args!("AttributeDefinitions is not specified for index: {name}"))
@@ -114,7 +114,7 @@ pub fn read_updates(
     let is_online = |update: &&IndexUpdate| !matches!(update, IndexUpdate::Update(..));
     match updates.iter().filter(is_online).count() {
         0 | 1 => Ok(updates),
-        _ => Err(index_under_way()),
+        _ => Err(index_in_flight()),
     }
 }
 
@@ -190,7 +190,7 @@ impl Changed<'_> {
     fn check_idle(&self, except: Option<&GlobalIndex>) -> Result<(), ApiError> {
         let is_busy = |index: &GlobalIndex| index.status != IndexStatus::Active && Some(index) != except;
         match self.row.duties.global.iter().any(is_busy) {
-            true => Err(index_under_way()),
+            true => Err(index_in_flight()),
             false => Ok(()),
         }
     }

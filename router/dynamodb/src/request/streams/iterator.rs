@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use evenkeel_model::changes::Turn;
+use evenkeel_model::changes::FeedPosition;
 use evenkeel_model::{PartitionId, Slot, TableId};
 
 /// For how long an iterator can be used.
@@ -26,7 +26,7 @@ pub struct ShardIterator {
     /// The lower bound of the partition that keeps the records.
     pub lower: Vec<u8>,
     /// The first record to read.
-    pub from: Turn,
+    pub from: FeedPosition,
     /// Whether exactly this record is required, as opposed to the next retained one.
     pub is_exact: bool,
     /// When the iterator was made, in milliseconds since the Unix epoch.
@@ -67,7 +67,7 @@ impl ShardIterator {
             partition: PartitionId(partition),
             ends: (ends < u64::MAX).then_some(Slot(ends)),
             lower: lower.to_vec(),
-            from: Turn::from_bytes(from)?,
+            from: FeedPosition::from_bytes(from)?,
             is_exact: is_exact == 1,
             made_ms,
         };
@@ -94,7 +94,7 @@ mod tests {
             partition: PartitionId(3),
             ends: None,
             lower: vec![0, 255],
-            from: Turn { slot: Slot(4), ordinal: 5 },
+            from: FeedPosition { slot: Slot(4), ordinal: 5 },
             is_exact: true,
             made_ms: 6,
         };

@@ -1,6 +1,6 @@
 //! ExportTableToPointInTime.
 
-use super::{Asked, asked, check_place};
+use super::{RequestFields, asked, check_place};
 use crate::constraint::Constraints;
 use crate::decode::{decode, time};
 use crate::error::ApiError;
@@ -50,7 +50,7 @@ pub struct ExportTable {
     /// How items are written.
     pub format: ExportFormat,
     /// The request.
-    pub asked: Asked,
+    pub asked: RequestFields,
 }
 
 impl ExportFormat {

@@ -1,6 +1,6 @@
 //! ImportTable.
 
-use super::{Asked, asked, check_place};
+use super::{RequestFields, asked, check_place};
 use crate::constraint::Constraints;
 use crate::decode::decode;
 use crate::request::{CreateTable, Outcome};
@@ -38,7 +38,7 @@ pub struct ImportTable {
     /// Their format.
     pub format: ImportFormat,
     /// The request.
-    pub asked: Asked,
+    pub asked: RequestFields,
 }
 
 #[derive(Deserialize)]

@@ -2,17 +2,17 @@
 //!
 //! A local index is stored in its table's partitions. A global index is a hidden table, opened and read like any other.
 
-use crate::answer::{Answer, malformed};
-use crate::beside::sized;
-use crate::operations::items::PageFound;
-use crate::operations::{ANSWER_BYTES, Call, Opened, consistency};
+use crate::offload::sized;
+use crate::operations::items::PageResult;
+use crate::operations::{ANSWER_BYTES, Call, OpenTable, consistency};
+use crate::response::{ApiResponse, malformed};
 use evenkeel_client::{Error, ItemPage, KeyHint, RangeRequest};
 use evenkeel_dynamodb::key::{Index, KeyRange, Source, no_such_index};
 use evenkeel_dynamodb::reply::{self, CapacityParts, PageReply, read_half_units};
 use evenkeel_dynamodb::request::ReadPage;
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::catalogue::duties::{GlobalIndex, index_table};
+use evenkeel_model::catalogue::features::{GlobalIndex, index_table};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::PAGE_BYTES_MAX;
 use evenkeel_model::units::READ_UNIT_BYTES;
@@ -21,11 +21,11 @@ use std::pin::pin;
 /// Reads a page of a range.
 pub async fn read_page(
     call: &Call<'_>,
-    opened: &Opened,
+    opened: &OpenTable,
     source: &Source<'_>,
     asked: &ReadPage,
     range: KeyRange,
-) -> Result<PageFound, ApiError> {
+) -> Result<PageResult, ApiError> {
     let needs_items = source.needs_items(asked)?;
     let request = RangeRequest {
         lower: range.lower,
@@ -65,7 +65,7 @@ pub async fn read_page(
         }
         Some(index) => CapacityParts::of_index(index, half_units(page.scanned_bytes()), 0),
     };
-    Ok(PageFound { page, next, used })
+    Ok(PageResult { page, next, used })
 }
 
 /// Reads a page, which is charged to a table, or to the hidden one of an index.
@@ -98,14 +98,14 @@ fn bytes_with_items(page: &ItemPage) -> u64 {
 
 async fn read_global(
     call: &Call<'_>,
-    Opened { client, table }: &Opened,
+    OpenTable { client, table }: &OpenTable,
     index: &GlobalIndex,
     asked: &ReadPage,
     request: &RangeRequest,
 ) -> Result<ItemPage, ApiError> {
     let name = index_table(&table.name, &index.name);
     let hidden = Call { client, ..*call }.open(&name, || KeyHint::at(request.lower.clone())).await;
-    let Opened { client, table } = hidden.map_err(|error| match error.kind {
+    let OpenTable { client, table } = hidden.map_err(|error| match error.kind {
         ErrorKind::ResourceNotFound => no_such_index(&index.name),
         _ => error,
     })?;
@@ -118,14 +118,14 @@ async fn read_global(
 }
 
 /// The response to Query and Scan.
-pub async fn answer(asked: ReadPage, found: PageFound) -> Result<Answer, ApiError> {
+pub async fn answer(asked: ReadPage, found: PageResult) -> Result<ApiResponse, ApiError> {
     let found_bytes = usize::try_from(found.page.scanned_bytes()).unwrap_or(usize::MAX);
     let answer = move || {
-        let PageFound { page, next, used } = &found;
+        let PageResult { page, next, used } = &found;
         let reply = PageReply { request: &asked, scanned: page.scanned(), next: next.as_ref(), used };
         let mut out = Vec::with_capacity(ANSWER_BYTES);
         reply::write_page(&mut out, &reply, page.rows().map(|(_, item)| item)).map_err(malformed)?;
-        Ok(Answer::done(out))
+        Ok(ApiResponse::done(out))
     };
     sized(found_bytes, answer).await
 }

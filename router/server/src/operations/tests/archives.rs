@@ -4,7 +4,7 @@ use super::{carried_out, throughput};
 use crate::archive::{Archive, now_ms};
 use crate::config::ArchiveSection;
 use crate::throughput::Throughput;
-use evenkeel_archive_format::form::Parts;
+use evenkeel_archive_format::format::PartBuilder;
 use evenkeel_archive_format::names::Folder;
 use evenkeel_client::testing::Cluster;
 use evenkeel_client::{Client, CreateTable, KeyType, TableStatus};
@@ -17,7 +17,7 @@ use evenkeel_model::{
     encode_item,
 };
 use evenkeel_record::Position;
-use evenkeel_wire::message::{Recovery, TableCut};
+use evenkeel_wire::message::{Recovery, TableRestorePoint};
 use evenkeel_wire::{Kind, Refusal, RefusalCode};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -72,7 +72,7 @@ impl World {
             time: Source::NEWEST,
         };
         let at_ms = now_ms();
-        let cut = TableCut {
+        let cut = TableRestorePoint {
             row: encode_item(&row.to_attributes()),
             time: Timestamp(at_ms * 1_000_000),
             parts: vec![Part { lower: Vec::new(), upper: None, source }],
@@ -124,7 +124,7 @@ async fn store(archive: &Archive, folder: Folder) {
     });
     items.sort();
     let at = Position { slot: Slot(5), checksum: 6 };
-    let mut parts = Parts::new(folder, Generation(1), at.slot, 8);
+    let mut parts = PartBuilder::new(folder, Generation(1), at.slot, 8);
     for (key, item) in &items {
         assert!(parts.add(key, item).is_none(), "they are small");
     }

@@ -1,20 +1,20 @@
 //! Index capacity consumed by transactional writes. It equals that of single writes, and is computed from the old and
 //! new items.
 
-use crate::beside::sized;
+use crate::offload::sized;
 use crate::operations::items::wanted_for;
 use evenkeel_client::expression::UpdateView;
 use evenkeel_client::{StoredItem, Transact, TransactKind};
 use evenkeel_dynamodb::reply::CapacityParts;
 use evenkeel_dynamodb::request::Capacity;
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::item::Wanted;
+use evenkeel_model::item::ReturnContent;
 use evenkeel_model::{ItemView, encode_item};
 use std::sync::Arc;
 
 /// Whether the old items are needed to report a table's consumed capacity.
 pub(super) fn needs_old(capacity: Capacity, table: &TableRow) -> bool {
-    wanted_for(capacity, table) == Wanted::Item
+    wanted_for(capacity, table) == ReturnContent::Item
 }
 
 /// Each action's consumed index capacity, if the response reports it. `old` are the old items; `body_bytes` is the
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
     use crate::throughput::tests::table;
     use evenkeel_client::expression::Update;
-    use evenkeel_model::catalogue::duties::LocalIndex;
+    use evenkeel_model::catalogue::features::LocalIndex;
     use evenkeel_model::index::Projection;
     use evenkeel_model::{AttributeValue, Attributes, KeyAttribute, KeyType};
 

@@ -2,7 +2,7 @@
 
 use crate::transfers::export::{bucket_failure, failure};
 use evenkeel_dynamodb::reply::Failure;
-use evenkeel_host::{ObjectError, Objects, Stored};
+use evenkeel_host::{ObjectError, ObjectInfo, Objects};
 use evenkeel_transfer::input::manifest::{self, DataFile, FILES, NAMES, STARTED};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ impl Files {
         // The usual prefix is the folder `data` of an export, whose manifests lie beside it.
         let around = format!("/{prefix}/").rfind("/data/").map(|at| prefix[..at].to_owned());
         let mut exports = BTreeSet::from_iter(around);
-        for Stored { name, bytes, .. } in list(bucket, prefix).await? {
+        for ObjectInfo { name, bytes, .. } in list(bucket, prefix).await? {
             let (folder, base) = name.split_at(name.rfind('/').map_or(0, |at| at + 1));
             if base == FILES {
                 exports.insert(folder.to_owned());
@@ -97,7 +97,7 @@ async fn read_manifests(bucket: &impl Objects, export: &str) -> Result<[Option<V
 }
 
 /// The objects under a prefix. Empty ones are left out, unless they are manifests.
-async fn list(bucket: &impl Objects, prefix: &str) -> Result<Vec<Stored>, Failure> {
+async fn list(bucket: &impl Objects, prefix: &str) -> Result<Vec<ObjectInfo>, Failure> {
     let folder = prefix.rsplit_once('/').map_or(String::new(), |(folder, _)| format!("{folder}/"));
     let (mut files, mut after) = (Vec::new(), String::new());
     loop {

@@ -1,6 +1,6 @@
 //! Counts the outcomes of an import's records, and decides how it ends.
 
-use crate::answer::told;
+use crate::response::told;
 use crate::transfers::export::failure;
 use evenkeel_client::Error;
 use evenkeel_dynamodb::reply::{Failure, ImportState};

@@ -1,9 +1,9 @@
 //! Damage on the disks of machines, and how a node must start on a damaged log.
 
 use super::{Machines, READY_WITHIN, system};
+use crate::bit_rot::frames::{CorruptFrame, rot_frames};
+use crate::bit_rot::{CorruptLeaf, rot_leaves};
 use crate::chaos::ChaosError;
-use crate::rot::frames::{RottenFrame, rot_frames};
-use crate::rot::{RottenLeaf, rot_leaves};
 use std::fs;
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ impl Machines {
     ///
     /// # Errors
     /// If files refuse.
-    pub fn rot_leaves(&self, at: usize) -> Result<Vec<RottenLeaf>, ChaosError> {
+    pub fn rot_leaves(&self, at: usize) -> Result<Vec<CorruptLeaf>, ChaosError> {
         let directory = self.data_of(at);
         rot_leaves(&directory).map_err(system(&directory))
     }
@@ -21,15 +21,15 @@ impl Machines {
     ///
     /// # Errors
     /// If files refuse.
-    pub fn restore(&self, rotten: Vec<RottenLeaf>) -> Result<(), ChaosError> {
-        rotten.into_iter().try_for_each(RottenLeaf::restore).map_err(system(&self.data))
+    pub fn restore(&self, corrupt: Vec<CorruptLeaf>) -> Result<(), ChaosError> {
+        corrupt.into_iter().try_for_each(CorruptLeaf::restore).map_err(system(&self.data))
     }
 
     /// Damages some of the newest frames in the log of a machine; yields them.
     ///
     /// # Errors
     /// If files refuse.
-    pub fn rot_frames(&self, at: usize) -> Result<Vec<RottenFrame>, ChaosError> {
+    pub fn rot_frames(&self, at: usize) -> Result<Vec<CorruptFrame>, ChaosError> {
         let directory = self.data_of(at);
         rot_frames(&directory).map_err(system(&directory))
     }
@@ -38,7 +38,7 @@ impl Machines {
     ///
     /// # Errors
     /// [`ChaosError::Stuck`] if it does not start, or passes over a frame that it needs without a word.
-    pub fn restart_without(&mut self, at: usize, lost: &[RottenFrame]) -> Result<(), ChaosError> {
+    pub fn restart_without(&mut self, at: usize, lost: &[CorruptFrame]) -> Result<(), ChaosError> {
         self.kill_node(at);
         let (node, directory) = (self.node(at), self.data_of(at));
         let mut needed = Vec::new();

@@ -4,10 +4,12 @@ mod restore_points;
 mod world;
 
 use evenkeel_archive::names::{Folder, GapName, gaps, parent_in};
-use evenkeel_archive::{Unfinished, Until};
+use evenkeel_archive::{ArchiverError, RebuildLimit};
 use evenkeel_host::memory::{StoreFaults, seeds};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{Generation, ItemView, MemberKind, PartitionId, Seat, Source, TableId, encode_item};
+use evenkeel_model::{
+    Generation, ItemView, MemberKind, PartitionId, ReplicaDescriptor, Source, TableId, encode_item,
+};
 use evenkeel_wire::message::ArchiveUpTo;
 use std::rc::Rc;
 use world::*;
@@ -96,10 +98,12 @@ fn a_member_that_has_only_the_log_sends_nothing() {
     world.crash(gone);
     world.start(3);
     let member = world.run(partition.membership().reserve_number()).unwrap();
-    let add = Seat { member, kind: MemberKind::Log, place: place(3) };
+    let add = ReplicaDescriptor { member, kind: MemberKind::Log, place: place(3) };
     world.create(3, add);
-    partition.membership().swap(seat(gone).member, add).unwrap();
-    world.until("that it comes in", |_| partition.redirect().members.seats().any(|seat| seat == add));
+    partition.membership().swap(descriptor(gone).member, add).unwrap();
+    world.until("that it comes in", |_| {
+        partition.redirect().members.descriptors().any(|descriptor| descriptor == add)
+    });
     world.write_all("late");
     world.until_archived();
     assert_eq!((world.core(3).archiver.counts().objects.get(), world.gap_count()), (0, 0));
@@ -114,11 +118,13 @@ fn what_a_member_knew_that_was_replaced_is_not_lost() {
     let (leader, partition) = world.owner(11);
     let gone = (leader + 1) % 3;
     let member = world.run(partition.membership().reserve_number()).unwrap();
-    let add = Seat { member, kind: MemberKind::Storage, place: place(3) };
+    let add = ReplicaDescriptor { member, kind: MemberKind::Storage, place: place(3) };
     world.create(3, add);
-    partition.membership().swap(seat(gone).member, add).unwrap();
-    world.until("that it comes in", |_| partition.redirect().members.seats().any(|seat| seat == add));
-    world.run(world.core(gone).shard.drop_partition(ID, GENERATION, Some(seat(gone).member))).unwrap();
+    partition.membership().swap(descriptor(gone).member, add).unwrap();
+    world.until("that it comes in", |_| {
+        partition.redirect().members.descriptors().any(|descriptor| descriptor == add)
+    });
+    world.run(world.core(gone).shard.drop_partition(ID, GENERATION, Some(descriptor(gone).member))).unwrap();
     drop(partition);
     // Only the dropped replica and the new one are up when the store returns.
     world.crash(leader);
@@ -137,7 +143,7 @@ fn every_partition_can_be_had_as_of_a_second_even_if_nobody_writes_to_it() {
     let now = world.now();
     for key in [11, 30] {
         world.archive_up_to(key, now);
-        let rebuilt = world.rebuild(&wanted(&world.owner(key).1, Until::Time(now))).unwrap();
+        let rebuilt = world.rebuild(&wanted(&world.owner(key).1, RebuildLimit::Time(now))).unwrap();
         assert_eq!((rebuilt.items, rebuilt.time <= now), (u64::from(key == 11), true));
     }
     let (core, partition) = world.owner(11);
@@ -145,7 +151,7 @@ fn every_partition_can_be_had_as_of_a_second_even_if_nobody_writes_to_it() {
     let row = partition.row();
     let order = ArchiveUpTo { partition: row.id, generation: row.generation, time: world.now() };
     let refused = world.run(follower.archiver.archive_up_to(&order));
-    assert!(matches!(refused, Err(Unfinished::NotLeader(_))), "{refused:?}");
+    assert!(matches!(refused, Err(ArchiverError::NotLeader(_))), "{refused:?}");
 }
 
 /// A partition restored on the second core.
@@ -158,7 +164,7 @@ fn new_row() -> Vec<u8> {
         id: NEW,
         generation: Generation::WITH_CONTENT,
         lower: vec![25],
-        founders: vec![Seat { member: seat(0).member, ..seat(1) }],
+        founders: vec![ReplicaDescriptor { member: descriptor(0).member, ..descriptor(1) }],
         ..row()
     };
     encode_item(&row.to_attributes())
@@ -177,7 +183,7 @@ fn a_partition_begins_with_what_others_held_at_a_second() {
     let (stored, archiver) = (new_row(), world.core(1).archiver.clone());
     world.until("that it is there", |_| match archiver.begin_with_content(&stored, &source) {
         Ok(()) => true,
-        Err(Unfinished::UnderWay(_)) => false,
+        Err(ArchiverError::InProgress(_)) => false,
         Err(error) => panic!("{error}"),
     });
     let (shard, item) = (Rc::clone(&world.core(1).shard), item("wanted"));
@@ -220,13 +226,13 @@ fn an_archive_that_has_lost_an_object_begins_anew_and_names_the_gap() {
     world.pass(SECOND);
     let archiver = &world.core(1).archiver;
     let cut = |time, is_now| world.run(archiver.refuse_gap(TABLE, time, is_now));
-    assert!(matches!(cut(early, false), Err(Unfinished::Failed(_))));
-    assert!(matches!(cut(early, true), Err(Unfinished::UnderWay(_))), "the next attempt will do");
+    assert!(matches!(cut(early, false), Err(ArchiverError::Failed(_))));
+    assert!(matches!(cut(early, true), Err(ArchiverError::InProgress(_))), "the next attempt will do");
     assert!(cut(world.now(), true).is_ok());
     // A restore to that time fails without waiting for data that will never arrive.
     let source = Source { cluster: CLUSTER, table: TABLE, partition: ID, time: early };
     let begin = || archiver.begin_with_content(&new_row(), &source);
-    world.until("that it is given up", |_| matches!(begin(), Err(Unfinished::Failed(_))));
+    world.until("that it is given up", |_| matches!(begin(), Err(ArchiverError::Failed(_))));
 }
 
 #[test]
@@ -244,10 +250,10 @@ fn a_restore_from_lost_or_corrupt_objects_fails_within_seconds() {
             assert!(if is_lost { world.store.lose(name) } else { world.store.damage(name, 900) });
         }
         let begin = || world.core(1).archiver.begin_with_content(&new_row(), &source);
-        assert!(matches!(begin(), Err(Unfinished::UnderWay(_))));
+        assert!(matches!(begin(), Err(ArchiverError::InProgress(_))));
         world.pass(15 * SECOND);
         let ended = begin();
-        assert!(matches!(&ended, Err(Unfinished::Failed(text)) if text.contains(reason)), "{ended:?}");
+        assert!(matches!(&ended, Err(ArchiverError::Failed(text)) if text.contains(reason)), "{ended:?}");
     }
 }
 

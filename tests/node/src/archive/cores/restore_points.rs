@@ -2,10 +2,12 @@
 
 use super::world::*;
 use evenkeel_archive::names::GapName;
-use evenkeel_archive::{Unfinished, Until, Wanted, Watermark, Watermarks, oldest_unresolved, plan};
+use evenkeel_archive::{
+    ArchiverError, RebuildLimit, RebuildRequest, Watermark, Watermarks, oldest_unresolved, plan,
+};
 use evenkeel_host::memory::StoreFaults;
 use evenkeel_model::{PartitionId, Timestamp};
-use evenkeel_partition::{Action, Change, Preparation, PreparedAs};
+use evenkeel_partition::{Action, Change, Preparation, PrepareOutcome};
 use evenkeel_wire::message::ArchiveUpTo;
 
 fn reliable_world() -> World {
@@ -40,7 +42,7 @@ fn prepare(world: &World, key: u8) -> Timestamp {
         actions: vec![Action { key: &keys, change, condition: None, return_old_on_failure: false }],
     };
     let prepared = world.run(world.owner(key).1.transactions().prepare(&preparation));
-    assert!(matches!(prepared, Ok(PreparedAs::Ready(_))), "{prepared:?}");
+    assert!(matches!(prepared, Ok(PrepareOutcome::Ready(_))), "{prepared:?}");
     world.now()
 }
 
@@ -58,10 +60,10 @@ fn a_cut_waits_for_the_transactions_that_are_open_at_its_time() {
         let (core, partition) = world.owner(12);
         let order = ArchiveUpTo { partition: ID, generation: GENERATION, time };
         let early = world.run(world.core(core).archiver.archive_up_to(&order));
-        assert!(matches!(early, Err(Unfinished::UnderWay(_))), "{early:?}");
+        assert!(matches!(early, Err(ArchiverError::InProgress(_))), "{early:?}");
         world.run(partition.transactions().finish(12, true, time)).unwrap();
         world.archive_up_to(12, time);
-        assert_eq!(world.rebuild(&wanted(&partition, Until::Time(time))).unwrap().items, 2);
+        assert_eq!(world.rebuild(&wanted(&partition, RebuildLimit::Time(time))).unwrap().items, 2);
     }
 }
 
@@ -88,7 +90,8 @@ fn a_watermark_stays_before_an_open_transaction() {
     let prepared = prepare(&world, 12);
     let unresolved = || {
         world.pass(5 * EVERY);
-        let plan = world.run(plan(&world.store, &Wanted::all(folder(ID), Until::End))).unwrap();
+        let plan =
+            world.run(plan(&world.store, &RebuildRequest::all(folder(ID), RebuildLimit::End))).unwrap();
         assert!(watermark(&world, ID).holds_for(&plan));
         world.run(oldest_unresolved(&world.store, &plan, Timestamp(0))).unwrap()
     };
@@ -116,7 +119,7 @@ fn watermarks_cover_all_earlier_writes_through_restarts_and_store_failures() {
         world.store.set_faults(StoreFaults::default());
         let Watermark { slot, time, .. } = watermark(&world, ID);
         assert!(writes.iter().all(|write| write.0 > time || write.1 <= slot), "{key}");
-        world.rebuild(&Wanted::all(folder(ID), Until::Slot(slot))).unwrap();
+        world.rebuild(&RebuildRequest::all(folder(ID), RebuildLimit::Slot(slot))).unwrap();
     }
     let end = world.now();
     world.until("that the watermark catches up", |world| watermark(world, ID).time > end);

@@ -2,18 +2,18 @@
 //!
 //! Unlike in the partition tests, disks and network are reliable.
 
-pub use crate::harness::{GENERATION, SECOND, TestPartition, TestShard, item, place, seat};
+pub use crate::harness::{GENERATION, SECOND, TestPartition, TestShard, descriptor, item, place};
 use crate::harness::{open_engine, small_engine};
 use evenkeel_archive::names::Folder;
 use evenkeel_archive::{
-    ArchiveReferee, Archiver, CourierLimits, Patient, RebuildError, Rebuilt, Settings, Unfinished, Until,
-    Wanted, courier, rebuild,
+    ArchiveVerifier, Archiver, ArchiverError, RebuildError, RebuildLimit, RebuildRequest, RebuildSummary,
+    RetryStore, Settings, StoreLimits, rebuild, store_proxy,
 };
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::{CERTAIN_PPM, MemoryDisk, MemoryObjects, StoreFaults, TestRuntime};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
-use evenkeel_model::{ClusterId, PartitionId, Place, Seat, TableId, Timestamp, encode_item};
-use evenkeel_partition::{CoreConfig, CoreMessage, Outbox, Referee, Shard};
+use evenkeel_model::{ClusterId, PartitionId, ReplicaDescriptor, ShardAddr, TableId, Timestamp, encode_item};
+use evenkeel_partition::{CoreConfig, CoreMessage, Outbox, Shard, Verifier};
 use evenkeel_storage::{Engine, EngineConfig, Position, WalConfig, item_hash};
 use evenkeel_wire::message::ArchiveUpTo;
 use std::cell::RefCell;
@@ -39,11 +39,11 @@ struct Network {
 /// One core's outbox.
 struct Link {
     network: Rc<Network>,
-    from: Place,
+    from: ShardAddr,
 }
 
 impl Outbox for Link {
-    fn send(&self, to: Place, message: CoreMessage) {
+    fn send(&self, to: ShardAddr, message: CoreMessage) {
         let (network, from) = (self.network.clone(), self.from);
         self.network.runtime.spawn(async move {
             network.runtime.sleep(Duration::from_micros(50)).await;
@@ -113,7 +113,7 @@ impl World {
         };
         world.fail_half();
         (0..3).for_each(|core| world.start(core));
-        (0..3).for_each(|core| world.create(core, seat(core)));
+        (0..3).for_each(|core| world.create(core, descriptor(core)));
         world
     }
 
@@ -126,10 +126,10 @@ impl World {
     }
 
     /// Creates a member of the group.
-    pub fn create(&self, core: usize, seat_here: Seat) {
-        let founders = [seat(0), seat(1), seat(2)];
+    pub fn create(&self, core: usize, local_replica: ReplicaDescriptor) {
+        let founders = [descriptor(0), descriptor(1), descriptor(2)];
         let row = encode_item(&row().to_attributes());
-        self.run(self.core(core).shard.create_member(ID, &row, &founders, seat_here.into())).unwrap();
+        self.run(self.core(core).shard.create_member(ID, &row, &founders, local_replica.into())).unwrap();
     }
 
     /// Starts a core on what its disk holds.
@@ -139,23 +139,24 @@ impl World {
         let small = small_engine(place(core), 16 << 20);
         let config = EngineConfig { held_log_bytes: wal.wal_bytes_max / 4, wal, notes_ns: 0, ..small };
         let (engine, recovery) = open_engine(&life, &self.disks[core], config);
-        let (courier, runner) = courier(CLUSTER, CourierLimits::default());
+        let (store_proxy, runner) = store_proxy(CLUSTER, StoreLimits::default());
         let scratch = MemoryObjects::new(life.clone(), 1);
         life.spawn(runner.run(self.store.with(life.clone()), scratch, life.clone()));
-        let referee = ArchiveReferee::new(courier.clone());
+        let verifier = ArchiveVerifier::new(store_proxy.clone());
         let outbox = Rc::new(Link { network: self.network.clone(), from: place(core) });
         let mut config = CoreConfig::new(place(core), outbox);
         // Lagging members quickly fall back to a snapshot.
         (config.tail_bytes_max, config.read_back_bytes) = (0, 0);
         config.mark_interval_ns = self.mark_interval.as_nanos() as u64;
-        config.referee = Some(referee.clone() as Rc<dyn Referee>);
+        config.verifier = Some(verifier.clone() as Rc<dyn Verifier>);
         let shard = Rc::new(Shard::open(engine.clone(), life.clone(), config, &recovery).unwrap());
         let settings =
             Settings { every: EVERY, kept_bytes: 1 << 20, reference_bytes_per_second: Box::new(|| 1 << 30) };
         // One core reads everything from its disk, and one has little memory.
         engine.keep_fresh([64 << 10, 4 << 10, 0][core % 3]);
-        let archiver = Archiver::new(CLUSTER, shard.clone(), engine.clone(), life.clone(), courier, settings);
-        referee.meet(&archiver);
+        let archiver =
+            Archiver::new(CLUSTER, shard.clone(), engine.clone(), life.clone(), store_proxy, settings);
+        verifier.meet(&archiver);
         life.spawn(archiver.clone().run());
         self.network.shards.borrow_mut()[core] = Some(shard.clone());
         self.cores[core] = Some(Core { life, engine, shard, archiver });
@@ -248,7 +249,7 @@ impl World {
             let order = ArchiveUpTo { partition: row.id, generation: row.generation, time };
             match self.run(self.core(core).archiver.archive_up_to(&order)) {
                 Ok(()) => return row.id,
-                Err(Unfinished::Failed(reason)) => panic!("{reason}"),
+                Err(ArchiverError::Failed(reason)) => panic!("{reason}"),
                 Err(_) => self.pass(SECOND / 10),
             }
         }
@@ -256,8 +257,8 @@ impl World {
     }
 
     /// Rebuilds from the archive alone.
-    pub fn rebuild(&self, wanted: &Wanted) -> Result<Rebuilt, RebuildError> {
-        let store = Patient::new(self.store.clone(), self.runtime.clone(), CourierLimits::default());
+    pub fn rebuild(&self, wanted: &RebuildRequest) -> Result<RebuildSummary, RebuildError> {
+        let store = RetryStore::new(self.store.clone(), self.runtime.clone(), StoreLimits::default());
         let scratch = MemoryObjects::new(self.runtime.clone(), 1);
         self.run(rebuild(&store, &scratch, wanted, 1 << 20, async |_| ControlFlow::Continue(())))
     }
@@ -281,7 +282,7 @@ impl World {
         for _ in 0..240 {
             let differs = self.leaders().into_iter().find_map(|(_, partition)| {
                 let (id, content) = (partition.row().id, self.content(&partition));
-                let until = Until::Slot(content.map_or(partition.applied(), |(at, _)| at.slot));
+                let until = RebuildLimit::Slot(content.map_or(partition.applied(), |(at, _)| at.slot));
                 let rebuilt = self.rebuild(&wanted(&partition, until));
                 let is_same =
                     rebuilt.as_ref().is_ok_and(|rebuilt| Some((rebuilt.at, rebuilt.hash)) == content);
@@ -308,8 +309,8 @@ impl World {
 }
 
 /// A rebuild request for an entire partition.
-pub fn wanted(partition: &TestPartition, until: Until) -> Wanted {
+pub fn wanted(partition: &TestPartition, until: RebuildLimit) -> RebuildRequest {
     let row = partition.row();
     let (lower, upper) = (row.lower.clone(), row.upper.clone());
-    Wanted { lower, upper, ..Wanted::all(folder(row.id), until) }
+    RebuildRequest { lower, upper, ..RebuildRequest::all(folder(row.id), until) }
 }

@@ -2,7 +2,7 @@
 
 use super::TestShard;
 use evenkeel_control::CallError;
-use evenkeel_model::{Generation, PartitionId, Place, Slot, Timestamp};
+use evenkeel_model::{Generation, PartitionId, ShardAddr, Slot, Timestamp};
 use evenkeel_storage::Position;
 use evenkeel_wire::message::{ArchiveState, ArchiveUpTo, BeginWithContent};
 use std::cell::{Cell, RefCell};
@@ -27,34 +27,34 @@ pub struct Archive {
     pub taken: RefCell<BTreeSet<(PartitionId, Timestamp)>>,
 }
 
-fn refused(place: Place, message: &str) -> CallError {
+fn refused(place: ShardAddr, message: &str) -> CallError {
     CallError::Refused { place, message: message.to_owned() }
 }
 
-fn under_way(place: Place, message: &str) -> CallError {
-    CallError::UnderWay { place, message: message.to_owned() }
+fn in_flight(place: ShardAddr, message: &str) -> CallError {
+    CallError::InProgress { place, message: message.to_owned() }
 }
 
 impl Archive {
-    fn check(&self, at: Place) -> Result<(), CallError> {
+    fn check(&self, at: ShardAddr) -> Result<(), CallError> {
         if self.is_kept.get() { Ok(()) } else { Err(refused(at, "this node keeps no archive")) }
     }
 
     /// A core's archive state.
-    pub fn state(&self, at: Place) -> Result<ArchiveState, CallError> {
+    pub fn state(&self, at: ShardAddr) -> Result<ArchiveState, CallError> {
         self.check(at)?;
         Ok(ArchiveState { is_on: true, ..ArchiveState::default() })
     }
 
     /// Archives a partition, if it is led on this shard.
-    pub fn take(&self, at: Place, shard: &TestShard, order: &ArchiveUpTo) -> Result<(), CallError> {
+    pub fn take(&self, at: ShardAddr, shard: &TestShard, order: &ArchiveUpTo) -> Result<(), CallError> {
         self.check(at)?;
         let partition = shard.serving(order.partition, order.generation);
         if !partition.is_some_and(|partition| partition.serves()) {
             return Err(refused(at, "it is not led here"));
         }
         if self.held_up.borrow().contains(&order.partition) {
-            return Err(under_way(at, "it is being sent"));
+            return Err(in_flight(at, "it is being sent"));
         }
         self.taken.borrow_mut().insert((order.partition, order.time));
         Ok(())
@@ -63,7 +63,7 @@ impl Archive {
     /// Restores a partition with no items, as of some slot.
     pub async fn give(
         &self,
-        at: Place,
+        at: ShardAddr,
         shard: &TestShard,
         order: &BeginWithContent<'_>,
     ) -> Result<(), CallError> {
@@ -72,13 +72,13 @@ impl Archive {
             return Err(refused(at, LACKING));
         }
         if self.is_slow.get() {
-            return Err(under_way(at, TAKING_IN));
+            return Err(in_flight(at, TAKING_IN));
         }
         if shard.serving(order.partition, Generation::WITH_CONTENT).is_some() {
             return Ok(());
         }
         let base = Position { slot: Slot(9), checksum: 9 };
         let begun = shard.begin_with_content(order.row, base, Timestamp(9), async || None).await;
-        begun.map_err(|error| under_way(at, &error.to_string()))
+        begun.map_err(|error| in_flight(at, &error.to_string()))
     }
 }

@@ -6,24 +6,24 @@ pub mod archive;
 use crate::harness::{GENERATION, open_engine, small_engine};
 pub use crate::harness::{SECOND, TestPartition, TestShard};
 use archive::Archive;
-use evenkeel_control::reporting::{Reporter, Told, report};
+use evenkeel_control::heartbeat::{HeartbeatOutcome, Reporter, report};
 use evenkeel_control::{
-    CallError, Control, ControlParts, MemberState, Members, Monitor, Nodes, Reply, Succession, Unfinished,
-    orders, see_to_strangers, stand_in_for_failed,
+    CallError, Control, ControlParts, MemberState, Members, Monitor, Nodes, Reconfigurator, ReconfigureError,
+    Reply, clean_up_orphans, commands, stand_in_for_failed,
 };
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::catalogue::{PartitionRow, SettingsChange, partition_key};
 use evenkeel_model::{
-    ClusterId, ItemView, KeyAttribute, KeySchema, KeyType, MemberId, MemberKind, NodeId, PartitionId, Place,
-    Seat, ShardId, encode_item,
+    ClusterId, ItemView, KeyAttribute, KeySchema, KeyType, MemberId, MemberKind, NodeId, PartitionId,
+    ReplicaDescriptor, ShardAddr, ShardId, encode_item,
 };
 use evenkeel_partition::{CoreConfig, CoreMessage, CreateError, Outbox, Shard};
 use evenkeel_paxos::Member;
 use evenkeel_wire::message::{
     ArchiveState, ArchiveUpTo, AskFeed, BeginWithContent, Billing, CreatePartition, CreateTable,
-    DropPartition, FeedState, GrowGroup, HealthReport, NodeAddress, Parted, PartitionState, PassLead,
-    RegisterNode, RenewDuties, RenewSettings, ReplaceMember, ShardHealth, ShardReport, SplitPartition,
+    DropPartition, FeedState, GrowGroup, HealthReport, NodeAddress, PartitionState, PassLead, RegisterNode,
+    RenewDuties, RenewSettings, ReplaceMember, ShardHealth, ShardReport, SplitPartition, SplitResponse,
     TakeBack,
 };
 use evenkeel_wire::{decode, encode, frame};
@@ -40,12 +40,12 @@ const DELAY: Duration = Duration::from_micros(200);
 /// How long a slow node takes to create a replica.
 const MADE_SLOWLY_IN: Duration = Duration::from_millis(400);
 
-type TestSuccession = Succession<MemoryDisk, TestRuntime>;
+type TestReconfigurator = Reconfigurator<MemoryDisk, TestRuntime>;
 
 /// A node that is up.
 pub struct Machine {
     pub shard: Rc<TestShard>,
-    pub succession: Rc<TestSuccession>,
+    pub reconfigurator: Rc<TestReconfigurator>,
     control: RefCell<Option<Rc<Control>>>,
     monitor: RefCell<Monitor>,
     nodes: Rc<Nodes>,
@@ -73,7 +73,7 @@ pub struct Network {
 /// One node's network endpoint.
 struct Port {
     network: Rc<Network>,
-    own: Place,
+    own: ShardAddr,
 }
 
 impl Network {
@@ -89,7 +89,7 @@ impl Network {
 }
 
 impl Outbox for Port {
-    fn send(&self, to: Place, message: CoreMessage) {
+    fn send(&self, to: ShardAddr, message: CoreMessage) {
         let (network, from) = (self.network.clone(), self.own);
         if matches!(message, CoreMessage::Group(_)) && network.uninformed.get() == Some(to.node.0) {
             return;
@@ -105,7 +105,7 @@ impl Outbox for Port {
 
 impl Port {
     /// Connects to another node after a short delay, or times out if it is down.
-    async fn reach(&self, at: Place) -> Result<Rc<Machine>, CallError> {
+    async fn reach(&self, at: ShardAddr) -> Result<Rc<Machine>, CallError> {
         self.network.runtime.sleep(DELAY).await;
         match self.network.reach(self.own.node, at.node) {
             Some(machine) => Ok(machine),
@@ -119,19 +119,19 @@ impl Port {
     /// Sends a command to another node's reconfigurator.
     async fn order(
         &self,
-        at: Place,
-        order: impl FnOnce(&Rc<TestSuccession>) -> Result<(), Unfinished>,
+        at: ShardAddr,
+        order: impl FnOnce(&Rc<TestReconfigurator>) -> Result<(), ReconfigureError>,
     ) -> Result<(), CallError> {
-        order(&self.reach(at).await?.succession).map_err(|unfinished| unfinished.at(at))
+        order(&self.reach(at).await?.reconfigurator).map_err(|unfinished| unfinished.at(at))
     }
 }
 
-fn refusal(place: Place, error: &CreateError) -> CallError {
+fn refusal(place: ShardAddr, error: &CreateError) -> CallError {
     CallError::Refused { place, message: error.to_string() }
 }
 
 impl Members for Port {
-    fn make_member<'a>(&'a self, at: Place, order: &'a CreatePartition<'a>) -> Reply<'a, ()> {
+    fn make_member<'a>(&'a self, at: ShardAddr, order: &'a CreatePartition<'a>) -> Reply<'a, ()> {
         Box::pin(async move {
             let machine = self.reach(at).await?;
             self.network.ordered.borrow_mut().push((order.partition, order.member));
@@ -139,14 +139,14 @@ impl Members for Port {
                 self.network.runtime.sleep(MADE_SLOWLY_IN).await;
             }
             let member = Member { id: order.member, kind: order.kind };
-            let made = orders::make_member(&machine.shard, order.partition, order.row, member).await;
+            let made = commands::make_member(&machine.shard, order.partition, order.row, member).await;
             made.map_err(|error| refusal(at, &error))?;
             machine.start_control(at);
             Ok(())
         })
     }
 
-    fn drop_member<'a>(&'a self, at: Place, order: &'a DropPartition) -> Reply<'a, ()> {
+    fn drop_member<'a>(&'a self, at: ShardAddr, order: &'a DropPartition) -> Reply<'a, ()> {
         Box::pin(async move {
             let machine = self.reach(at).await?;
             let dropped = machine.shard.drop_partition(order.partition, order.generation, order.member);
@@ -154,62 +154,66 @@ impl Members for Port {
         })
     }
 
-    fn replace_member<'a>(&'a self, at: Place, order: &'a ReplaceMember) -> Reply<'a, ()> {
-        Box::pin(self.order(at, |succession| succession.replace(order)))
+    fn replace_member<'a>(&'a self, at: ShardAddr, order: &'a ReplaceMember) -> Reply<'a, ()> {
+        Box::pin(self.order(at, |reconfigurator| reconfigurator.replace(order)))
     }
 
-    fn grow_group<'a>(&'a self, at: Place, order: &'a GrowGroup) -> Reply<'a, ()> {
-        Box::pin(self.order(at, |succession| succession.grow(order)))
+    fn grow_group<'a>(&'a self, at: ShardAddr, order: &'a GrowGroup) -> Reply<'a, ()> {
+        Box::pin(self.order(at, |reconfigurator| reconfigurator.grow(order)))
     }
 
-    fn pass_lead<'a>(&'a self, at: Place, order: &'a PassLead) -> Reply<'a, ()> {
-        Box::pin(self.order(at, |succession| succession.pass_lead(order)))
+    fn pass_lead<'a>(&'a self, at: ShardAddr, order: &'a PassLead) -> Reply<'a, ()> {
+        Box::pin(self.order(at, |reconfigurator| reconfigurator.pass_lead(order)))
     }
 
-    fn split_partition<'a>(&'a self, at: Place, order: &'a SplitPartition) -> Reply<'a, Parted> {
+    fn split_partition<'a>(&'a self, at: ShardAddr, order: &'a SplitPartition) -> Reply<'a, SplitResponse> {
         Box::pin(async move {
             let machine = self.reach(at).await?;
-            let parted = orders::split_partition(&machine.shard, order, SECOND).await;
+            let parted = commands::split_partition(&machine.shard, order, SECOND).await;
             parted.map_err(|unfinished| unfinished.at(at))
         })
     }
 
-    fn take_back<'a>(&'a self, at: Place, asked: &'a TakeBack) -> Reply<'a, ()> {
+    fn take_back<'a>(&'a self, at: ShardAddr, asked: &'a TakeBack) -> Reply<'a, ()> {
         if self.network.are_leaders_busy.get() {
             let message = "it is busy".to_owned();
             return Box::pin(ready(Err(CallError::Refused { place: at, message })));
         }
-        Box::pin(self.order(at, |succession| succession.take_back(asked)))
+        Box::pin(self.order(at, |reconfigurator| reconfigurator.take_back(asked)))
     }
 
-    fn renew_settings<'a>(&'a self, at: Place, order: &'a RenewSettings) -> Reply<'a, ()> {
+    fn renew_settings<'a>(&'a self, at: ShardAddr, order: &'a RenewSettings) -> Reply<'a, ()> {
         Box::pin(async move {
             let machine = self.reach(at).await?;
-            let renewed = orders::renew_settings(&machine.shard, order, SECOND).await;
+            let renewed = commands::renew_settings(&machine.shard, order, SECOND).await;
             renewed.map_err(|error| CallError::Refused { place: at, message: error.to_string() })
         })
     }
 
-    fn renew_duties<'a>(&'a self, at: Place, order: &'a RenewDuties<'a>) -> Reply<'a, ()> {
+    fn renew_features<'a>(&'a self, at: ShardAddr, order: &'a RenewDuties<'a>) -> Reply<'a, ()> {
         Box::pin(async move {
             let machine = self.reach(at).await?;
-            let renewed = orders::renew_duties(&machine.shard, order, SECOND).await;
+            let renewed = commands::renew_features(&machine.shard, order, SECOND).await;
             renewed.map_err(|error| CallError::Refused { place: at, message: error.to_string() })
         })
     }
 
-    fn ask_feed<'a>(&'a self, at: Place, asked: &'a AskFeed) -> Reply<'a, FeedState> {
+    fn ask_feed<'a>(&'a self, at: ShardAddr, asked: &'a AskFeed) -> Reply<'a, FeedState> {
         Box::pin(async move {
             let machine = self.reach(at).await?;
-            let state = orders::feed_state(&machine.shard, asked);
+            let state = commands::feed_state(&machine.shard, asked);
             state.map_err(|error| CallError::Refused { place: at, message: error.to_string() })
         })
     }
 
-    fn ask_member<'a>(&'a self, at: Place, question: &'a PartitionState) -> Reply<'a, Option<MemberState>> {
+    fn ask_member<'a>(
+        &'a self,
+        at: ShardAddr,
+        question: &'a PartitionState,
+    ) -> Reply<'a, Option<MemberState>> {
         Box::pin(async move {
             let machine = self.reach(at).await?;
-            Ok(orders::member_state(&machine.shard, question.partition, question.generation))
+            Ok(commands::member_state(&machine.shard, question.partition, question.generation))
         })
     }
 
@@ -225,15 +229,15 @@ impl Members for Port {
         })
     }
 
-    fn archive_up_to<'a>(&'a self, at: Place, order: &'a ArchiveUpTo) -> Reply<'a, ()> {
+    fn archive_up_to<'a>(&'a self, at: ShardAddr, order: &'a ArchiveUpTo) -> Reply<'a, ()> {
         Box::pin(async move { self.network.archive.take(at, &self.reach(at).await?.shard, order) })
     }
 
-    fn begin_with_content<'a>(&'a self, at: Place, order: &'a BeginWithContent<'a>) -> Reply<'a, ()> {
+    fn begin_with_content<'a>(&'a self, at: ShardAddr, order: &'a BeginWithContent<'a>) -> Reply<'a, ()> {
         Box::pin(async move { self.network.archive.give(at, &self.reach(at).await?.shard, order).await })
     }
 
-    fn ask_archive(&self, at: Place) -> Reply<'_, ArchiveState> {
+    fn ask_archive(&self, at: ShardAddr) -> Reply<'_, ArchiveState> {
         Box::pin(async move { self.reach(at).await.and_then(|_| self.network.archive.state(at)) })
     }
 }
@@ -250,7 +254,7 @@ impl Machine {
     }
 
     /// Starts the control plane if the catalogue is here.
-    fn start_control(&self, own: Place) {
+    fn start_control(&self, own: ShardAddr) {
         let Some(partition) = self.serving(PartitionId::CATALOGUE) else { return };
         let former = self.control.borrow().clone();
         if former.as_ref().is_some_and(|former| former.is_beside(&partition)) {
@@ -261,7 +265,7 @@ impl Machine {
             runtime: self.runtime.clone(),
             shard: self.shard.clone(),
             members: self.port.clone(),
-            succession: self.succession.clone(),
+            reconfigurator: self.reconfigurator.clone(),
             nodes: self.nodes.clone(),
             own,
             cluster: ClusterId(1),
@@ -290,8 +294,8 @@ impl Drop for Cluster {
     }
 }
 
-pub fn place(node: u32) -> Place {
-    Place { node: NodeId(node), shard: ShardId(0) }
+pub fn place(node: u32) -> ShardAddr {
+    ShardAddr { node: NodeId(node), shard: ShardId(0) }
 }
 
 /// The zone of a node: two nodes have the same one if their numbers differ by three.
@@ -320,15 +324,19 @@ impl Cluster {
         });
         let (disks, disk) = (BTreeMap::new(), MemoryDisk::automatic());
         let mut cluster = Cluster { runtime, network, disks, disk };
-        let seat = |node| Seat { member: MemberId(node), kind: MemberKind::Storage, place: place(node) };
-        let seats: Vec<Seat> = (1..=founders).map(seat).collect();
-        let row = PartitionRow::catalogue(seats.clone());
+        let descriptor = |node| ReplicaDescriptor {
+            member: MemberId(node),
+            kind: MemberKind::Storage,
+            place: place(node),
+        };
+        let descriptors: Vec<ReplicaDescriptor> = (1..=founders).map(descriptor).collect();
+        let row = PartitionRow::catalogue(descriptors.clone());
         let stored = encode_item(&row.to_attributes());
         for node in 1..=nodes {
             cluster.start(node);
-            if let Some(&founder) = seats.iter().find(|seat| seat.place == place(node)) {
+            if let Some(&founder) = descriptors.iter().find(|descriptor| descriptor.place == place(node)) {
                 let machine = cluster.machine(node);
-                let founded = machine.shard.create_member(row.id, &stored, &seats, founder.into());
+                let founded = machine.shard.create_member(row.id, &stored, &descriptors, founder.into());
                 cluster.run(founded).unwrap();
                 machine.start_control(place(node));
             }
@@ -350,9 +358,9 @@ impl Cluster {
     }
 
     /// Runs until a condition holds or the timeout expires. Returns the elapsed time.
-    pub fn until(&self, patience: Duration, holds: impl Fn(&Cluster) -> bool) -> Option<Duration> {
+    pub fn until(&self, max_wait: Duration, holds: impl Fn(&Cluster) -> bool) -> Option<Duration> {
         let step = Duration::from_millis(50);
-        let steps = patience.as_millis() / step.as_millis();
+        let steps = max_wait.as_millis() / step.as_millis();
         (0..=steps as u32).map(|count| step * count).find(|_| {
             let is_so = holds(self);
             if !is_so {
@@ -372,30 +380,31 @@ impl Cluster {
         let shard = Rc::new(Shard::open(engine, runtime.clone(), core, &recovery).unwrap());
         let known = self.disks.keys().map(|&node| address(node)).collect();
         let nodes = Rc::new(Nodes::new(known, (1..=3).map(place).collect()));
-        let succession = Succession::new(runtime.clone(), shard.clone(), port.clone(), nodes.clone(), own);
-        let (succession, control) = (Rc::new(succession), RefCell::default());
+        let reconfigurator =
+            Reconfigurator::new(runtime.clone(), shard.clone(), port.clone(), nodes.clone(), own);
+        let (reconfigurator, control) = (Rc::new(reconfigurator), RefCell::default());
         let monitor = RefCell::new(Monitor::new(own, &shard, runtime.now_ns()));
-        let machine = Rc::new(Machine { shard, succession, control, monitor, nodes, port, runtime });
+        let machine = Rc::new(Machine { shard, reconfigurator, control, monitor, nodes, port, runtime });
         self.network.machines.borrow_mut().insert(node, machine.clone());
         machine.start_control(own);
         self.set_to_work(&machine, own);
     }
 
     /// Starts a node's background tasks.
-    fn set_to_work(&self, machine: &Rc<Machine>, own: Place) {
-        let succession = machine.succession.clone();
-        machine.runtime.spawn(async move { stand_in_for_failed(&succession).await });
-        let succession = machine.succession.clone();
-        machine.runtime.spawn(async move { see_to_strangers(&succession).await });
+    fn set_to_work(&self, machine: &Rc<Machine>, own: ShardAddr) {
+        let reconfigurator = machine.reconfigurator.clone();
+        machine.runtime.spawn(async move { stand_in_for_failed(&reconfigurator).await });
+        let reconfigurator = machine.reconfigurator.clone();
+        machine.runtime.spawn(async move { clean_up_orphans(&reconfigurator).await });
         let (this, network) = (machine.clone(), self.network.clone());
         machine.runtime.spawn(async move {
-            let ask = |at: Place, report: Rc<ShardReport>| {
+            let ask = |at: ShardAddr, report: Rc<ShardReport>| {
                 let machine = network.reach(own.node, at.node);
                 let control = machine.and_then(|machine| machine.control.borrow().clone());
                 let (message, monitor) =
                     (HealthReport { report: (*report).clone(), health: this.health() }, &this.monitor);
                 async move {
-                    let Some(control) = control else { return Told::Elsewhere(None) };
+                    let Some(control) = control else { return HeartbeatOutcome::Elsewhere(None) };
                     control.hear_health(&message).await.map(|answer| monitor.borrow_mut().hear(answer)).into()
                 }
             };
@@ -454,7 +463,7 @@ impl Cluster {
     }
 
     /// The same, with a timeout for creating its groups.
-    pub fn create_table_within(&self, patience: Duration, name: &str) {
+    pub fn create_table_within(&self, max_wait: Duration, name: &str) {
         let partition = KeyAttribute { name: "id".to_owned(), key_type: KeyType::S };
         let table = CreateTable {
             name: name.to_owned(),
@@ -465,15 +474,16 @@ impl Cluster {
         };
         let frame = frame::open(encode(&table, 0, 0)).unwrap();
         let table = decode::<CreateTable>(&frame).unwrap();
-        self.run(self.control().create_table(table, SettingsChange::default(), patience)).unwrap();
+        self.run(self.control().create_table(table, SettingsChange::default(), max_wait)).unwrap();
     }
 
     /// The partitions whose groups have a leader, with their members as it knows them.
-    pub fn groups(&self) -> BTreeMap<PartitionId, Vec<Seat>> {
+    pub fn groups(&self) -> BTreeMap<PartitionId, Vec<ReplicaDescriptor>> {
         let machines = self.network.machines.borrow();
         let led = machines.values().flat_map(|machine| machine.shard.led());
         let sure = led.filter(|partition| partition.serves());
-        sure.map(|partition| (partition.row().id, partition.redirect().members.seats().collect())).collect()
+        sure.map(|partition| (partition.row().id, partition.redirect().members.descriptors().collect()))
+            .collect()
     }
 
     /// Whether the catalogue has a row of a partition.
@@ -509,14 +519,14 @@ impl Cluster {
     }
 
     /// Starts a member replacement on a group's leader, bypassing the control plane.
-    pub fn replace(&self, partition: PartitionId, lost: &Seat, to: Place, kind: MemberKind) {
+    pub fn replace(&self, partition: PartitionId, lost: &ReplicaDescriptor, to: ShardAddr, kind: MemberKind) {
         let order = ReplaceMember { partition, generation: GENERATION, lost: lost.member, to, kind };
-        let begun = self.machine(self.leader(partition)).succession.replace(&order);
-        assert!(matches!(begun, Err(Unfinished::UnderWay(_))), "{begun:?}");
+        let begun = self.machine(self.leader(partition)).reconfigurator.replace(&order);
+        assert!(matches!(begun, Err(ReconfigureError::InProgress(_))), "{begun:?}");
     }
 
     /// Runs just until a node has a replica of a partition. Returns its member id.
-    pub fn until_made(&self, partition: PartitionId, at: Place) -> MemberId {
+    pub fn until_made(&self, partition: PartitionId, at: ShardAddr) -> MemberId {
         let made = (0..10_000).find_map(|_| {
             self.pass(DELAY / 2);
             self.machine(at.node.0).serving(partition)
@@ -526,7 +536,7 @@ impl Cluster {
 
     /// Whether no leader is changing the members of its group.
     pub fn is_idle(&self) -> bool {
-        self.network.machines.borrow().values().all(|machine| machine.succession.is_idle())
+        self.network.machines.borrow().values().all(|machine| machine.reconfigurator.is_idle())
     }
 
     /// How many groups may still need members that were replaced.

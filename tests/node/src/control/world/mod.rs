@@ -3,20 +3,21 @@
 pub use crate::harness::TestShard;
 use crate::harness::{TestPartition, open_alone, small_engine};
 use evenkeel_control::{
-    CallError, Control, ControlParts, MemberState, Members, Nodes, Reply, Succession, orders,
+    CallError, Control, ControlParts, MemberState, Members, Nodes, Reconfigurator, Reply, commands,
 };
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::catalogue::{PartitionRow, TableRow, table_key};
 use evenkeel_model::{
-    Attributes, ClusterId, Generation, ItemView, MemberId, MemberKind, NodeId, PartitionId, Place, Seat,
-    ShardId, Slot, encode_item,
+    Attributes, ClusterId, Generation, ItemView, MemberId, MemberKind, NodeId, PartitionId,
+    ReplicaDescriptor, ShardAddr, ShardId, Slot, encode_item,
 };
 use evenkeel_partition::CreateError;
 use evenkeel_paxos::Member;
 use evenkeel_wire::message::{
-    AskFeed, CreatePartition, DropPartition, FeedState, GrowGroup, NodeAddress, Parted, PartitionState,
-    PassLead, RegisterNode, RenewDuties, RenewSettings, ReplaceMember, SentState, SplitPartition, TakeBack,
+    AskFeed, CreatePartition, DropPartition, FeedState, GrowGroup, IndexCursorState, NodeAddress,
+    PartitionState, PassLead, RegisterNode, RenewDuties, RenewSettings, ReplaceMember, SplitPartition,
+    SplitResponse, TakeBack,
 };
 use evenkeel_wire::{decode, encode, frame};
 use std::cell::{Cell, RefCell};
@@ -26,7 +27,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// How long a request waits for a table.
-pub const PATIENCE: Duration = Duration::from_secs(1);
+pub const TIMEOUT: Duration = Duration::from_secs(1);
 /// More steps of disk and clock than lie between two writes to the catalogue, as long as there is a next one.
 const MOVES_MAX: usize = 2000;
 
@@ -51,7 +52,7 @@ pub struct Groups {
 }
 
 impl Node {
-    fn shard(&self, at: Place) -> Result<&Rc<TestShard>, CallError> {
+    fn shard(&self, at: ShardAddr) -> Result<&Rc<TestShard>, CallError> {
         match self.is_away.get() {
             true => Err(CallError::Unreachable { place: at, reason: "it is away".to_owned() }),
             false => Ok(&self.shards[usize::from(at.shard.0)]),
@@ -70,7 +71,7 @@ impl Node {
     /// A partition's serving replica on a shard, if any.
     fn partition(
         &self,
-        at: Place,
+        at: ShardAddr,
         id: PartitionId,
         generation: Generation,
     ) -> Result<Rc<TestPartition>, CallError> {
@@ -79,27 +80,27 @@ impl Node {
     }
 }
 
-fn refusal(place: Place, error: &CreateError) -> CallError {
+fn refusal(place: ShardAddr, error: &CreateError) -> CallError {
     CallError::Refused { place, message: error.to_string() }
 }
 
 /// The response to membership commands: groups here have one member.
-fn sole(place: Place) -> Reply<'static, ()> {
+fn sole(place: ShardAddr) -> Reply<'static, ()> {
     let message = "its groups have one member each".to_owned();
     Box::pin(async move { Err(CallError::Refused { place, message }) })
 }
 
 impl Members for Node {
-    fn make_member<'a>(&'a self, at: Place, order: &'a CreatePartition<'a>) -> Reply<'a, ()> {
+    fn make_member<'a>(&'a self, at: ShardAddr, order: &'a CreatePartition<'a>) -> Reply<'a, ()> {
         Box::pin(async move {
             let member = Member { id: order.member, kind: order.kind };
             let (shard, id, row) = (self.shard(at)?.clone(), order.partition, order.row.to_vec());
-            let made = async move { orders::make_member(&shard, id, &row, member).await };
+            let made = async move { commands::make_member(&shard, id, &row, member).await };
             self.carry_out(made).await.map_err(|error| refusal(at, &error))
         })
     }
 
-    fn drop_member<'a>(&'a self, at: Place, order: &'a DropPartition) -> Reply<'a, ()> {
+    fn drop_member<'a>(&'a self, at: ShardAddr, order: &'a DropPartition) -> Reply<'a, ()> {
         Box::pin(async move {
             let (shard, order) = (self.shard(at)?.clone(), order.clone());
             let dropped =
@@ -108,26 +109,26 @@ impl Members for Node {
         })
     }
 
-    fn replace_member<'a>(&'a self, at: Place, _: &'a ReplaceMember) -> Reply<'a, ()> {
+    fn replace_member<'a>(&'a self, at: ShardAddr, _: &'a ReplaceMember) -> Reply<'a, ()> {
         sole(at)
     }
 
-    fn grow_group<'a>(&'a self, at: Place, _: &'a GrowGroup) -> Reply<'a, ()> {
+    fn grow_group<'a>(&'a self, at: ShardAddr, _: &'a GrowGroup) -> Reply<'a, ()> {
         sole(at)
     }
 
-    fn pass_lead<'a>(&'a self, at: Place, _: &'a PassLead) -> Reply<'a, ()> {
+    fn pass_lead<'a>(&'a self, at: ShardAddr, _: &'a PassLead) -> Reply<'a, ()> {
         sole(at)
     }
 
-    fn split_partition<'a>(&'a self, at: Place, order: &'a SplitPartition) -> Reply<'a, Parted> {
+    fn split_partition<'a>(&'a self, at: ShardAddr, order: &'a SplitPartition) -> Reply<'a, SplitResponse> {
         Box::pin(async move {
-            let parted = orders::split_partition(self.shard(at)?, order, PATIENCE).await;
+            let parted = commands::split_partition(self.shard(at)?, order, TIMEOUT).await;
             parted.map_err(|unfinished| unfinished.at(at))
         })
     }
 
-    fn take_back<'a>(&'a self, at: Place, _: &'a TakeBack) -> Reply<'a, ()> {
+    fn take_back<'a>(&'a self, at: ShardAddr, _: &'a TakeBack) -> Reply<'a, ()> {
         sole(at)
     }
 
@@ -135,14 +136,14 @@ impl Members for Node {
         Box::pin(async { Err(CallError::Unknown { place: place(0) }) })
     }
 
-    fn renew_settings<'a>(&'a self, at: Place, order: &'a RenewSettings) -> Reply<'a, ()> {
+    fn renew_settings<'a>(&'a self, at: ShardAddr, order: &'a RenewSettings) -> Reply<'a, ()> {
         Box::pin(async move {
-            let renewed = orders::renew_settings(self.shard(at)?, order, PATIENCE).await;
+            let renewed = commands::renew_settings(self.shard(at)?, order, TIMEOUT).await;
             renewed.map_err(|error| CallError::Refused { place: at, message: error.to_string() })
         })
     }
 
-    fn renew_duties<'a>(&'a self, at: Place, order: &'a RenewDuties<'a>) -> Reply<'a, ()> {
+    fn renew_features<'a>(&'a self, at: ShardAddr, order: &'a RenewDuties<'a>) -> Reply<'a, ()> {
         Box::pin(async move {
             let partition = self.partition(at, order.partition, order.generation)?;
             if self.groups.are_deaf.get() {
@@ -155,7 +156,7 @@ impl Members for Node {
         })
     }
 
-    fn ask_feed<'a>(&'a self, at: Place, asked: &'a AskFeed) -> Reply<'a, FeedState> {
+    fn ask_feed<'a>(&'a self, at: ShardAddr, asked: &'a AskFeed) -> Reply<'a, FeedState> {
         Box::pin(async move {
             let partition = self.partition(at, asked.partition, asked.generation)?;
             let (groups, row) = (&self.groups, partition.row());
@@ -164,23 +165,27 @@ impl Members for Node {
             let told = groups.told.borrow();
             let told = told.get(&row.id).or_else(|| told.get(&row.parent?));
             let indexes = told.into_iter().flat_map(|table| table.duties.followed());
-            let sent = indexes.map(|index| SentState { index: index.table, upto: Slot(1), is_filled });
+            let sent = indexes.map(|index| IndexCursorState { index: index.table, upto: Slot(1), is_filled });
             Ok(FeedState { sent: sent.collect(), ..FeedState::default() })
         })
     }
 
-    fn ask_member<'a>(&'a self, at: Place, question: &'a PartitionState) -> Reply<'a, Option<MemberState>> {
-        Box::pin(
-            async move { Ok(orders::member_state(self.shard(at)?, question.partition, question.generation)) },
-        )
+    fn ask_member<'a>(
+        &'a self,
+        at: ShardAddr,
+        question: &'a PartitionState,
+    ) -> Reply<'a, Option<MemberState>> {
+        Box::pin(async move {
+            Ok(commands::member_state(self.shard(at)?, question.partition, question.generation))
+        })
     }
 }
 
-pub fn place(shard: u16) -> Place {
-    Place { node: NodeId(1), shard: ShardId(shard) }
+pub fn place(shard: u16) -> ShardAddr {
+    ShardAddr { node: NodeId(1), shard: ShardId(shard) }
 }
 
-fn open(runtime: &TestRuntime, disk: &MemoryDisk, place: Place) -> Rc<TestShard> {
+fn open(runtime: &TestRuntime, disk: &MemoryDisk, place: ShardAddr) -> Rc<TestShard> {
     Rc::new(open_alone(runtime, disk, small_engine(place, 1 << 20)))
 }
 
@@ -195,7 +200,7 @@ pub struct World {
     /// The control plane's runtime.
     pub life: TestRuntime,
     /// The shard that the control plane reaches without messages.
-    own: Place,
+    own: ShardAddr,
 }
 
 impl Drop for World {
@@ -216,10 +221,10 @@ impl World {
         World::beside(place(2))
     }
 
-    fn beside(own: Place) -> World {
+    fn beside(own: ShardAddr) -> World {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let shards = [open(&runtime, &disk, place(0)), open(&runtime, &MemoryDisk::automatic(), place(1))];
-        let founder = Seat { member: MemberId(1), kind: MemberKind::Storage, place: place(0) };
+        let founder = ReplicaDescriptor { member: MemberId(1), kind: MemberKind::Storage, place: place(0) };
         let row = PartitionRow::catalogue(vec![founder]);
         let stored = encode_item(&row.to_attributes());
         let founded = shards[0].create_member(row.id, &stored, &row.founders, founder.into());
@@ -246,7 +251,7 @@ impl World {
 
     /// Lets as much time pass as the control plane needs for anything here.
     pub fn pass(&self) {
-        self.runtime.pass(&self.disk, PATIENCE);
+        self.runtime.pass(&self.disk, TIMEOUT);
     }
 
     pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
@@ -300,16 +305,16 @@ fn start(
     life: &TestRuntime,
     node: &Rc<Node>,
     nodes: &Rc<Nodes>,
-    own: Place,
+    own: ShardAddr,
     catalogue: &Rc<TestPartition>,
 ) -> Rc<Control> {
     let shard = node.shards[0].clone();
-    let succession = Succession::new(life.clone(), shard.clone(), node.clone(), nodes.clone(), own);
+    let reconfigurator = Reconfigurator::new(life.clone(), shard.clone(), node.clone(), nodes.clone(), own);
     let parts = ControlParts {
         runtime: life.clone(),
         shard,
         members: node.clone(),
-        succession: Rc::new(succession),
+        reconfigurator: Rc::new(reconfigurator),
         nodes: nodes.clone(),
         own,
         cluster: ClusterId(1),

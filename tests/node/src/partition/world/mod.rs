@@ -7,13 +7,15 @@ mod requests;
 mod tables;
 
 use crate::harness::small_engine;
-pub use crate::harness::{GENERATION, TestPartition, TestShard, item, place, seat};
+pub use crate::harness::{GENERATION, TestPartition, TestShard, descriptor, item, place};
 use evenkeel_host::memory::{MemoryDisk, Random, TestRuntime};
 use evenkeel_host::{BLOCK_BYTES, FileId, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{AttributeValue, ItemView, PartitionId, Place, TableId, Timestamp, encode_item};
-use evenkeel_partition::{Body, CoreConfig, CoreMessage, GroupMessage, Outbox, RangeRequest, Referee, Shard};
-use evenkeel_paxos::{Member, MemberId, Message, Standing};
+use evenkeel_model::{AttributeValue, ItemView, PartitionId, ShardAddr, TableId, Timestamp, encode_item};
+use evenkeel_partition::{
+    Body, CoreConfig, CoreMessage, GroupMessage, Outbox, RangeRequest, Shard, Verifier,
+};
+use evenkeel_paxos::{Member, MemberId, Message, ReplicaRole};
 use evenkeel_storage::tree::page::PAGE_MAGIC;
 use evenkeel_storage::wal::frame::{self, FrameHeader};
 use evenkeel_storage::{Engine, EngineConfig, OpenError};
@@ -91,15 +93,15 @@ struct Link {
 }
 
 impl Outbox for Link {
-    fn reads_splits(&self, to: Place) -> bool {
+    fn reads_splits(&self, to: ShardAddr) -> bool {
         self.network.old.get().is_none_or(|old| place(old) != to)
     }
 
-    fn reads_duties(&self, to: Place) -> bool {
+    fn reads_features(&self, to: ShardAddr) -> bool {
         self.reads_splits(to)
     }
 
-    fn send(&self, to: Place, message: CoreMessage) {
+    fn send(&self, to: ShardAddr, message: CoreMessage) {
         let (network, from, to) = (self.network.clone(), self.from, to.node.0 as usize - 1);
         let faults = network.faults.get();
         let mut random = network.random.borrow_mut();
@@ -162,7 +164,7 @@ pub struct World {
     tail_bytes_max: u64,
     /// No time passes while a disk has anything to do.
     pub are_disks_prompt: bool,
-    referee: Option<Rc<dyn Referee>>,
+    verifier: Option<Rc<dyn Verifier>>,
     tuning: Tuning,
 }
 
@@ -178,16 +180,21 @@ impl Drop for World {
 impl World {
     /// A group of three, on three cores, and a spare core that a member may move to.
     pub fn new(seed: u64, tail_bytes_max: u64) -> World {
-        World::with_referee(seed, tail_bytes_max, None)
+        World::with_verifier(seed, tail_bytes_max, None)
     }
 
     /// The same, with a verifier.
-    pub fn with_referee(seed: u64, tail_bytes_max: u64, referee: Option<Rc<dyn Referee>>) -> World {
-        World::tuned(seed, tail_bytes_max, referee, |_, _| ())
+    pub fn with_verifier(seed: u64, tail_bytes_max: u64, verifier: Option<Rc<dyn Verifier>>) -> World {
+        World::tuned(seed, tail_bytes_max, verifier, |_, _| ())
     }
 
     /// The same, with other limits.
-    pub fn tuned(seed: u64, tail_bytes_max: u64, referee: Option<Rc<dyn Referee>>, tuning: Tuning) -> World {
+    pub fn tuned(
+        seed: u64,
+        tail_bytes_max: u64,
+        verifier: Option<Rc<dyn Verifier>>,
+        tuning: Tuning,
+    ) -> World {
         println!("seed={seed}");
         let runtime = TestRuntime::new(seed);
         let network = Rc::new(Network {
@@ -215,12 +222,12 @@ impl World {
             lives: vec![None; 4],
             tail_bytes_max,
             are_disks_prompt: false,
-            referee,
+            verifier,
             tuning,
         };
         for core in 0..3 {
             world.start(core);
-            world.create(core, seat(core).into());
+            world.create(core, descriptor(core).into());
         }
         world
     }
@@ -232,7 +239,7 @@ impl World {
 
     /// Creates a replica of another group with the same initial members.
     pub fn create_of(&mut self, id: PartitionId, core: usize, member: Member) {
-        let (shard, founders) = (self.shard(core), [seat(0), seat(1), seat(2)]);
+        let (shard, founders) = (self.shard(core), [descriptor(0), descriptor(1), descriptor(2)]);
         let row = encode_item(&PartitionRow { id, ..row() }.to_attributes());
         self.runtime.block_on(&self.disks[core], shard.create_member(id, &row, &founders, member)).unwrap();
     }
@@ -254,7 +261,7 @@ impl World {
         (core_config.tail_bytes_max, core_config.piece_bytes) = (self.tail_bytes_max, 64 << 10);
         core_config.read_back_bytes = 0;
         core_config.mark_interval_ns = MARK_INTERVAL.as_nanos() as u64;
-        core_config.referee = self.referee.clone();
+        core_config.verifier = self.verifier.clone();
         let mut config = engine_config(core);
         (self.tuning)(&mut config, &mut core_config);
         let disk = self.disks[core].clone();
@@ -392,8 +399,8 @@ impl World {
     }
 
     /// Runs until `over` holds or the timeout expires. Returns whether it held.
-    pub fn until(&mut self, patience: Duration, mut over: impl FnMut(&World) -> bool) -> bool {
-        let end_ns = self.runtime.now_ns() + patience.as_nanos() as u64;
+    pub fn until(&mut self, max_wait: Duration, mut over: impl FnMut(&World) -> bool) -> bool {
+        let end_ns = self.runtime.now_ns() + max_wait.as_nanos() as u64;
         while self.runtime.now_ns() < end_ns {
             self.runtime.run_ready();
             if over(self) {
@@ -411,13 +418,13 @@ impl World {
     /// Runs a future along with all other tasks, with a timeout.
     pub fn run<T: 'static>(
         &mut self,
-        patience: Duration,
+        max_wait: Duration,
         future: impl Future<Output = T> + 'static,
     ) -> Option<T> {
         let result: Rc<RefCell<Option<T>>> = Rc::default();
         let slot = result.clone();
         self.runtime.spawn(async move { *slot.borrow_mut() = Some(future.await) });
-        self.until(patience, |_| result.borrow().is_some());
+        self.until(max_wait, |_| result.borrow().is_some());
         result.take()
     }
 
@@ -430,7 +437,7 @@ impl World {
                     continue;
                 }
                 let Some(partition) = self.shard(core).serving(ID, GENERATION) else { continue };
-                if partition.standing() != Standing::Leader {
+                if partition.standing() != ReplicaRole::Leader {
                     continue;
                 }
                 let read = async move { partition.get(&[11]).await.is_ok() };

@@ -3,9 +3,9 @@
 use super::{ID, TestPartition, World, item, text};
 use crate::harness::SECOND;
 use evenkeel_expression::{Action, Comparator, Condition, Operand, Path, Test, Update, UpdateView};
-use evenkeel_model::item::Wanted;
+use evenkeel_model::item::ReturnContent;
 use evenkeel_model::{AttributeValue, Attributes, ItemView, encode_item};
-use evenkeel_partition::{Change, Outcome, RequestToken, Terms, WriteError, Written};
+use evenkeel_partition::{Change, Outcome, RequestToken, WriteError, WriteOptions, Written};
 use std::rc::Rc;
 
 /// Puts an item with this text at a core; `None` on timeout.
@@ -23,13 +23,18 @@ pub fn get(world: &mut World, core: usize, key: u8) -> Option<Option<String>> {
 
 /// Increments `count` and returns its new value.
 pub async fn count_up(partition: &TestPartition, key: &[u8], token: RequestToken) -> Result<u64, WriteError> {
-    let terms = Terms { return_new: Wanted::Item, token: Some(token), ..Terms::default() };
+    let terms =
+        WriteOptions { return_new: ReturnContent::Item, token: Some(token), ..WriteOptions::default() };
     let written = add_one(partition, key, terms).await?;
     Ok(count_of(&written.new.unwrap()))
 }
 
 /// Increments an item's `count`, creating the item if absent.
-pub async fn add_one(partition: &TestPartition, key: &[u8], terms: Terms<'_>) -> Result<Written, WriteError> {
+pub async fn add_one(
+    partition: &TestPartition,
+    key: &[u8],
+    terms: WriteOptions<'_>,
+) -> Result<Written, WriteError> {
     let mut update = Update::default();
     update.actions.push(Action::Add(Path::attribute("count"), AttributeValue::N(1.into())));
     let program = update.encode();
@@ -70,7 +75,7 @@ pub fn count_of(image: &[u8]) -> u64 {
 /// Waits for the leader of a child partition.
 pub fn half(world: &mut World, at: usize) -> Rc<TestPartition> {
     let find = |world: &World| {
-        let here = |core| world.shard(core).heirs(ID).get(at).filter(|half| half.serves()).cloned();
+        let here = |core| world.shard(core).children(ID).get(at).filter(|half| half.serves()).cloned();
         (0..3).find_map(here)
     };
     assert!(world.until(20 * SECOND, |world| find(world).is_some()), "nobody leads half {at}");

@@ -1,11 +1,11 @@
 //! Tables with features, and keys as clients encode them.
 
 use super::{ID, Items, World, row};
-use evenkeel_model::aside::Margin;
-use evenkeel_model::catalogue::duties::{Expiry, GlobalIndex, IndexStatus, LocalIndex, Stream, StreamView};
-use evenkeel_model::catalogue::{Duties, TableRow};
+use evenkeel_model::catalogue::features::{Expiry, GlobalIndex, IndexStatus, LocalIndex, Stream, StreamView};
+use evenkeel_model::catalogue::{TableFeatures, TableRow};
 use evenkeel_model::index::{IndexKey, Projection};
 use evenkeel_model::key::encode_key;
+use evenkeel_model::system_rows::SystemRange;
 use evenkeel_model::{
     AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, KeyValue, TableId, encode_item,
 };
@@ -13,20 +13,20 @@ use evenkeel_partition::WriteError;
 use evenkeel_storage::RangeQuery;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 fn attribute(name: &str, key_type: KeyType) -> KeyAttribute {
     KeyAttribute { name: name.to_owned(), key_type }
 }
 
 /// A stream with old and new images, enabled at this version.
-pub fn stream(since: u64) -> Duties {
+pub fn stream(since: u64) -> TableFeatures {
     let stream = Stream { view: StreamView::NewAndOldImages, since, made_ms: 0, is_on: true };
-    Duties { stream: Some(stream), ..Duties::default() }
+    TableFeatures { stream: Some(stream), ..TableFeatures::default() }
 }
 
 /// A keys-only global index on `group`.
-pub fn by_group(table: u64) -> Duties {
+pub fn by_group(table: u64) -> TableFeatures {
     let index = GlobalIndex {
         name: "byGroup".into(),
         table: TableId(table),
@@ -35,35 +35,35 @@ pub fn by_group(table: u64) -> Duties {
         key: IndexKey { partition: vec![attribute("group", KeyType::S)], sort: Vec::new() },
         projection: Projection::KeysOnly,
     };
-    Duties { global: vec![index], ..Duties::default() }
+    TableFeatures { global: vec![index], ..TableFeatures::default() }
 }
 
 /// A keys-only local index on `value`, with id 2.
-pub fn by_value() -> Duties {
+pub fn by_value() -> TableFeatures {
     let sort = attribute("value", KeyType::N);
     let index = LocalIndex { id: 2, name: "byValue".into(), sort, projection: Projection::KeysOnly };
-    Duties { local: vec![index], ..Duties::default() }
+    TableFeatures { local: vec![index], ..TableFeatures::default() }
 }
 
 /// Items expire at `until`.
-pub fn expiry() -> Duties {
-    Duties { expiry: Some(Expiry { attribute: "until".into() }), ..Duties::default() }
+pub fn expiry() -> TableFeatures {
+    TableFeatures { expiry: Some(Expiry { attribute: "until".into() }), ..TableFeatures::default() }
 }
 
 /// The stored row of the partition's table as of a version.
-pub fn table(version: u64, duties: Duties) -> Vec<u8> {
+pub fn table(version: u64, duties: TableFeatures) -> Vec<u8> {
     let schema =
         KeySchema { partition: attribute("id", KeyType::S), sort: Some(attribute("number", KeyType::N)) };
-    let duties = Duties { version, ..duties };
+    let duties = TableFeatures { version, ..duties };
     let table = TableRow { version, duties, ..TableRow::new(row().table, "orders", schema) };
     encode_item(&table.to_attributes())
 }
 
 /// Replicates this version of the table features through a member.
-pub fn renew(world: &mut World, core: usize, version: u64, duties: Duties) -> Result<(), WriteError> {
+pub fn renew(world: &mut World, core: usize, version: u64, duties: TableFeatures) -> Result<(), WriteError> {
     let (partition, table) = (world.partition(core), table(version, duties));
     world
-        .run(PATIENCE, async move { partition.changelog().renew_table(&table).await })
+        .run(TIMEOUT, async move { partition.changelog().renew_table(&table).await })
         .expect("it is answered")
 }
 
@@ -93,12 +93,12 @@ pub fn rows(world: &mut World, core: usize) -> Items {
         bytes_max: usize::MAX,
     };
     let read = async move { engine.range(ID, query).await.expect("it can be read") };
-    let page = world.run(PATIENCE, read).expect("it is answered");
+    let page = world.run(TIMEOUT, read).expect("it is answered");
     assert!(!page.more, "one page holds it");
     page.items.iter().map(|(key, image)| (key.to_vec(), image.to_vec())).collect()
 }
 
 /// The partition's system range.
-pub fn margin() -> Margin {
-    Margin::of(&row().lower)
+pub fn margin() -> SystemRange {
+    SystemRange::of(&row().lower)
 }

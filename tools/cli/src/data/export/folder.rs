@@ -6,7 +6,7 @@ use evenkeel_dynamodb::reply::{table_arn, table_uuid};
 use evenkeel_dynamodb::request::ExportFormat;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::{ItemView, JobId};
-use evenkeel_transfer::export::{About, Export, ExportPlace, File};
+use evenkeel_transfer::export::{Export, ExportInfo, ExportLocation, File};
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ pub struct Folder {
     /// This export's directory.
     place: PathBuf,
     export: Export<fn() -> u64>,
-    about: About,
+    about: ExportInfo,
 }
 
 fn now_ms() -> u64 {
@@ -40,16 +40,16 @@ impl Folder {
     /// The first file cannot be written.
     pub fn begin(root: &Path, table: &TableRow) -> Result<Folder, DataError> {
         let id = JobId { ms: now_ms(), random: random() as u32 };
-        let place = ExportPlace { prefix: None, id, is_incremental: false };
+        let place = ExportLocation { prefix: None, id, is_incremental: false };
         let summary = root.join(place.summary());
         let (export, started) = Export::begin(place, ExportFormat::Json, random as fn() -> u64);
-        let about = About {
+        let about = ExportInfo {
             export_arn: ArnKind::Export.arn(REGION, &table.name, id),
             started_ms: id.ms,
             table_arn: table_arn(REGION, &table.name),
             table_id: table_uuid(table),
             time_ms: id.ms,
-            ..About::default()
+            ..ExportInfo::default()
         };
         let place = summary.parent().unwrap_or(root).to_owned();
         write(root, &started)?;
@@ -72,7 +72,7 @@ impl Folder {
     /// # Errors
     /// A file cannot be written.
     pub fn finish(self) -> Result<PathBuf, DataError> {
-        let about = About { ended_ms: now_ms(), ..self.about };
+        let about = ExportInfo { ended_ms: now_ms(), ..self.about };
         self.export.finish(&about).iter().try_for_each(|file| write(&self.root, file))?;
         Ok(self.place)
     }

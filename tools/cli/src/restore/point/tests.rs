@@ -1,12 +1,12 @@
 //! Restore points of small archives. Times are in milliseconds; each table has one partition, with the table's id.
 
 use super::*;
-use crate::archive::PlaceArguments;
+use crate::archive::LocationArguments;
 use clap::Parser;
-use evenkeel_archive::form::Parts;
+use evenkeel_archive::format::PartBuilder;
 use evenkeel_archive::names::{GapName, LogName};
-use evenkeel_model::aside::{Aside, Margin};
-use evenkeel_model::item::aside_image;
+use evenkeel_model::item::system_row_image;
+use evenkeel_model::system_rows::{SystemRange, SystemRow};
 use evenkeel_model::{ClusterId, Generation, Slot, Source, StoredHeader, stamp_item};
 use evenkeel_storage::Position;
 use tempfile::TempDir;
@@ -16,7 +16,7 @@ const SLOT: Slot = Slot(5);
 #[derive(Parser)]
 struct Command {
     #[command(flatten)]
-    place: PlaceArguments,
+    place: LocationArguments,
 }
 
 struct Fixture {
@@ -69,12 +69,12 @@ impl Fixture {
     /// Adds a table that is archived up to `end_ms`, where a transaction may be open.
     async fn archived(&mut self, id: u64, end_ms: u64, watermark_ms: Option<u64>, prepared_ms: Option<u64>) {
         self.table(id, 1, watermark_ms);
-        let mut parts = Parts::new(folder(id), Generation(1), SLOT, 1);
+        let mut parts = PartBuilder::new(folder(id), Generation(1), SLOT, 1);
         if let Some(time) = prepared_ms {
-            let mut image = aside_image(&[]);
+            let mut image = system_row_image(&[]);
             let header = StoredHeader { timestamp: ms(time), ..StoredHeader::read(&image).unwrap() };
             stamp_item(&mut image, header);
-            assert!(parts.add(&Margin::of(&[]).key(Aside::Prepared, &[5; 18]), &image).is_none());
+            assert!(parts.add(&SystemRange::of(&[]).key(SystemRow::Prepared, &[5; 18]), &image).is_none());
         }
         let (part, (base, manifest)) = parts.finish(Position { slot: SLOT, checksum: 1 }, ms(end_ms), true);
         if let Some((part, content)) = part {

@@ -1,0 +1,193 @@
+//! One thread's in-flight operations, one task each, and their results.
+//!
+//! There are no per-operation timers: the owner [gives up](InFlightOperations::give_up) on operations that time out.
+
+use crate::interval::Interval;
+use crate::operation::{Fault, FaultKind, Kind, Operation, Session};
+use crate::stall_detector::StallDetector;
+use crate::workload::Operations;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+use tokio::task::{AbortHandle, spawn_local};
+use tokio::time::sleep;
+
+/// Backoff after a failure in a closed loop, to avoid spinning on an unreachable target.
+const PAUSE: Duration = Duration::from_millis(10);
+/// Maximum retry backoff. The backoff grows to relieve a busy target.
+const FURTHER_PAUSE_MAX: Duration = Duration::from_millis(160);
+const NO_PANIC: &str = "an operation says what went wrong and does not panic";
+
+/// All times are relative to the start of the load.
+pub struct InFlightOperations<S> {
+    session: S,
+    began: Instant,
+    operations: RefCell<Operations>,
+    /// How long retryable failures are retried.
+    persistence: Duration,
+    /// Keyed by sequence number, and so ordered by start time.
+    in_flight: RefCell<BTreeMap<u64, InFlightOperation>>,
+    /// The number of the next operation.
+    next: Cell<u64>,
+    heard: StallDetector,
+    /// Results since the last `take`.
+    interval: RefCell<Interval>,
+    /// The number of running closed loops, and whether they should continue.
+    loops: Cell<u32>,
+    is_closed: Cell<bool>,
+}
+
+/// An in-flight operation.
+struct InFlightOperation {
+    kind: Kind,
+    /// Scheduled and actual start time.
+    due: Duration,
+    began: Duration,
+    /// Whether it belongs to a closed loop.
+    is_in_loop: bool,
+    task: AbortHandle,
+}
+
+impl<S: Session> InFlightOperations<S> {
+    /// Creates an empty set.
+    pub fn new(
+        session: S,
+        operations: Operations,
+        began: Instant,
+        persistence: Duration,
+    ) -> Rc<InFlightOperations<S>> {
+        Rc::new(InFlightOperations {
+            session,
+            began,
+            operations: RefCell::new(operations),
+            persistence,
+            in_flight: RefCell::default(),
+            next: Cell::new(0),
+            heard: StallDetector::default(),
+            interval: RefCell::new(Interval::new(0, Duration::ZERO)),
+            loops: Cell::new(0),
+            is_closed: Cell::new(false),
+        })
+    }
+
+    /// The connections.
+    pub fn session(&self) -> &S {
+        &self.session
+    }
+
+    /// The number of operations in flight.
+    pub fn count(&self) -> usize {
+        self.in_flight.borrow().len()
+    }
+
+    /// Whether the backlog at `at` was due to an unresponsive target; `None` if not yet known.
+    pub fn was_gone(&self, at: Duration) -> Option<bool> {
+        // With nothing in flight, no further response can arrive.
+        let now = if self.count() == 0 { Duration::MAX } else { self.began.elapsed() };
+        self.heard.was_gone(at, now)
+    }
+
+    /// Starts the next operation, if any. `due` is its scheduled time in an open loop.
+    pub fn begin(self: &Rc<Self>, due: Option<Duration>) -> bool {
+        let Some(operation) = self.operations.borrow_mut().next() else { return false };
+        let (number, kind, began) = (self.next.get(), operation.kind(), self.began.elapsed());
+        self.next.set(number + 1);
+        self.heard.ask(began);
+        let task = spawn_local(Rc::clone(self).carry_out(number, operation, due)).abort_handle();
+        let flight =
+            InFlightOperation { kind, due: due.unwrap_or(began), began, is_in_loop: due.is_none(), task };
+        self.in_flight.borrow_mut().insert(number, flight);
+        true
+    }
+
+    /// Starts closed loops that keep `count` operations in flight.
+    pub fn begin_loops(self: &Rc<Self>, count: u32) {
+        self.is_closed.set(true);
+        while self.loops.get() < count && self.begin(None) {
+            self.loops.set(self.loops.get() + 1);
+        }
+    }
+
+    /// Stops the loops after their current operations.
+    pub fn end_loops(&self) {
+        self.is_closed.set(false);
+    }
+
+    /// Whether all loops have exhausted the workload.
+    pub fn have_run_out(&self) -> bool {
+        self.is_closed.get() && self.loops.get() == 0
+    }
+
+    /// Records a scheduled operation as dropped.
+    pub fn leave_out(&self) {
+        self.interval.borrow_mut().left_out += 1;
+    }
+
+    /// Returns the current interval and replaces it with `next`.
+    pub fn take(&self, next: Interval) -> Interval {
+        self.interval.replace(next)
+    }
+
+    /// Cancels all operations started at or before `until`.
+    pub fn give_up(self: &Rc<Self>, until: Duration, why: &Fault) {
+        while let Some(flight) = self.take_first(until) {
+            assert!(!flight.task.is_finished(), "{NO_PANIC}");
+            flight.task.abort();
+            let now = self.began.elapsed();
+            let (intended, service) = (now.saturating_sub(flight.due), now.saturating_sub(flight.began));
+            self.interval.borrow_mut().end(flight.kind, intended, service, Err(why.clone()));
+            if flight.is_in_loop {
+                self.follow();
+            }
+        }
+    }
+
+    fn take_first(&self, until: Duration) -> Option<InFlightOperation> {
+        let mut in_flight = self.in_flight.borrow_mut();
+        let first = in_flight.first_entry().filter(|first| first.get().began <= until)?;
+        Some(first.remove())
+    }
+
+    async fn carry_out(self: Rc<Self>, number: u64, operation: Operation, due: Option<Duration>) {
+        let began = self.began.elapsed();
+        let due_at = due.unwrap_or(began);
+        self.interval.borrow_mut().begin(began.saturating_sub(due_at));
+        // Boxed: spawning copies the task several times, and a session's futures can be kilobytes large.
+        let result = Box::pin(self.persist(&operation, began)).await;
+        let ended = self.began.elapsed();
+        let has_failed = result.is_err();
+        self.in_flight.borrow_mut().remove(&number);
+        if result.as_ref().err().is_none_or(|fault| fault.kind != FaultKind::Unanswered) {
+            self.heard.answer(ended, self.count() > 0);
+        }
+        let (intended, service) = (ended.saturating_sub(due_at), ended.saturating_sub(began));
+        self.interval.borrow_mut().end(operation.kind(), intended, service, result);
+        if due.is_none() {
+            if has_failed {
+                sleep(PAUSE).await;
+            }
+            self.follow();
+        }
+    }
+
+    /// Executes an operation, retrying retryable failures if retries are enabled.
+    async fn persist(&self, operation: &Operation, began: Duration) -> Result<(), Fault> {
+        let has_time = || self.began.elapsed().saturating_sub(began) < self.persistence;
+        let mut pause = PAUSE;
+        loop {
+            match self.session.carry_out(operation).await {
+                Err(fault) if fault.kind != FaultKind::Final && has_time() => sleep(pause).await,
+                settled => return settled,
+            }
+            pause = (2 * pause).min(FURTHER_PAUSE_MAX);
+        }
+    }
+
+    /// Continues or ends a closed loop.
+    fn follow(self: &Rc<Self>) {
+        if !(self.is_closed.get() && self.begin(None)) {
+            self.loops.set(self.loops.get() - 1);
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! The throughput cost of per-request route lookups: GetItem over HTTP with 64 in flight, against an earlier build
+//! whose routers preloaded all routes. Clients, router and nodes share this machine's CPUs.
+
+use crate::error::BenchError;
+use crate::native::Access;
+use crate::pairs::{Comparison, SideResult, Sides};
+use crate::report::Aim;
+use std::path::Path;
+
+const CONNECTIONS: u32 = 64;
+/// Minimum throughput relative to the earlier build.
+const LEFT_MIN: f64 = 0.90;
+
+/// Measures both builds alternately.
+///
+/// # Errors
+/// See [`BenchError`].
+pub fn measure(against: &Path, data: Option<&Path>) -> Result<Comparison, BenchError> {
+    let sides = Sides::start(against, data, &[], &[])?;
+    sides.compare(Access::Get, CONNECTIONS, SideResult::per_second)
+}
+
+/// The performance goal.
+pub fn aim(Comparison { before, now, ratio, low, high }: Comparison) -> Aim {
+    let name = format!(
+        "GetItem over HTTP/s at {CONNECTIONS} in flight: {now:.0}, before {before:.0}, ratio {ratio:.3} ({low:.3} to \
+         {high:.3}), at least"
+    );
+    Aim::at_least(name, ratio, LEFT_MIN)
+}

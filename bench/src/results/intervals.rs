@@ -1,0 +1,196 @@
+//! A load's time series, in bounded memory.
+//!
+//! Buckets start at one second. When there are too many, neighbours are merged and the width doubles. To allow that,
+//! each keeps packed two-digit histograms; a thousand buckets take megabytes.
+
+use super::{Figures, TimeSlice, seconds};
+use evenkeel_load::{Interval, Kind, Latencies};
+use hdrhistogram::Histogram;
+use hdrhistogram::serialization::{Deserializer, Serializer, V2Serializer};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Maximum number of buckets. Buckets of different stages are never merged.
+const TURNS_MAX: usize = 1024;
+/// Shorter intervals join the previous bucket, because their rate would be noise.
+const LENGTH_MIN: Duration = Duration::from_millis(500);
+/// Significant digits of bucket histograms.
+const DIGITS: u8 = 2;
+
+/// All time buckets so far.
+#[derive(Debug)]
+pub(super) struct TimeSlices {
+    /// The current bucket width.
+    length: Duration,
+    parts: Vec<OpenSlice>,
+}
+
+/// A bucket that may still grow.
+#[derive(Debug)]
+struct OpenSlice {
+    stretch: usize,
+    from: Duration,
+    until: Duration,
+    operations: BTreeMap<Kind, Operations>,
+}
+
+/// A bucket's completed operations of one kind.
+#[derive(Debug)]
+struct Operations {
+    figures: Figures,
+    intended_ns: Vec<u8>,
+    service_ns: Vec<u8>,
+}
+
+impl TimeSlices {
+    /// Creates an empty series.
+    pub(super) fn new() -> TimeSlices {
+        TimeSlices { length: Duration::from_secs(1), parts: Vec::new() }
+    }
+
+    /// Records the next interval of up to a second.
+    pub(super) fn take(&mut self, interval: &Interval) {
+        let Interval { stretch, from, until, latencies, .. } = interval;
+        self.place(OpenSlice::new(*stretch, *from, *until, latencies));
+        if self.parts.len() > TURNS_MAX {
+            self.length = self.length.saturating_mul(2);
+            let parts = std::mem::take(&mut self.parts);
+            parts.into_iter().for_each(|part| self.place(part));
+        }
+    }
+
+    /// Returns all buckets. `step_of` maps a stage to its index among the measured ones.
+    pub(super) fn end(self, step_of: impl Fn(usize) -> Option<usize>) -> Vec<TimeSlice> {
+        let turn = |part: OpenSlice| TimeSlice {
+            at_seconds: part.from.as_secs_f64(),
+            seconds: seconds(part.from, part.until),
+            step: step_of(part.stretch),
+            operations: part.operations.into_iter().map(|(kind, all)| (kind, all.figures)).collect(),
+        };
+        self.parts.into_iter().map(turn).collect()
+    }
+
+    /// Merges `part` into the last bucket if it mostly falls there or is very short; otherwise starts a new bucket.
+    fn place(&mut self, part: OpenSlice) {
+        let is_short = part.until.saturating_sub(part.from) < LENGTH_MIN;
+        let middle = (part.from + part.until) / 2;
+        match self.parts.last_mut().filter(|last| last.stretch == part.stretch) {
+            Some(last) if is_short || middle.saturating_sub(last.from) < self.length => last.add(&part),
+            _ => self.parts.push(part),
+        }
+    }
+}
+
+impl OpenSlice {
+    fn new(
+        stretch: usize,
+        from: Duration,
+        until: Duration,
+        latencies: &BTreeMap<Kind, Latencies>,
+    ) -> OpenSlice {
+        let seconds = seconds(from, until);
+        let packed = latencies.iter().map(|(kind, latencies)| {
+            let figures = Figures::new(latencies, seconds);
+            let (intended_ns, service_ns) = (pack(&latencies.intended_ns), pack(&latencies.service_ns));
+            (*kind, Operations { figures, intended_ns, service_ns })
+        });
+        OpenSlice { stretch, from, until, operations: packed.collect() }
+    }
+
+    fn add(&mut self, next: &OpenSlice) {
+        let mut both = self.latencies();
+        for (kind, latencies) in next.latencies() {
+            both.entry(kind).or_default().add(&latencies);
+        }
+        *self = OpenSlice::new(self.stretch, self.from, next.until, &both);
+    }
+
+    fn latencies(&self) -> BTreeMap<Kind, Latencies> {
+        let unpacked = self.operations.iter().map(|(kind, operations)| {
+            let latencies = Latencies {
+                intended_ns: unpack(&operations.intended_ns),
+                service_ns: unpack(&operations.service_ns),
+                throttled: operations.figures.throttled,
+                failed: operations.figures.failed,
+            };
+            (*kind, latencies)
+        });
+        unpacked.collect()
+    }
+}
+
+fn pack(times_ns: &Histogram<u64>) -> Vec<u8> {
+    let mut coarse = Histogram::<u64>::new(DIGITS).expect("so few digits are supported");
+    coarse += times_ns;
+    let mut bytes = Vec::new();
+    V2Serializer::new().serialize(&coarse, &mut bytes).expect("a vector has room for it");
+    bytes
+}
+
+fn unpack(mut bytes: &[u8]) -> Histogram<u64> {
+    let mut times_ns: Histogram<u64> =
+        Deserializer::new().deserialize(&mut bytes).expect("it was packed here");
+    // Values merged in later may be larger.
+    times_ns.auto(true);
+    times_ns
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// One get with a latency of `ms`.
+    fn interval(stretch: usize, from: Duration, until: Duration, ms: u64) -> Interval {
+        let mut interval = Interval::new(stretch, from);
+        interval.until = until;
+        let took = Duration::from_millis(ms);
+        interval.end(Kind::Get, took, took, Ok(()));
+        interval
+    }
+
+    fn gets(turn: &TimeSlice) -> &Figures {
+        &turn.operations[&Kind::Get]
+    }
+
+    #[test]
+    fn a_long_load_has_longer_turns_and_loses_no_operation() {
+        let mut turns = TimeSlices::new();
+        let seconds = 3 * TURNS_MAX as u32;
+        (0..seconds)
+            .for_each(|at| turns.take(&interval(0, SECOND * at, SECOND * (at + 1), 1 + u64::from(at % 4))));
+        let turns = turns.end(Some);
+        assert_eq!(turns.len(), 3 * TURNS_MAX / 4);
+        for (place, turn) in turns.iter().enumerate() {
+            assert_eq!((turn.at_seconds, turn.seconds, turn.step), (place as f64 * 4.0, 4.0, Some(0)));
+            assert_eq!((gets(turn).successes, gets(turn).per_second), (4, 1.0));
+            for (found_us, wanted_us) in [
+                (gets(turn).intended.min_us, 1_000.0),
+                (gets(turn).service.p50_us, 2_000.0),
+                (gets(turn).service.max_us, 4_000.0),
+            ] {
+                assert!((0.99..1.01).contains(&(found_us / wanted_us)), "{found_us} for {wanted_us}");
+            }
+        }
+    }
+
+    #[test]
+    fn turns_of_different_stretches_stay_apart() {
+        let mut turns = TimeSlices::new();
+        // The last interval is the remainder of an interrupted run.
+        for (stretch, from_ms, until_ms) in
+            [(0, 0, 1_000), (0, 1_000, 1_500), (1, 1_500, 2_000), (1, 2_000, 3_000), (1, 3_000, 3_250)]
+        {
+            let [from, until] = [from_ms, until_ms].map(Duration::from_millis);
+            turns.take(&interval(stretch, from, until, 1));
+        }
+        assert_eq!(turns.parts.len(), 4);
+        turns.length *= 1_000;
+        let parts = std::mem::take(&mut turns.parts);
+        parts.into_iter().for_each(|part| turns.place(part));
+        let turns = turns.end(|stretch| stretch.checked_sub(1));
+        let found: Vec<_> = turns.iter().map(|turn| (turn.at_seconds, turn.seconds, turn.step)).collect();
+        assert_eq!(found, [(0.0, 1.5, None), (1.5, 1.75, Some(0))]);
+    }
+}

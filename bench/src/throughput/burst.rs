@@ -1,0 +1,96 @@
+//! Scenario b: capacity left unused in quiet minutes is available as burst capacity.
+
+use super::answers::Answers;
+use super::clients::{Access, ClientPlan, Clients, Pace};
+use super::keys::Keys;
+use super::{Panel, ScenarioResult, Stage, level, marks};
+use crate::error::BenchError;
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+const TABLE: &str = "savings";
+/// The table's write units per second. A third of the burst load is below the partition limit, so only the table's
+/// limit applies.
+const UNITS: f64 = 200.0;
+const QUIET: f64 = 20.0;
+const LOUD: f64 = 2_000.0;
+const KEYS: u32 = 3_000;
+/// After startup, global admission control collects reports for a second and credits no burst capacity until then.
+const LISTENS_FOR: Duration = Duration::from_secs(2);
+/// Consumption during the burst, relative to provisioned plus accrued capacity.
+const BOUND: RangeInclusive<f64> = 0.97..=1.03;
+
+/// Runs the scenario.
+///
+/// # Errors
+/// If a request to the cluster fails.
+pub(super) async fn play(stage: &Stage) -> Result<ScenarioResult, BenchError> {
+    sleep(LISTENS_FOR).await;
+    // Burst capacity accrues from table creation.
+    let began = Instant::now();
+    stage.make(TABLE, Some(UNITS as u64)).await?;
+    let order = |rate, clients| ClientPlan {
+        routers: stage.routers.clone(),
+        table: TABLE,
+        access: Access::Write,
+        keys: Keys::even((0..KEYS).collect()),
+        pace: Pace::PerSecond(rate),
+        clients,
+    };
+    // A table can spend half its burst capacity in 1.4 s, so even the short burst uses it all.
+    let (quiet_lasts, loud_lasts) = stage.either((300, 60), (20, 12));
+    let clients = Clients::start(order(QUIET, 4), began)?;
+    sleep(Duration::from_secs(quiet_lasts)).await;
+    let quiet = clients.end();
+    let change = began.elapsed();
+    let clients = Clients::start(order(LOUD, 64), began)?;
+    sleep(Duration::from_secs(loud_lasts)).await;
+    let end = began.elapsed();
+    Ok(judge(quiet.followed_by(clients.end()), change, end))
+}
+
+fn judge(answers: Answers, change: Duration, end: Duration) -> ScenarioResult {
+    let promised = |time: Duration| UNITS * time.as_secs_f64();
+    let saved = promised(change) - answers.count(&(Duration::ZERO..change));
+    let (used, loud) = (answers.count(&(change..end)), promised(end - change));
+    let got = used / (loud + saved);
+    ScenarioResult {
+        found: format!(
+            "after {:.0} s at a tenth of its limit a table uses {used:.0} units in {:.0} s, {:.1} % of \
+             {loud:.0} provisioned and {saved:.0} burst units{}",
+            change.as_secs_f64(),
+            (end - change).as_secs_f64(),
+            got * 100.0,
+            answers.failures()
+        ),
+        bound: "97 to 103 %".to_owned(),
+        is_kept: BOUND.contains(&got),
+        panel: Panel {
+            title: format!("b: {QUIET} and then {LOUD} writes per second on a table of {UNITS} write units"),
+            unit: "writes per second",
+            series: vec![answers.rates("writes"), level("its limit", UNITS, end)],
+            marks: marks("burst begins", &[change]),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::answers::tests::steady;
+    use super::*;
+
+    #[test]
+    fn what_was_saved_comes_on_top_of_what_was_promised() {
+        // 10 s at 20 per second accrue 1,800 units; the next 10 s provide 2,000.
+        let shown = |every_us| {
+            let answers = steady(0, 10_000, 50_000).followed_by(steady(10_000, 20_000, every_us));
+            judge(answers, Duration::from_secs(10), Duration::from_secs(20))
+        };
+        let exact = shown(2_631);
+        assert!(exact.is_kept, "{}", exact.found);
+        assert!(exact.found.contains("100.0 % of 2000 provisioned and 1800 burst"), "{}", exact.found);
+        assert!(!shown(5_000).is_kept, "nothing was saved");
+        assert!(!shown(2_500).is_kept, "too much was given");
+    }
+}

@@ -1,0 +1,280 @@
+//! Transports that execute a history's operations and classify the responses.
+//!
+//! Each key is an item that holds one number. This layer never retries, because retry behaviour is part of what is
+//! verified.
+
+use crate::target::http::Http;
+use crate::target::items::{PARTITION, SORT};
+use crate::target::native::{Native, fault};
+use evenkeel_client::{Client, Error, Items, StoredItem, Written, attribute};
+use evenkeel_history::{Consistency, Image, Outcome, Request};
+use evenkeel_http::{Answer, Connections};
+use evenkeel_load::{Dataset, Fault, FaultKind, Sizes, Target};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The table that is written. Each run has keys of its own in it.
+const TABLE: &str = "evenkeel-verify";
+/// The sort key of all items.
+const PLACE: &str = "0";
+const NUMBER: &str = "n";
+/// HTTP request timeout; the native client has its own.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A transport to the target.
+pub trait Transport: 'static {
+    /// Sends one request. An error is a response that no failure explains.
+    fn ask(&self, key: &str, request: Request) -> impl Future<Output = Result<Outcome, String>>;
+
+    /// Closes the connections.
+    fn close(&self) -> impl Future<Output = ()>;
+}
+
+/// The outcome of an operation that got no response.
+pub fn unheard(request: Request) -> Outcome {
+    if request.writes() { Outcome::Unknown } else { Outcome::Failed }
+}
+
+async fn prepare(target: &impl Target) -> Result<(), Fault> {
+    let dataset = Dataset { table: TABLE.to_owned(), items: 0, group: 1, bytes: Sizes::Fixed(0) };
+    target.prepare(&dataset).await
+}
+
+/// The native transport.
+pub struct QuicTransport {
+    client: Client,
+    items: Items,
+}
+
+impl QuicTransport {
+    /// Connects, and creates the table if needed.
+    ///
+    /// # Errors
+    /// If either fails.
+    pub async fn connect(target: &Native) -> Result<QuicTransport, Fault> {
+        prepare(target).await?;
+        let client = target.client().await?;
+        Ok(QuicTransport { items: client.items(TABLE), client })
+    }
+}
+
+#[derive(Serialize)]
+struct Item<'a> {
+    pk: &'a str,
+    sk: &'a str,
+    n: i64,
+}
+
+/// What is read of an item.
+#[derive(Deserialize)]
+struct ReadItem {
+    n: i64,
+}
+
+impl Transport for QuicTransport {
+    async fn ask(&self, key: &str, request: Request) -> Result<Outcome, String> {
+        let place = (key, PLACE);
+        let put = |value: i64| self.items.put(&Item { pk: key, sk: PLACE, n: value });
+        let written = match request {
+            Request::Get { consistency } => {
+                let get = self.items.get(place);
+                let got = match consistency {
+                    Consistency::Strong => get.await,
+                    Consistency::Session | Consistency::Eventual => get.eventually().await,
+                };
+                return match got {
+                    Ok(item) => saw(item.as_ref()),
+                    Err(error) => ended(request, error),
+                };
+            }
+            Request::Put { value } => put(value).await,
+            Request::Delete => self.items.delete(place).await,
+            Request::PutIf { expected: Image::Absent, value } => {
+                put(value).when(attribute(PARTITION).is_missing()).await
+            }
+            Request::PutIf { expected: Image::Value(expected), value } => {
+                put(value).when(attribute(NUMBER).equals(expected)).await
+            }
+            Request::Increment { by } => self.items.update(place).add(NUMBER, by).returning_new().await,
+        };
+        match written {
+            // Only increments request the new item.
+            Ok(Written { new: Some(item), .. }) => saw(Some(&item)),
+            Ok(_) => Ok(Outcome::Ok { returned: None }),
+            Err(error) => ended(request, error),
+        }
+    }
+
+    async fn close(&self) {
+        self.client.close().await;
+    }
+}
+
+fn saw(item: Option<&StoredItem>) -> Result<Outcome, String> {
+    let image = match item.map(|item| item.to::<ReadItem>()) {
+        None => Image::Absent,
+        Some(Ok(seen)) => Image::Value(seen.n),
+        Some(Err(fault)) => return Err(format!("such an item was never written: {fault}")),
+    };
+    Ok(Outcome::Ok { returned: Some(image) })
+}
+
+/// Classifies a client error.
+fn ended(request: Request, error: Error) -> Result<Outcome, String> {
+    match error {
+        Error::ConditionFailed { .. } if matches!(request, Request::PutIf { .. }) => {
+            Ok(Outcome::ConditionFailed { found: None })
+        }
+        Error::OutcomeUnknown { .. } if request.writes() => Ok(Outcome::Unknown),
+        Error::Unavailable { .. }
+        | Error::Expired { .. }
+        | Error::Overloaded { .. }
+        | Error::Throttled { .. } => Ok(Outcome::Failed),
+        error => Err(fault(error).to_string()),
+    }
+}
+
+/// The HTTP transport.
+pub struct HttpTransport(Connections);
+
+impl HttpTransport {
+    /// Connects, and creates the table if needed.
+    ///
+    /// # Errors
+    /// If either fails.
+    pub async fn connect(target: &Http, clients: u32) -> Result<HttpTransport, Fault> {
+        prepare(target).await?;
+        Ok(HttpTransport(target.connections(clients).await?))
+    }
+}
+
+impl Transport for HttpTransport {
+    async fn ask(&self, key: &str, request: Request) -> Result<Outcome, String> {
+        let (operation, body) = over_http(key, request);
+        match timeout(TIMEOUT, self.0.send(operation, body.to_string())).await {
+            Ok(Ok(answer)) => meaning(request, answer),
+            Ok(Err(_)) | Err(_) => Ok(unheard(request)),
+        }
+    }
+
+    async fn close(&self) {
+        self.0.close();
+    }
+}
+
+fn over_http(key: &str, request: Request) -> (&'static str, Value) {
+    let key = json!({ PARTITION: { "S": key }, SORT: { "S": PLACE } });
+    let number = |value: i64| json!({ "N": value.to_string() });
+    let put = |value: i64| {
+        let mut item = key.clone();
+        item[NUMBER] = number(value);
+        json!({ "TableName": TABLE, "Item": item })
+    };
+    match request {
+        Request::Get { consistency } => {
+            let is_consistent = consistency == Consistency::Strong;
+            ("GetItem", json!({ "TableName": TABLE, "Key": key, "ConsistentRead": is_consistent }))
+        }
+        Request::Put { value } => ("PutItem", put(value)),
+        Request::Delete => ("DeleteItem", json!({ "TableName": TABLE, "Key": key })),
+        Request::PutIf { expected, value } => {
+            let mut put = put(value);
+            match expected {
+                Image::Absent => {
+                    put["ConditionExpression"] = format!("attribute_not_exists({PARTITION})").into()
+                }
+                Image::Value(expected) => {
+                    put["ConditionExpression"] = format!("{NUMBER} = :expected").into();
+                    put["ExpressionAttributeValues"] = json!({ ":expected": number(expected) });
+                }
+            }
+            ("PutItem", put)
+        }
+        Request::Increment { by } => {
+            let update = json!({
+                "TableName": TABLE,
+                "Key": key,
+                "UpdateExpression": format!("ADD {NUMBER} :by"),
+                "ExpressionAttributeValues": { ":by": number(by) },
+                "ReturnValues": "UPDATED_NEW",
+            });
+            ("UpdateItem", update)
+        }
+    }
+}
+
+/// Classifies an HTTP response.
+fn meaning(request: Request, answer: Answer) -> Result<Outcome, String> {
+    let is_servers_fault = answer.status >= 500;
+    let body = match answer.success() {
+        Ok(body) => body,
+        Err(fault) if fault.code == "ConditionalCheckFailedException" => {
+            let found =
+                matches!(request, Request::PutIf { .. }).then_some(Outcome::ConditionFailed { found: None });
+            return found.ok_or_else(|| format!("there was no condition: {fault}"));
+        }
+        Err(_) if is_servers_fault => return Ok(unheard(request)),
+        Err(fault) if fault.kind == FaultKind::Throttled => return Ok(Outcome::Failed),
+        Err(fault) => return Err(fault.to_string()),
+    };
+    let json: Value = serde_json::from_slice(&body).map_err(|error| format!("invalid JSON: {error}"))?;
+    let value = |item: &Value| {
+        let number = item[NUMBER]["N"].as_str().and_then(|number| number.parse().ok());
+        number.map(Image::Value).ok_or_else(|| format!("such an item was never written: {item}"))
+    };
+    let returned = match request {
+        Request::Get { .. } if json["Item"].is_null() => Some(Image::Absent),
+        Request::Get { .. } => Some(value(&json["Item"])?),
+        Request::Increment { .. } => Some(value(&json["Attributes"])?),
+        Request::Put { .. } | Request::Delete | Request::PutIf { .. } => None,
+    };
+    Ok(Outcome::Ok { returned })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_client::Quota;
+    use http::HeaderMap;
+
+    const PUT: Request = Request::Put { value: 5 };
+    const GET: Request = Request::Get { consistency: Consistency::Strong };
+    const ADD: Request = Request::Increment { by: 1 };
+    const PUT_IF: Request = Request::PutIf { expected: Image::Absent, value: 1 };
+
+    #[test]
+    fn an_answer_over_http_means_what_it_says() {
+        let of = |request, status, body: &'static str| {
+            meaning(request, Answer { status, headers: HeaderMap::new(), body: body.into() })
+        };
+        let saw = |image| Ok(Outcome::Ok { returned: Some(image) });
+        assert_eq!(of(GET, 200, "{}"), saw(Image::Absent));
+        assert_eq!(of(GET, 200, r#"{"Item":{"n":{"N":"7"}}}"#), saw(Image::Value(7)));
+        assert_eq!(of(ADD, 200, r#"{"Attributes":{"n":{"N":"8"}}}"#), saw(Image::Value(8)));
+        assert_eq!(of(PUT, 200, "{}"), Ok(Outcome::Ok { returned: None }));
+        assert_eq!(of(PUT, 503, ""), Ok(Outcome::Unknown));
+        assert_eq!(of(GET, 500, ""), Ok(Outcome::Failed));
+        assert_eq!(of(PUT, 400, r#"{"__type":"a#ThrottlingException"}"#), Ok(Outcome::Failed));
+        let failed = r#"{"__type":"a#ConditionalCheckFailedException"}"#;
+        assert_eq!(of(PUT_IF, 400, failed), Ok(Outcome::ConditionFailed { found: None }));
+        for (request, status, body) in
+            [(PUT, 400, failed), (ADD, 200, "{}"), (GET, 200, "<html>"), (GET, 403, "{}")]
+        {
+            assert!(of(request, status, body).is_err(), "{request}, {status}: {body}");
+        }
+    }
+
+    #[test]
+    fn only_a_write_of_unknown_outcome_may_have_happened() {
+        let message = String::new;
+        assert_eq!(ended(PUT, Error::OutcomeUnknown { message: message() }), Ok(Outcome::Unknown));
+        assert!(ended(GET, Error::OutcomeUnknown { message: message() }).is_err());
+        assert_eq!(ended(PUT, Error::Unavailable { message: message() }), Ok(Outcome::Failed));
+        let throttled = Error::Throttled { quota: Quota::Table, message: message() };
+        assert_eq!(ended(PUT, throttled), Ok(Outcome::Failed));
+        assert!(ended(PUT, Error::ConditionFailed { old: None, charged_bytes: None }).is_err());
+        assert!(ended(PUT, Error::TableNotFound { table: message() }).is_err());
+    }
+}

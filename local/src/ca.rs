@@ -1,0 +1,309 @@
+//! The cluster's CA: signs the certificates with which nodes, routers and clients authenticate each other.
+//!
+//! Each certificate carries only the names its owner needs. This module does no file IO.
+
+use crate::layout::random_u64;
+use evenkeel_model::NodeId;
+use evenkeel_process::Certificate;
+use evenkeel_process::certificate::UnusableCertificate;
+use evenkeel_quic::{Role, SERVER_NAME, node_name};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, PublicKeyData, SerialNumber, SubjectPublicKeyInfo,
+};
+use rustls::pki_types::DnsName;
+use std::net::IpAddr;
+use time::{Duration, OffsetDateTime};
+
+/// Default CA validity. It should outlast the cluster.
+pub const AUTHORITY_DAYS: u32 = 7300;
+/// Default validity of other certificates. Some systems reject API certificates valid for more than 825 days.
+pub const CERTIFICATE_DAYS: u32 = 730;
+/// Suffix of the names that denote a cluster role.
+const ROLES: &str = ".evenkeel";
+
+/// The subject of a certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Owner {
+    /// A node, identified by its id.
+    Node(NodeId),
+    /// A router, as a client of nodes.
+    Router,
+    /// A dedicated metadata server.
+    Metadata,
+    /// An application with the client library, or an operator's commands.
+    Client,
+    /// An operator's tool.
+    Admin,
+    /// A router's API, served under these host names and addresses.
+    Front(Vec<String>),
+}
+
+impl Owner {
+    /// The file stem, as in `node.pem` and `node.key`.
+    pub fn file(&self) -> &'static str {
+        match self {
+            Owner::Node(_) => "node",
+            Owner::Router => "router",
+            Owner::Metadata => "metadata",
+            Owner::Client => "client",
+            Owner::Admin => "admin",
+            Owner::Front(_) => "http",
+        }
+    }
+
+    fn names(&self) -> Result<Vec<String>, AuthorityError> {
+        Ok(match self {
+            Owner::Node(id) => vec![SERVER_NAME.to_owned(), node_name(*id)],
+            Owner::Router => vec![Role::Router.name().to_owned()],
+            Owner::Metadata => vec![Role::Metadata.name().to_owned()],
+            Owner::Client => vec![Role::Client.name().to_owned()],
+            Owner::Admin => vec![Role::Admin.name().to_owned()],
+            Owner::Front(hosts) => match hosts.iter().find(|host| !is_host(host)) {
+                Some(host) => return Err(AuthorityError::Host { host: host.clone() }),
+                None => hosts.clone(),
+            },
+        })
+    }
+}
+
+/// Whether this is a valid API host name. A role name would let its owner impersonate a node.
+pub fn is_host(host: &str) -> bool {
+    let name = host.strip_prefix("*.").unwrap_or(host);
+    let is_name = DnsName::try_from(name).is_ok() && !name.ends_with('.');
+    host.parse::<IpAddr>().is_ok() || is_name && !is_role(host)
+}
+
+/// Whether a name is reserved for cluster roles.
+pub fn is_role(host: &str) -> bool {
+    host.to_ascii_lowercase().ends_with(ROLES)
+}
+
+/// Validity period of a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Validity {
+    /// For this many days from now on.
+    Days(u32),
+    /// Valid at any time.
+    Always,
+}
+
+/// A certificate and its private key, in PEM.
+pub struct Identity {
+    /// The certificate.
+    pub certificate: String,
+    /// Its private key.
+    pub key: String,
+}
+
+/// Why a CA cannot be opened or cannot sign.
+#[derive(Debug, thiserror::Error)]
+pub enum AuthorityError {
+    /// A key is unusable, or signing failed.
+    #[error("{0}")]
+    Sign(#[from] rcgen::Error),
+    /// The CA certificate is unusable.
+    #[error("the CA certificate: {0}")]
+    Certificate(#[from] UnusableCertificate),
+    /// The key belongs to none of the certificates.
+    #[error("the CA key does not match the CA certificate")]
+    Strangers,
+    /// The host name is invalid or would allow impersonation.
+    #[error("{host:?} is not a valid host name or address for a router")]
+    Host {
+        /// The name.
+        host: String,
+    },
+}
+
+/// Signs certificates.
+pub struct CertificateAuthority {
+    certificates: String,
+    own: Certificate,
+    ends: OffsetDateTime,
+    issuer: Issuer<'static, KeyPair>,
+}
+
+impl CertificateAuthority {
+    /// Creates a CA.
+    ///
+    /// # Errors
+    /// If there is no randomness.
+    pub fn make(term: Validity) -> Result<CertificateAuthority, AuthorityError> {
+        let key = KeyPair::generate()?;
+        let mut params = params("evenkeel authority", Vec::new(), term)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+        CertificateAuthority::open(params.self_signed(&key)?.pem(), &key.serialize_pem())
+    }
+
+    /// Opens an existing CA from PEM. `certificates` may also contain other trusted CAs.
+    ///
+    /// # Errors
+    /// See [`AuthorityError`].
+    pub fn open(certificates: String, key: &str) -> Result<CertificateAuthority, AuthorityError> {
+        let key = KeyPair::from_pem(key)?;
+        let public_key = key.subject_public_key_info();
+        let all = Certificate::read_all(certificates.as_bytes())?;
+        let own = all.into_iter().find(|one| one.is_authority && one.public_key == public_key);
+        let own = own.ok_or(AuthorityError::Strangers)?;
+        let ends = OffsetDateTime::from_unix_timestamp(own.ends_s).map_err(|_| rcgen::Error::Time)?;
+        let issuer = Issuer::from_ca_cert_der(&own.der.as_slice().into(), key)?;
+        Ok(CertificateAuthority { certificates, own, ends, issuer })
+    }
+
+    /// The cluster's trusted CA certificates, in PEM.
+    pub fn certificates(&self) -> &str {
+        &self.certificates
+    }
+
+    /// Expiry in Unix seconds. No certificate it signs is valid longer.
+    pub fn ends_s(&self) -> i64 {
+        self.own.ends_s
+    }
+
+    /// The private key, in PEM. It allows impersonating any role.
+    pub fn key(&self) -> String {
+        self.issuer.key().serialize_pem()
+    }
+
+    /// Issues a certificate with a new key. It expires no later than the CA.
+    ///
+    /// # Errors
+    /// See [`AuthorityError`].
+    pub fn issue(&self, owner: &Owner, term: Validity) -> Result<Identity, AuthorityError> {
+        let key = KeyPair::generate()?;
+        let certificate = self.sign(owner.names()?, &key, term)?;
+        Ok(Identity { certificate, key: key.serialize_pem() })
+    }
+
+    /// Whether this CA issued the certificate. False for its own.
+    pub fn has_signed(&self, certificate: &Certificate) -> bool {
+        !certificate.is_authority && certificate.is_signed_by(&self.own)
+    }
+
+    /// Issues a PEM certificate for the same names and public key, so renewal needs no private key and the owner keeps
+    /// its own.
+    ///
+    /// # Errors
+    /// See [`AuthorityError`].
+    pub fn renew(&self, certificate: &Certificate, term: Validity) -> Result<String, AuthorityError> {
+        let key = SubjectPublicKeyInfo::from_der(&certificate.public_key)?;
+        self.sign(certificate.names.clone(), &key, term)
+    }
+
+    fn sign(
+        &self,
+        names: Vec<String>,
+        key: &impl PublicKeyData,
+        term: Validity,
+    ) -> Result<String, AuthorityError> {
+        let mut usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        if names.iter().any(|name| name.ends_with(ROLES)) {
+            usages.push(ExtendedKeyUsagePurpose::ClientAuth);
+        }
+        let mut params = params("evenkeel", names, term)?;
+        params.not_after = params.not_after.min(self.ends);
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = usages;
+        // Python's TLS demands it.
+        params.use_authority_key_identifier_extension = true;
+        Ok(params.signed_by(key, &self.issuer)?.pem())
+    }
+}
+
+fn params(subject: &str, names: Vec<String>, term: Validity) -> Result<CertificateParams, rcgen::Error> {
+    let mut params = CertificateParams::new(names)?;
+    params.distinguished_name.push(DnType::CommonName, subject);
+    // The default derives from the key, which a renewal keeps.
+    params.serial_number = Some(SerialNumber::from(random_u64()));
+    if let Validity::Days(days) = term {
+        let now = OffsetDateTime::now_utc();
+        // Clocks of other machines may be behind.
+        params.not_before = now - Duration::days(1);
+        params.not_after = now + Duration::days(days.into());
+    }
+    Ok(params)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_process::certificate::{check, now_s};
+    use evenkeel_quic::certificate_identity;
+
+    fn read(pem: &str) -> Certificate {
+        Certificate::read_all(pem.as_bytes()).unwrap().remove(0)
+    }
+
+    #[test]
+    fn everybody_gets_the_names_of_their_role_and_others_believe_them() {
+        let authority = CertificateAuthority::make(Validity::Days(1000)).unwrap();
+        let cases = [
+            (Owner::Node(NodeId(3)), Role::Node, Some(NodeId(3))),
+            (Owner::Router, Role::Router, None),
+            (Owner::Metadata, Role::Metadata, None),
+            (Owner::Client, Role::Client, None),
+            (Owner::Admin, Role::Admin, None),
+        ];
+        for (owner, role, node) in cases {
+            let made = authority.issue(&owner, Validity::Days(10)).unwrap();
+            let found = certificate_identity(made.certificate.as_bytes()).unwrap();
+            assert_eq!(found, ([role].into_iter().collect(), node), "{owner:?}");
+            let (ca, own) = (authority.certificates().as_bytes(), made.certificate.as_bytes());
+            check(ca, own, now_s()).unwrap();
+            check(ca, own, now_s() + 11 * 86_400).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn the_certificate_of_an_api_proves_nothing_to_nodes() {
+        let authority = CertificateAuthority::make(Validity::Always).unwrap();
+        let front = |host: &str| authority.issue(&Owner::Front(vec![host.to_owned()]), Validity::Days(10));
+        for host in ["db.example.com", "*.example.com", "10.0.0.1", "fd00::1", "evenkeel"] {
+            let made = front(host).unwrap();
+            assert_eq!(read(&made.certificate).names, [host]);
+            check(authority.certificates().as_bytes(), made.certificate.as_bytes(), now_s()).unwrap_err();
+        }
+        for host in ["", "a b", "db.example.com:8000", "node.evenkeel", "1.NODE.Evenkeel", "*.evenkeel"] {
+            assert!(matches!(front(host), Err(AuthorityError::Host { .. })), "{host}");
+        }
+    }
+
+    #[test]
+    fn a_renewed_certificate_is_for_the_same_names_and_the_same_key() {
+        let authority = CertificateAuthority::make(Validity::Days(1000)).unwrap();
+        let opened =
+            CertificateAuthority::open(authority.certificates().to_owned(), &authority.key()).unwrap();
+        let former = read(&authority.issue(&Owner::Node(NodeId(7)), Validity::Days(10)).unwrap().certificate);
+        assert!(opened.has_signed(&former));
+        let other = CertificateAuthority::make(Validity::Always).unwrap();
+        assert!(
+            !other.has_signed(&former),
+            "it has the same name, and may be there because a key was stolen"
+        );
+        let renewed = read(&opened.renew(&former, Validity::Days(5000)).unwrap());
+        assert_eq!((&renewed.names, &renewed.public_key), (&former.names, &former.public_key));
+        assert_eq!(
+            renewed.ends_s,
+            read(authority.certificates()).ends_s,
+            "it does not outlive the authority"
+        );
+        assert_ne!(renewed.der, former.der);
+    }
+
+    #[test]
+    fn a_key_opens_only_its_own_authority_even_among_others() {
+        let (one, other) = (
+            CertificateAuthority::make(Validity::Always).unwrap(),
+            CertificateAuthority::make(Validity::Always).unwrap(),
+        );
+        let strangers = CertificateAuthority::open(other.certificates().to_owned(), &one.key());
+        assert!(matches!(strangers, Err(AuthorityError::Strangers)));
+        let both = format!("{}{}", other.certificates(), one.certificates());
+        let opened = CertificateAuthority::open(both.clone(), &one.key()).unwrap();
+        let made = opened.issue(&Owner::Router, Validity::Days(10)).unwrap();
+        check(one.certificates().as_bytes(), made.certificate.as_bytes(), now_s()).unwrap();
+        assert_eq!(opened.certificates(), both, "everybody is to trust both");
+    }
+}

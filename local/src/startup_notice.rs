@@ -1,0 +1,83 @@
+//! Slow startup: reports what it is waiting for, and keeps waiting as long as the nodes run.
+
+use crate::layout::CLIENT_FILE;
+use crate::{LocalConfig, LocalError, tell};
+use evenkeel_client::{Client, ClientConfig};
+use std::future::Future;
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// How long a start may take before the first message, and the pause between messages.
+const SILENCE: Duration = Duration::from_secs(3);
+const REMINDER: Duration = Duration::from_secs(10);
+/// Timeout for switching the WALs to the latest format. Startup does not block on it.
+const ADOPT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Polling interval for cancellation.
+const LOOK_PAUSE: Duration = Duration::from_millis(20);
+
+/// Reports on standard error what a slow startup is waiting for, until dropped.
+pub struct StartupNotice {
+    _over: mpsc::Sender<()>,
+}
+
+impl StartupNotice {
+    /// Begins to wait.
+    pub fn until(what: &'static str) -> StartupNotice {
+        let (over, is_over) = mpsc::channel();
+        thread::spawn(move || {
+            let (began, mut pause) = (Instant::now(), SILENCE);
+            while is_over.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+                tell(format_args!("waiting for {} s until {what}", began.elapsed().as_secs()));
+                pause = REMINDER;
+            }
+        });
+        StartupNotice { _over: over }
+    }
+}
+
+/// Waits until the catalogue is readable, which routers need first, or until a node stops.
+///
+/// # Errors
+/// If startup is cancelled or the client configuration is unusable.
+pub fn await_catalogue(config: &LocalConfig, ended: impl Future<Output = ()>) -> Result<(), LocalError> {
+    let _waiting = StartupNotice::until("the catalogue has elected a leader");
+    let fault = |error: &dyn std::fmt::Display| LocalError::Router(error.to_string());
+    let client = ClientConfig::from_file(&config.data.join(CLIENT_FILE)).map_err(|error| fault(&error))?;
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| fault(&error))?;
+    let connected = async {
+        loop {
+            match Client::connect(client.clone()).await {
+                Ok(client) => return client,
+                Err(_) => tokio::time::sleep(LOOK_PAUSE).await,
+            }
+        }
+    };
+    let given_up = async {
+        while !config.given_up.load(Ordering::Relaxed) {
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
+    };
+    let connected = runtime.block_on(async {
+        let ended = pin!(ended);
+        tokio::select! {
+            client = connected => Ok(Some(client)),
+            () = ended => Ok(None),
+            () = given_up => Err(LocalError::GivenUp),
+        }
+    })?;
+    if let Some(client) = connected {
+        thread::spawn(move || runtime.block_on(adopt_formats(&client)));
+    }
+    Ok(())
+}
+
+/// Switches all WALs to the latest format, since all local nodes run the same binary. A failure is retried at the next
+/// start.
+async fn adopt_formats(client: &Client) {
+    let _ = tokio::time::timeout(ADOPT_TIMEOUT, client.adopt_formats()).await;
+    client.close().await;
+}

@@ -1,0 +1,22 @@
+//! Archive mutants, which the simulator enables one at a time ([`Runtime::mutant_enabled`]). A clean simulation proves little
+//! unless each of these is caught.
+//!
+//! [`Runtime::mutant_enabled`]: evenkeel_host::Runtime::mutant_enabled
+
+use evenkeel_host::Mutant;
+
+/// Accepted entries are uploaded before they are chosen.
+pub const UNCHOSEN_SENT: Mutant = Mutant("archive: an entry is sent before it is chosen");
+/// Overwriting a slot does not discard its old entry and those after it.
+pub const RIVAL_KEPT: Mutant = Mutant("archive: an entry stays behind one that has taken its slot");
+/// An upload starts one entry late.
+pub const ENTRY_LEFT_OUT: Mutant = Mutant("archive: an entry between two objects is left out");
+/// The WAL is released before the object store acknowledges the upload.
+pub const LET_GO_EARLY: Mutant = Mutant("archive: the log is let go before the object is stored");
+/// A child partition is rebuilt without its parent's content.
+pub const PARENT_FORGOTTEN: Mutant = Mutant("archive: a half is rebuilt without what the whole held");
+/// An unverified snapshot of one replica is used as the reference for the others.
+pub const UNCONFIRMED_TRUSTED: Mutant = Mutant("archive: a base that nothing has confirmed is a judge");
+/// A parent's objects are deleted while a child still needs them.
+pub const PARENT_COLLECTED: Mutant =
+    Mutant("archive: a split partition is deleted before its halves can do without");

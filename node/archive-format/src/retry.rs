@@ -1,0 +1,241 @@
+//! An object store wrapper with retries and concurrency limits.
+//!
+//! Stores often fail for a few seconds. Without retries, an operation of many requests would never finish.
+
+use crate::limits::{
+    BODY_BYTES_MAX, GETS_MAX, PART_BYTES, PUTS_MAX, REBUILD_BYTES_MAX, REBUILDS_MAX, TRIED_FOR,
+};
+use bytes::Bytes;
+use evenkeel_host::{ObjectError, ObjectListing, Objects, Runtime};
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// Initial backoff. It doubles with each retry.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// Maximum backoff.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Attempts of a request however long they take: a single timeout uses up [`TRIED_FOR`].
+const ATTEMPTS_MIN: u32 = 3;
+/// Interval at which a failing store's error is logged again, in milliseconds.
+const TOLD_EVERY_MS: u64 = 60_000;
+
+/// Concurrency limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoreLimits {
+    /// Uploads in flight.
+    pub puts_max: usize,
+    /// Downloads in flight.
+    pub gets_max: usize,
+    /// Total bytes in flight.
+    pub body_bytes_max: usize,
+    /// Concurrent rebuilds.
+    pub rebuilds_max: usize,
+    /// Memory per rebuild.
+    pub rebuild_bytes_max: usize,
+}
+
+impl Default for StoreLimits {
+    /// A node's limits.
+    fn default() -> StoreLimits {
+        StoreLimits {
+            puts_max: PUTS_MAX,
+            gets_max: GETS_MAX,
+            body_bytes_max: BODY_BYTES_MAX,
+            rebuilds_max: REBUILDS_MAX,
+            rebuild_bytes_max: REBUILD_BYTES_MAX,
+        }
+    }
+}
+
+/// A retrying object store. Clones share the limits.
+#[derive(Clone)]
+pub struct RetryStore<O, R> {
+    store: O,
+    runtime: R,
+    gate: Rc<ConcurrencyLimit>,
+    /// Delay after each list request.
+    list_pause: Duration,
+}
+
+/// Semaphores that limit requests in flight.
+struct ConcurrencyLimit {
+    puts: Semaphore,
+    gets: Semaphore,
+    /// Bytes of objects.
+    bodies: Semaphore,
+    body_bytes_max: usize,
+    health: Arc<Health>,
+}
+
+/// Object store health, readable from other threads.
+#[derive(Debug, Default)]
+pub struct Health(Mutex<Outage>);
+
+#[derive(Debug, Default)]
+struct Outage {
+    since_ms: Option<u64>,
+    words: String,
+    told_ms: u64,
+}
+
+impl Health {
+    /// Since when all requests have failed, in Unix milliseconds, and the error. `None` if the last request succeeded.
+    pub fn failing(&self) -> Option<(u64, String)> {
+        let trouble = self.0.lock().expect("no holder of this lock can panic");
+        trouble.since_ms.map(|since_ms| (since_ms, trouble.words.clone()))
+    }
+
+    fn hear<T>(&self, result: &Result<T, ObjectError>, now_ms: u64) {
+        let mut trouble = self.0.lock().expect("no holder of this lock can panic");
+        let Err(error @ (ObjectError::Away(_) | ObjectError::Refused(_))) = result else {
+            trouble.since_ms = None;
+            return;
+        };
+        trouble.since_ms.get_or_insert(now_ms);
+        trouble.words = error.to_string();
+        if now_ms.saturating_sub(trouble.told_ms) >= TOLD_EVERY_MS {
+            trouble.told_ms = now_ms;
+            tracing::warn!("object store request failed: {error}");
+        }
+    }
+}
+
+impl<O: Objects, R: Runtime> RetryStore<O, R> {
+    /// Wraps a store. The rebuild limits are not enforced here.
+    pub fn new(store: O, runtime: R, limits: StoreLimits) -> RetryStore<O, R> {
+        RetryStore::watched(store, runtime, limits, Arc::default())
+    }
+
+    /// The same, and reports the store's health to `health`.
+    pub fn watched(store: O, runtime: R, limits: StoreLimits, health: Arc<Health>) -> RetryStore<O, R> {
+        let StoreLimits { puts_max, gets_max, body_bytes_max, .. } = limits;
+        let [puts, gets, bodies] = [puts_max, gets_max, body_bytes_max].map(Semaphore::new);
+        let gate = Rc::new(ConcurrencyLimit { puts, gets, bodies, body_bytes_max, health });
+        RetryStore { store, runtime, gate, list_pause: Duration::ZERO }
+    }
+
+    /// A handle whose list requests are rate-limited.
+    pub fn listing_slowly(&self, lists_per_second: u64) -> RetryStore<O, R> {
+        RetryStore { list_pause: Duration::from_secs(1) / lists_per_second as u32, ..self.clone() }
+    }
+
+    /// Retries until the request succeeds, the store rejects it, or [`TRIED_FOR`] elapses.
+    async fn tried<T>(&self, call: impl AsyncFn() -> Result<T, ObjectError>) -> Result<T, ObjectError> {
+        let begun_ns = self.runtime.now_ns();
+        let (mut pause, mut attempts) = (FIRST_PAUSE, 0);
+        loop {
+            attempts += 1;
+            let result = call().await;
+            self.gate.health.hear(&result, self.runtime.wall_ns() / 1_000_000);
+            let tried = Duration::from_nanos(self.runtime.now_ns() - begun_ns);
+            let is_exhausted = attempts >= ATTEMPTS_MIN && tried + pause > TRIED_FOR;
+            if !matches!(result, Err(ObjectError::Away(_))) || is_exhausted {
+                return result;
+            }
+            // Jitter, so that requests that failed together do not retry together.
+            let more_ns = self.runtime.random() % (pause.as_nanos() as u64 / 2);
+            self.runtime.sleep(pause / 2 + Duration::from_nanos(more_ns)).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+}
+
+impl ConcurrencyLimit {
+    async fn room(&self, bytes: usize) -> SemaphorePermit<'_> {
+        let bytes = u32::try_from(bytes.min(self.body_bytes_max)).unwrap_or(u32::MAX);
+        self.bodies.acquire_many(bytes).await.expect("it is never closed")
+    }
+}
+
+async fn turn(of: &Semaphore) -> SemaphorePermit<'_> {
+    of.acquire().await.expect("it is never closed")
+}
+
+impl<O: Objects, R: Runtime> Objects for RetryStore<O, R> {
+    async fn put(&self, name: &str, content: Bytes) -> Result<(), ObjectError> {
+        self.tried(async || {
+            let (_turn, _room) = (turn(&self.gate.puts).await, self.gate.room(content.len()).await);
+            self.store.put(name, content.clone()).await
+        })
+        .await
+    }
+
+    async fn get(&self, name: &str) -> Result<Bytes, ObjectError> {
+        self.tried(async || {
+            // The size is not known in advance. Few objects are larger than this.
+            let (_turn, _room) = (turn(&self.gate.gets).await, self.gate.room(PART_BYTES).await);
+            self.store.get(name).await
+        })
+        .await
+    }
+
+    async fn list(&self, folder: &str, after: &str) -> Result<ObjectListing, ObjectError> {
+        let listed = self.tried(async || self.store.list(folder, after).await).await;
+        if !self.list_pause.is_zero() {
+            self.runtime.sleep(self.list_pause).await;
+        }
+        listed
+    }
+
+    async fn delete(&self, name: &str) -> Result<(), ObjectError> {
+        self.tried(async || self.store.delete(name).await).await
+    }
+
+    async fn delete_batch(&self, names: &[&str]) -> Result<(), ObjectError> {
+        self.tried(async || self.store.delete_batch(names).await).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_host::memory::{MemoryDisk, MemoryObjects, StoreFaults, TestRuntime};
+
+    #[test]
+    fn calls_succeed_on_a_store_that_fails_half_of_them() {
+        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let store = MemoryObjects::new(runtime.clone(), 1);
+        store.set_faults(StoreFaults { failed_ppm: 500_000, ..StoreFaults::default() });
+        let patient = RetryStore::new(store.clone(), runtime.clone(), StoreLimits::default());
+        runtime.block_on(&disk, async {
+            for number in 0..50 {
+                let (name, content) = (format!("{number:02}"), Bytes::from(vec![number; 9]));
+                patient.put(&name, content.clone()).await.unwrap();
+                assert_eq!(patient.get(&name).await, Ok(content));
+            }
+            assert_eq!(patient.list("", "").await.unwrap().objects.len(), 50);
+        });
+        let absent = runtime.block_on(&disk, patient.get("none"));
+        assert_eq!(absent, Err(ObjectError::Absent("none".to_owned())));
+        assert_eq!(patient.gate.health.failing(), None, "what is absent is no failure");
+    }
+
+    #[test]
+    fn an_upload_that_fails_after_minutes_is_retried() {
+        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let store = MemoryObjects::new(runtime.clone(), 1);
+        store.set_faults(StoreFaults { is_away: true, latency_ns: 120_000_000_000, failed_ppm: 0 });
+        let patient = RetryStore::new(store.clone(), runtime.clone(), StoreLimits::default());
+        runtime.block_on(&disk, patient.put("a", Bytes::new())).unwrap_err();
+        assert_eq!(store.calls().puts, 3);
+    }
+
+    #[test]
+    fn a_store_that_is_away_is_given_up_after_a_while_and_says_so() {
+        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let store = MemoryObjects::new(runtime.clone(), 1);
+        store.set_faults(StoreFaults { is_away: true, ..StoreFaults::default() });
+        let patient = RetryStore::new(store.clone(), runtime.clone(), StoreLimits::default());
+        let since_ms = runtime.wall_ns() / 1_000_000;
+        let put = runtime.block_on(&disk, patient.put("a", Bytes::new()));
+        assert!(matches!(put, Err(ObjectError::Away(_))), "{put:?}");
+        let tried = Duration::from_nanos(runtime.now_ns());
+        assert!(tried > TRIED_FOR - 2 * PAUSE_MAX && tried <= TRIED_FOR, "{tried:?}");
+        assert_eq!(patient.gate.health.failing().unwrap().0, since_ms);
+        store.set_faults(StoreFaults::default());
+        runtime.block_on(&disk, patient.put("a", Bytes::new())).unwrap();
+        assert_eq!(patient.gate.health.failing(), None);
+    }
+}

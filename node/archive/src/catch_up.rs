@@ -1,0 +1,103 @@
+//! Rereads from the WAL entries that must be uploaded but are not buffered: those a former leader did not upload, and
+//! those that did not fit in memory.
+//!
+//! One WAL scan serves all partitions.
+
+use crate::archiver::Archiver;
+use crate::collector::{Buffering, Collector, PartitionInfo};
+use crate::limits::{PARTITIONS_AT_ONCE, READ_BYTES_MAX};
+use crate::log_run::{LogRun, Suffix};
+use crate::request::RebuildError;
+use crate::upload::UploadDecision;
+use evenkeel_host::join::at_most;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{Generation, PartitionId, TableId};
+use evenkeel_storage::{LogRead, Position};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// For each requested partition, its table and its last entry known to be chosen.
+type Ends = BTreeMap<(PartitionId, Generation), (Option<TableId>, Option<Position>)>;
+
+impl<D: Disk, R: Runtime> Archiver<D, R> {
+    /// Uploads each run's entries after the given position.
+    pub(crate) async fn catch_up(self: &Rc<Self>, wanted: Vec<(LogRun, Position)>) {
+        for (stretch, archived) in &wanted {
+            self.log.borrow_mut().know(stretch.partition, *archived);
+        }
+        let read = self.read_again(&wanted).await;
+        for (stretch, archived) in wanted {
+            let known = self.log.borrow().known(stretch.partition).unwrap_or(archived);
+            let settled = match &read {
+                _ if stretch.behind(known) == Suffix::Nothing => Ok(UploadDecision::Stored),
+                Ok(()) => Ok(UploadDecision::InLog(known)),
+                Err(error) => Err(error.clone()),
+            };
+            self.conclude(stretch, settled);
+        }
+    }
+
+    async fn read_again(&self, wanted: &[(LogRun, Position)]) -> Result<(), RebuildError> {
+        let mut log = Collector::new(self.runtime.clone(), self.settings.every);
+        let mut ends = Ends::new();
+        for (stretch, archived) in wanted {
+            log.know(stretch.partition, *archived);
+            ends.insert((stretch.partition, stretch.generation), (stretch.table, stretch.place()));
+        }
+        let about = |id, generation| match ends.get(&(id, generation)) {
+            Some((table, _)) => PartitionInfo { keeps: Buffering::Records, table: *table },
+            None => PartitionInfo { keeps: Buffering::Nothing, table: None },
+        };
+        let upto = self.reader.upto();
+        let mut next = wanted.iter().filter_map(|(stretch, _)| stretch.frame()).min().unwrap_or(upto);
+        while next < upto {
+            let reading = self.engine.read_log(next, READ_BYTES_MAX, |frame, record| {
+                log.take(frame, record, about);
+                let of = (record.header.partition, record.header.generation);
+                let at = Position { slot: record.header.slot, checksum: record.checksum };
+                if ends.get(&of).is_some_and(|(_, end)| *end == Some(at)) {
+                    log.choose(of, at, at.slot);
+                }
+            });
+            let read = match reading.await {
+                LogRead::Upto(read) => read,
+                LogRead::Broken(read) => {
+                    log.tear();
+                    read
+                }
+            };
+            self.send_read(&mut log).await?;
+            if read <= next {
+                break;
+            }
+            next = read;
+        }
+        Ok(())
+    }
+
+    /// Sends all chosen entries that were read.
+    async fn send_read(&self, log: &mut Collector<R>) -> Result<(), RebuildError> {
+        for is_over in [true, false] {
+            let read = log.take_due(is_over, LogRun::has_entries);
+            let sending = read.into_iter().map(|stretch| async move {
+                let archived = self.log.borrow().known(stretch.partition);
+                let sent = match stretch.table.zip(archived) {
+                    Some((table, archived)) => {
+                        let folder = self.folder(table, stretch.partition);
+                        self.go_on(&stretch, folder, archived).await.map(drop)
+                    }
+                    None => Ok(()),
+                };
+                (stretch, sent)
+            });
+            for (stretch, sent) in at_most(PARTITIONS_AT_ONCE, sending).await {
+                sent?;
+                if let Some(place) = stretch.place() {
+                    log.know(stretch.partition, place);
+                }
+                log.pass(stretch);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,28 @@
+//! An awaitable shutdown signal.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::Notify;
+
+/// A one-way shutdown flag.
+#[derive(Debug, Default)]
+pub(crate) struct Shutdown {
+    is_over: AtomicBool,
+    told: Notify,
+}
+
+impl Shutdown {
+    /// Signals shutdown.
+    pub fn close(&self) {
+        self.is_over.store(true, Ordering::Release);
+        self.told.notify_waiters();
+    }
+
+    /// Resolves on shutdown.
+    pub async fn closed(&self) {
+        // Register first, so that a close between these two lines is not missed.
+        let told = self.told.notified();
+        if !self.is_over.load(Ordering::Acquire) {
+            told.await;
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Uploads a snapshot: each part as it fills, then the manifest.
+
+use crate::format::PartBuilder;
+use crate::names::{Folder, SnapshotName};
+use bytes::Bytes;
+use evenkeel_host::ObjectError;
+use evenkeel_model::{Generation, Slot, Timestamp};
+use evenkeel_storage::Position;
+
+/// Where a snapshot is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Destination {
+    /// With the snapshots used for restores.
+    Bases,
+    /// Separately, so that operators can inspect what a repair replaced.
+    Kept,
+}
+
+/// A snapshot upload in progress. `put` stores one object.
+pub(crate) struct SnapshotWriter<P> {
+    way: Uploader<P>,
+    parts: PartBuilder,
+}
+
+struct Uploader<P> {
+    folder: Folder,
+    shelf: Destination,
+    put: P,
+}
+
+impl<P: AsyncFn(String, Bytes) -> Result<(), ObjectError>> Uploader<P> {
+    async fn store(&self, name: String, object: Bytes) -> Result<(), ObjectError> {
+        let name = match self.shelf {
+            Destination::Bases => name,
+            Destination::Kept => name.replacen(&self.folder.to_string(), &self.folder.kept(), 1),
+        };
+        (self.put)(name, object).await
+    }
+}
+
+impl<P: AsyncFn(String, Bytes) -> Result<(), ObjectError>> SnapshotWriter<P> {
+    /// Starts a partition's snapshot as of a slot. `writer` is random.
+    pub fn new(
+        folder: Folder,
+        generation: Generation,
+        slot: Slot,
+        writer: u64,
+        shelf: Destination,
+        put: P,
+    ) -> Self {
+        SnapshotWriter {
+            way: Uploader { folder, shelf, put },
+            parts: PartBuilder::new(folder, generation, slot, writer),
+        }
+    }
+
+    /// Adds the next item in key order.
+    pub async fn add(&mut self, key: &[u8], image: &[u8]) -> Result<(), ObjectError> {
+        match self.parts.add(key, image) {
+            Some((name, part)) => self.way.store(name.in_folder(self.way.folder), part).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Completes the snapshot. `at` is its last entry, `time` the greatest timestamp up to it.
+    pub async fn finish(
+        self,
+        at: Position,
+        time: Timestamp,
+        is_sure: bool,
+    ) -> Result<SnapshotName, ObjectError> {
+        let SnapshotWriter { way, parts } = self;
+        let (last, (name, manifest)) = parts.finish(at, time, is_sure);
+        if let Some((part, object)) = last {
+            way.store(part.in_folder(way.folder), object).await?;
+        }
+        way.store(name.in_folder(way.folder), manifest).await?;
+        Ok(name)
+    }
+}

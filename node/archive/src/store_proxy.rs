@@ -1,0 +1,262 @@
+//! The object store proxy: a channel from the cores to the object store thread.
+//!
+//! ```text
+//! core ── Courier ── requests ──► Runner ── store
+//!            ▲────── answers ───────┘
+//! ```
+//!
+//! Requests queue on the store's side. The queue is short: each task has at most one in flight.
+
+use crate::format::Item;
+use crate::gc::{GcCounts, Window};
+use crate::limits::PAGES_WAITING_MAX;
+use crate::names::{Folder, SnapshotName};
+use crate::plan::Plan;
+use crate::request::{RebuildError, RebuildRequest, RebuildSummary};
+use crate::retry::{Health, StoreLimits};
+use crate::shutdown::Shutdown;
+use crate::store_worker::StoreWorker;
+use bytes::Bytes;
+use evenkeel_host::join::unless;
+use evenkeel_host::{ObjectError, ObjectListing};
+use evenkeel_model::ClusterId;
+use std::sync::Arc;
+use tokio::sync::{mpsc, oneshot};
+
+/// The reply channel of a request.
+pub(crate) type Responder<T, E> = oneshot::Sender<Result<T, E>>;
+
+/// A request from a core; see the methods of [`StoreProxy`].
+pub(crate) enum Request {
+    Put {
+        name: String,
+        content: Bytes,
+        answer: Responder<(), ObjectError>,
+    },
+    Get {
+        name: String,
+        answer: Responder<Bytes, ObjectError>,
+    },
+    List {
+        folder: String,
+        after: String,
+        answer: Responder<ObjectListing, ObjectError>,
+    },
+    Plan {
+        wanted: RebuildRequest,
+        answer: Responder<Plan, RebuildError>,
+    },
+    Rebuild {
+        wanted: RebuildRequest,
+        pages: mpsc::Sender<Vec<Item>>,
+        answer: Responder<RebuildSummary, RebuildError>,
+    },
+    Hash {
+        wanted: RebuildRequest,
+        answer: Responder<RebuildSummary, RebuildError>,
+    },
+    Extend {
+        wanted: RebuildRequest,
+        answer: Responder<RebuildSummary, RebuildError>,
+    },
+    Confirm {
+        base: (Folder, SnapshotName),
+        answer: Responder<(), RebuildError>,
+    },
+    Tidy {
+        windows: Vec<Window>,
+        others_from_ms: u64,
+        answer: Responder<GcCounts, RebuildError>,
+    },
+}
+
+/// State shared by both ends.
+#[derive(Debug, Default)]
+pub(crate) struct Shared {
+    pub closing: Shutdown,
+    pub health: Arc<Health>,
+}
+
+/// A core's handle to the object store thread. Clones share the store.
+#[derive(Clone, Debug)]
+pub struct StoreProxy {
+    requests: mpsc::UnboundedSender<Request>,
+    shared: Arc<Shared>,
+}
+
+/// A rebuild in progress.
+#[derive(Debug)]
+pub struct RebuildStream {
+    pages: mpsc::Receiver<Vec<Item>>,
+    answered: oneshot::Receiver<Result<RebuildSummary, RebuildError>>,
+    shared: Arc<Shared>,
+}
+
+/// Creates both ends of the proxy for a cluster's archive.
+pub fn store_proxy(cluster: ClusterId, limits: StoreLimits) -> (StoreProxy, StoreWorker) {
+    let (requests, asked) = mpsc::unbounded_channel();
+    let shared = Arc::<Shared>::default();
+    (StoreProxy { requests, shared: Arc::clone(&shared) }, StoreWorker::new(cluster, limits, asked, shared))
+}
+
+impl Shared {
+    /// Awaits a request's result, unless the proxy closes first.
+    async fn answer<T, E: From<ObjectError>>(
+        &self,
+        answered: oneshot::Receiver<Result<T, E>>,
+    ) -> Result<T, E> {
+        match unless(self.closing.closed(), answered).await {
+            Some(Ok(result)) => result,
+            // The other end was dropped or closed.
+            Some(Err(_)) | None => Err(ObjectError::Away("closing".to_owned()).into()),
+        }
+    }
+}
+
+impl StoreProxy {
+    fn send(&self, request: Request) {
+        // A failed send drops the reply channel, which the caller notices.
+        let _ = self.requests.send(request);
+    }
+
+    async fn ask<T, E: From<ObjectError>>(
+        &self,
+        request: impl FnOnce(Responder<T, E>) -> Request,
+    ) -> Result<T, E> {
+        let (answer, answered) = oneshot::channel();
+        self.send(request(answer));
+        self.shared.answer(answered).await
+    }
+
+    /// Stores an object, retrying [for a while](crate::limits::TRIED_FOR).
+    ///
+    /// # Errors
+    /// See [`ObjectError`].
+    pub async fn put(&self, name: String, content: Bytes) -> Result<(), ObjectError> {
+        self.ask(|answer| Request::Put { name, content, answer }).await
+    }
+
+    /// The content of an object.
+    ///
+    /// # Errors
+    /// See [`ObjectError`].
+    pub async fn get(&self, name: String) -> Result<Bytes, ObjectError> {
+        self.ask(|answer| Request::Get { name, answer }).await
+    }
+
+    /// Lists a folder after the name `after`, like [`Objects::list`](evenkeel_host::Objects::list).
+    ///
+    /// # Errors
+    /// See [`ObjectError`].
+    pub async fn list(&self, folder: String, after: String) -> Result<ObjectListing, ObjectError> {
+        self.ask(|answer| Request::List { folder, after, answer }).await
+    }
+
+    /// Finds a plan for the target.
+    ///
+    /// # Errors
+    /// See [`plan`](crate::plan()).
+    pub async fn plan(&self, wanted: RebuildRequest) -> Result<Plan, RebuildError> {
+        self.ask(|answer| Request::Plan { wanted, answer }).await
+    }
+
+    /// Starts rebuilding the target.
+    pub fn rebuild(&self, wanted: RebuildRequest) -> RebuildStream {
+        let (pages, taken) = mpsc::channel(PAGES_WAITING_MAX);
+        let (answer, answered) = oneshot::channel();
+        self.send(Request::Rebuild { wanted, pages, answer });
+        RebuildStream { pages: taken, answered, shared: Arc::clone(&self.shared) }
+    }
+
+    /// Rebuilds the target and discards the items.
+    ///
+    /// # Errors
+    /// See [`RebuildError`].
+    pub async fn hash(&self, wanted: RebuildRequest) -> Result<RebuildSummary, RebuildError> {
+        self.ask(|answer| Request::Hash { wanted, answer }).await
+    }
+
+    /// Rebuilds the target and stores it as a snapshot.
+    ///
+    /// # Errors
+    /// See [`RebuildError`].
+    pub async fn extend(&self, wanted: RebuildRequest) -> Result<RebuildSummary, RebuildError> {
+        self.ask(|answer| Request::Extend { wanted, answer }).await
+    }
+
+    /// Stores a snapshot's manifest under its verified name.
+    ///
+    /// # Errors
+    /// See [`RebuildError`].
+    pub async fn confirm(&self, base: (Folder, SnapshotName)) -> Result<(), RebuildError> {
+        self.ask(|answer| Request::Confirm { base, answer }).await
+    }
+
+    /// Garbage-collects the archive.
+    ///
+    /// # Errors
+    /// See [`tidy`](crate::collect_garbage()).
+    pub async fn collect_garbage(
+        &self,
+        windows: Vec<Window>,
+        others_from_ms: u64,
+    ) -> Result<GcCounts, RebuildError> {
+        self.ask(|answer| Request::Tidy { windows, others_from_ms, answer }).await
+    }
+
+    /// Cancels all pending store requests, on all cores.
+    pub fn close(&self) {
+        self.shared.closing.close();
+    }
+
+    /// Since when the store has been failing, in Unix milliseconds, and its error. `None` if it is healthy.
+    pub fn failing(&self) -> Option<(u64, String)> {
+        self.shared.health.failing()
+    }
+}
+
+/// A rebuild read one item at a time.
+pub(crate) struct Items {
+    pages: RebuildStream,
+    page: std::vec::IntoIter<Item>,
+}
+
+impl Items {
+    /// The next item in key order; `None` at the end or on failure.
+    pub async fn next(&mut self) -> Option<Item> {
+        loop {
+            match self.page.next() {
+                None => self.page = self.pages.next().await?.into_iter(),
+                item => return item,
+            }
+        }
+    }
+
+    /// See [`RebuildStream::end`].
+    pub async fn end(self) -> Result<RebuildSummary, RebuildError> {
+        self.pages.end().await
+    }
+}
+
+impl RebuildStream {
+    /// Converts to an item-by-item reader.
+    pub(crate) fn items(self) -> Items {
+        Items { pages: self, page: Vec::new().into_iter() }
+    }
+
+    /// The next page in key order; `None` at the end or on failure.
+    pub async fn next(&mut self) -> Option<Vec<Item>> {
+        unless(self.shared.closing.closed(), self.pages.recv()).await.flatten()
+    }
+
+    /// The result, after the last item. The items are valid only if this succeeds.
+    ///
+    /// # Errors
+    /// See [`RebuildError`].
+    pub async fn end(self) -> Result<RebuildSummary, RebuildError> {
+        let RebuildStream { pages, answered, shared } = self;
+        // Dropping the receiver cancels an unfinished rebuild.
+        drop(pages);
+        shared.answer(answered).await
+    }
+}

@@ -1,0 +1,317 @@
+//! The store side of the object store proxy. It runs on its own thread.
+
+use crate::format::{FormatError, Item, open};
+use crate::gc::Retention;
+use crate::limits::GC_LISTS_PER_SECOND;
+use crate::names::{Folder, SnapshotName};
+use crate::plan::{Archive, Plan};
+use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest, RebuildSummary};
+use crate::retry::{RetryStore, StoreLimits};
+use crate::snapshot_writer::{Destination, SnapshotWriter};
+use crate::store_proxy::{Request, Responder, Shared};
+use bytes::Bytes;
+use evenkeel_host::join::unless;
+use evenkeel_host::{Mutant, ObjectError, ObjectListing, Objects, Runtime};
+use evenkeel_model::{ClusterId, Generation};
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::rc::Rc;
+use std::sync::Arc;
+use tokio::sync::{Mutex, Semaphore, mpsc};
+
+/// The store side of the proxy.
+#[derive(Debug)]
+pub struct StoreWorker {
+    cluster: ClusterId,
+    limits: StoreLimits,
+    requests: mpsc::UnboundedReceiver<Request>,
+    shared: Arc<Shared>,
+}
+
+impl StoreWorker {
+    pub(crate) fn new(
+        cluster: ClusterId,
+        limits: StoreLimits,
+        requests: mpsc::UnboundedReceiver<Request>,
+        shared: Arc<Shared>,
+    ) -> StoreWorker {
+        StoreWorker { cluster, limits, requests, shared }
+    }
+
+    /// Serves requests until all handles are dropped or one closes the proxy. Clears `scratch` first.
+    pub async fn run<O: Objects, S: Objects, R: Runtime>(self, store: O, scratch: S, runtime: R) {
+        let StoreWorker { cluster, limits, mut requests, shared } = self;
+        let health = Arc::clone(&shared.health);
+        let mutant_enabled = runtime.clone();
+        let desk = Rc::new(Handler {
+            retention: Mutex::new(Retention::new(cluster)),
+            mutant_enabled: Box::new(move |mutant| mutant_enabled.mutant_enabled(mutant)),
+            store: RetryStore::watched(store, runtime.clone(), limits, health),
+            scratch,
+            runtime: runtime.clone(),
+            rebuilds: Semaphore::new(limits.rebuilds_max),
+            rebuild_bytes_max: limits.rebuild_bytes_max,
+            rebuilt: Cell::default(),
+        });
+        let serve = async {
+            if let Err(error) = empty(&desk.scratch).await {
+                tracing::warn!("cannot delete temporary files of earlier rebuilds: {error}");
+            }
+            while let Some(request) = requests.recv().await {
+                let (desk, shared) = (Rc::clone(&desk), Arc::clone(&shared));
+                runtime.spawn(async move {
+                    unless(shared.closing.closed(), desk.serve(request)).await;
+                });
+            }
+        };
+        unless(shared.closing.closed(), serve).await;
+    }
+}
+
+/// Deletes all objects of a store.
+async fn empty(store: &impl Objects) -> Result<(), ObjectError> {
+    loop {
+        let listed = store.list("", "").await?;
+        for object in &listed.objects {
+            store.delete(&object.name).await?;
+        }
+        if !listed.more {
+            return Ok(());
+        }
+    }
+}
+
+/// The request handler.
+struct Handler<O, S, R> {
+    retention: Mutex<Retention>,
+    /// The enabled mutants.
+    mutant_enabled: Box<dyn Fn(Mutant) -> bool>,
+    store: RetryStore<O, R>,
+    scratch: S,
+    runtime: R,
+    rebuilds: Semaphore,
+    rebuild_bytes_max: usize,
+    /// Rebuilds started so far. Each has its own spill folder.
+    rebuilt: Cell<u64>,
+}
+
+/// Replies; the caller may be gone.
+fn tell<T, E>(answer: Responder<T, E>, result: Result<T, E>) {
+    let _ = answer.send(result);
+}
+
+impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
+    async fn serve(&self, request: Request) {
+        match request {
+            Request::Put { name, content, answer } => tell(answer, self.store.put(&name, content).await),
+            Request::Get { name, answer } => tell(answer, self.store.get(&name).await),
+            Request::List { folder, after, answer } => tell(answer, self.store.list(&folder, &after).await),
+            Request::Plan { wanted, answer } => tell(answer, self.plan(&wanted).await),
+            Request::Rebuild { wanted, pages, answer } => {
+                let take = async |page| match pages.send(page).await {
+                    Ok(()) => ControlFlow::Continue(()),
+                    Err(_) => ControlFlow::Break(()),
+                };
+                tell(answer, self.rebuild(&wanted, take).await);
+            }
+            Request::Hash { wanted, answer } => tell(answer, self.hash(wanted).await),
+            Request::Extend { wanted, answer } => tell(answer, self.extend(wanted).await),
+            Request::Confirm { base, answer } => tell(answer, self.confirm(base).await),
+            Request::Tidy { windows, others_from_ms, answer } => {
+                let store = self.store.listing_slowly(GC_LISTS_PER_SECOND);
+                // The caller has the cluster time. A local clock that is ahead must not expire backups.
+                let now_ms = others_from_ms.min(self.runtime.wall_ns() / 1_000_000);
+                let archive = Archive { store: &store, mutant_enabled: &*self.mutant_enabled };
+                let mut retention = self.retention.lock().await;
+                tell(answer, retention.run_on(&archive, &windows, others_from_ms, now_ms).await);
+            }
+        }
+    }
+
+    fn archive(&self) -> Archive<'_, RetryStore<O, R>> {
+        Archive { store: &self.store, mutant_enabled: &*self.mutant_enabled }
+    }
+
+    async fn plan(&self, wanted: &RebuildRequest) -> Result<Plan, RebuildError> {
+        self.archive().plan(wanted, &BTreeSet::new()).await
+    }
+
+    async fn rebuild(
+        &self,
+        wanted: &RebuildRequest,
+        take: impl AsyncFnMut(Vec<Item>) -> ControlFlow<()>,
+    ) -> Result<RebuildSummary, RebuildError> {
+        let _turn = self.rebuilds.acquire().await.expect("it is never closed");
+        let number = self.rebuilt.get();
+        self.rebuilt.set(number + 1);
+        let corner = PrefixedStore { store: self.scratch.clone(), folder: format!("{number}/") };
+        let rebuilt = self.archive().rebuild(&corner, wanted, self.rebuild_bytes_max, take).await;
+        if let Err(error) = empty(&corner).await {
+            tracing::warn!("cannot delete temporary files of a rebuild: {error}");
+        }
+        rebuilt
+    }
+
+    /// Rebuilds the target for its hash only. Restarts if an object turns out to be corrupt.
+    async fn hash(&self, mut wanted: RebuildRequest) -> Result<RebuildSummary, RebuildError> {
+        loop {
+            let rebuilt = self.rebuild(&wanted, async |_| ControlFlow::Continue(())).await;
+            match &rebuilt {
+                Err(RebuildError::Corrupt { name, .. }) if wanted.without.insert(name.clone()) => {}
+                _ => return rebuilt,
+            }
+        }
+    }
+
+    async fn extend(&self, wanted: RebuildRequest) -> Result<RebuildSummary, RebuildError> {
+        let found = self.plan(&wanted).await?;
+        let generation = self.generation(&found, wanted.folder).await?;
+        let (folder, end) = (wanted.folder, found.end);
+        // Fix the snapshot's slot, since the archive may grow meanwhile.
+        let mut wanted = RebuildRequest { until: RebuildLimit::Slot(end.slot), ..wanted };
+        loop {
+            let put = async |name: String, object| self.store.put(&name, object).await;
+            let writer = self.runtime.random();
+            let mut base = SnapshotWriter::new(folder, generation, end.slot, writer, Destination::Bases, put);
+            let mut stored = Ok(());
+            let take = async |page: Vec<Item>| {
+                for Item { key, image } in page {
+                    stored = base.add(&key, &image).await;
+                    if stored.is_err() {
+                        return ControlFlow::Break(());
+                    }
+                }
+                ControlFlow::Continue(())
+            };
+            let rebuilt = self.rebuild(&wanted, take).await;
+            stored?;
+            if let Err(RebuildError::Corrupt { name, .. }) = &rebuilt
+                && wanted.without.insert(name.clone())
+            {
+                continue;
+            }
+            let rebuilt = rebuilt?;
+            let name = base.finish(rebuilt.at, rebuilt.time, rebuilt.is_sure).await?;
+            return Ok(RebuildSummary { base: Some((folder, name)), ..rebuilt });
+        }
+    }
+
+    /// Reads a partition's generation from one of its objects.
+    async fn generation(&self, found: &Plan, folder: Folder) -> Result<Generation, RebuildError> {
+        let base = found.base.iter().map(|(of, base)| (*of, base.in_folder(*of)));
+        let logs = found.legs.iter().rev().map(|(of, log)| (*of, log.in_folder(*of)));
+        let none = MissingData::NotYet { partition: folder.partition, upto: found.end.slot };
+        let (_, name) = base.chain(logs).find(|(of, _)| *of == folder).ok_or(none)?;
+        match open(&self.store.get(&name).await?) {
+            Ok((header, _)) => Ok(header.generation),
+            Err(FormatError::Corrupt(reason)) => {
+                Err(RebuildError::Corrupt { name, reason: reason.to_owned() })
+            }
+            Err(later) => Err(RebuildError::Later(later)),
+        }
+    }
+
+    async fn confirm(&self, (folder, base): (Folder, SnapshotName)) -> Result<(), RebuildError> {
+        let manifest = self.store.get(&base.in_folder(folder)).await?;
+        let sure = SnapshotName { is_sure: true, ..base };
+        Ok(self.store.put(&sure.in_folder(folder), manifest).await?)
+    }
+}
+
+/// A store scoped to one folder.
+#[derive(Clone)]
+struct PrefixedStore<S> {
+    store: S,
+    folder: String,
+}
+
+impl<S: Objects> PrefixedStore<S> {
+    fn inside(&self, name: &str) -> String {
+        format!("{}{name}", self.folder)
+    }
+}
+
+impl<S: Objects> Objects for PrefixedStore<S> {
+    async fn put(&self, name: &str, content: Bytes) -> Result<(), ObjectError> {
+        self.store.put(&self.inside(name), content).await
+    }
+
+    async fn get(&self, name: &str) -> Result<Bytes, ObjectError> {
+        self.store.get(&self.inside(name)).await
+    }
+
+    async fn list(&self, folder: &str, after: &str) -> Result<ObjectListing, ObjectError> {
+        let after = if after.is_empty() { String::new() } else { self.inside(after) };
+        let mut listed = self.store.list(&self.inside(folder), &after).await?;
+        for object in &mut listed.objects {
+            object.name.drain(..self.folder.len());
+        }
+        Ok(listed)
+    }
+
+    async fn delete(&self, name: &str) -> Result<(), ObjectError> {
+        self.store.delete(&self.inside(name)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store_proxy::store_proxy;
+    use evenkeel_host::memory::{MemoryDisk, MemoryObjects, StoreFaults, TestRuntime};
+    use std::time::Duration;
+
+    #[test]
+    fn cores_reach_the_store_and_closing_ends_what_waits_for_it() {
+        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let store = MemoryObjects::new(runtime.clone(), 1);
+        let scratch = MemoryObjects::new(runtime.clone(), 2);
+        runtime.block_on(&disk, scratch.put("left/behind", Bytes::new())).unwrap();
+        let (store_proxy, runner) = store_proxy(ClusterId(1), StoreLimits::default());
+        let ended = Rc::new(Cell::new(false));
+        let (run, end) = (runner.run(store.clone(), scratch.clone(), runtime.clone()), ended.clone());
+        runtime.spawn(async move {
+            run.await;
+            end.set(true);
+        });
+        runtime.block_on(&disk, async {
+            store_proxy.put("a/1".to_owned(), Bytes::from_static(b"one")).await.unwrap();
+            assert_eq!(store_proxy.get("a/1".to_owned()).await, Ok(Bytes::from_static(b"one")));
+            let listed = store_proxy.list("a/".to_owned(), String::new()).await.unwrap();
+            assert_eq!(listed.objects[0].name, "a/1");
+        });
+        assert!(scratch.names().is_empty());
+
+        store.set_faults(StoreFaults { latency_ns: 3_600_000_000_000, ..StoreFaults::default() });
+        let (asker, closer, clock) = (store_proxy.clone(), store_proxy.clone(), runtime.clone());
+        runtime.spawn(async move {
+            clock.sleep(Duration::from_secs(5)).await;
+            closer.close();
+        });
+        let put = runtime.block_on(&disk, asker.put("a/2".to_owned(), Bytes::new()));
+        assert_eq!(put, Err(ObjectError::Away("closing".to_owned())));
+        runtime.run_ready();
+        assert!(ended.get());
+        assert_eq!(runtime.now_ns(), 5_000_000_000);
+    }
+
+    #[test]
+    fn a_corner_is_a_store_of_its_own() {
+        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let store = MemoryObjects::new(runtime.clone(), 1);
+        let corner = |folder: &str| PrefixedStore { store: store.clone(), folder: folder.to_owned() };
+        runtime.block_on(&disk, async {
+            let (one, other) = (corner("1/"), corner("12/"));
+            for name in ["a/1", "a/2", "b"] {
+                one.put(name, Bytes::new()).await.unwrap();
+                other.put(name, Bytes::new()).await.unwrap();
+            }
+            let listed = one.list("a/", "a/1").await.unwrap();
+            assert_eq!(listed.objects.iter().map(|object| &object.name[..]).collect::<Vec<_>>(), ["a/2"]);
+            empty(&one).await.unwrap();
+            assert_eq!(one.list("", "").await.unwrap().objects.len(), 0);
+            assert_eq!(other.list("", "").await.unwrap().objects.len(), 3);
+        });
+    }
+}

@@ -1,0 +1,490 @@
+//! Tails a core's WAL and uploads the entries that are due.
+//!
+//! For each run of entries it determines where the archive ends and uploads the rest. It queries the store for that,
+//! unless this archiver has just seen or uploaded the end.
+
+use crate::archiver::Archiver;
+use crate::counts::add;
+use crate::format::{encode_log_in, log_object_bytes};
+use crate::limits::{LOG_BYTES_MAX, PARTITIONS_AT_ONCE, READ_BYTES_MAX};
+use crate::log_run::{LogRun, Suffix};
+use crate::mutants;
+use crate::names::{Folder, LogName};
+use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest};
+use crate::snapshots::LostInterval;
+use bytes::Bytes;
+use evenkeel_host::join::at_most;
+use evenkeel_host::{Disk, ObjectError, Runtime};
+use evenkeel_model::{Generation, PartitionId, Slot, Timestamp};
+use evenkeel_partition::Job;
+use evenkeel_storage::wal::record::read_record;
+use evenkeel_storage::{LogRead, Position};
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// A partition is uploaded immediately once it retains more than 1/N of the WAL. At most a quarter can be retained.
+/// Followers wait longer, so that the leader goes first.
+const LATE_PART: u64 = 8;
+/// The same for followers.
+const LATE_COPY_PART: u64 = 5;
+/// Store failures that last for this many milliseconds count as an outage.
+const OUTAGE_MS_MIN: u64 = 2000;
+
+/// WAL read position and object store health.
+pub(crate) struct Reader {
+    log_bytes_max: u64,
+    /// Everything before this frame was read.
+    upto: Cell<u64>,
+    /// The WAL is retained from this frame on.
+    held_from: Cell<u64>,
+    /// When the store last failed.
+    failed_ns: Cell<Option<u64>>,
+    /// Whether no request has succeeded since.
+    is_away: Cell<bool>,
+    /// When the oldest possibly unarchived entry was read.
+    waits_since_ns: Cell<Option<u64>>,
+}
+
+/// Reasons to upload early.
+struct Urgency {
+    /// Partitions whose records take too much memory.
+    longest: BTreeSet<PartitionId>,
+    /// Much of the WAL is being retained.
+    is_log_long: bool,
+}
+
+/// The next action for a run.
+pub(crate) enum UploadDecision {
+    /// Nothing: the archive has all of it.
+    Stored,
+    /// Nothing yet: other replicas are on schedule and have uploaded up to this position.
+    Enough(Position),
+    /// Nothing yet: another replica should upload it.
+    Others,
+    /// Entries after this position must be reread from the WAL.
+    InLog(Position),
+    /// The archive has a gap before it.
+    Apart,
+    /// The partition is not archived, and this run is not its start.
+    Unheard,
+}
+
+/// How far the archive of a partition goes without a gap.
+pub(crate) enum ArchivedExtent {
+    /// Up to this entry, and the greatest timestamp by then.
+    Upto(Position, Timestamp),
+    /// Nowhere.
+    Nothing,
+    /// Nothing of its parent is archived.
+    Unknown,
+}
+
+impl Reader {
+    /// A reader for a WAL of this maximum size.
+    pub fn new(log_bytes_max: u64) -> Reader {
+        let (upto, held_from, failed_ns, is_away, waits_since_ns) = Default::default();
+        Reader { log_bytes_max, upto, held_from, failed_ns, is_away, waits_since_ns }
+    }
+
+    /// The next frame to read.
+    pub fn upto(&self) -> u64 {
+        self.upto.get()
+    }
+}
+
+impl<D: Disk, R: Runtime> Archiver<D, R> {
+    /// Whether there are new WAL records or due uploads. Free on an idle core.
+    pub(crate) fn has_something_to_do(&self) -> bool {
+        let now_ns = self.runtime.now_ns();
+        let is_due = |stretch: &LogRun| stretch.due_ns <= now_ns || self.has_gone_on(stretch);
+        self.engine.next_frame() != self.reader.upto()
+            || self.wishes.has_any()
+            || self.log.borrow().stretches().any(is_due)
+    }
+
+    /// The last applied entry of a partition, if it is here.
+    fn applied(&self, id: PartitionId, generation: Generation) -> Option<Position> {
+        (self.engine.generation(id) == Some(generation)).then(|| self.engine.applied(id))
+    }
+
+    /// Whether entries were chosen after they were read. Without later writes, no record shows that.
+    fn has_gone_on(&self, stretch: &LogRun) -> bool {
+        let applied = || self.applied(stretch.partition, stretch.generation);
+        let is_news = |at: Position| stretch.upto() < at.slot && stretch.position(at.slot) == Some(at);
+        stretch.is_waiting() && applied().is_some_and(is_news)
+    }
+
+    /// Reads the WAL to its end and uploads what is due.
+    pub(crate) async fn look(self: &Rc<Self>) {
+        let mut has_more = true;
+        while has_more {
+            has_more = self.is_full() || self.read().await;
+            self.log.borrow_mut().ask(|id, generation| self.applied(id, generation));
+            self.begin_requested();
+            self.note_waiting();
+            self.settle().await;
+            self.note_waiting();
+            self.hold();
+            if self.is_full() {
+                if self.reader.is_away.get() {
+                    // The rest stays queued in the WAL, which has more space.
+                    return;
+                }
+                // The remaining runs are waiting for other replicas.
+                self.log.borrow_mut().shed(self.settings.kept_bytes / 2);
+            }
+        }
+    }
+
+    /// Whether the upload buffer is full.
+    pub(crate) fn is_full(&self) -> bool {
+        self.log.borrow().record_bytes() > self.settings.kept_bytes
+    }
+
+    /// Reads part of the WAL; returns whether there is more.
+    pub(crate) async fn read(&self) -> bool {
+        let from = self.reader.upto();
+        if from >= self.engine.next_frame() {
+            return false;
+        }
+        let about = |id, generation| self.about(id, generation);
+        let bytes_max = READ_BYTES_MAX.min(self.settings.kept_bytes as u64);
+        let reading = self.engine.read_log(from, bytes_max, |frame, record| {
+            self.log.borrow_mut().take(frame, record, about);
+        });
+        let upto = match reading.await {
+            LogRead::Upto(next) => next,
+            LogRead::Broken(next) => {
+                self.log.borrow_mut().tear();
+                next
+            }
+        };
+        self.reader.upto.set(upto);
+        from < upto && upto < self.engine.next_frame()
+    }
+
+    /// Retains the WAL from the first possibly unarchived entry.
+    fn hold(&self) {
+        let read_upto = self.reader.upto();
+        let first = self.log.borrow().stretches().filter_map(LogRun::frame).min();
+        let held_from = first.map_or(read_upto, |first| first.min(read_upto));
+        self.reader.held_from.set(held_from);
+        let mutant_enabled = self.runtime.mutant_enabled(mutants::LET_GO_EARLY);
+        self.engine.hold_log(if mutant_enabled { read_upto } else { held_from });
+    }
+
+    /// Records since when entries have been waiting. The collector does not show those being uploaded.
+    fn note_waiting(&self) {
+        let log = self.log.borrow();
+        let waits = log.stretches().filter(|stretch| stretch.has_entries());
+        self.reader.waits_since_ns.set(waits.map(|stretch| stretch.since_ns).min());
+    }
+
+    /// Estimated WAL bytes not yet archived.
+    pub(crate) fn unsent_bytes(&self) -> u64 {
+        self.engine.log_bytes_from(self.reader.held_from.get())
+    }
+
+    /// The Unix time in milliseconds before which all writes are archived or can be at once; 0 if not known yet.
+    pub(crate) fn sent_ms(&self) -> u64 {
+        if self.reader.upto() == 0 {
+            return 0;
+        }
+        let (now_ns, now_ms) = (self.runtime.now_ns(), self.runtime.wall_ns() / 1_000_000);
+        // A request is retried for a long time before the archiver sees it fail.
+        let failing_since_ms = self.store_proxy.failing().map(|(since_ms, _)| since_ms);
+        let outage_since_ms = failing_since_ms.filter(|since_ms| since_ms + OUTAGE_MS_MIN <= now_ms);
+        if !self.reader.is_away.get() && outage_since_ms.is_none() {
+            // Entries that are merely not due yet are uploaded on demand.
+            return now_ms;
+        }
+        let since_ns = self.reader.waits_since_ns.get().unwrap_or(now_ns);
+        let unsent_since_ms = now_ms.saturating_sub(now_ns.saturating_sub(since_ns) / 1_000_000);
+        unsent_since_ms.min(failing_since_ms.unwrap_or(now_ms))
+    }
+
+    /// What must be uploaded early.
+    fn urgent(&self) -> Urgency {
+        let log = self.log.borrow();
+        let longest =
+            if self.is_full() { log.longest(self.settings.kept_bytes / 2) } else { BTreeSet::new() };
+        Urgency { longest, is_log_long: self.unsent_bytes() > self.reader.log_bytes_max / LATE_PART }
+    }
+
+    fn is_due(&self, stretch: &LogRun, urgent: &Urgency) -> bool {
+        let now_ns = self.runtime.now_ns();
+        if now_ns < stretch.rests_until_ns || stretch.due_ns == u64::MAX {
+            return false;
+        }
+        let is_at_hand = stretch.is_at_hand();
+        let held_max = self.reader.log_bytes_max / if is_at_hand { LATE_PART } else { LATE_COPY_PART };
+        let is_old = |frame| self.engine.log_bytes_from(frame) > held_max;
+        if self.wishes.has(stretch.partition)
+            || urgent.longest.contains(&stretch.partition)
+            || urgent.is_log_long && stretch.frame().is_some_and(is_old)
+        {
+            return true;
+        }
+        // After an outage all replicas have the same backlog. The leader goes first.
+        let failed_ns = self.reader.failed_ns.get().filter(|_| !is_at_hand);
+        now_ns >= stretch.due_ns
+            && failed_ns.is_none_or(|failed_ns| now_ns >= failed_ns + 2 * self.every_ns())
+    }
+
+    /// Processes all due runs.
+    async fn settle(self: &Rc<Self>) {
+        let mut in_log = Vec::new();
+        // Children need the end of their parent first.
+        for is_over in [true, false] {
+            let urgent = self.urgent();
+            let due = self.log.borrow_mut().take_due(is_over, |stretch| self.is_due(stretch, &urgent));
+            let settling = due.into_iter().map(|mut stretch| async move {
+                let settled = self.settle_one(&mut stretch).await;
+                (stretch, settled)
+            });
+            for (stretch, settled) in at_most(PARTITIONS_AT_ONCE, settling).await {
+                match settled {
+                    Ok(UploadDecision::InLog(at)) => in_log.push((stretch, at)),
+                    settled => self.conclude(stretch, settled),
+                }
+            }
+        }
+        if !in_log.is_empty() {
+            self.catch_up(in_log).await;
+        }
+        self.wishes.tell();
+    }
+
+    /// Acts on the result for a run.
+    pub(crate) fn conclude(
+        self: &Rc<Self>,
+        mut stretch: LogRun,
+        settled: Result<UploadDecision, RebuildError>,
+    ) {
+        let (id, generation) = (stretch.partition, stretch.generation);
+        self.shard.health().record(Job::Archive, id, &settled);
+        match settled {
+            Ok(UploadDecision::Stored) if stretch.is_over => {
+                self.bases.forget(id);
+                self.log.borrow_mut().pass(stretch);
+            }
+            Ok(UploadDecision::Stored) => {
+                self.log.borrow_mut().pass(stretch);
+                self.renew_base(id, generation);
+            }
+            Ok(UploadDecision::Enough(archived)) => {
+                self.log.borrow_mut().know(id, archived);
+                stretch.pass_mark(archived);
+                self.see_again(stretch, self.every_ns());
+            }
+            // Cores poll at different times.
+            Ok(UploadDecision::Others) => self.see_again(stretch, self.every_ns() + 2 * self.pause_ns()),
+            // Every archive starts this way, so do not wait for other replicas.
+            Ok(UploadDecision::Unheard) => self.stands_apart(stretch, true),
+            // Entries that had to be reread are no longer in the WAL.
+            Ok(UploadDecision::Apart | UploadDecision::InLog(_)) => self.stands_apart(stretch, false),
+            Err(error) => {
+                self.failed(&error);
+                // Other replicas could not upload the missing entries either.
+                stretch.apart_since_ns = None;
+                self.see_again(stretch, self.pause_ns());
+            }
+        }
+    }
+
+    /// Records a successful store request.
+    pub(crate) fn succeeded(&self) {
+        self.reader.is_away.set(false);
+    }
+
+    /// Records a store error.
+    pub(crate) fn failed(&self, error: &RebuildError) {
+        add(&self.counts.failures, 1);
+        if let RebuildError::Store(_) = error {
+            self.reader.failed_ns.set(Some(self.runtime.now_ns()));
+            self.reader.is_away.set(true);
+        } else {
+            tracing::warn!("the archive cannot be used: {error}");
+        }
+    }
+
+    fn see_again(&self, mut stretch: LogRun, after_ns: u64) {
+        let now_ns = self.runtime.now_ns();
+        stretch.due_ns = now_ns + after_ns;
+        stretch.rests_until_ns = now_ns + self.pause_ns();
+        self.log.borrow_mut().give_back(stretch);
+    }
+
+    /// Handles a gap before a run. Other members may still upload the missing entries. If none does, the leader
+    /// restarts the archive from its own content.
+    fn stands_apart(self: &Rc<Self>, mut stretch: LogRun, is_first: bool) {
+        let (now_ns, every_ns) = (self.runtime.now_ns(), self.every_ns());
+        let since_ns = *stretch.apart_since_ns.get_or_insert(now_ns);
+        // Longer than followers wait for their leader before uploading.
+        let is_late = now_ns >= since_ns + 3 * every_ns + 8 * self.pause_ns();
+        let (id, generation) = (stretch.partition, stretch.generation);
+        if self.led(id, generation).is_some() {
+            if is_late || is_first {
+                self.begin_anew(
+                    id,
+                    generation,
+                    if is_late { LostInterval::Missing } else { LostInterval::All },
+                );
+            }
+        } else if is_late {
+            // The leader handles it.
+            self.log.borrow_mut().forget(id);
+            return self.log.borrow_mut().pass(stretch);
+        }
+        self.see_again(stretch, every_ns);
+    }
+
+    async fn settle_one(&self, stretch: &mut LogRun) -> Result<UploadDecision, RebuildError> {
+        let id = stretch.partition;
+        stretch.table = stretch.table.or_else(|| self.about(id, stretch.generation).table);
+        // A dropped replica whose table is unknown here: the other replicas have its entries.
+        let Some(table) = stretch.table else { return Ok(UploadDecision::Stored) };
+        let folder = self.folder(table, id);
+        if let Some(parent) = stretch.parent {
+            self.put(folder.parent(parent), Bytes::new()).await?;
+            stretch.parent = None;
+        }
+        if stretch.is_over || stretch.is_at_hand() || self.led(id, stretch.generation).is_some() {
+            stretch.unmark();
+        } else if !stretch.is_marked() {
+            // The leader uploads it. Check later that it has got this far.
+            stretch.mark(self.reader.upto(), self.runtime.now_ns());
+            return Ok(UploadDecision::Others);
+        }
+        // The uploader must know the log size since the last snapshot.
+        let is_enough = !stretch.is_at_hand() || self.bases.are_known(id);
+        let known = self.log.borrow().known(id).filter(|_| is_enough);
+        if let Some(known) = known {
+            let mut settled = self.go_on(stretch, folder, known).await?;
+            if let UploadDecision::InLog(_) = settled {
+                let archived = self.sent_behind(folder, known).await?;
+                settled = self.go_on(stretch, folder, archived).await?;
+            }
+            if let UploadDecision::Stored | UploadDecision::Enough(_) = settled {
+                return Ok(settled);
+            }
+        }
+        let (archived, apart) = match self.reach(folder).await? {
+            ArchivedExtent::Upto(at, _) => (at, UploadDecision::Apart),
+            ArchivedExtent::Nothing => (Position::default(), UploadDecision::Unheard),
+            ArchivedExtent::Unknown => return Ok(UploadDecision::Apart),
+        };
+        match self.go_on(stretch, folder, archived).await? {
+            UploadDecision::Apart => Ok(apart),
+            settled => Ok(settled),
+        }
+    }
+
+    /// Uploads a run's entries after the archived position, if they are buffered.
+    pub(crate) async fn go_on(
+        &self,
+        stretch: &LogRun,
+        folder: Folder,
+        archived: Position,
+    ) -> Result<UploadDecision, ObjectError> {
+        match stretch.behind(archived) {
+            Suffix::Nothing => self.log.borrow_mut().know(folder.partition, archived),
+            Suffix::Apart => return Ok(UploadDecision::Apart),
+            _ if stretch.is_enough(archived) => return Ok(UploadDecision::Enough(archived)),
+            Suffix::Records(records) => self.send(folder, stretch.generation, archived, records).await?,
+            Suffix::InLog => return Ok(UploadDecision::InLog(archived)),
+        }
+        Ok(UploadDecision::Stored)
+    }
+
+    /// How far other replicas have uploaded past a position.
+    async fn sent_behind(&self, folder: Folder, behind: Position) -> Result<Position, ObjectError> {
+        let listed = self.store_proxy.list(folder.logs(), LogName::behind(folder, behind.slot)).await?;
+        self.succeeded();
+        let mut at = behind;
+        // They are in the order of their last slots.
+        for name in listed.objects.iter().filter_map(|object| LogName::parse(&object.name)) {
+            if name.first <= at.slot.next() && at.slot < name.last {
+                at = Position { slot: name.last, checksum: name.after };
+            }
+        }
+        Ok(at)
+    }
+
+    /// How far the archive of a partition goes.
+    pub(crate) async fn reach(&self, folder: Folder) -> Result<ArchivedExtent, RebuildError> {
+        let mut until = RebuildLimit::End;
+        loop {
+            let lacking = match self.store_proxy.plan(RebuildRequest::all(folder, until)).await {
+                Ok(plan) => {
+                    self.succeeded();
+                    self.bases.note(folder.partition, &plan);
+                    return Ok(ArchivedExtent::Upto(plan.end, plan.time));
+                }
+                Err(RebuildError::Lacking(lacking)) => lacking,
+                Err(error) => return Err(error),
+            };
+            until = match lacking {
+                // Later entries exist. A replica with the missing ones may close the gap.
+                MissingData::Entries { from, .. } if until == RebuildLimit::End => {
+                    RebuildLimit::Slot(Slot(from.0 - 1))
+                }
+                MissingData::NotYet { upto, .. } if until == RebuildLimit::End => RebuildLimit::Slot(upto),
+                MissingData::Earlier { partition, .. } if partition == folder.partition => {
+                    return Ok(ArchivedExtent::Nothing);
+                }
+                _ => return Ok(ArchivedExtent::Unknown),
+            };
+        }
+    }
+
+    /// Uploads the entries after a position, in as many objects as needed.
+    async fn send(
+        &self,
+        folder: Folder,
+        generation: Generation,
+        behind: Position,
+        records: &[u8],
+    ) -> Result<(), ObjectError> {
+        let (mut at, mut rest) = (behind, records);
+        if at.slot > Slot(0) && self.runtime.mutant_enabled(mutants::ENTRY_LEFT_OUT) {
+            (at, rest) = behind_first(rest);
+            self.log.borrow_mut().know(folder.partition, at);
+        }
+        while !rest.is_empty() {
+            let bytes = first_records(rest);
+            self.pacer.before(bytes).await;
+            let room = self.object_rooms.borrow_mut().take(log_object_bytes(bytes)).unwrap_or_default();
+            let (name, object) = encode_log_in(room, folder, generation, at, &rest[..bytes]);
+            self.bases.add_log(folder.partition, object.len() as u64);
+            self.put(name.in_folder(folder), object.clone()).await?;
+            if let Ok(room) = object.try_into_mut() {
+                self.object_rooms.borrow_mut().keep(room.into());
+            }
+            at = Position { slot: name.last, checksum: name.after };
+            self.log.borrow_mut().know(folder.partition, at);
+            rest = &rest[bytes..];
+        }
+        Ok(())
+    }
+}
+
+/// The length of the leading records that fit in one object; at least one record.
+fn first_records(records: &[u8]) -> usize {
+    let mut bytes = 0;
+    while bytes < records.len() {
+        let (_, taken) = read_record(&records[bytes..]).expect("these records were written here");
+        if bytes > 0 && bytes + taken > LOG_BYTES_MAX {
+            break;
+        }
+        bytes += taken;
+    }
+    bytes
+}
+
+/// The first record's position, and the remaining records.
+fn behind_first(records: &[u8]) -> (Position, &[u8]) {
+    let (first, taken) = read_record(records).expect("these records were written here");
+    (Position { slot: first.header.slot, checksum: first.checksum }, &records[taken..])
+}

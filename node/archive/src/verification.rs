@@ -1,0 +1,307 @@
+//! Compares replicas with the archive.
+//!
+//! ```text
+//! replicas agree at a consistency point ── archive matches? ── yes: its snapshot is now verified
+//!                                                           └─ no, snapshot unverified: its source replica was wrong
+//!                                                           └─ no, snapshot verified: report it
+//! ```
+//!
+//! If a verified archive differs from all replicas, neither side can be proved right, so nothing is repaired. The
+//! archived content is saved separately and the archive restarts.
+
+use crate::archiver::Archiver;
+use crate::counts::add;
+use crate::limits::{MARKS_WAITING_MAX, RANGES_MAX, SENT_TIMEOUT};
+use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest};
+use crate::snapshot_writer::{Destination, SnapshotWriter};
+use crate::snapshots::{Content, LostInterval, SnapshotError};
+use bytes::Bytes;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{Generation, PartitionId, Slot};
+use evenkeel_partition::{Agreement, Partition};
+use evenkeel_storage::attributed;
+use evenkeel_wire::message::{KeyRange, ReferenceCompared};
+use std::cell::{Cell, RefCell};
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::{Notify, Semaphore};
+
+/// Items between progress updates.
+const TOLD_EVERY: u64 = 10_000;
+
+/// A core's comparison state.
+pub(crate) struct Verifications {
+    /// Allows one comparison at a time.
+    turn: Semaphore,
+    /// Each partition's newest consistency point at which all replicas agreed.
+    marks: RefCell<BTreeMap<PartitionId, Agreement>>,
+    new: Notify,
+    /// The partition checked last.
+    last: Cell<PartitionId>,
+    /// The latest on-demand comparisons.
+    compared: RefCell<BTreeMap<PartitionId, ReferenceCompared>>,
+}
+
+impl Default for Verifications {
+    fn default() -> Verifications {
+        let (marks, new, last, compared) = Default::default();
+        Verifications { turn: Semaphore::new(1), marks, new, last, compared }
+    }
+}
+
+impl Verifications {
+    /// The next consistency point to check, round-robin over partitions.
+    fn next_mark(&self) -> Option<Agreement> {
+        let mut marks = self.marks.borrow_mut();
+        let next = marks.range((Excluded(self.last.get()), Unbounded)).next().or_else(|| marks.iter().next());
+        let id = *next?.0;
+        self.last.set(id);
+        marks.remove(&id)
+    }
+
+    fn note(&self, id: PartitionId, change: impl FnOnce(&mut ReferenceCompared)) {
+        if let Some(compared) = self.compared.borrow_mut().get_mut(&id) {
+            change(compared);
+        }
+    }
+}
+
+/// Key ranges that contain differences.
+#[derive(Debug, Default)]
+struct DifferingRanges {
+    ranges: Vec<KeyRange>,
+    /// The last key differed too.
+    is_open: bool,
+    items: u64,
+}
+
+impl DifferingRanges {
+    /// Records the next key.
+    fn add(&mut self, key: &[u8], is_same: bool) {
+        self.items += 1;
+        let belongs = self.is_open || self.ranges.len() >= RANGES_MAX;
+        self.is_open = !is_same;
+        if is_same {
+            return;
+        }
+        let upper = Some([key, &[0]].concat());
+        match self.ranges.last_mut().filter(|_| belongs) {
+            Some(last) => last.upper = upper,
+            None => self.ranges.push(KeyRange { lower: key.to_vec(), upper }),
+        }
+    }
+}
+
+impl<D: Disk, R: Runtime> Archiver<D, R> {
+    /// Collects the consistency points at which replicas agreed.
+    pub(crate) fn take_agreed(&self) {
+        let mut marks = self.references.marks.borrow_mut();
+        for agreed in self.shard.take_agreed() {
+            if marks.len() < MARKS_WAITING_MAX || marks.contains_key(&agreed.partition) {
+                marks.insert(agreed.partition, agreed);
+                self.references.new.notify_one();
+            }
+        }
+    }
+
+    /// Checks the archive against each agreed consistency point in turn.
+    pub(crate) async fn check_marks(self: &Rc<Self>) {
+        loop {
+            let Some(agreed) = self.references.next_mark() else {
+                self.references.new.notified().await;
+                continue;
+            };
+            let turn = self.references.turn.acquire().await.expect("it is never closed");
+            let checked = self.check(agreed).await;
+            // On-demand comparisons do not wait for the pause.
+            drop(turn);
+            match checked {
+                Ok(bytes) => self.rest_after(bytes).await,
+                Err(error) => self.failed(&error),
+            }
+        }
+    }
+
+    /// Sleeps to enforce the read rate limit.
+    async fn rest_after(&self, bytes: u64) {
+        let bytes_per_second = (self.settings.reference_bytes_per_second)().max(1);
+        self.runtime.sleep(Duration::from_millis(bytes.saturating_mul(1000) / bytes_per_second)).await;
+    }
+
+    /// Rebuilds the content at a consistency point and returns its size.
+    async fn check(self: &Rc<Self>, agreed: Agreement) -> Result<u64, RebuildError> {
+        let Agreement { partition: id, generation, mark, copies } = agreed;
+        let Some(partition) = self.led(id, generation) else { return Ok(0) };
+        let is_sent = self.runtime.within(SENT_TIMEOUT, self.until_archived(&partition, mark.slot)).await;
+        let wanted = self.wanted(partition.row(), RebuildLimit::Slot(mark.slot));
+        drop(partition);
+        if is_sent.is_none() {
+            return Ok(0);
+        }
+        let rebuilt = match self.store_proxy.hash(wanted.clone()).await {
+            // The archive starts after the consistency point.
+            Err(RebuildError::Lacking(MissingData::Earlier { from: Some(_), .. })) => return Ok(0),
+            Err(RebuildError::Lacking(_) | RebuildError::Corrupt { .. }) => {
+                self.begin_anew(id, generation, LostInterval::Missing);
+                return Ok(0);
+            }
+            rebuilt => rebuilt?,
+        };
+        add(&self.counts.references, 1);
+        let base = rebuilt.base.filter(|_| !rebuilt.is_sure);
+        if rebuilt.hash == mark.content_hash {
+            // A single replica verifies nothing, and a child covers only part of its parent's snapshot.
+            if let Some(base) = base.filter(|(folder, _)| copies > 1 && folder.partition == id) {
+                self.store_proxy.confirm(base).await?;
+            }
+        } else if let Some((_, base)) = base {
+            tracing::warn!(
+                partition = id.0,
+                "the archived snapshot came from a divergent replica; taking a new one"
+            );
+            self.begin_anew(id, generation, LostInterval::Since(base.time));
+        } else {
+            add(&self.counts.differences, 1);
+            tracing::error!(
+                partition = id.0,
+                slot = mark.slot.0,
+                "the archive differs from all replicas; run `evenkeel partition scrub --reference` for details"
+            );
+            self.keep_archived(wanted, generation, mark.slot).await?;
+            self.begin_anew(id, generation, LostInterval::Nothing);
+        }
+        Ok(rebuilt.bytes)
+    }
+
+    /// Saves the archived content as of a slot for inspection.
+    async fn keep_archived(
+        &self,
+        wanted: RebuildRequest,
+        generation: Generation,
+        slot: Slot,
+    ) -> Result<(), RebuildError> {
+        let put = async |name: String, object: Bytes| self.put(name, object).await;
+        let writer = self.runtime.random();
+        let mut base = SnapshotWriter::new(wanted.folder, generation, slot, writer, Destination::Kept, put);
+        let mut items = self.store_proxy.rebuild(wanted).items();
+        while let Some(item) = items.next().await {
+            base.add(&item.key, &item.image).await?;
+        }
+        let rebuilt = items.end().await?;
+        base.finish(rebuilt.at, rebuilt.time, rebuilt.is_sure).await?;
+        Ok(())
+    }
+
+    /// If `begin` is set and none is running, starts comparing a locally led partition with the archive. Returns the
+    /// latest comparison's progress.
+    pub fn compare_reference(
+        self: &Rc<Self>,
+        partition: &Rc<Partition<D, R>>,
+        begin: bool,
+    ) -> ReferenceCompared {
+        let id = partition.row().id;
+        let mut compared = self.references.compared.borrow_mut();
+        let last = compared.get(&id).cloned().unwrap_or_default();
+        let is_in_flight = last.number > 0 && !last.is_over;
+        if !begin || is_in_flight {
+            return last;
+        }
+        if compared.len() >= MARKS_WAITING_MAX {
+            compared.retain(|_, one| !one.is_over);
+        }
+        let begun = ReferenceCompared { number: last.number + 1, ..ReferenceCompared::default() };
+        compared.insert(id, begun.clone());
+        drop(compared);
+        let (this, partition) = (Rc::clone(self), Rc::clone(partition));
+        self.spawn(attributed(id, async move {
+            let failure = this.compare(&partition).await.err().map(|error| error.to_string());
+            this.references.note(id, |compared| (compared.is_over, compared.failure) = (true, failure));
+        }));
+        begun
+    }
+
+    async fn compare(&self, partition: &Partition<D, R>) -> Result<(), SnapshotError> {
+        let _turn = self.references.turn.acquire().await.expect("it is never closed");
+        let (pinned, at, _) = partition.content()?;
+        let id = partition.row().id;
+        self.references.note(id, |compared| compared.slot = at.slot);
+        let sent = self.runtime.within(SENT_TIMEOUT, self.until_archived(partition, at.slot)).await;
+        sent.ok_or(SnapshotError::Unsent)?;
+        let mut wanted = self.wanted(partition.row(), RebuildLimit::Slot(at.slot));
+        loop {
+            let compared = self.differences(id, Content::new(pinned.clone()), &wanted).await;
+            match &compared {
+                // Other objects may cover the same entries.
+                Err(SnapshotError::Archive(RebuildError::Corrupt { name, .. }))
+                    if wanted.without.insert(name.clone()) => {}
+                _ => return compared,
+            }
+        }
+    }
+
+    async fn differences(
+        &self,
+        id: PartitionId,
+        mut content: Content<D, R>,
+        wanted: &RebuildRequest,
+    ) -> Result<(), SnapshotError> {
+        let mut archived = self.store_proxy.rebuild(wanted.clone()).items();
+        let (mut here, mut there) = (content.next(self).await?, archived.next().await);
+        let mut found = DifferingRanges::default();
+        loop {
+            let order = match (&here, &there) {
+                (None, None) => break,
+                (Some(_), None) => Ordering::Less,
+                (None, Some(_)) => Ordering::Greater,
+                (Some((key, _)), Some(item)) => key[..].cmp(&item.key),
+            };
+            let images =
+                (here.as_ref().map(|(_, image)| &image[..]), there.as_ref().map(|item| &item.image[..]));
+            let is_same = order.is_eq() && images.0 == images.1;
+            match (&here, &there) {
+                (Some((key, _)), _) if order.is_le() => found.add(key, is_same),
+                (_, Some(item)) => found.add(&item.key, false),
+                _ => {}
+            }
+            if order.is_le() {
+                here = content.next(self).await?;
+            }
+            if order.is_ge() {
+                there = archived.next().await;
+            }
+            if found.items.is_multiple_of(TOLD_EVERY) {
+                self.references.note(id, |compared| compared.items = found.items);
+            }
+        }
+        archived.end().await?;
+        let DifferingRanges { ranges, items, .. } = found;
+        self.references.note(id, |compared| (compared.ranges, compared.items) = (ranges, items));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neighbours_that_differ_are_one_range_and_what_is_too_much_goes_into_the_last_one() {
+        let range = |lower: &[u8], last: &[u8]| KeyRange {
+            lower: lower.to_vec(),
+            upper: Some([last, &[0]].concat()),
+        };
+        let mut found = DifferingRanges::default();
+        for (key, is_same) in [(1, false), (2, false), (3, true), (4, false), (5, true)] {
+            found.add(&[key], is_same);
+        }
+        assert_eq!((&found.ranges[..], found.items), (&[range(&[1], &[2]), range(&[4], &[4])][..], 5));
+        for key in 0..=255 {
+            found.add(&[6, key], key % 2 == 0);
+        }
+        assert_eq!(found.ranges.len(), RANGES_MAX);
+        assert_eq!(found.ranges.last().unwrap().upper, range(&[], &[6, 255]).upper);
+    }
+}

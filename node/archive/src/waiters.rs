@@ -1,0 +1,184 @@
+//! Requests to archive a partition up to a slot immediately.
+
+use crate::archiver::{Archiver, ArchiverError};
+use crate::limits::ORDER_TIMEOUT;
+use evenkeel_host::join::unless;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{Generation, PartitionId, Slot, TableId, Timestamp};
+use evenkeel_partition::{Partition, WriteError};
+use evenkeel_storage::Position;
+use evenkeel_wire::message::ArchiveUpTo;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// Interval at which a waiter triggers another poll.
+const LOOK_AGAIN_EVERY: Duration = Duration::from_millis(100);
+/// Lifetime of a request that is not renewed.
+const REQUESTED_NS: u64 = 2_000_000_000;
+/// How long a closed time's slot is cached for repeated commands.
+const ENDED_NS: u64 = 600_000_000_000;
+
+/// Pending upload requests.
+#[derive(Default)]
+pub(crate) struct Waiters {
+    wanted: RefCell<BTreeMap<PartitionId, Waiter>>,
+    /// For each closed time, the slot after which all entries are later.
+    ended: RefCell<BTreeMap<PartitionId, End>>,
+    new: Notify,
+    /// Notified after each poll, which may have advanced the archived position.
+    looked: Notify,
+}
+
+/// An upload request for one partition.
+struct Waiter {
+    generation: Generation,
+    table: TableId,
+    /// The applied position at the time of the request.
+    applied: Position,
+    /// All WAL frames before this one were written by then.
+    frame: u64,
+    until_ns: u64,
+}
+
+#[derive(Clone, Copy)]
+struct End {
+    time: Timestamp,
+    slot: Slot,
+    until_ns: u64,
+}
+
+impl Waiters {
+    /// Resolves on a new request.
+    pub async fn heard(&self) {
+        self.new.notified().await;
+    }
+
+    /// Whether a partition has a pending request.
+    pub fn has(&self, id: PartitionId) -> bool {
+        self.wanted.borrow().contains_key(&id)
+    }
+
+    /// Whether any request is pending.
+    pub fn has_any(&self) -> bool {
+        !self.wanted.borrow().is_empty()
+    }
+
+    /// Ends the urgency of a partition. Callers that still wait renew their request.
+    pub fn cancel(&self, id: PartitionId) {
+        self.wanted.borrow_mut().remove(&id);
+    }
+
+    /// Wakes the waiters.
+    pub fn tell(&self) {
+        self.looked.notify_waiters();
+    }
+
+    /// The closed time's last slot, if cached from an earlier command.
+    fn end_of(&self, order: &ArchiveUpTo) -> Option<Slot> {
+        let ended = self.ended.borrow();
+        ended.get(&order.partition).filter(|end| order.time <= end.time).map(|end| end.slot)
+    }
+}
+
+impl<D: Disk, R: Runtime> Archiver<D, R> {
+    /// Closes a time in a partition, so that all future entries are later, and archives everything up to it.
+    ///
+    /// # Errors
+    /// See [`ArchiverError`].
+    pub async fn archive_up_to(&self, order: &ArchiveUpTo) -> Result<(), ArchiverError> {
+        let partition =
+            self.shard.serving(order.partition, order.generation).ok_or(ArchiverError::NotHere)?;
+        let done = async {
+            // Reuse the slot, so that retries do not chase new writes.
+            let known = self.wishes.end_of(order).filter(|_| partition.term().is_some());
+            let slot = match known {
+                Some(slot) => slot,
+                None => self.end(&partition, order.time).await?,
+            };
+            self.until_archived(&partition, slot).await;
+            Ok::<(), WriteError>(())
+        };
+        let patient = self.runtime.within(ORDER_TIMEOUT, done);
+        match unless(self.closing.closed(), patient).await.flatten() {
+            Some(Ok(())) => Ok(()),
+            Some(Err(WriteError::NotLeader(redirect))) => Err(ArchiverError::NotLeader(redirect)),
+            Some(Err(WriteError::NotOwned(_))) => Err(ArchiverError::NotHere),
+            Some(Err(error @ (WriteError::Refused(_) | WriteError::Unknown))) => {
+                Err(ArchiverError::InProgress(error.to_string()))
+            }
+            Some(Err(error)) => Err(ArchiverError::Failed(error.to_string())),
+            None => Err(ArchiverError::InProgress(match self.store_proxy.failing() {
+                Some((_, words)) => {
+                    format!("partition {} is waiting for its archive: {words}", order.partition)
+                }
+                None if self.wishes.end_of(order).is_none()
+                    && !partition.transactions().open_transactions().is_empty() =>
+                {
+                    format!("partition {} is waiting for an open transaction", order.partition)
+                }
+                None => format!("partition {} is being uploaded to the archive", order.partition),
+            })),
+        }
+    }
+
+    /// Closes a time in a partition's log and returns the last slot.
+    async fn end(&self, partition: &Partition<D, R>, time: Timestamp) -> Result<Slot, WriteError> {
+        let slot = partition.close_time(time).await?.slot;
+        let end = End { time, slot, until_ns: self.runtime.now_ns() + ENDED_NS };
+        self.wishes.ended.borrow_mut().insert(partition.row().id, end);
+        Ok(slot)
+    }
+
+    /// Requests an immediate upload and waits until the partition is archived up to a slot.
+    pub(crate) async fn until_archived(&self, partition: &Partition<D, R>, slot: Slot) {
+        let row = partition.row();
+        let applied = self.engine.applied(row.id);
+        // A WAL failure stops the shard, including this task.
+        let _ = self.engine.until_written().await;
+        let frame = self.engine.next_frame();
+        let mut is_due = true;
+        while self.log.borrow().known(row.id).is_none_or(|known| known.slot < slot) {
+            let until_ns = self.runtime.now_ns() + REQUESTED_NS;
+            let wish = Waiter { generation: row.generation, table: row.table, applied, frame, until_ns };
+            self.wishes.wanted.borrow_mut().insert(row.id, wish);
+            if is_due {
+                self.wishes.new.notify_one();
+            }
+            // An unsuccessful poll must not trigger the next one at once, or they would spin.
+            is_due = self.runtime.within(LOOK_AGAIN_EVERY, self.wishes.looked.notified()).await.is_none();
+        }
+    }
+
+    /// Requests an immediate upload of those of these partitions that are led here, without waiting for it.
+    pub(crate) async fn request_uploads(&self, partitions: impl Iterator<Item = (PartitionId, Generation)>) {
+        let led = partitions.filter_map(|(id, generation)| self.led(id, generation));
+        let led: Vec<_> = led.map(|partition| (self.engine.applied(partition.row().id), partition)).collect();
+        // A WAL failure stops the shard, including this task.
+        let _ = self.engine.until_written().await;
+        let (frame, until_ns) = (self.engine.next_frame(), self.runtime.now_ns() + REQUESTED_NS);
+        for (applied, partition) in led {
+            let row = partition.row();
+            let wish = Waiter { generation: row.generation, table: row.table, applied, frame, until_ns };
+            self.wishes.wanted.borrow_mut().insert(row.id, wish);
+        }
+        self.wishes.new.notify_one();
+    }
+
+    /// Starts runs for requested partitions that have no WAL records: they were last written long ago, or before
+    /// archiving began.
+    pub(crate) fn begin_requested(&self) {
+        let (now_ns, read_upto) = (self.runtime.now_ns(), self.reader.upto());
+        self.wishes.ended.borrow_mut().retain(|_, end| now_ns < end.until_ns);
+        let mut wanted = self.wishes.wanted.borrow_mut();
+        wanted.retain(|_, wish| now_ns < wish.until_ns);
+        let mut log = self.log.borrow_mut();
+        for (&id, wish) in wanted.iter().filter(|(_, wish)| wish.frame <= read_upto) {
+            let is_known = log.known(id).is_some_and(|known| wish.applied.slot <= known.slot);
+            if !is_known && !log.has(id) {
+                log.begin((id, wish.generation), wish.table, wish.applied);
+            }
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Backfill scans for new indexes and TTL, rate-limited across all partitions of a core.
+//!
+//! Backfilled items reach the index like any other change. The next page waits until the index has them, so a backfill
+//! never fills the feed or blocks writers.
+
+use crate::Transport;
+use crate::progress::{Progress, until};
+use crate::rate_limit::Backoff;
+use crate::supervisor::Shared;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::changes::Backfill;
+use evenkeel_model::{Slot, TableId};
+use evenkeel_partition::{Job, Partition, WriteError};
+
+/// Maximum rows per read.
+const ROWS_AT_ONCE: usize = 256;
+
+/// Runs a partition's backfills to completion, one at a time.
+pub(crate) async fn fill<D: Disk, R: Runtime, W: Transport>(
+    partition: &Partition<D, R>,
+    term: u64,
+    walks: Vec<Backfill>,
+    progress: &Progress,
+    shared: &Shared<R, W>,
+) {
+    for mut walk in walks {
+        let mut pause = Backoff::new(partition, Job::Backfill);
+        loop {
+            let walked = match partition.changelog().walk(term, &walk, ROWS_AT_ONCE).await {
+                Ok(walked) => walked,
+                Err(error) => {
+                    pause.wait(&shared.runtime, error).await;
+                    continue;
+                }
+            };
+            let is_for_index = walk.index != TableId(0);
+            if is_for_index {
+                shared.counts.refilled.set(shared.counts.refilled.get() + walked.rows as u64);
+            }
+            while let Err(error) = note(partition, term, walk.index, walked.next.as_deref()).await {
+                pause.wait(&shared.runtime, error).await;
+            }
+            pause.end();
+            let Some(next) = walked.next else { break };
+            shared.fills.pay(&shared.runtime, walked.bytes, (shared.pace.refill_bytes_per_second)()).await;
+            if is_for_index {
+                until(|| progress.of(walk.index).is_some_and(|upto| upto >= walked.slot)).await;
+            }
+            assert!(next > walk.from, "a backfill advances");
+            walk.from = next;
+        }
+    }
+}
+
+/// Records a backfill's resume point or completion in the feed head.
+async fn note<D: Disk, R: Runtime>(
+    partition: &Partition<D, R>,
+    term: u64,
+    index: TableId,
+    next: Option<&[u8]>,
+) -> Result<(), WriteError> {
+    // All changes that the backfill has produced are at or before this slot.
+    let found = partition.applied().max(Slot(1));
+    let change = partition.changelog().change_head(term, |head| match next {
+        Some(next) => {
+            let walks = head.walks.iter_mut().filter(|walk| walk.index == index);
+            walks.for_each(|walk| walk.from = next.to_vec());
+        }
+        None => {
+            head.walks.retain(|walk| walk.index != index);
+            let sent = head.sent.iter_mut().filter(|sent| sent.index == index);
+            sent.for_each(|sent| sent.filled = found);
+        }
+    });
+    change.await
+}

@@ -1,0 +1,200 @@
+//! Trims changes from the feed once every index has them and no stream retains them.
+//!
+//! Trimming runs in batches, or when the feed is briefly idle. The index cursors are then also saved in the feed head,
+//! where a new leader resumes. The log of an idle partition ends with one such entry.
+
+use crate::mutants;
+use crate::progress::{Progress, until};
+use crate::rate_limit::Backoff;
+use crate::supervisor::Shared;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::Slot;
+use evenkeel_model::catalogue::features::Stream;
+use evenkeel_model::changes::{Change, FeedPosition};
+use evenkeel_model::limits::STREAM_KEPT_MS;
+use evenkeel_partition::{Job, Partition, WriteError};
+use std::error::Error;
+use std::time::Duration;
+
+/// Maximum changes deleted per batch.
+const TRIMMED_AT_ONCE: usize = 256;
+/// Maximum bytes of changes read per batch.
+const PAGE_BYTES: usize = 256 * 1024;
+/// After this long without a new change, a partial batch is trimmed.
+const QUIET_AFTER: Duration = Duration::from_secs(1);
+/// Interval at which index cursors are saved in the head of an active feed, in nanoseconds.
+const NOTED_EVERY_NS: u64 = 10_000_000_000;
+/// Stream records are trimmed in steps of ten minutes.
+const AGED_STEP_MS: u64 = 600_000;
+
+/// Trims the feed of one partition.
+pub(crate) struct Trimmer<'a, D: Disk, R: Runtime, W> {
+    partition: &'a Partition<D, R>,
+    term: u64,
+    shared: &'a Shared<R, W>,
+    stream: Option<Stream>,
+    progress: &'a Progress,
+    /// When stream retention of the oldest remaining change ends, in milliseconds since the Unix epoch.
+    kept_until_ms: Option<u64>,
+    /// The first slot that still has changes, if one was seen.
+    left: Option<Slot>,
+}
+
+/// When retention of a change ends, in milliseconds since the Unix epoch, if it is a record of this stream.
+fn kept_until_ms(stream: Option<&Stream>, image: &[u8]) -> Option<u64> {
+    let (header, change) = Change::parse(image)?;
+    let is_record = stream.is_some_and(|stream| stream.since == change.stream);
+    is_record.then(|| header.timestamp.0 / 1_000_000 + STREAM_KEPT_MS)
+}
+
+/// The next feed position.
+fn behind(turn: FeedPosition) -> FeedPosition {
+    FeedPosition { ordinal: turn.ordinal.saturating_add(1), ..turn }
+}
+
+impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
+    /// Creates the trimmer of a partition whose table has, or had, this stream.
+    pub fn new(
+        partition: &'a Partition<D, R>,
+        term: u64,
+        shared: &'a Shared<R, W>,
+        stream: Option<Stream>,
+        progress: &'a Progress,
+    ) -> Self {
+        Trimmer { partition, term, shared, stream, progress, kept_until_ms: None, left: None }
+    }
+
+    /// Trims the feed for as long as this is polled.
+    pub async fn run(mut self) {
+        let (mut seen, mut noted_ns, mut pause) = (Slot(0), 0, Backoff::new(self.partition, Job::Trim));
+        let mut has_news = false;
+        loop {
+            let is_quiet = match self.rest() {
+                Some(rest) => self.shared.runtime.within(rest, self.until_sent(seen)).await.unwrap_or(true),
+                None => self.until_sent(seen).await,
+            };
+            let upto = self.sent();
+            if self.rest().is_none_or(|rest| rest.is_zero()) {
+                match self.trim(upto).await {
+                    Ok(is_any) => has_news |= is_any,
+                    Err(error) => {
+                        pause.wait(&self.shared.runtime, error).await;
+                        continue;
+                    }
+                }
+            }
+            pause.end();
+            seen = upto;
+            has_news |= self.progress.take_sent();
+            let now_ns = self.shared.runtime.now_ns();
+            if has_news && (is_quiet || now_ns - noted_ns >= NOTED_EVERY_NS) {
+                // On failure the next leader rediscovers the cursors.
+                let _ = self.note().await;
+                (has_news, noted_ns) = (false, now_ns);
+            }
+        }
+    }
+
+    /// The lowest index cursor.
+    fn sent(&self) -> Slot {
+        let applied = self.partition.applied();
+        let mutant_enabled = self.shared.runtime.mutant_enabled(mutants::TRIMMED_EARLY);
+        if mutant_enabled { applied } else { self.progress.least().min(applied) }
+    }
+
+    /// The remaining retention of the oldest change, regardless of the indexes.
+    fn rest(&self) -> Option<Duration> {
+        let until_ms = self.kept_until_ms?.next_multiple_of(AGED_STEP_MS);
+        let now_ms = self.partition.wall_ns() / 1_000_000;
+        Some(Duration::from_millis(until_ms.saturating_sub(now_ms)))
+    }
+
+    /// Waits until the indexes advance past a slot, then until a batch is full or the feed is idle. Returns whether it
+    /// is idle.
+    async fn until_sent(&self, seen: Slot) -> bool {
+        let has_more = |than: Slot| self.sent() > than && self.partition.changelog().feed_end() > than;
+        until(|| has_more(seen)).await;
+        loop {
+            let before = self.sent();
+            if before.0 - seen.0 >= TRIMMED_AT_ONCE as u64 {
+                return false;
+            }
+            let more = self.shared.runtime.within(QUIET_AFTER, until(|| has_more(before)));
+            if more.await.is_none() {
+                return true;
+            }
+        }
+    }
+
+    /// Deletes unneeded changes up to a slot. Returns whether there were any.
+    async fn trim(&mut self, upto: Slot) -> Result<bool, Box<dyn Error>> {
+        let mut is_any = false;
+        loop {
+            let page = self
+                .partition
+                .changelog()
+                .changes(self.partition.changelog().changes_begin(), TRIMMED_AT_ONCE, PAGE_BYTES)
+                .await?;
+            let now_ms = self.partition.wall_ns() / 1_000_000;
+            let kept =
+                |image: &[u8]| kept_until_ms(self.stream.as_ref(), image).filter(|until| *until > now_ms);
+            let gone =
+                page.rows.iter().take_while(|(turn, image)| turn.slot <= upto && kept(image).is_none());
+            let gone: Vec<FeedPosition> = gone.map(|(turn, _)| *turn).collect();
+            let first = page.rows.get(gone.len());
+            self.left = first.map(|(turn, _)| turn.slot);
+            self.kept_until_ms = first.and_then(|(_, image)| kept(image));
+            let Some(&last) = gone.last() else { return Ok(is_any) };
+            assert!(last.slot <= self.partition.applied(), "only applied changes are trimmed");
+            let is_full = gone.len() == page.rows.len();
+            // Stream readers do not miss changes that were only for an index.
+            let is_record = |image: &[u8]| kept_until_ms(self.stream.as_ref(), image).is_some();
+            let record = page.rows[..gone.len()].iter().rfind(|(_, image)| is_record(image));
+            let records = record.map_or(FeedPosition::default(), |(turn, _)| behind(*turn));
+            self.partition.changelog().trim(self.term, gone).await?;
+            self.partition.changelog().note_trimmed(behind(last), records);
+            is_any = true;
+            if !is_full {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Saves in the feed head the index cursors and which stream shards have records.
+    async fn note(&self) -> Result<(), WriteError> {
+        let (progress, left) = (self.progress, self.left);
+        let change = self.partition.changelog().change_head(self.term, |head| {
+            for sent in &mut head.sent {
+                sent.upto = sent.upto.max(progress.of(sent.index).unwrap_or_default());
+            }
+            let has_any = |ends: Slot| left.is_some_and(|left| left <= ends);
+            head.shards.retain(|shard| shard.ends.is_none_or(has_any));
+        });
+        change.await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::catalogue::features::StreamView;
+    use evenkeel_model::changes::Cause;
+    use evenkeel_model::{StoredHeader, TableId, Timestamp, stamp_item};
+
+    #[test]
+    fn a_stream_keeps_its_own_records_for_a_day() {
+        let (old, old_is_whole, new, new_is_whole) = (None, false, None, false);
+        let record = |stream: u64| {
+            let (cause, index, key) = (Cause::Request, TableId(0), &b"key"[..]);
+            let change = Change { cause, stream, index, key, old, old_is_whole, new, new_is_whole };
+            let mut image = change.encode();
+            let timestamp = Timestamp(7_000_000);
+            stamp_item(&mut image, StoredHeader { item_bytes: 0, timestamp, slot: Slot(1) });
+            image
+        };
+        let stream = Stream { view: StreamView::KeysOnly, since: 5, made_ms: 0, is_on: false };
+        assert_eq!(kept_until_ms(Some(&stream), &record(5)), Some(7 + STREAM_KEPT_MS));
+        assert_eq!(kept_until_ms(Some(&stream), &record(4)), None, "that was an earlier stream");
+        assert_eq!(kept_until_ms(None, &record(0)), None);
+    }
+}

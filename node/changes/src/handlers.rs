@@ -1,0 +1,182 @@
+//! Handlers for feed requests from other cores and from stream readers.
+
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::changes::{Change, FeedPosition};
+use evenkeel_model::system_rows::SystemRow;
+use evenkeel_model::{PartitionId, Slot};
+use evenkeel_partition::{Batch, ChangePage, Partition, ReadError, Shard, WriteError};
+use evenkeel_wire::message::{ArchivedTakeChanges, Changes, ChangesAck, ReadChanges, Row};
+use std::rc::Rc;
+
+/// Maximum stream records per response.
+const RECORDS_MAX: usize = 1000;
+/// Maximum bytes of changes read per response.
+const RECORDS_BYTES_MAX: usize = 1024 * 1024;
+
+/// Records of a stream's shard.
+#[derive(Clone, Debug, Default)]
+pub struct Records {
+    /// The resume position; `None` if the stream shard has ended.
+    pub next: Option<FeedPosition>,
+    /// The oldest retained record.
+    pub oldest: FeedPosition,
+    /// The keys and images of changes.
+    pub rows: Vec<(Vec<u8>, Rc<[u8]>)>,
+}
+
+impl Records {
+    /// Builds the response.
+    pub fn answer(&self) -> Changes<'_> {
+        let rows = self.rows.iter().map(|(key, item)| Row { key, item }).collect();
+        Changes { next: self.next, oldest: self.oldest, rows }
+    }
+}
+
+/// The first key of a batch, by which its partition is found.
+pub fn first_key<'a>(asked: &'a ArchivedTakeChanges<'_>) -> &'a [u8] {
+    asked.rows.first().map(|row| &*row.key).unwrap_or_default()
+}
+
+/// Applies rows to an index partition, or to the child that owns them. Applies none if they span both children.
+///
+/// # Errors
+/// See [`WriteError`].
+pub async fn take_changes<D: Disk, R: Runtime>(
+    shard: &Shard<D, R>,
+    asked: &ArchivedTakeChanges<'_>,
+) -> Result<ChangesAck, WriteError> {
+    let id = PartitionId::from(&asked.partition);
+    let owner = shard.owner(id, (&asked.generation).into(), first_key(asked));
+    take_changes_in(&*owner.ok_or(WriteError::NotOwned(id))?, asked).await
+}
+
+/// Applies the rows to this partition.
+///
+/// # Errors
+/// See [`WriteError`].
+pub async fn take_changes_in<D: Disk, R: Runtime>(
+    partition: &Partition<D, R>,
+    asked: &ArchivedTakeChanges<'_>,
+) -> Result<ChangesAck, WriteError> {
+    let rows = asked.rows.iter().map(|row| (&*row.key, row.item.as_deref())).collect();
+    let (feed, after, upto) = (asked.feed.into(), (&asked.after).into(), (&asked.upto).into());
+    Ok(ChangesAck { upto: partition.index_writer().take_changes(&Batch { feed, after, upto, rows }).await? })
+}
+
+/// Reads stream records from the partition that owns the feed, or from its left child.
+///
+/// # Errors
+/// See [`ReadError`].
+pub async fn read_changes<D: Disk, R: Runtime>(
+    shard: &Shard<D, R>,
+    asked: &ReadChanges,
+) -> Result<Records, ReadError> {
+    let left_half = || {
+        // A lone child may be the right child, which has a different feed.
+        let halves = shard.children(asked.partition);
+        halves.first().filter(|_| halves.len() == 2).cloned()
+    };
+    let partition = shard.serving(asked.partition, asked.generation).or_else(left_half);
+    let partition = partition.ok_or(ReadError::NotOwned(asked.partition))?;
+    if partition.term().is_none() {
+        return Err(partition.redirect().into());
+    }
+    let records_max = (asked.records_max as usize).min(RECORDS_MAX);
+    let bytes_max = (asked.bytes_max as usize).min(RECORDS_BYTES_MAX);
+    let page = partition.changelog().changes(asked.from, records_max, bytes_max).await?;
+    let (next, records) = records_of(asked, &page, records_max);
+    let row =
+        |(turn, image): &Record| (partition.margin().key(SystemRow::Change, &turn.to_bytes()), image.clone());
+    Ok(Records {
+        next,
+        oldest: partition.changelog().records_begin(),
+        rows: records.into_iter().map(row).collect(),
+    })
+}
+
+/// A change's feed position and encoding.
+type Record = (FeedPosition, Rc<[u8]>);
+
+/// The requested records of a page, and the resume position.
+fn records_of<'a>(
+    asked: &ReadChanges,
+    page: &'a ChangePage,
+    records_max: usize,
+) -> (Option<FeedPosition>, Vec<&'a Record>) {
+    let is_behind = |slot: Slot| asked.before.is_some_and(|end| slot >= end);
+    let mut records = Vec::new();
+    for row in &page.rows {
+        let (turn, image) = row;
+        if is_behind(turn.slot) {
+            return (None, records);
+        }
+        if records.len() >= records_max {
+            return (Some(*turn), records);
+        }
+        if Change::parse(image).is_some_and(|(_, change)| change.stream == asked.stream) {
+            records.push(row);
+        }
+    }
+    let next = FeedPosition::first_of(page.applied.next()).max(asked.from);
+    ((!is_behind(next.slot)).then_some(next), records)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::changes::Cause;
+    use evenkeel_model::{Generation, TableId};
+
+    const STREAM: u64 = 5;
+
+    fn turn(slot: u64, ordinal: u16) -> FeedPosition {
+        FeedPosition { slot: Slot(slot), ordinal }
+    }
+
+    /// A page with changes of these streams, complete up to slot 20.
+    fn page(changes: &[(FeedPosition, u64)]) -> ChangePage {
+        let image = |stream: u64| {
+            let (cause, index, key) = (Cause::Request, TableId(0), &b"key"[..]);
+            let (old, old_is_whole, new, new_is_whole) = (None, false, None, false);
+            Change { cause, stream, index, key, old, old_is_whole, new, new_is_whole }.encode()
+        };
+        let rows = changes.iter().map(|(turn, stream)| (*turn, Rc::from(image(*stream))));
+        ChangePage { rows: rows.collect(), applied: Slot(20) }
+    }
+
+    /// Returns the resume position and the records of a read from slot 3.
+    fn read(
+        page: &ChangePage,
+        before: Option<u64>,
+        records_max: usize,
+    ) -> (Option<FeedPosition>, Vec<FeedPosition>) {
+        let asked = ReadChanges {
+            partition: PartitionId(7),
+            generation: Generation(1),
+            stream: STREAM,
+            from: turn(3, 0),
+            before: before.map(Slot),
+            records_max: 0,
+            bytes_max: 0,
+        };
+        let (next, records) = records_of(&asked, page, records_max);
+        (next, records.into_iter().map(|(turn, _)| *turn).collect())
+    }
+
+    #[test]
+    fn a_reader_gets_the_records_of_its_stream_and_goes_on_behind_them() {
+        let page = page(&[(turn(4, 0), STREAM), (turn(5, 0), 0), (turn(5, 1), STREAM), (turn(6, 0), 4)]);
+        assert_eq!(read(&page, None, 9), (Some(turn(21, 0)), vec![turn(4, 0), turn(5, 1)]));
+        assert_eq!(read(&page, None, 1), (Some(turn(5, 0)), vec![turn(4, 0)]));
+    }
+
+    #[test]
+    fn a_reader_at_the_end_waits_there_unless_the_shard_has_ended() {
+        let (empty, last) = (page(&[]), page(&[(turn(4, 0), STREAM), (turn(9, 0), STREAM)]));
+        assert_eq!(read(&empty, None, 9), (Some(turn(21, 0)), Vec::new()));
+        assert_eq!(read(&empty, Some(30), 9), (Some(turn(21, 0)), Vec::new()));
+        assert_eq!(read(&empty, Some(9), 9), (None, Vec::new()));
+        assert_eq!(read(&last, Some(9), 9), (None, vec![turn(4, 0)]), "what follows is in the next shard");
+        assert_eq!(read(&last, Some(12), 9), (None, vec![turn(4, 0), turn(9, 0)]), "there is no more");
+    }
+}

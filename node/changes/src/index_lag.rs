@@ -1,0 +1,65 @@
+//! Global index lag, for a core's metrics.
+
+use crate::Counts;
+use evenkeel_model::{PartitionId, TableId};
+use std::cell::Cell;
+
+/// The index with the greatest lag, and its source partition. The others report at least once per second, so a stale
+/// entry is soon replaced.
+#[derive(Default)]
+pub(crate) struct SlowestIndex(Cell<Option<(PartitionId, TableId)>>);
+
+/// The lag of one index behind one partition.
+pub(crate) struct IndexLag<'a> {
+    counts: &'a Counts,
+    last: &'a SlowestIndex,
+    who: (PartitionId, TableId),
+    unsent_bytes: Cell<u64>,
+}
+
+impl<'a> IndexLag<'a> {
+    /// Starts with no lag.
+    pub fn new(counts: &'a Counts, last: &'a SlowestIndex, who: (PartitionId, TableId)) -> IndexLag<'a> {
+        IndexLag { counts, last, who, unsent_bytes: Cell::new(0) }
+    }
+
+    /// Reports the size of the unsent changes and the age of the oldest.
+    pub fn tell(&self, unsent_bytes: u64, lag_ms: u64) {
+        let all = &self.counts.unsent_bytes;
+        assert!(all.get() >= self.unsent_bytes.get(), "the core's total includes every index");
+        all.set(all.get() - self.unsent_bytes.replace(unsent_bytes) + unsent_bytes);
+        if lag_ms > self.counts.lag_ms.get() || self.last.0.get() == Some(self.who) {
+            self.counts.lag_ms.set(lag_ms);
+            self.last.0.set((lag_ms > 0).then_some(self.who));
+        }
+    }
+}
+
+impl Drop for IndexLag<'_> {
+    fn drop(&mut self) {
+        self.tell(0, 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_index_that_is_behind_the_most_counts_until_another_one_is() {
+        let (counts, last) = (Counts::default(), SlowestIndex::default());
+        let [one, other] = [1, 2].map(|id| IndexLag::new(&counts, &last, (PartitionId(id), TableId(9))));
+        let told = || (counts.unsent_bytes.get(), counts.lag_ms.get());
+        one.tell(10, 500);
+        other.tell(5, 200);
+        assert_eq!(told(), (15, 500));
+        one.tell(1, 100);
+        assert_eq!(told(), (6, 100));
+        other.tell(5, 300);
+        assert_eq!(told(), (6, 300));
+        drop(other);
+        assert_eq!(told(), (1, 0));
+        drop(one);
+        assert_eq!(told(), (0, 0));
+    }
+}

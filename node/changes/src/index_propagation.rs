@@ -1,0 +1,288 @@
+//! Propagates a partition's feed to its global indexes, with one task per index.
+//!
+//! ```text
+//! read changes after the index's cursor ─ derive rows ─ group by index partition ─ send all groups
+//!   ▲                                                                                    │
+//!   └─ all acknowledged: advance the cursor ─ otherwise: back off and retry ◀────────────┘
+//! ```
+//!
+//! Only the responses are kept between attempts. Each index partition returns its cursor, and rows at or before it are
+//! skipped. Delivery is therefore idempotent, even across senders.
+
+mod rows;
+
+use crate::index_lag::IndexLag;
+use crate::mutants;
+use crate::progress::Progress;
+use crate::rate_limit::Backoff;
+use crate::routes::owns;
+use crate::supervisor::Shared;
+use crate::{Owner, TableRef, Transport, WorkerReply, WorkerRequest};
+use evenkeel_host::join::all;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::catalogue::features::{GlobalIndex, index_table};
+use evenkeel_model::changes::{Cause, Change, FeedPosition, Head, IndexCursor, Origin};
+use evenkeel_model::{PartitionId, Slot, StoredHeader};
+use evenkeel_partition::{ChangePage, Job, Partition};
+use evenkeel_wire::RefusalCode;
+use evenkeel_wire::message::{AskFeed, IndexRow, PartitionLocation, TakeChanges};
+use rows::{Rows, Shape};
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Maximum changes per read.
+const CHANGES_AT_ONCE: usize = 500;
+/// Maximum immediate attempts to send rows to their current owner before backing off.
+const ROUNDS_MAX: usize = 4;
+/// Delay while the index is being deleted. The next version of the table row removes it.
+const NO_TABLE_PAUSE: Duration = Duration::from_secs(30);
+/// Maximum index partitions whose cursors are cached. Beyond that, they report them again.
+const TAKEN_MAX: usize = 16 * 1024;
+
+/// Propagates a partition's feed to one global index.
+pub(crate) struct IndexPropagator<'a, D: Disk, R: Runtime, W> {
+    partition: &'a Partition<D, R>,
+    term: u64,
+    shared: &'a Shared<R, W>,
+    table: &'a TableRow,
+    index: &'a GlobalIndex,
+    feed: u64,
+    /// The name of the hidden table.
+    name: String,
+    progress: &'a Progress,
+    /// The cursors that the index partitions have reported.
+    taken: RefCell<HashMap<PartitionId, Slot>>,
+    behind: IndexLag<'a>,
+}
+
+/// The batch for one index partition.
+struct Group<'a> {
+    at: Rc<PartitionLocation>,
+    after: Slot,
+    upto: Slot,
+    rows: Vec<IndexRow<'a>>,
+}
+
+/// Why an index did not accept rows. They are resent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum DeliveryError {
+    /// The attempt failed for this reason.
+    Later(String),
+    /// There is no such index any more.
+    NoTable,
+}
+
+impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
+    /// Creates the propagator for an index of the partition's table.
+    pub fn new(
+        partition: &'a Partition<D, R>,
+        term: u64,
+        shared: &'a Shared<R, W>,
+        (table, index): (&'a TableRow, &'a GlobalIndex),
+        feed: u64,
+        progress: &'a Progress,
+    ) -> Self {
+        let who = (partition.row().id, index.table);
+        IndexPropagator {
+            partition,
+            term,
+            shared,
+            table,
+            index,
+            feed,
+            name: index_table(&table.name, &index.name),
+            progress,
+            taken: RefCell::default(),
+            behind: IndexLag::new(&shared.counts, &shared.last, who),
+        }
+    }
+
+    /// Propagates the feed for as long as it is polled. `sent` is the index's cursor in the feed head.
+    pub async fn run(self, head: &Head, sent: IndexCursor) {
+        let mut upto = sent.upto.max(Slot(sent.since.0.saturating_sub(1)));
+        if let Some(parent) = head.parent.as_ref().filter(|_| sent.upto < head.begins) {
+            // An index created later does not need the parent feed.
+            if sent.since <= head.begins {
+                self.until_through(parent, head.begins).await;
+            }
+            upto = upto.max(head.begins);
+        }
+        let shape = Shape::new(self.index, &self.table.schema);
+        let mut pause = Backoff::new(self.partition, Job::IndexPropagation);
+        self.reach(upto);
+        loop {
+            self.partition.until_changed(upto).await;
+            if self.partition.changelog().feed_end() <= upto {
+                // No entry applied since then contains a change.
+                upto = self.partition.applied();
+                self.reach(upto);
+                continue;
+            }
+            match self.send_next(&shape, upto).await {
+                Ok(next) => {
+                    upto = next;
+                    pause.end();
+                    self.reach(upto);
+                }
+                Err(DeliveryError::Later(error)) => {
+                    pause.wait(&self.shared.runtime, format!("index {}: {error}", self.index.name)).await;
+                }
+                Err(DeliveryError::NoTable) => self.shared.runtime.sleep(NO_TABLE_PAUSE).await,
+            }
+        }
+    }
+
+    /// Waits until the index has the entire parent feed, which holds older changes to the same items.
+    async fn until_through(&self, parent: &Origin, begins: Slot) {
+        let (own, mut pause) = (
+            TableRef { name: &self.table.name, id: Some(self.table.id) },
+            Backoff::new(self.partition, Job::IndexPropagation),
+        );
+        while !self.shared.runtime.mutant_enabled(mutants::CHILD_READ_EARLY) {
+            let ask = |at: &PartitionLocation| {
+                let (partition, generation) = (at.word.partition, at.word.generation);
+                WorkerRequest::Feed(AskFeed { partition, generation })
+            };
+            if let WorkerReply::Feed(state) = self.shared.routes.ask(own, &parent.lower, ask).await
+                && state.feed == parent.feed
+                && state.sent.iter().any(|sent| sent.index == self.index.table && sent.upto >= begins)
+            {
+                return;
+            }
+            let error = format!("index {} still lacks changes from before the split", self.index.name);
+            pause.wait(&self.shared.runtime, error).await;
+        }
+    }
+
+    /// Records that the index has all changes up to a slot.
+    fn reach(&self, upto: Slot) {
+        self.progress.reach(self.index.table, upto);
+        let mutant_enabled = self.shared.runtime.mutant_enabled(mutants::FILLED_TOO_SOON);
+        let told = if mutant_enabled { upto.max(self.partition.applied()) } else { upto };
+        self.partition.changelog().note_sent(self.index.table, told, 0);
+        self.behind.tell(0, 0);
+    }
+
+    /// Sends the next changes after a slot. Returns the index's new cursor.
+    async fn send_next(&self, shape: &Shape<'_>, upto: Slot) -> Result<Slot, DeliveryError> {
+        let share = self.shared.pages.begin();
+        let from = FeedPosition::first_of(upto.next());
+        let page = self.partition.changelog().changes(from, CHANGES_AT_ONCE, share.bytes_max).await;
+        let page = page.map_err(|error| DeliveryError::Later(error.to_string()))?;
+        if page.rows.is_empty() {
+            return Ok(page.applied);
+        }
+        assert!(page.applied > upto, "a page of changes ends after the cursor");
+        self.tell_behind(upto, &page);
+        let changes = page.rows.iter().map(|(turn, image)| Some((*turn, Change::parse(image)?.1)));
+        let changes: Option<Vec<(FeedPosition, Change<'_>)>> = changes.collect();
+        let Some(mut changes) = changes else {
+            return Err(DeliveryError::Later("a stored change is malformed".to_owned()));
+        };
+        if self.shared.runtime.mutant_enabled(mutants::REFILL_BESIDE_FEED) {
+            changes.sort_by_key(|(_, change)| change.cause == Cause::Refill);
+        }
+        let mut rows = Rows::new();
+        changes.iter().for_each(|(turn, change)| shape.add(turn.slot, change, &mut rows));
+        self.give(&rows).await?;
+        self.progress.note_sent();
+        self.let_go(&changes, shape).await;
+        Ok(page.applied)
+    }
+
+    /// Deletes this index's backfill changes if a stream retains the changes around them. Otherwise all are trimmed
+    /// together.
+    async fn let_go(&self, changes: &[(FeedPosition, Change<'_>)], shape: &Shape<'_>) {
+        let refills = changes.iter().filter(|(_, change)| shape.is_refill(change)).map(|(turn, _)| *turn);
+        let refills: Vec<FeedPosition> = refills.collect();
+        if self.table.duties.stream.is_some() && !refills.is_empty() {
+            // On failure they are trimmed with the stream records.
+            let _ = self.partition.changelog().trim(self.term, refills).await;
+        }
+    }
+
+    /// Reports the index lag after reading a page of unsent changes.
+    fn tell_behind(&self, upto: Slot, page: &ChangePage) {
+        let page_bytes: u64 = page.rows.iter().map(|(_, image)| image.len() as u64).sum();
+        self.partition.changelog().note_sent(self.index.table, upto, page_bytes);
+        // Extrapolate the unread remainder from this page.
+        let behind_page = self.partition.changelog().feed_end().0.saturating_sub(page.applied.0);
+        let unsent_bytes = page_bytes + page_bytes / (page.applied.0 - upto.0) * behind_page;
+        let oldest = page.rows.first().and_then(|(_, image)| StoredHeader::read(image).ok());
+        let made_ns = oldest.map_or(u64::MAX, |header| header.timestamp.0);
+        let lag_ns = self.shared.runtime.wall_ns().saturating_sub(made_ns);
+        self.behind.tell(unsent_bytes, lag_ns / 1_000_000);
+    }
+
+    fn named(&self) -> TableRef<'_> {
+        let mutant_enabled = self.shared.runtime.mutant_enabled(mutants::INDEX_BY_NAME);
+        TableRef { name: &self.name, id: (!mutant_enabled).then_some(self.index.table) }
+    }
+
+    /// Delivers rows to the index partitions.
+    async fn give(&self, rows: &Rows) -> Result<(), DeliveryError> {
+        for _ in 0..ROUNDS_MAX {
+            let groups = self.group(rows).await?;
+            if groups.is_empty() {
+                return Ok(());
+            }
+            let told = all(groups.into_iter().map(|group| self.ask(group))).await;
+            told.into_iter().collect::<Result<(), DeliveryError>>()?;
+        }
+        Err(DeliveryError::Later("its partitions keep redirecting the changes".to_owned()))
+    }
+
+    /// Groups the rows by index partition, omitting those already delivered.
+    async fn group<'r>(&self, rows: &'r Rows) -> Result<Vec<Group<'r>>, DeliveryError> {
+        let mut groups: Vec<Group<'r>> = Vec::new();
+        for (key, row) in rows {
+            if groups.last().is_none_or(|group| !owns(&group.at, key)) {
+                let at = match self.shared.routes.owner(self.named(), key).await {
+                    Owner::At(at) => at,
+                    Owner::NoTable => return Err(DeliveryError::NoTable),
+                    Owner::Unknown => {
+                        return Err(DeliveryError::Later("its partitions cannot be located".to_owned()));
+                    }
+                };
+                let after = self.taken.borrow().get(&at.word.partition).copied().unwrap_or_default();
+                groups.push(Group { at, after, upto: after, rows: Vec::new() });
+            }
+            let group = groups.last_mut().expect("there is one for this key");
+            if row.slot > group.after {
+                group.upto = group.upto.max(row.slot);
+                group.rows.push(IndexRow { key, item: row.item.as_deref() });
+            }
+        }
+        groups.retain(|group| !group.rows.is_empty());
+        Ok(groups)
+    }
+
+    /// Sends a batch to one index partition. Caches the response, so that the next round skips delivered rows or goes
+    /// to the new owner.
+    async fn ask(&self, group: Group<'_>) -> Result<(), DeliveryError> {
+        let Group { at, after, upto, rows } = group;
+        let (partition, generation, count) = (at.word.partition, at.word.generation, rows.len() as u64);
+        assert!(after < upto, "a batch advances the cursor");
+        assert!(rows.is_sorted_by(|one, next| one.key < next.key), "a batch has each key once");
+        let batch = TakeChanges { partition, generation, feed: self.feed, after, upto, rows };
+        match self.shared.routes.ask_at(self.named(), &at, WorkerRequest::Take(batch)).await {
+            WorkerReply::Taken(has) => {
+                if has == upto {
+                    self.shared.counts.sent.set(self.shared.counts.sent.get() + count);
+                }
+                let mut taken = self.taken.borrow_mut();
+                if taken.len() >= TAKEN_MAX {
+                    taken.clear();
+                }
+                taken.insert(partition, has);
+                Ok(())
+            }
+            WorkerReply::Elsewhere(Some(_)) | WorkerReply::Refused(RefusalCode::WrongPartition) => Ok(()),
+            WorkerReply::NoTable => Err(DeliveryError::NoTable),
+            told => Err(DeliveryError::Later(format!("partition {partition} {}", told.failure()))),
+        }
+    }
+}

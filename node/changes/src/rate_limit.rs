@@ -1,0 +1,123 @@
+//! Rate limits, retry backoff and memory limits for a core's partition workers.
+
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_partition::{Job, Partition, Retry};
+use std::cell::Cell;
+use std::fmt::Display;
+use std::time::Duration;
+
+/// Initial retry delay.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+/// Maximum retry delay.
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Maximum bytes of changes per page.
+const PAGE_BYTES_MAX: usize = 256 * 1024;
+/// The smallest page size that is worth a request.
+const PAGE_BYTES_MIN: usize = 8 * 1024;
+/// Memory target for all pages on a core.
+const PAGES_BYTES: usize = 64 * 1024 * 1024;
+
+/// Exponential backoff. Each delay records its cause, so that no loop can keep failing unnoticed.
+pub(crate) struct Backoff {
+    next: Duration,
+    retry: Retry,
+}
+
+impl Backoff {
+    /// Creates the backoff for a partition's job.
+    pub fn new<D: Disk, R: Runtime>(partition: &Partition<D, R>, job: Job) -> Backoff {
+        Backoff { next: PAUSE_MIN, retry: partition.health().retry(job, partition.row().id) }
+    }
+
+    /// Records a failed attempt, and waits for the next one.
+    pub async fn wait(&mut self, runtime: &impl Runtime, error: impl Display) {
+        self.retry.failed(error);
+        runtime.sleep(self.next).await;
+        self.next = (2 * self.next).min(PAUSE_MAX);
+    }
+
+    /// Records a successful attempt.
+    pub fn end(&mut self) {
+        self.next = PAUSE_MIN;
+        self.retry.succeeded();
+    }
+}
+
+/// A per-core rate limiter. Callers proceed in FIFO order.
+#[derive(Default)]
+pub(crate) struct RateLimiter {
+    /// When the next caller may proceed.
+    free_ns: Cell<u64>,
+}
+
+impl RateLimiter {
+    /// Charges completed work and waits until the rate allows more.
+    pub async fn pay(&self, runtime: &impl Runtime, done: u64, per_second: u64) {
+        let now_ns = runtime.now_ns();
+        let takes_ns = u128::from(done) * 1_000_000_000 / u128::from(per_second.max(1));
+        let takes_ns = u64::try_from(takes_ns).unwrap_or(u64::MAX);
+        let free_ns = self.free_ns.get().max(now_ns).saturating_add(takes_ns);
+        self.free_ns.set(free_ns);
+        runtime.sleep(Duration::from_nanos(free_ns - now_ns)).await;
+    }
+}
+
+/// Counts a core's in-flight pages of changes. Pages shrink as the count grows, so an unresponsive index blocks no
+/// other.
+#[derive(Default)]
+pub(crate) struct PagePermits(Cell<usize>);
+
+/// A permit for one page, released on drop.
+pub(crate) struct PagePermit<'a> {
+    pages: &'a PagePermits,
+    /// The page's size limit.
+    pub bytes_max: usize,
+}
+
+impl PagePermits {
+    /// Acquires a permit.
+    pub fn begin(&self) -> PagePermit<'_> {
+        self.0.set(self.0.get() + 1);
+        PagePermit {
+            pages: self,
+            bytes_max: (PAGES_BYTES / self.0.get()).clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX),
+        }
+    }
+}
+
+impl Drop for PagePermit<'_> {
+    fn drop(&mut self) {
+        assert!(self.pages.0.get() > 0, "every page in flight is counted");
+        self.pages.0.set(self.pages.0.get() - 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_host::memory::{MemoryDisk, TestRuntime};
+
+    #[test]
+    fn everybody_waits_for_those_before_and_nobody_for_what_was_long_ago() {
+        let (runtime, disk, rate) = (TestRuntime::new(1), MemoryDisk::automatic(), RateLimiter::default());
+        let pay = |done: u64| {
+            let before_ns = runtime.now_ns();
+            runtime.block_on(&disk, rate.pay(&runtime, done, 1000));
+            (runtime.now_ns() - before_ns) / 1_000_000
+        };
+        assert_eq!((pay(500), pay(1000), pay(0)), (500, 1000, 0));
+        runtime.pass(&disk, Duration::from_secs(10));
+        assert_eq!(pay(250), 250);
+    }
+
+    #[test]
+    fn pages_get_smaller_when_there_are_many() {
+        let pages = PagePermits::default();
+        let shares: Vec<_> = (0..20_000).map(|_| pages.begin()).collect();
+        let bytes_max = [0, 511, 19_999].map(|at: usize| shares[at].bytes_max);
+        assert_eq!(bytes_max, [PAGE_BYTES_MAX, PAGES_BYTES / 512, PAGE_BYTES_MIN]);
+        drop(shares);
+        assert_eq!(pages.begin().bytes_max, PAGE_BYTES_MAX);
+    }
+}

@@ -1,0 +1,110 @@
+//! Supervises a partition's workers for one leader term, including index propagation, backfill and TTL.
+
+use crate::backfill::fill;
+use crate::feed_trim::Trimmer;
+use crate::index_lag::SlowestIndex;
+use crate::index_propagation::IndexPropagator;
+use crate::ledger::recover;
+use crate::progress::Progress;
+use crate::rate_limit::{Backoff, PagePermits, RateLimiter};
+use crate::routes::Routes;
+use crate::ttl::TtlSweeper;
+use crate::ttl_backfill::backfill_ttl;
+use crate::{Counts, RateLimits, Transport};
+use evenkeel_host::join::{all, unless};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::catalogue::features::GlobalIndex;
+use evenkeel_model::changes::Head;
+use evenkeel_partition::{Job, Partition};
+use std::future::pending;
+use std::pin::Pin;
+use std::rc::Rc;
+
+/// State shared by all workers on a core.
+pub(crate) struct Shared<R, W> {
+    pub routes: Routes<W>,
+    pub runtime: R,
+    pub pace: Rc<RateLimits>,
+    pub counts: Rc<Counts>,
+    /// The index with the greatest lag.
+    pub last: SlowestIndex,
+    /// In-flight pages of changes.
+    pub pages: PagePermits,
+    /// Rate limiter for index backfills.
+    pub fills: RateLimiter,
+    /// Rate limiter for TTL deletes.
+    pub expiries: RateLimiter,
+}
+
+impl<R, W> Shared<R, W> {
+    /// Creates the idle state.
+    pub fn new(routes: Routes<W>, runtime: R, pace: Rc<RateLimits>, counts: Rc<Counts>) -> Shared<R, W> {
+        let (last, pages, fills, expiries) = Default::default();
+        Shared { routes, runtime, pace, counts, last, pages, fills, expiries }
+    }
+}
+
+/// A worker that runs while its partition is supervised.
+type Worker<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
+
+/// Runs a partition's workers until the term ends or the table row is newer than `version`, which queues a new work
+/// item. May return earlier if no work is left, but must not miss work that starts in the same event loop turn.
+pub(crate) async fn see_to<D: Disk, R: Runtime, W: Transport>(
+    partition: &Partition<D, R>,
+    term: u64,
+    version: u64,
+    shared: &Shared<R, W>,
+) {
+    let seeing = async {
+        let head = head_of(partition, term, &shared.runtime).await;
+        see_to_all(partition, term, &head, shared).await;
+        pending::<()>().await;
+    };
+    // Cancels all workers together, whatever they are waiting for.
+    let _ = unless(partition.changelog().until_seen_to(term, version), seeing).await;
+}
+
+/// Returns the feed head once it is readable. It is empty if there is no feed.
+async fn head_of<D: Disk, R: Runtime>(partition: &Partition<D, R>, term: u64, runtime: &R) -> Head {
+    let mut pause = Backoff::new(partition, Job::IndexPropagation);
+    loop {
+        match partition.changelog().head(term).await {
+            Ok(head) => return head.unwrap_or_default(),
+            Err(error) => pause.wait(runtime, format!("reading the head of the feed: {error}")).await,
+        }
+    }
+}
+
+async fn see_to_all<D: Disk, R: Runtime, W: Transport>(
+    partition: &Partition<D, R>,
+    term: u64,
+    head: &Head,
+    shared: &Shared<R, W>,
+) {
+    let task = partition.table();
+    let table = task.as_deref().map(|task| &task.table);
+    let indexes =
+        table.into_iter().flat_map(|table| table.duties.followed().map(move |index| (table, index)));
+    let indexes: Vec<(&TableRow, &GlobalIndex)> = indexes.collect();
+    let progress = Progress::new(indexes.iter().map(|(_, index)| index.table));
+    let mut parts: Vec<Worker<'_>> = Vec::new();
+    for &(table, index) in &indexes {
+        // The entry that adds an index to the partition also adds it to the feed head.
+        if let Some(&sent) = head.sent.iter().find(|sent| sent.index == index.table) {
+            let follower =
+                IndexPropagator::new(partition, term, shared, (table, index), head.feed, &progress);
+            parts.push(Box::pin(follower.run(head, sent)));
+        }
+    }
+    // Workers that wait for index progress are polled after the propagators.
+    parts.push(Box::pin(fill(partition, term, head.walks.clone(), &progress, shared)));
+    if let Some(table) = table.filter(|_| head.feed != 0) {
+        let trimmer = Trimmer::new(partition, term, shared, table.duties.stream, &progress);
+        parts.push(Box::pin(trimmer.run()));
+    }
+    parts.push(Box::pin(backfill_ttl(partition, term, head, shared)));
+    parts.push(Box::pin(TtlSweeper::new(partition, term, shared).run()));
+    parts.push(Box::pin(recover(partition, term, &shared.routes, &shared.runtime, &shared.counts)));
+    all(parts).await;
+}

@@ -1,0 +1,233 @@
+//! Handlers for requests from transaction coordinators.
+//!
+//! A request goes to the partition it names or, after a split, to the child that owns its keys. Callers that resolve
+//! the partition themselves use the functions ending in `_in`.
+
+use evenkeel_expression::{ConditionView, UpdateView};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{ItemError, Timestamp};
+use evenkeel_partition::{
+    Action, ActionResult, Change, FaultKind, Partition, Preparation, PrepareOutcome, ReadError, Shard,
+    TransactionalRead, WriteError,
+};
+use evenkeel_wire::message::{
+    ActionKind, ArchivedGetTogether, ArchivedPrepare, ArchivedTransactAction, Finish, Prepared,
+    PreparedState, Reason, ReasonCode, RequestName, TransactGetResponse, Versioned,
+};
+
+/// The outcome of a transaction's actions in one partition.
+#[derive(Clone, Debug)]
+pub struct Outcome {
+    /// The result of the prepare.
+    pub prepared: PrepareOutcome,
+    /// The highest timestamp in the partition's log.
+    pub latest: Timestamp,
+}
+
+impl Outcome {
+    /// Builds the response.
+    pub fn answer(&self) -> Prepared<'_> {
+        let state = match self.prepared {
+            PrepareOutcome::Ready(_) => PreparedState::Ready,
+            PrepareOutcome::Done(_) => PreparedState::Done,
+            PrepareOutcome::Before => PreparedState::Before,
+            PrepareOutcome::OtherRequest => PreparedState::OtherRequest,
+            PrepareOutcome::InProgress => PreparedState::InProgress,
+            PrepareOutcome::Refused(_) => PreparedState::Refused,
+            PrepareOutcome::OtherTime(_) => PreparedState::OtherTime,
+            PrepareOutcome::Apart => PreparedState::Apart,
+        };
+        let latest = match self.prepared {
+            PrepareOutcome::OtherTime(above) => above.max(self.latest),
+            _ => self.latest,
+        };
+        Prepared { state, latest: latest.0, reasons: self.findings().iter().map(reason).collect() }
+    }
+
+    /// The billable size of each action, in order. Empty for a replay.
+    pub fn sizes(&self) -> Vec<u64> {
+        self.findings().iter().map(|finding| finding.bytes).collect()
+    }
+
+    fn findings(&self) -> &[ActionResult] {
+        match &self.prepared {
+            PrepareOutcome::Ready(findings)
+            | PrepareOutcome::Done(findings)
+            | PrepareOutcome::Refused(findings) => findings,
+            _ => &[],
+        }
+    }
+}
+
+fn reason(finding: &ActionResult) -> Reason<'_> {
+    let (code, message) = match &finding.kind {
+        FaultKind::None => (ReasonCode::None, ""),
+        FaultKind::ConditionFailed => (ReasonCode::ConditionFailed, ""),
+        FaultKind::Conflict => (ReasonCode::Conflict, ""),
+        FaultKind::Invalid(text) => (ReasonCode::Invalid, text.as_str()),
+        FaultKind::CollectionFull => (ReasonCode::CollectionFull, ""),
+        FaultKind::EmptyIndexKey(text) => (ReasonCode::EmptyIndexKey, text.as_str()),
+    };
+    let bytes = u32::try_from(finding.bytes).unwrap_or(u32::MAX);
+    Reason { code, message: message.to_owned(), bytes, old: finding.old.as_deref() }
+}
+
+/// Builds the response to a transactional read.
+pub fn found(together: &TransactionalRead) -> TransactGetResponse<'_> {
+    let items =
+        together.items.iter().map(|(version, item)| Versioned { version: *version, item: item.as_deref() });
+    TransactGetResponse { is_steady: together.is_steady, items: items.collect() }
+}
+
+/// Prepares actions in a partition, or in the child that owns all their keys.
+///
+/// # Errors
+/// See [`WriteError`].
+pub async fn prepare<D: Disk, R: Runtime>(
+    shard: &Shard<D, R>,
+    asked: &ArchivedPrepare<'_>,
+) -> Result<Outcome, WriteError> {
+    let (id, generation) = ((&asked.partition).into(), (&asked.generation).into());
+    let owner = shard.owner(id, generation, first_key(asked)?);
+    let owner = owner.ok_or(WriteError::NotOwned(id))?;
+    prepare_in(&owner, asked).await
+}
+
+/// Prepares actions in this partition.
+///
+/// # Errors
+/// See [`WriteError`].
+pub async fn prepare_in<D: Disk, R: Runtime>(
+    partition: &Partition<D, R>,
+    asked: &ArchivedPrepare<'_>,
+) -> Result<Outcome, WriteError> {
+    let RequestName { token, hash } = (&asked.request).into();
+    let preparation = Preparation {
+        transaction: asked.transaction.into(),
+        time: Timestamp(asked.time.into()),
+        is_alone: asked.is_alone,
+        request: (token, hash),
+        has_first: asked.has_first,
+        actions: asked.actions.iter().map(action).collect::<Result<_, _>>()?,
+    };
+    let prepared = partition.transactions().prepare(&preparation).await?;
+    Ok(Outcome { prepared, latest: partition.report().timestamp })
+}
+
+/// The key used to route the actions to their partition.
+///
+/// # Errors
+/// There are no actions.
+pub fn first_key<'a>(asked: &'a ArchivedPrepare<'_>) -> Result<&'a [u8], WriteError> {
+    let first =
+        asked.actions.first().ok_or_else(|| malformed("a transaction must have at least one action"))?;
+    Ok(&first.key)
+}
+
+fn malformed(reason: impl ToString) -> WriteError {
+    ItemError::Malformed(reason.to_string()).into()
+}
+
+fn action<'a>(asked: &'a ArchivedTransactAction<'_>) -> Result<Action<'a>, WriteError> {
+    let lacks = |what: &str| malformed(format!("an action of a transaction lacks {what}"));
+    let item = asked.item.as_deref();
+    let change = match ActionKind::from(&asked.kind) {
+        ActionKind::Check => None,
+        ActionKind::Put => Some(Change::Put(item.ok_or_else(|| lacks("its item"))?)),
+        ActionKind::Delete => Some(Change::Delete),
+        ActionKind::Update => {
+            let program = asked.program.as_deref().ok_or_else(|| lacks("its expression"))?;
+            let program = UpdateView::check(program).map_err(malformed)?;
+            Some(Change::Update { program, key_item: item.ok_or_else(|| lacks("its key attributes"))? })
+        }
+    };
+    let condition = asked.condition.as_deref().map(ConditionView::check);
+    Ok(Action {
+        key: &asked.key,
+        change,
+        condition: condition.transpose().map_err(malformed)?,
+        return_old_on_failure: asked.return_old_on_failure,
+    })
+}
+
+/// Applies a decision in a partition, or in the child that owns the key.
+///
+/// # Errors
+/// See [`WriteError`].
+pub async fn finish<D: Disk, R: Runtime>(shard: &Shard<D, R>, asked: &Finish<'_>) -> Result<(), WriteError> {
+    let owner = shard.owner(asked.partition, asked.generation, asked.key);
+    let owner = owner.ok_or(WriteError::NotOwned(asked.partition))?;
+    finish_in(&owner, asked).await
+}
+
+/// Applies a decision in this partition.
+///
+/// # Errors
+/// See [`WriteError`].
+pub async fn finish_in<D: Disk, R: Runtime>(
+    partition: &Partition<D, R>,
+    asked: &Finish<'_>,
+) -> Result<(), WriteError> {
+    partition.transactions().finish(asked.transaction, asked.commits, Timestamp(asked.decided)).await
+}
+
+/// Reads several items from a partition, or from the child that owns all their keys.
+///
+/// # Errors
+/// See [`ReadError`].
+pub async fn get_together<D: Disk, R: Runtime>(
+    shard: &Shard<D, R>,
+    asked: &ArchivedGetTogether,
+) -> Result<TransactionalRead, ReadError> {
+    let (id, generation) = ((&asked.partition).into(), (&asked.generation).into());
+    let first = asked.keys.first().map(|key| &key[..]).unwrap_or_default();
+    let owner = shard.owner(id, generation, first);
+    let owner = owner.ok_or(ReadError::NotOwned(id))?;
+    get_together_in(&owner, asked).await
+}
+
+/// Reads several items of this partition.
+///
+/// # Errors
+/// See [`ReadError`].
+pub async fn get_together_in<D: Disk, R: Runtime>(
+    partition: &Partition<D, R>,
+    asked: &ArchivedGetTogether,
+) -> Result<TransactionalRead, ReadError> {
+    let keys: Vec<&[u8]> = asked.keys.iter().map(|key| &key[..]).collect();
+    partition.transactions().get_together(&keys).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::rc::Rc;
+
+    #[test]
+    fn a_refusal_says_of_each_action_what_is_wrong() {
+        let finding = |kind, bytes| ActionResult { kind, old: None, bytes };
+        let findings =
+            vec![finding(FaultKind::None, 7), finding(FaultKind::Invalid("no number".to_owned()), u64::MAX)];
+        let refused = Outcome { prepared: PrepareOutcome::Refused(findings), latest: Timestamp(5) };
+        let answer = refused.answer();
+        assert_eq!((answer.state, answer.latest), (PreparedState::Refused, 5));
+        let said: Vec<_> =
+            answer.reasons.iter().map(|one| (one.code, one.message.as_str(), one.bytes)).collect();
+        assert_eq!(said, [(ReasonCode::None, "", 7), (ReasonCode::Invalid, "no number", u32::MAX)]);
+        let late = Outcome { prepared: PrepareOutcome::OtherTime(Timestamp(9)), latest: Timestamp(5) };
+        assert_eq!(late.answer().latest, 9, "the next try must be above that");
+    }
+
+    #[test]
+    fn what_was_done_is_answered_with_the_sizes_and_items_by_which_it_is_charged() {
+        let finding = |bytes, old| ActionResult { kind: FaultKind::None, old, bytes };
+        let findings = vec![finding(7, Some(Rc::from(&b"item"[..]))), finding(0, None)];
+        let done = Outcome { prepared: PrepareOutcome::Done(findings), latest: Timestamp(5) };
+        let answer = done.answer();
+        assert_eq!(answer.state, PreparedState::Done);
+        let said: Vec<_> = answer.reasons.iter().map(|one| (one.code, one.bytes, one.old)).collect();
+        assert_eq!(said, [(ReasonCode::None, 7, Some(&b"item"[..])), (ReasonCode::None, 0, None)]);
+        let before = Outcome { prepared: PrepareOutcome::Before, ..done };
+        assert!(before.sizes().is_empty() && before.answer().reasons.is_empty());
+    }
+}

@@ -1,0 +1,184 @@
+//! TTL: deletes a row once two clocks agree that it has expired. One node with a fast clock would delete live data.
+//!
+//! Items are not scanned. Each partition knows its earliest expiry, so it has one timer and rechecks after a write that
+//! may expire sooner.
+
+use crate::Transport;
+use crate::ledger::settle;
+use crate::mutants;
+use crate::progress::until;
+use crate::rate_limit::{Backoff, PAUSE_MAX};
+use crate::supervisor::Shared;
+use evenkeel_host::join::unless;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::features::ledger;
+use evenkeel_model::{AttributeValue, ItemView, ShardAddr};
+use evenkeel_partition::{ExpiredRow, Job, Partition, Retry, SweepResult, WriteError};
+use std::time::Duration;
+
+/// Maximum rows deleted per entry.
+const SWEPT_AT_ONCE: usize = 25;
+/// How long a peer's clock reading stays valid.
+const CLOCK_ASKED_EVERY: Duration = Duration::from_secs(60);
+/// Maximum sleep before rechecking the earliest expiry, in milliseconds: the clock may be stepped meanwhile.
+const REST_MS_MAX: u64 = 24 * 3_600_000;
+
+/// Deletes the expired rows of one partition.
+pub(crate) struct TtlSweeper<'a, D: Disk, R: Runtime, W> {
+    partition: &'a Partition<D, R>,
+    term: u64,
+    shared: &'a Shared<R, W>,
+    /// The monotonic time of the last peer clock reading, and the wall time both clocks had reached, in nanoseconds.
+    asked: Option<(u64, u64)>,
+    /// Failures to read another clock, without which nothing expires.
+    clock: Retry,
+}
+
+/// Milliseconds until a row that expires at `at_ms` is deleted, `delay` later. Items may hold arbitrary times.
+fn rest_ms(at_ms: u64, delay: Duration, wall_ns: u64) -> u64 {
+    let gone_ms = at_ms.saturating_add(delay.as_millis() as u64);
+    gone_ms.saturating_sub(wall_ns / 1_000_000).min(REST_MS_MAX)
+}
+
+/// The transaction id of a ledger row.
+fn transaction_in(row: &[u8]) -> Option<u128> {
+    match ItemView::parse(row).ok()?.to_attributes().get(ledger::ID)? {
+        AttributeValue::B(id) => Some(u128::from_be_bytes(id.as_slice().try_into().ok()?)),
+        _ => None,
+    }
+}
+
+impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
+    /// Creates the sweeper of a partition.
+    pub fn new(partition: &'a Partition<D, R>, term: u64, shared: &'a Shared<R, W>) -> Self {
+        let clock = partition.health().retry(Job::Ttl, partition.row().id);
+        TtlSweeper { partition, term, shared, asked: None, clock }
+    }
+
+    /// Sweeps the partition for as long as this is polled.
+    pub async fn run(mut self) {
+        let mut pause = Backoff::new(self.partition, Job::Ttl);
+        loop {
+            let applied = self.partition.applied();
+            // Nothing expires before the epoch, so this only reads.
+            let first = self.partition.ttl().sweep(self.term, &ExpiredRow::default(), 0, 1).await;
+            let swept = match first {
+                Ok(SweepResult { next: Some(next), .. }) if self.rest_ms(next.at_ms) == 0 => {
+                    self.sweep().await
+                }
+                first => first.inspect(|_| self.clock.succeeded()),
+            };
+            let SweepResult { next, is_left, .. } = match swept {
+                Ok(swept) => swept,
+                Err(error) => {
+                    pause.wait(&self.shared.runtime, error).await;
+                    continue;
+                }
+            };
+            pause.end();
+            let rest_ms = next.map(|next| self.rest_ms(next.at_ms));
+            let look = (self.shared.pace.expiry_delay)().clamp(PAUSE_MAX, CLOCK_ASKED_EVERY);
+            let another_look = async {
+                // By the peer's clock a row may expire slightly later.
+                if !is_left && rest_ms != Some(0) {
+                    until(|| self.partition.applied() > applied && self.partition.ttl().may_have_due()).await;
+                }
+                self.shared.runtime.sleep(look).await;
+            };
+            match rest_ms.filter(|rest_ms| *rest_ms > 0) {
+                Some(rest_ms) => {
+                    let rest = self.shared.runtime.sleep(Duration::from_millis(rest_ms));
+                    // Whichever comes first.
+                    let _ = unless(another_look, rest).await;
+                }
+                None => another_look.await,
+            }
+        }
+    }
+
+    /// Milliseconds until a row that expires at `at_ms` is deleted, by the local clock.
+    fn rest_ms(&self, at_ms: u64) -> u64 {
+        rest_ms(at_ms, (self.shared.pace.expiry_delay)(), self.shared.runtime.wall_ns())
+    }
+
+    /// Deletes all expired rows. The result has the next expiry.
+    async fn sweep(&mut self) -> Result<SweepResult, WriteError> {
+        let delay_ms = (self.shared.pace.expiry_delay)().as_millis() as u64;
+        let (mut from, mut is_left) = (ExpiredRow::default(), false);
+        loop {
+            let Some(now_ms) = self.now_ms().await else {
+                self.clock.failed("no other replica reports its clock");
+                return Ok(SweepResult { is_left: true, ..SweepResult::default() });
+            };
+            self.clock.succeeded();
+            let now_ms = now_ms.saturating_sub(delay_ms);
+            let swept = self.partition.ttl().sweep(self.term, &from, now_ms, SWEPT_AT_ONCE).await?;
+            self.shared.counts.expired.set(self.shared.counts.expired.get() + swept.expired as u64);
+            is_left |= swept.is_left;
+            for row in &swept.ledger {
+                is_left |= !self.settle(row).await;
+            }
+            let (done, per_second) = (swept.expired as u64, (self.shared.pace.expired_per_second)());
+            self.shared.expiries.pay(&self.shared.runtime, done, per_second.into()).await;
+            match swept.next.clone().filter(|next| next.at_ms <= now_ms) {
+                Some(next) => from = next,
+                None => return Ok(SweepResult { is_left, ..swept }),
+            }
+        }
+    }
+
+    /// Finishes the transaction of a ledger row, then deletes the row. Returns whether it is gone.
+    async fn settle(&self, row: &[u8]) -> bool {
+        let Ok(found) = self.partition.get(row).await else { return false };
+        let transaction = found.as_deref().and_then(transaction_in);
+        if let Some(transaction) = transaction
+            && !self.shared.runtime.mutant_enabled(mutants::LEDGER_ROW_DROPPED)
+            && settle(&self.shared.routes, transaction, &self.shared.runtime).await.is_err()
+        {
+            return false;
+        }
+        self.partition.delete(row).await.is_ok()
+    }
+
+    /// The earlier of the local clock and another member's, in milliseconds since the Unix epoch. `None` if no peer
+    /// responds. A single-member group uses only the local clock.
+    async fn now_ms(&mut self) -> Option<u64> {
+        let (runtime, own) = (&self.shared.runtime, self.partition.member());
+        let descriptors: Vec<_> = self.partition.redirect().members.descriptors().collect();
+        let here = descriptors
+            .iter()
+            .find(|descriptor| descriptor.member == own)
+            .map(|descriptor| descriptor.place.node);
+        let others: Vec<ShardAddr> = descriptors
+            .iter()
+            .map(|descriptor| descriptor.place)
+            .filter(|place| Some(place.node) != here)
+            .collect();
+        if others.is_empty() {
+            return Some(runtime.wall_ns() / 1_000_000);
+        }
+        let is_old = |asked_ns: u64| runtime.now_ns() - asked_ns >= CLOCK_ASKED_EVERY.as_nanos() as u64;
+        if self.asked.is_none_or(|(asked_ns, _)| is_old(asked_ns)) {
+            self.asked = None;
+            for place in others {
+                if let Some(wall_ns) = self.shared.routes.clock(place).await {
+                    self.asked = Some((runtime.now_ns(), wall_ns.min(runtime.wall_ns())));
+                    break;
+                }
+            }
+        }
+        let (asked_ns, time_ns) = self.asked?;
+        Some((time_ns + (runtime.now_ns() - asked_ns)) / 1_000_000)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_item_may_be_due_at_any_time() {
+        let rest = |at_ms: u64| rest_ms(at_ms, Duration::from_secs(60), 70_000_000_000);
+        assert_eq!([0, 10_000, 10_001, u64::MAX].map(rest), [0, 0, 1, REST_MS_MAX]);
+    }
+}

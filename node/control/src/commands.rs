@@ -1,0 +1,190 @@
+//! A shard's handlers for local and remote control plane commands.
+
+use crate::agent::reconfiguration::ReconfigureError;
+use crate::members::MemberState;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
+use evenkeel_model::{Generation, ItemView, PartitionId, ReplicaDescriptor, Slot, encode_item};
+use evenkeel_partition::{CreateError, Partition, ReadError, Shard, WriteError};
+use evenkeel_paxos::{Member, ProposeError};
+use evenkeel_wire::message::{
+    AskFeed, FeedState, IndexCursorState, RenewDuties, RenewSettings, ShardState, SplitPartition,
+    SplitResponse,
+};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+
+/// Creates a replica from a partition's stored row; durable on return. The intended first leader then runs for
+/// election: it is created last, so the others exist.
+///
+/// # Errors
+/// See [`CreateError`].
+pub async fn make_member<D: Disk, R: Runtime>(
+    shard: &Shard<D, R>,
+    id: PartitionId,
+    stored_row: &[u8],
+    member: Member,
+) -> Result<(), CreateError> {
+    let row = partition_row(id, stored_row)?;
+    shard.create_member(id, stored_row, &row.founders, member).await?;
+    let is_first =
+        row.founders.first().is_some_and(|first| first.member == member.id) && row.founders.len() > 1;
+    let partition = shard.serving(row.id, row.generation).filter(|_| is_first);
+    if let Some(partition) = partition.filter(|partition| partition.redirect().leader.is_none()) {
+        partition.campaign();
+    }
+    Ok(())
+}
+
+/// Proposes table settings if the local replica leads, and returns once they are chosen. Waits up to `max_wait` for a
+/// leader.
+///
+/// # Errors
+/// See [`WriteError`].
+pub async fn renew_settings<D: Disk, R: Runtime>(
+    shard: &Shard<D, R>,
+    order: &RenewSettings,
+    max_wait: Duration,
+) -> Result<(), WriteError> {
+    let partition = shard.serving(order.partition, order.generation);
+    let partition = partition.ok_or(WriteError::NotOwned(order.partition))?;
+    partition.until_led(max_wait).await;
+    partition.renew_settings(order.settings).await
+}
+
+/// Like [`renew_settings`], for table features.
+///
+/// # Errors
+/// See [`WriteError`].
+pub async fn renew_features<D: Disk, R: Runtime>(
+    shard: &Shard<D, R>,
+    order: &RenewDuties<'_>,
+    max_wait: Duration,
+) -> Result<(), WriteError> {
+    let partition = shard.serving(order.partition, order.generation);
+    let partition = partition.ok_or(WriteError::NotOwned(order.partition))?;
+    partition.until_led(max_wait).await;
+    partition.changelog().renew_table(order.row).await
+}
+
+/// The partition's feed state, if the local replica leads.
+///
+/// # Errors
+/// See [`ReadError`].
+pub fn feed_state<D: Disk, R: Runtime>(shard: &Shard<D, R>, asked: &AskFeed) -> Result<FeedState, ReadError> {
+    let partition = shard.serving(asked.partition, asked.generation);
+    let partition = partition.ok_or(ReadError::NotOwned(asked.partition))?;
+    let lower = partition.row().lower.clone();
+    let Some(report) = partition.changelog().feed_report()? else {
+        return Ok(FeedState { lower, ..FeedState::default() });
+    };
+    let sent =
+        report.sent.into_iter().map(|(index, upto, is_filled)| IndexCursorState { index, upto, is_filled });
+    let shards = report.shards.into_iter().map(|shard| ShardState {
+        partition: shard.partition,
+        parent: shard.parent,
+        begins: shard.begins,
+        ends: shard.ends,
+        began_ms: shard.began_ms,
+    });
+    let (feed, end) = (report.feed, report.end);
+    Ok(FeedState { feed, lower, end, sent: sent.collect(), shards: shards.collect() })
+}
+
+/// Splits a partition if the local replica leads. Waits up to `max_wait` for both children to exist locally and returns
+/// their rows. Idempotent, and may be sent to any member.
+///
+/// # Errors
+/// See [`ReconfigureError`].
+pub async fn split_partition<D: Disk, R: Runtime>(
+    shard: &Shard<D, R>,
+    order: &SplitPartition,
+    max_wait: Duration,
+) -> Result<SplitResponse, ReconfigureError> {
+    if let Some(parted) = parted(shard, order) {
+        return Ok(parted);
+    }
+    let whole = shard.serving(order.partition, order.generation).ok_or(ReconfigureError::NotHere)?;
+    let planned = PlannedSplit { key: order.key.clone(), left: order.left, right: order.right };
+    let ended = {
+        // No slot is higher, so this is just a sleep.
+        let (mut split, mut late) =
+            (pin!(whole.splitter().split(&planned)), pin!(whole.changed(Slot(u64::MAX), max_wait)));
+        poll_fn(|context| match split.as_mut().poll(context) {
+            Poll::Ready(ended) => Poll::Ready(ended),
+            Poll::Pending => late.as_mut().poll(context).map(|_| Ok(())),
+        })
+        .await
+    };
+    match (parted(shard, order), ended) {
+        (Some(parted), _) => Ok(parted),
+        (None, Ok(())) => Err(ReconfigureError::InProgress("it is being split".to_owned())),
+        (None, Err(WriteError::NotLeader(redirect))) => Err(ReconfigureError::NotLeader(redirect)),
+        (None, Err(error)) => Err(ReconfigureError::InProgress(error.to_string())),
+    }
+}
+
+/// A partition's children, if both are on this shard.
+fn parted<D: Disk, R: Runtime>(shard: &Shard<D, R>, order: &SplitPartition) -> Option<SplitResponse> {
+    let children = shard.children(order.partition);
+    let [left, right] = children.as_slice() else { return None };
+    let are_meant = (left.row().id, right.row().id) == (order.left, order.right);
+    are_meant.then(|| SplitResponse { rows: [left, right].map(|half| row_now(half)) })
+}
+
+/// A child's row with its current members. Its initial members are listed as uncreated until their cores have been
+/// queried.
+fn row_now<D: Disk, R: Runtime>(half: &Partition<D, R>) -> Vec<u8> {
+    let row = half.row();
+    let replicas: Vec<ReplicaDescriptor> = half.redirect().members.descriptors().collect();
+    let founders = replicas.iter().filter(|descriptor| row.founders.contains(descriptor));
+    let unmade = founders.map(|descriptor| descriptor.member).collect();
+    encode_item(&PartitionRow { replicas, unmade, ..row.clone() }.to_attributes())
+}
+
+/// The state of a partition's local replica, if an intact one exists.
+pub fn member_state<D: Disk, R: Runtime>(
+    shard: &Shard<D, R>,
+    id: PartitionId,
+    generation: Generation,
+) -> Option<MemberState> {
+    let partition = shard.serving(id, generation)?;
+    let (state, members) = (partition.report(), partition.redirect().members);
+    let items = partition.counts().items;
+    Some(MemberState {
+        member: state.member,
+        leased: state.leased,
+        items,
+        timestamp: state.timestamp,
+        members,
+    })
+}
+
+/// The row of a partition that has a member here, or will have one.
+///
+/// # Errors
+/// [`CreateError::Row`].
+pub fn partition_row(id: PartitionId, stored: &[u8]) -> Result<PartitionRow, CreateError> {
+    let fault = |reason: String| CreateError::Row { partition: id, reason };
+    let view = ItemView::check(stored).map_err(|error| fault(error.to_string()))?;
+    let row =
+        PartitionRow::from_attributes(&view.to_attributes()).map_err(|error| fault(error.to_string()))?;
+    if ![1, 3].contains(&row.founders.len()) {
+        return Err(fault("a group must start with one or three members".to_owned()));
+    }
+    Ok(row)
+}
+
+/// Why a member swap was rejected.
+pub fn swap_fault(refused: &ProposeError) -> &'static str {
+    match refused {
+        ProposeError::NotLeader(_) => "this replica is not the leader",
+        ProposeError::SwapPending => "a membership change is in progress",
+        ProposeError::Full => "too many operations are in progress",
+        ProposeError::BadSwap => {
+            "the replica to remove is the leader or not a member, or the new replica id is taken"
+        }
+    }
+}

@@ -1,0 +1,394 @@
+//! A shard's heartbeat to the catalogue leader, once per second: its load, the groups it leads, and their members. The
+//! response is the cluster map.
+//!
+//! A heartbeat's cost is constant, regardless of failures and the number of groups: it lists new, changed and removed
+//! groups, plus a few others in rotation. The caller supplies the transport.
+
+mod outage;
+
+use crate::ControlError;
+use crate::limits::{
+    GROUPS_CHANGED_MAX, GROUPS_IN_TURN_MAX, REPORT_EVERY, REPORT_SOON, REPORT_TIMEOUT, TRAFFIC_AVERAGED_OVER,
+};
+use crate::nodes::Nodes;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{Generation, PartitionId, ShardAddr, ShardId};
+use evenkeel_partition::{LeadershipWatch, Partition, Shard};
+use evenkeel_wire::message::{GroupReport, NodeAddress, ShardLoad, ShardReport, ShardReportAck};
+use outage::OutageLog;
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The outcome of a heartbeat.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HeartbeatOutcome {
+    /// The catalogue leader acknowledged it.
+    Heard(ShardReportAck),
+    /// The node is no longer in the cluster, with a human-readable reason.
+    Refused(String),
+    /// Redirect to another shard, with its address if known.
+    Elsewhere(Option<ShardAddr>),
+    /// No response.
+    Silent,
+}
+
+impl From<Result<ShardReportAck, ControlError>> for HeartbeatOutcome {
+    fn from(result: Result<ShardReportAck, ControlError>) -> HeartbeatOutcome {
+        match result {
+            Ok(heard) => HeartbeatOutcome::Heard(heard),
+            Err(error @ ControlError::Removed(_)) => HeartbeatOutcome::Refused(error.to_string()),
+            Err(_) => HeartbeatOutcome::Elsewhere(None),
+        }
+    }
+}
+
+/// Builds a shard's heartbeats.
+pub struct Reporter {
+    own: ShardAddr,
+    incarnation: u64,
+    /// The groups led here.
+    led: BTreeMap<PartitionId, LedGroup>,
+    /// Those whose members the catalogue may not know.
+    unheard: BTreeSet<PartitionId>,
+    /// The last group reported in rotation; `None` to start from the first.
+    turn: Option<PartitionId>,
+    /// Identifies the last change list, which has these groups and membership versions.
+    upto: u64,
+    changed: Vec<(PartitionId, u32)>,
+    /// Requests to all partitions.
+    traffic: Traffic,
+    /// When the last report was made.
+    at_ns: u64,
+}
+
+/// A group that is led here.
+struct LedGroup {
+    generation: Generation,
+    /// The version of its members that the catalogue knows.
+    known: u32,
+    traffic: Traffic,
+    /// When its requests were counted last.
+    at_ns: u64,
+}
+
+/// A request total and its rate per second.
+#[derive(Clone, Copy, Debug, Default)]
+struct Traffic {
+    total: u64,
+    average: f64,
+}
+
+impl Traffic {
+    /// Updates the rate from the total `seconds` later.
+    fn later(self, total: u64, seconds: f64) -> Traffic {
+        let now = total.saturating_sub(self.total) as f64 / seconds;
+        let weight = (seconds / TRAFFIC_AVERAGED_OVER.as_secs_f64()).min(1.0);
+        Traffic { total, average: self.average + (now - self.average) * weight }
+    }
+}
+
+impl LedGroup {
+    /// Describes the group for a report.
+    fn describe<D: Disk, R: Runtime>(&mut self, group: &Partition<D, R>, now_ns: u64) -> GroupReport {
+        if now_ns > self.at_ns {
+            self.traffic = self.traffic.later(group.request_count(), seconds(self.at_ns, now_ns));
+            self.at_ns = now_ns;
+        }
+        let members = group.redirect().members;
+        GroupReport {
+            partition: group.row().id,
+            generation: self.generation,
+            leader: group.member(),
+            version: members.configuration.version,
+            descriptors: members.descriptors().collect(),
+            bytes: group.counts().bytes,
+            traffic: self.traffic.average as u64,
+            needs_copy_soon: group.needs_copy_soon(),
+        }
+    }
+}
+
+/// The time between two counts of requests.
+fn seconds(from_ns: u64, to_ns: u64) -> f64 {
+    Duration::from_nanos(to_ns.saturating_sub(from_ns)).max(REPORT_SOON).as_secs_f64()
+}
+
+impl Reporter {
+    /// For a shard that has not reported since its node started.
+    pub fn new(own: ShardAddr, incarnation: u64) -> Reporter {
+        let (led, unheard, turn, upto, changed, traffic) = Default::default();
+        Reporter { own, incarnation, led, unheard, turn, upto, changed, traffic, at_ns: 0 }
+    }
+
+    /// Builds the next report. `news` lists changes to the groups that the shard leads.
+    pub fn report<D: Disk, R: Runtime>(
+        &mut self,
+        shard: &Shard<D, R>,
+        news: &LeadershipWatch,
+        map_version: u64,
+        free_bytes: u64,
+        now_ns: u64,
+    ) -> ShardReport {
+        self.follow(shard, news, now_ns);
+        let changed = self.changed(shard, now_ns);
+        let others = self.others(shard, &changed, now_ns);
+        self.upto += u64::from(!changed.is_empty());
+        let settled = changed.iter().filter(|group| !group.needs_copy_soon);
+        self.changed = settled.map(|group| (group.partition, group.version)).collect();
+        self.traffic = self.traffic.later(shard.request_count(), seconds(self.at_ns, now_ns));
+        self.at_ns = now_ns;
+        let load = ShardLoad {
+            used_bytes: shard.disk_use().used_bytes,
+            // A failed snapshot transfer frees its pages. Reporting them would attract the replica again.
+            free_bytes: if shard.lacks_room() { 0 } else { free_bytes },
+            partitions: shard.copy_count() as u32,
+            leaders: shard.leader_count() as u32,
+            traffic: self.traffic.average as u64,
+        };
+        let (place, incarnation, upto) = (self.own, self.incarnation, self.upto);
+        ShardReport { place, incarnation, load, map_version, changed, upto, led: others }
+    }
+
+    /// Records the groups added, changed or removed since the last report.
+    fn follow<D: Disk, R: Runtime>(&mut self, shard: &Shard<D, R>, news: &LeadershipWatch, now_ns: u64) {
+        let mut gone = Vec::new();
+        for id in news.take() {
+            let Some(group) = shard.led_one(id) else {
+                gone.push(id);
+                continue;
+            };
+            let generation = group.row().generation;
+            if self.led.get(&id).is_none_or(|known| known.generation != generation) {
+                // Each child starts with half of its parent's request rate.
+                let whole = group.row().parent.and_then(|whole| self.led.get(&whole));
+                let average = whole.map_or(0.0, |whole| whole.traffic.average / 2.0);
+                let traffic = Traffic { total: group.request_count(), average };
+                self.led.insert(id, LedGroup { generation, known: 0, traffic, at_ns: now_ns });
+            }
+            self.unheard.insert(id);
+        }
+        for id in gone {
+            self.led.remove(&id);
+            self.unheard.remove(&id);
+        }
+    }
+
+    /// The groups whose membership the catalogue does not know yet, up to the report limit.
+    fn changed<D: Disk, R: Runtime>(&mut self, shard: &Shard<D, R>, now_ns: u64) -> Vec<GroupReport> {
+        let (mut changed, mut heard) = (Vec::new(), Vec::new());
+        for &id in &self.unheard {
+            if changed.len() == GROUPS_CHANGED_MAX {
+                break;
+            }
+            let Some((group, led)) = shard.led_one(id).zip(self.led.get_mut(&id)) else { continue };
+            if group.needs_copy_soon() {
+                // It is reported as long as that is so, and once more after that.
+                led.known = 0;
+            }
+            match group.members_version() == led.known {
+                true => heard.push(id),
+                false => changed.push(led.describe(&group, now_ns)),
+            }
+        }
+        self.unheard.retain(|id| heard.binary_search(id).is_err());
+        changed
+    }
+
+    /// The next few other groups in rotation.
+    fn others<D: Disk, R: Runtime>(
+        &mut self,
+        shard: &Shard<D, R>,
+        changed: &[GroupReport],
+        now_ns: u64,
+    ) -> Vec<GroupReport> {
+        let behind = self.turn.map_or(Unbounded, Excluded);
+        let is_other = |id: &PartitionId| changed.binary_search_by_key(id, |group| group.partition).is_err();
+        let others = self.led.range_mut((behind, Unbounded)).filter(|(id, _)| is_other(id));
+        let describe = |(&id, led): (&PartitionId, &mut LedGroup)| {
+            let group = shard.led_one(id)?;
+            Some(led.describe(&group, now_ns))
+        };
+        let others: Vec<GroupReport> = others.take(GROUPS_IN_TURN_MAX).filter_map(describe).collect();
+        let last = others.last().filter(|_| others.len() == GROUPS_IN_TURN_MAX);
+        self.turn = last.map(|last| last.partition);
+        others
+    }
+
+    /// Handles the acknowledgement of the last report.
+    pub fn hear(&mut self, upto: u64) {
+        if upto != self.upto {
+            return;
+        }
+        for (id, version) in self.changed.drain(..) {
+            if let Some(group) = self.led.get_mut(&id) {
+                group.known = version;
+            }
+        }
+    }
+}
+
+/// Sends heartbeats for as long as it is polled. Sets `is_heard` on the first acknowledgement. `free_bytes` returns the
+/// shard's free space.
+pub async fn report<D: Disk, R: Runtime, Asking: Future<Output = HeartbeatOutcome>>(
+    runtime: &R,
+    shard: &Shard<D, R>,
+    nodes: &Nodes,
+    mut reporter: Reporter,
+    free_bytes: impl Fn() -> u64,
+    ask: impl Fn(ShardAddr, Rc<ShardReport>) -> Asking,
+    is_heard: &Cell<bool>,
+) {
+    let (news, mut leader, mut guide, mut refused) = (shard.led_news(), None, None, String::new());
+    let mut outage = OutageLog::new(reporter.own, runtime.now_ns());
+    loop {
+        let report = reporter.report(shard, &news, nodes.map().version, free_bytes(), runtime.now_ns());
+        let report = Rc::new(report);
+        let mut holders = nodes.holders();
+        // Try unreachable hosts last.
+        holders.sort_by_key(|holder| shard.is_silent(holder.node));
+        let asked: VecDeque<ShardAddr> = leader.take().into_iter().chain(holders).chain(guide).collect();
+        let ask = |place| runtime.within(REPORT_TIMEOUT, ask(place, report.clone()));
+        let mut unreachable = Vec::new();
+        let (told, is_anybody_there) = tell(asked, ask, &mut unreachable).await;
+        match told {
+            Some(_) => outage.leader_responded(runtime.now_ns()),
+            None => outage.no_leader(runtime.now_ns(), &unreachable),
+        }
+        match told {
+            Some((place, HeartbeatOutcome::Heard(heard))) => {
+                reporter.hear(heard.upto);
+                heard.map.into_iter().for_each(|map| nodes.take_map(map));
+                is_heard.set(true);
+                leader = Some(place);
+            }
+            Some((_, HeartbeatOutcome::Refused(reason))) if reason != refused => {
+                tracing::error!("{reason}");
+                refused = reason;
+            }
+            _ => {}
+        }
+        // If the catalogue moved while this node was down, any other node can redirect to it. One that has just started
+        // cannot, so rotate through them until a heartbeat is acknowledged.
+        let is_lost = !is_anybody_there || !is_heard.get();
+        guide = is_lost.then(|| next_guide(nodes, reporter.own, guide)).flatten();
+        runtime.until_round(if is_heard.get() { REPORT_EVERY } else { REPORT_SOON }).await;
+    }
+}
+
+/// Tries shards in turn until one gives a final response. Returns that shard and response, and whether any responded.
+async fn tell<Asking: Future<Output = Option<HeartbeatOutcome>>>(
+    mut places: VecDeque<ShardAddr>,
+    ask: impl Fn(ShardAddr) -> Asking,
+    unreachable: &mut Vec<ShardAddr>,
+) -> (Option<(ShardAddr, HeartbeatOutcome)>, bool) {
+    let (mut asked, mut is_anybody_there) = (Vec::new(), false);
+    while let Some(place) = places.pop_front() {
+        if asked.contains(&place) {
+            continue;
+        }
+        asked.push(place);
+        let told = ask(place).await.unwrap_or(HeartbeatOutcome::Silent);
+        is_anybody_there |= told != HeartbeatOutcome::Silent;
+        match told {
+            HeartbeatOutcome::Heard(_) | HeartbeatOutcome::Refused(_) => return (Some((place, told)), true),
+            HeartbeatOutcome::Elsewhere(leader) => {
+                leader.into_iter().for_each(|leader| places.push_front(leader))
+            }
+            HeartbeatOutcome::Silent => unreachable.push(place),
+        }
+    }
+    (None, is_anybody_there)
+}
+
+/// The next shard to try for a redirect: the first shards of other nodes, then this node's other shards. When all nodes
+/// start together, only the catalogue's hosts know its location, and possibly none is a first shard.
+fn next_guide(nodes: &Nodes, own: ShardAddr, after: Option<ShardAddr>) -> Option<ShardAddr> {
+    let shards = |node: NodeAddress| {
+        let asked = if node.id == own.node { node.shards } else { 1 };
+        (0..asked).map(move |shard| ShardAddr { node: node.id, shard: ShardId(shard) })
+    };
+    let turn = |place: &ShardAddr| (place.node == own.node, place.node, place.shard);
+    let mut guides: Vec<ShardAddr> =
+        nodes.all().into_iter().flat_map(shards).filter(|place| *place != own).collect();
+    guides.sort_unstable_by_key(turn);
+    guides
+        .iter()
+        .find(|guide| after.is_some_and(|after| turn(guide) > turn(&after)))
+        .or(guides.first())
+        .copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_host::memory::{MemoryDisk, TestRuntime};
+    use evenkeel_model::NodeId;
+    use evenkeel_wire::message::NodeAddress;
+    use std::cell::RefCell;
+
+    fn place(node: u32) -> ShardAddr {
+        ShardAddr { node: NodeId(node), shard: ShardId(0) }
+    }
+
+    #[test]
+    fn whoever_is_said_to_lead_is_told_next_and_nobody_twice() {
+        let (runtime, asked) = (TestRuntime::new(1), RefCell::new(Vec::new()));
+        let ask = |at: ShardAddr| {
+            asked.borrow_mut().push(at.node.0);
+            let told = match at.node.0 {
+                1 => None,
+                2 => Some(HeartbeatOutcome::Elsewhere(Some(place(7)))),
+                7 => Some(HeartbeatOutcome::Elsewhere(Some(place(2)))),
+                3 => Some(HeartbeatOutcome::Heard(ShardReportAck { upto: 4, map: None })),
+                _ => Some(HeartbeatOutcome::Elsewhere(None)),
+            };
+            async move { told }
+        };
+        let tell = |nodes: &[u32]| {
+            let places = nodes.iter().map(|&node| place(node)).collect();
+            runtime.block_on(&MemoryDisk::automatic(), tell(places, ask, &mut Vec::new()))
+        };
+        let heard = HeartbeatOutcome::Heard(ShardReportAck { upto: 4, map: None });
+        assert_eq!(tell(&[1, 2, 3, 5]), (Some((place(3), heard)), true));
+        assert_eq!(asked.take(), [1, 2, 7, 3]);
+        assert_eq!((tell(&[1]), tell(&[5, 1])), ((None, false), (None, true)));
+    }
+
+    #[test]
+    fn a_short_peak_of_requests_hardly_counts_and_a_long_one_does() {
+        let seconds = |traffic: Traffic, seconds: u64, rate: u64| {
+            (0..seconds).fold(traffic, |traffic, _| traffic.later(traffic.total + rate, 1.0))
+        };
+        let peak = seconds(Traffic::default(), 5, 1000);
+        assert!((30.0..50.0).contains(&peak.average), "{peak:?}");
+        let long = seconds(peak, 600, 1000);
+        assert!((980.0..1000.0).contains(&long.average), "{long:?}");
+        assert_eq!(
+            Traffic::default().later(500, 1000.0).average,
+            0.5,
+            "after a long time only the new rate counts"
+        );
+    }
+
+    #[test]
+    fn other_nodes_and_the_shards_of_the_own_one_are_guides_in_turn() {
+        let address = |id: u32| NodeAddress {
+            id: NodeId(id),
+            zone: "a".to_owned(),
+            host: "127.0.0.1".to_owned(),
+            port_base: 7000,
+            shards: 3,
+        };
+        let nodes = Nodes::new([3, 1, 2].map(address).to_vec(), Vec::new());
+        let own = |shard| ShardAddr { shard: ShardId(shard), ..place(2) };
+        let next = |after: Option<ShardAddr>| next_guide(&nodes, own(1), after);
+        let guides: Vec<ShardAddr> =
+            std::iter::successors(next(None), |&guide| next(Some(guide))).take(5).collect();
+        assert_eq!(guides, [place(1), place(3), own(0), own(2), place(1)]);
+        let alone = Nodes::new(vec![NodeAddress { shards: 1, ..address(2) }], Vec::new());
+        assert_eq!(next_guide(&alone, own(0), None), None);
+    }
+}

@@ -1,0 +1,114 @@
+//! Updates the map from the local catalogue replica: one full scan, then only the changed rows.
+
+use super::MapUpdater;
+use crate::catalogue::{catalogue_name, prefix_end};
+use crate::limits::{COPY_LOOKED_AT_EVERY, COPY_READ_BYTES_MAX, KEYS_NOTED_MAX, RETRY_PAUSE, TURN_PAUSE};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_metadata::{Comparison, Map};
+use evenkeel_model::catalogue::{nodes_prefix, partitions_prefix, tables_prefix, users_prefix};
+use evenkeel_partition::{Partition, RangeRequest, ReadError};
+use evenkeel_wire::message::MapPart;
+use std::rc::Rc;
+
+/// A key of the catalogue, and its row if there is one.
+type Row = (Vec<u8>, Option<Rc<[u8]>>);
+
+impl<R: Runtime> MapUpdater<R> {
+    /// Syncs the map with a catalogue replica until that becomes unreadable or needs a full reload.
+    pub(super) async fn follow_copy<D: Disk>(&self, copy: &Partition<D, R>) {
+        if let Err(error) = self.follow_changes(copy).await {
+            tracing::debug!(%error, "cannot read the local catalogue replica");
+            self.runtime.sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn follow_changes<D: Disk>(&self, copy: &Partition<D, R>) -> Result<(), ReadError> {
+        copy.note_keys(KEYS_NOTED_MAX);
+        let mut fresh = Some(self.read_whole(copy).await?);
+        while copy.shows_content() {
+            let (slot, Some(keys)) = copy.take_noted() else { return Ok(()) };
+            let rows = read_rows(copy, keys).await?;
+            match fresh.take() {
+                None => take_in(&mut self.map.borrow_mut(), &rows),
+                // The old map has served lookups until now.
+                Some(mut map) => {
+                    take_in(&mut map, &rows);
+                    self.keep_words(&mut map).await;
+                    self.map.replace(map);
+                }
+            }
+            self.hold(MapPart::Rows, slot);
+            self.hold(MapPart::Routes, slot);
+            copy.changed(slot, COPY_LOOKED_AT_EVERY).await;
+        }
+        Ok(())
+    }
+
+    /// Builds a map from a full scan, during which rows may change.
+    async fn read_whole<D: Disk>(&self, copy: &Partition<D, R>) -> Result<Map, ReadError> {
+        let mut map = Map::new();
+        // A partition without its table would only wait for it.
+        for prefix in [tables_prefix(), nodes_prefix(), users_prefix(), partitions_prefix()] {
+            let (upper, mut lower) = (prefix_end(&prefix), prefix);
+            loop {
+                let request = RangeRequest {
+                    lower: &lower,
+                    upper: Some(&upper),
+                    bytes_max: COPY_READ_BYTES_MAX,
+                    ..RangeRequest::all()
+                };
+                let page = copy.range_eventual(request).await?;
+                page.items.iter().for_each(|(key, row)| put(&mut map, key, row));
+                match page.last.filter(|_| page.more) {
+                    Some(last) => {
+                        lower = last.to_vec();
+                        lower.push(0);
+                    }
+                    None => break,
+                }
+                self.runtime.sleep(TURN_PAUSE).await;
+            }
+        }
+        Ok(map)
+    }
+
+    /// Carries the leaders' route updates over to a new map.
+    async fn keep_words(&self, map: &mut Map) {
+        let mut comparison = Comparison::new(MapPart::Words);
+        while let Some(question) = comparison.question(map, false) {
+            let told = self.map.borrow().compare(&question, self.slot());
+            comparison.take(map, &told);
+            self.runtime.sleep(TURN_PAUSE).await;
+        }
+    }
+}
+
+async fn read_rows<D: Disk, R: Runtime>(
+    copy: &Partition<D, R>,
+    mut keys: Vec<Vec<u8>>,
+) -> Result<Vec<Row>, ReadError> {
+    // Child partitions sort after their parent and replace it in the map.
+    keys.sort_unstable();
+    keys.dedup();
+    let mut rows = Vec::with_capacity(keys.len());
+    for key in keys {
+        let row = copy.get_eventual(&key).await?;
+        rows.push((key, row));
+    }
+    Ok(rows)
+}
+
+fn take_in(map: &mut Map, rows: &[Row]) {
+    for (key, row) in rows {
+        match row {
+            Some(row) => put(map, key, row),
+            None => map.remove(key),
+        }
+    }
+}
+
+fn put(map: &mut Map, key: &[u8], row: &[u8]) {
+    if let Err(error) = map.put(key, row) {
+        tracing::warn!(row = %catalogue_name(key), %error, "skipping an unreadable catalogue row");
+    }
+}

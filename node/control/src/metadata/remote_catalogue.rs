@@ -1,0 +1,131 @@
+//! Updates the map from remote catalogue replicas, on a core that has none.
+//!
+//! One long poll each for rows and for partitions is always open, and returns when something differs.
+
+use super::MapUpdater;
+use crate::limits::{COPY_LOOKED_AT_EVERY, MAP_PAUSE, MAP_PAUSE_MIN, RETRY_PAUSE};
+use crate::members::CallError;
+use crate::mutants::HASH_NOT_COMPARED;
+use crate::registry::reports::address_of;
+use evenkeel_host::Runtime;
+use evenkeel_host::join::{all, unless};
+use evenkeel_metadata::Comparison;
+use evenkeel_model::{ShardAddr, Slot};
+use evenkeel_wire::message::{MapPart, MapsCompared, NodeAddress};
+
+impl<R: Runtime> MapUpdater<R> {
+    /// Syncs the map with remote maps until this core has a catalogue replica.
+    pub(super) async fn follow_holders(&self, has_copy: impl Fn() -> bool) {
+        let over = async {
+            while !has_copy() {
+                self.runtime.sleep(COPY_LOOKED_AT_EVERY).await;
+            }
+        };
+        unless(over, all([MapPart::Rows, MapPart::Routes].map(|part| self.follow_part(part)))).await;
+    }
+
+    async fn follow_part(&self, part: MapPart) {
+        // A caller is waiting for the latest catalogue state, or the map is incomplete.
+        let hurries = || self.as_of(part) < self.wanted.get().max(Slot(1));
+        loop {
+            let patient = async {
+                // Batch changes that arrive close together.
+                self.runtime.sleep(MAP_PAUSE).await;
+                self.ask_holders(part, true).await
+            };
+            let is_answered = match hurries() {
+                true => self.ask_holders(part, false).await,
+                false => unless(self.until(hurries), patient).await.unwrap_or(true),
+            };
+            if !is_answered {
+                self.seek_catalogue(part).await;
+                self.runtime.sleep(RETRY_PAUSE).await;
+            } else if hurries() {
+                self.runtime.sleep(MAP_PAUSE_MIN).await;
+            }
+        }
+    }
+
+    /// Compares a part with the first catalogue host that responds and is not behind. Returns whether there was one.
+    async fn ask_holders(&self, part: MapPart, waits: bool) -> bool {
+        for holder in self.holders() {
+            match self.compare_with(holder, part, waits).await {
+                Ok(changed) => {
+                    if part == MapPart::Rows && changed > 0 {
+                        self.learn_addresses();
+                    }
+                    return true;
+                }
+                Err(error) => tracing::debug!(%error, ?part, "trying the next catalogue node"),
+            }
+        }
+        false
+    }
+
+    /// Makes a part of the map equal to that of another core; returns how many entries were changed.
+    pub(super) async fn compare_with(
+        &self,
+        at: ShardAddr,
+        part: MapPart,
+        waits: bool,
+    ) -> Result<usize, CallError> {
+        let (mut comparison, mut as_of, mut changed) = (Comparison::new(part), None, 0);
+        loop {
+            let question = comparison.question(&self.map.borrow(), waits && as_of.is_none());
+            let Some(question) = question else { break };
+            let mut answer = self.sources.compare(at, &question).await?;
+            if answer.slot < self.as_of(part).max(Slot(1)) {
+                let message = "its partition map is incomplete or older than the local one".to_owned();
+                return Err(CallError::InProgress { place: at, message });
+            }
+            if self.runtime.mutant_enabled(HASH_NOT_COMPARED) {
+                answer = MapsCompared { slot: answer.slot, ..MapsCompared::default() };
+            }
+            // What was compared first may have changed since.
+            as_of.get_or_insert(answer.slot);
+            changed += comparison.take(&mut self.map.borrow_mut(), &answer);
+        }
+        self.hold(part, as_of.unwrap_or_default());
+        Ok(changed)
+    }
+
+    /// The known catalogue hosts, leader first.
+    pub(crate) fn holders(&self) -> Vec<ShardAddr> {
+        let mut holders =
+            self.catalogue.borrow().as_ref().map(|told| told.copies.clone()).unwrap_or_default();
+        for holder in self.nodes.holders() {
+            if !holders.contains(&holder) {
+                holders.push(holder);
+            }
+        }
+        holders
+    }
+
+    /// Called when no known catalogue host has a newer map. Either the catalogue has moved, and its leader reports
+    /// where, or it has lost its last writes and its remaining state is authoritative.
+    async fn seek_catalogue(&self, part: MapPart) {
+        let slot = self.as_of(part);
+        match self.sources.latest().await {
+            Ok(latest) if latest < slot => {
+                tracing::warn!(%slot, %latest, "the catalogue has lost its last changes");
+                self.wanted.set(latest);
+                self.hold(part, latest);
+            }
+            Ok(_) => {}
+            Err(error) => tracing::debug!(%error, "the catalogue has no leader"),
+        }
+    }
+
+    /// Updates this core's node addresses. An address that has changed in the map is the newest; an unchanged one may
+    /// be older than the configuration.
+    fn learn_addresses(&self) {
+        let addresses: Vec<NodeAddress> = self.read(|map| map.nodes().map(address_of).collect());
+        let former = self.addresses.replace(addresses.clone());
+        for address in addresses {
+            match former.iter().find(|before| before.id == address.id) {
+                Some(before) if *before != address => self.nodes.learn(address),
+                _ => self.nodes.hear_of(address),
+            }
+        }
+    }
+}

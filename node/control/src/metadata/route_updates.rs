@@ -1,0 +1,97 @@
+//! Collects route updates from leaders, and recovers missed ones from other maps.
+
+use super::{MapUpdateCounts, MapUpdater};
+use crate::limits::{LED_ASKED_EVERY, WORDS_COMPARED_EVERY};
+use evenkeel_host::Runtime;
+use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId, TableId};
+use evenkeel_wire::message::{AskLed, MapPart, PartitionLocation};
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+
+/// The position reached in a node's route updates.
+#[derive(Clone, Copy, Default)]
+pub(super) struct NodeCursor {
+    incarnation: u64,
+    next: AskLed,
+}
+
+/// A pending request to a node.
+type PendingRequest<'a> = (NodeId, Pin<Box<dyn Future<Output = ()> + 'a>>);
+
+impl<R: Runtime> MapUpdater<R> {
+    /// Polls each node for the groups it leads.
+    pub(super) async fn hear_leaders(&self) {
+        let mut asked: Vec<PendingRequest<'_>> = Vec::new();
+        loop {
+            for node in self.nodes_to_ask() {
+                // A slow node gets one request at a time and blocks no other.
+                if asked.iter().all(|(waiting, _)| *waiting != node) {
+                    asked.push((node, Box::pin(self.hear_from(node))));
+                }
+            }
+            let mut pause = pin!(self.runtime.until_round(LED_ASKED_EVERY));
+            poll_fn(|context| {
+                asked.retain_mut(|(_, answer)| answer.as_mut().poll(context).is_pending());
+                pause.as_mut().poll(context)
+            })
+            .await;
+        }
+    }
+
+    /// The nodes on the map, or those of the configuration as long as it has none.
+    fn nodes_to_ask(&self) -> Vec<NodeId> {
+        let on_map = self.read(|map| {
+            let there = map.nodes().filter(|node| node.life != NodeStatus::Gone);
+            there.map(|node| node.id).collect::<Vec<_>>()
+        });
+        if on_map.is_empty() { self.nodes.all().iter().map(|node| node.id).collect() } else { on_map }
+    }
+
+    async fn hear_from(&self, node: NodeId) {
+        let NodeCursor { incarnation, next } = self.heard.borrow().get(&node).copied().unwrap_or_default();
+        let Ok(led) = self.sources.led(ShardAddr { node, shard: ShardId(0) }, next).await else { return };
+        let news = led.groups.iter().filter(|told| self.hear(told)).count();
+        let counts = self.counts.get();
+        self.counts.set(MapUpdateCounts { words: counts.words + news as u64, ..counts });
+        // Updates for partitions missing from the map are dropped, so request them again. A restarted node resets its
+        // sequence numbers.
+        let is_told = self.is_whole() && (led.incarnation == incarnation || next.after == 0);
+        let next = AskLed { after: if is_told { led.upto } else { 0 }, turn: led.turn };
+        self.heard.borrow_mut().insert(node, NodeCursor { incarnation: led.incarnation, next });
+    }
+
+    /// Applies a leader's route update. Returns whether it changed the map.
+    fn hear(&self, told: &PartitionLocation) -> bool {
+        if told.table != TableId::CATALOGUE {
+            return self.map.borrow_mut().hear(told);
+        }
+        let mut catalogue = self.catalogue.borrow_mut();
+        if catalogue.as_ref().is_none_or(|known| known.word < told.word) {
+            *catalogue = Some(told.clone());
+        }
+        false
+    }
+
+    /// Compares route versions with each catalogue host in rotation.
+    pub(super) async fn compare_words(&self) {
+        for turn in 0.. {
+            self.until(|| self.is_whole()).await;
+            let (mut holders, map) = (self.holders(), self.nodes.map());
+            // Skip former catalogue hosts.
+            holders.retain(|holder| map.catalogue.is_empty() || map.catalogue.contains(holder));
+            if let Some(&holder) = holders.get(turn % holders.len().max(1)) {
+                match self.compare_with(holder, MapPart::Words, false).await {
+                    Ok(repaired) => {
+                        let counts = self.counts.get();
+                        self.counts
+                            .set(MapUpdateCounts { repaired: counts.repaired + repaired as u64, ..counts });
+                    }
+                    Err(error) => {
+                        tracing::debug!(%error, "trying the next catalogue node for anti-entropy")
+                    }
+                }
+            }
+            self.runtime.sleep(WORDS_COMPARED_EVERY).await;
+        }
+    }
+}

@@ -1,0 +1,537 @@
+//! Tracks each node's load and spare capacity during planning. Each planned step is counted immediately, so the steps
+//! are consistent with each other.
+
+use super::load_model::{KINDS, LoadModel, Shares};
+use super::view::{GroupView, NodeView, PlacementLimits, ShardLoad, Step, View};
+use super::{ActiveSteps, COPIES};
+use evenkeel_model::{MemberId, MemberKind, NodeId, NodeStatus, ReplicaDescriptor, ShardAddr, ShardId};
+use std::cmp::Ordering;
+use std::collections::HashMap;
+
+/// 1/N of a shard's space is kept free of replicas, for flushes.
+const KEPT_PART: u64 = 20;
+/// How long the replicas of a returned node may take to rejoin their groups unaided.
+const RETURN_MS: u64 = 60_000;
+/// This long after a node is lost, all its replicas are assumed to be rebuilt.
+const MADE_ANEW_MS: u64 = 86_400_000;
+
+/// A node's eligibility for placement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Eligibility {
+    /// Accepts new replicas.
+    Up,
+    /// Accepts no new replicas, but its existing ones count.
+    Unsure,
+    /// Running, but its replicas must move away.
+    Leaving,
+    /// Down, and may return with its replicas.
+    Away,
+    /// It has been down for too long, or was removed.
+    Lost,
+}
+
+impl Eligibility {
+    /// Whether the members on such a node take part in their groups.
+    pub fn works(self) -> bool {
+        matches!(self, Eligibility::Up | Eligibility::Unsure | Eligibility::Leaving)
+    }
+}
+
+/// A node's state during planning.
+pub(super) struct Account {
+    /// The node id.
+    pub id: NodeId,
+    /// The index of its zone.
+    pub zone: usize,
+    /// Its eligibility.
+    pub standing: Eligibility,
+    /// Whether it has been up long enough to receive more load.
+    pub is_settled: bool,
+    /// Whether its replicas may soon rejoin groups that replaced them with log replicas.
+    pub is_expected: bool,
+    /// Incoming plus outgoing replica moves.
+    pub busy: u32,
+    /// Leadership transfers to or from it in this plan.
+    pub leads_changed: u32,
+    shards: Vec<Headroom>,
+    /// The load of each of its shards.
+    cores: LoadModel,
+}
+
+/// A shard's headroom.
+struct Headroom {
+    free_bytes: u64,
+    kept_bytes: u64,
+}
+
+/// A zone, and its nodes.
+pub(super) struct Zone<'a> {
+    /// Its name.
+    pub name: &'a str,
+    /// The indexes of the nodes that accept replicas.
+    pub takers: Vec<usize>,
+    /// Whether it has a node that is not lost.
+    pub is_there: bool,
+    /// Whether replicas may return with one of its nodes.
+    pub is_expecting: bool,
+    /// Whether it has permanently lost a node whose replicas may not be rebuilt yet.
+    pub has_lost: bool,
+}
+
+/// The load that a replica puts on a node.
+pub(super) struct ReplicaLoad {
+    /// As fractions of the cluster totals.
+    pub shares: Shares,
+    /// Its size.
+    pub bytes: u64,
+}
+
+/// A group whose members are all on registered nodes.
+pub(super) struct Group<'a> {
+    /// The group.
+    pub view: &'a GroupView,
+    /// The node index of each member.
+    pub nodes: Vec<usize>,
+}
+
+/// A candidate location for a new replica.
+pub(super) struct Candidate {
+    /// The shard.
+    pub place: ShardAddr,
+    /// The index of its node.
+    pub node: usize,
+    /// Whether the node is stable.
+    pub is_settled: bool,
+    cost: f64,
+}
+
+/// Why a replica cannot be placed. The last reason is transient.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Obstacle {
+    /// No candidate node is up.
+    NoNode,
+    /// No candidate has headroom.
+    NoRoom,
+    /// A candidate may have headroom, but is at its limit of incoming replicas.
+    Busy,
+}
+
+/// The load of all nodes.
+pub(super) struct Accounting<'a> {
+    /// The nodes, in the order of the view.
+    pub accounts: Vec<Account>,
+    /// The zones, by name.
+    pub zones: Vec<Zone<'a>>,
+    /// Replica load per node.
+    pub copies: LoadModel,
+    /// Leader load per node.
+    pub leads: LoadModel,
+    by_id: HashMap<NodeId, usize>,
+    /// Total replicas, bytes and requests of all groups.
+    all: Shares,
+}
+
+/// The free space that a shard reserves.
+fn kept_bytes(load: &ShardLoad) -> u64 {
+    load.used_bytes / KEPT_PART + load.free_bytes / KEPT_PART
+}
+
+/// Whether a shard accepts no replica of any size. One that has not reported is not full.
+pub(crate) fn is_full(load: &ShardLoad) -> bool {
+    load.free_bytes < kept_bytes(load)
+}
+
+impl Account {
+    /// `core` is each shard's target fraction of the cluster load.
+    fn new(node: &NodeView, zone: usize, core: f64, now_ms: u64, limits: &PlacementLimits) -> Account {
+        let for_ms = now_ms.saturating_sub(node.since_ms);
+        let is_known = |load: &ShardLoad| load.used_bytes > 0 || load.free_bytes > 0;
+        let standing = match node.life {
+            NodeStatus::Up if !node.shards.is_empty() && node.shards.iter().all(is_known) => Eligibility::Up,
+            NodeStatus::Up | NodeStatus::Joining | NodeStatus::Suspect => Eligibility::Unsure,
+            NodeStatus::Draining => Eligibility::Leaving,
+            NodeStatus::Down if !node.is_given_up(now_ms, limits.replace_after_ms) => Eligibility::Away,
+            NodeStatus::Down | NodeStatus::Gone => Eligibility::Lost,
+        };
+        let is_expected = match node.life {
+            // A control plane that has just started may not know yet that the node is down. A start time in the future
+            // means that the clock was set back.
+            NodeStatus::Up => {
+                let is_back_lately =
+                    node.since_ms <= now_ms && for_ms < RETURN_MS.min(limits.replace_after_ms);
+                standing != Eligibility::Up || is_back_lately
+            }
+            life => life == NodeStatus::Suspect || standing == Eligibility::Away,
+        };
+        let room = |load: &ShardLoad| Headroom { free_bytes: load.free_bytes, kept_bytes: kept_bytes(load) };
+        Account {
+            id: node.id,
+            zone,
+            standing,
+            is_settled: node.life == NodeStatus::Up && for_ms >= limits.replace_after_ms,
+            is_expected,
+            busy: 0,
+            leads_changed: 0,
+            shards: node.shards.iter().map(room).collect(),
+            cores: LoadModel::new(vec![[core; KINDS]; node.shards.len()]),
+        }
+    }
+
+    /// The least loaded eligible shard with headroom for a replica.
+    pub fn room_for(&self, burden: &ReplicaLoad, may: &dyn Fn(ShardAddr) -> bool) -> Option<ShardAddr> {
+        let place = |shard: usize| ShardAddr { node: self.id, shard: ShardId(shard as u16) };
+        let has_room = |room: &Headroom| room.free_bytes >= room.kept_bytes.saturating_add(burden.bytes);
+        let rooms = self.shards.iter().enumerate();
+        let fitting = rooms.filter(|(shard, room)| has_room(room) && may(place(*shard)));
+        let costs = fitting.map(|(shard, _)| (self.cores.cost(shard, &burden.shares), shard));
+        let least = costs.min_by(|(one, _), (other, _)| one.total_cmp(other));
+        least.map(|(_, shard)| place(shard))
+    }
+
+    /// A better shard for a replica, and the gain from moving it. `None` if they are balanced enough.
+    pub fn calmer_shard(&self, from: ShardAddr, burden: &ReplicaLoad) -> Option<(f64, ShardAddr)> {
+        let to = self.room_for(burden, &|place| place != from)?;
+        let gain = self.cores.gain(self.index(from)?, self.index(to)?, &burden.shares)?;
+        Some((gain, to))
+    }
+
+    /// The index of a shard, unless the node has come back without it.
+    fn index(&self, place: ShardAddr) -> Option<usize> {
+        Some(usize::from(place.shard.0)).filter(|&shard| shard < self.shards.len())
+    }
+}
+
+impl Candidate {
+    /// Orders candidates best first: stable, lightly loaded nodes.
+    pub fn order(&self, other: &Candidate) -> Ordering {
+        other.is_settled.cmp(&self.is_settled).then(self.cost.total_cmp(&other.cost))
+    }
+}
+
+impl Group<'_> {
+    /// The member that leads, by its index, unless its node has failed since.
+    pub fn leader(&self, ledger: &Accounting<'_>) -> Option<usize> {
+        let leader = self.view.leader?;
+        let at = self.view.descriptors.iter().position(|descriptor| descriptor.member == leader)?;
+        ledger.accounts[self.nodes[at]].standing.works().then_some(at)
+    }
+}
+
+impl<'a> Accounting<'a> {
+    /// Computes node loads as if all steps in progress had completed.
+    pub fn new(view: &'a View, limits: &PlacementLimits, in_flight: &ActiveSteps<'_>) -> Accounting<'a> {
+        let mut names: Vec<&str> = view.nodes.iter().map(|node| node.zone.as_str()).collect();
+        names.sort_unstable();
+        names.dedup();
+        let zone = |&name: &&'a str| {
+            let (is_there, is_expecting, has_lost) = Default::default();
+            Zone { name, takers: Vec::new(), is_there, is_expecting, has_lost }
+        };
+        let mut zones: Vec<Zone<'a>> = names.iter().map(zone).collect();
+        let mut accounts = Vec::with_capacity(view.nodes.len());
+        let core = 1.0 / view.nodes.iter().map(|node| node.shards.len()).sum::<usize>().max(1) as f64;
+        for (at, node) in view.nodes.iter().enumerate() {
+            let zone = names.binary_search(&node.zone.as_str()).expect("every zone is among them");
+            let account = Account::new(node, zone, core, view.now_ms, limits);
+            zones[zone].note(at, &account);
+            let is_recent = view.now_ms.saturating_sub(node.since_ms) < MADE_ANEW_MS;
+            zones[zone].has_lost |= account.standing == Eligibility::Lost && is_recent;
+            accounts.push(account);
+        }
+        let strength = strength(&view.nodes);
+        let all = if view.is_partial { reported(&view.nodes) } else { counted(&view.groups) };
+        let mut ledger = Accounting {
+            accounts,
+            zones,
+            copies: LoadModel::new(strength.clone()),
+            leads: LoadModel::new(strength),
+            by_id: view.nodes.iter().enumerate().map(|(at, node)| (node.id, at)).collect(),
+            // These are used as divisors.
+            all: all.map(|all| all.max(1.0)),
+        };
+        if view.is_partial {
+            ledger.enter_reports(&view.nodes);
+        }
+        for group in &view.groups {
+            if !view.is_partial {
+                ledger.enter(group);
+            }
+            ledger.await_copy(group);
+            if let Some(step) = in_flight.get(&group.id) {
+                ledger.begin(group, step);
+            }
+        }
+        ledger
+    }
+
+    /// Adds the reported replica counts, bytes and leader counts.
+    fn enter_reports(&mut self, nodes: &[NodeView]) {
+        let [copies, bytes, _] = self.all;
+        for (at, node) in nodes.iter().enumerate() {
+            for (shard, load) in node.shards.iter().enumerate() {
+                let shares = [f64::from(load.partitions) / copies, load.used_bytes as f64 / bytes, 0.0];
+                self.copies.add(at, &shares);
+                self.accounts[at].cores.add(shard, &shares);
+                self.leads.add(at, &[f64::from(load.leaders) / copies * COPIES as f64, 0.0, 0.0]);
+            }
+        }
+    }
+
+    /// Adds a group's load to its nodes. A log replica is negligible; the replica it replaced may return, and counts at
+    /// its old address.
+    fn enter(&mut self, group: &GroupView) {
+        let burden = self.burden(group);
+        for descriptor in &group.descriptors {
+            let place = match (descriptor.kind, group.former) {
+                (MemberKind::Storage, _) => descriptor.place,
+                (MemberKind::Log, Some(former)) => former,
+                (MemberKind::Log, None) => continue,
+            };
+            let Some(&node) = self.by_id.get(&place.node) else { continue };
+            self.carry(node, place, &burden);
+            if Some(descriptor.member) == group.leader {
+                self.leads.add(node, &lead_shares(&burden));
+            }
+        }
+    }
+
+    /// A node that is missing replicas receives no others yet.
+    fn await_copy(&mut self, group: &GroupView) {
+        let has_stand_in = group.descriptors.iter().any(|descriptor| descriptor.kind == MemberKind::Log);
+        let Some(former) = group.former.filter(|_| has_stand_in) else { return };
+        if let Some(&node) = self.by_id.get(&former.node) {
+            self.accounts[node].is_settled = false;
+        }
+    }
+
+    /// Counts a step in progress as complete. The group may already list its new members.
+    fn begin(&mut self, group: &GroupView, step: &Step) {
+        let burden = self.burden(group);
+        let place_of = |member: MemberId| {
+            let descriptor = group
+                .descriptors
+                .iter()
+                .find(|descriptor| descriptor.member == member && descriptor.kind == MemberKind::Storage);
+            descriptor.map(|descriptor| descriptor.place)
+        };
+        match *step {
+            Step::Replace { lost, .. } => {
+                if let Some(place) = place_of(lost) {
+                    self.let_go(place, &burden);
+                }
+            }
+            Step::Lead { member, .. } => {
+                let node_of = |member| self.by_id.get(&place_of(member)?.node).copied();
+                if let Some((from, to)) = group.leader.and_then(node_of).zip(node_of(member)) {
+                    self.leads.take(from, &lead_shares(&burden));
+                    self.leads.add(to, &lead_shares(&burden));
+                }
+            }
+            Step::Grow { .. } => {}
+        }
+        for place in step.copies_to() {
+            let is_listed = |descriptor: &ReplicaDescriptor| {
+                descriptor.kind == MemberKind::Storage && descriptor.place == *place
+            };
+            if !group.descriptors.iter().any(is_listed) {
+                self.take_in(*place, &burden);
+            }
+        }
+    }
+
+    fn carry(&mut self, node: usize, place: ShardAddr, burden: &ReplicaLoad) {
+        self.copies.add(node, &burden.shares);
+        let account = &mut self.accounts[node];
+        if let Some(shard) = account.index(place) {
+            account.cores.add(shard, &burden.shares);
+        }
+    }
+
+    /// Accounts for a new replica on this shard.
+    pub fn take_in(&mut self, place: ShardAddr, burden: &ReplicaLoad) {
+        let Some(&node) = self.by_id.get(&place.node) else { return };
+        self.carry(node, place, burden);
+        let account = &mut self.accounts[node];
+        account.busy += 1;
+        if let Some(room) = account.shards.get_mut(usize::from(place.shard.0)) {
+            room.free_bytes = room.free_bytes.saturating_sub(burden.bytes);
+        }
+    }
+
+    /// Accounts for a replica leaving a running node.
+    pub fn let_go(&mut self, place: ShardAddr, burden: &ReplicaLoad) {
+        let Some(&node) = self.by_id.get(&place.node) else { return };
+        self.copies.take(node, &burden.shares);
+        let account = &mut self.accounts[node];
+        account.busy += 1;
+        if let Some(shard) = account.index(place) {
+            account.cores.take(shard, &burden.shares);
+        }
+    }
+
+    /// Whether the replica replaced by the log replica at `log`, in `zone`, may still return.
+    pub fn may_return(&self, group: &GroupView, log: ShardAddr, zone: usize) -> bool {
+        let zone = &self.zones[zone];
+        let may_come_from = |account: &Account| {
+            let is_up = matches!(account.standing, Eligibility::Up | Eligibility::Unsure);
+            account.is_expected || is_up && group.is_lost_lately
+        };
+        match group.former {
+            _ if group.is_overdue => false,
+            // It was dropped for the log replica. Another node can take a new replica immediately. If there is none but
+            // one may return soon, the log replica need not be dropped in turn.
+            Some(former) if former == log => {
+                let is_here = |&node: &usize| self.accounts[node].id == log.node;
+                zone.is_expecting && zone.takers.iter().all(is_here)
+            }
+            Some(former) => {
+                self.by_id.get(&former.node).is_some_and(|&node| may_come_from(&self.accounts[node]))
+            }
+            // If the zone has lost no node, the replica's node was only briefly unreachable.
+            None => zone.is_expecting || group.is_lost_lately && !zone.has_lost,
+        }
+    }
+
+    /// Whether a three-member group has fewer than three working storage replicas.
+    pub fn lacks_copy(&self, group: &GroupView) -> bool {
+        let is_copy = |descriptor: &ReplicaDescriptor| {
+            let node = self.by_id.get(&descriptor.place.node);
+            descriptor.kind == MemberKind::Storage
+                && node.is_some_and(|&node| self.accounts[node].standing.works())
+        };
+        group.descriptors.len() == COPIES && !group.descriptors.iter().all(is_copy)
+    }
+
+    /// The address of the replica replaced by the log replica at `log`, in `zone`, if it could rejoin now.
+    pub fn returning(&self, group: &GroupView, log: ShardAddr, zone: usize) -> Option<ShardAddr> {
+        let former = group.former.filter(|former| *former != log)?;
+        let is_up = self.accounts[*self.by_id.get(&former.node)?].standing == Eligibility::Up;
+        (is_up && self.may_return(group, log, zone)).then_some(former)
+    }
+
+    /// The load of one replica of a group.
+    pub fn burden(&self, group: &GroupView) -> ReplicaLoad {
+        let [copies, bytes, traffic] = self.all;
+        let shares = [1.0 / copies, group.bytes as f64 / bytes, group.traffic as f64 / traffic];
+        ReplicaLoad { shares, bytes: group.bytes }
+    }
+
+    /// Resolves the nodes of a group's members.
+    ///
+    /// # Errors
+    /// The id of an unregistered node.
+    pub fn group<'g>(&self, view: &'g GroupView) -> Result<Group<'g>, NodeId> {
+        let node = |descriptor: &ReplicaDescriptor| {
+            self.by_id.get(&descriptor.place.node).copied().ok_or(descriptor.place.node)
+        };
+        let nodes = view.descriptors.iter().map(node).collect::<Result<_, _>>()?;
+        Ok(Group { view, nodes })
+    }
+
+    /// The zones where this member of a group may live: those without any of the others.
+    pub fn free_zones(&self, group: &Group<'_>, descriptor: usize) -> impl Iterator<Item = usize> {
+        let is_held = move |zone: usize| {
+            let mut members = group.nodes.iter().enumerate();
+            members.any(|(at, &node)| at != descriptor && self.accounts[node].zone == zone)
+        };
+        (0..self.zones.len()).filter(move |&zone| !is_held(zone))
+    }
+
+    /// The best eligible shard in a zone for a replica, on a node below the given limit of concurrent moves.
+    pub fn site_in(
+        &self,
+        zone: usize,
+        burden: &ReplicaLoad,
+        busy_max: u32,
+        may: &dyn Fn(ShardAddr) -> bool,
+    ) -> Result<Candidate, Obstacle> {
+        let mut obstacle = Obstacle::NoNode;
+        let sites = self.zones[zone].takers.iter().filter_map(|&node| {
+            let account = &self.accounts[node];
+            if account.busy >= busy_max {
+                obstacle = Obstacle::Busy;
+                return None;
+            }
+            let Some(place) = account.room_for(burden, may) else {
+                obstacle = obstacle.max(Obstacle::NoRoom);
+                return None;
+            };
+            let cost = self.copies.cost(node, &burden.shares);
+            Some(Candidate { place, node, is_settled: account.is_settled, cost })
+        });
+        sites.min_by(Candidate::order).ok_or(obstacle)
+    }
+
+    /// The best shard for this member's replacement.
+    pub fn site(
+        &self,
+        group: &Group<'_>,
+        descriptor: usize,
+        burden: &ReplicaLoad,
+        busy_max: u32,
+        may: &dyn Fn(ShardAddr) -> bool,
+    ) -> Result<Candidate, Obstacle> {
+        let mut obstacle = Obstacle::NoNode;
+        let sites = self.free_zones(group, descriptor).filter_map(|zone| {
+            let site = self.site_in(zone, burden, busy_max, may);
+            site.inspect_err(|found| obstacle = obstacle.max(*found)).ok()
+        });
+        sites.min_by(Candidate::order).ok_or(obstacle)
+    }
+}
+
+impl Zone<'_> {
+    fn note(&mut self, at: usize, account: &Account) {
+        self.is_there |= account.standing != Eligibility::Lost;
+        self.is_expecting |= account.is_expected;
+        if account.standing == Eligibility::Up {
+            self.takers.push(at);
+        }
+    }
+}
+
+/// The load of leading a group. One member in three leads, so leader fractions are three times replica fractions. Disk
+/// space is ignored.
+pub(super) fn lead_shares(burden: &ReplicaLoad) -> Shares {
+    let [copies, _, traffic] = burden.shares;
+    [copies * COPIES as f64, 0.0, traffic * COPIES as f64]
+}
+
+/// Each node's capacity: for replicas and requests by shard count, for bytes by disk space.
+fn strength(nodes: &[NodeView]) -> Vec<Shares> {
+    let of = |node: &NodeView| {
+        let shards = node.shards.len().max(1) as f64;
+        let space = node.shards.iter().map(|load| load.used_bytes as f64 + load.free_bytes as f64);
+        [shards, space.sum::<f64>().max(1.0), shards]
+    };
+    let mut strength: Vec<Shares> = nodes.iter().map(of).collect();
+    let mut all = Shares::default();
+    for node in &strength {
+        all.iter_mut().zip(node).for_each(|(all, one)| *all += one);
+    }
+    for node in &mut strength {
+        node.iter_mut().zip(&all).for_each(|(one, all)| *one /= all);
+    }
+    strength
+}
+
+/// Total replicas, bytes and requests of these groups.
+fn counted(groups: &[GroupView]) -> Shares {
+    let mut all = Shares::default();
+    for group in groups {
+        let members = group.descriptors.len() as f64;
+        let of_group = [members, members * group.bytes as f64, members * group.traffic as f64];
+        all.iter_mut().zip(of_group).for_each(|(all, one)| *all += one);
+    }
+    all
+}
+
+/// Total replicas and bytes on all nodes. Requests cannot be attributed to replicas and are ignored.
+fn reported(nodes: &[NodeView]) -> Shares {
+    let mut all = [0.0, 0.0, f64::INFINITY];
+    for load in nodes.iter().flat_map(|node| &node.shards) {
+        all[0] += f64::from(load.partitions);
+        all[1] += load.used_bytes as f64;
+    }
+    all
+}

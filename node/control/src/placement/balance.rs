@@ -1,0 +1,134 @@
+//! Balances load across nodes, then across each node's shards, with few moves.
+//!
+//! A move requires a clear imbalance between its two nodes or shards. Only stable nodes receive replicas, so a flapping
+//! node causes no moves. Nothing moves while groups are under-replicated, because the cluster then has less spare
+//! capacity.
+
+use super::accounting::{Accounting, Eligibility, Group};
+use super::load_model::{KINDS, MoveCandidate, MoveCandidates};
+use super::view::Step;
+use super::{COPIES, Planner};
+use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor};
+
+impl Planner<'_> {
+    /// Moves replicas from heavily to lightly loaded nodes. Leaders stay, as does the catalogue, through which nodes
+    /// discover each other.
+    pub(super) fn even_out(&mut self) {
+        if self.is_healing() {
+            return;
+        }
+        let lightest = self.lightest();
+        let new_offers = || MoveCandidates::new(self.ledger.accounts.len(), self.limits.moves_at_once);
+        let (mut offers, mut offers_aside) = (new_offers(), new_offers());
+        for (at, view) in self.view.groups.iter().enumerate() {
+            if self.is_taken[at] || view.id == PartitionId::CATALOGUE {
+                continue;
+            }
+            let Ok(group) = self.ledger.group(view) else { continue };
+            let Some(leader) = group.leader(&self.ledger).filter(|_| is_whole(&self.ledger, &group)) else {
+                continue;
+            };
+            let burden = self.ledger.burden(view);
+            for (descriptor, &from) in
+                group.nodes.iter().enumerate().filter(|(descriptor, _)| *descriptor != leader)
+            {
+                let near = self.ledger.free_zones(&group, descriptor).flat_map(|zone| &lightest[zone]);
+                let gains = near.filter_map(|&to| {
+                    let gain = self.ledger.copies.gain(from, to, &burden.shares)?;
+                    self.ledger.accounts[to].room_for(&burden, &|_| true).map(|_| gain)
+                });
+                if let Some(gain) = gains.max_by(f64::total_cmp) {
+                    offers.add(from, MoveCandidate { gain, group: at, descriptor });
+                }
+                let aside =
+                    self.ledger.accounts[from].calmer_shard(view.descriptors[descriptor].place, &burden);
+                if let Some((gain, _)) = aside {
+                    offers_aside.add(from, MoveCandidate { gain, group: at, descriptor });
+                }
+            }
+        }
+        for offer in offers.in_turns() {
+            if !self.is_taken[offer.group]
+                && let Some(step) = self.move_copy(&offer)
+            {
+                self.take(offer.group, step);
+            }
+        }
+        for offer in offers_aside.in_turns() {
+            if !self.is_taken[offer.group]
+                && let Some(step) = self.move_aside(&offer)
+            {
+                self.take(offer.group, step);
+            }
+        }
+    }
+
+    /// Whether a group lacks a replica that can be rebuilt or may return. Counting unrepairable groups would block
+    /// moves forever.
+    fn is_healing(&self) -> bool {
+        let mut groups = self.view.groups.iter().zip(&self.is_stuck);
+        groups.any(|(group, is_stuck)| !is_stuck && !group.is_busy && self.ledger.lacks_copy(group))
+    }
+
+    /// Per zone, the eligible nodes that are least loaded in some dimension.
+    fn lightest(&self) -> Vec<Vec<usize>> {
+        let may_take = |node: &usize| {
+            let account = &self.ledger.accounts[*node];
+            account.is_settled && account.busy < self.limits.moves_at_once
+        };
+        let of_zone = |takers: &[usize]| {
+            let least = |kind: usize| {
+                let level = |node: &usize| self.ledger.copies.level(*node, kind);
+                let takers = takers.iter().copied().filter(may_take);
+                takers.min_by(|one, other| level(one).total_cmp(&level(other)))
+            };
+            (0..KINDS).filter_map(least).collect()
+        };
+        self.ledger.zones.iter().map(|zone| of_zone(&zone.takers)).collect()
+    }
+
+    /// Moves a replica to its best target, if that still improves the balance.
+    fn move_copy(&mut self, offer: &MoveCandidate) -> Option<Step> {
+        let view = &self.view.groups[offer.group];
+        let group = self.ledger.group(view).ok()?;
+        let (from, busy_max) = (group.nodes[offer.descriptor], self.limits.moves_at_once);
+        if self.ledger.accounts[from].busy >= busy_max {
+            return None;
+        }
+        let burden = self.ledger.burden(view);
+        let site = self.ledger.site(&group, offer.descriptor, &burden, busy_max, &|_| true).ok()?;
+        if !site.is_settled {
+            return None;
+        }
+        self.ledger.copies.gain(from, site.node, &burden.shares)?;
+        let lost = view.descriptors[offer.descriptor];
+        self.ledger.let_go(lost.place, &burden);
+        self.ledger.take_in(site.place, &burden);
+        let (partition, lost) = (view.id, lost.member);
+        Some(Step::Replace { partition, lost, to: site.place, kind: MemberKind::Storage })
+    }
+
+    /// Moves a replica to another shard of its node, if that still improves the balance. Child partitions start on the
+    /// same shards, and node-level balancing alone would never separate them.
+    fn move_aside(&mut self, offer: &MoveCandidate) -> Option<Step> {
+        let view = &self.view.groups[offer.group];
+        let (lost, burden) = (view.descriptors[offer.descriptor], self.ledger.burden(view));
+        let node = self.ledger.group(view).ok()?.nodes[offer.descriptor];
+        let account = &self.ledger.accounts[node];
+        if !account.is_settled || account.busy >= self.limits.moves_at_once {
+            return None;
+        }
+        let (_, to) = account.calmer_shard(lost.place, &burden)?;
+        self.ledger.let_go(lost.place, &burden);
+        self.ledger.take_in(to, &burden);
+        Some(Step::Replace { partition: view.id, lost: lost.member, to, kind: MemberKind::Storage })
+    }
+}
+
+/// Whether a group has three storage replicas on nodes that are up.
+fn is_whole(ledger: &Accounting<'_>, group: &Group<'_>) -> bool {
+    let is_good = |(descriptor, &node): (&ReplicaDescriptor, &usize)| {
+        descriptor.kind == MemberKind::Storage && ledger.accounts[node].standing == Eligibility::Up
+    };
+    group.nodes.len() == COPIES && group.view.descriptors.iter().zip(&group.nodes).all(is_good)
+}

@@ -1,0 +1,128 @@
+//! Transfers leadership away from nodes that lead far more than others, are draining, or are receiving many snapshots.
+
+use super::Planner;
+use super::accounting::{Account, Accounting, Eligibility, Group, lead_shares};
+use super::load_model::{MoveCandidate, MoveCandidates};
+use super::view::{GroupView, Step};
+use evenkeel_model::{MemberKind, PartitionId};
+
+/// At most 1/N of the nodes shed leadership, so the others lead at most a third more.
+const RELIEVED_PART: usize = 4;
+
+impl Planner<'_> {
+    /// Moves leadership off nodes at their limit of incoming snapshots. Reads go to the leader and a write needs only
+    /// two members, so no client then waits for such a node.
+    pub(super) fn relieve(&mut self) {
+        let up = || self.ledger.accounts.iter().filter(|account| account.standing == Eligibility::Up);
+        let strained = up().filter(|account| self.is_strained(account)).count();
+        if strained == 0 || strained * RELIEVED_PART > up().count() {
+            return;
+        }
+        for (at, view) in self.view.groups.iter().enumerate() {
+            if self.is_taken[at] || view.id == PartitionId::CATALOGUE {
+                continue;
+            }
+            let Ok(group) = self.ledger.group(view) else { continue };
+            let is_strained =
+                |descriptor: usize| self.is_strained(&self.ledger.accounts[group.nodes[descriptor]]);
+            let Some(leader) = group.leader(&self.ledger).filter(|&leader| is_strained(leader)) else {
+                continue;
+            };
+            if let Some(step) = self.hand_to(&group, leader, Self::may_lead_more) {
+                self.take(at, step);
+            }
+        }
+    }
+
+    fn is_strained(&self, account: &Account) -> bool {
+        account.busy >= self.limits.repairs_at_once
+    }
+
+    /// Whether a member is eligible for an optional leadership transfer.
+    fn may_lead_more(&self, group: &Group<'_>, successor: usize) -> bool {
+        let account = &self.ledger.accounts[group.nodes[successor]];
+        account.is_settled && !self.is_strained(account) && !is_unready(group.view, successor)
+    }
+
+    /// Balances leaders across nodes. The catalogue's leader stays, because moving it restarts the control plane.
+    pub(super) fn spread_leads(&mut self) {
+        let mut offers = MoveCandidates::new(self.ledger.accounts.len(), self.limits.leads_at_once);
+        for (at, view) in self.view.groups.iter().enumerate() {
+            if self.is_taken[at] || view.id == PartitionId::CATALOGUE {
+                continue;
+            }
+            let Ok(group) = self.ledger.group(view) else { continue };
+            let Some(leader) = group.leader(&self.ledger) else { continue };
+            let (from, share) = (group.nodes[leader], lead_shares(&self.ledger.burden(view)));
+            let ready = successors(&self.ledger, &group, leader)
+                .filter(|&successor| self.may_lead_more(&group, successor));
+            let gains = ready.filter_map(|successor| {
+                Some((self.ledger.leads.gain(from, group.nodes[successor], &share)?, successor))
+            });
+            if let Some((gain, descriptor)) = gains.max_by(|(one, _), (other, _)| one.total_cmp(other)) {
+                offers.add(from, MoveCandidate { gain, group: at, descriptor });
+            }
+        }
+        for offer in offers.in_turns() {
+            let view = &self.view.groups[offer.group];
+            let Ok(group) = self.ledger.group(view) else { continue };
+            let Some(leader) = group.leader(&self.ledger) else { continue };
+            let (from, to) = (group.nodes[leader], group.nodes[offer.descriptor]);
+            let share = lead_shares(&self.ledger.burden(view));
+            if self.ledger.leads.gain(from, to, &share).is_some()
+                && let Some(step) = self.lead(&group, leader, offer.descriptor)
+            {
+                self.take(offer.group, step);
+            }
+        }
+    }
+
+    /// Transfers leadership to any other member.
+    pub(super) fn hand_over(&mut self, group: &Group<'_>, leader: usize) -> Option<Step> {
+        self.hand_to(group, leader, |_, _, _| true)
+    }
+
+    /// Transfers leadership to the eligible member whose node leads least. One with a recent failed transfer comes
+    /// last.
+    fn hand_to(
+        &mut self,
+        group: &Group<'_>,
+        leader: usize,
+        is_fit: fn(&Self, &Group<'_>, usize) -> bool,
+    ) -> Option<Step> {
+        let share = lead_shares(&self.ledger.burden(group.view));
+        let cost = |successor: usize| self.ledger.leads.cost(group.nodes[successor], &share);
+        let fit = successors(&self.ledger, group, leader).filter(|&successor| is_fit(self, group, successor));
+        let successor = fit.min_by(|&one, &other| {
+            let readier = is_unready(group.view, one).cmp(&is_unready(group.view, other));
+            readier.then(cost(one).total_cmp(&cost(other)))
+        })?;
+        self.lead(group, leader, successor)
+    }
+
+    /// Transfers leadership to a member, unless its node or the leader's has too many changes in progress.
+    fn lead(&mut self, group: &Group<'_>, leader: usize, successor: usize) -> Option<Step> {
+        let nodes = [group.nodes[leader], group.nodes[successor]];
+        if nodes.iter().any(|&node| self.ledger.accounts[node].leads_changed >= self.limits.leads_at_once) {
+            return None;
+        }
+        nodes.iter().for_each(|&node| self.ledger.accounts[node].leads_changed += 1);
+        let share = lead_shares(&self.ledger.burden(group.view));
+        self.ledger.leads.take(nodes[0], &share);
+        self.ledger.leads.add(nodes[1], &share);
+        Some(Step::Lead { partition: group.view.id, member: group.view.descriptors[successor].member })
+    }
+}
+
+fn is_unready(group: &GroupView, descriptor: usize) -> bool {
+    group.unready == Some(group.descriptors[descriptor].member)
+}
+
+/// The members that could succeed the leader.
+fn successors(ledger: &Accounting<'_>, group: &Group<'_>, leader: usize) -> impl Iterator<Item = usize> {
+    let may_lead = move |&at: &usize| {
+        let is_up = ledger.accounts[group.nodes[at]].standing == Eligibility::Up;
+        at != leader && is_up && group.view.descriptors[at].kind == MemberKind::Storage
+    };
+    (0..group.nodes.len()).filter(may_lead)
+}

@@ -1,0 +1,159 @@
+//! Joining the cluster: a node registers, and requests replacements for replicas that its damaged WAL may have lost.
+//! Both control plane requests are retried until they succeed.
+//!
+//! The caller supplies the transport.
+
+use crate::ControlError;
+use crate::limits::{DROP_AGAIN_AFTER, REGISTER_PAUSE, REGISTER_REMINDER, REGISTER_TIMEOUT, REJOIN_PAUSE};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::ShardAddr;
+use evenkeel_partition::{BrokenReplica, Job, Shard};
+
+/// The result of a registration request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Registration {
+    /// The node is registered.
+    Done,
+    /// The cluster rejects the node.
+    Refused(RegistrationError),
+    /// Redirect to another shard, with its address if known.
+    Elsewhere(Option<ShardAddr>),
+    /// No response.
+    Silent,
+}
+
+/// Why the cluster rejects a node.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub struct RegistrationError {
+    /// The human-readable reason.
+    pub reason: String,
+    /// Whether the node was removed or replaced, and so can never rejoin.
+    pub is_removed: bool,
+}
+
+impl From<Result<(), ControlError>> for Registration {
+    fn from(result: Result<(), ControlError>) -> Registration {
+        let Err(error) = result else { return Registration::Done };
+        let is_removed = match error {
+            ControlError::Removed(_) | ControlError::Replaced { .. } => true,
+            ControlError::OtherDisk(_) => false,
+            _ => return Registration::Elsewhere(None),
+        };
+        Registration::Refused(RegistrationError { reason: error.to_string(), is_removed })
+    }
+}
+
+/// Tries the replicas of partition 0, local ones first, until the leader has registered the node. If that takes long,
+/// periodically calls `waits` with the unreachable ones.
+///
+/// # Errors
+/// The cluster rejects the node.
+pub async fn register<R: Runtime, Asking: Future<Output = Registration>>(
+    runtime: &R,
+    own: ShardAddr,
+    holders: impl Fn() -> Vec<ShardAddr>,
+    ask: impl Fn(ShardAddr) -> Asking,
+    waits: impl Fn(&[ShardAddr]),
+) -> Result<(), RegistrationError> {
+    let mut next = None;
+    let mut tell_at_ns = runtime.now_ns() + REGISTER_TIMEOUT.as_nanos() as u64;
+    loop {
+        let mut silent = Vec::new();
+        let mut known = holders();
+        known.sort_by_key(|holder| holder.node != own.node);
+        let asked: Vec<ShardAddr> = next.take().into_iter().chain(known).collect();
+        for place in asked {
+            match ask(place).await {
+                Registration::Done => return Ok(()),
+                Registration::Refused(rejected) => return Err(rejected),
+                Registration::Elsewhere(leader) => next = next.or(leader),
+                Registration::Silent => silent.push(place),
+            }
+            if next.is_some() {
+                break;
+            }
+        }
+        if runtime.now_ns() >= tell_at_ns {
+            tell_at_ns = runtime.now_ns() + REGISTER_REMINDER.as_nanos() as u64;
+            waits(&silent);
+        }
+        runtime.sleep(REGISTER_PAUSE).await;
+    }
+}
+
+/// Whether other members of the group have the data that a broken replica lacks.
+fn has_others(copy: &BrokenReplica) -> bool {
+    copy.member.is_some() && !copy.is_only
+}
+
+/// Resolves when every replica assigned to this shard is intact, except for single-replica partitions. `is_seen_to`
+/// checks that with the catalogue leader, which also triggers the replacements.
+pub async fn replace_lost<D: Disk, R: Runtime, Asking: Future<Output = bool>>(
+    runtime: &R,
+    shard: &Shard<D, R>,
+    is_seen_to: impl Fn() -> Asking,
+) {
+    while shard.is_forgetful() || shard.broken().iter().any(has_others) {
+        if !is_seen_to().await {
+            runtime.sleep(REJOIN_PAUSE).await;
+            continue;
+        }
+        shard.forget_no_more();
+        // The remaining broken replicas are not in the catalogue.
+        for copy in shard.broken().into_iter().filter(has_others) {
+            let dropped = shard.drop_partition(copy.id, copy.generation, copy.member).await;
+            let dropped = dropped.map_err(|error| format!("dropping a damaged replica: {error}"));
+            shard.health().record(Job::Membership, copy.id, &dropped);
+            if dropped.is_err() {
+                runtime.sleep(DROP_AGAIN_AFTER).await;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_host::memory::{MemoryDisk, TestRuntime};
+    use evenkeel_model::{NodeId, ShardId};
+    use std::cell::RefCell;
+
+    fn place(node: u32) -> ShardAddr {
+        ShardAddr { node: NodeId(node), shard: ShardId(0) }
+    }
+
+    #[test]
+    fn a_node_asks_itself_first_and_then_whoever_is_said_to_lead() {
+        let (runtime, asked) = (TestRuntime::new(1), RefCell::new(Vec::new()));
+        let ask = |place: ShardAddr| {
+            asked.borrow_mut().push(place.node.0);
+            let answer = match place.node.0 {
+                2 => Registration::Elsewhere(None),
+                1 => Registration::Silent,
+                3 => Registration::Elsewhere(Some(self::place(4))),
+                _ => Registration::Done,
+            };
+            async move { answer }
+        };
+        let holders = || vec![place(1), place(2), place(3)];
+        let registering = register(&runtime, place(2), holders, ask, |_| {});
+        assert_eq!(runtime.block_on(&MemoryDisk::automatic(), registering), Ok(()));
+        assert_eq!(*asked.borrow(), [2, 1, 3, 4]);
+    }
+
+    #[test]
+    fn a_refusal_ends_the_registration_and_silence_is_reported() {
+        let (runtime, silent) = (TestRuntime::new(1), RefCell::new(Vec::new()));
+        let rejected = RegistrationError { reason: "no".to_owned(), is_removed: true };
+        let ask = |_| {
+            let is_told = !silent.borrow().is_empty();
+            let refused = Registration::Refused(rejected.clone());
+            async move { if is_told { refused } else { Registration::Silent } }
+        };
+        let waits = |places: &[ShardAddr]| silent.borrow_mut().extend_from_slice(places);
+        let registering = register(&runtime, place(1), || vec![place(7)], ask, waits);
+        let refused = runtime.block_on(&MemoryDisk::automatic(), registering);
+        assert_eq!((refused, silent.take()), (Err(rejected), vec![place(7)]));
+    }
+}

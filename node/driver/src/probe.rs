@@ -1,0 +1,98 @@
+//! Checks that need a running core: wake-up latency and disk sync latency.
+
+use crate::{
+    core::{CoreConfig, CoreError, Placement, run_core},
+    diagnostics::{self, Finding},
+    disk::SyncStrategy,
+    files,
+    limits::ZERO_SLICE_BYTES,
+    ring::Ring,
+    self_test::{self, Effort},
+    system, wake,
+};
+use std::{fs::File, io, path::Path, rc::Rc, time::Duration};
+
+const NAME: &str = "doctor";
+
+/// Starts a core and measures wake-ups and writes on the disk that holds, or will hold, `directory`. Takes about a
+/// second and leaves no files.
+///
+/// # Errors
+/// The core could not be started.
+pub fn try_core(directory: &Path) -> Result<Vec<Finding>, CoreError> {
+    let directory = present(directory).to_owned();
+    let config = CoreConfig { name: NAME.to_owned(), placement: Placement::Unbound };
+    let core = run_core(config, move |core| async move {
+        let ring = core.ring();
+        measure(&ring, &directory).await
+    })?;
+    core.join()?.map_err(|error| CoreError::Start { name: NAME.to_owned(), reason: error.to_string() })
+}
+
+/// The directory or its nearest existing ancestor.
+fn present(directory: &Path) -> &Path {
+    let mut named = directory.ancestors().filter(|ancestor| !ancestor.as_os_str().is_empty());
+    named.find(|ancestor| ancestor.exists()).unwrap_or(Path::new("."))
+}
+
+async fn measure(ring: &Rc<Ring>, directory: &Path) -> io::Result<Vec<Finding>> {
+    let wake_up = wake::self_test(ring).await?;
+    let mut found = vec![diagnostics::wake_ups(wake_up, &system::kernel_release())];
+    match scratch(directory) {
+        Ok(scratch) => match self_test::run(ring, &ring.file(scratch.into()), Effort::THOROUGH).await {
+            Ok(test) => {
+                found.push(diagnostics::data_directory(directory, system::is_memory_backed(directory)));
+                let latency = match test.chosen {
+                    SyncStrategy::Linked => test.linked,
+                    SyncStrategy::Dsync => test.dsync,
+                };
+                let [median, tail] = [latency.p50_ns, latency.tail_ns].map(Duration::from_nanos);
+                found.push(diagnostics::flushes(median, tail));
+            }
+            Err(error) => found.push(diagnostics::unusable_directory(directory, &error)),
+        },
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+            found.push(diagnostics::no_direct_io(directory, &error));
+        }
+        Err(error) => found.push(diagnostics::unusable_directory(directory, &error)),
+    }
+    Ok(found)
+}
+
+/// Creates a file with an unguessable name, since the directory may be shared.
+fn scratch(directory: &Path) -> io::Result<File> {
+    let random = getrandom::u64().expect("the kernel's random source works on every supported kernel");
+    files::create_unnamed(&directory.join(format!("evenkeel-{random:016x}.tmp")), ZERO_SLICE_BYTES as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_core_is_tried_where_the_data_will_be_and_leaves_nothing_there() {
+        // The default directory may be in memory, which is a finding of its own.
+        let build = std::env::current_exe().unwrap();
+        let directory = tempfile::tempdir_in(build.parent().unwrap()).unwrap();
+        let found = try_core(&directory.path().join("not/yet/there")).unwrap();
+        let subjects: Vec<_> = found.iter().map(|finding| finding.subject).collect();
+        assert_eq!(subjects, ["wake-ups", "data directory", "flushes"]);
+        assert!(found[1].measured.starts_with(directory.path().to_str().unwrap()), "{found:?}");
+        assert!(found.iter().all(|finding| !finding.is_fatal()), "{found:?}");
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn a_file_is_no_data_directory() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let found = try_core(file.path()).unwrap();
+        assert!(found[1].is_fatal() && found[1].subject == "data directory", "{found:?}");
+    }
+
+    #[test]
+    fn the_nearest_directory_that_is_there_stands_for_the_others() {
+        assert_eq!(present(Path::new("/proc/none/at/all")), Path::new("/proc"));
+        assert_eq!(present(Path::new("none/at/all")), Path::new("."));
+        assert_eq!(present(Path::new("/")), Path::new("/"));
+    }
+}

@@ -1,0 +1,228 @@
+//! Permissions of API users.
+//!
+//! A permission is `read`, `write` or `manage`. Alone it applies to all tables; `read:orders` applies to one, and
+//! `write:logs-*` to a name prefix. User rows, messages and command lines all use this syntax.
+
+use crate::limits::{TABLE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MIN};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+/// Maximum permissions per user.
+pub const RIGHTS_MAX: usize = 100;
+/// The keyword for all permissions, including those of future versions.
+const EVERYTHING: &str = "all";
+/// The keyword for no permissions.
+const NOTHING: &str = "nothing";
+/// The wildcard at the end of a table name.
+const ANY: &str = "*";
+
+/// A permission on a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Permission {
+    /// Reading its items.
+    Read,
+    /// Writing and deleting items.
+    Write,
+    /// Creating, updating and deleting the table itself.
+    Manage,
+}
+
+/// A permission and the tables it applies to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Grant {
+    right: Permission,
+    /// A name, or a prefix followed by `*`.
+    tables: String,
+}
+
+/// A user's permissions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Permissions {
+    /// All permissions on all tables.
+    All,
+    /// These, and nothing else.
+    Only(BTreeSet<Grant>),
+}
+
+/// Why permissions cannot be parsed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PermissionsError {
+    /// An unknown permission.
+    #[error(
+        "{0:?} is not a permission: use read, write or manage, alone for all tables or as in read:orders"
+    )]
+    Unknown(String),
+    /// No table can have such a name.
+    #[error(
+        "{0:?} has no valid table name: use {TABLE_NAME_BYTES_MIN} to {TABLE_NAME_BYTES_MAX} characters \
+         from a-z, A-Z, 0-9, _, . and -, or a prefix followed by *"
+    )]
+    Tables(String),
+    /// `all` or `nothing` is combined with other permissions.
+    #[error("{0} cannot be combined with other permissions")]
+    NotAlone(String),
+    /// Over the limit.
+    #[error(
+        "a user can have at most {RIGHTS_MAX} permissions, not {0}; end a name with * to match many tables"
+    )]
+    TooMany(usize),
+}
+
+impl Permission {
+    const ALL: [Permission; 3] = [Permission::Read, Permission::Write, Permission::Manage];
+
+    /// Its keyword.
+    pub fn name(self) -> &'static str {
+        match self {
+            Permission::Read => "read",
+            Permission::Write => "write",
+            Permission::Manage => "manage",
+        }
+    }
+}
+
+impl Grant {
+    fn covers(&self, table: &str) -> bool {
+        match self.tables.strip_suffix(ANY) {
+            Some(beginning) => table.starts_with(beginning),
+            None => table == self.tables,
+        }
+    }
+}
+
+impl FromStr for Grant {
+    type Err = PermissionsError;
+
+    fn from_str(text: &str) -> Result<Grant, PermissionsError> {
+        let (word, tables) = text.split_once(':').unwrap_or((text, ANY));
+        let right = Permission::ALL.into_iter().find(|right| right.name() == word);
+        let right = right.ok_or_else(|| PermissionsError::Unknown(text.to_owned()))?;
+        let (name, bytes_min) = match tables.strip_suffix(ANY) {
+            Some(beginning) => (beginning, 0),
+            None => (tables, TABLE_NAME_BYTES_MIN),
+        };
+        let is_of_name = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+        if !(bytes_min..=TABLE_NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_of_name) {
+            return Err(PermissionsError::Tables(tables.to_owned()));
+        }
+        Ok(Grant { right, tables: tables.to_owned() })
+    }
+}
+
+impl fmt::Display for Grant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.tables.as_str() {
+            ANY => f.write_str(self.right.name()),
+            tables => write!(f, "{}:{tables}", self.right.name()),
+        }
+    }
+}
+
+impl Permissions {
+    /// Parses permissions. `all` or `nothing` must be the only word.
+    ///
+    /// # Errors
+    /// The first invalid word.
+    pub fn parse<'a>(words: impl IntoIterator<Item = &'a str>) -> Result<Permissions, PermissionsError> {
+        let words: Vec<&str> = words.into_iter().collect();
+        match words.as_slice() {
+            [EVERYTHING] => return Ok(Permissions::All),
+            [NOTHING] => return Ok(Permissions::Only(BTreeSet::new())),
+            _ => {}
+        }
+        if let Some(word) = words.iter().find(|word| [EVERYTHING, NOTHING].contains(word)) {
+            return Err(PermissionsError::NotAlone((*word).to_owned()));
+        }
+        if words.len() > RIGHTS_MAX {
+            return Err(PermissionsError::TooMany(words.len()));
+        }
+        Ok(Permissions::Only(words.into_iter().map(str::parse::<Grant>).collect::<Result<BTreeSet<_>, _>>()?))
+    }
+
+    /// The words that [`Permissions::parse`] reads.
+    pub fn words(&self) -> Vec<String> {
+        match self {
+            Permissions::All => vec![EVERYTHING.to_owned()],
+            Permissions::Only(grants) if grants.is_empty() => vec![NOTHING.to_owned()],
+            Permissions::Only(grants) => grants.iter().map(ToString::to_string).collect(),
+        }
+    }
+
+    /// Whether they include this permission on a table.
+    pub fn allow(&self, right: Permission, table: &str) -> bool {
+        self.hold(|grant| grant.right == right && grant.covers(table))
+    }
+
+    /// Whether they include any permission on a table.
+    pub fn allow_any(&self, table: &str) -> bool {
+        self.hold(|grant| grant.covers(table))
+    }
+
+    /// Whether they include this permission on all tables, including future ones.
+    pub fn allow_everywhere(&self, right: Permission) -> bool {
+        self.hold(|grant| grant.right == right && grant.tables == ANY)
+    }
+
+    fn hold(&self, is_enough: impl Fn(&Grant) -> bool) -> bool {
+        match self {
+            Permissions::All => true,
+            Permissions::Only(grants) => grants.iter().any(is_enough),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rights(words: &str) -> Result<Permissions, PermissionsError> {
+        Permissions::parse(words.split(' '))
+    }
+
+    #[test]
+    fn rights_hold_for_the_tables_that_they_name() {
+        let some = rights("read write:orders manage:logs-*").unwrap();
+        assert!(some.allow(Permission::Read, "orders") && some.allow(Permission::Read, "any"));
+        assert!(some.allow(Permission::Write, "orders") && !some.allow(Permission::Write, "orders2"));
+        assert!(some.allow(Permission::Manage, "logs-1") && !some.allow(Permission::Manage, "logs"));
+        assert!(some.allow_everywhere(Permission::Read) && !some.allow_everywhere(Permission::Write));
+        let one = rights("manage:logs-*").unwrap();
+        assert!(
+            one.allow_any("logs-") && !one.allow_any("orders") && !one.allow_everywhere(Permission::Manage)
+        );
+        let (all, nothing) = (rights("all").unwrap(), rights("nothing").unwrap());
+        for right in Permission::ALL {
+            assert!(all.allow(right, "orders") && all.allow_everywhere(right));
+            assert!(!nothing.allow(right, "orders") && !nothing.allow_any("orders"));
+        }
+    }
+
+    #[test]
+    fn rights_come_back_from_their_words() {
+        for words in ["all", "nothing", "read", "read:a.b_c-D9 write:logs-* manage"] {
+            assert_eq!(rights(words).unwrap().words().join(" "), words);
+        }
+        assert_eq!(rights("read:* read").unwrap().words(), ["read"], "both say the same");
+    }
+
+    #[test]
+    fn what_is_no_right_is_named() {
+        let cases = [
+            ("reed", "\"reed\" is not a permission"),
+            ("", "\"\" is not a permission"),
+            ("Read", "\"Read\" is not a permission"),
+            ("read:", "\"\" has no valid table name"),
+            ("read:ab", "\"ab\" has no valid table name"),
+            ("read:a*b*", "\"a*b*\" has no valid table name"),
+            ("read:or ders", "\"or\" has no valid table name"),
+            ("all read", "all cannot be combined"),
+            ("read nothing", "nothing cannot be combined"),
+        ];
+        for (words, expected) in cases {
+            let error = rights(words).unwrap_err().to_string();
+            assert!(error.starts_with(expected), "{words}: {error}");
+        }
+        assert_eq!(rights(&["read"; 101].join(" ")), Err(PermissionsError::TooMany(101)));
+    }
+}

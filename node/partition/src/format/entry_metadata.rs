@@ -1,0 +1,277 @@
+//! Entry metadata: what a log entry carries besides its operations.
+//!
+//! It is a kind byte, a format version byte and a payload, frozen by tests. Releases up to commit 5fe4256 omitted the
+//! two header bytes, and their logs remain readable: there, lasting metadata is a membership, the four bytes `mark` are
+//! a consistency point, and anything else is a token.
+
+use crate::format::bytes::{Reader, Writer};
+use crate::format::features::{KnownTable, TransactionState};
+use crate::format::membership::Membership;
+use crate::sessions::TokenMetadata;
+use crate::settings;
+use crate::split::Split;
+use evenkeel_model::Timestamp;
+use evenkeel_model::catalogue::PartitionSettings;
+use evenkeel_storage::Entry;
+use std::rc::Rc;
+use thiserror::Error;
+
+const VERSION: u8 = 1;
+
+const MEMBERS: u8 = 1;
+const TOKEN: u8 = 2;
+const MARK: u8 = 3;
+const SETTINGS: u8 = 4;
+const SPLIT: u8 = 5;
+const TABLE: u8 = 6;
+const STANDING: u8 = 7;
+
+const MARK_WITHOUT_KIND: &[u8] = b"mark";
+
+/// The metadata of an entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum EntryMetadata<'a> {
+    /// The new membership, with addresses.
+    Members(Membership),
+    /// A write's token, and what its response must contain.
+    Token(TokenMetadata<'a>),
+    /// A consistency point: a flush must end here.
+    Mark,
+    /// The settings of the table from here on.
+    Settings(PartitionSettings),
+    /// The log ends here, and the child partitions take over.
+    Split(Box<Split>),
+    /// The table features from here on.
+    Table(Rc<KnownTable>),
+    /// The transaction state after this entry.
+    Standing(TransactionState),
+}
+
+/// Entry metadata from a newer release, which this one cannot read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("entry metadata of kind {kind}, version {version} requires a newer version of Evenkeel")]
+pub(crate) struct UnknownMetadata {
+    kind: u8,
+    version: u8,
+}
+
+impl<'a> EntryMetadata<'a> {
+    /// An entry with this metadata. The caller fills in its slot, time and operations.
+    pub fn entry(&self) -> Entry {
+        let mut to = Writer::default();
+        match self {
+            EntryMetadata::Members(members) => {
+                to.raw(&[MEMBERS, VERSION]);
+                members.write(&mut to);
+            }
+            EntryMetadata::Token(token) => {
+                to.raw(&[TOKEN, VERSION]);
+                token.write(&mut to);
+            }
+            EntryMetadata::Mark => to.raw(&[MARK, VERSION]),
+            EntryMetadata::Settings(known) => {
+                to.raw(&[SETTINGS, settings::VERSION]);
+                settings::write(known, &mut to);
+            }
+            EntryMetadata::Split(split) => {
+                to.raw(&[SPLIT, VERSION]);
+                split.write(&mut to);
+            }
+            EntryMetadata::Table(table) => {
+                to.raw(&[TABLE, VERSION]);
+                to.counted(&table.stored);
+            }
+            EntryMetadata::Standing(standing) => {
+                to.raw(&[STANDING, VERSION]);
+                standing.write(&mut to);
+                to.u64(standing.decided.0);
+            }
+        }
+        Entry {
+            note: to.bytes,
+            has_kind: true,
+            lasting: !matches!(self, EntryMetadata::Token(_) | EntryMetadata::Mark),
+            ..Entry::default()
+        }
+    }
+
+    /// Decodes an entry's metadata, if any.
+    pub fn of(entry: &'a Entry) -> Result<Option<EntryMetadata<'a>>, UnknownMetadata> {
+        let (kind, version, bytes) = match &entry.note[..] {
+            [] => return Ok(None),
+            [kind, version, bytes @ ..] if entry.has_kind => (*kind, *version, bytes),
+            MARK_WITHOUT_KIND if !entry.lasting => (MARK, VERSION, &[][..]),
+            bytes => (if entry.lasting { MEMBERS } else { TOKEN }, VERSION, bytes),
+        };
+        let mut from = Reader::new(bytes);
+        let note = match (kind, version) {
+            (MEMBERS, VERSION) => Membership::read(&mut from).map(EntryMetadata::Members),
+            (TOKEN, VERSION) => TokenMetadata::read(&mut from).map(EntryMetadata::Token),
+            (MARK, VERSION) => Some(EntryMetadata::Mark),
+            (SETTINGS, settings::VERSION) => settings::read(&mut from).map(EntryMetadata::Settings),
+            (SPLIT, VERSION) => Split::read(&mut from).map(|split| EntryMetadata::Split(Box::new(split))),
+            (TABLE, VERSION) => {
+                let table = from.counted().and_then(|stored| KnownTable::parse(stored).ok());
+                table.map(|table| EntryMetadata::Table(Rc::new(table)))
+            }
+            (STANDING, VERSION) => {
+                TransactionState::read(&mut from).zip(from.u64()).map(|(standing, decided)| {
+                    EntryMetadata::Standing(TransactionState { decided: Timestamp(decided), ..standing })
+                })
+            }
+            _ => None,
+        };
+        note.filter(|_| from.is_empty()).map(Some).ok_or(UnknownMetadata { kind, version })
+    }
+
+    /// The membership in an entry, if any.
+    pub fn members(entry: &'a Entry) -> Option<Membership> {
+        match EntryMetadata::of(entry) {
+            Ok(Some(EntryMetadata::Members(members))) => Some(members),
+            _ => None,
+        }
+    }
+
+    /// The split in an entry, if any.
+    pub fn split(entry: &'a Entry) -> Option<Box<Split>> {
+        match EntryMetadata::of(entry) {
+            Ok(Some(EntryMetadata::Split(split))) => Some(split),
+            _ => None,
+        }
+    }
+
+    /// The settings in an entry, if any.
+    pub fn settings(entry: &'a Entry) -> Option<PartitionSettings> {
+        match EntryMetadata::of(entry) {
+            Ok(Some(EntryMetadata::Settings(settings))) => Some(settings),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::features::tests::table;
+    use crate::sessions::RequestToken;
+    use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, Throughput};
+    use evenkeel_model::item::ReturnContent;
+    use evenkeel_model::{
+        Generation, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId, encode_item,
+    };
+    use evenkeel_paxos::{MemberId, MemberKind};
+    use evenkeel_storage::MetadataBytes;
+
+    fn members() -> Membership {
+        let place = ShardAddr { node: NodeId(0x11), shard: ShardId(0x21) };
+        Membership::first(&[ReplicaDescriptor { member: MemberId(1), kind: MemberKind::Storage, place }])
+    }
+
+    fn token() -> TokenMetadata<'static> {
+        let token = RequestToken { session: 7, sequence: 0x21, lowest: 0x11 };
+        TokenMetadata { token, new: ReturnContent::Item, old: Some(b"old") }
+    }
+
+    fn settings() -> PartitionSettings {
+        let throughput = Some(Throughput { read_units: 0x11, write_units: 0x12 });
+        PartitionSettings { version: 0x21, throughput, ..PartitionSettings::default() }
+    }
+
+    /// The child rows of a partition with these members.
+    fn halves() -> [PartitionRow; 2] {
+        let descriptors: Vec<ReplicaDescriptor> = members().descriptors().collect();
+        let whole = PartitionRow { id: PartitionId(9), ..PartitionRow::catalogue(descriptors.clone()) };
+        let split = PlannedSplit { key: vec![15], left: PartitionId(11), right: PartitionId(12) };
+        whole.halves(&split, Generation(0x31), &descriptors)
+    }
+
+    fn split() -> EntryMetadata<'static> {
+        let configuration = members().configuration.last().unwrap();
+        let members = Membership { configuration, ..members() };
+        EntryMetadata::Split(Box::new(Split { members, halves: halves().map(Into::into) }))
+    }
+
+    const MEMBERS_BYTES: &str = "000000000100000001000000010000000100210011000000";
+    /// The same members, in a second version that reserves the greatest number.
+    const LAST_MEMBERS_BYTES: &str = "02000000ffffffff01000000010000000100210011000000";
+    const TOKEN_BYTES: &str =
+        "070000000000000000000000000000002100000000000000110000000000000001000000040000006f6c64";
+    const SETTINGS_BYTES: &str =
+        "2100000000000000011100000000000000011200000000000000000000000000000000000000000000000000";
+
+    fn bytes(hex: &str) -> Vec<u8> {
+        (0..hex.len() / 2).map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap()).collect()
+    }
+
+    #[test]
+    fn the_bytes_of_notes_are_frozen() {
+        let standing = TransactionState { prepared: 5, has_tokens: true, decided: Timestamp(0x0302) };
+        for (note, frozen) in [
+            (EntryMetadata::Members(members()), format!("0101{MEMBERS_BYTES}")),
+            (EntryMetadata::Token(token()), format!("0201{TOKEN_BYTES}")),
+            (EntryMetadata::Mark, "0301".to_owned()),
+            (EntryMetadata::Settings(settings()), format!("0401{SETTINGS_BYTES}")),
+            (EntryMetadata::Standing(standing), "070105000000010203000000000000".to_owned()),
+        ] {
+            let entry = note.entry();
+            assert_eq!(entry.note[..], bytes(&frozen), "{note:?}");
+            assert_eq!(EntryMetadata::of(&entry), Ok(Some(note)));
+        }
+        assert_eq!(EntryMetadata::of(&Entry::default()), Ok(None));
+    }
+
+    #[test]
+    fn a_split_holds_the_last_members_and_the_stored_rows_of_both_children() {
+        let entry = split().entry();
+        let rows = halves().map(|row| encode_item(&row.to_attributes()));
+        let counted = |row: &[u8]| [&(row.len() as u32).to_le_bytes()[..], row].concat();
+        let frozen = [bytes("0501"), bytes(LAST_MEMBERS_BYTES), counted(&rows[0]), counted(&rows[1])];
+        assert_eq!(entry.note[..], frozen.concat());
+        assert!(entry.lasting);
+        assert_eq!(EntryMetadata::of(&entry), Ok(Some(split())));
+        assert_eq!(crate::children_of(true, &entry.note), Some(halves()));
+        for end in [2, 20, 30, entry.note.len() - 1] {
+            let cut = Entry { note: MetadataBytes::from_slice(&entry.note[..end]), ..entry.clone() };
+            assert_eq!(
+                EntryMetadata::of(&cut),
+                Err(UnknownMetadata { kind: SPLIT, version: VERSION }),
+                "{end}"
+            );
+        }
+    }
+
+    #[test]
+    fn what_a_table_has_partitions_do_is_its_stored_row() {
+        let known = table(7);
+        let entry = EntryMetadata::Table(known.clone()).entry();
+        let length = (known.stored.len() as u32).to_le_bytes();
+        assert_eq!(entry.note[..], [&[TABLE, VERSION][..], &length, &known.stored].concat());
+        assert!(entry.lasting && EntryMetadata::Standing(TransactionState::default()).entry().lasting);
+        assert_eq!(EntryMetadata::of(&entry), Ok(Some(EntryMetadata::Table(known))));
+    }
+
+    #[test]
+    fn the_note_of_nearly_every_write_lies_in_its_entry() {
+        let note = EntryMetadata::Token(TokenMetadata { old: None, ..token() }).entry().note;
+        assert!(!note.spilled(), "{} bytes", note.len());
+    }
+
+    #[test]
+    fn notes_without_a_kind_are_read() {
+        let without = |note: Vec<u8>, lasting| Entry { note: note.into(), lasting, ..Entry::default() };
+        assert_eq!(EntryMetadata::members(&without(bytes(MEMBERS_BYTES), true)), Some(members()));
+        assert_eq!(
+            EntryMetadata::of(&without(bytes(TOKEN_BYTES), false)),
+            Ok(Some(EntryMetadata::Token(token())))
+        );
+        assert_eq!(EntryMetadata::of(&without(b"mark".to_vec(), false)), Ok(Some(EntryMetadata::Mark)));
+    }
+
+    #[test]
+    fn a_note_of_a_newer_program_is_refused_by_name() {
+        for note in [vec![9, 1], vec![3, 2], vec![3, 1, 0], vec![1, 1, 7]] {
+            let entry = Entry { note: note.clone().into(), has_kind: true, ..Entry::default() };
+            assert_eq!(EntryMetadata::of(&entry), Err(UnknownMetadata { kind: note[0], version: note[1] }));
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Replica mutants, which the simulator and tests enable one at a time ([`Runtime::mutant_enabled`]). Passing tests prove little
+//! unless they catch each of these.
+//!
+//! [`Runtime::mutant_enabled`]: evenkeel_host::Runtime::mutant_enabled
+
+use evenkeel_host::Mutant;
+
+/// The lease is not checked again after a read's data has been read.
+pub const LEASE_NOT_CHECKED_AGAIN: Mutant = Mutant("partition: the lease is not checked before the reply");
+/// A lease is relied on after its clock has stood still.
+pub const PAUSE_UNNOTICED: Mutant =
+    Mutant("partition: a lease outlives a pause that the clock has not counted");
+/// An eventually consistent read sees entries that are not chosen.
+pub const EVENTUAL_READ_OF_ACCEPTED: Mutant =
+    Mutant("partition: an eventual read sees accepted but unchosen state");
+/// A retried write is treated as new.
+pub const DUPLICATE_APPLIED_TWICE: Mutant = Mutant("partition: a duplicate is applied twice");
+/// A retried write whose outcome was evicted is treated as new.
+pub const FORGOTTEN_APPLIED_AGAIN: Mutant =
+    Mutant("partition: a write whose outcome is forgotten is applied again");
+/// A new leader does not look for tokens in the log that it adopts.
+pub const PENDING_TOKENS_FORGOTTEN: Mutant =
+    Mutant("partition: a new leader forgets the tokens of what it adopts");
+/// A snapshot is handed over without the outcomes.
+pub const TOKENS_LOST_IN_SNAPSHOT: Mutant = Mutant("partition: a snapshot goes without its tokens");
+/// The sender of a snapshot relies on the shared WAL for the entries after it.
+pub const BACKLOG_NOT_KEPT: Mutant = Mutant("partition: the log after a snapshot is not kept");
+/// Writes may outpace a snapshot transfer.
+pub const WRITES_NOT_THROTTLED: Mutant = Mutant("partition: writes are not throttled for a snapshot");
+/// Writes are throttled for a receiver that is dead or stalled.
+pub const STALLED_RECEIVER_THROTTLES: Mutant = Mutant("partition: a stalled receiver throttles writes");
+/// The leader demands a newer snapshot than the one that it is sending.
+pub const BEGIN_PAST_SNAPSHOT: Mutant = Mutant("partition: a leader demands a second snapshot");
+/// A checkpoint is made without the outcomes.
+pub const TOKENS_LOST_IN_CHECKPOINT: Mutant = Mutant("partition: a checkpoint goes without its tokens");
+/// Recovery does not restore the outcomes of logged entries.
+pub const TOKENS_LOST_AT_START: Mutant = Mutant("partition: a start forgets the tokens in the log");
+/// A failed condition is reported before the image it was checked against is chosen.
+pub const UNCHOSEN_REVEALED: Mutant = Mutant("partition: a failed condition reveals an unchosen write");
+/// A write is acknowledged when it is proposed.
+pub const ANSWERED_BEFORE_CHOSEN: Mutant = Mutant("partition: a write is answered before it is chosen");
+/// A message leaves before the write that it vouches for is durable.
+pub const SENT_BEFORE_DURABLE: Mutant = Mutant("partition: a message leaves before its record is durable");
+/// Conditions and updates use the applied image, not the newest proposed one.
+pub const CONDITION_ON_APPLIED: Mutant =
+    Mutant("partition: a condition is held against applied instead of proposed state");
+/// A member whose WAL lost records keeps participating.
+pub const LOST_RECORDS_IGNORED: Mutant = Mutant("partition: a member whose log lost records takes part");
+/// Two writes of a key read it at the same time.
+pub const LATCH_NOT_HELD: Mutant = Mutant("partition: the latch of a key is let go before the proposal");
+/// A new member gets the first id above the current members instead of the reserved one.
+pub const NUMBER_REUSED: Mutant = Mutant("partition: a number is given to two members");
+/// A new member counts as caught up before it is.
+pub const SWAP_BEFORE_LEARNED: Mutant =
+    Mutant("partition: a member is taken in before it has learned the log");
+/// A log replica trims entries as soon as they are chosen.
+pub const LOG_LET_GO_EARLY: Mutant =
+    Mutant("partition: a log replica lets go of what only one other disk holds");
+/// A log replica answers eventually consistent reads.
+pub const LOG_REPLICA_READ: Mutant = Mutant("partition: a log replica serves reads");
+/// A command to drop one member drops whichever is there.
+pub const LATE_DROP_OBEYED: Mutant = Mutant("partition: a late order drops a newer member");
+/// A parent's leader keeps serving after the split.
+pub const SERVES_AFTER_SPLIT: Mutant = Mutant("partition: a partition answers after it was split");
+/// Child partitions do not inherit the parent's write outcomes.
+pub const OUTCOMES_LOST_IN_SPLIT: Mutant = Mutant("partition: a split loses the tokens");
+/// Child partitions do not inherit the parent's clock.
+pub const CLOCK_LOST_IN_SPLIT: Mutant = Mutant("partition: a split loses the clock");
+/// An item is written without its feed change.
+pub const CHANGE_LEFT_OUT: Mutant = Mutant("partition: a write leaves its change out");
+/// An item is written with its change twice.
+pub const CHANGE_DOUBLED: Mutant = Mutant("partition: a write has its change twice");
+/// A new leader uses the last applied table row instead of a newer one in its log.
+pub const FEATURES_AS_APPLIED: Mutant =
+    Mutant("partition: a new leader takes its duties from what is applied");
+/// The feed exposes changes that are not chosen.
+pub const UNCHOSEN_CHANGE_READ: Mutant = Mutant("partition: a feed shows changes that are not chosen");
+/// An index applies changes regardless of its cursor.
+pub const CURSOR_IGNORED: Mutant = Mutant("partition: an index takes changes that do not follow what it has");
+/// An index writes its cursor and its rows in separate entries.
+pub const CURSOR_APART: Mutant = Mutant("partition: the cursor of a feed is not written with the rows");
+/// A new index leader reads its cursors before its adopted entries are applied.
+pub const CURSORS_READ_EARLY: Mutant = Mutant("partition: cursors are read before the log is applied");
+/// The right child of an index partition does not inherit the cursors.
+pub const CURSORS_LOST_IN_SPLIT: Mutant = Mutant("partition: a split loses the cursors");
+/// An item may change while it is read for a new index.
+pub const REFILL_WITHOUT_LATCH: Mutant = Mutant("partition: an index is filled without the latches of items");
+/// An item is deleted on the basis of an outdated TTL.
+pub const EXPIRY_UNCHECKED: Mutant = Mutant("partition: an item expires that was renewed");
+/// The leader never deletes an item whose TTL has a fraction, like earlier releases.
+pub const FRACTIONAL_TTL_IGNORED: Mutant = Mutant("partition: a TTL with a fraction never expires");
+/// A new leader does not know which items are prepared.
+pub const LOCKS_FORGOTTEN: Mutant = Mutant("partition: a new leader forgets what is prepared");
+/// A prepare is accepted although it is older than the state it meets.
+pub const OLD_PREPARE_TAKEN: Mutant = Mutant("partition: a late copy of a transaction is prepared");
+/// A transactional read can see items before their commit is applied.
+pub const LOCK_LET_GO_EARLY: Mutant = Mutant("partition: a lock ends before the commit is applied");
+/// A split separates a transaction token from its first item.
+pub const TOKEN_LEFT_BEHIND: Mutant =
+    Mutant("partition: a split parts an item from the name of its transaction");
+/// A partition splits while it has prepared items.
+pub const SPLIT_WHILE_PREPARED: Mutant = Mutant("partition: a split forgets what is prepared");
+/// Only the partition with the first action knows the transaction token.
+pub const NAME_IN_FIRST_GROUP_ONLY: Mutant =
+    Mutant("partition: a transaction is known by its name in one partition only");
+/// An index acknowledges changes before their entry is chosen.
+pub const CURSOR_BEFORE_CHOSEN: Mutant = Mutant("partition: a cursor is told before it is chosen");
+/// A possibly deposed leader reports that nothing is prepared.
+pub const NOTHING_PREPARED_UNSURE: Mutant =
+    Mutant("partition: a leader that is not sure says that nothing is prepared");
+/// A core participates although peers have seen more than its WAL holds.
+pub const OLD_COPY_TAKEN_IN: Mutant =
+    Mutant("partition: a disk that was put back from an older copy is taken in");
+/// A time is treated as closed although a later leader may still write at it.
+pub const SECOND_LEFT_OPEN: Mutant = Mutant("partition: a second is archived that is not over");
+/// A create command creates a restored partition empty.
+pub const MADE_EMPTY: Mutant = Mutant("partition: a restored partition is made empty");
+/// A leader stamps writes with its own wall clock, whatever other nodes report.
+pub const LOCAL_CLOCK_TRUSTED: Mutant = Mutant("partition: the local wall clock is trusted");
+/// A time is closed while a transaction that was prepared by then is open.
+pub const CLOSED_WHILE_PREPARED: Mutant = Mutant("partition: a backup ignores open transactions");
+/// A watermark passes a transaction that is open.
+pub const WATERMARK_PASSES_PREPARED: Mutant = Mutant("partition: a watermark ignores open transactions");

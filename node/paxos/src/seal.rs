@@ -1,0 +1,69 @@
+//! Sealing a log with a final entry.
+//!
+//! The entry repeats the configuration. Acceptors and candidates treat it as a membership change: it excludes other
+//! changes, and a candidate that finds it in phase 1 gets it chosen. No leader proposes anything after it, not even a
+//! no-op.
+//!
+//! The caller decides what happens to the group next. It must stop serving reads on the leader, which is the first to
+//! learn that the entry is chosen, at that moment. The others learn it from that leader or from one elected after its
+//! lease expired. A member that knows the log is sealed therefore knows that the group serves no more reads.
+
+use crate::configuration::{Configuration, Member, MemberKind};
+use crate::entry::EntryKind;
+use crate::output::Output;
+use crate::replica::{ProposeError, Replica, Role};
+use crate::settings::{Environment, Time, trap};
+use evenkeel_model::Slot;
+
+/// Maximum lag of a member, in entries, for sealing the log. One that lags more would take too long to catch up.
+const LACKED_MAX: u64 = 1000;
+
+impl Replica {
+    /// Returns the configuration for the final entry, if it may be proposed now. All members must be intact storage
+    /// replicas that support this leader and are nearly caught up, and no membership change may be pending.
+    ///
+    /// # Errors
+    /// See [`ProposeError`]. [`ProposeError::SwapPending`] means not ready yet.
+    pub fn may_end(&self, now: Time, facts: &impl Environment) -> Result<Configuration, ProposeError> {
+        let Role::Leading(leading) = &self.role else { return Err(self.refusal()) };
+        let (now, end) = (self.now.max(now), self.log.end().slot);
+        let is_ready = |Member { id, kind }: Member| {
+            let lacked = end.0.saturating_sub(leading.durable(self.id(), id).0);
+            let is_whole = kind == MemberKind::Storage && !facts.is_damaged(id);
+            is_whole && lacked <= LACKED_MAX && self.supports(now, facts, id)
+        };
+        let is_open = leading.opened != Slot(0) && self.log.chosen().slot >= leading.opened;
+        let is_changing = self.log.pending().is_some() || leading.joining.is_some();
+        let members = *self.log.configuration();
+        if !is_open || is_changing || !members.members().all(is_ready) {
+            return Err(ProposeError::SwapPending);
+        }
+        members.last().ok_or(ProposeError::SwapPending)
+    }
+
+    /// Proposes the final entry after [`Replica::end`] and returns its slot. It is sent by [`Replica::send_proposed`]
+    /// and takes effect once chosen.
+    ///
+    /// # Errors
+    /// As [`Replica::may_end`], or [`ProposeError::BadSwap`] if that now returns a different configuration.
+    pub fn end_with(
+        &mut self,
+        now: Time,
+        last: Configuration,
+        checksum: u128,
+        facts: &impl Environment,
+        out: &mut Output,
+    ) -> Result<Slot, ProposeError> {
+        if self.may_end(now, facts)? != last {
+            return Err(ProposeError::BadSwap);
+        }
+        let mut step = self.begin_step(now, facts, out);
+        self.append_own(&mut step, &[checksum], EntryKind::Swap(last));
+        Ok(self.log.end().slot)
+    }
+
+    /// Whether the log's final entry is chosen.
+    pub(crate) fn has_ended(&self, facts: &impl Environment) -> bool {
+        self.log.configuration().is_last() && !trap!(facts, EntryBehindTheLast)
+    }
+}

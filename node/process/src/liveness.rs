@@ -1,0 +1,59 @@
+//! Liveness heartbeats of worker threads: a node's shards, a router's workers. A stalled thread serves none of its
+//! connections and does not recover.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// A thread without a heartbeat for this long is stalled. Each beats every few seconds regardless of load.
+const STANDS_STILL_AFTER: Duration = Duration::from_secs(30);
+
+/// Each thread's last heartbeat.
+#[derive(Debug)]
+pub struct Liveness {
+    /// The threads' name in messages.
+    name: &'static str,
+    beats: Mutex<Vec<Instant>>,
+}
+
+impl Liveness {
+    /// Tracks `threads` threads, each with an initial heartbeat at `now`.
+    pub fn new(name: &'static str, threads: usize, now: Instant) -> Liveness {
+        Liveness { name, beats: Mutex::new(vec![now; threads]) }
+    }
+
+    /// Records a heartbeat.
+    pub fn beat(&self, thread: usize, now: Instant) {
+        self.beats.lock().unwrap_or_else(PoisonError::into_inner)[thread] = now;
+    }
+
+    /// Checks that no thread is stalled.
+    ///
+    /// # Errors
+    /// Which one is stalled, and for how long.
+    pub fn moves(&self, now: Instant) -> Result<(), String> {
+        let beats = self.beats.lock().unwrap_or_else(PoisonError::into_inner);
+        let still = beats.iter().map(|beat| now.saturating_duration_since(*beat)).enumerate();
+        match still.max_by_key(|(_, still)| *still).filter(|(_, still)| *still > STANDS_STILL_AFTER) {
+            Some((thread, still)) => {
+                Err(format!("{} {thread} has been stalled for {} seconds", self.name, still.as_secs()))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thread_that_has_long_not_beaten_stands_still() {
+        let now = Instant::now();
+        let (pulse, later) = (Liveness::new("shard", 2, now), now + Duration::from_secs(45));
+        pulse.beat(1, now + Duration::from_secs(40));
+        assert_eq!(pulse.moves(now + STANDS_STILL_AFTER), Ok(()));
+        assert_eq!(pulse.moves(later).unwrap_err(), "shard 0 has been stalled for 45 seconds");
+        pulse.beat(0, later);
+        assert_eq!(pulse.moves(later), Ok(()));
+    }
+}

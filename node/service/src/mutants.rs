@@ -1,0 +1,16 @@
+//! Mutants of the service, which the simulator enables one at a time ([`Runtime::mutant_enabled`](evenkeel_host::Runtime::mutant_enabled)).
+
+use evenkeel_host::Mutant;
+
+/// A request for a split partition is rejected although the child that owns its key is here.
+pub const KEY_NOT_FORWARDED: Mutant = Mutant("service: a request is not forwarded to a child partition");
+/// A range of a split partition is read from the one child that is here.
+pub const ABSENT_CHILD_SKIPPED: Mutant = Mutant("service: a range skips a child partition that is not here");
+/// A page that fills up with the last item of one child claims to be the last page.
+pub const RANGE_ENDS_AT_SPLIT: Mutant = Mutant("service: a full page ends its range at the split key");
+/// The capacity reserved for a write is refunded although the write is applied.
+pub const WRITE_NOT_CHARGED: Mutant = Mutant("service: a write is not charged");
+/// A native client is treated like a router, which has charged the table already.
+pub const TABLE_QUOTA_IGNORED: Mutant = Mutant("service: native clients bypass their table's throughput");
+/// A write is applied, and its client is told that it was throttled.
+pub const THROTTLED_WRITE_APPLIED: Mutant = Mutant("service: a throttled write is applied");

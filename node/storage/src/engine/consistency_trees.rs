@@ -1,0 +1,72 @@
+//! Pins trees flushed at consistency points, for comparison with other replicas.
+//!
+//! A comparison outlasts later flushes, which free the previous tree's pages. On request, the next consistency point's
+//! tree is therefore pinned until the caller releases it.
+
+use super::{ConsistencyPoint, Engine};
+use crate::{
+    space::{Page, PageKind, PageReference, Pages, Pin, RootReference},
+    tree::{TreeError, compare::Side},
+};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::PartitionId;
+use std::{collections::HashMap, rc::Rc};
+
+/// The latest consistency point's tree for each partition that requested it; `None` until there is one.
+pub(super) type ConsistencyTrees<D, R> = HashMap<PartitionId, Option<Rc<ConsistencyTree<D, R>>>>;
+
+/// A partition's pinned tree at a consistency point.
+pub struct ConsistencyTree<D: Disk, R: Runtime> {
+    /// The consistency point and its content hash.
+    pub mark: ConsistencyPoint,
+    /// The tree, unless it is empty.
+    pub root: Option<RootReference>,
+    pages: Pages<D, R>,
+    _pin: Pin<D, R>,
+}
+
+impl<D: Disk, R: Runtime> ConsistencyTree<D, R> {
+    /// The tree, as one side of a comparison.
+    pub fn side(&self) -> Side<'_, Pages<D, R>> {
+        Side { pages: &self.pages, root: self.root }
+    }
+
+    /// Reads a page of the tree.
+    ///
+    /// # Errors
+    /// It could not be read.
+    pub async fn page(&self, page: PageReference, kind: PageKind) -> Result<Page<D::Buffer>, TreeError> {
+        Ok(self.pages.read(page, kind).await?)
+    }
+}
+
+impl<D: Disk, R: Runtime> Engine<D, R> {
+    /// Pins the tree of each of a partition's future consistency points until the next one. Ends with
+    /// `let_go_of_marks`.
+    pub fn keep_marks(&self, id: PartitionId) {
+        self.inner.marked.borrow_mut().entry(id).or_default();
+    }
+
+    /// The latest consistency point's tree since pinning was requested.
+    pub fn marked_tree(&self, id: PartitionId) -> Option<Rc<ConsistencyTree<D, R>>> {
+        self.inner.marked.borrow().get(&id)?.clone()
+    }
+
+    /// Stops pinning a partition's consistency point trees.
+    pub fn let_go_of_marks(&self, id: PartitionId) {
+        self.inner.marked.borrow_mut().remove(&id);
+    }
+
+    /// Pins the tree just flushed at a consistency point, if requested.
+    pub(super) fn keep_if_wanted(
+        &self,
+        id: PartitionId,
+        mark: ConsistencyPoint,
+        root: Option<RootReference>,
+    ) {
+        if let Some(kept) = self.inner.marked.borrow_mut().get_mut(&id) {
+            let pages = self.inner.pages.clone();
+            *kept = Some(Rc::new(ConsistencyTree { mark, root, _pin: pages.pin(), pages }));
+        }
+    }
+}

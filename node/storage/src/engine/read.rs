@@ -1,0 +1,440 @@
+//! Reads merge three layers: pending entries, the memtable and the tree.
+//!
+//! A read captures the memtable and root together and pins the tree before its first await, so concurrent flushes are
+//! invisible. A range is read leaf by leaf, each at its own point in time, with read-ahead.
+//!
+//! Tombstones never end a page. A read yields while it skips them, and reports them so that a flush removes them.
+
+use super::{
+    Engine, KeyAndImage, LatestImage, Page, RangeQuery, damage::ContentVersion, scans::SCAN_PAGE_BYTES_MIN,
+};
+use crate::{
+    error::{ReadError, TooManyFrozen},
+    key_bounds::KeyBounds,
+    limits::PAGE_MEMORY_BYTES_MAX,
+    memtable::{self, MemtableEntry},
+    mutants,
+    partition::Partition,
+    space::{self, RootReference},
+    tree::{self, Leaf, RangeHint, ReadAhead},
+};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{PartitionId, Slot, item::stored_item_bytes};
+use std::{cmp::Ordering, iter::Peekable, ops::ControlFlow, rc::Rc};
+
+/// A read yields to other tasks each time it has skipped this many tombstones.
+const SKIPS_PER_YIELD: u64 = 128;
+/// A read may skip this many tombstones, and one per item that it returns, before they count towards a flush.
+const FREE_SKIPS: u64 = 16;
+
+/// A tree with pinned pages.
+pub(super) struct PinnedTree<D: Disk, R: Runtime> {
+    pub(super) edition: ContentVersion,
+    pub(super) root: RootReference,
+    pin: space::Pin<D, R>,
+}
+
+/// A cursor over a tree's leaves.
+struct Leaves<D: Disk, R: Runtime> {
+    edition: ContentVersion,
+    root: RootReference,
+    ahead: ReadAhead<D, R>,
+}
+
+impl<D: Disk, R: Runtime> Engine<D, R> {
+    /// The newest image of a key, applied or not. A caller that relies on it must keep others from changing
+    /// the key meanwhile.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn newest(&self, id: PartitionId, key: &[u8]) -> Result<LatestImage, ReadError> {
+        let tree = {
+            let partitions = self.inner.partitions.borrow();
+            let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
+            match partition.content.newest(key) {
+                Some(newest) => return Ok(newest),
+                None => self.pin_tree(id, partition),
+            }
+        };
+        Ok(LatestImage { image: self.get_below(tree, key).await?, pending: None })
+    }
+
+    /// The applied image of a key.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn get(&self, id: PartitionId, key: &[u8]) -> Result<Option<Rc<[u8]>>, ReadError> {
+        let tree = {
+            let partitions = self.inner.partitions.borrow();
+            let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
+            match partition.content.memtable().get(key) {
+                Some(held) => return Ok(held.clone()),
+                None => self.pin_tree(id, partition),
+            }
+        };
+        self.get_below(tree, key).await
+    }
+
+    pub(super) fn pin_tree(&self, id: PartitionId, partition: &Partition) -> Option<PinnedTree<D, R>> {
+        let edition = ContentVersion::of(id, partition);
+        partition.content.tree().map(|root| PinnedTree { edition, root, pin: self.inner.pages.pin() })
+    }
+
+    async fn get_below(
+        &self,
+        tree: Option<PinnedTree<D, R>>,
+        key: &[u8],
+    ) -> Result<Option<Rc<[u8]>>, ReadError> {
+        let Some(tree) = tree else { return Ok(None) };
+        let found = tree::get(&self.inner.pages, &tree.root, key).await;
+        Ok(found.inspect_err(|error| self.meet(tree.edition, error))?)
+    }
+
+    /// A page of the applied items of a range.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn range(&self, id: PartitionId, query: RangeQuery) -> Result<Page, ReadError> {
+        let is_scan = self.inner.scans.borrow_mut().resume(id, &query);
+        let RangeQuery { lower, upper, reverse, items_max, bytes_max } = query;
+        let mut rest = RemainingRange { lower, upper, reverse, leaf: None };
+        let mut page = PageBuilder::new(items_max, bytes_max as u64, PAGE_MEMORY_BYTES_MAX);
+        page.is_scan = is_scan;
+        let present = |rest: &mut RemainingRange| {
+            let partitions = self.inner.partitions.borrow();
+            let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
+            if !self.inner.runtime.mutant_enabled(mutants::CLIP_FORGOTTEN) {
+                rest.stay_within(partition.content.memtable().clip());
+            }
+            Ok::<_, ReadError>(self.pin_tree(id, partition).map(|tree| self.leaves(&tree, is_scan)))
+        };
+        let mut leaves = present(&mut rest)?;
+        loop {
+            let leaf = self.next_leaf(leaves.as_mut(), &mut rest, &page).await?;
+            let step = {
+                let partitions = self.inner.partitions.borrow();
+                let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
+                if partition.content.tree() != leaves.as_ref().map(|leaves| leaves.root) {
+                    // A flush has moved memtable items into the tree, so this leaf is stale.
+                    leaves = present(&mut rest)?;
+                    continue;
+                }
+                let part = rest.within(&leaf);
+                let above = partition.content.memtable().range(part.lower, part.upper, reverse);
+                let step = page.take(&leaf, above, &part);
+                self.count_skips(id, partition, page.take_excess_skips());
+                step
+            };
+            if self.advance(step, leaf, &mut rest).await.is_break() {
+                if let Some(end) = page.end_of_scan() {
+                    self.inner.scans.borrow_mut().pause(id, reverse, end);
+                }
+                return Ok(page.done());
+            }
+        }
+    }
+
+    /// Moves past what a step has covered. Breaks if the page is complete.
+    async fn advance(&self, step: Step, leaf: Leaf, rest: &mut RemainingRange) -> ControlFlow<()> {
+        match step {
+            Step::PageFull => ControlFlow::Break(()),
+            Step::LeafDone => rest.leave(&leaf),
+            Step::YieldAt(tombstone) => {
+                rest.resume_after(&tombstone, leaf);
+                self.inner.pages.disk().give_way().await;
+                ControlFlow::Continue(())
+            }
+        }
+    }
+
+    fn leaves(&self, tree: &PinnedTree<D, R>, is_scan: bool) -> Leaves<D, R> {
+        let mut ahead = ReadAhead::new(self.inner.pages.clone(), tree.pin.clone());
+        ahead.passes_through = is_scan;
+        Leaves { edition: tree.edition, root: tree.root, ahead }
+    }
+
+    /// The first leaf of the remaining range; empty if the tree is. Read-ahead is limited to what fits the page, except
+    /// in scans.
+    async fn next_leaf(
+        &self,
+        leaves: Option<&mut Leaves<D, R>>,
+        rest: &mut RemainingRange,
+        page: &PageBuilder,
+    ) -> Result<Leaf, ReadError> {
+        if let Some(leaf) = rest.leaf.take() {
+            return Ok(leaf);
+        }
+        let Some(Leaves { edition, root, ahead }) = leaves else { return Ok(Leaf::default()) };
+        let (items, bytes) = page.room();
+        let RemainingRange { lower, upper, reverse, .. } = rest;
+        let wanted = RangeHint { lower, upper: upper.as_deref(), reverse: *reverse, items, bytes };
+        let found = tree::first_leaf(ahead, root, wanted).await;
+        Ok(found.inspect_err(|error| self.meet(*edition, error))?)
+    }
+
+    /// Takes a snapshot of the applied state.
+    ///
+    /// # Errors
+    /// See [`TooManyFrozen`].
+    ///
+    /// # Panics
+    /// If the partition is not here.
+    pub fn pin(&self, id: PartitionId) -> Result<Pinned<D, R>, TooManyFrozen> {
+        let mut partitions = self.inner.partitions.borrow_mut();
+        let pinned = partitions.counted(id, |partition| {
+            let memtable = partition.content.pin(partition.tail.applied().slot)?;
+            Ok::<_, TooManyFrozen>((memtable, self.pin_tree(id, partition)))
+        });
+        let (memtable, tree) = pinned.expect("only a partition that is here is pinned")?;
+        Ok(Pinned { engine: self.clone(), memtable, tree: tree.map(Rc::new) })
+    }
+}
+
+/// An immutable snapshot of a partition. Clones share it.
+pub struct Pinned<D: Disk, R: Runtime> {
+    engine: Engine<D, R>,
+    memtable: memtable::Pinned,
+    tree: Option<Rc<PinnedTree<D, R>>>,
+}
+
+impl<D: Disk, R: Runtime> Clone for Pinned<D, R> {
+    fn clone(&self) -> Self {
+        Pinned { engine: self.engine.clone(), memtable: self.memtable.clone(), tree: self.tree.clone() }
+    }
+}
+
+impl<D: Disk, R: Runtime> Pinned<D, R> {
+    /// The last slot applied to it.
+    pub fn slot(&self) -> Slot {
+        self.memtable.slot()
+    }
+
+    /// The items in key order from `lower` (inclusive) on: at least one, and not many more than fit into
+    /// `memory_bytes` of keys and images.
+    ///
+    /// # Errors
+    /// A page could not be read.
+    pub async fn items_from(&self, lower: &[u8], memory_bytes: usize) -> Result<Page, ReadError> {
+        let mut rest = RemainingRange { lower: lower.to_vec(), upper: None, reverse: false, leaf: None };
+        rest.stay_within(self.memtable.clip());
+        let mut page = PageBuilder::new(usize::MAX, u64::MAX, memory_bytes);
+        let mut leaves = self.tree.as_deref().map(|tree| self.engine.leaves(tree, false));
+        loop {
+            let leaf = self.engine.next_leaf(leaves.as_mut(), &mut rest, &page).await?;
+            let part = rest.within(&leaf);
+            let above = self.memtable.range(part.lower, part.upper);
+            let step = page.take(&leaf, above, &part);
+            if self.engine.advance(step, leaf, &mut rest).await.is_break() {
+                return Ok(page.done());
+            }
+        }
+    }
+}
+
+/// The part of a range that is still to be read.
+struct RemainingRange {
+    lower: Vec<u8>,
+    upper: Option<Vec<u8>>,
+    reverse: bool,
+    /// The leaf in which it begins, if the read has yielded inside that leaf.
+    leaf: Option<Leaf>,
+}
+
+/// Why a read stopped taking items from a leaf.
+enum Step {
+    /// There is one item more than the page takes.
+    PageFull,
+    LeafDone,
+    /// Other tasks run before the read continues after this tombstone.
+    YieldAt(Rc<[u8]>),
+}
+
+/// The part of a range that one leaf covers.
+struct Part<'a> {
+    lower: &'a [u8],
+    upper: Option<&'a [u8]>,
+    reverse: bool,
+}
+
+impl RemainingRange {
+    /// Restricts the range to this partition's keys.
+    fn stay_within(&mut self, clip: &KeyBounds) {
+        clip.narrow(&mut self.lower, &mut self.upper);
+    }
+
+    fn within<'a>(&'a self, leaf: &'a Leaf) -> Part<'a> {
+        let lower = leaf.lower.as_deref().unwrap_or_default().max(&self.lower);
+        let upper = match (leaf.upper.as_deref(), self.upper.as_deref()) {
+            (Some(leaf), Some(asked)) => Some(leaf.min(asked)),
+            (leaf, asked) => leaf.or(asked),
+        };
+        Part { lower, upper, reverse: self.reverse }
+    }
+
+    /// Continues after a key inside a leaf.
+    fn resume_after(&mut self, key: &[u8], leaf: Leaf) {
+        match self.reverse {
+            true => self.upper = Some(key.to_vec()),
+            false => self.lower = [key, &[0]].concat(),
+        }
+        self.leaf = Some(leaf);
+    }
+
+    /// Continues after the leaf, unless the range ends in it.
+    fn leave(&mut self, leaf: &Leaf) -> ControlFlow<()> {
+        if self.reverse {
+            let Some(next) = leaf.lower.as_deref().filter(|next| *next > &self.lower[..]) else {
+                return ControlFlow::Break(());
+            };
+            self.upper = Some(next.to_vec());
+        } else {
+            let inside = |next: &&[u8]| self.upper.as_deref().is_none_or(|upper| *next < upper);
+            let Some(next) = leaf.upper.as_deref().filter(inside) else { return ControlFlow::Break(()) };
+            self.lower = next.to_vec();
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// A page being filled.
+struct PageBuilder {
+    page: Page,
+    items_max: usize,
+    bytes_max: u64,
+    memory_bytes_max: usize,
+    item_bytes: u64,
+    memory_bytes: usize,
+    /// Whether the reader will probably want the next page too.
+    is_scan: bool,
+    /// Tombstones skipped, and how many of them were counted towards a flush.
+    skips: u64,
+    counted_skips: u64,
+}
+
+impl PageBuilder {
+    fn new(items_max: usize, bytes_max: u64, memory_bytes_max: usize) -> Self {
+        let page = Page { items: Vec::new(), more: false };
+        PageBuilder {
+            page,
+            items_max,
+            bytes_max,
+            memory_bytes_max,
+            item_bytes: 0,
+            memory_bytes: 0,
+            is_scan: false,
+            skips: 0,
+            counted_skips: 0,
+        }
+    }
+
+    /// How many more items the reader will use, and how many bytes of them: what the page takes, or all for a scan.
+    /// As many tombstones as were skipped so far may follow.
+    fn room(&self) -> (u64, u64) {
+        if self.is_scan {
+            return (u64::MAX, u64::MAX);
+        }
+        let items = self.items_max.saturating_sub(self.page.items.len());
+        let memory_bytes = self.memory_bytes_max.saturating_sub(self.memory_bytes);
+        (
+            (items as u64).saturating_add(self.counted_skips),
+            self.bytes_max.saturating_sub(self.item_bytes).min(memory_bytes as u64),
+        )
+    }
+
+    /// The skips beyond the [free ones](FREE_SKIPS), since the last call.
+    fn take_excess_skips(&mut self) -> u64 {
+        let excess =
+            self.skips.saturating_sub(FREE_SKIPS + self.page.items.len() as u64 + self.counted_skips);
+        self.counted_skips += excess;
+        excess
+    }
+
+    /// Adds a subrange's items to the page; memtable entries shadow those of the leaf.
+    fn take<'a>(
+        &mut self,
+        leaf: &'a Leaf,
+        above: impl Iterator<Item = (&'a Rc<[u8]>, &'a MemtableEntry)>,
+        part: &Part<'_>,
+    ) -> Step {
+        let first = leaf.items.partition_point(|(key, _)| &key[..] < part.lower);
+        let end = part
+            .upper
+            .map_or(leaf.items.len(), |upper| leaf.items.partition_point(|(key, _)| &key[..] < upper));
+        let below = &leaf.items[first..end.max(first)];
+        if part.reverse {
+            self.take_merged(MergeIterator {
+                below: below.iter().rev().peekable(),
+                above: above.peekable(),
+                reverse: true,
+            })
+        } else {
+            self.take_merged(MergeIterator {
+                below: below.iter().peekable(),
+                above: above.peekable(),
+                reverse: false,
+            })
+        }
+    }
+
+    fn take_merged<'a>(&mut self, items: impl Iterator<Item = (&'a Rc<[u8]>, Option<&'a Rc<[u8]>>)>) -> Step {
+        for (key, image) in items {
+            let Some(image) = image else {
+                self.skips += 1;
+                if self.skips.is_multiple_of(SKIPS_PER_YIELD) {
+                    return Step::YieldAt(Rc::clone(key));
+                }
+                continue;
+            };
+            let full = self.item_bytes >= self.bytes_max || self.memory_bytes >= self.memory_bytes_max;
+            if full || self.page.items.len() >= self.items_max {
+                self.page.more = true;
+                return Step::PageFull;
+            }
+            self.item_bytes += stored_item_bytes(image);
+            self.memory_bytes += key.len() + image.len();
+            self.page.items.push((Rc::clone(key), Rc::clone(image)));
+        }
+        Step::LeafDone
+    }
+
+    /// The last key, if the page is long and does not hold the whole range.
+    fn end_of_scan(&self) -> Option<Rc<[u8]>> {
+        let is_long = self.page.more && self.memory_bytes >= SCAN_PAGE_BYTES_MIN;
+        self.page.items.last().filter(|_| is_long).map(|(key, _)| Rc::clone(key))
+    }
+
+    fn done(self) -> Page {
+        self.page
+    }
+}
+
+/// Merges a leaf's items with newer memtable entries. A tombstone has no image.
+struct MergeIterator<B: Iterator, A: Iterator> {
+    below: Peekable<B>,
+    above: Peekable<A>,
+    reverse: bool,
+}
+
+impl<'a, B, A> Iterator for MergeIterator<B, A>
+where
+    B: Iterator<Item = &'a KeyAndImage>,
+    A: Iterator<Item = (&'a Rc<[u8]>, &'a MemtableEntry)>,
+{
+    type Item = (&'a Rc<[u8]>, Option<&'a Rc<[u8]>>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let order = match (self.below.peek(), self.above.peek()) {
+            (Some((below, _)), Some((above, _))) if self.reverse => (**above).cmp(below),
+            (Some((below, _)), Some((above, _))) => below.cmp(above),
+            (Some(_), None) => Ordering::Less,
+            (None, _) => Ordering::Greater,
+        };
+        if order == Ordering::Less {
+            return self.below.next().map(|(key, image)| (key, Some(image)));
+        }
+        if order == Ordering::Equal {
+            self.below.next();
+        }
+        self.above.next().map(|(key, held)| (key, held.as_ref()))
+    }
+}

@@ -1,0 +1,71 @@
+//! Finds the split key that halves a partition's size, and the size of key ranges.
+
+use super::{Engine, RangeQuery};
+use crate::{error::ReadError, tree};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{PartitionId, item::stored_item_bytes};
+
+/// Items scanned between yields.
+const ITEMS_AT_ONCE: usize = 500;
+
+impl<D: Disk, R: Runtime> Engine<D, R> {
+    /// The key that halves a partition's size; `None` if there is no interior one. Ignores the memtable unless it holds
+    /// most of the data.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn middle(&self, id: PartitionId) -> Result<Option<Vec<u8>>, ReadError> {
+        let (tree, clip, bytes) = {
+            let partitions = self.inner.partitions.borrow();
+            let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
+            let content = &partition.content;
+            (self.pin_tree(id, partition), content.memtable().clip().clone(), content.counts().bytes)
+        };
+        if let Some(tree) = tree.filter(|tree| tree.root.item_bytes >= bytes / 2) {
+            let found = tree::middle(&self.inner.pages, &tree.root, &clip).await;
+            return Ok(found.inspect_err(|error| self.meet(tree.edition, error))?);
+        }
+        self.middle_item(id, bytes / 2).await
+    }
+
+    /// The size in bytes of the items between two keys, ignoring the memtable.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn weigh(&self, id: PartitionId, lower: &[u8], upper: &[u8]) -> Result<u64, ReadError> {
+        let tree = {
+            let partitions = self.inner.partitions.borrow();
+            let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
+            self.pin_tree(id, partition)
+        };
+        let Some(tree) = tree else { return Ok(0) };
+        let weighed = tree::weigh(&self.inner.pages, &tree.root, lower, upper).await;
+        Ok(weighed.inspect_err(|error| self.meet(tree.edition, error))?)
+    }
+
+    /// The key of the first item with at least `half` bytes before it; failing that, of the last one. This reads all
+    /// items up to there.
+    async fn middle_item(&self, id: PartitionId, half: u64) -> Result<Option<Vec<u8>>, ReadError> {
+        let (mut lower, mut before, mut last) = (Vec::new(), None, None);
+        loop {
+            let items_max = ITEMS_AT_ONCE;
+            let query = RangeQuery { lower, upper: None, reverse: false, items_max, bytes_max: usize::MAX };
+            let page = self.range(id, query).await?;
+            for (key, image) in &page.items {
+                // Nothing is before the first one.
+                if let Some(bytes) = before {
+                    if bytes >= half {
+                        return Ok(Some(key.to_vec()));
+                    }
+                    last = Some(key.clone());
+                }
+                before = Some(before.unwrap_or(0) + stored_item_bytes(image));
+            }
+            let Some((key, _)) = page.items.last().filter(|_| page.more) else {
+                return Ok(last.map(|key| key.to_vec()));
+            };
+            lower = [&key[..], &[0]].concat();
+            self.inner.pages.disk().give_way().await;
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Physical split (cut): gives each child partition that shares its parent's tree a tree of its own.
+//!
+//! ```text
+//! cut ── freeze all parts ── cut the tree ── merge each table into its piece ── new roots in memory ── flip
+//! ```
+//!
+//! Splitting the tree copies one root-to-leaf path per split, regardless of size. Most of the work is flushing the
+//! memtable, paced like any checkpoint. The checkpoint commit replaces the parent's manifest row with the children's.
+//! Until then nothing changes on disk, and recovery recreates the same children.
+//!
+//! A child may itself be split meanwhile. Its children then share its new tree.
+
+use super::{
+    Engine,
+    checkpoint::{CheckpointError, FlushGuard, ReclaimGuard, Trim, free_in_slices, write_state},
+    damage::ContentVersion,
+    freeze::{Frozen, freeze},
+};
+use crate::{
+    attribution::attributed,
+    limits::STUCK_AGAIN_NS,
+    memtable,
+    space::{FinishedBatch, ManifestRow, Pin, RootReference},
+    tree::{self, TreeLayout},
+};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::PartitionId;
+use std::rc::Rc;
+
+/// A parent partition awaiting its physical split, and the children that share its tree.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PendingTreeSplit {
+    /// The partition that was split.
+    pub parent: PartitionId,
+    /// The children, in key order.
+    pub parts: Vec<PartitionId>,
+}
+
+/// The starting state of a physical split in progress.
+struct ActiveTreeSplit<D: Disk, R: Runtime> {
+    parent: PartitionId,
+    life: u64,
+    parts: Vec<Part>,
+    /// Approximate number of items in their memtables.
+    items: u64,
+    tree: Option<RootReference>,
+    /// The manifest row that the children's rows replace.
+    replaced: Option<ManifestRow>,
+    /// Pins the pages being read, even if all children are dropped.
+    pin: Pin<D, R>,
+}
+
+struct Part {
+    of: ContentVersion,
+    frozen: Frozen,
+}
+
+impl<D: Disk, R: Runtime> Engine<D, R> {
+    /// The partitions ready for a physical split ([cut](Self::cut)), oldest split first. While there are any,
+    /// [checkpoints are due](Self::checkpoints_due). One with unreadable pages is skipped for a few seconds.
+    pub fn uncut(&self) -> Vec<PendingTreeSplit> {
+        self.inner.partitions.borrow_mut().tell_uncut(self.inner.runtime.now_ns())
+    }
+
+    /// Physically splits a partition: gives each child its own tree with everything applied at the time of the call.
+    /// `states` are the caller's states for the children, in the order of [`PendingTreeSplit::parts`]. That list must be current,
+    /// so fetch it before each call. Durable after the next checkpoint commit ([`commit_checkpoint`](Self::commit_checkpoint)).
+    ///
+    /// # Errors
+    /// Nothing has changed. [`CheckpointError::InProgress`] if the list is stale or a child is busy;
+    /// [`CheckpointError::Gone`] if a child was dropped meanwhile.
+    ///
+    /// # Panics
+    /// If there is not one state per child.
+    pub fn cut(
+        &self,
+        parent: PartitionId,
+        states: &[Rc<[u8]>],
+    ) -> impl Future<Output = Result<(), CheckpointError>> + use<D, R> {
+        let begun = self.begin_cut(parent, states).map(|cutting| {
+            let guard = |id, life| FlushGuard { engine: self.clone(), id, life };
+            let parts: Vec<_> = cutting.parts.iter().map(|part| guard(part.of.id, part.of.life)).collect();
+            let whole = guard(cutting.parent, cutting.life);
+            (cutting, whole, parts)
+        });
+        async move {
+            let (cutting, whole, _parts) = begun?;
+            let (engine, life) = (&whole.engine, whole.life);
+            // The parent is gone, so work on the shared tree is attributed to its first child.
+            let cut = attributed(cutting.parts[0].of.id, engine.carry_out(cutting)).await;
+            if cut.as_ref().is_err_and(|error| error.unreadable().is_some()) {
+                let until_ns = engine.inner.runtime.now_ns().saturating_add(STUCK_AGAIN_NS);
+                engine.inner.partitions.borrow_mut().hold_back_cut(life, until_ns);
+            }
+            engine.after_merge(&cut).await;
+            cut
+        }
+    }
+
+    fn begin_cut(
+        &self,
+        parent: PartitionId,
+        states: &[Rc<[u8]>],
+    ) -> Result<ActiveTreeSplit<D, R>, CheckpointError> {
+        let now_ns = self.inner.runtime.now_ns();
+        let mut partitions = self.inner.partitions.borrow_mut();
+        let mut log = self.inner.log.borrow_mut();
+        let Some((life, ids)) = partitions.take_told(parent, now_ns) else {
+            return Err(match partitions.is_uncut(parent) {
+                true => CheckpointError::InProgress { id: parent },
+                false => CheckpointError::Gone { id: parent },
+            });
+        };
+        assert_eq!(states.len(), ids.len(), "there is a state for each part");
+        let (mut parts, mut items, mut tree) = (Vec::with_capacity(ids.len()), 0, None);
+        for (&id, state) in ids.iter().zip(states) {
+            let part = partitions.counted(id, |partition| {
+                (items, tree) = (items + partition.content.memtable().len(), partition.content.tree());
+                let frozen = freeze(&mut log, id, partition, state)?;
+                Ok::<Part, CheckpointError>(Part { of: ContentVersion::of(id, partition), frozen })
+            });
+            parts.push(part.expect("a part that has ended is on no list")?);
+        }
+        let replaced = partitions.begin_cut(life);
+        Ok(ActiveTreeSplit { parent, life, parts, items, tree, replaced, pin: self.inner.pages.pin() })
+    }
+
+    async fn carry_out(&self, mut cutting: ActiveTreeSplit<D, R>) -> Result<(), CheckpointError> {
+        let (pages, limits) = (&self.inner.pages, self.inner.limits);
+        let mut batch = pages.batch();
+        let engine = self.clone();
+        let pace = self.pace(move || engine.pressure());
+        let ranges: Vec<_> =
+            cutting.parts.iter().map(|part| (part.of.id, part.frozen.memtable.clip().clone())).collect();
+        let cut = tree::cut(pages, &mut batch, limits, cutting.tree, &ranges).await;
+        let pieces =
+            cut.inspect_err(|error| cutting.parts.iter().for_each(|part| self.meet(part.of, error)))?;
+        for piece in pieces.of_nobody {
+            self.release_tree(&mut batch, &piece).await;
+        }
+        let room = ReclaimGuard::begin(self, cutting.items);
+        for (part, piece) in cutting.parts.iter_mut().zip(pieces.of_parts) {
+            if attributed(part.of.id, self.spill_if_quarantined(&mut batch, part.of, &mut part.frozen, &pace))
+                .await?
+            {
+                part.frozen.checkpoint.root = piece;
+                continue;
+            }
+            let (of, Frozen { memtable, checkpoint, state, .. }) = (part.of, &mut part.frozen);
+            let place = TreeLayout { partition: of.id, limits };
+            let passed = || room.progress.pass();
+            let merged =
+                attributed(of.id, tree::merge(pages, &mut batch, place, piece, memtable, &pace, &passed))
+                    .await;
+            checkpoint.root = merged.inspect_err(|error| self.meet(of, error))?;
+            checkpoint.state = write_state(&mut batch, state).await?;
+        }
+        drop(room);
+        if let Some(replaced) = &cutting.replaced {
+            // All data may have been replaced since that row was written.
+            if let Some(old) = replaced.root.filter(|old| Some(*old) != cutting.tree) {
+                self.release_tree(&mut batch, &old).await;
+            }
+            if let Some(old) = replaced.state {
+                self.release_state(&mut batch, old);
+            }
+        }
+        let finished = batch.finish().await?;
+        let merged = self.end_cut(cutting, finished)?;
+        free_in_slices(merged.into_iter().flat_map(memtable::Pinned::free), &pace).await;
+        Ok(())
+    }
+
+    /// Atomically installs the children's trees. Returns the flushed parts of their memtables.
+    fn end_cut(
+        &self,
+        cutting: ActiveTreeSplit<D, R>,
+        finished: FinishedBatch<D, R>,
+    ) -> Result<Vec<memtable::Pinned>, CheckpointError> {
+        let ActiveTreeSplit { parent, life: whole, parts, tree, pin, .. } = cutting;
+        drop(pin);
+        let mut partitions = self.inner.partitions.borrow_mut();
+        if !partitions.is_made_of(whole, parts.iter().map(|part| part.of.id)) {
+            return Err(CheckpointError::Gone { id: parent });
+        }
+        let upkeep = &self.inner.upkeep;
+        let mut merged = Vec::with_capacity(parts.len());
+        for Part { of: ContentVersion { id, life, .. }, frozen } in parts {
+            let Frozen { memtable, table_bytes, checkpoint, moved_frame, logged_bytes, .. } = frozen;
+            let segment = checkpoint.log.segment;
+            upkeep.add_trim(Trim { id, life, segment, moved_frame, logged_bytes });
+            if partitions.get(id).is_some_and(|partition| partition.standing.life() == life) {
+                partitions.counted(id, |partition| partition.stand_alone(&memtable, checkpoint));
+            } else {
+                let is_there = partitions.merged_before_split(life, tree, &memtable, checkpoint);
+                assert!(is_there, "a part that was split meanwhile has children");
+            }
+            upkeep.count(|counts| {
+                counts.merges += 1;
+                counts.table_bytes += table_bytes;
+            });
+            merged.push(memtable);
+        }
+        partitions.end_cut(whole);
+        upkeep.add_finished(finished);
+        Ok(merged)
+    }
+}

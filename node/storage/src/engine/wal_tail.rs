@@ -1,0 +1,129 @@
+//! WAL tailing, for the archiver.
+//!
+//! ```text
+//! oldest ── … ── held from here ── … ── read up to here ── … ── last durable frame
+//! ```
+//!
+//! The reader may retain frames it has not processed, but only while the whole WAL stays below a limit. Flushes become
+//! due only above that limit, so a stalled reader neither speeds up flushes nor causes rejected writes.
+//!
+//! A reader that keeps up can be served from an in-memory buffer (`wal::tail_cache`) without disk reads.
+
+use super::Engine;
+use super::frames::{Frames, Records};
+use crate::limits::{FOLLOW_READ_BYTES, SCRUB_READ_BYTES};
+use crate::wal::record::RecordView;
+use crate::wal::tail_cache::{Batch, TailCache};
+use evenkeel_host::{Disk, Runtime};
+use std::future::poll_fn;
+
+/// How far the WAL was read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogRead {
+    /// All frames before this one were visited.
+    Upto(u64),
+    /// Frames just before this one are trimmed or corrupt; the records visited before the gap are complete.
+    Broken(u64),
+}
+
+impl<D: Disk, R: Runtime> Engine<D, R> {
+    /// The frame after the last durable one.
+    pub fn next_frame(&self) -> u64 {
+        self.inner.log.borrow().commits.durable() + 1
+    }
+
+    /// Approximate WAL bytes from `frame` on; the whole WAL if that frame is trimmed.
+    pub fn log_bytes_from(&self, frame: u64) -> u64 {
+        let log = self.inner.log.borrow();
+        log.ring.bytes_from(frame).unwrap_or_else(|| log.ring.bytes_used())
+    }
+
+    /// Buffers up to `bytes_max` of the newest records in memory until read. The batch being read takes as much again.
+    pub fn keep_fresh(&self, bytes_max: usize) {
+        self.inner.log.borrow_mut().fresh = TailCache::new(bytes_max);
+    }
+
+    /// Resolves when the records [kept in memory](Self::keep_fresh) should be read; never if buffering is off.
+    pub async fn until_fresh(&self) {
+        poll_fn(|context| self.inner.log.borrow_mut().fresh.poll_enough(context)).await;
+    }
+
+    /// Visits the records of durable frames in order, from the given frame (0 for the oldest), for about `bytes_max`
+    /// bytes. Paced like a flush. `visit` also receives each record's frame. Stops early if the engine closes.
+    pub async fn read_log(
+        &self,
+        from: u64,
+        bytes_max: u64,
+        mut visit: impl FnMut(u64, &RecordView<'_>),
+    ) -> LogRead {
+        let (from, end, next) = {
+            let log = self.inner.log.borrow();
+            let oldest = log.ring.live().next().map_or(1, |segment| segment.first_frame);
+            let (end, next) = (log.unreadable_from(), log.commits.durable() + 1);
+            (if from == 0 { oldest } else { from }, end, next)
+        };
+        if from >= end {
+            return LogRead::Upto(from.max(next));
+        }
+        let fresh = self.inner.log.borrow_mut().fresh.take(from, next);
+        if let Some(fresh) = fresh {
+            return self.read_fresh(fresh, from, visit).await;
+        }
+        let is_long = self.log_bytes_from(from).min(bytes_max) >= 2 * FOLLOW_READ_BYTES as u64;
+        let read_bytes = if is_long { FOLLOW_READ_BYTES } else { SCRUB_READ_BYTES };
+        let Some(mut frames) = Frames::before(self, from, read_bytes) else {
+            return self.broken_at(from, next);
+        };
+        let (pace, mut bytes) = (self.pace(|| 0.0), 0);
+        while frames.next() < end && bytes < bytes_max.max(1) {
+            if self.inner.log.borrow().closing() {
+                return LogRead::Upto(frames.next().max(from));
+            }
+            let frame = frames.next();
+            let Some((frame_bytes, records)) = frames.pass().await else {
+                return self.broken_at(frame, next);
+            };
+            if frame >= from {
+                bytes += frame_bytes;
+                for record in records {
+                    let Ok(record) = record else { return self.broken_at(frame, next) };
+                    visit(frame, &record);
+                }
+            }
+            pace.yield_if_due().await;
+        }
+        // At most an empty frame follows `end`.
+        LogRead::Upto(if frames.next() == end { next } else { frames.next() })
+    }
+
+    async fn read_fresh(
+        &self,
+        fresh: Batch,
+        from: u64,
+        mut visit: impl FnMut(u64, &RecordView<'_>),
+    ) -> LogRead {
+        let pace = self.pace(|| 0.0);
+        for (frame, records) in fresh.frames(from) {
+            for record in Records(records) {
+                visit(frame, &record.expect("this program has written it, and no disk has had it"));
+            }
+            pace.yield_if_due().await;
+        }
+        let next = fresh.next();
+        self.inner.log.borrow_mut().fresh.give_back(fresh);
+        LogRead::Upto(next)
+    }
+
+    /// Skips an unreadable frame: resumes at the next indexed frame, or at `next`.
+    fn broken_at(&self, frame: u64, next: u64) -> LogRead {
+        let noted = self.inner.log.borrow().ring.index().behind(frame);
+        LogRead::Broken(noted.map_or(next, |noted| noted.min(next)))
+    }
+
+    /// Retains the WAL from this frame on, while its total size is within
+    /// [`EngineConfig::held_log_bytes`](super::EngineConfig::held_log_bytes). After open, all of it is retained; on a
+    /// full disk, none.
+    pub fn hold_log(&self, from: u64) {
+        self.inner.log.borrow_mut().hold_from(from);
+    }
+}

@@ -1,0 +1,49 @@
+//! This crate's mutants ([`Runtime::mutant_enabled`](evenkeel_host::Runtime::mutant_enabled)). Each disables one format guarantee, to show
+//! that the tests catch it. Results are in `docs/internals/engine-proof.md`.
+
+use evenkeel_host::Mutant;
+
+/// An entry is acknowledged on submission, before it is synced.
+pub const ACKNOWLEDGED_UNFLUSHED: Mutant = Mutant("an entry is acknowledged before it is flushed");
+
+/// Every start uses the same run, so the checksums of its frames do not differ from those of earlier starts.
+pub const RUN_LEFT_OUT: Mutant = Mutant("the run is no part of the checksum");
+
+/// A frame is accepted by its sequence alone, ignoring the checksum chain.
+pub const CHAIN_IGNORED: Mutant = Mutant("the checksum of the frame before is not compared");
+
+/// Recovery ignores which frames were known to be durable.
+pub const DURABLE_MARK_IGNORED: Mutant = Mutant("the durable mark is ignored");
+
+/// The superblock is written before its manifest and pages are synced.
+pub const SUPERBLOCK_FIRST: Mutant = Mutant("the superblock is written before inventory and pages");
+
+/// Only one pair of the superblock's copies is written.
+pub const ONE_PAIR: Mutant = Mutant("the superblock is written as one pair");
+
+/// A page is accepted without a comparison with the checksum in its parent.
+pub const PAGE_UNCHECKED: Mutant = Mutant("the checksum in the parent is not compared");
+
+/// A snapshot install is reported before its checkpoint is durable.
+pub const INSTALLED_UNCOMMITTED: Mutant = Mutant("content is installed before a flip is durable");
+
+/// A flush includes entries applied after its consistency point.
+pub const MARK_OVERRUN: Mutant = Mutant("a merge takes in what came behind its mark");
+
+/// A torn tail is treated as corruption.
+pub const CUT_TAKEN_FOR_DAMAGE: Mutant = Mutant("a torn tail is taken for damage");
+
+/// After a failed append the WAL continues as if a retry had succeeded.
+pub const FAILED_APPEND_PASSED_OVER: Mutant = Mutant("a failed flush is retried");
+
+/// Read-back picks the first entry found for each slot, even an overwritten one.
+pub const RIVAL_READ_BACK: Mutant = Mutant("what lost its place in the log is read back");
+
+/// Salvage treats partitions as intact although lost frames may have held their records.
+pub const GAP_PASSED_OVER: Mutant = Mutant("a gap in the log damages nobody");
+
+/// A range read returns the sibling partition's keys after a split.
+pub const CLIP_FORGOTTEN: Mutant = Mutant("a half shows what belongs to the other one");
+
+/// Replay skips split records.
+pub const SPLIT_RECORD_IGNORED: Mutant = Mutant("a split is not repeated at a start");

@@ -1,0 +1,138 @@
+//! A partition's recovery results: entry metadata for the caller, and data loss.
+//!
+//! A WAL gap may hide any partition's entries and promises. A partition is provably intact if:
+//!
+//! - it was checkpointed after the gap; or
+//! - an entry after the gap chains to its known log. That entry's checksum covers the prefix, it was the last entry
+//!   when written, and its ballot is at least any promised before.
+//!
+//! Every other partition is *damaged* and must not be trusted: it may lack acknowledged entries or break an earlier
+//! promise. What remains is kept and applied, since this may be the only replica.
+
+use crate::engine::{Entry, Operations};
+use evenkeel_model::{LogTime, Slot};
+use std::{collections::VecDeque, fmt};
+
+/// What a corrupt partition has lost. No details are set if an earlier recovery found the loss.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Missing {
+    /// The first and the last slot whose entries are known to be gone.
+    pub slots: Option<(Slot, Slot)>,
+    /// Whether entries after its last may be lost.
+    pub behind_end: bool,
+    /// Whether its description or the caller's state is lost.
+    pub description: bool,
+}
+
+impl fmt::Display for Missing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let slots = self.slots.map(|(first, last)| match first == last {
+            true => format!("slot {first} of its log"),
+            false => format!("slots {first} to {last} of its log"),
+        });
+        let behind_end = self.behind_end.then(|| "possibly its latest writes".to_owned());
+        let description = self.description.then(|| "its metadata".to_owned());
+        let parts: Vec<String> = [slots, behind_end, description].into_iter().flatten().collect();
+        if parts.is_empty() { f.write_str("a part of its log") } else { f.write_str(&parts.join(", and ")) }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RecoveredState {
+    begun: Option<Vec<u8>>,
+    lasting: Vec<Entry>,
+    /// Each with its log time.
+    noted: VecDeque<(u64, Entry)>,
+    time: LogTime,
+    /// Recovery has not yet reached records that the checkpoint does not include.
+    is_in_checkpoint: bool,
+    missing: Option<Missing>,
+    /// An earlier recovery found data loss, whatever the WAL shows now.
+    was_damaged: bool,
+}
+
+impl RecoveredState {
+    /// The state before replay; `state` is the caller's at the checkpoint.
+    pub(super) fn behind_checkpoint(state: Option<Vec<u8>>, is_damaged: bool) -> RecoveredState {
+        let missing = is_damaged.then(Missing::default);
+        let was_damaged = is_damaged;
+        RecoveredState {
+            begun: state,
+            is_in_checkpoint: true,
+            missing,
+            was_damaged,
+            ..RecoveredState::default()
+        }
+    }
+
+    pub(super) fn is_past_checkpoint(&self) -> bool {
+        !self.is_in_checkpoint
+    }
+
+    pub(super) fn pass_checkpoint(&mut self) {
+        self.is_in_checkpoint = false;
+    }
+
+    /// Restarts the log with the caller's recorded state.
+    pub(crate) fn begin(&mut self, state: &[u8]) {
+        (self.begun, self.time) = (Some(state.to_vec()), LogTime::default());
+        self.lasting.clear();
+        self.noted.clear();
+    }
+
+    /// Retains an applied entry's metadata for the caller: the latest lasting one per kind, and others for `notes_ns`
+    /// of log time.
+    pub(crate) fn keep_for_owner(&mut self, entry: &Entry, notes_ns: u64) {
+        let now_ns = self.time.advance(entry.timestamp);
+        if entry.lasting {
+            self.lasting.retain(|before| before.kind() != entry.kind());
+            self.lasting.push(Entry { operations: Operations::new(), ..entry.clone() });
+        } else if !entry.note.is_empty() {
+            self.noted.push_back((now_ns, entry.clone()));
+        }
+        let old = |noted: &(u64, Entry)| noted.0.saturating_add(notes_ns) < now_ns;
+        while self.noted.front().is_some_and(old) {
+            self.noted.pop_front();
+        }
+    }
+
+    /// Takes the base state, the lasting metadata and the other metadata.
+    pub(super) fn take_for_owner(&mut self) -> (Option<Vec<u8>>, Vec<Entry>, Vec<Entry>) {
+        let noted = std::mem::take(&mut self.noted).into_iter().map(|(_, entry)| entry).collect();
+        (self.begun.take(), std::mem::take(&mut self.lasting), noted)
+    }
+
+    /// Acknowledged data that was lost. Such a partition must not be trusted.
+    pub(crate) fn missing(&self) -> Option<Missing> {
+        self.missing
+    }
+
+    pub(crate) fn set_missing(&mut self, missing: Option<Missing>) {
+        self.missing = missing;
+    }
+
+    /// Records that the description or the caller's state is lost.
+    pub(crate) fn miss_description(&mut self) {
+        self.missing.get_or_insert_default().description = true;
+    }
+
+    /// Records that entries after the last may be lost.
+    pub(super) fn miss_end(&mut self) {
+        self.missing.get_or_insert_default().behind_end = true;
+    }
+
+    /// Records that these slots are lost.
+    pub(crate) fn miss(&mut self, first: Slot, last: Slot) {
+        let slots = &mut self.missing.get_or_insert_default().slots;
+        *slots = Some(slots.map_or((first, last), |known| (known.0.min(first), known.1.max(last))));
+    }
+
+    /// Records that the tail is complete. If nothing else is missing, the partition is intact.
+    pub(super) fn vouch(&mut self) {
+        if let Some(missing) = &mut self.missing {
+            missing.behind_end = false;
+        }
+        let was_damaged = self.was_damaged;
+        self.missing.take_if(|missing| !was_damaged && *missing == Missing::default());
+    }
+}

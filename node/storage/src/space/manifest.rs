@@ -1,0 +1,436 @@
+//! The manifest: a shard's partitions, their tree roots and the free blocks.
+//!
+//! ```text
+//! offset  bytes  field
+//!      0      4  magic                0x45_4B_43_54, "TCKE" on disk
+//!      4      4  format version       2; 3 if there are losses; 4 with runs and memo, which every start adds; 5 if a
+//!                                    partition keeps only its log
+//!      8      8  sequence             of the flip
+//!     16      8  blocks total         length of the page file
+//!     24      4  partition count
+//!     28      4  flags                bit 0: there may have been partitions that are not known any more
+//!     32      8  log frame            all frames up to it were durable before the flip
+//!     40         partitions, by rising id
+//!                  0   8  id
+//!                  8   4  generation
+//!                 12   4  meta bytes       bit 31: the partition is damaged; bit 30: it keeps only its log
+//!                 16   8  applied slot
+//!                 24   8  round, and
+//!                 32   4    replica of the greatest ballot promised
+//!                 36   4  oldest log segment that is read for it; 2^32-1 if its state is a spill, 2^32-2 if it
+//!                         is the spill of a replica that has lost records
+//!                 40   8  sequence of the log frame from which on it is read
+//!                 48   8  timestamp of the applied entry
+//!                 56  16  checksum of the applied entry, which chains the log
+//!                 72   8  root: first block; all of the root is 0 while there is no tree
+//!                 80   4    blocks
+//!                 84   4    reserved, zero
+//!                 88   8    checksum of the page
+//!                 96   4    height
+//!                100   4    reserved, zero
+//!                104   8    item count
+//!                112   8    item bytes
+//!                120  16    content hash
+//!                136   8  state: first block; all of it is 0 while there is none
+//!                144   4    blocks
+//!                148   4    reserved, zero
+//!                152   8    checksum of the blocks
+//!                160   4    bytes; the rest of the blocks is zero
+//!                164   4    reserved, zero
+//!                168      meta
+//!                runs and memo, from version 4 on
+//!                  0   4  run count
+//!                  4   4  memo bytes
+//!                  8      runs of the log, oldest first: of each 8 bytes for its number, its first frame and its
+//!                         last one, which is the first one too as long as the run has no end
+//!                         memo: what the owner of the shard wants to find again
+//!                free runs: their number, then of each the distance from the end of the one before
+//!                and the length, as variable integers of 7 bits a byte
+//!                zeros
+//! ```
+//!
+//! All integers are little-endian. The bytes are split into pieces, one per extent. The superblock holds each piece's
+//! checksum, so lost or misdirected writes are detected.
+//!
+//! This module handles neither the pieces nor the contents of root pages.
+
+use super::{
+    Extent, PageReference,
+    codec::{DecodeError, Reader},
+    extents::Extents,
+    free::ExtentSet,
+    superblock::read_reference,
+};
+use crate::history::{History, Run};
+use crate::limits::{MEMO_BYTES_MAX, META_BYTES_MAX};
+use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, Slot, Timestamp};
+use std::rc::Rc;
+
+/// The first four bytes of a manifest.
+pub const MANIFEST_MAGIC: u32 = 0x454B_4354;
+/// Base format version, without data loss flags.
+pub const MANIFEST_VERSION: u32 = 2;
+/// Adds data loss flags.
+const MANIFEST_VERSION_OF_LOSS: u32 = 3;
+/// Adds the WAL's run history. Every checkpoint since its introduction includes it.
+const MANIFEST_VERSION_OF_RUNS: u32 = 4;
+/// Adds log replicas.
+const MANIFEST_VERSION_OF_LOGS: u32 = 5;
+
+/// Manifest flag: partitions may be missing.
+const FLAG_FORGETFUL: u32 = 1;
+/// Marks a corrupt partition; stored in the description length field.
+const FLAG_DAMAGED: u32 = 1 << 31;
+/// Marks a log replica; stored in the same field.
+const FLAG_LOG: u32 = 1 << 30;
+const _: () = assert!(META_BYTES_MAX < FLAG_LOG as usize);
+
+/// Log segments that mark a row whose state is a spill. Such a row needs no segment.
+const SEGMENT_OF_SPILL: u32 = u32::MAX;
+const SEGMENT_OF_DAMAGED_SPILL: u32 = u32::MAX - 1;
+
+const HEADER_BYTES: usize = 40;
+const PARTITION_BYTES: usize = 168;
+const ROOT_BYTES: usize = 64;
+const STATE_BYTES: usize = 32;
+const RUN_BYTES: usize = 24;
+const STATE_AT: usize = PARTITION_BYTES - STATE_BYTES;
+
+/// The position from which a partition needs the WAL.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogPosition {
+    /// The oldest segment with records that are not in the tree.
+    pub segment: u32,
+    /// The frame of the first pending entry, or the newest frame if there was none. Entries in earlier frames are
+    /// obsolete even if their slots are higher: they were overwritten, rewritten, or belong to an earlier incarnation.
+    /// All earlier frames were complete when the row was recorded.
+    pub frame: u64,
+}
+
+/// A partition's tree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RootReference {
+    /// The root page.
+    pub page: PageReference,
+    /// Levels of pages below the root; 0 if it is a leaf.
+    pub height: u32,
+    /// Items in the tree.
+    pub item_count: u64,
+    /// Bytes of the items.
+    pub item_bytes: u64,
+    /// Sum of the items' hashes.
+    pub content_hash: u128,
+}
+
+/// The caller's partition state at a slot, stored in separate blocks so that commits need not rewrite it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StateReference {
+    /// The blocks.
+    pub page: PageReference,
+    /// Length of the state in bytes.
+    pub bytes: u32,
+}
+
+/// A partition's manifest row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ManifestRow {
+    /// The partition id.
+    pub id: PartitionId,
+    /// Its generation.
+    pub generation: Generation,
+    /// Storage replica or log replica.
+    pub kind: MemberKind,
+    /// The caller's description of the partition.
+    pub meta: Rc<[u8]>,
+    /// The caller's state at the applied slot.
+    pub state: Option<StateReference>,
+    /// The last slot that is in the tree.
+    pub applied: Slot,
+    /// The greatest ballot promised.
+    pub promised: Ballot,
+    /// The timestamp of that slot's entry.
+    pub timestamp: Timestamp,
+    /// The checksum of that slot's entry, to which later entries chain.
+    pub checksum: u128,
+    /// Where WAL replay starts.
+    pub log: LogPosition,
+    /// The tree; none while it is empty.
+    pub root: Option<RootReference>,
+    /// It has lost acknowledged data and must not be trusted.
+    pub is_damaged: bool,
+}
+
+/// The manifest: all of a shard's partitions at one checkpoint.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Manifest {
+    /// The WAL is durable up to this frame, including the drop records of omitted partitions.
+    pub log_frame: u64,
+    /// Records were lost, possibly including entire partitions.
+    pub is_forgetful: bool,
+    /// The runs that have written the WAL.
+    pub history: History,
+    /// The caller's shard-level memo.
+    pub memo: Rc<[u8]>,
+    /// By ascending id.
+    pub partitions: Vec<ManifestRow>,
+}
+
+/// A decoded manifest and its free map.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DecodedManifest {
+    /// The partitions.
+    pub manifest: Manifest,
+    /// Blocks used by neither the manifest nor anything it references.
+    pub free: ExtentSet,
+}
+
+impl Manifest {
+    /// Upper bound on the output of [`encode`](Self::encode), given a free map of up to `free_bytes_max`.
+    pub fn encoded_bytes_max(&self, free_bytes_max: usize) -> usize {
+        let partitions = self.partitions.iter().map(|partition| PARTITION_BYTES + partition.meta.len());
+        let runs = 8 + self.history.0.len() * RUN_BYTES + self.memo.len();
+        HEADER_BYTES + partitions.sum::<usize>() + runs + free_bytes_max
+    }
+
+    /// Encodes the manifest of checkpoint `sequence`, with the free map of `extents`.
+    pub fn encode(&self, sequence: u64, extents: &Extents) -> Vec<u8> {
+        let rising = self.partitions.windows(2).all(|pair| pair[0].id < pair[1].id);
+        assert!(rising, "partitions come by rising id, each once");
+        let mut bytes = Vec::with_capacity(self.encoded_bytes_max(extents.encoded_free_bytes_max(0)));
+        let partition_count = u32::try_from(self.partitions.len()).expect("partitions are counted in u32");
+        bytes.extend(MANIFEST_MAGIC.to_le_bytes());
+        bytes.extend(self.version().to_le_bytes());
+        bytes.extend(sequence.to_le_bytes());
+        bytes.extend(extents.blocks_total().to_le_bytes());
+        bytes.extend(partition_count.to_le_bytes());
+        bytes.extend((if self.is_forgetful { FLAG_FORGETFUL } else { 0 }).to_le_bytes());
+        bytes.extend(self.log_frame.to_le_bytes());
+        self.partitions.iter().for_each(|partition| partition.encode(&mut bytes));
+        if self.version() >= MANIFEST_VERSION_OF_RUNS {
+            encode_runs(&self.history, &self.memo, &mut bytes);
+        }
+        extents.encode_free(&mut bytes);
+        bytes
+    }
+
+    /// The lowest version that can express all of it.
+    fn version(&self) -> u32 {
+        if self.partitions.iter().any(|partition| partition.kind == MemberKind::Log) {
+            return MANIFEST_VERSION_OF_LOGS;
+        }
+        if !self.history.0.is_empty() || !self.memo.is_empty() {
+            return MANIFEST_VERSION_OF_RUNS;
+        }
+        let is_whole = !self.is_forgetful && self.partitions.iter().all(|partition| !partition.is_damaged);
+        if is_whole { MANIFEST_VERSION } else { MANIFEST_VERSION_OF_LOSS }
+    }
+
+    /// Decodes a manifest, which must match checkpoint `sequence` and a file of `blocks_total`.
+    pub fn decode(bytes: &[u8], sequence: u64, blocks_total: u64) -> Result<DecodedManifest, DecodeError> {
+        let reader = &mut Reader::new(bytes);
+        reader.expect_u32(MANIFEST_MAGIC, "magic")?;
+        let version = reader.u32("format version")?;
+        if !(MANIFEST_VERSION..=MANIFEST_VERSION_OF_LOGS).contains(&version) {
+            return Err(reader.fault("format version", version.into()));
+        }
+        let tells_losses = version >= MANIFEST_VERSION_OF_LOSS;
+        for (what, expected) in [("sequence", sequence), ("blocks total", blocks_total)] {
+            let found = reader.u64(what)?;
+            if found != expected {
+                return Err(reader.fault(what, found));
+            }
+        }
+        let partition_count = reader.u32("partition count")?;
+        let flags = reader.u32("flags")?;
+        if flags & !FLAG_FORGETFUL != 0 || flags != 0 && !tells_losses {
+            return Err(reader.fault("flags", flags.into()));
+        }
+        let log_frame = reader.u64("log frame")?;
+        let mut partitions: Vec<ManifestRow> = Vec::new();
+        for _ in 0..partition_count {
+            let partition = ManifestRow::decode(reader, blocks_total, version)?;
+            if partitions.last().is_some_and(|last| last.id >= partition.id) {
+                return Err(reader.fault("order of partitions", partition.id.0));
+            }
+            partitions.push(partition);
+        }
+        let (history, memo) = match version >= MANIFEST_VERSION_OF_RUNS {
+            true => decode_runs(reader)?,
+            false => Default::default(),
+        };
+        let free = Extents::decode_free(reader, blocks_total)?;
+        let root = |partition: &ManifestRow| partition.root.map(|root| root.page.extent);
+        let state = |partition: &ManifestRow| partition.state.map(|state| state.page.extent);
+        for extent in partitions.iter().flat_map(|one| [root(one), state(one)]).flatten() {
+            if free.overlaps(&extent.into()) {
+                return Err(reader.fault("free extent", extent.first_block));
+            }
+        }
+        reader.rest_is_zero("trailing bytes of the manifest")?;
+        let is_forgetful = flags & FLAG_FORGETFUL != 0;
+        let manifest = Manifest { log_frame, is_forgetful, history, memo, partitions };
+        if manifest.version() != version {
+            return Err(reader.fault("format version, given the manifest's content,", version.into()));
+        }
+        Ok(DecodedManifest { manifest, free })
+    }
+}
+
+impl ManifestRow {
+    /// Whether the state is a spill: the unflushed state of a quarantined partition.
+    pub fn is_spill(&self) -> bool {
+        self.log.segment >= SEGMENT_OF_DAMAGED_SPILL
+    }
+
+    /// Whether tree and spill together lack nothing.
+    pub(crate) fn is_intact_spill(&self) -> bool {
+        self.log.segment == SEGMENT_OF_SPILL
+    }
+
+    /// Makes a spill the state. The row is flagged as damaged, so a release that knows no spills keeps it unchanged, and
+    /// neither serves nor votes with the incomplete tree.
+    pub(crate) fn set_spill(&mut self, index: StateReference) {
+        self.log.segment = if self.is_damaged { SEGMENT_OF_DAMAGED_SPILL } else { SEGMENT_OF_SPILL };
+        (self.state, self.is_damaged) = (Some(index), true);
+    }
+
+    /// Records that the partition has lost something acknowledged.
+    pub(crate) fn mark_damaged(&mut self) {
+        self.is_damaged = true;
+        self.log.segment = self.log.segment.min(SEGMENT_OF_DAMAGED_SPILL);
+    }
+
+    fn encode(&self, bytes: &mut Vec<u8>) {
+        let start = bytes.len();
+        let meta_bytes =
+            u32::try_from(self.meta.len()).ok().filter(|count| *count as usize <= META_BYTES_MAX);
+        let meta_bytes = meta_bytes.expect("descriptions are limited where they come in");
+        bytes.extend(self.id.0.to_le_bytes());
+        bytes.extend(self.generation.0.to_le_bytes());
+        let damaged = if self.is_damaged { FLAG_DAMAGED } else { 0 };
+        let log = if self.kind == MemberKind::Log { FLAG_LOG } else { 0 };
+        bytes.extend((meta_bytes | damaged | log).to_le_bytes());
+        bytes.extend(self.applied.0.to_le_bytes());
+        bytes.extend(self.promised.round.to_le_bytes());
+        bytes.extend(self.promised.replica.to_le_bytes());
+        bytes.extend(self.log.segment.to_le_bytes());
+        bytes.extend(self.log.frame.to_le_bytes());
+        bytes.extend(self.timestamp.0.to_le_bytes());
+        bytes.extend(self.checksum.to_le_bytes());
+        if let Some(root) = &self.root {
+            encode_page(root.page, bytes);
+            bytes.extend(root.height.to_le_bytes());
+            bytes.extend([0; 4]);
+            bytes.extend(root.item_count.to_le_bytes());
+            bytes.extend(root.item_bytes.to_le_bytes());
+            bytes.extend(root.content_hash.to_le_bytes());
+        }
+        bytes.resize(start + STATE_AT, 0);
+        if let Some(state) = &self.state {
+            encode_page(state.page, bytes);
+            bytes.extend(state.bytes.to_le_bytes());
+        }
+        bytes.resize(start + PARTITION_BYTES, 0);
+        bytes.extend(&self.meta[..]);
+    }
+
+    fn decode(reader: &mut Reader<'_>, blocks_total: u64, version: u32) -> Result<Self, DecodeError> {
+        let id = PartitionId(reader.u64("partition")?);
+        let generation = Generation(reader.u32("generation")?);
+        let length = reader.u32("meta bytes")?;
+        let is_damaged = version >= MANIFEST_VERSION_OF_LOSS && length & FLAG_DAMAGED != 0;
+        let is_log = version >= MANIFEST_VERSION_OF_LOGS && length & FLAG_LOG != 0;
+        let without = |flag: u32, is_set: bool| if is_set { !flag } else { u32::MAX };
+        let meta_bytes = (length & without(FLAG_DAMAGED, is_damaged) & without(FLAG_LOG, is_log)) as usize;
+        if meta_bytes > META_BYTES_MAX {
+            return Err(reader.fault("meta bytes", meta_bytes as u64));
+        }
+        let applied = Slot(reader.u64("applied slot")?);
+        let promised = Ballot { round: reader.u64("ballot")?, replica: reader.u32("ballot")? };
+        let log = LogPosition { segment: reader.u32("segment")?, frame: reader.u64("log frame")? };
+        let timestamp = Timestamp(reader.u64("timestamp")?);
+        let checksum = reader.u128("checksum")?;
+        let root = decode_root(reader, blocks_total)?;
+        let state = decode_state(reader, blocks_total)?;
+        let meta = Rc::from(reader.take(meta_bytes, "meta")?);
+        Ok(ManifestRow {
+            id,
+            generation,
+            kind: if is_log { MemberKind::Log } else { MemberKind::Storage },
+            meta,
+            state,
+            applied,
+            promised,
+            timestamp,
+            checksum,
+            log,
+            root,
+            is_damaged,
+        })
+    }
+}
+
+fn encode_runs(history: &History, memo: &[u8], bytes: &mut Vec<u8>) {
+    let count = u32::try_from(history.0.len()).expect("few runs are remembered");
+    let memo_bytes = u32::try_from(memo.len()).expect("memos are limited where they come in");
+    bytes.extend(count.to_le_bytes());
+    bytes.extend(memo_bytes.to_le_bytes());
+    for Run { id, first, last } in &history.0 {
+        [id, first, last].into_iter().for_each(|field| bytes.extend(field.to_le_bytes()));
+    }
+    bytes.extend(memo);
+}
+
+fn decode_runs(reader: &mut Reader<'_>) -> Result<(History, Rc<[u8]>), DecodeError> {
+    let (count, memo_bytes) = (reader.u32("run count")?, reader.u32("memo bytes")? as usize);
+    if memo_bytes > MEMO_BYTES_MAX {
+        return Err(reader.fault("memo bytes", memo_bytes as u64));
+    }
+    let mut runs = Vec::new();
+    for _ in 0..count {
+        let (id, first, last) = (reader.u64("run")?, reader.u64("first frame")?, reader.u64("last frame")?);
+        runs.push(Run { id, first, last });
+    }
+    Ok((History(runs), Rc::from(reader.take(memo_bytes, "memo")?)))
+}
+
+fn encode_page(page: PageReference, bytes: &mut Vec<u8>) {
+    let Extent { first_block, blocks } = page.extent;
+    bytes.extend(first_block.to_le_bytes());
+    bytes.extend(blocks.to_le_bytes());
+    bytes.extend([0; 4]);
+    bytes.extend(page.checksum.to_le_bytes());
+}
+
+fn decode_state(reader: &mut Reader<'_>, blocks_total: u64) -> Result<Option<StateReference>, DecodeError> {
+    let bytes = reader.take(STATE_BYTES, "state")?;
+    if bytes.iter().all(|byte| *byte == 0) {
+        return Ok(None);
+    }
+    let state = &mut Reader::new(bytes);
+    let page = read_reference(state, blocks_total)?;
+    let bytes = state.u32("state bytes")?;
+    state.expect_u32(0, "reserved field")?;
+    if bytes as usize > page.extent.bytes() {
+        return Err(state.fault("state bytes", bytes.into()));
+    }
+    Ok(Some(StateReference { page, bytes }))
+}
+
+fn decode_root(reader: &mut Reader<'_>, blocks_total: u64) -> Result<Option<RootReference>, DecodeError> {
+    let bytes = reader.take(ROOT_BYTES, "root")?;
+    if bytes.iter().all(|byte| *byte == 0) {
+        return Ok(None);
+    }
+    let root = &mut Reader::new(bytes);
+    let page = read_reference(root, blocks_total)?;
+    let height = root.u32("height")?;
+    root.expect_u32(0, "reserved field")?;
+    let (item_count, item_bytes) = (root.u64("item count")?, root.u64("item bytes")?);
+    let content_hash = root.u128("content hash")?;
+    Ok(Some(RootReference { page, height, item_count, item_bytes, content_hash }))
+}
+
+#[cfg(test)]
+#[path = "manifest_tests.rs"]
+mod tests;

@@ -1,0 +1,113 @@
+//! Leaf read-ahead, which avoids paying the device latency for each leaf.
+//!
+//! A traversal announces the leaves it will need, in order. It may read others in between.
+
+use super::{LeafPage, TreeError, TreePage, leaf_page};
+use crate::space::{PageRead, PageReference, Pages, Pin};
+use evenkeel_host::{BURST_BYTES, Disk, Runtime};
+use std::collections::VecDeque;
+
+/// Size of the read-ahead window. Limited to one write burst, since the WAL shares the device.
+const AHEAD_BYTES: usize = BURST_BYTES;
+
+/// The read-ahead queue: announced leaves and in-flight reads.
+pub(crate) struct ReadAhead<D: Disk, R: Runtime> {
+    pages: Pages<D, R>,
+    /// Pins the leaves.
+    pin: Pin<D, R>,
+    wanted: VecDeque<PageReference>,
+    wanted_bytes: usize,
+    /// The rest of the range after the announced leaves.
+    pub(super) beyond: Option<RemainingRange>,
+    begun: VecDeque<(PageReference, PageRead<D::Buffer>)>,
+    begun_bytes: usize,
+    /// Whether each leaf is needed only once, so cache hits should not count as uses.
+    pub(crate) passes_through: bool,
+}
+
+/// The rest of a range whose leaves are not announced yet: they have another parent.
+pub(super) struct RemainingRange {
+    /// The key at which the rest begins, in the direction of the reader.
+    pub(super) from: Vec<u8>,
+    /// Maximum items that the reader will use.
+    pub(super) items: u64,
+    /// Their maximum size in bytes.
+    pub(super) bytes: u64,
+}
+
+impl<D: Disk, R: Runtime> ReadAhead<D, R> {
+    /// Creates an empty queue. `pin` must cover the tree to be read.
+    pub(crate) fn new(pages: Pages<D, R>, pin: Pin<D, R>) -> Self {
+        let (wanted, begun) = Default::default();
+        ReadAhead {
+            pages,
+            pin,
+            wanted,
+            wanted_bytes: 0,
+            beyond: None,
+            begun,
+            begun_bytes: 0,
+            passes_through: false,
+        }
+    }
+
+    /// The pages of the tree.
+    pub(super) fn pages(&self) -> &Pages<D, R> {
+        &self.pages
+    }
+
+    /// Whether all leaves that were announced have been used.
+    pub(super) fn is_empty(&self) -> bool {
+        self.wanted.is_empty() && self.begun.is_empty()
+    }
+
+    /// Announces leaves that will be needed, in this order.
+    pub(super) fn want(&mut self, leaves: impl Iterator<Item = PageReference>) {
+        for leaf in leaves {
+            self.wanted_bytes += leaf.extent.bytes();
+            self.wanted.push_back(leaf);
+        }
+    }
+
+    /// The rest of the range, once its leaves should be announced. The queued leaves are read meanwhile.
+    pub(super) fn take_beyond(&mut self) -> Option<RemainingRange> {
+        if self.wanted_bytes + self.begun_bytes > AHEAD_BYTES / 2 {
+            return None;
+        }
+        let beyond = self.beyond.take()?;
+        self.begin_more();
+        Some(beyond)
+    }
+
+    /// The next leaf, whether it was announced or not.
+    pub(super) async fn leaf(&mut self, reference: PageReference) -> Result<LeafPage<D>, TreeError> {
+        let is_first = self.begun.is_empty();
+        if self.begin_more() && !is_first {
+            // Yield, or a long, fully cached range would starve other tasks.
+            self.pages.disk().give_way().await;
+        }
+        let Some((_, begun)) = self.begun.pop_front_if(|(first, _)| *first == reference) else {
+            return leaf_page(&self.pages, reference).await;
+        };
+        self.begun_bytes -= reference.extent.bytes();
+        Ok(LeafPage(TreePage { reference, page: begun.page().await? }))
+    }
+
+    /// Starts more reads once half the window is consumed; returns whether it did.
+    fn begin_more(&mut self) -> bool {
+        if self.wanted.is_empty() || self.begun_bytes > AHEAD_BYTES / 2 {
+            return false;
+        }
+        let mut next = Vec::new();
+        while self.begun_bytes < AHEAD_BYTES
+            && let Some(reference) = self.wanted.pop_front()
+        {
+            self.wanted_bytes -= reference.extent.bytes();
+            self.begun_bytes += reference.extent.bytes();
+            next.push(reference);
+        }
+        let begun = self.pages.begin_leaves(&next, &self.pin, self.passes_through);
+        self.begun.extend(next.into_iter().zip(begun));
+        true
+    }
+}

@@ -1,0 +1,136 @@
+//! Messages that configure table features (indexes, stream, TTL) and propagate them to partitions.
+
+use super::{Billing, CreateTable, UpdateTable};
+use evenkeel_model::catalogue::SettingsChange;
+use evenkeel_model::catalogue::features::StreamView;
+use evenkeel_model::{Generation, PartitionId};
+use rkyv::with::InlineAsBox;
+use rkyv::{Archive, Serialize};
+
+/// Wire form of the billing modes of global indexes, by name.
+pub type ArchivedBillings = rkyv::Archived<Vec<(String, Billing)>>;
+
+/// [`CreateTable`](super::CreateTable) with table features.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct CreateFullTable<'a> {
+    /// The table.
+    pub table: CreateTable,
+    /// Its settings.
+    pub settings: SettingsChange,
+    /// Its features, encoded by `model::catalogue::TableFeatures::encode`. The control plane fills in versions, hidden tables
+    /// and times.
+    #[rkyv(with = InlineAsBox)]
+    pub duties: &'a [u8],
+    /// Billing modes of its global indexes, by name. The default is the table's.
+    pub billings: Vec<(String, Billing)>,
+}
+
+/// [`UpdateTable`](super::UpdateTable) with feature changes. Unset fields are unchanged.
+#[derive(Archive, Serialize, Clone, Debug, Default)]
+pub struct UpdateFullTable {
+    /// The other changes.
+    pub change: UpdateTable,
+    /// The settings changes.
+    pub settings: SettingsChange,
+    /// A global index to create or delete.
+    pub index: Option<IndexChange>,
+    /// New billing modes of global indexes, by name.
+    pub billings: Vec<(String, Billing)>,
+    /// The stream change.
+    pub stream: Option<StreamChange>,
+    /// The TTL change.
+    pub expiry: Option<ExpiryChange>,
+}
+
+/// A change to a table's global indexes.
+#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+pub enum IndexChange {
+    /// Creates the index encoded by `model::catalogue::features::GlobalIndex::encode`.
+    Create(Vec<u8>),
+    /// Deletes the named index.
+    Delete(String),
+}
+
+/// A change to a table's stream.
+#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StreamChange {
+    /// Enables a new stream.
+    On(StreamView),
+    /// Disables the stream.
+    Off,
+}
+
+/// A change to a table's TTL.
+#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+pub enum ExpiryChange {
+    /// Enables TTL on this attribute.
+    On(String),
+    /// Disables TTL.
+    Off,
+}
+
+/// Asks the control plane to create the transaction ledger, unless it exists.
+#[derive(Archive, Serialize, Clone, Copy, Debug)]
+pub struct MakeLedger {}
+
+/// Sends a table's features to a partition's leader. Returns [`Done`](super::Done) once the group has chosen them or
+/// newer ones.
+#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+pub struct RenewDuties<'a> {
+    /// The partition.
+    pub partition: PartitionId,
+    /// Its generation.
+    pub generation: Generation,
+    /// The row of its table, without tags, as a stored item.
+    #[rkyv(with = InlineAsBox)]
+    pub row: &'a [u8],
+}
+
+/// Asks a core what time it is.
+#[derive(Archive, Serialize, Clone, Copy, Debug)]
+pub struct AskClock {}
+
+/// The response to [`AskClock`].
+#[derive(Archive, Serialize, Clone, Copy, Debug)]
+pub struct Clock {
+    /// By its wall clock, in nanoseconds since the Unix epoch.
+    pub wall_ns: u64,
+}
+
+impl<'a> From<&'a ArchivedRenewDuties<'_>> for RenewDuties<'a> {
+    fn from(archived: &'a ArchivedRenewDuties<'_>) -> RenewDuties<'a> {
+        RenewDuties {
+            partition: (&archived.partition).into(),
+            generation: (&archived.generation).into(),
+            row: &archived.row,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{decode, encode, frame};
+
+    #[test]
+    fn what_partitions_are_told_comes_back_as_it_was_sent() {
+        let order = RenewDuties { partition: PartitionId(7), generation: Generation(2), row: b"row" };
+        let frame = frame::open(encode(&order, 1, 0)).unwrap();
+        assert_eq!(RenewDuties::from(decode::<RenewDuties>(&frame).unwrap()), order);
+    }
+
+    #[test]
+    fn a_change_of_a_table_names_only_what_is_changed() {
+        let stream = Some(StreamChange::On(StreamView::NewImage));
+        let index = Some(IndexChange::Delete("byCustomer".to_owned()));
+        let change = UpdateFullTable { index, stream, ..UpdateFullTable::default() };
+        let frame = frame::open(encode(&change, 1, 0)).unwrap();
+        let read = decode::<UpdateFullTable>(&frame).unwrap();
+        assert!(read.expiry.is_none() && read.billings.is_empty());
+        assert!(
+            matches!(read.index.as_ref(), Some(ArchivedIndexChange::Delete(name)) if name.as_str() == "byCustomer")
+        );
+        let Some(ArchivedStreamChange::On(view)) = read.stream.as_ref() else { panic!("it is switched on") };
+        assert_eq!(StreamView::from(view), StreamView::NewImage);
+    }
+}

@@ -1,0 +1,35 @@
+//! The connection handshake.
+
+use super::NodeAddress;
+use evenkeel_model::{ClusterId, ShardAddr};
+use rkyv::{Archive, Serialize};
+
+/// The handshake request. Any request before it is rejected.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct Hello {
+    /// The expected cluster; `None` accepts any.
+    pub cluster: Option<ClusterId>,
+    /// The lowest protocol version the sender speaks.
+    pub version_min: u16,
+    /// The highest protocol version the sender speaks.
+    pub version_max: u16,
+    /// Chosen at random when the sender started.
+    pub incarnation: u64,
+}
+
+/// The response to [`Hello`]: the server's identity and the catalogue's location.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct Welcome {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The protocol version both sides will speak.
+    pub version: u16,
+    /// The core that answers.
+    pub place: ShardAddr,
+    /// Chosen at random when the node started.
+    pub incarnation: u64,
+    /// All nodes of the cluster.
+    pub nodes: Vec<NodeAddress>,
+    /// The cores that hold partition 0, as far as the node knows.
+    pub catalogue: Vec<ShardAddr>,
+}

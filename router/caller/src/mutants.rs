@@ -1,0 +1,13 @@
+//! Mutants that the simulator enables one at a time, to prove that its checkers catch them.
+
+use evenkeel_host::Mutant;
+
+/// The load on metadata servers then depends on the clients' caches.
+pub const HIT_NOT_ASKED: Mutant = Mutant("client: an operation whose route is cached is not looked up");
+/// The write can be applied twice.
+pub const RESENT_AS_NEW: Mutant = Mutant("client: a write of unknown outcome is resent with a new token");
+/// A write that was applied can be reported as not applied.
+pub const LOST_WRITE_REPORTED_FAILED: Mutant =
+    Mutant("client: a write whose reply is lost counts as not sent");
+/// One partition commits before the ledger has the decision.
+pub const FINISHED_BEFORE_DECIDED: Mutant = Mutant("client: a transaction is finished before it is decided");

@@ -1,0 +1,273 @@
+//! Table features in the in-memory cluster. Indexes store nothing: their rows are derived from the items on each read.
+
+use super::data::{Data, Partition};
+use super::items::{Answer, invalid};
+use super::nodes::IncomingRequest;
+use super::tables::{PARTITIONS, now_ms};
+use evenkeel_model::catalogue::features::{
+    Expiry, GlobalIndex, IndexStatus, LEDGER, Role, Stream, StreamView, TableFeatures, index_table, ledger,
+};
+use evenkeel_model::catalogue::{TableRow, TableStatus};
+use evenkeel_model::changes::{Cause, Change, FeedPosition};
+use evenkeel_model::index::{IndexFault, local_key, project, projected};
+use evenkeel_model::item::stored_item_bytes;
+use evenkeel_model::system_rows::{SystemRange, SystemRow, collection_of};
+use evenkeel_model::{ItemView, KeySchema, PartitionId, StoredHeader, TableId, Timestamp, stamp_item};
+use evenkeel_wire::message::{
+    ArchivedExpiryChange, ArchivedIndexChange, ArchivedStreamChange, AskFeed, Changes, CollectionWeight,
+    CreateFullTable, FeedState, RangeOfIndex, ReadChanges, Row, ShardState, UpdateFullTable, WeighCollection,
+};
+use evenkeel_wire::{Refusal, RefusalCode, decode};
+use std::collections::BTreeMap;
+
+impl IncomingRequest {
+    pub(super) fn create_full_table(&self) -> Answer {
+        let asked = decode::<CreateFullTable>(self.frame()).map_err(invalid)?;
+        let duties = TableFeatures::decode(&asked.duties).map_err(invalid)?;
+        self.create_table(&asked.table, (&asked.settings).into(), duties)
+    }
+
+    pub(super) fn update_full_table(&self) -> Answer {
+        let asked = decode::<UpdateFullTable>(self.frame()).map_err(invalid)?;
+        self.update_table(&asked.change, (&asked.settings).into())?;
+        self.change_table(&asked.change.name, |data, mut table| {
+            match asked.index.as_ref() {
+                None => {}
+                Some(ArchivedIndexChange::Create(index)) => {
+                    table.duties.global.push(GlobalIndex::decode(index).map_err(invalid)?);
+                }
+                Some(ArchivedIndexChange::Delete(index)) => {
+                    table.duties.global.retain(|known| known.name != index.as_str());
+                    if let Some(hidden) = data.table(&index_table(&table.name, index)) {
+                        data.remove_table(&hidden);
+                    }
+                }
+            }
+            match asked.expiry.as_ref() {
+                None => {}
+                Some(ArchivedExpiryChange::Off) => table.duties.expiry = None,
+                Some(ArchivedExpiryChange::On(attribute)) => {
+                    table.duties.expiry = Some(Expiry { attribute: attribute.as_str().to_owned() });
+                }
+            }
+            match (asked.stream.as_ref(), &mut table.duties.stream) {
+                (Some(ArchivedStreamChange::Off), Some(stream)) => stream.is_on = false,
+                (Some(ArchivedStreamChange::On(view)), stream) => {
+                    let view = StreamView::from(view);
+                    *stream = Some(Stream { view, since: 0, made_ms: 0, is_on: true });
+                }
+                _ => {}
+            }
+            table.version += 1;
+            data.begin_features(&mut table);
+            data.write_table(&table);
+            Ok(table)
+        })
+    }
+
+    pub(super) fn make_ledger(&self) -> Answer {
+        let table = self.state().change(|data| match data.table(LEDGER) {
+            Some(table) => table,
+            None => data.add_hidden_table(LEDGER.to_owned(), ledger::schema(), Role::Ledger),
+        });
+        self.told(&table)
+    }
+
+    pub(super) fn range_of_index(&self) -> Answer {
+        let asked = decode::<RangeOfIndex>(self.frame()).map_err(invalid)?;
+        let named = ((&asked.range.partition).into(), (&asked.range.generation).into());
+        self.on_partition(named, asked.range.consistent, |partition| {
+            self.page(&asked.range, &partition.rows_of_index(asked.index, asked.whole)?)
+        })
+    }
+
+    pub(super) fn weigh_collection(&self) -> Answer {
+        let asked = decode::<WeighCollection>(self.frame()).map_err(invalid)?;
+        let collection = collection_of(&asked.key).ok_or_else(|| invalid("invalid item key"))?;
+        let named = ((&asked.partition).into(), (&asked.generation).into());
+        self.on_partition(named, true, |partition| {
+            let own = partition.items.iter().filter(|(key, _)| key.starts_with(collection));
+            Ok(self.reply(&CollectionWeight { bytes: own.map(|(_, item)| stored_item_bytes(item)).sum() }))
+        })
+    }
+
+    pub(super) fn feed_state(&self) -> Answer {
+        let asked = AskFeed::from(decode::<AskFeed>(self.frame()).map_err(invalid)?);
+        self.on_partition((asked.partition, asked.generation), true, |partition| {
+            Ok(self.reply(&FeedState {
+                feed: asked.partition.0,
+                lower: partition.row.lower.clone(),
+                end: partition.written,
+                sent: Vec::new(),
+                shards: partition.shards(),
+            }))
+        })
+    }
+
+    pub(super) fn read_changes(&self) -> Answer {
+        let asked = ReadChanges::from(decode::<ReadChanges>(self.frame()).map_err(invalid)?);
+        self.on_partition((asked.partition, asked.generation), true, |partition| {
+            let margin = SystemRange::of(&partition.row.lower);
+            let wanted = partition.records.iter().filter(|(turn, _)| *turn >= asked.from);
+            let wanted: Vec<_> = wanted.take(asked.records_max as usize).collect();
+            let key = |turn: FeedPosition| margin.key(SystemRow::Change, &turn.to_bytes());
+            let keys: Vec<Vec<u8>> = wanted.iter().map(|(turn, _)| key(*turn)).collect();
+            let rows = keys.iter().zip(&wanted).map(|(key, (_, image))| Row { key, item: image });
+            let next = wanted.last().map_or(asked.from, |(turn, _)| FeedPosition::first_of(turn.slot.next()));
+            let next = Some(next).filter(|next| asked.before.is_none_or(|end| next.slot < end));
+            Ok(self.reply(&Changes { next, oldest: FeedPosition::default(), rows: rows.collect() }))
+        })
+    }
+}
+
+impl Data {
+    /// Fills in the feature fields that the control plane would add.
+    pub(super) fn begin_features(&mut self, table: &mut TableRow) {
+        if table.duties == TableFeatures::default() {
+            return;
+        }
+        let (version, made_ms) = (table.version, now_ms());
+        (table.duties.version, table.duties.told) = (version, version);
+        for (index, id) in table.duties.local.iter_mut().zip(1..) {
+            index.id = id;
+        }
+        if let Some(stream) = table.duties.stream.as_mut().filter(|stream| stream.since == 0) {
+            (stream.since, stream.made_ms) = (version, made_ms);
+        }
+        for index in &mut table.duties.global {
+            let name = index_table(&table.name, &index.name);
+            if self.table(&name).is_none() {
+                let key = &index.key;
+                let schema =
+                    KeySchema { partition: key.partition[0].clone(), sort: key.sort.first().cloned() };
+                (index.status, index.made_ms) = (IndexStatus::Active, made_ms);
+                index.table = self.add_hidden_table(name, schema, Role::Index).id;
+            }
+        }
+    }
+
+    fn add_hidden_table(&mut self, name: String, schema: KeySchema, role: Role) -> TableRow {
+        let table = TableRow {
+            id: self.next_table(),
+            name,
+            schema,
+            status: TableStatus::Active,
+            version: 1,
+            created_ms: now_ms(),
+            throughput: None,
+            on_demand_since_ms: None,
+            deletion_protection: false,
+            tags: Default::default(),
+            settings: Default::default(),
+            is_split: false,
+            duties: TableFeatures { version: 1, told: 1, role, ..TableFeatures::default() },
+        };
+        self.add_table(&table, PARTITIONS);
+        table
+    }
+
+    /// Rebuilds a global index partition from its base table.
+    pub(super) fn follow(&mut self, id: PartitionId) {
+        let Some(Partition { row, table: Some(hidden), .. }) = self.partitions.get(&id) else { return };
+        let Some((table, index)) = hidden.name.split_once(':').filter(|_| hidden.duties.role == Role::Index)
+        else {
+            return;
+        };
+        let (row, table, index) = (row.clone(), table.to_owned(), index.to_owned());
+        let Some(table) = self.table(&table) else { return };
+        let Some(index) = table.duties.global.iter().find(|known| known.name == index) else { return };
+        let own_keys = index.key.partition.iter().chain(&index.key.sort).map(|key| key.name.as_str());
+        let kept = projected(&index.projection, own_keys.chain(key_names(&table.schema)));
+        let of_table = self.partitions.values().filter(|partition| partition.row.table == table.id);
+        let rows = of_table.flat_map(|partition| &partition.items).filter_map(|(key, item)| {
+            let view = ItemView::parse(item).ok()?;
+            let values = index.key.values(&index.name, &view).ok()??;
+            Some((index.key.global(&values, key), project(&view, kept.as_ref())))
+        });
+        let is_here = |key: &Vec<u8>| row.lower <= *key && row.upper.as_ref().is_none_or(|upper| key < upper);
+        let rows: BTreeMap<Vec<u8>, Vec<u8>> = rows.filter(|(key, _)| is_here(key)).collect();
+        self.partitions.get_mut(&id).expect("it was found above").items = rows;
+    }
+}
+
+fn key_names(schema: &KeySchema) -> impl Iterator<Item = &str> {
+    [&schema.partition].into_iter().chain(&schema.sort).map(|key| key.name.as_str())
+}
+
+impl Partition {
+    /// The last stream of its table.
+    fn last_stream(&self) -> Option<Stream> {
+        self.table.as_ref()?.duties.stream
+    }
+
+    /// The shards of the stream whose records are here.
+    pub(super) fn shards(&self) -> Vec<ShardState> {
+        let own = self.last_stream().map(|stream| ShardState {
+            partition: self.row.id,
+            parent: self.row.parent,
+            begins: self.ended.last().and_then(|last| last.ends).unwrap_or_default(),
+            // A disabled stream ends after its last record.
+            ends: (!stream.is_on).then(|| self.written.next()),
+            began_ms: stream.made_ms,
+        });
+        self.ended.iter().copied().chain(own).collect()
+    }
+
+    /// Puts or deletes an item and returns the old one.
+    pub(super) fn store(&mut self, key: &[u8], item: Option<Vec<u8>>) -> Option<Vec<u8>> {
+        let before = match &item {
+            Some(item) => self.items.insert(key.to_vec(), item.clone()),
+            None => self.items.remove(key),
+        };
+        self.written.0 += 1;
+        if let Some(stream) = self.last_stream().filter(|stream| stream.is_on && before != item) {
+            let change = Change {
+                cause: Cause::Request,
+                stream: stream.since,
+                index: TableId::default(),
+                key,
+                old: before.as_deref(),
+                old_is_whole: true,
+                new: item.as_deref(),
+                new_is_whole: true,
+            };
+            let timestamp = Timestamp(now_ms() * 1_000_000);
+            let mut image = change.encode();
+            stamp_item(&mut image, StoredHeader { item_bytes: 0, timestamp, slot: self.written });
+            self.records.push((FeedPosition::first_of(self.written), image));
+        }
+        before
+    }
+
+    /// Validates an item's index keys.
+    pub(super) fn check_indexes(&self, item: Option<&[u8]>) -> Result<(), Refusal> {
+        let Some((table, item)) = self.table.as_ref().zip(item) else { return Ok(()) };
+        let view = ItemView::parse(item).map_err(invalid)?;
+        let refused = |fault: IndexFault| Refusal::new(RefusalCode::IndexKey, fault.to_string());
+        for index in &table.duties.local {
+            index.sort.value_for(&index.name, &view).map_err(refused)?;
+        }
+        for index in &table.duties.global {
+            index.key.values(&index.name, &view).map_err(refused)?;
+        }
+        Ok(())
+    }
+
+    /// The rows of a local index, or the items that they stand for.
+    fn rows_of_index(&self, id: u8, whole: bool) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Refusal> {
+        let absent = || invalid("the table has no such index");
+        let table = self.table.as_ref().ok_or_else(absent)?;
+        let index = table.duties.local.iter().find(|index| index.id == id).ok_or_else(absent)?;
+        let keys = key_names(&table.schema).chain([index.sort.name.as_str()]);
+        let kept = projected(&index.projection, keys);
+        let mut rows = BTreeMap::new();
+        for (key, item) in &self.items {
+            let view = ItemView::parse(item).map_err(invalid)?;
+            let sort = index.sort.value_for(&index.name, &view).ok().flatten();
+            if let Some(row) = sort.and_then(|sort| local_key(id, &sort, key)) {
+                rows.insert(row, if whole { item.clone() } else { project(&view, kept.as_ref()) });
+            }
+        }
+        Ok(rows)
+    }
+}

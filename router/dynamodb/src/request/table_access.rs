@@ -1,0 +1,155 @@
+//! The tables that a request accesses and the data it returns, for permission checks.
+
+use super::{
+    BatchGetItem, BatchWriteItem, CreateBackup, CreateTable, DeleteItem, DeleteTable, DescribeOfTable,
+    DescribeTable, ExportTable, GetItem, ImportTable, ListBackups, ListTables, ListTagsOfResource, OneBackup,
+    OneJob, PolicyOfTable, PutItem, Query, ReturnValues, Scan, TagResource, UntagResource,
+    UpdateContinuousBackups, UpdateItem, UpdateTable, WriteRequest,
+};
+
+/// A parsed request.
+pub trait TableAccess {
+    /// The names of its tables.
+    fn tables(&self) -> impl Iterator<Item = &str>;
+
+    /// An additional table that it only reads.
+    fn source(&self) -> Option<&str> {
+        None
+    }
+
+    /// Whether it is a write that returns item contents.
+    fn shows_written(&self) -> bool {
+        false
+    }
+}
+
+impl WriteRequest {
+    fn shows(&self) -> bool {
+        self.return_values != ReturnValues::None || self.return_old_on_failure
+    }
+}
+
+/// Implements the trait for a single-table request.
+macro_rules! named_in {
+    ($($request:ty: $($field:ident).+,)*) => {
+        $(impl TableAccess for $request {
+            fn tables(&self) -> impl Iterator<Item = &str> {
+                std::iter::once(&*self.$($field).+)
+            }
+        })*
+    };
+}
+
+/// Implements the trait for single-item writes.
+macro_rules! writes {
+    ($($request:ty),*) => {
+        $(impl TableAccess for $request {
+            fn tables(&self) -> impl Iterator<Item = &str> {
+                std::iter::once(&*self.write.table)
+            }
+
+            fn shows_written(&self) -> bool {
+                self.write.shows()
+            }
+        })*
+    };
+}
+
+named_in!(
+    GetItem: table,
+    Query: page.table,
+    Scan: page.table,
+    CreateTable: table,
+    DescribeTable: table,
+    UpdateTable: table,
+    DeleteTable: table,
+    TagResource: table,
+    UntagResource: table,
+    ListTagsOfResource: table,
+    PolicyOfTable: table,
+    DescribeOfTable: table,
+    UpdateContinuousBackups: table,
+    CreateBackup: table,
+    OneBackup: backup.table,
+    ExportTable: table,
+    ImportTable: table.table,
+    OneJob: job.table,
+);
+writes!(PutItem, UpdateItem, DeleteItem);
+
+impl TableAccess for BatchGetItem {
+    fn tables(&self) -> impl Iterator<Item = &str> {
+        self.tables.iter().map(|asked| &*asked.table)
+    }
+}
+
+impl TableAccess for BatchWriteItem {
+    fn tables(&self) -> impl Iterator<Item = &str> {
+        self.writes.iter().map(|(table, _)| &**table)
+    }
+}
+
+impl TableAccess for ListBackups {
+    fn tables(&self) -> impl Iterator<Item = &str> {
+        self.table.iter().map(|table| &**table)
+    }
+}
+
+impl TableAccess for ListTables {
+    fn tables(&self) -> impl Iterator<Item = &str> {
+        std::iter::empty()
+    }
+}
+
+/// A request paired with derived data.
+impl<T: TableAccess, U> TableAccess for (T, U) {
+    fn tables(&self) -> impl Iterator<Item = &str> {
+        self.0.tables()
+    }
+
+    fn source(&self) -> Option<&str> {
+        self.0.source()
+    }
+
+    fn shows_written(&self) -> bool {
+        self.0.shows_written()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::ApiError;
+
+    fn named<T: TableAccess>(parse: fn(&[u8]) -> Result<T, ApiError>, body: &str) -> (String, bool) {
+        let request = parse(body.as_bytes()).unwrap_or_else(|error| panic!("{body}: {error}"));
+        let tables: Vec<&str> = request.tables().collect();
+        (tables.join(" "), request.shows_written())
+    }
+
+    #[test]
+    fn tables_are_found_by_their_names_and_in_their_arns() {
+        let arn = "arn:aws:dynamodb:eu-west-1:000000000000:table/orders";
+        let get = |table: &str| format!(r#"{{"TableName":"{table}","Key":{{"pk":{{"S":"a"}}}}}}"#);
+        assert_eq!(named(GetItem::parse, &get("orders")), ("orders".to_owned(), false));
+        assert_eq!(named(GetItem::parse, &get(arn)), ("orders".to_owned(), false));
+        let policy = format!(r#"{{"ResourceArn":"{arn}"}}"#);
+        assert_eq!(named(PolicyOfTable::parse, &policy), ("orders".to_owned(), false));
+        let keys = r#"{"Keys":[{"pk":{"S":"a"}}]}"#;
+        let batch = format!(r#"{{"RequestItems":{{"{arn}":{keys},"others":{keys}}}}}"#);
+        assert_eq!(named(BatchGetItem::parse, &batch), ("orders others".to_owned(), false));
+        let writes = r#"[{"DeleteRequest":{"Key":{"pk":{"S":"a"}}}}]"#;
+        let batch = format!(r#"{{"RequestItems":{{"orders":{writes},"others":{writes}}}}}"#);
+        assert_eq!(named(BatchWriteItem::parse, &batch), ("orders others".to_owned(), false));
+        assert_eq!(named(ListTables::parse, "{}"), (String::new(), false));
+    }
+
+    #[test]
+    fn a_write_shows_an_item_where_it_returns_one() {
+        let delete = |more: &str| format!(r#"{{"TableName":"orders","Key":{{"pk":{{"S":"a"}}}}{more}}}"#);
+        let shows = |more| named(DeleteItem::parse, &delete(more)).1;
+        assert!(!shows("") && !shows(r#","ReturnValues":"NONE""#));
+        assert!(shows(r#","ReturnValues":"ALL_OLD""#));
+        assert!(shows(r#","ReturnValuesOnConditionCheckFailure":"ALL_OLD""#));
+    }
+}

@@ -1,0 +1,269 @@
+//! Item request outcomes, which measure client-observed availability.
+//!
+//! Each worker counts in plain cells. Once per second it adds them to the metrics, and to the windows reported to the
+//! cluster.
+
+use crate::consumption::{Consumption, TableCounts};
+use crate::invocation::Attempts;
+use crate::metric_table as metric;
+use evenkeel_admission::AccessKind;
+use evenkeel_availability::{BUCKETS, Tally, Window, Windows, bucket};
+use evenkeel_dynamodb::{ErrorKind, Operation};
+use evenkeel_model::catalogue::{TableRow, is_hidden};
+use metrics::{Counter, Label};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// A disconnect before this counts as a cancellation, and a later one as a timeout.
+const GIVEN_UP_AFTER: Duration = Duration::from_secs(1);
+/// The label for requests whose table is unknown; not a valid table name.
+const UNKNOWN: &str = "(unknown)";
+
+/// What an item request has accessed so far.
+#[derive(Default)]
+pub struct RequestTarget {
+    /// The tables that were opened.
+    pub tables: RefCell<Vec<Arc<TableRow>>>,
+    /// The tables that could not be opened because of a cluster failure.
+    pub unopened: RefCell<Vec<String>>,
+    /// Whether it writes, where its statements determine that.
+    pub writes: Cell<bool>,
+    /// Whether it was throttled, where the error kind does not show that.
+    pub throttled: Cell<bool>,
+}
+
+/// A request's outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestOutcome {
+    /// Served, including failed conditions and duplicate items.
+    Done,
+    /// The service failed.
+    Failed,
+    /// The throughput of the table was used up.
+    Throttled,
+    /// The request was unauthorized or invalid.
+    Refused,
+}
+
+impl RequestOutcome {
+    /// Classifies a response by status and error kind.
+    pub fn of(status: u16, error: Option<ErrorKind>) -> RequestOutcome {
+        match error {
+            // A successful response may have been replaced for lack of memory.
+            _ if status >= 500 => RequestOutcome::Failed,
+            None
+            | Some(
+                ErrorKind::ConditionalCheckFailed | ErrorKind::DuplicateItem | ErrorKind::TransactionCanceled,
+            ) => RequestOutcome::Done,
+            Some(ErrorKind::ThroughputExceeded | ErrorKind::Throttling) => RequestOutcome::Throttled,
+            Some(_) => RequestOutcome::Refused,
+        }
+    }
+
+    /// The tally of one such request.
+    fn tally(self, attempts: Attempts) -> Tally {
+        let is_failed = self == RequestOutcome::Failed;
+        Tally {
+            done: (self == RequestOutcome::Done).into(),
+            failed: is_failed.into(),
+            lost: (is_failed && attempts.is_last()).into(),
+            throttled: (self == RequestOutcome::Throttled).into(),
+            repeated: attempts.is_repeated().into(),
+        }
+    }
+}
+
+/// One table's unreported outcomes: reads, then writes.
+#[derive(Default)]
+pub struct TableAvailability {
+    tallies: [Cell<Tally>; 2],
+    /// Counters of the requests that were done, and of those that failed.
+    handles: [OnceCell<[Counter; 2]>; 2],
+}
+
+impl TableAvailability {
+    fn count(&self, way: AccessKind, one: Tally) {
+        let cell = &self.tallies[way as usize];
+        let mut tally = cell.get();
+        tally.add(one);
+        cell.set(tally);
+    }
+
+    /// Takes what was counted, if there is any.
+    pub fn take(&self) -> Option<[Tally; 2]> {
+        let became = self.tallies.each_ref().map(Cell::take);
+        became.iter().any(|tally| !tally.is_empty()).then_some(became)
+    }
+
+    /// Adds this to the metrics of a table.
+    fn show(&self, table: &str, became: &[Tally; 2]) {
+        for ((way, tally), handles) in ["read", "write"].into_iter().zip(became).zip(&self.handles) {
+            if tally.done + tally.failed == 0 {
+                continue;
+            }
+            // Register both, so that the first failure is an increase and not a new series.
+            let [done, failed] = handles.get_or_init(|| {
+                ["done", "failed"].map(|outcome| {
+                    metric::TABLE_REQUESTS.rising(vec![
+                        Label::new("table", table.to_owned()),
+                        Label::new("way", way),
+                        Label::new("outcome", outcome),
+                    ])
+                })
+            });
+            done.increment(tally.done);
+            failed.increment(tally.failed);
+        }
+    }
+}
+
+/// One worker's outcomes that are not counted by table.
+pub struct WorkerAvailability {
+    unknown: TableAvailability,
+    /// Latency histograms of application requests: reads, then writes.
+    latency: [[Cell<u64>; BUCKETS]; 2],
+    repeated: Counter,
+    lost: Counter,
+}
+
+impl WorkerAvailability {
+    /// Creates empty counters.
+    pub fn new() -> WorkerAvailability {
+        WorkerAvailability {
+            unknown: TableAvailability::default(),
+            latency: Default::default(),
+            repeated: metric::REPEATED.rising(Vec::new()),
+            lost: metric::LOST.rising(Vec::new()),
+        }
+    }
+
+    /// Adds the counts to the metrics and to the window containing this Unix time.
+    pub fn report(&self, now_s: u64, consumption: &Consumption, windows: &Mutex<Windows>) {
+        let (unknown, tables) = (self.unknown.take(), consumption.take_observed());
+        if unknown.is_none() && tables.is_empty() {
+            return;
+        }
+        let mut windows = windows.lock().unwrap_or_else(PoisonError::into_inner);
+        let window = windows.at(now_s);
+        for (counts, became) in &tables {
+            window.add(Some(&counts.name), *became);
+            if !counts.is_own {
+                self.show(&counts.observed, &counts.name, became);
+            }
+        }
+        if let Some(became) = unknown {
+            window.add(None, became);
+            self.show(&self.unknown, UNKNOWN, &became);
+        }
+        self.take_latency(window);
+    }
+
+    fn show(&self, observed: &TableAvailability, table: &str, became: &[Tally; 2]) {
+        observed.show(table, became);
+        self.repeated.increment(became.iter().map(|tally| tally.repeated).sum());
+        self.lost.increment(became.iter().map(|tally| tally.lost).sum());
+    }
+
+    fn take_latency(&self, window: &mut Window) {
+        for (cell, sum) in self.latency.iter().flatten().zip(window.latency.iter_mut().flatten()) {
+            *sum += cell.take();
+        }
+    }
+}
+
+/// An in-flight item request. Being dropped without a response means that the client disconnected.
+pub struct InFlight<'a> {
+    consumption: &'a Consumption,
+    asked: &'a RequestTarget,
+    way: AccessKind,
+    attempts: Attempts,
+    since: Instant,
+    is_over: bool,
+}
+
+impl<'a> InFlight<'a> {
+    /// Starts tracking a request; `None` if it is not an item request.
+    pub fn begin(
+        consumption: &'a Consumption,
+        asked: &'a RequestTarget,
+        operation: Operation,
+        attempts: Attempts,
+        since: Instant,
+    ) -> Option<InFlight<'a>> {
+        let way = way(operation)?;
+        Some(InFlight { consumption, asked, way, attempts, since, is_over: false })
+    }
+
+    /// Records the response.
+    pub fn end(mut self, became: RequestOutcome, now: Instant) {
+        self.is_over = true;
+        let became = if self.asked.throttled.get() { RequestOutcome::Throttled } else { became };
+        let is_of_applications = self.count(became);
+        if is_of_applications && matches!(became, RequestOutcome::Done | RequestOutcome::Failed) {
+            let took = now.saturating_duration_since(self.since);
+            let count =
+                &self.consumption.observed.latency[self.way() as usize][bucket(took.as_micros() as u64)];
+            count.set(count.get() + 1);
+        }
+    }
+
+    fn way(&self) -> AccessKind {
+        if self.asked.writes.get() { AccessKind::Write } else { self.way }
+    }
+
+    /// Counts it once for each of its tables; returns whether one of them is an application's, or may be.
+    fn count(&self, became: RequestOutcome) -> bool {
+        let one = became.tally(self.attempts);
+        let mut is_of_applications = false;
+        let mut count = |counts: Option<Rc<TableCounts>>| {
+            is_of_applications |= counts.as_ref().is_none_or(|counts| !counts.is_own);
+            let observed =
+                counts.as_ref().map_or(&self.consumption.observed.unknown, |counts| &counts.observed);
+            observed.count(self.way(), one);
+        };
+        let (tables, unopened) = (self.asked.tables.borrow(), self.asked.unopened.borrow());
+        for (place, table) in tables.iter().enumerate() {
+            // A batch may name a table by both name and ARN. An index read also opens the base table.
+            if !is_hidden(&table.name) && tables[..place].iter().all(|earlier| earlier.id != table.id) {
+                count(Some(self.consumption.of(table)));
+            }
+        }
+        for (place, name) in unopened.iter().enumerate() {
+            let is_counted = is_hidden(name)
+                || unopened[..place].contains(name)
+                || tables.iter().any(|table| table.name == *name);
+            if !is_counted {
+                count(self.consumption.named(name));
+            }
+        }
+        if tables.is_empty() && unopened.is_empty() {
+            count(None);
+        }
+        is_of_applications
+    }
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        if !self.is_over && self.since.elapsed() >= GIVEN_UP_AFTER {
+            self.count(RequestOutcome::Failed);
+        }
+    }
+}
+
+/// Whether an item operation reads or writes; `None` for table operations. Statements default to reads.
+fn way(operation: Operation) -> Option<AccessKind> {
+    match operation {
+        Operation::PutItem
+        | Operation::UpdateItem
+        | Operation::DeleteItem
+        | Operation::BatchWriteItem
+        | Operation::TransactWriteItems => Some(AccessKind::Write),
+        Operation::ExecuteStatement | Operation::BatchExecuteStatement | Operation::ExecuteTransaction => {
+            Some(AccessKind::Read)
+        }
+        operation => operation.only_reads().then_some(AccessKind::Read),
+    }
+}

@@ -1,0 +1,27 @@
+//! The UpdateTimeToLive handler.
+
+use super::tables::{changing, named_row};
+use super::{ANSWER_BYTES, Call};
+use crate::response::ApiResponse;
+use evenkeel_client::{ExpiryChange, FeaturesChange, TableChange};
+use evenkeel_dynamodb::request::UpdateTimeToLive;
+use evenkeel_dynamodb::{ApiError, reply};
+use evenkeel_model::catalogue::SettingsChange;
+
+/// UpdateTimeToLive.
+pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
+    let request = call.read(UpdateTimeToLive::parse).await?;
+    let name = &request.table;
+    request.check(&named_row(call.client, name).await?)?;
+    let expiry = match request.is_on {
+        true => ExpiryChange::On(request.attribute.clone()),
+        false => ExpiryChange::Off,
+    };
+    let duties = FeaturesChange { expiry: Some(expiry), ..FeaturesChange::default() };
+    let (change, settings) = (TableChange::default(), SettingsChange::default());
+    let changed = call.client.update_full_table(name, change, settings, duties).await;
+    changed.map_err(|error| changing(name, error))?;
+    let mut out = Vec::with_capacity(ANSWER_BYTES);
+    reply::write_expiry(&mut out, &request.attribute, request.is_on);
+    Ok(ApiResponse::done(out))
+}

@@ -1,0 +1,222 @@
+//! Authorization: checks the caller's permissions on a request's tables.
+
+use evenkeel_dynamodb::request::TableAccess;
+use evenkeel_dynamodb::{ApiError, Operation};
+use evenkeel_model::catalogue::{Permission, Permissions};
+use std::cell::Cell;
+use std::sync::Arc;
+
+/// The user who signed a request.
+pub struct Signer {
+    /// The user's name.
+    pub user: Arc<str>,
+    /// The user's permissions.
+    pub rights: Arc<Permissions>,
+}
+
+/// The sender of a request.
+pub struct Caller<'a> {
+    /// The signer; `None` if signatures are not enforced and everything is allowed.
+    pub signer: Option<Signer>,
+    /// Whether permissions are enforced, or violations only counted.
+    pub is_held: bool,
+    /// Counts permission violations.
+    pub forbidden: &'a Cell<u64>,
+}
+
+/// The permission that an operation requires. For some, any permission on the table suffices.
+fn needed(operation: Operation) -> Option<Permission> {
+    match operation {
+        Operation::GetItem
+        | Operation::BatchGetItem
+        | Operation::TransactGetItems
+        | Operation::Query
+        | Operation::Scan
+        | Operation::GetShardIterator
+        | Operation::GetRecords
+        | Operation::CreateBackup
+        | Operation::ExportTableToPointInTime => Some(Permission::Read),
+        Operation::PutItem
+        | Operation::UpdateItem
+        | Operation::DeleteItem
+        | Operation::BatchWriteItem
+        | Operation::TransactWriteItems => Some(Permission::Write),
+        Operation::CreateTable
+        | Operation::UpdateTable
+        | Operation::DeleteTable
+        | Operation::TagResource
+        | Operation::UntagResource
+        | Operation::UpdateTimeToLive
+        | Operation::PutResourcePolicy
+        | Operation::DeleteResourcePolicy
+        | Operation::UpdateContinuousBackups
+        | Operation::DeleteBackup
+        | Operation::ImportTable
+        | Operation::RestoreTableFromBackup
+        | Operation::RestoreTableToPointInTime => Some(Permission::Manage),
+        // Statements are authorized as the requests they compile to.
+        Operation::ExecuteStatement | Operation::BatchExecuteStatement | Operation::ExecuteTransaction => {
+            None
+        }
+        Operation::DescribeTable
+        | Operation::ListTables
+        | Operation::ListTagsOfResource
+        | Operation::GetResourcePolicy
+        | Operation::DescribeTimeToLive
+        | Operation::DescribeContinuousBackups
+        | Operation::ListStreams
+        | Operation::DescribeStream
+        | Operation::DescribeBackup
+        | Operation::ListBackups
+        | Operation::DescribeExport
+        | Operation::ListExports
+        | Operation::DescribeImport
+        | Operation::ListImports
+        | Operation::DescribeLimits
+        | Operation::DescribeEndpoints => None,
+    }
+}
+
+/// The missing permission, if any, for a request that needs this one on a table.
+fn lacking(
+    rights: &Permissions,
+    needed: Option<Permission>,
+    table: &str,
+    request: &impl TableAccess,
+) -> Option<&'static str> {
+    if !rights.allow_any(table) {
+        return Some("any permission on this table");
+    }
+    let allow = |right| rights.allow(right, table);
+    match needed {
+        Some(right) if !allow(right) => Some(match right {
+            Permission::Read => "read permission",
+            Permission::Write => "write permission",
+            Permission::Manage => "manage permission",
+        }),
+        // Otherwise a write-only user could read any item with a no-op write.
+        _ if request.shows_written() && !allow(Permission::Read) => {
+            Some("read permission for the returned values")
+        }
+        _ => None,
+    }
+}
+
+impl Caller<'_> {
+    /// Checks the caller's permissions on all tables of a request.
+    ///
+    /// # Errors
+    /// An AccessDeniedException that names the first denied table.
+    pub fn check(
+        &self,
+        operation: Operation,
+        region: &str,
+        request: &impl TableAccess,
+    ) -> Result<(), ApiError> {
+        let Some(Signer { user, rights }) = &self.signer else { return Ok(()) };
+        let source = request.source().map(|table| (table, Some(Permission::Read)));
+        let mut named = source.into_iter().chain(request.tables().map(|table| (table, needed(operation))));
+        let lacks = |(table, needed)| Some((table, lacking(rights, needed, table, request)?));
+        let Some((table, lacks)) = named.find_map(lacks) else { return Ok(()) };
+        self.forbidden.set(self.forbidden.get() + 1);
+        match self.is_held {
+            true => Err(ApiError::access_denied(user, operation, region, table, lacks)),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether the caller may see that this table exists.
+    pub fn sees(&self, table: &str) -> bool {
+        let signer = self.signer.as_ref().filter(|_| self.is_held);
+        signer.is_none_or(|signer| signer.rights.allow_any(table))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_dynamodb::ErrorKind;
+    use evenkeel_dynamodb::request::{DeleteItem, DescribeTable, RestoreTableToPointInTime};
+
+    /// The denial message under these permissions; `None` if allowed.
+    fn denied(words: &str, operation: Operation, request: &impl TableAccess) -> Option<String> {
+        let rights = Arc::new(Permissions::parse(words.split(' ')).unwrap());
+        let (signer, forbidden) = (Some(Signer { user: "ann".into(), rights }), Cell::new(0));
+        let caller = Caller { signer, is_held: true, forbidden: &forbidden };
+        let error = caller.check(operation, "eu-west-1", request).err();
+        let warned = Caller { is_held: false, ..caller };
+        assert!(warned.check(operation, "eu-west-1", request).is_ok(), "it is counted only");
+        assert_eq!(forbidden.get(), if error.is_some() { 2 } else { 0 });
+        error.map(|error| {
+            assert_eq!(error.kind, ErrorKind::AccessDenied);
+            error.message
+        })
+    }
+
+    #[test]
+    fn each_operation_takes_its_right_to_the_table() {
+        let request = DescribeTable::parse(br#"{"TableName":"orders"}"#).unwrap();
+        for &operation in Operation::ALL {
+            let allowed = |words| denied(words, operation, &request).is_none();
+            assert!(
+                allowed("all") && !allowed("nothing") && !allowed("read:others write:others manage:others")
+            );
+            let enough: Vec<&str> = ["read:orders", "write:orders", "manage:ord*"]
+                .into_iter()
+                .filter(|words| allowed(*words))
+                .collect();
+            match needed(operation) {
+                Some(right) => {
+                    assert!(enough.len() == 1 && enough[0].starts_with(right.name()), "{operation:?}")
+                }
+                None => assert_eq!(enough.len(), 3, "{operation:?}"),
+            }
+        }
+        assert_eq!(
+            denied("write", Operation::GetItem, &request).unwrap(),
+            "User: arn:aws:iam::000000000000:user/ann is not authorized to perform: dynamodb:GetItem on \
+             resource: arn:aws:dynamodb:eu-west-1:000000000000:table/orders because the user lacks read \
+             permission"
+        );
+    }
+
+    #[test]
+    fn a_write_that_returns_an_item_takes_the_right_to_read_too() {
+        let delete = |more: &str| {
+            let body = format!(r#"{{"TableName":"orders","Key":{{"pk":{{"S":"a"}}}}{more}}}"#);
+            DeleteItem::parse(body.as_bytes()).unwrap()
+        };
+        let (silent, telling) = (delete(""), delete(r#","ReturnValues":"ALL_OLD""#));
+        assert_eq!(denied("write", Operation::DeleteItem, &silent), None);
+        assert!(
+            denied("write", Operation::DeleteItem, &telling).unwrap().ends_with("for the returned values")
+        );
+        assert_eq!(denied("read write", Operation::DeleteItem, &telling), None);
+    }
+
+    #[test]
+    fn a_restore_reads_one_table_and_manages_the_other() {
+        let body =
+            br#"{"SourceTableName":"orders","TargetTableName":"again","UseLatestRestorableTime":true}"#;
+        let request = RestoreTableToPointInTime::parse(body).unwrap();
+        let denied = |words| denied(words, Operation::RestoreTableToPointInTime, &request);
+        assert_eq!(denied("read:orders manage:again"), None);
+        assert!(denied("manage").unwrap().ends_with("table/orders because the user lacks read permission"));
+        assert!(denied("read").unwrap().ends_with("table/again because the user lacks manage permission"));
+    }
+
+    #[test]
+    fn tables_are_seen_by_those_who_have_a_right_to_them() {
+        let forbidden = Cell::new(0);
+        let sees = |words: Option<&str>, is_held| {
+            let signer = words.map(|words| Signer {
+                user: "ann".into(),
+                rights: Arc::new(Permissions::parse([words]).unwrap()),
+            });
+            let caller = Caller { signer, is_held, forbidden: &forbidden };
+            ["orders", "logs-1"].map(|table| caller.sees(table))
+        };
+        assert_eq!(sees(Some("write:logs-*"), true), [false, true]);
+        assert_eq!((sees(Some("write:logs-*"), false), sees(None, true)), ([true; 2], [true; 2]));
+    }
+}

@@ -1,0 +1,59 @@
+//! Reloadable settings, as read by workers.
+
+use crate::config::{AuthenticationMode, RouterConfig};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The present values.
+#[derive(Debug)]
+pub struct LiveSettings {
+    accept_without_effect: AtomicBool,
+    throttles: AtomicBool,
+    is_enforced: AtomicBool,
+}
+
+impl LiveSettings {
+    /// The values of a configuration.
+    pub fn new(config: &RouterConfig) -> LiveSettings {
+        LiveSettings {
+            accept_without_effect: config.http.accept_without_effect.into(),
+            throttles: config.admission.throttle.into(),
+            is_enforced: (config.authentication.mode == AuthenticationMode::Enforce).into(),
+        }
+    }
+
+    /// Values for tests of throttles.
+    #[cfg(test)]
+    pub fn with_throttle(throttles: bool) -> LiveSettings {
+        let off = || AtomicBool::new(false);
+        LiveSettings { accept_without_effect: off(), throttles: throttles.into(), is_enforced: off() }
+    }
+
+    /// Enables or disables throttling.
+    #[cfg(test)]
+    pub fn throttle(&self, throttles: bool) {
+        self.throttles.store(throttles, Ordering::Relaxed);
+    }
+
+    /// Takes the values of another configuration.
+    pub fn set(&self, config: &RouterConfig) {
+        self.accept_without_effect.store(config.http.accept_without_effect, Ordering::Relaxed);
+        self.throttles.store(config.admission.throttle, Ordering::Relaxed);
+        let is_enforced = config.authentication.mode == AuthenticationMode::Enforce;
+        self.is_enforced.store(is_enforced, Ordering::Relaxed);
+    }
+
+    /// Whether to accept data protection settings that have no effect.
+    pub fn accepts_without_effect(&self) -> bool {
+        self.accept_without_effect.load(Ordering::Relaxed)
+    }
+
+    /// Whether requests beyond the throughput of their table are throttled.
+    pub fn throttles(&self) -> bool {
+        self.throttles.load(Ordering::Relaxed)
+    }
+
+    /// Whether requests without a valid signature are rejected.
+    pub fn is_enforced(&self) -> bool {
+        self.is_enforced.load(Ordering::Relaxed)
+    }
+}

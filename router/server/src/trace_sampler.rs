@@ -1,0 +1,130 @@
+//! Trace sampling for `evenkeel trace`: requests that opt in, and one in N others.
+
+use crate::request_id;
+use evenkeel_client::{Client, Trace};
+use hyper::HeaderMap;
+use hyper::header::HeaderName;
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// A request with this header is traced, whatever its value.
+const WANTED: HeaderName = HeaderName::from_static("x-evenkeel-trace");
+/// Maximum traced requests per worker per second. Each costs the cluster a few extra messages.
+const PER_SECOND_MAX: u32 = 100;
+
+/// A traced request.
+pub struct TracedRequest {
+    /// Its trace.
+    pub trace: Arc<Trace>,
+    may_pass: Cell<bool>,
+}
+
+impl TracedRequest {
+    /// Marks the request authenticated. Other traces are discarded, so that unauthenticated callers cannot evict real
+    /// ones.
+    pub fn pass(&self) {
+        self.trace.note("authenticated");
+        self.may_pass.set(true);
+    }
+
+    /// The trace to store, if any.
+    fn kept(self) -> Option<Arc<Trace>> {
+        self.may_pass.get().then_some(self.trace)
+    }
+}
+
+/// One worker's trace sampler.
+pub struct TraceSampler {
+    /// This router's name.
+    name: Arc<str>,
+    /// Trace one in this many requests; 0 traces only on request.
+    every: u32,
+    passed: Cell<u32>,
+    second: Cell<(Instant, u32)>,
+}
+
+impl TraceSampler {
+    /// Traces one in `every` requests; 0 traces only on request.
+    pub fn new(name: Arc<str>, every: u32) -> TraceSampler {
+        TraceSampler { name, every, passed: Cell::new(0), second: Cell::new((Instant::now(), 0)) }
+    }
+
+    /// Starts a trace, if the request is selected.
+    pub fn begin(
+        &self,
+        headers: &HeaderMap,
+        id: &[u8; request_id::LENGTH],
+        began: Instant,
+    ) -> Option<TracedRequest> {
+        let is_chosen = self.has_its_turn() || headers.contains_key(WANTED);
+        if !is_chosen || !self.has_room(began) {
+            return None;
+        }
+        let trace = Arc::new(Trace::new(String::from_utf8_lossy(id), began));
+        Some(TracedRequest { trace, may_pass: Cell::new(false) })
+    }
+
+    /// Whether this request is sampled.
+    fn has_its_turn(&self) -> bool {
+        if self.every == 0 {
+            return false;
+        }
+        let passed = (self.passed.get() + 1) % self.every;
+        self.passed.set(passed);
+        passed == 0
+    }
+
+    fn has_room(&self, now: Instant) -> bool {
+        let (mut since, mut count) = self.second.get();
+        if now.saturating_duration_since(since) >= Duration::from_secs(1) {
+            (since, count) = (now, 0);
+        }
+        self.second.set((since, count + 1));
+        count < PER_SECOND_MAX
+    }
+
+    /// Stores the router's part of the trace in the cluster.
+    pub fn keep(&self, client: &Client, followed: TracedRequest) {
+        let Some(trace) = followed.kept() else { return };
+        let (client, name) = (client.clone(), self.name.clone());
+        tokio::task::spawn_local(async move {
+            if let Err(error) = client.keep_trace(&trace, &name).await {
+                tracing::debug!(%error, "cannot store a request trace");
+            }
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hyper::header::HeaderValue;
+
+    #[test]
+    fn requests_are_followed_that_ask_for_it_or_whose_turn_it_is_but_not_too_many() {
+        let (asks, silent) =
+            (HeaderMap::from_iter([(WANTED, HeaderValue::from_static("1"))]), HeaderMap::new());
+        let now = Instant::now();
+        let count = |follower: &TraceSampler, headers, count: u32, at: Instant| {
+            (0..count).filter(|_| follower.begin(headers, &[b'A'; request_id::LENGTH], at).is_some()).count()
+        };
+        let asked = TraceSampler::new("router".into(), 0);
+        assert_eq!((count(&asked, &silent, 1000, now), count(&asked, &asks, 10, now)), (0, 10));
+        assert_eq!(count(&asked, &asks, 1000, now), PER_SECOND_MAX as usize - 10);
+        assert_eq!(count(&asked, &asks, 1, now + Duration::from_secs(2)), 1);
+        let sampled = TraceSampler::new("router".into(), 50);
+        assert_eq!(count(&sampled, &silent, 1000, now), 20);
+    }
+
+    #[test]
+    fn of_senders_who_may_not_use_the_api_nothing_is_kept() {
+        let follower = TraceSampler::new("router".into(), 1);
+        let begin =
+            || follower.begin(&HeaderMap::new(), &[b'A'; request_id::LENGTH], Instant::now()).unwrap();
+        assert!(begin().kept().is_none());
+        let passing = begin();
+        passing.pass();
+        assert!(passing.kept().is_some());
+    }
+}

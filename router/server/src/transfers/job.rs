@@ -1,0 +1,183 @@
+//! The thread of an export or import, and its heartbeats to the archive.
+
+use super::export::failure;
+use super::record::{Jobs, Record};
+use crate::archive::{Archive, now_ms, store_error};
+use evenkeel_archive_format::names::JobKind;
+use evenkeel_archive_format::{RetryStore, StoreLimits};
+use evenkeel_dynamodb::reply::{EpochMillis, ExportState, Failure, ImportState, JobStatus, described};
+use evenkeel_dynamodb::request::RequestFields;
+use evenkeel_dynamodb::{ApiError, ErrorKind};
+use evenkeel_host::join::unless;
+use evenkeel_host::{ObjectError, Objects, Runtime};
+use evenkeel_model::JobId;
+use evenkeel_objects::{Store, TokioRuntime, apart};
+use serde::Serialize;
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
+
+/// The heartbeat interval.
+const TOLD_EVERY: Duration = Duration::from_secs(10);
+
+/// The state of an export or import.
+pub trait State: Serialize + Send + 'static {
+    /// The kind of job.
+    const KIND: JobKind;
+
+    /// Marks the job completed or failed.
+    fn end(&mut self, at: EpochMillis, failure: Option<Failure>);
+}
+
+fn status(failure: Option<&Failure>) -> JobStatus {
+    if failure.is_some() { JobStatus::Failed } else { JobStatus::Completed }
+}
+
+impl State for ExportState {
+    const KIND: JobKind = JobKind::Export;
+
+    fn end(&mut self, at: EpochMillis, failure: Option<Failure>) {
+        (self.export_status, self.end_time, self.failure) = (status(failure.as_ref()), Some(at), failure);
+    }
+}
+
+impl State for ImportState {
+    const KIND: JobKind = JobKind::Import;
+
+    fn end(&mut self, at: EpochMillis, failure: Option<Failure>) {
+        (self.import_status, self.end_time, self.failure) = (status(failure.as_ref()), Some(at), failure);
+    }
+}
+
+/// A store with retries.
+pub type RetryingStore = RetryStore<Store, TokioRuntime>;
+
+/// Wraps a store with retries on this runtime's thread.
+pub fn calm(store: Store, runtime: TokioRuntime) -> RetryingStore {
+    RetryStore::new(store, runtime, StoreLimits::default())
+}
+
+/// An export or import that runs here.
+pub struct RunningJob<S> {
+    /// The archive handle.
+    pub archive: Archive,
+    /// This thread's runtime.
+    pub runtime: TokioRuntime,
+    /// The current state.
+    pub state: RefCell<S>,
+    /// Signals the exit of a helper thread that uses this thread's connections.
+    pub helper: RefCell<Option<oneshot::Receiver<()>>>,
+    id: JobId,
+    asked: RequestFields,
+}
+
+/// Records and starts a job, and returns its description. `place` is its concurrency permit.
+///
+/// # Errors
+/// If the object store fails.
+pub async fn begin<S: State>(
+    (archive, place): (&Archive, OwnedSemaphorePermit),
+    id: JobId,
+    asked: RequestFields,
+    state: S,
+    work: impl AsyncFnOnce(&RunningJob<S>) -> Result<(), Failure> + Send + 'static,
+) -> Result<RequestFields, ApiError> {
+    let fault = |error: String| {
+        ApiError::new(ErrorKind::InternalServerError, "The router cannot start the job").because(error)
+    };
+    // Connections belong to the thread that opened them.
+    let own = archive.another().map_err(|error| fault(error.to_string()))?;
+    let description = described(&asked, &state);
+    let record = Record { asked: asked.clone(), description: description.clone(), told_ms: now_ms() };
+    let name = Jobs::new(archive, S::KIND).object(id);
+    archive.store.put(&name, record.encode().into()).await.map_err(store_error)?;
+    let run = move |runtime| async move {
+        let (state, helper) = (RefCell::new(state), RefCell::default());
+        let running = RunningJob { archive: own, runtime, state, helper, id, asked };
+        running.until_over(work).await;
+        drop(place);
+    };
+    apart("transfer".to_owned(), run).map_err(|error| fault(error.to_string()))?;
+    Ok(description)
+}
+
+impl<S: State> RunningJob<S> {
+    async fn until_over(&self, work: impl AsyncFnOnce(&RunningJob<S>) -> Result<(), Failure>) {
+        let jobs = Jobs::new(&self.archive, S::KIND);
+        let (name, store) = (jobs.object(self.id), calm(self.archive.store.clone(), self.runtime));
+        let over = Notify::new();
+        let working = async {
+            let done = unless(self.stopped(), fail_on_panic(work(self))).await;
+            over.notify_one();
+            done
+        };
+        // A late heartbeat must not overwrite the final state, so none is in flight when this ends.
+        let telling = async {
+            while self.runtime.within(TOLD_EVERY, over.notified()).await.is_none() {
+                // If this keeps failing, other routers notice the missing heartbeats.
+                let _ = self.tell(&store, &name).await;
+            }
+        };
+        let (done, ()) = tokio::join!(working, telling);
+        let failure = match done {
+            Some(done) => done.err(),
+            None => Some(Failure {
+                failure_code: "RouterGone",
+                failure_message: "The router running the job was stopped; start the job again".to_owned(),
+            }),
+        };
+        match &failure {
+            None => tracing::info!(name, "export or import completed"),
+            Some(Failure { failure_code, failure_message }) => {
+                tracing::warn!(name, code = failure_code, "export or import failed: {failure_message}");
+            }
+        }
+        self.state.borrow_mut().end(EpochMillis(now_ms()), failure);
+        if let Err(error) = self.tell(&store, &name).await {
+            tracing::warn!(name, "cannot record the result of an export or import: {error}");
+        }
+        // On failure, a later job cleans up.
+        let _ = jobs.tidy().await;
+        let helper = self.helper.take();
+        if let Some(over) = helper {
+            // It fails when the other thread ends.
+            let _ = over.await;
+        }
+    }
+
+    /// Ends when the router stops.
+    async fn stopped(&self) {
+        let mut stop = self.archive.shared.stop.clone();
+        // An error means that there is no router any more.
+        let _ = stop.wait_for(|stop| *stop).await;
+    }
+
+    async fn tell(&self, store: &RetryingStore, name: &str) -> Result<(), ObjectError> {
+        let description = described(&self.asked, &*self.state.borrow());
+        let record = Record { asked: self.asked.clone(), description, told_ms: now_ms() };
+        store.put(name, record.encode().into()).await
+    }
+}
+
+/// Turns a panic into a failure, so that the job does not stay IN_PROGRESS.
+async fn fail_on_panic(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    let mut work = pin!(work);
+    let failed = |_| Poll::Ready(Err(failure("InternalError", "The job crashed; see the router's log")));
+    poll_fn(|context| catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(context))).unwrap_or_else(failed))
+        .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_job_that_panics_has_failed() {
+        let failure = fail_on_panic(async { panic!("on purpose") }).await.unwrap_err();
+        assert_eq!(failure.failure_code, "InternalError");
+    }
+}

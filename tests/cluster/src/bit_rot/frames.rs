@@ -1,0 +1,223 @@
+//! Damages frames in the log of a node, even of a running one, as a disk may damage what was written a moment ago.
+//!
+//! Only frames that a later one calls durable go bad. Without its word nobody can tell a lost frame from one that was
+//! never acknowledged. docs/internals/log-format.md says why, and draws the header that is read here.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+const BLOCK_BYTES: usize = 4096;
+const SECTOR_BYTES: usize = 512;
+const FRAME_MAGIC: u32 = 0x454B_5746;
+/// A byte of the header that is 0 in every whole frame: here a bit changes.
+const ROTS_AT: usize = 100;
+const BIT: u8 = 8;
+/// So many frames at the end of the log stay whole. Two may be on their way to the disk, and the one before them says
+/// which are durable.
+const SPARED: usize = 3;
+/// Most frames of a log that go bad at a time.
+const CORRUPT_MAX: usize = 4;
+
+/// A frame that is damaged.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CorruptFrame {
+    /// Its number in the log.
+    pub sequence: u64,
+    segment: u32,
+    wal: PathBuf,
+}
+
+/// What the header of a whole frame says.
+struct Frame {
+    /// Where it begins in its file.
+    offset: usize,
+    bytes: usize,
+    segment: u32,
+    sequence: u64,
+    /// The last frame that was durable when this one was written.
+    durable: u64,
+    records: u32,
+    /// Those before it are not needed any more.
+    oldest_segment: u32,
+}
+
+/// The segment that a log is written to, with its whole frames.
+struct Segment {
+    path: PathBuf,
+    frames: Vec<Frame>,
+}
+
+/// Damages some of the newest frames with records in the logs of a node's data directory. In every other one a bit
+/// changes, the rest lose a sector.
+///
+/// # Errors
+/// A file cannot be read or written.
+pub fn rot_frames(data: &Path) -> io::Result<Vec<CorruptFrame>> {
+    let mut corrupt = Vec::new();
+    for shard in fs::read_dir(data)? {
+        let wal = shard?.path().join("wal");
+        if !wal.exists() {
+            continue;
+        }
+        let Some(Segment { path, frames }) = Segment::newest(&wal)? else { continue };
+        let file = File::options().write(true).open(path)?;
+        for (number, frame) in to_rot(&frames).enumerate() {
+            match number.is_multiple_of(2) {
+                true => file.write_all_at(&[BIT], (frame.offset + ROTS_AT) as u64)?,
+                false => file.write_all_at(&[0; SECTOR_BYTES], frame.offset as u64)?,
+            }
+            let Frame { sequence, segment, .. } = *frame;
+            corrupt.push(CorruptFrame { sequence, segment, wal: wal.clone() });
+        }
+    }
+    Ok(corrupt)
+}
+
+/// The frames to damage. Between them others stay whole, and so does the first one, by which the segment is found.
+fn to_rot(frames: &[Frame]) -> impl Iterator<Item = &Frame> {
+    let durable = frames.iter().nth_back(SPARED - 1).map_or(0, |frame| frame.durable);
+    let may_rot = move |frame: &&Frame| frame.records > 0 && frame.sequence <= durable;
+    frames.iter().skip(1).filter(may_rot).rev().step_by(2).take(CORRUPT_MAX)
+}
+
+impl CorruptFrame {
+    /// Whether the next start has to read it. Nothing may write to the log meanwhile.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub fn is_needed(&self) -> io::Result<bool> {
+        let newest = Segment::newest(&self.wal)?;
+        let last = newest.as_ref().and_then(|newest| newest.frames.last());
+        Ok(last.is_some_and(|last| last.oldest_segment <= self.segment))
+    }
+
+    /// Whether a node that has said this at its start knows that the frame is lost.
+    pub fn is_told(&self, said: &str) -> bool {
+        // "frame 7 is lost", or "frames 7 to 9 are lost".
+        let mut lost = said.lines().filter_map(|line| line.split_once(" is corrupt: frame"));
+        lost.any(|(_, lost)| {
+            let numbers: Vec<u64> = lost.split(' ').filter_map(|word| word.parse().ok()).collect();
+            match numbers[..] {
+                [one] => one == self.sequence,
+                [first, last] => (first..=last).contains(&self.sequence),
+                _ => false,
+            }
+        })
+    }
+}
+
+impl Segment {
+    /// The newest segment of a log, if there is one.
+    fn newest(wal: &Path) -> io::Result<Option<Segment>> {
+        let mut newest: Option<(u32, PathBuf)> = None;
+        for entry in fs::read_dir(wal)? {
+            let path = entry?.path();
+            // Others are files that are still being made.
+            if path.extension().is_some_and(|extension| extension == "log") {
+                let mut block = [0; BLOCK_BYTES];
+                File::open(&path)?.read_exact_at(&mut block, 0)?;
+                newest = newest.max(Frame::read(&block, 0).map(|first| (first.segment, path)));
+            }
+        }
+        let Some((segment, path)) = newest else { return Ok(None) };
+        let (bytes, mut frames, mut offset) = (fs::read(&path)?, Vec::new(), 0);
+        while offset < bytes.len() {
+            let frame = Frame::read(&bytes[offset..], offset).filter(|frame| frame.segment == segment);
+            offset += frame.as_ref().map_or(BLOCK_BYTES, |frame| frame.bytes.max(BLOCK_BYTES));
+            frames.extend(frame);
+        }
+        Ok(Some(Segment { path, frames }))
+    }
+}
+
+impl Frame {
+    /// The frame that begins with this block at this offset of its file, unless it is damaged.
+    fn read(block: &[u8], offset: usize) -> Option<Frame> {
+        let u32_at = |at: usize| u32::from_le_bytes(block[at..at + 4].try_into().expect("four bytes"));
+        let u64_at = |at: usize| u64::from_le_bytes(block[at..at + 8].try_into().expect("eight bytes"));
+        let is_whole = u32_at(0) == FRAME_MAGIC && u32_at(88) as usize == offset && block[ROTS_AT] == 0;
+        is_whole.then(|| Frame {
+            offset,
+            bytes: u32_at(44) as usize,
+            segment: u32_at(40),
+            sequence: u64_at(48),
+            durable: u64_at(56),
+            records: u32_at(84),
+            oldest_segment: u32_at(92),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::ops::RangeInclusive;
+
+    /// Writes a segment of frames with one block each. Two frames are always on their way to the disk.
+    fn write(data: &Path, segment: u32, oldest: u32, frames: RangeInclusive<u64>) {
+        let mut bytes = Vec::new();
+        for sequence in frames {
+            let offset = bytes.len();
+            bytes.resize(offset + BLOCK_BYTES, 0);
+            let mut put =
+                |at: usize, field: &[u8]| bytes[offset + at..][..field.len()].copy_from_slice(field);
+            put(0, &FRAME_MAGIC.to_le_bytes());
+            put(40, &segment.to_le_bytes());
+            put(44, &(BLOCK_BYTES as u32).to_le_bytes());
+            put(48, &sequence.to_le_bytes());
+            put(56, &(sequence - 2).to_le_bytes());
+            put(84, &1u32.to_le_bytes());
+            put(88, &(offset as u32).to_le_bytes());
+            put(92, &oldest.to_le_bytes());
+        }
+        let wal = data.join("shard-0000/wal");
+        fs::create_dir_all(&wal).unwrap();
+        fs::write(wal.join(format!("segment-{segment:08}.log")), bytes).unwrap();
+    }
+
+    fn rot(data: &Path) -> Vec<u64> {
+        rot_frames(data).unwrap().iter().map(|frame| frame.sequence).collect()
+    }
+
+    #[test]
+    fn frames_go_bad_once_and_only_if_a_whole_one_calls_them_durable() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path();
+        write(data, 1, 1, 11..=20);
+        write(data, 2, 1, 21..=23);
+        assert_eq!(rot(data), [0; 0], "the end of the log is spared");
+        write(data, 2, 1, 21..=32);
+        assert_eq!(rot(data), [28, 26, 24, 22]);
+        assert_eq!(rot(data), [27, 23]);
+        assert_eq!(rot(data), [25]);
+        assert_eq!(rot(data), [0; 0]);
+    }
+
+    #[test]
+    fn a_frame_is_needed_until_its_segment_is_released() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path();
+        write(data, 2, 1, 21..=32);
+        let corrupt = rot_frames(data).unwrap();
+        assert!(corrupt[0].is_needed().unwrap());
+        write(data, 3, 2, 33..=34);
+        assert!(corrupt[0].is_needed().unwrap());
+        write(data, 4, 3, 35..=36);
+        assert!(!corrupt[0].is_needed().unwrap());
+    }
+
+    #[test]
+    fn a_node_that_passes_over_a_lost_frame_is_noticed() {
+        let frame = |sequence| CorruptFrame { sequence, segment: 1, wal: PathBuf::new() };
+        let one = "disk corruption: segment-00000001 at offset 4096 is corrupt: frame 7 is lost node=2";
+        let more = "disk corruption: segment-00000001 at offset 8192 is corrupt: frames 9 to 11 are lost";
+        let said = format!("node starting\n{one}\n{more}\n");
+        let told: Vec<u64> = (1..=20).filter(|&sequence| frame(sequence).is_told(&said)).collect();
+        assert_eq!(told, [7, 9, 10, 11]);
+        // Why a log does not open names the first lost frame only, and others that are whole.
+        let refused = "segment-00000001 at offset 4096 is corrupt: expected frame 7, found no intact frame";
+        assert!(!frame(7).is_told(refused) && !frame(7).is_told(""));
+    }
+}

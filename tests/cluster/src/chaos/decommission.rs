@@ -1,0 +1,84 @@
+//! A node that leaves in order, as the documentation tells operators: it is drained, switched off, and removed.
+
+use super::ChaosError;
+use super::machines::Machines;
+use std::io;
+use std::process::{Command, Output};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+/// Pause before a command that has failed is given again.
+const AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// The node, and what is being done with it.
+pub struct Decommission {
+    node: String,
+    step: Step,
+}
+
+enum Step {
+    /// Its copies move to other nodes.
+    Drain(RetriedCommand),
+    /// It holds nothing that is needed, and may be switched off at any time.
+    SwitchOff,
+    /// It is off, and the cluster is told that it never comes back.
+    Remove(RetriedCommand),
+}
+
+impl Decommission {
+    /// Nothing has been done yet.
+    pub fn new(node: u32) -> Decommission {
+        Decommission { node: node.to_string(), step: Step::Drain(RetriedCommand::default()) }
+    }
+
+    /// Goes on as far as possible now, and yields whether the node has left. It is only switched off if it `can_stop`.
+    ///
+    /// # Errors
+    /// If the node does not stop as it should.
+    pub fn go_on(
+        &mut self,
+        at: usize,
+        can_stop: bool,
+        machines: &mut Machines,
+        now: Duration,
+    ) -> Result<bool, ChaosError> {
+        match &mut self.step {
+            Step::Drain(errand) => {
+                if errand.is_done(now, || machines.command(&["node", "drain", &self.node, "--wait"])) {
+                    println!("{:>8.2} s  node {} is drained", now.as_secs_f64(), self.node);
+                    self.step = Step::SwitchOff;
+                }
+                Ok(false)
+            }
+            Step::SwitchOff => {
+                if can_stop {
+                    machines.switch_off(at)?;
+                    self.step = Step::Remove(RetriedCommand::default());
+                }
+                Ok(false)
+            }
+            Step::Remove(errand) => {
+                Ok(errand.is_done(now, || machines.command(&["node", "remove", &self.node])))
+            }
+        }
+    }
+}
+
+/// A command that is given again until it succeeds: while others suffer, the cluster may not answer.
+#[derive(Default)]
+struct RetriedCommand {
+    running: Option<JoinHandle<io::Result<Output>>>,
+    again_at: Duration,
+}
+
+impl RetriedCommand {
+    fn is_done(&mut self, now: Duration, command: impl FnOnce() -> Command) -> bool {
+        if self.running.is_none() && now >= self.again_at {
+            let mut command = command();
+            self.running = Some(thread::spawn(move || command.output()));
+        }
+        let Some(ended) = self.running.take_if(|running| running.is_finished()) else { return false };
+        self.again_at = now + AGAIN_AFTER;
+        ended.join().ok().and_then(Result::ok).is_some_and(|output| output.status.success())
+    }
+}

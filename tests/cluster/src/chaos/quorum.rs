@@ -1,0 +1,353 @@
+//! When two whole copies of a partition were there, as the run knows from the faults that it made.
+//!
+//! A fault takes copies away, and they are there again some time after its end. As long as two of them reach each
+//! other, clients that reach them should feel no more than a failover. All other times are excuses.
+//!
+//! The cluster is believed in two things only: who the members of a group are, and that a member has answered. Members
+//! are listed late. So it is an excuse if two copies were missing among any members that the group may have had.
+
+use super::faults::FaultEvent;
+use super::machines::METADATA_SERVERS;
+use super::members::{Listing, PartitionRows};
+use super::network::End;
+use super::schedule::Kind;
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+/// How long after a fault a copy is there again: its node has started, connected and caught up, and its group has a
+/// leader.
+const BACK_WITHIN: Duration = Duration::from_secs(5);
+/// The same if pages or a log were damaged, so that the copy is made again.
+const REPAIRED_WITHIN: Duration = Duration::from_secs(15);
+
+/// Why a client may feel more than a failover.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Cause {
+    /// No two whole copies reached each other.
+    Copies,
+    /// Who asked was cut off from a copy that may have led.
+    Way,
+    /// The router did not run, or had not found the cluster yet.
+    Router,
+    /// The router remembered no places, and no metadata server could tell them.
+    Places,
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Cause::Copies => "no two whole copies reached each other",
+            Cause::Way => "the router was cut off from a copy that may have led",
+            Cause::Router => "the router was away",
+            Cause::Places => "the router remembered nothing, and no metadata server was there",
+        })
+    }
+}
+
+/// A time in which a client may feel more than a failover.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ExpectedOutage {
+    /// When it began.
+    pub from: Duration,
+    /// When everything was there again.
+    pub until: Duration,
+    /// Why.
+    pub cause: Cause,
+}
+
+/// What a run knows of its past.
+pub struct FaultHistory<'a> {
+    listing: &'a Listing,
+    /// The machine of each node, from node 1 on.
+    homes: &'a [usize],
+    /// In order of time, without gaps.
+    stretches: Vec<Interval<'a>>,
+}
+
+/// A time in which nothing changed.
+struct Interval<'a> {
+    from: Duration,
+    until: Duration,
+    /// The faults that may have been felt.
+    faults: Vec<&'a FaultEvent>,
+    /// What may have been true of all groups.
+    listed: &'a [PartitionRows],
+    /// What the router lacked for any request.
+    router: Option<Cause>,
+}
+
+/// What the router and the metadata servers know, from stretch to stretch.
+struct Knowledge {
+    router_runs: bool,
+    servers_know: bool,
+    /// Whether the router remembers where partitions are.
+    is_remembered: bool,
+}
+
+/// From when on the copies that a fault took away are there again.
+fn back_at(fault: &FaultEvent) -> Duration {
+    let within = match fault.kind {
+        Kind::RottenPages | Kind::RottenLog => REPAIRED_WITHIN,
+        _ => BACK_WITHIN,
+    };
+    fault.ended + within
+}
+
+/// Whether some copies never come back from faults of this kind: others take their places.
+fn is_lasting(kind: Kind) -> bool {
+    matches!(kind, Kind::RottenLog | Kind::EmptyDisk | Kind::Lose | Kind::Drain)
+}
+
+impl<'a> FaultHistory<'a> {
+    /// The past with these faults, and with these members of all groups.
+    pub fn new(marks: &'a [FaultEvent], listing: &'a Listing, homes: &'a [usize]) -> FaultHistory<'a> {
+        let of_fault =
+            |mark: &FaultEvent| [Some(mark.began), Some(mark.ended), Some(back_at(mark)), mark.gone];
+        let of_faults = marks.iter().flat_map(of_fault).flatten();
+        let turns: BTreeSet<Duration> = listing.turns().chain(of_faults).chain([Duration::ZERO]).collect();
+        let ends = turns.iter().skip(1).copied().chain([Duration::MAX]);
+        let mut past = FaultHistory { listing, homes, stretches: Vec::new() };
+        let mut knowledge = Knowledge { router_runs: true, servers_know: true, is_remembered: true };
+        for (&from, until) in turns.iter().zip(ends) {
+            let is_observed =
+                |mark: &&FaultEvent| mark.began <= from && (from < back_at(mark) || is_lasting(mark.kind));
+            let faults = marks.iter().filter(is_observed).collect();
+            let mut stretch = Interval { from, until, faults, listed: listing.around(from), router: None };
+            stretch.router = knowledge.go_on(&past, &stretch);
+            past.stretches.push(stretch);
+        }
+        past
+    }
+
+    /// When those had an excuse for whom `asker` asks the nodes, in order of time. `is_asked` chooses the partition.
+    pub fn excuses(&self, is_asked: &dyn Fn(&PartitionRow) -> bool, asker: End) -> Vec<ExpectedOutage> {
+        let mut excuses: Vec<ExpectedOutage> = Vec::new();
+        for stretch in &self.stretches {
+            let router = stretch.router.filter(|_| asker == End::Router);
+            let Some(cause) = router.or_else(|| self.lack(stretch, is_asked, asker)) else { continue };
+            match excuses.last_mut() {
+                Some(last) if (last.until, last.cause) == (stretch.from, cause) => last.until = stretch.until,
+                _ => excuses.push(ExpectedOutage { from: stretch.from, until: stretch.until, cause }),
+            }
+        }
+        excuses
+    }
+
+    /// What a partition may have lacked for those who ask from there.
+    fn lack(
+        &self,
+        stretch: &Interval<'_>,
+        is_asked: &dyn Fn(&PartitionRow) -> bool,
+        asker: End,
+    ) -> Option<Cause> {
+        stretch.listed.iter().find_map(|listed| {
+            let mut rows = listed.rows.iter().filter(|row| is_asked(row)).peekable();
+            match rows.peek() {
+                None => Some(Cause::Copies),
+                Some(_) => rows.find_map(|row| self.lack_of_group(stretch, row, asker)),
+            }
+        })
+    }
+
+    fn lack_of_group(&self, stretch: &Interval<'_>, row: &PartitionRow, asker: End) -> Option<Cause> {
+        let is_there = |descriptor: &&ReplicaDescriptor| {
+            let is_copy = descriptor.kind == MemberKind::Storage && !row.unmade.contains(&descriptor.member);
+            is_copy && !stretch.faults.iter().any(|fault| self.takes(fault, row, descriptor, stretch.from))
+        };
+        let home =
+            |descriptor: &ReplicaDescriptor| End::Machine(self.homes[descriptor.place.node.0 as usize - 1]);
+        let there: Vec<End> = row.replicas.iter().filter(is_there).map(home).collect();
+        let may_lead = |one: &&End| there.iter().any(|other| other != *one && !stretch.is_cut(**one, *other));
+        let mut leaders = there.iter().filter(may_lead).peekable();
+        if leaders.peek().is_none() {
+            return Some(Cause::Copies);
+        }
+        leaders.any(|leader| stretch.is_cut(asker, *leader)).then_some(Cause::Way)
+    }
+
+    /// Whether a fault that may be felt at this time has taken a member's copy away.
+    fn takes(
+        &self,
+        fault: &FaultEvent,
+        row: &PartitionRow,
+        descriptor: &ReplicaDescriptor,
+        at: Duration,
+    ) -> bool {
+        let is_its_node = fault.node == descriptor.place.node.0;
+        match fault.kind {
+            Kind::KillAll => true,
+            Kind::Kill | Kind::Stop | Kind::Pause | Kind::SlowDisk | Kind::RottenPages => is_its_node,
+            // A member that lost records never answers again.
+            Kind::RottenLog => {
+                let is_back = || self.listing.has_answered(row.id, descriptor.member, fault.ended);
+                is_its_node && (at < back_at(fault) || !is_back())
+            }
+            Kind::EmptyDisk | Kind::Lose | Kind::Drain => {
+                is_its_node && fault.gone.is_some_and(|gone| gone <= at)
+            }
+            Kind::CutOneWay | Kind::CutBothWays | Kind::Isolate | Kind::CutRouter => false,
+            Kind::KillRouter | Kind::KillMetadata | Kind::DropCaches | Kind::Join => false,
+        }
+    }
+}
+
+impl Interval<'_> {
+    /// Whether two ends may not reach each other. Connections need both directions.
+    fn is_cut(&self, one: End, other: End) -> bool {
+        let between = |&cut: &(End, End)| cut == (one, other) || cut == (other, one);
+        self.faults.iter().any(|fault| fault.cuts.iter().any(between))
+    }
+}
+
+impl Knowledge {
+    /// Goes on to a stretch; yields what the router lacks in it.
+    fn go_on(&mut self, past: &FaultHistory<'_>, stretch: &Interval<'_>) -> Option<Cause> {
+        let suffers = |kind: Kind| stretch.faults.iter().any(|fault| fault.kind == kind);
+        // Whoever has just started learns from the catalogue.
+        let is_led = past.lack(stretch, &|row| row.id == PartitionId::CATALOGUE, End::Router).is_none();
+        self.router_runs = !suffers(Kind::KillRouter) && (self.router_runs || is_led);
+        self.servers_know = !suffers(Kind::KillMetadata) && (self.servers_know || is_led);
+        let is_reached = |at: &usize| !stretch.is_cut(End::Router, End::Machine(*at));
+        let can_ask = self.servers_know && METADATA_SERVERS.iter().any(is_reached);
+        let forgets = !self.router_runs || suffers(Kind::DropCaches);
+        self.is_remembered = !forgets && (self.is_remembered || can_ask);
+        match self.router_runs {
+            false => Some(Cause::Router),
+            true => (!self.is_remembered && !can_ask).then_some(Cause::Places),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::{MemberId, NodeId, ShardAddr, ShardId};
+
+    const NONE: [(f64, f64, Cause); 0] = [];
+
+    fn descriptor(member: u32, node: u32, kind: MemberKind) -> ReplicaDescriptor {
+        ReplicaDescriptor {
+            member: MemberId(member),
+            kind,
+            place: ShardAddr { node: NodeId(node), shard: ShardId(0) },
+        }
+    }
+
+    /// A listing of partition 7 with these members since the beginning. The catalogue is on the same nodes.
+    fn listing(descriptors: [ReplicaDescriptor; 3]) -> Listing {
+        let mut listing = Listing::default();
+        let catalogue = PartitionRow::catalogue(descriptors.to_vec());
+        let row = PartitionRow { id: PartitionId(7), ..catalogue.clone() };
+        listing.past.push(PartitionRows { since: Duration::ZERO, rows: vec![catalogue, row] });
+        listing
+    }
+
+    fn copies() -> [ReplicaDescriptor; 3] {
+        [1, 2, 3].map(|node| descriptor(node, node, MemberKind::Storage))
+    }
+
+    fn fault(kind: Kind, node: u32, began: f64, ended: f64) -> FaultEvent {
+        FaultEvent::planted(kind, node, began, ended)
+    }
+
+    fn cut(one: End, other: End, began: f64, ended: f64) -> FaultEvent {
+        FaultEvent { cuts: vec![(one, other)], ..fault(Kind::CutOneWay, 1, began, ended) }
+    }
+
+    /// The excuses of partition 7 on six machines, with times in seconds.
+    fn excuses(marks: &[FaultEvent], listing: &Listing, asker: End) -> Vec<(f64, f64, Cause)> {
+        let past = FaultHistory::new(marks, listing, &[0, 1, 2, 3, 4, 5]);
+        let excuses = past.excuses(&|row| row.id == PartitionId(7), asker);
+        let times =
+            |excuse: ExpectedOutage| (excuse.from.as_secs_f64(), excuse.until.as_secs_f64(), excuse.cause);
+        excuses.into_iter().map(times).collect()
+    }
+
+    fn of_clients(marks: &[FaultEvent]) -> Vec<(f64, f64, Cause)> {
+        excuses(marks, &listing(copies()), End::Clients)
+    }
+
+    #[test]
+    fn one_copy_that_is_away_is_no_excuse_and_two_are_one_until_they_are_back() {
+        let marks = [
+            fault(Kind::Kill, 1, 10.0, 12.0),
+            // Node 1 is there again from 17 s on.
+            fault(Kind::Pause, 2, 17.0, 18.0),
+            fault(Kind::RottenPages, 3, 40.0, 44.0),
+            fault(Kind::SlowDisk, 1, 50.0, 51.0),
+            // Nobody has a copy on this node.
+            fault(Kind::Kill, 4, 52.0, 53.0),
+            fault(Kind::KillAll, 1, 90.0, 91.0),
+        ];
+        assert_eq!(of_clients(&marks[..1]), NONE);
+        assert_eq!(of_clients(&marks), [(50.0, 56.0, Cause::Copies), (90.0, 96.0, Cause::Copies)]);
+    }
+
+    #[test]
+    fn copies_must_reach_each_other() {
+        let [one, two, three] = [0, 1, 2].map(End::Machine);
+        let away = fault(Kind::Stop, 3, 10.0, 20.0);
+        assert_eq!(of_clients(&[cut(one, two, 12.0, 13.0)]), NONE);
+        assert_eq!(of_clients(&[cut(one, two, 12.0, 13.0), away]), [(12.0, 18.0, Cause::Copies)]);
+        let isolated = [cut(one, two, 1.0, 2.0), cut(three, one, 1.0, 2.0), cut(End::Clients, one, 1.0, 2.0)];
+        assert_eq!(of_clients(&isolated), NONE, "the other two reach each other, and clients reach them");
+    }
+
+    #[test]
+    fn a_log_replica_is_no_copy_from_the_time_on_when_it_may_have_come() {
+        let mut listing = listing(copies());
+        let mut rows = listing.past[0].rows.clone();
+        rows[1].replicas[0] = descriptor(4, 4, MemberKind::Log);
+        listing.past.push(PartitionRows { since: Duration::from_secs(30), rows });
+        let marks = [fault(Kind::Kill, 2, 5.0, 6.0), fault(Kind::Kill, 2, 20.0, 21.0)];
+        assert_eq!(excuses(&marks, &listing, End::Clients), [(20.0, 26.0, Cause::Copies)]);
+    }
+
+    #[test]
+    fn lost_copies_never_come_back_and_those_without_a_log_until_others_answer() {
+        let lost = FaultEvent { gone: Some(Duration::from_secs(10)), ..fault(Kind::Lose, 1, 10.0, 15.0) };
+        let later = fault(Kind::Kill, 2, 100.0, 101.0);
+        let expected = [(100.0, 106.0, Cause::Copies)];
+        assert_eq!(of_clients(&[lost, later.clone()]), expected);
+        let marks = [fault(Kind::RottenLog, 1, 10.0, 15.0), later];
+        let mut listing = listing(copies());
+        listing.heard.insert((PartitionId(7), MemberId(1)), Duration::from_secs(14));
+        assert_eq!(excuses(&marks, &listing, End::Clients), expected);
+        listing.heard.insert((PartitionId(7), MemberId(1)), Duration::from_secs(15));
+        assert_eq!(excuses(&marks, &listing, End::Clients), NONE);
+    }
+
+    #[test]
+    fn requests_over_http_also_need_the_router_and_its_way() {
+        let both = |marks: &[FaultEvent]| {
+            let listing = listing(copies());
+            assert_eq!(excuses(marks, &listing, End::Clients), NONE);
+            excuses(marks, &listing, End::Router)
+        };
+        let to_one = cut(End::Router, End::Machine(0), 10.0, 11.0);
+        assert_eq!(both(&[to_one]), [(10.0, 16.0, Cause::Way)]);
+        assert_eq!(both(&[cut(End::Router, End::Machine(4), 10.0, 11.0)]), NONE);
+        let servers = fault(Kind::KillMetadata, 1, 12.0, 18.0);
+        assert_eq!(both(std::slice::from_ref(&servers)), NONE, "it remembers where partitions are");
+        let forgotten = fault(Kind::DropCaches, 1, 10.0, 13.0);
+        assert_eq!(both(&[forgotten, servers.clone()]), [(12.0, 23.0, Cause::Places)]);
+        let killed = fault(Kind::KillRouter, 1, 10.0, 14.0);
+        assert_eq!(both(&[killed, servers]), [(10.0, 19.0, Cause::Router), (19.0, 23.0, Cause::Places)]);
+    }
+
+    #[test]
+    fn a_router_that_starts_finds_the_cluster_when_the_catalogue_is_there() {
+        let mut listing = listing([4, 5, 6].map(|node| descriptor(node, node, MemberKind::Storage)));
+        listing.past[0].rows[0].replicas = copies().to_vec();
+        let marks = [
+            fault(Kind::KillRouter, 1, 10.0, 11.0),
+            fault(Kind::Kill, 1, 12.0, 20.0),
+            fault(Kind::Kill, 2, 13.0, 14.0),
+        ];
+        assert_eq!(excuses(&marks, &listing, End::Clients), NONE);
+        assert_eq!(excuses(&marks, &listing, End::Router), [(10.0, 19.0, Cause::Router)]);
+    }
+}

@@ -1,0 +1,122 @@
+//! A server between nodes and their object store that loses calls.
+//!
+//! Half of all calls fail: some of them before they reach the store, some when it has done them and its answer is lost. While
+//! the store is to be away, all fail. Requests pass as they are, with their signatures.
+
+use crate::Random;
+use crate::http::NoAnswer;
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper::{Request, Response, server};
+use hyper_util::rt::TokioIo;
+use std::sync::{Arc, Mutex};
+use std::thread;
+use tokio::net::TcpListener;
+
+/// What becomes of calls.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FaultProfile {
+    /// All are answered.
+    Fair,
+    /// Half of them are.
+    Foul,
+    /// None is.
+    Away,
+}
+
+/// What becomes of one call.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum CallOutcome {
+    Answered,
+    /// It never reaches the store.
+    Lost,
+    /// The store does it, and nobody hears of that.
+    Unheard,
+}
+
+/// The server. It ends with this process.
+pub struct FlakyProxy {
+    address: String,
+    state: Arc<State>,
+}
+
+struct State {
+    store: String,
+    fault_profile: Mutex<FaultProfile>,
+    random: Mutex<Random>,
+}
+
+impl FlakyProxy {
+    /// Begins to pass calls on to the store at `host:port`; the weather is fair.
+    pub fn start(store: String, random: Random) -> FlakyProxy {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("there are free ports");
+        listener.set_nonblocking(true).expect("every socket can do that");
+        let address = listener.local_addr().expect("it is bound").to_string();
+        let state = Arc::new(State {
+            store,
+            fault_profile: Mutex::new(FaultProfile::Fair),
+            random: Mutex::new(random),
+        });
+        let serving = Arc::clone(&state);
+        thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            runtime.expect("the system has room for it").block_on(serve(listener, serving));
+        });
+        FlakyProxy { address, state }
+    }
+
+    /// Its host and port.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Changes what becomes of calls from here on.
+    pub fn turn(&self, fault_profile: FaultProfile) {
+        *self.state.fault_profile.lock().expect("no call panics") = fault_profile;
+    }
+}
+
+async fn serve(listener: std::net::TcpListener, state: Arc<State>) {
+    let listener = TcpListener::from_std(listener).expect("it does not block");
+    loop {
+        let (stream, _) = listener.accept().await.expect("there is room for connections");
+        let state = Arc::clone(&state);
+        let service = service_fn(move |request| {
+            let state = Arc::clone(&state);
+            async move { state.pass_on(request).await }
+        });
+        // A call that fails ends its connection.
+        tokio::spawn(server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+    }
+}
+
+impl State {
+    fn fate(&self) -> CallOutcome {
+        match *self.fault_profile.lock().expect("no call panics") {
+            FaultProfile::Fair => CallOutcome::Answered,
+            FaultProfile::Away => CallOutcome::Lost,
+            FaultProfile::Foul => match self.random.lock().expect("no call panics").below(4) {
+                0 => CallOutcome::Lost,
+                1 => CallOutcome::Unheard,
+                _ => CallOutcome::Answered,
+            },
+        }
+    }
+
+    async fn pass_on(&self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, NoAnswer> {
+        let fate = self.fate();
+        if fate == CallOutcome::Lost {
+            return Err("it is lost".into());
+        }
+        let (head, body) = request.into_parts();
+        let body = body.collect().await?.to_bytes();
+        let mut store = evenkeel_http::Connection::open(&self.store, None).await?;
+        let response = store.send(Request::from_parts(head, Full::new(body)), usize::MAX).await?;
+        if fate == CallOutcome::Unheard {
+            return Err("its answer is lost".into());
+        }
+        Ok(response.map(Full::new))
+    }
+}

@@ -1,0 +1,152 @@
+//! A node whose directory is put back from an older copy: nobody takes it in who knows of more, and what was
+//! acknowledged is still there when the others are back.
+
+use evenkeel_client::Client;
+use evenkeel_cluster_tests::processes::signal;
+use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
+use evenkeel_model::{AttributeValue, Attributes, Number};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+
+const TABLE: &str = "kept";
+/// Nodes hear of each other's logs several times in this time.
+const WRITTEN_FOR: Duration = Duration::from_secs(1);
+/// Far more than it takes on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// One process of `evenkeel node`, killed when it is forgotten.
+struct Node {
+    child: Child,
+    said: PathBuf,
+}
+
+impl Node {
+    fn start(data: &Path, id: u32) -> Node {
+        let said = data.join(format!("node-{id}.said"));
+        let output = File::create(&said).expect("a file in the directory of the test");
+        let child = Command::new(binary::evenkeel())
+            .args(["node", "--config"])
+            .arg(directory(data, id).join("node.toml"))
+            .stdin(Stdio::null())
+            .stdout(output.try_clone().expect("one more handle"))
+            .stderr(output)
+            .spawn()
+            .expect("the binary starts");
+        Node { child, said }
+    }
+
+    fn said(&self) -> String {
+        fs::read_to_string(&self.said).expect("it was made here")
+    }
+
+    fn signal(&self, name: &str) {
+        signal(name, self.child.id());
+    }
+
+    fn kill(mut self) {
+        self.child.kill().expect("it runs");
+        self.child.wait().expect("it is our child");
+    }
+
+    /// Waits until it ends by itself.
+    async fn ended(&mut self) -> ExitStatus {
+        let began = Instant::now();
+        loop {
+            if let Some(status) = self.child.try_wait().expect("it is our child") {
+                return status;
+            }
+            assert!(began.elapsed() < TIMEOUT, "still running: {}", self.said());
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        // Both fail only where it has ended already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        if std::thread::panicking() {
+            eprintln!("{} says:\n{}", self.said.display(), self.said());
+        }
+    }
+}
+
+fn directory(data: &Path, id: u32) -> PathBuf {
+    data.join(format!("node-{id}"))
+}
+
+fn key(number: u64) -> Attributes {
+    Attributes::from_iter([("k", AttributeValue::N(Number::from(number)))])
+}
+
+/// Writes an item, again and again until that is acknowledged: nodes may have just gone or come.
+async fn put(client: &Client, number: u64) {
+    let began = Instant::now();
+    while let Err(error) = client.put(TABLE, key(number)).await {
+        assert!(began.elapsed() < TIMEOUT, "two nodes are enough: {error}");
+    }
+}
+
+/// Writes for a while, from this number on; yields the number after the last one.
+async fn write(client: &Client, mut next: u64) -> u64 {
+    let began = Instant::now();
+    while began.elapsed() < WRITTEN_FOR {
+        put(client, next).await;
+        next += 1;
+    }
+    next
+}
+
+/// All writes before this number are there.
+async fn verify(client: &Client, end: u64) {
+    put(client, end).await;
+    for number in 0..end {
+        let found = client.get(TABLE, key(number)).await;
+        assert_eq!(found, Ok(Some(key(number))), "write {number} of {end} was acknowledged");
+    }
+}
+
+#[tokio::test]
+async fn a_node_with_an_older_copy_of_its_directory_is_refused_and_nothing_is_lost() {
+    let directory_of_all = data_directory();
+    let data = directory_of_all.path();
+    let dev = Dev::start(data);
+    let client_file = dev.client_file();
+    dev.http().await.create_table(TABLE, &[("k", "N")]).await;
+    assert_eq!(dev.stop().status.code(), Some(0));
+
+    let [one, two, three] = [1, 2, 3].map(|id| Node::start(data, id));
+    let client = native::connect(&client_file).await;
+    let end = write(&client, 0).await;
+    // As a snapshot of a machine that runs.
+    let (present, copy, newest) = (directory(data, 3), data.join("copy"), data.join("newest"));
+    three.signal("STOP");
+    let copied = Command::new("cp").arg("-a").args([&present, &copy]).status();
+    assert!(copied.is_ok_and(|status| status.success()));
+    three.signal("CONT");
+    let end = write(&client, end).await;
+
+    three.kill();
+    one.kill();
+    fs::rename(&present, &newest).expect("nobody uses it");
+    fs::rename(&copy, &present).expect("its place is free");
+    let mut three = Node::start(data, 3);
+    let status = three.ended().await;
+    let said = three.said();
+    assert!(!status.success() && said.contains("restarted from an outdated disk image"), "{said}");
+    assert!(said.contains("a fresh id, an empty directory and `replaces = 3`"), "{said}");
+
+    let one = Node::start(data, 1);
+    verify(&client, end).await;
+
+    // With what it had when it was killed it is taken in again, and needed.
+    fs::remove_dir_all(&present).expect("its process has ended");
+    fs::rename(&newest, &present).expect("its place is free");
+    let _three = Node::start(data, 3);
+    one.kill();
+    verify(&client, end).await;
+    drop(two);
+}

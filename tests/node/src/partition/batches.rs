@@ -1,0 +1,69 @@
+//! Several items in one entry of the log.
+
+use crate::harness::SECOND;
+use crate::partition::world::{TestPartition, World, item, seeds, text};
+use evenkeel_host::Runtime;
+use evenkeel_partition::WriteError;
+use std::cell::Cell;
+use std::rc::Rc;
+
+type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
+/// Both keys get the same item, or none.
+fn both(value: Option<&str>) -> Changes {
+    [11, 12].map(|key| (vec![key], value.map(item))).to_vec()
+}
+
+fn write_in(world: &mut World, core: usize, changes: Changes, term: u64) -> Result<(), WriteError> {
+    let partition = world.partition(core);
+    world.run(5 * SECOND, async move { partition.write_all(&changes, term).await }).unwrap()
+}
+
+/// Writes both keys again and again, and deletes them now and then.
+async fn keep_writing(partition: Rc<TestPartition>) {
+    let term = partition.term().unwrap();
+    for round in 0..30 {
+        let value = (round % 5 > 0).then(|| round.to_string());
+        partition.write_all(&both(value.as_deref()), term).await.unwrap();
+    }
+}
+
+#[test]
+fn readers_see_all_that_an_entry_changes_or_nothing_of_it() {
+    for seed in seeds(6) {
+        let mut world = World::new(seed, 1 << 20);
+        let leader = world.leader();
+        let (partition, is_over) = (world.partition(leader), Rc::new(Cell::new(false)));
+        let over = is_over.clone();
+        world.runtime.spawn(async move {
+            keep_writing(partition).await;
+            over.set(true);
+        });
+        let mut core = 0;
+        while !is_over.get() {
+            core = (core + 1) % 3;
+            world.turn();
+            let (_, items) = world.content(core);
+            let texts: Vec<String> = items.iter().map(|(_, item)| text(item)).collect();
+            assert!(texts.is_empty() || texts.len() == 2 && texts[0] == texts[1], "{texts:?}");
+        }
+        world.settle(&[0, 1, 2]);
+    }
+}
+
+#[test]
+fn changes_of_another_term_or_with_a_foreign_key_are_not_made() {
+    let mut world = World::new(3, 1 << 20);
+    let leader = world.leader();
+    let (partition, term) = (world.partition(leader), world.partition(leader).term().unwrap());
+    let end = partition.report().end;
+    let refused = write_in(&mut world, leader, both(Some("a")), term + 1);
+    assert!(matches!(refused, Err(WriteError::NotLeader(_))), "{refused:?}");
+    let foreign = [both(Some("a")), vec![(vec![25], None)]].concat();
+    let refused = write_in(&mut world, leader, foreign, term);
+    assert!(matches!(refused, Err(WriteError::NotOwned(_))), "{refused:?}");
+    write_in(&mut world, leader, Vec::new(), term).unwrap();
+    assert_eq!(partition.report().end, end);
+    write_in(&mut world, leader, both(Some("a")), term).unwrap();
+    assert_eq!(partition.report().end, end.next(), "one entry holds them all");
+}

@@ -1,0 +1,56 @@
+//! Which members a leader considers failed, and which cores may have theirs readmitted.
+
+use crate::harness::SECOND;
+use crate::partition::world::*;
+use evenkeel_model::ReplicaDescriptor;
+
+/// The members that the leader's core considers failed with a two-second timeout.
+fn failing(world: &World, leader: usize) -> Vec<ReplicaDescriptor> {
+    let failing = world.shard(leader).failing(2 * SECOND);
+    assert!(failing.iter().all(|one| (one.partition, one.generation) == (ID, GENERATION)));
+    failing.iter().map(|one| one.descriptor).collect()
+}
+
+#[test]
+fn a_member_that_is_silent_for_long_is_failing_until_it_is_heard_again() {
+    let mut world = World::new(31, 1 << 20);
+    let leader = world.leader();
+    let lost = (leader + 1) % 3;
+    world.pass(2 * SECOND);
+    assert_eq!(failing(&world, leader), []);
+    world.cut_off(lost, true);
+    world.pass(SECOND);
+    assert_eq!(failing(&world, leader), [], "a moment of silence is none");
+    world.pass(2 * SECOND);
+    assert_eq!(failing(&world, leader), [descriptor(lost)]);
+
+    world.cut_off(lost, false);
+    world.pass(SECOND);
+    let is_steady = |world: &World| world.shard(leader).is_steady(place(lost));
+    assert_eq!((failing(&world, leader), is_steady(&world)), (Vec::new(), false));
+    assert!(world.until(10 * SECOND, is_steady));
+}
+
+#[test]
+fn a_member_that_is_cut_off_again_and_again_is_failing_although_it_is_there() {
+    let mut world = World::new(32, 1 << 20);
+    let leader = world.leader();
+    let degraded = (leader + 1) % 3;
+    let mut rounds = 0;
+    while failing(&world, leader).is_empty() {
+        world.cut_off(degraded, true);
+        world.pass(SECOND * 3 / 2);
+        world.cut_off(degraded, false);
+        world.pass(3 * SECOND);
+        rounds += 1;
+        assert!(rounds < 10);
+    }
+    assert!(rounds > 2, "once is not enough");
+    assert_eq!(
+        (failing(&world, leader), world.shard(leader).is_steady(place(degraded))),
+        (vec![descriptor(degraded)], false)
+    );
+    let is_steady = |world: &World| world.shard(leader).is_steady(place(degraded));
+    assert!(!world.until(10 * SECOND, is_steady), "it has to prove itself for longer");
+    assert!(world.until(120 * SECOND, is_steady));
+}

@@ -1,0 +1,123 @@
+//! Writes retried with their token are applied once and return their first outcome.
+
+use crate::harness::SECOND;
+use crate::partition::world::*;
+use evenkeel_host::Runtime;
+use evenkeel_model::item::{ReturnContent, stored_item_bytes};
+use evenkeel_model::{AttributeValue, Attributes, encode_item};
+use evenkeel_partition::{RequestToken, WriteError, WriteOptions, Written};
+use std::cell::RefCell;
+use std::rc::Rc;
+
+fn token(sequence: u64) -> RequestToken {
+    RequestToken { session: 9, sequence, lowest: 0 }
+}
+
+#[test]
+fn a_repeated_write_is_applied_once_and_gives_the_first_outcome() {
+    let mut world = World::new(5, 0);
+    let first = world.leader();
+    let repeat = |world: &mut World, core: usize, sequence| {
+        let partition = world.partition(core);
+        world.run(5 * SECOND, async move { count_up(&partition, &[11], token(sequence)).await })
+    };
+    let answers: Rc<RefCell<Vec<u64>>> = Rc::default();
+    for _ in 0..3 {
+        let (partition, answers) = (world.partition(first), answers.clone());
+        world.runtime.spawn(async move {
+            let count = count_up(&partition, &[11], token(1)).await.unwrap();
+            answers.borrow_mut().push(count);
+        });
+    }
+    assert!(world.until(SECOND, |_| answers.borrow().len() == 3));
+    assert_eq!(*answers.borrow(), [1, 1, 1], "also while the first one is under way");
+    assert_eq!(repeat(&mut world, first, 2).unwrap().unwrap(), 2);
+    assert_eq!(repeat(&mut world, first, 1).unwrap().unwrap(), 1);
+    // After a failover, and after one to a member that copied a snapshot.
+    let behind = (first + 1) % 3;
+    world.crash(behind);
+    for sequence in 3..=5 {
+        assert_eq!(repeat(&mut world, first, sequence).unwrap().unwrap(), sequence);
+    }
+    world.start(behind);
+    world.settle(&[0, 1, 2]);
+    assert!(world.network.snapshots.get() > 0);
+    world.crash(first);
+    let second = world.leader();
+    for sequence in 1..=5 {
+        assert_eq!(repeat(&mut world, second, sequence).unwrap().unwrap(), sequence);
+    }
+    world.start(first);
+    world.settle(&[0, 1, 2]);
+    let old = world.leader();
+    world.partition(old).transfer(Some(descriptor(behind).member));
+    world.pass(SECOND);
+    let third = world.leader();
+    assert_eq!(repeat(&mut world, third, 4).unwrap().unwrap(), 4);
+    // And after all have crashed.
+    (0..3).for_each(|core| world.crash(core));
+    (0..3).for_each(|core| world.start(core));
+    let last = world.leader();
+    assert_eq!(repeat(&mut world, last, 3).unwrap().unwrap(), 3);
+    assert_eq!(repeat(&mut world, last, 6).unwrap().unwrap(), 6);
+}
+
+/// Creates 64 items of 100 KiB, increments each with these options, and retries. Returns the retries' responses.
+fn repeat_updates_of_large_items(
+    world: &mut World,
+    wanted: ReturnContent,
+) -> Vec<Result<Written, WriteError>> {
+    let leader = world.leader();
+    let partition = world.partition(leader);
+    let text = AttributeValue::S("x".repeat(100 << 10));
+    let item = encode_item(&Attributes::from_iter([("count", AttributeValue::N(0.into())), ("text", text)]));
+    let writes = async move {
+        let terms = |key: u8| {
+            let token = RequestToken { session: 0xFEED, sequence: key.into(), lowest: 0 };
+            WriteOptions {
+                return_old: wanted,
+                return_new: wanted,
+                token: Some(token),
+                ..WriteOptions::default()
+            }
+        };
+        let mut answers = Vec::new();
+        for key in 0..64 {
+            partition.put(&[11, key], &item).await.unwrap();
+            add_one(&partition, &[11, key], terms(key)).await.unwrap();
+        }
+        for key in 0..64 {
+            let terms = WriteOptions { is_repeated: true, ..terms(key) };
+            answers.push(add_one(&partition, &[11, key], terms).await);
+            let stored = partition.get(&[11, key]).await.unwrap().unwrap();
+            assert_eq!(count_of(&stored), 1, "added twice to item {key}");
+        }
+        answers
+    };
+    world.run(60 * SECOND, writes).unwrap()
+}
+
+#[test]
+fn unanswered_updates_of_large_items_are_made_once_however_many_there_are() {
+    let mut world = World::new(7, 1 << 20);
+    let answers = repeat_updates_of_large_items(&mut world, ReturnContent::Item);
+    let is_forgotten = |answer: &Result<_, _>| matches!(answer, Err(WriteError::Forgotten));
+    let forgotten = answers.iter().take_while(|answer| is_forgotten(answer)).count();
+    assert!((1..64).contains(&forgotten), "{forgotten} are answered that nobody knows");
+    let (old, new) = (|answer: &Written| answer.old.clone(), |answer: &Written| answer.new.clone());
+    for answer in &answers[forgotten..] {
+        let told = [old, new].map(|of| count_of(&of(answer.as_ref().unwrap()).unwrap()));
+        assert_eq!(told, [0, 1]);
+    }
+}
+
+#[test]
+fn where_only_sizes_are_wanted_all_outcomes_are_known() {
+    let mut world = World::new(8, 1 << 20);
+    let answers = repeat_updates_of_large_items(&mut world, ReturnContent::Size);
+    for answer in answers.into_iter().map(Result::unwrap) {
+        for told in [answer.old.unwrap(), answer.new.unwrap()] {
+            assert!(told.len() < 100 && stored_item_bytes(&told) > 100 << 10, "{} bytes", told.len());
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Replacing members that are lost or whose WAL lost records.
+
+use crate::harness::SECOND;
+use crate::partition::{consistency_points::common_mark, world::*};
+use evenkeel_model::{ReplicaDescriptor, encode_item};
+use evenkeel_partition::CreateError;
+use evenkeel_paxos::{Member, MemberKind};
+
+#[test]
+fn a_member_is_swapped_for_a_new_one_that_copies_the_content() {
+    for kind in [MemberKind::Storage, MemberKind::Log] {
+        let mut world = World::new(6, 0);
+        let leader = world.leader();
+        for count in 0..40u8 {
+            put(&mut world, leader, 11 + count % 8, &format!("{count}")).unwrap().unwrap();
+        }
+        let gone = (leader + 1) % 3;
+        world.crash(gone);
+        world.start(3);
+        let add = ReplicaDescriptor { member: world.reserve_number(leader), kind, place: place(3) };
+        world.create(3, add.into());
+        world.partition(leader).membership().swap(descriptor(gone).member, add).unwrap();
+        let joined = |world: &World| {
+            world.partition(leader).redirect().members.descriptors().any(|descriptor| descriptor == add)
+        };
+        assert!(world.until(10 * SECOND, joined));
+        put(&mut world, leader, 11, "after").unwrap().unwrap();
+        let kept = (leader + 2) % 3;
+        if kind == MemberKind::Storage {
+            world.settle(&[leader, kept, 3]);
+        }
+        // The new member votes: it and one other form a quorum, even after restarts.
+        world.crash(3);
+        world.start(3);
+        world.crash(leader);
+        let next = world.leader();
+        put(&mut world, next, 12, "later").unwrap().unwrap();
+        assert_eq!(get(&mut world, next, 11), Some(Some("after".to_owned())));
+        world.start(gone);
+        let told = |world: &World| world.partition(gone).is_removed();
+        assert!(world.until(20 * SECOND, told), "who was removed hears of it");
+    }
+}
+
+#[test]
+fn a_member_whose_log_lost_records_is_silent_and_another_one_takes_its_place_there() {
+    for seed in seeds(20) {
+        let mut world = World::new(seed, 1 << 20);
+        let leader = world.leader();
+        for count in 0..20u8 {
+            put(&mut world, leader, 11 + count % 8, &format!("{count}")).unwrap().unwrap();
+        }
+        // The next flush is an interval away, so the write below is only in the WAL and no checkpoint saves it.
+        assert!(world.until(4 * MARK_INTERVAL, |world| common_mark(world).is_some()), "seed={seed}");
+        put(&mut world, leader, 19, "in the log only").unwrap().unwrap();
+        world.settle(&[0, 1, 2]);
+        world.pass(SECOND / 20);
+        // Whether it led or followed.
+        let lost = seed as usize % 3;
+        let former = Member::from(descriptor(lost));
+        world.crash(lost);
+        world.rot_log(lost);
+        world.start(lost);
+        let broken = world.shard(lost).broken_copy(ID).unwrap_or_else(|| panic!("seed={seed}: it is whole"));
+        assert_eq!((broken.member, broken.is_only), (Some(former.id), false), "seed={seed}");
+        assert!(world.shard(lost).serving(ID, GENERATION).is_none(), "seed={seed}");
+        let leader = world.leader();
+        assert_ne!(leader, lost, "seed={seed}: it stands for nothing");
+        put(&mut world, leader, 11, "without it").unwrap().unwrap();
+
+        let shard = world.shard(lost);
+        let again = async move {
+            let row = encode_item(&row().to_attributes());
+            shard.create_member(ID, &row, &[descriptor(0), descriptor(1), descriptor(2)], former).await
+        };
+        let refused = world.run(5 * SECOND, again).unwrap();
+        assert!(matches!(refused, Err(CreateError::Forgotten { .. })), "seed={seed}: {refused:?}");
+
+        // It stays inactive after another restart, and a member with a fresh id replaces it.
+        world.crash(lost);
+        world.start(lost);
+        assert!(world.shard(lost).broken_copy(ID).is_some(), "seed={seed}");
+        let leader = world.leader();
+        let member = world.reserve_number(leader);
+        let add = ReplicaDescriptor { member, kind: MemberKind::Storage, place: place(lost) };
+        world.create(lost, add.into());
+        assert_eq!(world.shard(lost).broken(), [], "seed={seed}");
+        let leader = world.leader();
+        world.partition(leader).membership().swap(former.id, add).unwrap();
+        let joined = |world: &World| {
+            world.partition(leader).redirect().members.descriptors().any(|descriptor| descriptor == add)
+        };
+        assert!(world.until(10 * SECOND, joined), "seed={seed}: {}", world.describe(leader));
+        world.settle(&[0, 1, 2]);
+        // It votes: it and one other form a quorum.
+        world.crash(leader);
+        let next = world.leader();
+        put(&mut world, next, 12, "later").unwrap().unwrap();
+        assert_eq!(get(&mut world, next, 11), Some(Some("without it".to_owned())), "seed={seed}");
+    }
+}

@@ -1,0 +1,77 @@
+//! Disks that are copied while their node runs, and restored later: they lack everything that was acknowledged since.
+//!
+//! They are restored only if all other cores have been told of more by then; otherwise nobody could notice. The cores
+//! that were told do not crash until another node has replaced this one.
+
+use crate::cluster::{Core, CoreAddr};
+use crate::disk_damage::{DiskDamage, DiskDamageKind};
+use crate::machine::Crash;
+use crate::world::World;
+use evenkeel_host::memory::MemoryDisk;
+use std::collections::BTreeSet;
+
+/// Frames that may be under way, and land on a copy.
+const FRAMES_IN_FLIGHT: u64 = 2;
+/// How long a node is away while its disks are restored.
+const PUT_BACK_NS: u64 = 20_000_000;
+
+/// A copy of a disk.
+pub struct DiskCopy {
+    disk: MemoryDisk,
+    /// The last frame of the log that can be on it.
+    frame: u64,
+}
+
+impl DiskCopy {
+    /// A copy of the disk of a core as it is now; nothing while the core starts, for then nobody knows what is on it.
+    pub fn take<C: Core>(core: &C, disk: &MemoryDisk) -> Option<DiskCopy> {
+        let frame = core.log_frame()? + FRAMES_IN_FLIGHT;
+        Some(DiskCopy { disk: disk.cut_power(|_, _, _| false), frame })
+    }
+}
+
+impl<C: Core> World<C> {
+    /// Ends the node and starts it again on the copies of its disks, where others will notice that.
+    pub fn put_back(&mut self, node: usize) {
+        let places: Vec<CoreAddr> = self.shape.places().filter(|place| place.node == node).collect();
+        let copies: Vec<(CoreAddr, DiskCopy)> =
+            places.into_iter().filter_map(|place| Some((place, self.slot_mut(place).copy.take()?))).collect();
+        let is_calm = self.harm.is_none()
+            && self.is_covered(node)
+            && (0..self.shape.nodes).all(|node| self.is_working(node));
+        let old: Vec<(CoreAddr, DiskCopy)> = copies
+            .into_iter()
+            .filter(|(place, copy)| is_calm && self.is_outdone(*place, copy.frame))
+            .collect();
+        if old.is_empty() {
+            return;
+        }
+        self.trace(|| format!("disks of node {node} are put back from older copies"));
+        self.seen.note("older copy put back");
+        self.crash(node, Crash::PowerCut, PUT_BACK_NS);
+        self.harm = Some(DiskDamage { node, kind: DiskDamageKind::OldCopy });
+        for (place, copy) in old {
+            let slot = self.slot_mut(place);
+            (slot.disk, slot.is_old) = (copy.disk, true);
+        }
+    }
+
+    /// Whether all cores that share groups with this one have been told that its log has come further than a frame.
+    fn is_outdone(&self, of: CoreAddr, frame: u64) -> bool {
+        let incarnation = self.incarnation(of.node);
+        let replicas = self.cores().flat_map(|(_, core)| core.replicas());
+        let groups =
+            replicas.filter(|replica| replica.members.iter().any(|descriptor| descriptor.place == of));
+        let members = groups.flat_map(|replica| replica.members).map(|descriptor| descriptor.place);
+        let others: BTreeSet<CoreAddr> = members.filter(|place| place.node != of.node).collect();
+        let is_told = |place: &CoreAddr| {
+            self.core(*place).is_some_and(|core| core.was_told_of(of, incarnation) > frame)
+        };
+        !others.is_empty() && others.iter().all(is_told)
+    }
+
+    /// Whether a node is needed because it knows of more than somebody's older copy.
+    pub fn is_witness(&self, node: usize) -> bool {
+        self.harm.is_some_and(|harm| harm.kind == DiskDamageKind::OldCopy && harm.node != node)
+    }
+}

@@ -1,0 +1,121 @@
+//! Counts what is worth it: events that can be seen on a core, each once.
+
+use super::{LocalShard, Replicas};
+use crate::names::partition_number;
+use evenkeel_model::{MemberKind, ShardAddr};
+use evenkeel_partition::{Body, CoreMessage, GroupMessage, WalReport};
+use evenkeel_paxos::ReplicaRole;
+use evenkeel_storage::FlushCounts;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Events that were noticed already, so that each is counted once.
+#[derive(Default)]
+pub struct CountedEvents {
+    segments_recycled: u64,
+    read_back: u64,
+    checkpoints: u64,
+    compared: u64,
+    marks_passed: u64,
+    /// How often its map was put right.
+    repaired: u64,
+    /// Objects that it has sent to the archive, and comparisons with that.
+    archived: (u64, u64),
+    /// The partitions with damaged content.
+    damaged: BTreeSet<usize>,
+    /// The partitions whose strong reads this core would have answered at the last check.
+    serving: BTreeSet<usize>,
+    /// For each partition, the greatest number that a member had.
+    newest: BTreeMap<usize, u32>,
+}
+
+impl Replicas {
+    /// Takes note of what arrives, if it is worth counting or remembering.
+    pub(super) fn note_arrival(&self, from: ShardAddr, message: &CoreMessage) {
+        match message {
+            // Without items it only tells a log replica where to begin.
+            CoreMessage::Group(GroupMessage { body: Body::Piece(piece), .. })
+                if piece.last.is_some() && !piece.items.is_empty() =>
+            {
+                self.outbox.note("snapshot install");
+            }
+            CoreMessage::Log(WalReport::Report(end)) => {
+                let mut told = self.told.borrow_mut();
+                let frame = told.entry(from).or_default();
+                *frame = end.frame.max(*frame);
+            }
+            _ => {}
+        }
+    }
+
+    /// Counts what has happened since the last call.
+    pub fn notice(&self, shard: &LocalShard) {
+        if let Some(difference) = shard.take_differences().first() {
+            self.outbox.watch().report(format!("members are taken for different: {difference:?}"));
+        }
+        let mut noticed = self.noticed.borrow_mut();
+        let compared = shard.comparison_counts().0;
+        let (recycled, read_back) =
+            (shard.statistics().segments_recycled, shard.statistics().entries_read_back);
+        let FlushCounts { checkpoints, marks_passed, .. } = shard.checkpoints();
+        let repaired = self
+            .node
+            .get()
+            .and_then(|node| node.with_keeper(|map_updater| map_updater.counts().repaired))
+            .unwrap_or(0);
+        for (event, now, before) in [
+            ("segment wrap", recycled, std::mem::replace(&mut noticed.segments_recycled, recycled)),
+            ("entry read back", read_back, std::mem::replace(&mut noticed.read_back, read_back)),
+            ("checkpoint", checkpoints, std::mem::replace(&mut noticed.checkpoints, checkpoints)),
+            (
+                "members compared by their leader",
+                compared,
+                std::mem::replace(&mut noticed.compared, compared),
+            ),
+            ("mark passed over", marks_passed, std::mem::replace(&mut noticed.marks_passed, marks_passed)),
+            ("map mended by its hash", repaired, std::mem::replace(&mut noticed.repaired, repaired)),
+        ] {
+            (before..now).for_each(|_| self.outbox.note(event));
+        }
+        self.notice_archive(&mut noticed);
+        for local in shard.partitions() {
+            let partition = partition_number(local.row().id);
+            let members = local.redirect().members;
+            let newest = members
+                .descriptors()
+                .max_by_key(|descriptor| descriptor.member)
+                .expect("a group has members");
+            let before = noticed.newest.insert(partition, newest.member.0);
+            if local.serves() && before.is_some_and(|before| before < newest.member.0) {
+                self.outbox.note("swap");
+                if newest.kind == MemberKind::Log {
+                    self.outbox.note("log replica stood in");
+                }
+            }
+            if local.is_damaged() {
+                noticed.damaged.insert(partition);
+            } else if noticed.damaged.remove(&partition) {
+                self.outbox.note("damaged content copied again");
+            }
+            if local.serves() {
+                noticed.serving.insert(partition);
+            } else if noticed.serving.remove(&partition) && local.standing() == ReplicaRole::Leader {
+                self.outbox.note("lease lapse");
+            }
+        }
+    }
+
+    /// Counts what was done about the archive. It and all copies never differ.
+    fn notice_archive(&self, noticed: &mut CountedEvents) {
+        let Some(archiver) = self.node.get().and_then(|node| node.service.archive.archiver().ok()) else {
+            return;
+        };
+        let counts = archiver.counts();
+        if counts.differences.get() > 0 {
+            self.outbox.watch().report(format!("{} differs from the archive, and so do all copies", self.at));
+        }
+        let (objects, references) = (counts.objects.get(), counts.references.get());
+        let before = std::mem::replace(&mut noticed.archived, (objects, references));
+        (before.0..objects).for_each(|_| self.outbox.note("object archived"));
+        (before.1..references).for_each(|_| self.outbox.note("copies held against the archive"));
+    }
+}

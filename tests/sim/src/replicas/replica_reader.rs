@@ -1,0 +1,96 @@
+//! Reads all items that a member holds, as an eventually consistent read would.
+//!
+//! A read may need a page of the disk, and so may end only at a later call.
+
+use super::{Local, LocalShard};
+use crate::watch::PromiseChecker;
+use evenkeel_model::{ItemView, Slot, Timestamp};
+use evenkeel_partition::{Page, RangeRequest, ReadError};
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
+
+type PendingRead = Pin<Box<dyn Future<Output = Result<Page, ReadError>>>>;
+
+/// The reads of one core, by partition and member: one that was replaced is still looked at when another one has come.
+#[derive(Default)]
+pub struct ReplicaReads {
+    looks: BTreeMap<(usize, u32), ReplicaRead>,
+}
+
+#[derive(Default)]
+struct ReplicaRead {
+    /// The member's slot at the last call, and how often its core had put content in a new place.
+    begun: (u64, u64),
+    reading: Option<PendingRead>,
+    /// A slot, and a hash of the content as of that slot.
+    seen: Option<(u64, u128)>,
+}
+
+impl ReplicaReads {
+    /// Yields what was read last, and begins a new read if the member, which is on this shard, has moved. A merge must not
+    /// change the content, so it is read again after each, and so it is when a wrong copy was replaced by another one as of
+    /// the same slot.
+    pub fn look(
+        &mut self,
+        partition: usize,
+        member: &Rc<Local>,
+        shard: &LocalShard,
+        watch: &PromiseChecker,
+    ) -> Option<(u64, u128)> {
+        let look = self.looks.entry((partition, member.member().0)).or_default();
+        let now = (member.applied().0, shard.checkpoints().merges + shard.repaired_count());
+        if look.reading.is_none() && (look.seen.is_none() || look.begun != now) {
+            look.begun = now;
+            look.reading = Some(Box::pin(all_items(Rc::clone(member))));
+        }
+        if let Some(reading) = &mut look.reading
+            && let Poll::Ready(read) = reading.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+        {
+            look.reading = None;
+            // A page names the slot at which its reading began, but each leaf is read at its own moment.
+            let page = read.ok().filter(|page| page.applied == member.applied());
+            if let Some(page) = page {
+                if !is_in_order(&page) {
+                    watch.report(format!("later writes of partition {partition} have earlier timestamps"));
+                }
+                look.seen = Some((page.applied.0, hash(&page)));
+            } else {
+                look.begun = (u64::MAX, 0);
+            }
+        }
+        look.seen
+    }
+}
+
+pub async fn all_items(member: Rc<Local>) -> Result<Page, ReadError> {
+    let request = RangeRequest {
+        lower: &[0],
+        upper: None,
+        reverse: false,
+        items_max: usize::MAX,
+        bytes_max: usize::MAX,
+        filter: None,
+    };
+    member.range_eventual(request).await
+}
+
+/// Whether what was written later has a later timestamp, in a half also behind what the whole had written.
+fn is_in_order(page: &Page) -> bool {
+    let written = |(_, image): &(Rc<[u8]>, Rc<[u8]>)| {
+        let header = ItemView::parse(image).expect("a stored item is whole").header();
+        (header.slot, header.timestamp)
+    };
+    let mut written: Vec<(Slot, Timestamp)> = page.items.iter().map(written).collect();
+    written.sort_unstable();
+    written.windows(2).all(|pair| pair[0].0 == pair[1].0 || pair[0].1 < pair[1].1)
+}
+
+/// The sum of a hash of each item. So the sums of two halves are that of the whole.
+fn hash(page: &Page) -> u128 {
+    let item = |(key, image): &(Rc<[u8]>, Rc<[u8]>)| xxh3_128_with_seed(image, xxh3_64(key));
+    page.items.iter().map(item).fold(0, u128::wrapping_add)
+}

@@ -1,0 +1,46 @@
+//! What tests do to copies behind the cluster's back, and what becomes known of that.
+
+use super::Replicas;
+use crate::names::partition_id;
+use evenkeel_host::Runtime;
+use evenkeel_model::Timestamp;
+use evenkeel_storage::RangeQuery;
+
+impl Replicas {
+    /// Gives an item in the copy here the content of the next one, as a bug would: all checksums are right. Nobody may write
+    /// to the partition meanwhile.
+    ///
+    /// # Panics
+    /// If the copy is not here.
+    pub fn falsify(&self, partition: usize, key: Vec<u8>) {
+        let (engine, id) = (self.node.get().expect("the core is up").engine.clone(), partition_id(partition));
+        self.runtime.spawn(async move {
+            let query = RangeQuery {
+                lower: Vec::new(),
+                upper: None,
+                reverse: false,
+                items_max: usize::MAX,
+                bytes_max: usize::MAX,
+            };
+            let mut items = engine.range(id, query).await.expect("its pages are whole").items;
+            let at = items.iter().position(|(other, _)| **other == *key).expect("there is such an item");
+            items[at].1 = items[(at + 1) % items.len()].1.clone();
+            let mut items = items.into_iter();
+            let content = engine.load_content(id, async || items.next()).await.expect("there is room");
+            let prepared = engine.prepare(id, content, &[]).await.expect("there is room");
+            let installed = prepared.install(engine.applied(id), Timestamp(0)).expect("nobody drops it");
+            installed.until_durable().await.expect("the disk is whole");
+        });
+    }
+
+    /// The members that are to copy a partition again, after the last comparison that was made from here.
+    pub fn found_wrong(&self, partition: usize) -> Vec<u32> {
+        let wrong = self.local(partition).map(|member| member.scrub().comparison().copying);
+        wrong.into_iter().flatten().map(|member| member.0).collect()
+    }
+
+    /// How often copies here were replaced because they were wrong.
+    pub fn repaired(&self) -> u64 {
+        self.node.get().map_or(0, |node| node.shard.repaired_count())
+    }
+}

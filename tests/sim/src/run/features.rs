@@ -1,0 +1,228 @@
+//! What is checked in seeds in which tables do more than keep items.
+//!
+//! While things go wrong, no two partitions may go on with one feed, and an index that is said to be filled must have all
+//! items that are older than itself. In the end everything must come to rest and agree with the items ([`crate::tables`]).
+//! Then a day passes, while transactions wait that were left when they were decided.
+
+use super::{LIVENESS_NS_MAX, Plan, SETTLED_NS_MAX, Simulation};
+use crate::client::Workload;
+use crate::cluster::{CLIENTS_TABLE, Catalogue, Core, CoreAddr, Shape};
+use crate::focus::Focus;
+use crate::items::Items;
+use crate::machine::Crash;
+use crate::swarm::Swarm;
+use crate::tables::{Feed, Rows, Tables, lacking};
+use crate::transactions::{ClientMode, Transactions};
+use crate::violation::Violation;
+use evenkeel_host::memory::Random;
+use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// A little more than a day: the longest time that anything is kept which is not an item.
+const DAY_NS: i64 = 25 * 3_600 * 1_000_000_000;
+/// How long all nodes are away then: long enough for each partition to get a new leader, and too short for new members.
+const AWAY_NS: u64 = 2_000_000_000;
+
+/// Until when things go wrong in such a seed: long enough for transactions that were left to be finished by others, and for
+/// indexes to be filled.
+pub(super) const BUSY_UNTIL_NS: u64 = 12_000_000_000;
+/// Each table has a partition for each core, and each of these costs time. With four nodes there is one to spare.
+const NODES_MAX: usize = 4;
+/// So many keys that each partition can be split.
+const KEYS_MIN: usize = 4;
+/// Clients think for longer, so that they work until then.
+const THINK_NS_MIN: u64 = 80_000_000;
+/// Pause between two looks at all that tables hold.
+const LOOK_PAUSE_NS: u64 = 20_000_000;
+
+type Keys = BTreeSet<Rc<[u8]>>;
+
+/// Has tables do more than keep items, if they should; yields what the run has much of then.
+pub(super) fn begin<C: Core>(
+    plan: &Plan,
+    shape: &mut Shape,
+    swarm: &mut Swarm,
+    workload: &mut Workload,
+) -> Focus {
+    swarm.duties = C::HAS_FEATURES && (swarm.duties || plan.has_features);
+    if !swarm.duties {
+        return Focus::default();
+    }
+    let focus = plan.focus.unwrap_or_else(|| Focus::draw(&mut Random::new(plan.seed)));
+    let nodes = if focus == Focus::Zones { NODES_MAX } else { shape.nodes.min(NODES_MAX) };
+    (shape.nodes, shape.cores, shape.padding_bytes) = (nodes, 1, 0);
+    (shape.partitions, shape.keys) = (shape.nodes, shape.keys.max(KEYS_MIN));
+    workload.think_ns_max = workload.think_ns_max.max(THINK_NS_MIN);
+    let items = Items::find(shape.partitions, shape.keys, plan.seed.is_multiple_of(2));
+    let items = if focus == Focus::Trimming { items.without_stream() } else { items };
+    shape.items = Some(Rc::new(items));
+    focus.suit(swarm);
+    // Partitions whose clocks are minutes apart take no transactions together. Tables of indexes come and go, so no core
+    // need remember how far the log of another one had come.
+    (swarm.wall_jumps, swarm.old_copies) = (false, false);
+    focus
+}
+
+/// What is looked at of an index that has just been filled.
+#[derive(Default)]
+pub(super) struct BackfillCheck {
+    /// The indexes that were looked at, by their hidden tables.
+    seen: BTreeSet<u64>,
+    /// Names the reads for this.
+    ticket: u64,
+    /// The index, and the keys of its rows once these are read.
+    index: Option<(GlobalIndex, Option<Keys>)>,
+    /// Who leads the partitions that fill an index.
+    fillers: BTreeMap<usize, CoreAddr>,
+}
+
+/// The lower bounds and rows of all partitions of a table, once their leaders have read them for this ticket.
+fn read<C: Core>(simulation: &Simulation<C>, table: u64, ticket: u64) -> Option<Vec<(Vec<u8>, Rc<Rows>)>> {
+    let listed = simulation.operator.catalogue().partitions.iter();
+    let own = listed.filter(|(_, listed)| listed.part.table == table);
+    let rows = |partition: usize| simulation.rows(partition, Some(ticket));
+    // All are asked before one is missed, so that they are read at the same time.
+    let read: Vec<_> =
+        own.map(|(partition, listed)| Some((listed.part.lower.clone(), rows(*partition)?))).collect();
+    read.into_iter().collect()
+}
+
+impl<C: Core> Simulation<C> {
+    /// What a partition holds, if its leader can say so.
+    pub(super) fn rows(&self, partition: usize, ticket: Option<u64>) -> Option<Rc<Rows>> {
+        self.world.cores().find_map(|(_, core)| core.rows(partition, ticket))
+    }
+
+    /// Checks feeds and new indexes.
+    pub(super) fn look_at_features(&mut self) -> Result<(), Violation> {
+        if self.world.shape.items.is_none() {
+            return Ok(());
+        }
+        let of_core = |(place, core): (CoreAddr, &C)| core.feeds().into_iter().map(move |feed| (place, feed));
+        let feeds: Vec<(CoreAddr, Feed)> = self.world.cores().flat_map(of_core).collect();
+        let (fillers, mut holders) = (&mut self.filling.fillers, BTreeMap::new());
+        for (place, Feed { partition, name, is_filling, .. }) in feeds {
+            let one = *holders.entry(name).or_insert(partition);
+            if one != partition {
+                let what = format!("partitions {one} and {partition} go on with feed {name}");
+                return Err(Violation::Wrong(what));
+            }
+            let before =
+                if is_filling { fillers.insert(partition, place) } else { fillers.remove(&partition) };
+            if is_filling && before.is_some_and(|before| before != place) {
+                self.world.seen.note("new leader went on to fill an index");
+            }
+        }
+        self.look_at_filled()
+    }
+
+    /// Reads the rows of an index that has just become active, and then the items. What nobody has written since the index
+    /// was made must have been in it.
+    fn look_at_filled(&mut self) -> Result<(), Violation> {
+        let Catalogue { tables, duties, .. } = self.operator.catalogue();
+        let active = || duties.global.iter().filter(|index| index.status == IndexStatus::Active);
+        let BackfillCheck { seen, ticket, index, .. } = &mut self.filling;
+        if index.as_ref().is_none_or(|(index, _)| active().all(|active| active.table != index.table)) {
+            let new = active().find(|index| seen.insert(index.table.0));
+            *index = new.map(|new| (new.clone(), None));
+            *ticket += 1;
+        }
+        let (Some(clients), ticket) = (tables.get(&CLIENTS_TABLE).map(|table| table.id), self.filling.ticket)
+        else {
+            return Ok(());
+        };
+        match &self.filling.index {
+            None => {}
+            Some((index, None)) => {
+                let Some(read) = read(self, index.table.0, ticket) else { return Ok(()) };
+                let keys = read.iter().flat_map(|(_, rows)| rows.rows.iter().map(|(key, _)| Rc::clone(key)));
+                let keys: BTreeSet<Rc<[u8]>> = keys.collect();
+                self.filling.index = Some((index.clone(), Some(keys)));
+                self.filling.ticket += 1;
+            }
+            Some((index, Some(found))) => {
+                let Some(read) = read(self, clients, ticket) else { return Ok(()) };
+                let lacking = read.iter().find_map(|(lower, rows)| lacking(index, found, lower, rows));
+                self.filling.index = None;
+                self.world.seen.note("filled index compared");
+                return lacking.map_or(Ok(()), |lacking| Err(Violation::TablesDiffer(lacking)));
+            }
+        }
+        Ok(())
+    }
+
+    /// All tables, if nothing is under way; or else what is, in words for a person.
+    fn tables(&self) -> Result<Tables, String> {
+        let catalogue = self.operator.settled().ok_or("the catalogue changes")?;
+        let clients = catalogue.tables.get(&CLIENTS_TABLE).map(|table| table.id);
+        let feeds: Vec<Feed> = self.world.cores().flat_map(|(_, core)| core.feeds()).collect();
+        let mut own = catalogue.partitions.iter().filter(|(_, listed)| Some(listed.part.table) == clients);
+        let is_through =
+            |partition: usize| feeds.iter().any(|feed| feed.partition == partition && feed.is_through);
+        if let Some((partition, _)) = own.find(|(partition, _)| !is_through(**partition)) {
+            let feed = feeds.iter().find(|feed| feed.partition == *partition);
+            return Err(format!("an index lacks changes of partition {partition}: {feed:?}"));
+        }
+        let read = Tables::read(catalogue, |partition| self.rows(partition, None));
+        read.ok_or_else(|| "a partition is being read".to_owned())
+    }
+
+    /// Waits until nothing is under way and tables are as they should be; yields them.
+    fn tables_when(&mut self, what: &str, are_good: impl Fn(&Tables) -> bool) -> Result<Tables, Violation> {
+        let (found, looked_ns) = (RefCell::new(Err(String::new())), Cell::new(0));
+        let are_there = |simulation: &Self| {
+            let now_ns = simulation.world.now_ns();
+            if now_ns < looked_ns.get() + LOOK_PAUSE_NS {
+                return false;
+            }
+            looked_ns.set(now_ns);
+            let mut found = found.borrow_mut();
+            *found = simulation.tables().and_then(|tables| match are_good(&tables) {
+                true => Ok(tables),
+                false => Err("something is left in tables".to_owned()),
+            });
+            found.is_ok()
+        };
+        let ended = self.until(what, SETTLED_NS_MAX, are_there);
+        match (ended, found.into_inner()) {
+            (Err(Violation::NoRecovery { what, after_s }), Err(why)) => {
+                Err(Violation::NoRecovery { what: format!("{what}; {why}"), after_s })
+            }
+            (ended, found) => ended.map(|()| found.expect("it has waited for them")),
+        }
+    }
+
+    /// Waits until nothing follows any more from what clients have done, and compares all of it.
+    pub(super) fn compare_tables(&mut self) -> Result<(), Violation> {
+        let Some(items) = self.world.shape.items.clone() else { return Ok(()) };
+        let tables = self.tables_when("what follows from items does not come to rest", Tables::are_free)?;
+        let transactions = self.world.watch.transactions().clone();
+        tables.check(&items, &transactions).map_err(Violation::TablesDiffer)?;
+        if !items.has_stream() {
+            self.tables_when("changes stay that nobody needs", Tables::are_trimmed)?;
+            return Ok(());
+        }
+        for txn in transactions.all().iter().filter(|txn| !tables.has(&items, txn)) {
+            self.clients.end_transaction(self.world.now_ns(), txn.number, false);
+        }
+        self.let_a_day_pass(&items, &transactions)
+    }
+
+    /// Lets coordinators leave transactions that are decided, and a day pass before anybody else can finish them. All of
+    /// each must be written in the end, or nothing, and then nothing may be left of transactions.
+    fn let_a_day_pass(&mut self, items: &Items, transactions: &Transactions) -> Result<(), Violation> {
+        transactions.change_mood(ClientMode::Leaving);
+        let count = self.world.shape.partitions / 2;
+        let are_left = |simulation: &Self| simulation.world.watch.transactions().left() >= count;
+        self.until("the last transactions do not end", LIVENESS_NS_MAX, are_left)?;
+        transactions.change_mood(ClientMode::Resting);
+        for node in 0..self.world.shape.nodes {
+            self.world.jump_wall(node, DAY_NS);
+            self.world.crash(node, Crash::Kill, AWAY_NS);
+        }
+        let tables = self.tables_when("something is left of transactions after a day", Tables::are_tidy)?;
+        tables.check_left(items, transactions).map_err(Violation::TablesDiffer)
+    }
+}

@@ -1,0 +1,133 @@
+//! Wishes to have partitions split where clients write, as leaders say them whose partitions take too much; and to have an
+//! index made or deleted.
+//!
+//! The control plane takes up a wish only if nothing else is being done with the partition, so there are many more of
+//! them than splits.
+
+use crate::cluster::{CLIENTS_TABLE, Catalogue, Command, Core, Shape, Table};
+use crate::items::INDEXES;
+use crate::names::{LEDGER_TABLE, is_hidden};
+use crate::routes::Part;
+use crate::world::World;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// One in this many looks of the operator brings a wish.
+const REQUEST_ONCE_IN: u64 = 4;
+/// The same where tables do more than keep items. There must be something to take over when a partition is split.
+const LATER_REQUEST_ONCE_IN: u64 = 8;
+/// As many keys are used more than others.
+const HOT_KEYS: u64 = 2;
+/// How long after a wish a table is deleted at most, if it is not the clients'.
+const DELETED_NS_MAX: u64 = 50_000_000;
+
+/// Says a wish now and then. Each table gets at most `splits_max` partitions more than it began with.
+pub fn wish<C: Core>(world: &mut World<C>, catalogue: &Catalogue, splits_max: usize) {
+    let request_once_in = if world.shape.items.is_some() { LATER_REQUEST_ONCE_IN } else { REQUEST_ONCE_IN };
+    if !world.swarm.splits || !world.random.once_in(request_once_in) {
+        return;
+    }
+    let shape = Rc::clone(&world.shape);
+    let mut below = |end: u64| usize::try_from(world.random.below(end)).expect("it is below a usize");
+    let ready: Vec<(&u32, &Table)> = catalogue.tables.iter().filter(|(_, table)| table.is_ready).collect();
+    if ready.is_empty() {
+        return;
+    }
+    let (&table, &Table { id, .. }) = match shape.items {
+        // Beside it there are up to four hidden tables.
+        Some(_) if below(2) == 0 => ready[0],
+        _ => ready[below(ready.len() as u64)],
+    };
+    let keys = if below(2) == 0 { HOT_KEYS } else { shape.key_count() as u64 };
+    let key = shape.encoded(below(keys));
+    let own = || catalogue.partitions.iter().filter(move |(_, planned)| planned.part.table == id);
+    let owner = own().find(|(_, planned)| planned.part.owns(&key));
+    let Some((&partition, planned)) = owner.filter(|_| own().count() < shape.partitions + splits_max) else {
+        return;
+    };
+    let Some(key) = middle(&shape, &planned.part) else { return };
+    world.order(Command::Split { partition, generation: planned.part.generation, key });
+    if ![CLIENTS_TABLE, crate::client::backups::TABLES[0]].contains(&table)
+        && !is_hidden(table)
+        && world.random.once_in(2)
+    {
+        let delay_ns = world.random.below(DELETED_NS_MAX);
+        world.order_after(delay_ns, Command::DeleteTable { table });
+    }
+}
+
+/// Has the ledger of transactions made, and the second index of the clients' table made and deleted again and again.
+pub fn request_index_changes<C: Core>(world: &mut World<C>, catalogue: &Catalogue) {
+    if world.shape.items.is_none() || !catalogue.tables.contains_key(&CLIENTS_TABLE) {
+        return;
+    }
+    if !catalogue.tables.contains_key(&LEDGER_TABLE) {
+        world.order(Command::MakeLedger);
+    }
+    let index_once_in = world.watch.transactions().habits().index_once_in;
+    if world.swarm.duties && world.random.once_in(index_once_in) {
+        let is_there = catalogue.duties.global.iter().any(|index| index.name == INDEXES[1]);
+        world.order(Command::ChangeIndex { is_made: !is_there });
+    }
+}
+
+/// The key that halves those of a partition; nothing if it has none behind its least one.
+fn middle(shape: &Shape, part: &Part) -> Option<usize> {
+    let is_inside = |key: &usize| {
+        let key = shape.encoded(*key);
+        part.owns(&key) && part.lower < key
+    };
+    let inside: Vec<usize> = (0..shape.key_count()).filter(is_inside).collect();
+    inside.get(inside.len() / 2).copied()
+}
+
+/// Counts what has come of wishes between two looks at the catalogue.
+pub fn notice<C: Core>(world: &World<C>, before: &Catalogue, now: &Catalogue) {
+    let new = now.partitions.iter().filter(|(partition, _)| !before.partitions.contains_key(*partition));
+    let parents: BTreeSet<usize> = new.filter_map(|(_, planned)| planned.part.parent).collect();
+    for parent in parents {
+        world.trace(|| format!("partition {parent} is split"));
+        world.seen.note("partition split");
+        if before.partitions.get(&parent).is_some_and(|whole| whole.part.parent.is_some()) {
+            world.seen.note("half split again");
+        }
+    }
+    let is_deleted =
+        |(number, table): &(&u32, &Table)| table.is_ready && now.tables.get(*number) != Some(*table);
+    for (_, table) in before.tables.iter().filter(is_deleted) {
+        let mut partitions = before.partitions.values().chain(now.partitions.values());
+        if partitions.any(|planned| planned.is_splitting && planned.part.table == table.id) {
+            world.seen.note("table deleted while it was split");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_is_split_in_the_middle_of_its_keys_until_each_has_its_own() {
+        let shape = Shape {
+            nodes: 3,
+            cores: 1,
+            partitions: 3,
+            keys: 6,
+            segments: (0, 0),
+            cache_bytes: 0,
+            padding_bytes: 0,
+            items: None,
+            throttle: crate::cluster::Throttle::None,
+        };
+        let part = |from: usize, to: usize| Part {
+            lower: shape.encoded(from),
+            upper: Some(shape.encoded(to)),
+            ..Part::default()
+        };
+        let first = Part { lower: Vec::new(), ..part(0, 6) };
+        assert_eq!(middle(&shape, &first), Some(3));
+        assert_eq!(middle(&shape, &part(3, 6)), Some(5));
+        assert_eq!(middle(&shape, &part(3, 5)), Some(4));
+        assert_eq!(middle(&shape, &part(3, 4)), None);
+    }
+}

@@ -1,0 +1,123 @@
+//! A canary's counters, exported as metrics and used by its own alarms.
+
+use crate::metric_table::{
+    ALARMS_LOST, ATTEMPTS, LATENCY_BUCKET, LATENCY_COUNT, LATENCY_SUM, REQUESTS, WRONG_ANSWERS,
+};
+use crate::scrape::Samples;
+use evenkeel_availability::{BUCKETS_US, READS, bucket};
+use evenkeel_process::Metric;
+use metrics::Label;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// Series limit. Only churn in router addresses makes the count grow.
+const SERIES_MAX: usize = 1000;
+
+/// Names and values of labels.
+type Labels = Vec<(&'static str, String)>;
+
+/// Counters, by metric and labels.
+#[derive(Debug, Default)]
+pub struct Counters(BTreeMap<(&'static str, Labels), u64>);
+
+impl Counters {
+    /// Initializes all known series to 0, so that the first failure is an increase.
+    pub fn new() -> Counters {
+        let mut numbers = Counters::default();
+        for way in ["read", "write"] {
+            for outcome in ["done", "lost", "throttled"] {
+                numbers.operation(way, outcome, 0);
+            }
+        }
+        numbers.wrong(0);
+        numbers.alarms_lost(0);
+        numbers
+    }
+
+    fn add(&mut self, metric: Metric, labels: Labels, more: u64) {
+        let shown = labels.iter().map(|(name, value)| Label::new(*name, value.clone())).collect();
+        let place = (metric.name, labels);
+        if self.0.len() < SERIES_MAX || self.0.contains_key(&place) {
+            metric.rising(shown).increment(more);
+            *self.0.entry(place).or_default() += more;
+        }
+    }
+
+    fn operation(&mut self, way: &str, outcome: &str, count: u64) {
+        let labels = vec![("way", way.to_owned()), ("outcome", outcome.to_owned())];
+        self.add(REQUESTS, labels, count);
+    }
+
+    /// Counts an operation's outcome: done, lost or throttled.
+    pub fn ended(&mut self, way: usize, outcome: &str) {
+        self.operation(if way == READS { "read" } else { "write" }, outcome, 1);
+    }
+
+    /// Records a latency.
+    pub fn took(&mut self, took: Duration) {
+        let took_us = took.as_micros() as u64;
+        let bounds = BUCKETS_US.iter().map(u64::to_string).chain(["+Inf".to_owned()]);
+        for (place, bound) in bounds.enumerate() {
+            self.add(LATENCY_BUCKET, vec![("le", bound)], u64::from(place >= bucket(took_us)));
+        }
+        self.add(LATENCY_SUM, Vec::new(), took_us);
+        self.add(LATENCY_COUNT, Vec::new(), 1);
+    }
+
+    /// Counts an attempt at a router.
+    pub fn tried(&mut self, router: SocketAddr, is_done: bool) {
+        for (outcome, count) in [("done", u64::from(is_done)), ("failed", u64::from(!is_done))] {
+            let labels = vec![("router", router.to_string()), ("outcome", outcome.to_owned())];
+            self.add(ATTEMPTS, labels, count);
+        }
+    }
+
+    /// Counts incorrect responses.
+    pub fn wrong(&mut self, count: u64) {
+        self.add(WRONG_ANSWERS, Vec::new(), count);
+    }
+
+    /// Counts undelivered alarms.
+    pub fn alarms_lost(&mut self, count: u64) {
+        self.add(ALARMS_LOST, Vec::new(), count);
+    }
+
+    /// All counters as samples for the evaluator.
+    pub fn samples(&self, instance: &str) -> Samples {
+        let mut samples = Samples::default();
+        for ((metric, labels), count) in &self.0 {
+            let own = labels.iter().map(|(name, value)| (*name, value.as_str()));
+            let labels: Vec<(&str, &str)> = own.chain([("instance", instance)]).collect();
+            samples.add(metric, &labels, *count as f64);
+        }
+        samples
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_availability::WRITES;
+
+    #[test]
+    fn what_may_fail_is_there_before_it_does() {
+        let mut numbers = Counters::new();
+        let lost = |numbers: &Counters| {
+            let samples = numbers.samples("db1");
+            assert!(samples.has(REQUESTS.name) && samples.has(WRONG_ANSWERS.name));
+            samples.sum(REQUESTS.name, &[("outcome", "lost"), ("instance", "db1")])
+        };
+        assert_eq!(lost(&numbers), 0.0);
+        numbers.ended(WRITES, "lost");
+        numbers.tried(SocketAddr::from(([127, 0, 0, 1], 8000)), true);
+        numbers.took(Duration::from_micros(60));
+        assert_eq!(lost(&numbers), 1.0);
+        let samples = numbers.samples("db1");
+        let sum = |metric: Metric, labels: &[(&str, &str)]| samples.sum(metric.name, labels);
+        assert!(samples.has(ATTEMPTS.name) && sum(ATTEMPTS, &[("outcome", "failed")]) == 0.0);
+        let below = [("50", 0.0), ("100", 1.0), ("+Inf", 1.0)];
+        below.iter().for_each(|(bound, count)| assert_eq!(sum(LATENCY_BUCKET, &[("le", bound)]), *count));
+        assert_eq!((sum(LATENCY_SUM, &[]), sum(LATENCY_COUNT, &[])), (60.0, 1.0));
+    }
+}

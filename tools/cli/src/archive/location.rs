@@ -1,0 +1,218 @@
+//! Which archive a command reads.
+
+use super::ArchiveError;
+use crate::inspect::LocalRuntime;
+use clap::Args;
+use evenkeel_archive::limits::REBUILD_BYTES_MAX;
+use evenkeel_archive::{
+    Item, RebuildError, RebuildRequest, RebuildSummary, RetryStore, StoreLimits, rebuild,
+};
+use evenkeel_host::{ObjectError, Objects};
+use evenkeel_model::ClusterId;
+use evenkeel_objects::{Store, StoreSection};
+use serde::Deserialize;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+use tempfile::TempDir;
+
+/// Sorts after every character in object names.
+const LAST: char = '~';
+
+/// Where an archive is, and whose.
+#[derive(Args, Clone, Debug)]
+pub struct LocationArguments {
+    /// Node or router configuration file with the archive's location.
+    #[arg(long, value_name = "FILE", default_value = "./evenkeel-data/node-1/node.toml")]
+    config: PathBuf,
+    /// Archive location, instead of --config: s3://BUCKET/PREFIX, az://CONTAINER/PREFIX, gs://BUCKET/PREFIX or
+    /// file:///DIRECTORY.
+    #[arg(long, value_name = "URL", conflicts_with = "config")]
+    url: Option<String>,
+    /// An option of the object store at --url; may be repeated.
+    #[arg(long = "option", value_name = "NAME=VALUE", requires = "url")]
+    options: Vec<String>,
+    /// Use this machine's cloud instance credentials.
+    #[arg(long, requires = "url")]
+    instance_credentials: bool,
+    /// Id of the cluster that wrote the archive, if the store holds several.
+    #[arg(long, value_name = "ID")]
+    from: Option<ClusterId>,
+}
+
+/// A store whose failed requests are retried.
+pub type RetryingStore = RetryStore<Store, LocalRuntime>;
+
+/// An archive that can be read.
+pub struct Archive {
+    /// The object store, with retries.
+    pub store: RetryingStore,
+    /// Where the store is.
+    pub section: StoreSection,
+    /// The owning cluster.
+    pub cluster: ClusterId,
+    /// Spill space for rebuilds.
+    pub scratch: Store,
+    _directory: TempDir,
+}
+
+/// The archive settings of a node or router configuration; other keys are ignored.
+#[derive(Deserialize)]
+struct ConfigFile {
+    archive: Option<ArchiveSection>,
+}
+
+#[derive(Deserialize)]
+struct ArchiveSection {
+    url: String,
+    #[serde(default)]
+    options: Vec<String>,
+    #[serde(default)]
+    instance_credentials: bool,
+}
+
+impl LocationArguments {
+    /// Opens the archive.
+    ///
+    /// # Errors
+    /// See [`ArchiveError`].
+    pub async fn open(&self) -> Result<Archive, ArchiveError> {
+        self.open_other(None).await
+    }
+
+    /// The same, but among several clusters `own` is no candidate.
+    ///
+    /// # Errors
+    /// See [`ArchiveError`].
+    pub async fn open_other(&self, own: Option<ClusterId>) -> Result<Archive, ArchiveError> {
+        let (archive, mut clusters) = self.open_all().await?;
+        if clusters.len() > 1 {
+            clusters.retain(|cluster| Some(*cluster) != own);
+        }
+        Ok(Archive { cluster: only(clusters, &archive.section.url)?, ..archive })
+    }
+
+    /// All clusters that the arguments match, and the archive of the first.
+    ///
+    /// # Errors
+    /// See [`ArchiveError`].
+    pub async fn open_all(&self) -> Result<(Archive, Vec<ClusterId>), ArchiveError> {
+        let section = match &self.url {
+            Some(url) => StoreSection {
+                url: url.clone(),
+                options: self.options.clone(),
+                instance_credentials: self.instance_credentials,
+            },
+            None => section_of(&self.config)?,
+        };
+        let clusters = match self.from {
+            Some(cluster) => vec![cluster],
+            None => clusters(&open_store(&section)?).await?,
+        };
+        let cluster = *clusters.first().ok_or_else(|| ArchiveError::Empty(section.url.clone()))?;
+        Ok((Archive::open(section, cluster)?, clusters))
+    }
+}
+
+/// Opens a store.
+///
+/// # Errors
+/// The URL or the options are invalid.
+pub fn open_store(section: &StoreSection) -> Result<RetryingStore, ArchiveError> {
+    let store = Store::open(section, |name| std::env::var(name).ok())?;
+    Ok(RetryStore::new(store, LocalRuntime(Instant::now()), StoreLimits::default()))
+}
+
+/// The store that the configuration of a node or router names.
+///
+/// # Errors
+/// The file is unreadable, or names none.
+pub fn section_of(path: &Path) -> Result<StoreSection, ArchiveError> {
+    let reason = "missing section [archive]".to_owned();
+    optional_section_of(path)?.ok_or(ArchiveError::Config { path: path.to_owned(), reason })
+}
+
+/// The same for a file that need not name a store.
+pub fn optional_section_of(path: &Path) -> Result<Option<StoreSection>, ArchiveError> {
+    let fault = |reason: String| ArchiveError::Config { path: path.to_owned(), reason };
+    let text = std::fs::read_to_string(path).map_err(|error| fault(error.to_string()))?;
+    let file: ConfigFile = toml::from_str(&text).map_err(|error| fault(error.to_string()))?;
+    Ok(file.archive.map(|ArchiveSection { url, options, instance_credentials }| StoreSection {
+        url,
+        options,
+        instance_credentials,
+    }))
+}
+
+/// The clusters that have an archive in a store.
+async fn clusters(store: &impl Objects) -> Result<Vec<ClusterId>, ObjectError> {
+    let (mut clusters, mut after) = (Vec::new(), String::new());
+    loop {
+        let listed = store.list("", &after).await?;
+        let Some(first) = listed.objects.first() else { return Ok(clusters) };
+        let folder = first.name.split('/').next().unwrap_or_default();
+        clusters.extend(folder.parse::<ClusterId>());
+        after = format!("{folder}/{LAST}");
+    }
+}
+
+fn only(clusters: Vec<ClusterId>, url: &str) -> Result<ClusterId, ArchiveError> {
+    match clusters.as_slice() {
+        &[cluster] => Ok(cluster),
+        [] => Err(ArchiveError::Empty(url.to_owned())),
+        several => {
+            let ids: Vec<String> = several.iter().map(ClusterId::to_string).collect();
+            Err(ArchiveError::Several { url: url.to_owned(), ids: ids.join(", ") })
+        }
+    }
+}
+
+impl Archive {
+    /// Opens the archive of a known cluster, without a request to the store.
+    pub fn open(section: StoreSection, cluster: ClusterId) -> Result<Archive, ArchiveError> {
+        let (store, directory) = (open_store(&section)?, TempDir::new()?);
+        let scratch = Store::directory(directory.path())?;
+        Ok(Archive { store, section, cluster, scratch, _directory: directory })
+    }
+
+    /// Rebuilds the requested content and passes its items to `take`.
+    ///
+    /// # Errors
+    /// See [`RebuildError`].
+    pub async fn rebuild(
+        &self,
+        wanted: &RebuildRequest,
+        mut take: impl FnMut(Vec<Item>),
+    ) -> Result<RebuildSummary, RebuildError> {
+        let take = async |items: Vec<Item>| {
+            take(items);
+            ControlFlow::<()>::Continue(())
+        };
+        rebuild(&self.store, &self.scratch, wanted, REBUILD_BYTES_MAX, take).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_configuration_says_where_the_archive_is_whoever_it_is_for() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("node.toml");
+        let file = "[archive]\nurl = \"s3://ships/log\"\nevery_seconds = 5\n[http]\nregion = \"sea\"\n";
+        std::fs::write(&path, file).unwrap();
+        let section = section_of(&path).unwrap();
+        assert_eq!((section.url.as_str(), section.options.len()), ("s3://ships/log", 0));
+        std::fs::write(&path, "[http]\n").unwrap();
+        assert!(section_of(&path).unwrap_err().to_string().contains("[archive]"));
+    }
+
+    #[test]
+    fn the_only_cluster_needs_no_name() {
+        let only = |ids: &[u128]| only(ids.iter().copied().map(ClusterId).collect(), "file:///archive");
+        assert!(matches!(only(&[]), Err(ArchiveError::Empty(_))));
+        assert_eq!(only(&[7]).unwrap(), ClusterId(7));
+        assert!(only(&[7, 8]).unwrap_err().to_string().contains("--from"));
+    }
+}

@@ -1,0 +1,254 @@
+//! Parsing and display of table features: indexes, streams and TTL.
+
+use super::{DataError, ask};
+use crate::cluster::ClusterArguments;
+use crate::import::key_attribute;
+use clap::Subcommand;
+use evenkeel_client::{Client, ExpiryChange, FeaturesChange, IndexChange, StreamChange, TableChange};
+use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, LocalIndex, StreamView};
+use evenkeel_model::catalogue::{SettingsChange, TableFeatures, TableRow};
+use evenkeel_model::index::{IndexKey, Projection};
+use evenkeel_model::{KeyAttribute, TableId};
+use serde_json::{Value, json};
+
+/// What can be done with the global indexes of a table.
+#[derive(Subcommand, Clone, Debug)]
+pub enum IndexCommand {
+    /// Add a global secondary index. Existing items are backfilled in the background.
+    Add {
+        /// Table name.
+        table: String,
+        /// Index name and key attributes; the default type is S.
+        #[arg(value_name = "NAME=KEY[:S|N|B][,SORT-KEY[:S|N|B]]", value_parser = index)]
+        index: GlobalIndex,
+        /// Project only the index and table keys.
+        #[arg(long)]
+        keys_only: bool,
+        #[command(flatten)]
+        cluster: ClusterArguments,
+    },
+    /// Delete a global secondary index. The table's items are kept.
+    Delete {
+        /// Table name.
+        table: String,
+        /// Index name.
+        name: String,
+        #[command(flatten)]
+        cluster: ClusterArguments,
+    },
+}
+
+/// Runs the command; `show` prints the table as it is then.
+///
+/// # Errors
+/// See [`DataError`].
+pub fn run(
+    command: &IndexCommand,
+    show: impl Fn(&TableRow, &ClusterArguments) -> Result<(), DataError>,
+) -> Result<(), DataError> {
+    let (table, change, cluster) = match command {
+        IndexCommand::Add { table, index, keys_only, cluster } => {
+            let projection = if *keys_only { Projection::KeysOnly } else { Projection::All };
+            let index = GlobalIndex { projection, ..index.clone() };
+            (table, IndexChange::Create(index.encode()), cluster)
+        }
+        IndexCommand::Delete { table, name, cluster } => (table, IndexChange::Delete(name.clone()), cluster),
+    };
+    ask(cluster, async |client| {
+        let change = FeaturesChange { index: Some(change), ..FeaturesChange::default() };
+        show(&update(client, table, change).await?, cluster)
+    })
+}
+
+/// Sets or clears a table's TTL attribute. Returns the table's row.
+///
+/// # Errors
+/// See [`DataError`].
+pub async fn expire(client: &Client, table: &str, by: Option<&str>) -> Result<TableRow, DataError> {
+    let expiry = by.map_or(ExpiryChange::Off, |attribute| ExpiryChange::On(attribute.to_owned()));
+    update(client, table, FeaturesChange { expiry: Some(expiry), ..FeaturesChange::default() }).await
+}
+
+/// Enables or disables a table's stream. Returns the table's row.
+///
+/// # Errors
+/// See [`DataError`].
+pub async fn stream(client: &Client, table: &str, stream: StreamChange) -> Result<TableRow, DataError> {
+    update(client, table, FeaturesChange { stream: Some(stream), ..FeaturesChange::default() }).await
+}
+
+async fn update(client: &Client, table: &str, change: FeaturesChange) -> Result<TableRow, DataError> {
+    let (others, settings) = (TableChange::default(), SettingsChange::default());
+    Ok(client.update_full_table(table, others, settings, change).await?)
+}
+
+/// Reads the name and the key attributes of an index.
+fn named_keys(text: &str) -> Result<(String, Vec<KeyAttribute>), String> {
+    let (name, keys) = text.split_once('=').ok_or("expected an index name and a key, as in byPort=port")?;
+    Ok((name.to_owned(), keys.split(',').map(key_attribute).collect::<Result<_, _>>()?))
+}
+
+/// Parses a global index definition, which projects all attributes.
+///
+/// # Errors
+/// What is wrong with it.
+pub fn index(text: &str) -> Result<GlobalIndex, String> {
+    let (name, mut keys) = named_keys(text)?;
+    if keys.len() > 2 {
+        return Err("expected a partition key and at most one sort key".to_owned());
+    }
+    let sort = keys.split_off(1);
+    Ok(GlobalIndex {
+        name,
+        table: TableId(0),
+        status: IndexStatus::Creating,
+        made_ms: 0,
+        key: IndexKey { partition: keys, sort },
+        projection: Projection::All,
+    })
+}
+
+/// Parses a local index definition, which projects all attributes.
+///
+/// # Errors
+/// What is wrong with it.
+pub fn local_index(text: &str) -> Result<LocalIndex, String> {
+    let (name, mut keys) = named_keys(text)?;
+    match (keys.pop(), keys.is_empty()) {
+        (Some(sort), true) => Ok(LocalIndex { id: 0, name, sort, projection: Projection::All }),
+        _ => Err("a local index takes only a sort key, as in byTons=tons:N".to_owned()),
+    }
+}
+
+/// Parses a stream view type, or a request to disable the stream.
+///
+/// # Errors
+/// It is neither.
+pub fn stream_change(text: &str) -> Result<StreamChange, String> {
+    let name = text.to_uppercase().replace('-', "_");
+    match StreamView::from_name(&name) {
+        Some(view) => Ok(StreamChange::On(view)),
+        None if name == "OFF" => Ok(StreamChange::Off),
+        None => {
+            let names = StreamView::ALL.map(|view| view.name().to_lowercase().replace('_', "-"));
+            Err(format!("expected one of off, {}", names.join(", ")))
+        }
+    }
+}
+
+/// The features of a new table with these indexes.
+pub fn duties(global: &[GlobalIndex], local: &[LocalIndex]) -> TableFeatures {
+    let numbered = (1..).zip(local).map(|(id, index)| LocalIndex { id, ..index.clone() });
+    TableFeatures { global: global.to_vec(), local: numbered.collect(), ..TableFeatures::default() }
+}
+
+/// The status as text, and as its JSON value, which must not change.
+fn status(index: &GlobalIndex) -> (&'static str, &'static str) {
+    match index.status {
+        IndexStatus::Creating => ("creating", "being made"),
+        IndexStatus::Backfilling => ("backfilling", "being filled"),
+        IndexStatus::Active => ("active", "active"),
+        IndexStatus::Deleting => ("deleting", "being deleted"),
+    }
+}
+
+fn keys<'a>(keys: impl Iterator<Item = &'a KeyAttribute>) -> String {
+    let keys: Vec<String> = keys.map(|key| format!("{}:{}", key.name, key.key_type.name())).collect();
+    keys.join(", ")
+}
+
+/// Describes an index's projection.
+fn holds(projection: &Projection) -> String {
+    match projection {
+        Projection::All => "all attributes".to_owned(),
+        Projection::KeysOnly => "keys only".to_owned(),
+        Projection::Include(names) => format!("keys and {}", names.join(", ")),
+    }
+}
+
+/// A table's features as name and description pairs.
+pub fn described(duties: &TableFeatures) -> Vec<[String; 2]> {
+    let global = duties.global.iter().map(|index| {
+        let keys = keys(index.key.partition.iter().chain(&index.key.sort));
+        let what = format!("{keys}; {}; {}", holds(&index.projection), status(index).0);
+        [format!("index {}", index.name), what]
+    });
+    let local = duties.local.iter().map(|index| {
+        let what = format!("{}; {}", keys([&index.sort].into_iter()), holds(&index.projection));
+        [format!("local index {}", index.name), what]
+    });
+    let stream = duties.stream.filter(|stream| stream.is_on);
+    let stream = stream.map(|stream| ["stream".to_owned(), stream.view.name().to_owned()]);
+    let expiry = duties.expiry.iter().map(|expiry| ["TTL attribute".to_owned(), expiry.attribute.clone()]);
+    global.chain(local).chain(stream).chain(expiry).collect()
+}
+
+/// A table's features as JSON fields.
+pub fn as_json(duties: &TableFeatures) -> [(&'static str, Value); 4] {
+    let key = |key: &KeyAttribute| json!({ "name": key.name, "type": key.key_type.name() });
+    let global = duties.global.iter().map(|index| {
+        json!({
+            "name": index.name,
+            "partition_key": index.key.partition.iter().map(key).collect::<Vec<_>>(),
+            "sort_key": index.key.sort.iter().map(key).collect::<Vec<_>>(),
+            "projection": index.projection.name(),
+            "status": status(index).1,
+        })
+    });
+    let local = duties.local.iter().map(|index| {
+        json!({ "name": index.name, "sort_key": key(&index.sort), "projection": index.projection.name() })
+    });
+    let stream = duties.stream.filter(|stream| stream.is_on).map(|stream| stream.view.name());
+    [
+        ("indexes", Value::Array(global.collect())),
+        ("local_indexes", Value::Array(local.collect())),
+        ("stream", json!(stream)),
+        ("expires_by", json!(duties.expiry.as_ref().map(|expiry| &expiry.attribute))),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::catalogue::features::{Expiry, Stream};
+
+    #[test]
+    fn indexes_are_typed_and_read_alike() {
+        let mut duties = duties(
+            &[index("byPort=port,day:N").unwrap(), index("byCargo=cargo").unwrap()],
+            &[local_index("byTons=tons:N").unwrap(), local_index("byName=name").unwrap()],
+        );
+        duties.global[1].projection = Projection::Include(vec!["price".to_owned()]);
+        duties.stream = Some(Stream { view: StreamView::KeysOnly, since: 1, made_ms: 0, is_on: true });
+        duties.expiry = Some(Expiry { attribute: "until".to_owned() });
+        let lines: Vec<String> = described(&duties).iter().map(|line| line.join(" = ")).collect();
+        assert_eq!(
+            lines,
+            [
+                "index byPort = port:S, day:N; all attributes; creating",
+                "index byCargo = cargo:S; keys and price; creating",
+                "local index byTons = tons:N; all attributes",
+                "local index byName = name:S; all attributes",
+                "stream = KEYS_ONLY",
+                "TTL attribute = until",
+            ]
+        );
+        assert_eq!(duties.local.iter().map(|index| index.id).collect::<Vec<_>>(), [1, 2]);
+        let told: Value = as_json(&duties).into_iter().collect();
+        assert_eq!(told["indexes"][0]["status"], "being made");
+        assert_eq!(told["indexes"][0]["sort_key"][0], json!({ "name": "day", "type": "N" }));
+        assert_eq!((&told["stream"], &told["expires_by"]), (&json!("KEYS_ONLY"), &json!("until")));
+    }
+
+    #[test]
+    fn what_is_no_index_or_stream_is_refused_with_a_reason() {
+        for text in ["byPort", "byPort=", "byPort=port:X", "byPort=a,b,c"] {
+            assert!(index(text).is_err(), "{text}");
+        }
+        assert!(local_index("byTons=a,b").unwrap_err().contains("only a sort key"));
+        assert_eq!(stream_change("new-image"), Ok(StreamChange::On(StreamView::NewImage)));
+        assert_eq!(stream_change("off"), Ok(StreamChange::Off));
+        let reason = stream_change("on").unwrap_err();
+        assert!(reason.ends_with("off, keys-only, new-image, old-image, new-and-old-images"), "{reason}");
+    }
+}

@@ -1,0 +1,110 @@
+//! The optional console and canary of `evenkeel dev`.
+
+use clap::Args;
+use evenkeel_canary::{CanaryConfig, CanaryHandle};
+use evenkeel_client::{Client, ClientConfig, ClientFile, ClientFileError};
+use evenkeel_console::Console;
+use evenkeel_local::LocalCluster;
+use evenkeel_process::{ConfigError, WebServer};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+
+/// The canary's requests per second.
+const CANARY_PER_SECOND: u32 = 1;
+
+/// What is wanted.
+#[derive(Args)]
+pub struct SidecarArguments {
+    /// Serve the console on this port of 127.0.0.1; 0 picks a free port [default: no console].
+    #[arg(long, value_name = "PORT")]
+    console_port: Option<u16>,
+    /// Run a canary that probes the cluster and records its availability.
+    #[arg(long)]
+    canary: bool,
+}
+
+/// The running optional services.
+#[derive(Default)]
+pub struct Sidecars {
+    console: Option<(WebServer, Client)>,
+    canary: Option<CanaryHandle>,
+}
+
+/// Why an optional service did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum SidecarError {
+    /// The client configuration just written cannot be used.
+    #[error(transparent)]
+    Config(#[from] ClientFileError),
+    /// The console cannot reach the cluster.
+    #[error("console: {0}")]
+    Cluster(#[from] evenkeel_client::Error),
+    /// The console's port cannot be bound.
+    #[error("--console-port {port}: {source}")]
+    Listen {
+        /// The port.
+        port: u16,
+        /// The OS error.
+        source: io::Error,
+    },
+    /// The canary did not start.
+    #[error("--canary: {0}")]
+    Canary(#[from] ConfigError),
+}
+
+impl Sidecars {
+    /// Starts the requested services for a running cluster.
+    ///
+    /// # Errors
+    /// See [`SidecarError`]. What had been started is stopped again.
+    pub async fn start(
+        arguments: &SidecarArguments,
+        cluster: &LocalCluster,
+    ) -> Result<Sidecars, SidecarError> {
+        let mut beside = Sidecars::default();
+        if arguments.canary {
+            let endpoints = cluster.endpoints().iter().map(|address| format!("http://{address}")).collect();
+            let file = ClientFile::read(&cluster.client_file())?;
+            let config = CanaryConfig::inside(&file, "dev", endpoints, CANARY_PER_SECOND);
+            beside.canary = Some(evenkeel_canary::start(config)?);
+        }
+        if let Some(port) = arguments.console_port {
+            match console(port, cluster).await {
+                Ok(console) => beside.console = Some(console),
+                Err(error) => {
+                    beside.stop().await;
+                    return Err(error);
+                }
+            }
+        }
+        Ok(beside)
+    }
+
+    /// Where the console is, if there is one.
+    pub fn console(&self) -> Option<SocketAddr> {
+        self.console.as_ref().map(|(server, _)| server.address())
+    }
+
+    /// Stops the services gracefully.
+    pub async fn stop(self) {
+        if let Some((server, client)) = self.console {
+            drop(server);
+            client.close().await;
+        }
+        self.canary.into_iter().for_each(CanaryHandle::stop);
+    }
+}
+
+async fn console(port: u16, cluster: &LocalCluster) -> Result<(WebServer, Client), SidecarError> {
+    let config = ClientConfig::from_file(&cluster.client_file())?;
+    let client = Client::connect(config.clone()).await?;
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    match Console::open(Arc::new(OnceLock::from(client.clone())), config, address, None) {
+        Ok(server) => Ok((server, client)),
+        Err(source) => {
+            client.close().await;
+            Err(SidecarError::Listen { port, source })
+        }
+    }
+}

@@ -1,0 +1,506 @@
+//! `evenkeel restore cluster`: restores a lost cluster's users and tables into a new one.
+//!
+//! The new cluster restores tables asynchronously, so an interrupted run leaves tables that get their items but not
+//! their remaining features. The next run finds them by their source table.
+
+use super::point::{RestorePoint, check_resolved, gap_at};
+use super::target::{Target, TargetArguments};
+use super::users::{UserArguments, restore_user};
+use super::{NS_PER_MS, RestoreError, kept_features, like, order, until_active};
+use crate::archive::{
+    Archive, ArchiveError, Catalogue, LocationArguments, exact_moment, parse_moment, shown_moment,
+};
+use crate::cluster::ClusterArguments;
+use crate::output::{Output, print, print_json, tell};
+use clap::Args;
+use evenkeel_archive::names::{Folder, parent_in};
+use evenkeel_archive::{MissingData, RebuildError, RebuildLimit, RebuildRequest, Watermarks, children, plan};
+use evenkeel_client::{
+    Client, Error, ExpiryChange, FeaturesChange, RecoveryChange, StreamChange, TableChange,
+};
+use evenkeel_host::Objects;
+use evenkeel_model::catalogue::{
+    PartitionRow, SettingsChange, TableFeatures, TableRow, TableStatus, is_hidden,
+};
+use evenkeel_model::{Generation, Part, PartitionId, Source, TableId, Timestamp};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Arguments of `evenkeel restore cluster`.
+#[derive(Args, Clone, Debug)]
+pub struct ClusterRestore {
+    /// The time, as in 2026-08-01T12:00:00Z. Default: the latest time that is complete for all tables.
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    at: Option<Timestamp>,
+    /// Only this table, and no users.
+    #[arg(long, value_name = "NAME")]
+    table: Option<String>,
+    /// Include writes after the latest complete time. Partitions then end at different times, with parts of transactions.
+    #[arg(long)]
+    salvage: bool,
+    #[command(flatten)]
+    users: UserArguments,
+    #[command(flatten)]
+    target: TargetArguments,
+    #[command(flatten)]
+    place: LocationArguments,
+    #[command(flatten)]
+    pub(super) cluster: ClusterArguments,
+}
+
+/// A table that is not fully restored yet.
+struct PendingTable<'a> {
+    table: &'a TableRow,
+    /// Whether an earlier run created it.
+    is_begun: bool,
+}
+
+/// A lost partition and its source; `None` if it was not archived yet.
+type LostPartition = (PartitionRow, Option<Source>);
+
+/// Table features to enable once the items are restored.
+struct DeferredFeatures {
+    duties: Option<FeaturesChange>,
+    /// The recovery window in days.
+    days: Option<u16>,
+}
+
+impl DeferredFeatures {
+    /// The features that a restored table still lacks, if any.
+    async fn of(
+        client: &Client,
+        catalogue: &Catalogue,
+        now: &TableRow,
+        then: &TableRow,
+    ) -> Result<Option<DeferredFeatures>, Error> {
+        let recovery = catalogue.recoveries.iter().find(|row| row.table == then.id);
+        if recovery.is_some() && client.recovery(&now.name, None).await?.days.is_some() {
+            // Point-in-time recovery is enabled last, so anything still missing was disabled deliberately.
+            return Ok(None);
+        }
+        let (duties, days) = (lacks(&now.duties, &then.duties), recovery.map(|row| row.days));
+        Ok((duties.is_some() || days.is_some()).then_some(DeferredFeatures { duties, days }))
+    }
+
+    async fn give(self, client: &Client, table: &str) -> Result<(), Error> {
+        if let Some(change) = self.duties {
+            let (others, settings) = (TableChange::default(), SettingsChange::default());
+            client.update_full_table(table, others, settings, change).await?;
+        }
+        if self.days.is_some() {
+            client.recovery(table, Some(RecoveryChange::On(self.days))).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The stream and TTL settings still to restore, if any. They are applied together, so either one shows that both were.
+pub fn lacks(now: &TableFeatures, then: &TableFeatures) -> Option<FeaturesChange> {
+    if now.stream.is_some() || now.expiry.is_some() {
+        return None;
+    }
+    let stream = then.stream.filter(|stream| stream.is_on);
+    let change = FeaturesChange {
+        stream: stream.map(|stream| StreamChange::On(stream.view)),
+        expiry: then.expiry.as_ref().map(|expiry| ExpiryChange::On(expiry.attribute.clone())),
+        ..FeaturesChange::default()
+    };
+    (change != FeaturesChange::default()).then_some(change)
+}
+
+/// What is restored.
+struct Snapshot {
+    catalogue: Catalogue,
+    /// `None` restores each partition to the end of its archive.
+    time: Option<Timestamp>,
+    /// `None` if consistency is not checked.
+    point: Option<RestorePoint>,
+    /// Tables that were deleted after `time`. The restore point says nothing of them.
+    deleted: BTreeSet<TableId>,
+}
+
+impl Snapshot {
+    fn time_in(&self, partition: PartitionId) -> Option<Timestamp> {
+        self.time.map(|at| self.point.as_ref().map_or(at, |point| point.time_in(partition, at)))
+    }
+}
+
+impl ClusterRestore {
+    /// Chooses the time and the catalogue. By default that is the newest one, so that no user or table definition is lost,
+    /// and no revoked access key comes back.
+    async fn snapshot(&self, archive: &Archive) -> Result<Snapshot, RestoreError> {
+        let until = as_of(archive, TableId::CATALOGUE, PartitionId::CATALOGUE, self.at).await?;
+        let catalogue = read_catalogue(archive, until).await?;
+        let unchecked = |catalogue, cause: &str| {
+            tell(format_args!(
+                "warning: {cause}, so partitions may end at different times, with parts of transactions"
+            ));
+            Ok(Snapshot { catalogue, time: self.at, point: None, deleted: BTreeSet::new() })
+        };
+        if self.salvage {
+            return unchecked(catalogue, "--salvage includes the inconsistent tail of the archive");
+        }
+        let unknown = |error: RebuildError| RestoreError::NoRestorePoint(error.into());
+        let Some(watermarks) = Watermarks::read(&archive.store, archive.cluster).await.map_err(unknown)?
+        else {
+            return unchecked(catalogue, "the archive has no watermarks");
+        };
+        let newest =
+            read_catalogue(archive, RebuildLimit::End).await.map_err(RestoreError::NoRestorePoint)?;
+        let point = RestorePoint::find(archive, &newest, &watermarks).await.map_err(unknown)?;
+        if self.at.is_some_and(|at| at > point.time) {
+            return Err(RestoreError::TooLate(point.time));
+        }
+        for table in &point.uncovered {
+            tell(format_args!(
+                "warning: table {table} has partitions without a watermark, which may end earlier"
+            ));
+        }
+        if self.at.is_none() && point.newest > point.time {
+            tell(format_args!(
+                "table {} is complete only up to {}; newer writes, up to {}, need --salvage",
+                point.limited_by,
+                exact_moment(point.time),
+                exact_moment(point.newest),
+            ));
+        }
+        let mut deleted: BTreeSet<TableId> = catalogue.tables.iter().map(|table| table.id).collect();
+        for table in newest.tables.iter().filter(|table| table.status != TableStatus::Deleting) {
+            deleted.remove(&table.id);
+        }
+        Ok(Snapshot { catalogue, time: self.at.or(Some(point.time)), point: Some(point), deleted })
+    }
+
+    pub(super) async fn run(&self, client: &Client) -> Result<(), RestoreError> {
+        let archive = self.place.open_other(self.cluster.id()?).await?;
+        let snapshot = self.snapshot(&archive).await?;
+        let (catalogue, at) = (&snapshot.catalogue, snapshot.time.map(exact_moment));
+        if let Some(name) = &self.table
+            && !catalogue.tables.iter().any(|table| table.name == *name)
+        {
+            return Err(ArchiveError::NoTable(name.clone()).into());
+        }
+        let users = match self.table {
+            Some(_) => Vec::new(),
+            None => self.users.missing(client, self.cluster.file(), catalogue).await?,
+        };
+        let target = self.target.open(client, &self.cluster, &archive).await?;
+        let mut there = client.tables().await?;
+        there.retain(|table| table.status != TableStatus::Deleting && !is_hidden(&table.name));
+        let there: BTreeMap<String, TableRow> =
+            there.into_iter().map(|table| (table.name.clone(), table)).collect();
+        let due = self.tables_due(client, catalogue, &there).await?;
+        tell(format_args!(
+            "cluster {}, {}: {} users and {} tables to restore; {} tables already exist",
+            archive.cluster,
+            at.as_deref().unwrap_or("up to the end of its archive"),
+            users.len(),
+            due.len(),
+            there.len() - due.iter().filter(|due| due.is_begun).count(),
+        ));
+        for user in &users {
+            restore_user(client, user).await?;
+        }
+        let mut failed = Vec::new();
+        for PendingTable { table, is_begun } in &due {
+            match self.restore(client, (&archive, &target), &snapshot, table, *is_begun).await {
+                Ok(()) => tell(format_args!("table {} is restored", table.name)),
+                Err(error) => {
+                    tell(format_args!("table {}: {error}", table.name));
+                    failed.push(&table.name);
+                }
+            }
+        }
+        let backups = target.adopt_backups(self.table.as_deref()).await?;
+        if backups > 0 {
+            tell(format_args!("{backups} backups are available in the new cluster"));
+        }
+        let done = due.len() - failed.len();
+        match self.cluster.output {
+            Output::Table => {
+                let point = at.map(|at| format!("restore point: {at}\n")).unwrap_or_default();
+                print(&format!("{point}restored {} users and {done} tables\n", users.len()))?;
+            }
+            Output::Json => {
+                let users = users.len();
+                print_json(
+                    &json!({ "users": users, "tables": done, "failed": failed, "backups": backups, "at": at }),
+                )?;
+            }
+        }
+        if failed.is_empty() { Ok(()) } else { Err(RestoreError::Unfinished(failed.len())) }
+    }
+
+    /// The tables to create, and those that an earlier run left unfinished. Indexes are restored with their tables.
+    async fn tables_due<'a>(
+        &self,
+        client: &Client,
+        catalogue: &'a Catalogue,
+        there: &BTreeMap<String, TableRow>,
+    ) -> Result<Vec<PendingTable<'a>>, RestoreError> {
+        let is_wanted = |table: &&TableRow| {
+            let is_named = self.table.as_ref().is_none_or(|name| *name == table.name);
+            is_named && table.status != TableStatus::Deleting && !is_hidden(&table.name)
+        };
+        let mut due = Vec::new();
+        for table in catalogue.tables.iter().filter(is_wanted) {
+            let Some(now) = there.get(&table.name) else {
+                due.push(PendingTable { table, is_begun: false });
+                continue;
+            };
+            let lacks_some = DeferredFeatures::of(client, catalogue, now, table).await?.is_some();
+            let is_begun = now.settings.restored.is_some_and(|restored| restored.source == table.id);
+            if is_begun && (lacks_some || now.status == TableStatus::Creating) {
+                due.push(PendingTable { table, is_begun });
+            } else if lacks_some {
+                let name = &table.name;
+                tell(format_args!(
+                    "table {name} already exists, but without its stream, TTL or point-in-time recovery settings"
+                ));
+            }
+        }
+        Ok(due)
+    }
+
+    async fn restore(
+        &self,
+        client: &Client,
+        stores: (&Archive, &Target<'_>),
+        snapshot: &Snapshot,
+        table: &TableRow,
+        is_begun: bool,
+    ) -> Result<(), RestoreError> {
+        let parts = if is_begun { Vec::new() } else { self.make(client, stores, snapshot, table).await? };
+        // Enable features that act on items only after all items are restored.
+        let now = until_active(client, &table.name).await?;
+        if snapshot.time.is_some() && has_grown(stores.0, &parts, snapshot).await? {
+            tell(format_args!(
+                "warning: table {} may include later writes, because its cluster is still running",
+                table.name
+            ));
+        }
+        let given = match DeferredFeatures::of(client, &snapshot.catalogue, &now, table).await {
+            Ok(Some(rest)) => rest.give(client, &table.name).await,
+            rest => rest.map(drop),
+        };
+        given.map_err(RestoreError::Bare)
+    }
+
+    /// Starts restoring a table and returns its sources.
+    async fn make(
+        &self,
+        client: &Client,
+        (archive, target): (&Archive, &Target<'_>),
+        snapshot: &Snapshot,
+        table: &TableRow,
+    ) -> Result<Vec<Part>, RestoreError> {
+        let Snapshot { catalogue, time, point, deleted } = snapshot;
+        let failed = |reason: String| RestoreError::Failed { table: table.name.clone(), reason };
+        if let Some(at) = time.filter(|at| point.as_ref().is_some_and(|point| *at != point.time))
+            && let Some(gap) = gap_at(archive, table.id, at).await?
+        {
+            return Err(failed(format!("the time is in a gap of its archive, which {gap}")));
+        }
+        let mut found: Vec<LostPartition> = Vec::new();
+        for row in catalogue.partitions_of(table.id) {
+            for successor in children(&archive.store, archive.cluster, row.clone()).await? {
+                if point.as_ref().is_some_and(|point| point.vanished.contains(&successor.id)) {
+                    return Err(failed(format!(
+                        "partition {} is missing from the store; --salvage leaves it empty",
+                        successor.id
+                    )));
+                }
+                let source = match source_of(archive, table, &successor, snapshot.time_in(successor.id)).await
+                {
+                    Err(RebuildError::Lacking(early @ MissingData::Earlier { from: Some(_), .. })) => {
+                        return Err(failed(format!(
+                            "{early}; --salvage without --at restores its newest state"
+                        )));
+                    }
+                    source => source?,
+                };
+                found.push((successor, source));
+            }
+        }
+        if !are_all_keys(&found) {
+            return Err(failed("some of its partitions are missing from the archive".to_owned()));
+        }
+        let (new, all) = (found.iter().filter(|(_, source)| source.is_none()).count(), found.len());
+        if new > 0 {
+            let made = shown_moment(Timestamp(table.created_ms.saturating_mul(NS_PER_MS)));
+            tell(format_args!(
+                "table {} was created at {made}; {new} of its {all} partitions were not archived yet and \
+                 are restored empty",
+                table.name
+            ));
+        }
+        let is_older =
+            |(row, source): &&LostPartition| source.is_some_and(|source| source.partition != row.id);
+        let older = found.iter().filter(is_older).count();
+        if older > 0 && point.is_none() {
+            tell(format_args!(
+                "table {}: {older} of its {all} partitions were not archived after their split and are \
+                 restored as of the split",
+                table.name
+            ));
+        }
+        let parts = parts_of(found);
+        if parts.is_empty() {
+            let (asked, settings) = like(table, false);
+            let mut duties = kept_features(table);
+            duties.stream = duties.stream.filter(|stream| stream.is_on);
+            client.create_full_table(asked, settings, &duties, Vec::new()).await?;
+        } else {
+            let time = time.unwrap_or(catalogue.time);
+            if deleted.contains(&table.id) {
+                check_resolved(archive, &parts, time).await?;
+            }
+            target.copy_table(archive.cluster, table.id).await?;
+            client.restore_table(order(table, false, time, parts.clone())).await?;
+        }
+        Ok(parts)
+    }
+}
+
+/// Reads the catalogue. Its archive may be several splits ahead of a table's, and a row names only its direct parent. Such a
+/// table gets its partition rows from an earlier catalogue.
+async fn read_catalogue(archive: &Archive, until: RebuildLimit) -> Result<Catalogue, ArchiveError> {
+    let mut catalogue = Catalogue::read(archive, until).await?;
+    for table in catalogue.tables.iter().filter(|table| !is_hidden(&table.name)) {
+        let mut back_ns = 250 * NS_PER_MS;
+        while back_ns < catalogue.time.0
+            && has_unarchived_parent(archive, catalogue.partitions_of(table.id)).await?
+        {
+            let mut rows =
+                match Catalogue::read(archive, RebuildLimit::Time(Timestamp(catalogue.time.0 - back_ns)))
+                    .await
+                {
+                    Err(ArchiveError::Read(RebuildError::Lacking(_))) => break,
+                    earlier => earlier?.partitions,
+                };
+            rows.retain(|row| row.table == table.id);
+            if rows.is_empty() {
+                break;
+            }
+            catalogue.partitions.retain(|row| row.table != table.id);
+            catalogue.partitions.extend(rows);
+            back_ns += back_ns / 2;
+        }
+    }
+    Ok(catalogue)
+}
+
+/// Whether the archive has nothing of some partition, nor of its parent.
+async fn has_unarchived_parent(archive: &Archive, rows: Vec<&PartitionRow>) -> Result<bool, RebuildError> {
+    for row in rows {
+        if let Some(parent) = row.parent
+            && has_nothing(archive, row.table, row.id).await?
+            && has_nothing(archive, row.table, parent).await?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether a partition that was read to its end has entries after the restore's time by now.
+async fn has_grown(archive: &Archive, parts: &[Part], snapshot: &Snapshot) -> Result<bool, RebuildError> {
+    for Part { source, .. } in parts.iter().filter(|part| part.source.time == Source::NEWEST) {
+        if as_of(archive, source.table, source.partition, snapshot.time_in(source.partition)).await?
+            != RebuildLimit::End
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The point to which a lost partition is rebuilt for a time: its end, if no entry is later.
+async fn as_of(
+    archive: &Archive,
+    table: TableId,
+    partition: PartitionId,
+    at: Option<Timestamp>,
+) -> Result<RebuildLimit, RebuildError> {
+    let folder = Folder { cluster: archive.cluster, table, partition };
+    if let Some(time) = at {
+        let until = RebuildLimit::Time(time);
+        match plan(&archive.store, &RebuildRequest::all(folder, until)).await {
+            Err(RebuildError::Lacking(MissingData::NotYet { .. })) => {}
+            planned => return planned.map(|_| until),
+        }
+    }
+    plan(&archive.store, &RebuildRequest::all(folder, RebuildLimit::End)).await.map(|_| RebuildLimit::End)
+}
+
+/// A partition's source; `None` if it was created too late to be archived.
+pub(super) async fn source_of(
+    archive: &Archive,
+    table: &TableRow,
+    row: &PartitionRow,
+    at: Option<Timestamp>,
+) -> Result<Option<Source>, RebuildError> {
+    let mut partition = row.id;
+    let mut until = as_of(archive, table.id, partition, at).await;
+    if matches!(until, Err(RebuildError::Lacking(_))) && has_nothing(archive, table.id, row.id).await? {
+        if let Some(whole) = row.parent {
+            // The split was so recent that the parent has the newest archived state.
+            partition = whole;
+            until = as_of(archive, table.id, whole, at).await;
+        } else if is_new(archive, table, row).await? {
+            return Ok(None);
+        }
+    }
+    let time = match until? {
+        RebuildLimit::Time(time) => time,
+        _ => Source::NEWEST,
+    };
+    Ok(Some(Source { cluster: archive.cluster, table: table.id, partition, time }))
+}
+
+/// Whether the archive has at most the partition's parent link.
+async fn has_nothing(
+    archive: &Archive,
+    table: TableId,
+    partition: PartitionId,
+) -> Result<bool, RebuildError> {
+    let folder = Folder { cluster: archive.cluster, table, partition };
+    let listed = archive.store.list(&folder.to_string(), "").await?;
+    Ok(listed.objects.iter().all(|object| parent_in(&object.name).is_some()))
+}
+
+/// Whether an unarchived partition was created empty just before the cluster was lost.
+async fn is_new(archive: &Archive, table: &TableRow, row: &PartitionRow) -> Result<bool, RebuildError> {
+    if row.generation == Generation::WITH_CONTENT {
+        return Ok(false);
+    }
+    // A table older than the archive may be absent just because it has had no writes since.
+    let catalogue =
+        Folder { cluster: archive.cluster, table: TableId::CATALOGUE, partition: PartitionId::CATALOGUE };
+    let before = Timestamp(table.created_ms.saturating_sub(1).saturating_mul(NS_PER_MS));
+    match plan(&archive.store, &RebuildRequest::all(catalogue, RebuildLimit::Time(before))).await {
+        Err(RebuildError::Lacking(_)) => Ok(false),
+        planned => planned.map(|_| true),
+    }
+}
+
+/// Whether these sorted partitions cover the key space exactly once.
+fn are_all_keys(found: &[LostPartition]) -> bool {
+    let ends = found.iter().map(|(row, _)| row.upper.as_deref());
+    let begins = found.iter().skip(1).map(|(row, _)| Some(&row.lower[..])).chain([None]);
+    found.first().is_some_and(|(first, _)| first.lower.is_empty()) && ends.eq(begins)
+}
+
+/// A table's restore parts; none if it was empty. A partition without a source borrows another's, which has none of its
+/// keys.
+fn parts_of(found: Vec<LostPartition>) -> Vec<Part> {
+    let Some(other) = found.iter().find_map(|(_, source)| *source) else { return Vec::new() };
+    let part = |(PartitionRow { lower, upper, .. }, source): LostPartition| {
+        let source = source.unwrap_or(other);
+        Part { lower, upper, source }
+    };
+    found.into_iter().map(part).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,159 @@
+//! How the partitions and settings of a lost cluster's tables are found.
+
+use super::super::tests::table;
+use super::*;
+use clap::Parser;
+use evenkeel_archive::format;
+use evenkeel_archive::names::{LogName, SnapshotName};
+use evenkeel_model::catalogue::features::StreamView;
+use evenkeel_model::{ClusterId, Slot, encode_item};
+use evenkeel_storage::wal::record;
+use evenkeel_storage::{Operation, Position};
+
+#[derive(Parser)]
+struct Command {
+    #[command(flatten)]
+    place: LocationArguments,
+}
+
+fn found(lower: &[u8], upper: Option<&[u8]>, partition: Option<u64>) -> LostPartition {
+    let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
+    let source = |partition| {
+        let (cluster, table, partition) = (ClusterId(1), TableId(2), PartitionId(partition));
+        Source { cluster, table, partition, time: Source::NEWEST }
+    };
+    (PartitionRow { lower, upper, ..PartitionRow::catalogue(Vec::new()) }, partition.map(source))
+}
+
+#[test]
+fn a_table_gets_back_what_acts_on_items_unless_somebody_has_switched_it_off() {
+    let (then, none) = (table().duties, TableFeatures::default());
+    let change = lacks(&none, &then).unwrap();
+    assert_eq!(change.stream, Some(StreamChange::On(StreamView::KeysOnly)));
+    assert_eq!(change.expiry, Some(ExpiryChange::On("until".to_owned())));
+    let without_expiry = TableFeatures { expiry: None, ..then.clone() };
+    for now in [&then, &without_expiry] {
+        assert_eq!(lacks(now, &then), None);
+    }
+    assert_eq!(lacks(&none, &none), None);
+}
+
+#[test]
+fn a_table_is_restored_only_if_its_partitions_have_all_keys() {
+    let found = |lower: &[u8], upper: Option<&[u8]>| found(lower, upper, Some(3));
+    assert!(are_all_keys(&[found(b"", None)]));
+    assert!(are_all_keys(&[found(b"", Some(b"m")), found(b"m", None)]));
+    for partitions in [
+        vec![],
+        vec![found(b"a", None)],
+        vec![found(b"", Some(b"m"))],
+        vec![found(b"", Some(b"m")), found(b"n", None)],
+        vec![found(b"", None), found(b"m", None)],
+    ] {
+        assert!(!are_all_keys(&partitions), "{partitions:?}");
+    }
+}
+
+#[test]
+fn what_the_archive_does_not_have_yet_begins_empty_beside_what_it_has() {
+    let made = parts_of(vec![
+        found(b"", Some(b"c"), None),
+        found(b"c", Some(b"m"), Some(4)),
+        found(b"m", None, Some(5)),
+    ]);
+    let parts: Vec<_> = made.iter().map(|part| (&part.lower[..], part.source.partition.0)).collect();
+    assert_eq!(parts, [(&b""[..], 4), (&b"c"[..], 4), (&b"m"[..], 5)]);
+    assert!(parts_of(vec![found(b"", None, None)]).is_empty(), "such a table is made without the archive");
+}
+
+#[tokio::test]
+async fn a_catalogue_that_is_two_splits_ahead_yields_partitions_that_the_archive_reaches() {
+    use evenkeel_model::catalogue::{partition_key, table_key};
+    let directory = tempfile::tempdir().unwrap();
+    let (cluster, url) = (ClusterId(1), format!("file://{}", directory.path().display()));
+    let command = Command::parse_from(["restore", "--url", &url, "--from", &cluster.to_string()]);
+    let (archive, table) =
+        (command.place.open().await.unwrap(), TableRow { duties: TableFeatures::default(), ..table() });
+    let folder = Folder { cluster, table: TableId::CATALOGUE, partition: PartitionId::CATALOGUE };
+    // In second N, partition N replaces its parent.
+    let mut before = Position::default();
+    for id in 1..=3 {
+        let parent = (id > 1).then_some(PartitionId(id - 1));
+        let row = PartitionRow {
+            id: PartitionId(id),
+            table: table.id,
+            parent,
+            ..PartitionRow::catalogue(Vec::new())
+        };
+        let put = |key: Vec<u8>, row| Operation::Put { key: key.into(), image: encode_item(&row).into() };
+        let operations = [
+            put(table_key(&table.name), table.to_attributes()),
+            put(partition_key(row.id), row.to_attributes()),
+            Operation::Delete { key: partition_key(PartitionId(id - 1)).into() },
+        ];
+        let header = record::RecordHeader {
+            partition: folder.partition,
+            generation: Generation(1),
+            kind: record::RecordKind::Entry,
+            lasting: false,
+            has_kind: false,
+            again: false,
+            ballot: Default::default(),
+            slot: Slot(id),
+            chosen: Slot(0),
+            timestamp: Timestamp(id * 1000 * NS_PER_MS),
+        };
+        let (mut records, mut payload) = (Vec::new(), vec![0; record::payload_bytes(&operations, &[])]);
+        record::write_payload(&mut payload, &operations, &[]);
+        let checksum = record::stored_checksum(&header, before.checksum, &payload);
+        format::add_record(&mut records, &record::RecordView { header, checksum, payload: &payload });
+        let (name, object) = format::encode_log(folder, Generation(1), before, &records);
+        archive.store.put(&name.in_folder(folder), object).await.unwrap();
+        before = Position { slot: Slot(id), checksum };
+    }
+    for (archived, expected) in [(1, 2), (2, 3)] {
+        let logs = Folder { cluster, table: table.id, partition: PartitionId(archived) }.logs();
+        archive.store.put(&format!("{logs}any"), Default::default()).await.unwrap();
+        let rows = read_catalogue(&archive, RebuildLimit::End).await.unwrap().partitions;
+        assert_eq!(rows.iter().map(|row| row.id.0).collect::<Vec<_>>(), [expected]);
+    }
+}
+
+#[tokio::test]
+async fn partitions_that_were_made_or_split_at_the_last_moment_are_found_all_the_same() {
+    let directory = tempfile::tempdir().unwrap();
+    let (cluster, url) = (ClusterId(1), format!("file://{}", directory.path().display()));
+    let command = Command::parse_from(["restore", "--url", &url, "--from", &cluster.to_string()]);
+    let archive = command.place.open().await.unwrap();
+    let log = |first, last, time_ms, before, after| {
+        let (first, last, time) = (Slot(first), Slot(last), Timestamp(time_ms * NS_PER_MS));
+        LogName { last, first, time, before, after, is_end: false }
+    };
+    let (table, whole) = (table(), PartitionId(5));
+    let of_catalogue = Folder { cluster, table: TableId::CATALOGUE, partition: PartitionId::CATALOGUE };
+    let of_whole = Folder { cluster, table: table.id, partition: whole };
+    let time = Timestamp(60 * NS_PER_MS);
+    let base = SnapshotName { slot: Slot(5), time, checksum: 6, writer: 7, is_sure: true };
+    for name in [
+        base.in_folder(of_catalogue),
+        log(6, 7, 80, 6, 8).in_folder(of_catalogue),
+        log(1, 9, 80, 0, 9).in_folder(of_whole),
+        Folder { partition: PartitionId(6), ..of_whole }.parent(whole),
+    ] {
+        archive.store.put(&name, Default::default()).await.unwrap();
+    }
+    let found = async |created_ms, id, parent| {
+        let row = PartitionRow { id: PartitionId(id), parent, ..PartitionRow::catalogue(Vec::new()) };
+        let table = TableRow { created_ms, ..table.clone() };
+        let source = source_of(&archive, &table, &row, None).await;
+        source.map(|source| source.map(|source| source.partition))
+    };
+    assert_eq!(found(70, 5, None).await, Ok(Some(whole)));
+    for half in [6, 7] {
+        assert_eq!(found(70, half, Some(whole)).await, Ok(Some(whole)), "nothing of {half} was sent");
+    }
+    assert_eq!(found(70, 8, None).await, Ok(None), "it began empty");
+    let lacking = MissingData::Earlier { partition: PartitionId(8), from: None };
+    let refused = Err(RebuildError::Lacking(lacking));
+    assert_eq!(found(50, 8, None).await, refused, "the archive is younger than the table");
+}

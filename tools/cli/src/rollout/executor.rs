@@ -1,0 +1,347 @@
+//! Rollout execution: remote commands, waits and health checks.
+
+use super::health_check::{self, RouterCounts};
+use super::steps::{Package, Step, StepOutcome, Steps};
+use super::{Packages, RolloutError, commands, events};
+use crate::output::announce;
+use evenkeel_canary::CanaryHandle;
+use evenkeel_client::Client;
+use evenkeel_client::health::{self, ClusterHealth};
+use evenkeel_machines::{Action, Fleet, FleetError, Machine};
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+/// Timeout of read-only commands.
+const LOOKED_WITHIN: Duration = Duration::from_secs(60);
+/// Timeout for uploading and installing a package.
+const INSTALLED_WITHIN: Duration = Duration::from_secs(600);
+/// How long the canary may take to get its key and its first answers.
+const CANARY_WITHIN: Duration = Duration::from_secs(60);
+/// How long the cluster is watched before anything is touched.
+const WATCHED_BEFORE: Duration = Duration::from_secs(10);
+/// Poll interval.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Consecutive healthy polls required, since nodes report once per second.
+const WHOLE_LOOKS: u32 = 3;
+/// Why a small cluster has no rollouts.
+const ONE_COPY: &str = "partitions have only one replica, so each restart causes downtime; add nodes in other zones, or \
+     install the package by hand";
+
+/// A rollout's context and state.
+pub struct Executor {
+    fleet: Fleet,
+    packages: Packages,
+    max_wait: Duration,
+    client: Client,
+    canary: CanaryHandle,
+    interrupted: watch::Sender<bool>,
+    /// The machines that have been touched, the last ones at the end.
+    touched: Vec<Machine>,
+    /// When the last batch started, and all routers' counters before it.
+    since: Instant,
+    counted: HashMap<String, Option<RouterCounts>>,
+}
+
+impl Executor {
+    /// Creates the initial state.
+    pub fn new(
+        fleet: Fleet,
+        packages: Packages,
+        max_wait: Duration,
+        client: Client,
+        canary: CanaryHandle,
+        interrupted: watch::Sender<bool>,
+    ) -> Executor {
+        let (touched, since, counted) = (Vec::new(), Instant::now(), HashMap::new());
+        Executor { fleet, packages, max_wait, client, canary, interrupted, touched, since, counted }
+    }
+
+    /// Stops the canary and closes the client.
+    pub async fn end(self) {
+        self.canary.stop();
+        self.client.close().await;
+    }
+
+    /// Runs the preflight checks, then all steps.
+    ///
+    /// # Errors
+    /// If the rollout is rejected, interrupted or rolled back.
+    pub async fn carry_out(&mut self, steps: Steps, is_continued: bool) -> Result<(), RolloutError> {
+        self.look_before().await.map_err(RolloutError::Refused)?;
+        let text = format!("rollout of {}", self.packages.next.file_name().unwrap_or_default().display());
+        let event = events::begin(&self.client, &text, is_continued).await.map_err(RolloutError::Refused)?;
+        let done = self.take(steps).await;
+        events::end(&self.client, &event).await;
+        done
+    }
+
+    async fn take(&mut self, mut steps: Steps) -> Result<(), RolloutError> {
+        let mut done = Ok(());
+        loop {
+            let seen = seen(done, &self.interrupted);
+            let step = steps.next(seen.clone());
+            if let (StepOutcome::Ill(reason), Step::Replace(..)) = (&seen, &step) {
+                announce(format_args!("{reason}\nrolling back the upgraded machines"));
+            }
+            done = match step {
+                Step::Replace(machines, Package::Next) => self.bring(machines).await,
+                Step::Replace(machines, Package::Former) => self.take_back(&machines).await,
+                Step::Watch(lasts) => self.watch(lasts).await,
+                Step::Done => {
+                    announce(
+                        "all machines run the new version; `evenkeel rollout --finish` finalizes the \
+                         upgrade and rules out a rollback",
+                    );
+                    return Ok(());
+                }
+                Step::Stopped(from) => return Err(RolloutError::Stopped(from)),
+                Step::Beaten(reason) => {
+                    return Err(RolloutError::Beaten { reason, former: self.packages.former.clone() });
+                }
+                Step::Stuck(reason, left) => return Err(self.stuck(reason, &left)),
+            };
+        }
+    }
+
+    fn stuck(&self, reason: String, left: &[Machine]) -> RolloutError {
+        let lines = left
+            .iter()
+            .map(|machine| commands::of_one(&self.fleet, machine, &self.packages, Package::Former));
+        match lines.collect::<Result<String, FleetError>>() {
+            Ok(commands) => RolloutError::Stuck { reason, commands: commands.trim_end().to_owned() },
+            Err(error) => error.into(),
+        }
+    }
+
+    /// Runs the preflight checks.
+    async fn look_before(&mut self) -> Result<(), String> {
+        let state = self.health().await?.state;
+        health_check::of_cluster(&state).map_err(|reason| format!("{reason}; see `evenkeel status`"))?;
+        if state.copies_wanted < 2 {
+            return Err(ONE_COPY.to_owned());
+        }
+        self.on_all(self.fleet.machines(), Action::Ready, None, LOOKED_WITHIN).await?;
+        until(CANARY_WITHIN, async || self.canary.health())
+            .await
+            .map_err(|reason| format!("the rollout's canary gets no responses: {reason}"))?;
+        sleep(WATCHED_BEFORE).await;
+        health_check::of_canary(&self.canary.noticed(WATCHED_BEFORE))?;
+        self.counted = self.count().await?;
+        if self.counted.values().any(Option::is_none) {
+            announce(
+                "routers of this version do not count client-visible failures; relying on the canary alone",
+            );
+        }
+        Ok(())
+    }
+
+    /// Upgrades machines and waits until they and the cluster are healthy.
+    async fn bring(&mut self, machines: Vec<Machine>) -> Result<(), String> {
+        self.since = Instant::now();
+        self.touched.extend_from_slice(&machines);
+        self.install(&machines, Package::Next).await?;
+        let restarted = async {
+            self.restart(&machines).await?;
+            until(self.max_wait, async || self.whole().await).await
+        };
+        tokio::select! {
+            done = restarted => done?,
+            reason = self.observed() => return Err(reason),
+        }
+        announce(format_args!("    healthy again after {} s", self.since.elapsed().as_secs()));
+        Ok(())
+    }
+
+    /// Rolls machines back, waiting a bounded time for the cluster to recover. Fails if replicas are still catching up
+    /// by then: another restart would cost their partitions the quorum.
+    async fn take_back(&self, machines: &[Machine]) -> Result<(), String> {
+        self.install(machines, Package::Former).await?;
+        self.restart(machines).await?;
+        if let Err(reason) = until(self.max_wait, async || self.whole().await).await {
+            if let Ok(health) = self.health().await {
+                health_check::of_catching_up(&health.problems)?;
+            }
+            announce(format_args!("    {reason}; continuing anyway"));
+        }
+        Ok(())
+    }
+
+    async fn install(&self, machines: &[Machine], package: Package) -> Result<(), String> {
+        let package = self.packages.of(package);
+        for Machine { host, zone, .. } in machines {
+            announce(format_args!("{host}, zone {zone}: {}", package.display()));
+        }
+        self.on_all(machines, Action::Bring, Some(package), INSTALLED_WITHIN).await?;
+        self.on_all(machines, Action::Install, None, INSTALLED_WITHIN).await.map(drop)
+    }
+
+    /// Restarts the services of machines in their order, and waits until they are ready.
+    async fn restart(&self, machines: &[Machine]) -> Result<(), String> {
+        for at in 0.. {
+            let with_one = |machine: &Machine| {
+                let units = vec![machine.units.get(at)?.clone()];
+                Some(Machine { units, ..machine.clone() })
+            };
+            let some: Vec<Machine> = machines.iter().filter_map(with_one).collect();
+            if some.is_empty() {
+                break;
+            }
+            let mut started = self.on_all(&some, Action::Restart, None, self.max_wait).await.map(drop);
+            if started.is_ok() {
+                started = until(self.max_wait, async || self.ready(&some).await).await;
+            }
+            if let Err(reason) = started {
+                let shown = self.on_all(&some, Action::Status, None, LOOKED_WITHIN).await.unwrap_or_default();
+                let shown: String =
+                    shown.into_iter().map(|(_, text)| format!("\n{}", text.trim_end())).collect();
+                return Err(reason + &shown);
+            }
+        }
+        Ok(())
+    }
+
+    async fn ready(&self, machines: &[Machine]) -> Result<(), String> {
+        self.on_all(machines, Action::Ready, None, LOOKED_WITHIN).await.map(drop)
+    }
+
+    async fn health(&self) -> Result<ClusterHealth, String> {
+        health::describe(&self.client).await.map_err(|error| error.to_string())
+    }
+
+    async fn whole(&self) -> Result<(), String> {
+        for _ in 0..WHOLE_LOOKS {
+            sleep(LOOK_EVERY).await;
+            health_check::of_cluster(&self.health().await?.state)?;
+        }
+        Ok(())
+    }
+
+    /// Completes on any client-visible impact since the last batch started.
+    async fn observed(&self) -> String {
+        loop {
+            sleep(LOOK_EVERY).await;
+            let noticed = self.canary.noticed(self.since.elapsed());
+            if let (1.., Err(reason)) = (noticed.asked, health_check::of_canary(&noticed)) {
+                return reason;
+            }
+        }
+    }
+
+    /// Monitors for `lasts` or until interrupted, then requires a healthy cluster.
+    async fn watch(&mut self, lasts: Duration) -> Result<(), String> {
+        let (began, mut interrupted) = (Instant::now(), self.interrupted.subscribe());
+        tokio::select! {
+            () = sleep(lasts) => {}
+            _ = interrupted.wait_for(|is_it| *is_it) => {}
+            reason = self.observed() => return Err(reason),
+        }
+        let (all, recent) = (self.canary.noticed(self.since.elapsed()), self.canary.noticed(began.elapsed()));
+        health_check::of_canary(&all)?;
+        self.ready(&self.touched).await?;
+        // A replica may have fallen behind meanwhile, and the next machines are about to be restarted.
+        until(self.max_wait, async || health_check::of_catching_up(&self.health().await?.problems)).await?;
+        for machine in self.touched.iter().filter(|machine| machine.has_router()) {
+            health_check::of_ready_router(&recent, &addresses(machine).await)
+                .map_err(|reason| format!("{}: {reason}", machine.host))?;
+        }
+        let counted = self.count().await?;
+        for (host, now) in &counted {
+            let before = self.counted.get(host).copied().flatten();
+            health_check::of_router(before, *now).map_err(|reason| format!("{host}: {reason}"))?;
+        }
+        self.counted = counted;
+        announce(format_args!(
+            "    monitored for {} s: {} requests, {} attempts, no request failed",
+            began.elapsed().as_secs(),
+            recent.asked,
+            recent.attempts
+        ));
+        Ok(())
+    }
+
+    /// Each machine's router counters.
+    async fn count(&self) -> Result<HashMap<String, Option<RouterCounts>>, String> {
+        let with_router = self.fleet.machines().iter().filter(|machine| machine.has_router());
+        let with_router: Vec<Machine> = with_router.cloned().collect();
+        let shown = self.on_all(&with_router, Action::RouterMetrics, None, LOOKED_WITHIN).await?;
+        Ok(shown.into_iter().map(|(machine, text)| (machine.host, RouterCounts::of(&text))).collect())
+    }
+
+    /// Runs a command on all machines concurrently and returns their output.
+    async fn on_all(
+        &self,
+        machines: &[Machine],
+        action: Action,
+        input: Option<&Path>,
+        within: Duration,
+    ) -> Result<Vec<(Machine, String)>, String> {
+        let mut in_flight = JoinSet::new();
+        for machine in machines.iter().cloned() {
+            let (fleet, input) = (self.fleet.clone(), input.map(Path::to_owned));
+            in_flight.spawn(async move {
+                let command = fleet.command(action, &machine, &[])?;
+                let said = fleet.run(&machine, &command, input.as_deref(), within).await?;
+                Ok::<_, FleetError>((machine, said))
+            });
+        }
+        let ended = in_flight.join_all().await.into_iter().collect::<Result<Vec<_>, _>>();
+        ended.map_err(|error| error.to_string())
+    }
+}
+
+/// A step's outcome. Failure overrides an interrupt, so that the rollback completes.
+fn seen(done: Result<(), String>, interrupted: &watch::Sender<bool>) -> StepOutcome {
+    match done {
+        Err(reason) => {
+            interrupted.send_replace(false);
+            StepOutcome::Ill(reason)
+        }
+        Ok(()) if *interrupted.borrow() => StepOutcome::Interrupted,
+        Ok(()) => StepOutcome::Well,
+    }
+}
+
+/// Polls until the check passes.
+///
+/// # Errors
+/// The last failure, on timeout.
+async fn until(within: Duration, look: impl AsyncFn() -> Result<(), String>) -> Result<(), String> {
+    let began = Instant::now();
+    loop {
+        let found = look().await;
+        if found.is_ok() || began.elapsed() > within {
+            return found;
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+/// A machine's addresses; empty if they cannot be resolved here, as behind a load balancer.
+async fn addresses(machine: &Machine) -> Vec<IpAddr> {
+    let found = tokio::net::lookup_host((machine.host.as_str(), 0)).await;
+    found.map(|found| found.map(|address| address.ip()).collect()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rollout_that_was_interrupted_and_fails_goes_back_to_its_first_machine() {
+        let interrupted = watch::Sender::new(true);
+        assert_eq!(seen(Ok(()), &interrupted), StepOutcome::Interrupted);
+        assert_eq!(seen(Err("it fails".to_owned()), &interrupted), StepOutcome::Ill("it fails".to_owned()));
+        assert_eq!(seen(Ok(()), &interrupted), StepOutcome::Well, "the first machine is gone back to, too");
+        interrupted.send_replace(true);
+        assert_eq!(
+            seen(Ok(()), &interrupted),
+            StepOutcome::Interrupted,
+            "somebody wants it to stop after all"
+        );
+    }
+}

@@ -1,0 +1,178 @@
+//! The shared process lifecycle of storage nodes, metadata servers and canaries.
+
+mod users;
+
+use crate::doctor;
+use crate::output::announce;
+use crate::reload::{ReloadSignal, tell_of_reload};
+use crate::service_manager::ServiceManager;
+use crate::signals::{StopSignals, waiting_runtime};
+use crate::telemetry;
+use evenkeel_driver::Requirements;
+use evenkeel_node::NodeError;
+use evenkeel_process::{
+    Admin, AdminEndpoint, Changes, ConfigError, Liveness, LogFormat, Overrides, Readiness, Status, Warning,
+};
+use evenkeel_router::admin_access::{self, UserSource};
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+pub use users::Cluster;
+
+/// A server that runs on threads of this process.
+pub trait Server: Sized + Send + 'static {
+    /// Its configuration.
+    type Config: Send + 'static;
+    /// What its start waits for.
+    const WAITS_UNTIL: &'static str;
+    /// Health check interval.
+    const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+    /// Reads its file, and checks it.
+    fn load(file: &Path, overrides: &Overrides) -> Result<Self::Config, ConfigError>;
+    /// The settings needed before startup.
+    fn outline(config: &Self::Config) -> ServerInfo;
+    /// Returns when it serves. Ends early once `given_up` is true.
+    fn start(config: Self::Config, given_up: &AtomicBool) -> Result<Self, NodeError>;
+    /// Resolves when it has ended by itself.
+    fn ended(&mut self) -> impl Future<Output = ()>;
+    /// The health check.
+    fn health(&self) -> Result<(), String>;
+    /// Its threads' liveness signal.
+    fn pulse(&self) -> Arc<Liveness>;
+    /// The certificate status for operators.
+    fn certificate_remark(&self) -> Warning;
+    /// Applies the reloadable settings.
+    fn reload(&mut self, new: &Self::Config) -> Result<Changes, ConfigError>;
+    /// Stops it gracefully.
+    fn stop(self) -> Result<(), NodeError>;
+}
+
+/// Implements the methods of [`Server`] that a handle has under the same names.
+macro_rules! delegate_to_handle {
+    () => {
+        fn health(&self) -> Result<(), String> {
+            self.health()
+        }
+
+        fn pulse(&self) -> std::sync::Arc<evenkeel_process::Liveness> {
+            self.pulse()
+        }
+
+        fn certificate_remark(&self) -> evenkeel_process::Warning {
+            self.certificate_remark()
+        }
+
+        fn reload(&mut self, new: &Self::Config) -> Result<evenkeel_process::Changes, ConfigError> {
+            self.reload(new)
+        }
+    };
+}
+pub(crate) use delegate_to_handle;
+
+/// The settings needed before a server starts.
+pub struct ServerInfo {
+    /// The log format.
+    pub log: LogFormat,
+    /// System requirements.
+    pub needs: Requirements,
+    /// The admin endpoint's address, if any.
+    pub admin: Option<SocketAddr>,
+    /// What `/status` says of it.
+    pub status: Status,
+    /// The cluster whose users may access the admin endpoint.
+    pub cluster: Cluster,
+}
+
+/// Why the server ended.
+#[derive(Debug, thiserror::Error)]
+pub enum ServingError {
+    /// It did not start, or stopped by itself.
+    #[error(transparent)]
+    Server(#[from] NodeError),
+    /// The admin address cannot be bound.
+    #[error("admin.listen: cannot listen on {address}: {source}")]
+    Admin {
+        /// The address.
+        address: SocketAddr,
+        /// The OS error.
+        source: io::Error,
+    },
+    /// Signal or thread setup failed.
+    #[error("cannot initialize the process: {0}")]
+    Process(#[from] io::Error),
+}
+
+/// Runs a server from its configuration file until a stop signal or, if `attached`, EOF on stdin.
+///
+/// # Errors
+/// See [`ServingError`].
+pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
+    let load = || S::load(file, &Overrides::among(std::env::vars_os()));
+    let config = load().map_err(NodeError::from)?;
+    let ServerInfo { log, needs, admin, status, cluster } = S::outline(&config);
+    telemetry::log_as(log);
+    let (readiness, status, known) = (Arc::<Readiness>::default(), Arc::new(status), UserSource::default());
+    let guard = admin.and_then(|listen| admin_access::guard(listen, known.clone()));
+    let following = guard.is_some().then(|| users::follow(file.to_owned(), cluster, known));
+    let metrics = telemetry::collect_metrics();
+    let shown = Admin { metrics, readiness: readiness.clone(), status: status.clone(), guard };
+    // Created before the endpoint, so that it outlives the guard's client.
+    let runtime = waiting_runtime()?;
+    let admin = admin.map(|listen| open_admin(listen, shown)).transpose()?;
+    runtime.block_on(async {
+        let _following = following.map(tokio::spawn);
+        let mut signals = StopSignals::catch()?.and_end_of_input(attached);
+        let mut reload = ReloadSignal::catch()?;
+        let mut manager = ServiceManager::from_environment();
+        manager.starting(S::WAITS_UNTIL);
+        let given_up = Arc::new(AtomicBool::new(false));
+        let start = {
+            let given_up = given_up.clone();
+            move || S::start(config, &given_up)
+        };
+        let mut server = match signals.while_starting(given_up, start).await? {
+            (Ok(server), false) => server,
+            (Ok(server), true) => return Ok(server.stop()?),
+            (Err(NodeError::Stopped { .. }), true) => return Ok(()),
+            (Err(error), _) => return Err(error.into()),
+        };
+        readiness.show(server.certificate_remark());
+        readiness.set(server.health());
+        status.watch(server.pulse());
+        manager.ready();
+        announce("ready");
+        if let Some(admin) = &admin {
+            announce(format_args!("admin: http://{}/metrics", admin.address()));
+        }
+        if !attached {
+            // Fatal findings were reported at startup.
+            doctor::warn(&needs, |finding| !finding.is_fatal());
+        }
+        let mut look = tokio::time::interval(S::LOOK_EVERY);
+        loop {
+            tokio::select! {
+                () = signals.received() => break,
+                () = server.ended() => break,
+                _ = look.tick() => {
+                    readiness.set(server.health());
+                    manager.look(status.moves(), server.health());
+                }
+                is_wanted = reload.received() => match is_wanted {
+                    true => tell_of_reload(file, load().and_then(|new| server.reload(&new))),
+                    false => break,
+                },
+            }
+        }
+        readiness.set(Err("shutting down".to_owned()));
+        manager.stopping();
+        Ok(server.stop()?)
+    })
+}
+
+fn open_admin(address: SocketAddr, admin: Admin) -> Result<AdminEndpoint, ServingError> {
+    AdminEndpoint::open(address, admin).map_err(|source| ServingError::Admin { address, source })
+}

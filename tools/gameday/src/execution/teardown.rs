@@ -1,0 +1,185 @@
+//! The end of a game day: reverts faults, awaits recovery, and checks the history.
+
+use super::Execution;
+use crate::checker::{self, Violation};
+use crate::gaps::{Gaps, Span};
+use crate::report::alarms::Fired;
+use crate::report::{InjectedFault, Observations};
+use evenkeel_availability::{DAY_S, GAMEDAY_TABLE};
+use evenkeel_client::{AvailabilityRecord, Error, EventKind, now_s};
+use evenkeel_history::{Consistency, Outcome, Request};
+use std::mem::take;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// Timeout for all partitions to have three in-sync replicas.
+const WHOLE_WITHIN: Duration = Duration::from_secs(600);
+/// How long a key may take to be read at the end.
+const READ_WITHIN: Duration = Duration::from_secs(60);
+/// Maximum duration of an operation. A client still running after that is only in its think time.
+const ENDED_WITHIN: Duration = Duration::from_secs(15);
+/// Canaries evaluate every 30 seconds and report afterwards.
+const ALARMS_TOLD_WITHIN: Duration = Duration::from_secs(90);
+const LOOK_PAUSE: Duration = Duration::from_millis(200);
+/// Id of the client for the final reads.
+const LAST_CLIENT: u64 = 1_000_000;
+/// Maximum number of invalid responses shown.
+const SHOWN_MAX: usize = 20;
+
+impl Execution<'_> {
+    /// Reverts all active faults in reverse order.
+    pub async fn undo_all(&mut self) {
+        self.faults.end_all().await;
+        let now = self.clock.now();
+        self.begun.iter_mut().for_each(|one| one.ended = one.ended.or(Some(now)));
+        self.set_load();
+        for line in self.faults.still() {
+            self.trouble(format!("fault could not be undone: {line}"));
+        }
+        for number in take(&mut self.waiting) {
+            let text = &self.day.plan.faults[number].text;
+            self.trouble(format!("{text}: never injected"));
+        }
+    }
+
+    /// Waits for full replication, stops the clients, and reads back all written keys.
+    pub async fn recover(&mut self) {
+        let since = self.clock.now();
+        let undone =
+            if self.faults.still().is_empty() { "all faults are" } else { "not all faults could be" };
+        self.say(&format!("{undone} undone; waiting for full replication and for alarms"));
+        let is_told = || self.clock.now() >= since + ALARMS_TOLD_WITHIN;
+        while !(self.watch.is_whole() && is_told()) && self.clock.now() < since + WHOLE_WITHIN {
+            sleep(LOOK_PAUSE).await;
+        }
+        if !self.watch.is_whole() {
+            self.trouble(format!("partitions are still under-replicated after {} s", WHOLE_WITHIN.as_secs()));
+        }
+        self.record.stop();
+        let clients = take(&mut self.clients);
+        let give_up = Instant::now() + ENDED_WITHIN;
+        for mut client in clients {
+            match timeout_at(give_up, &mut client).await {
+                Ok(ended) => ended.expect("clients do not panic"),
+                Err(_) => client.abort(),
+            }
+        }
+        let keys = self.record.history.borrow().keys();
+        self.say(&format!("reading {} keys", keys.len()));
+        for key in &keys {
+            if let Err(outcome) = self.read(key).await {
+                self.seen.violations.push(format!("key {key:?} cannot be read: {outcome}"));
+                return;
+            }
+        }
+        self.seen.keys = keys.len();
+    }
+
+    /// Reads a key, with retries.
+    async fn read(&self, key: &str) -> Result<(), Outcome> {
+        let (since, mut way) = (self.clock.now(), self.natives[0].clone());
+        let request = Request::Get { consistency: Consistency::Strong };
+        loop {
+            match self.record.run(LAST_CLIENT, key, request, &mut way).await {
+                Outcome::Ok { .. } => return Ok(()),
+                outcome if self.clock.now() > since + READ_WITHIN => return Err(outcome),
+                _ => sleep(LOOK_PAUSE).await,
+            }
+        }
+    }
+
+    /// Checks the history, fetches the alarms, and returns all observations.
+    pub async fn end(mut self) -> Observations {
+        // The clients are still running if recovery was skipped.
+        self.record.stop();
+        self.clients.iter().for_each(JoinHandle::abort);
+        self.looking.iter().for_each(JoinHandle::abort);
+        for looking in take(&mut self.looking) {
+            // Wait for the cancelled task to release the canary.
+            let _ = looking.await;
+        }
+        self.seen.happened = self.happened();
+        self.tell(self.began_s, Some(now_s()), None).await;
+        // Close the events again, in case the cluster missed it.
+        for one in &self.begun {
+            self.tell_end(one).await;
+        }
+        match self.fired().await {
+            Ok(fired) => self.seen.fired = fired,
+            Err(error) => self.trouble(format!("cannot read which alarms fired: {error}")),
+        }
+        self.judge();
+        if self.seen.violations.is_empty()
+            && let Err(error) = self.client().delete_table(GAMEDAY_TABLE).await
+        {
+            self.say(&format!("cannot delete table {GAMEDAY_TABLE}: {error}"));
+        }
+        for native in &self.natives {
+            native.client.close().await;
+        }
+        if let Some(canary) = Rc::into_inner(self.canary) {
+            canary.stop();
+        }
+        self.seen
+    }
+
+    fn happened(&self) -> Vec<InjectedFault> {
+        let happened = self.begun.iter().map(|one| {
+            let fault = &self.day.plan.faults[one.number];
+            let until = one.ended.unwrap_or(one.due);
+            InjectedFault {
+                text: fault.text.clone(),
+                from: one.from,
+                until,
+                whole: self.watch.whole_since(until),
+                alarms: fault.alarms.clone(),
+                may: fault.may.clone(),
+            }
+        });
+        happened.collect()
+    }
+
+    /// The alarms since the day began.
+    async fn fired(&self) -> Result<Vec<Fired>, Error> {
+        let mut fired = Vec::new();
+        for day in self.began_s / DAY_S..=now_s() / DAY_S {
+            let note = |told| match told {
+                AvailabilityRecord::Event(event)
+                    if event.kind == EventKind::Alarm && event.from_s >= self.began_s =>
+                {
+                    let at = Duration::from_secs(event.from_s - self.began_s);
+                    fired.push(Fired { at, text: event.text });
+                }
+                _ => {}
+            };
+            self.client().told_of(day, note).await?;
+        }
+        Ok(fired)
+    }
+
+    /// Merges all observations and checks the history for consistency.
+    fn judge(&mut self) {
+        self.say("checking the client history");
+        self.seen.turns = self.watch.turns.take();
+        self.seen.turns.add_clients(&self.record.observed.borrow());
+        let mut successes = self.record.successes.take();
+        successes.sort_by_key(|success| success.at);
+        let span = |one: &InjectedFault| Span { from: one.from, until: one.until, text: one.text.clone() };
+        let faults: Vec<Span> = self.seen.happened.iter().map(span).collect();
+        let partitions = self.record.ranges.count();
+        self.seen.gaps = Some(Gaps::of(&successes, &faults, partitions, self.record.lasted()));
+        let wrong = self.record.wrong.take().into_iter().take(SHOWN_MAX);
+        self.seen.violations.extend(wrong.map(|answer| format!("invalid response: {answer}")));
+        let history = self.record.history.borrow();
+        let found = checker::judge(&history).into_iter();
+        self.seen.violations.extend(found.map(|Violation { what, key }| format!("key {key:?}: {what}")));
+        if !self.seen.violations.is_empty() {
+            let file = self.day.out.join("history.jsonl");
+            if let Err(error) = checker::save(&history, &file) {
+                self.say(&format!("cannot write the history to {}: {error}", file.display()));
+            }
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Request outcomes in ten-second buckets, as observed by the game day's clients, its canary and the routers.
+
+use crate::workload::{ClientKind, ObservedOperation};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+/// Bucket width.
+pub const TURN: Duration = Duration::from_secs(10);
+
+/// A source of observations.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Observer {
+    /// Native clients of the game day: whole operations.
+    Native,
+    /// Its clients over HTTP: whole operations, three attempts each.
+    Http,
+    /// Its canary: the same.
+    Canary,
+    /// All routers: single attempts, those of real applications included.
+    Routers,
+}
+
+impl Observer {
+    /// All of them.
+    pub const ALL: [Observer; 4] = [Observer::Native, Observer::Http, Observer::Canary, Observer::Routers];
+}
+
+impl fmt::Display for Observer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Observer::Native => "native clients",
+            Observer::Http => "clients over HTTP",
+            Observer::Canary => "the canary",
+            Observer::Routers => "the routers",
+        })
+    }
+}
+
+/// Counts of request outcomes.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Share {
+    /// Successful requests.
+    pub done: u64,
+    /// Failed requests.
+    pub failed: u64,
+    /// Maximum latency, if known.
+    pub slowest: Duration,
+}
+
+impl Share {
+    /// Merges `other` into this.
+    pub fn add(&mut self, other: Share) {
+        self.done += other.done;
+        self.failed += other.failed;
+        self.slowest = self.slowest.max(other.slowest);
+    }
+
+    /// The success rate in percent; `None` without requests.
+    pub fn answered(self) -> Option<f64> {
+        let all = self.done + self.failed;
+        (all > 0).then(|| 100.0 * self.done as f64 / all as f64)
+    }
+}
+
+/// Outcomes per observer and bucket. Missing buckets were not measured.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Intervals(BTreeMap<(Observer, u32), Share>);
+
+impl Intervals {
+    /// Records an observer's outcomes at this time.
+    pub fn add(&mut self, observer: Observer, at: Duration, share: Share) {
+        self.0.entry((observer, turn(at))).or_default().add(share);
+    }
+
+    /// Records the clients' operations, by completion time.
+    pub fn add_clients(&mut self, observed: &[ObservedOperation]) {
+        for one in observed {
+            let observer = match one.asker {
+                ClientKind::Client => Observer::Native,
+                ClientKind::Router => Observer::Http,
+            };
+            let failed = u64::from(one.error.is_some());
+            self.add(observer, one.ended, Share { done: 1 - failed, failed, slowest: one.took() });
+        }
+    }
+
+    /// An observer's outcomes in the bucket that contains `at`.
+    pub fn at(&self, observer: Observer, at: Duration) -> Option<Share> {
+        self.0.get(&(observer, turn(at))).copied()
+    }
+
+    /// An observer's measured buckets, with start times.
+    pub fn of(&self, observer: Observer) -> impl Iterator<Item = (Duration, Share)> {
+        let own = self.0.range((observer, 0)..=(observer, u32::MAX));
+        own.map(|((_, number), share)| (TURN * *number, *share))
+    }
+
+    /// Start times of all buckets up to the last measured one.
+    pub fn beginnings(&self) -> impl Iterator<Item = Duration> + use<> {
+        let count = self.0.keys().map(|(_, number)| number + 1).max().unwrap_or(0);
+        (0..count).map(|number| TURN * number)
+    }
+}
+
+/// The index of the bucket that contains `at`.
+fn turn(at: Duration) -> u32 {
+    u32::try_from(at.as_secs() / TURN.as_secs()).expect("days are short")
+}
