@@ -1,5 +1,5 @@
 //! This crate's mutants ([`Runtime::mutant_enabled`](evenkeel_host::Runtime::mutant_enabled)). Each disables one format guarantee, to show
-//! that the tests catch it. Results are in `docs/internals/engine-proof.md`.
+//! that the tests catch it. See `docs/internals/testing.md`.
 
 use evenkeel_host::Mutant;
 

@@ -2,7 +2,7 @@
 //!
 //! An idle core sleeps in this ring, with one system call, until an operation completes or a timer is due. glommio
 //! never sees its queues empty, so it never sleeps in its own rings, which takes ten calls
-//! (`docs/decisions/0015-one-call-a-sleep.md`).
+//! (`docs/decisions/0015-one-syscall-per-sleep.md`).
 
 use super::Ring;
 use crate::{tasks, timer};
