@@ -111,7 +111,8 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
                 return Ok(SweepResult { is_left: true, ..SweepResult::default() });
             };
             self.clock.succeeded();
-            let now_ms = now_ms.saturating_sub(delay_ms);
+            // Both clocks may be ahead of the cluster time, which stamps the deletion.
+            let now_ms = now_ms.min(self.partition.wall_ns() / 1_000_000).saturating_sub(delay_ms);
             let swept = self.partition.ttl().sweep(self.term, &from, now_ms, SWEPT_AT_ONCE).await?;
             self.shared.counts.expired.set(self.shared.counts.expired.get() + swept.expired as u64);
             is_left |= swept.is_left;

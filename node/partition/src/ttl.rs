@@ -16,7 +16,7 @@ use evenkeel_model::catalogue::features::{Role, ledger};
 use evenkeel_model::changes::Cause;
 use evenkeel_model::limits::TOKENS_KEPT_MS;
 use evenkeel_model::system_rows::{SystemRange, SystemRow, is_item};
-use evenkeel_model::{ArchivedAttributeValue, ItemView, Number, Slot, StoredHeader, TableId};
+use evenkeel_model::{ArchivedAttributeValue, ItemView, Number, Slot, StoredHeader, TableId, Timestamp};
 use evenkeel_storage::RangeQuery;
 use std::rc::Rc;
 
@@ -159,6 +159,9 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
                 }
                 SweepAction::Expires(image) => {
                     bytes += image.len();
+                    // The deletion is stamped after the expiry, even before the cluster time is verified.
+                    let expiry_ns = due.at_ms.saturating_mul(1_000_000);
+                    self.partition.observe(Timestamp(expiry_ns.min(self.partition.wall_ns())));
                     writes.push(Write { key, before: Some(image), item: None, cause: Cause::Expiry });
                 }
             }
