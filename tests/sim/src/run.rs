@@ -398,6 +398,7 @@ impl<C: Core> Simulation<C> {
     /// Lets the next event happen; yields whether it is time for a fault.
     fn step(&mut self) -> Result<bool, Violation> {
         self.steps += 1;
+        let before_ns = self.world.now_ns();
         let occurrence = self.world.step().expect("the operator looks again and again");
         let is_fault = matches!(occurrence, Occurrence::Fault);
         match occurrence {
@@ -412,7 +413,10 @@ impl<C: Core> Simulation<C> {
             }
             Occurrence::Fault | Occurrence::Inside => {}
         }
-        if self.steps.is_multiple_of(LOOK_EVERY_STEPS) {
+        // A lease that has outlived a pause shows only until the core reads its queued messages.
+        let has_resumed =
+            self.plan.scenario == Some(Scenario::Pauses) && self.world.has_resumed_since(before_ns);
+        if has_resumed || self.steps.is_multiple_of(LOOK_EVERY_STEPS) {
             self.look()?;
             self.replace_damaged()?;
             self.start_stopped_again();

@@ -30,9 +30,13 @@ pub enum Scenario {
     Isolation,
     /// Nodes that are lost and replaced.
     Replacements,
+    /// Delayed commands to drop replicas that have been replaced.
+    LateDrops,
+    /// Partition splits while wall clocks step.
+    ClockSteps,
     /// Partition splits.
     Splits,
-    /// Metadata servers that restart and hear only from leaders.
+    /// Metadata servers that lag behind splits and get route updates only from leaders.
     Metadata,
     /// A low throughput limit per partition.
     PartitionLimit,
@@ -46,7 +50,7 @@ impl Scenario {
 
     /// Replaces what the seed has drawn.
     pub(crate) fn apply(self, shape: &mut Shape, swarm: &mut Swarm, workload: &mut Workload) {
-        let has_spares = matches!(self, Scenario::Replacements | Scenario::Metadata);
+        let has_spares = matches!(self, Scenario::Replacements | Scenario::LateDrops | Scenario::Metadata);
         let nodes = if has_spares { 2 * REPLICAS } else { REPLICAS };
         (shape.nodes, shape.cores, shape.partitions) = (nodes, 1, nodes);
         *swarm = Swarm { fault_pause_ns: 300_000_000, ..Swarm::calm() };
@@ -66,9 +70,14 @@ impl Scenario {
             Scenario::LostResponses => (swarm.mutes, swarm.transfers, workload.increments) = (true, true, 5),
             Scenario::Isolation => (swarm.isolation, workload.conditional, shape.keys) = (true, 5, 1),
             Scenario::Replacements => (swarm.emptied_disks, swarm.late_drops) = (true, true),
+            Scenario::LateDrops => (swarm.late_drops, workload.think_ns_max) = (true, 320_000_000),
+            Scenario::ClockSteps => {
+                (swarm.wall_jumps, swarm.splits, shape.keys) = (true, true, 6);
+                workload.think_ns_max = 160_000_000;
+            }
             Scenario::Splits => (swarm.splits, shape.keys) = (true, 6),
             Scenario::Metadata => {
-                (swarm.metadata, swarm.news, swarm.drop) = (true, RouteUpdates::Told, 50_000);
+                (swarm.fault_pause_ns, swarm.news, swarm.drop) = (2_000_000_000, RouteUpdates::Told, 50_000);
                 (swarm.splits, shape.keys) = (true, 6);
             }
             Scenario::PartitionLimit => shape.throttle = Scenario::PARTITION_LIMIT,

@@ -156,6 +156,11 @@ impl<C: Core> World<C> {
         }
     }
 
+    /// Whether a core's stall or pause has ended after this time.
+    pub(crate) fn has_resumed_since(&self, since_ns: u64) -> bool {
+        self.slots.iter().any(|slot| (since_ns + 1..=self.now_ns).contains(&slot.stalled_until))
+    }
+
     pub(super) fn restart(&mut self, node: usize) {
         if std::mem::replace(&mut self.machines[node].up, true) {
             return;
