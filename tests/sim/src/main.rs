@@ -40,7 +40,7 @@ struct Arguments {
     #[arg(long, conflicts_with = "mutants")]
     scenario: Option<Scenario>,
     /// Use the mutant's kind of run without its bug, which must pass
-    #[arg(long, requires = "mistake")]
+    #[arg(long, requires = "mutant")]
     baseline: bool,
     /// End every run by destroying the cluster and restoring its backups
     #[arg(long, conflicts_with_all = ["mutants", "focus"])]
