@@ -120,7 +120,7 @@ pub static TABLE: [Row; 71] = [
     row(17, caller::LOST_WRITE_REPORTED_FAILED, 4),
     duty(partition::CHANGE_LEFT_OUT, Focus::Mixed, 0),
     duty(partition::CHANGE_DOUBLED, Focus::Mixed, 0),
-    duty(partition::FEATURES_AS_APPLIED, Focus::Mixed, 11),
+    Row { scenario: Some(Scenario::LostResponses), ..duty(partition::FEATURES_AS_APPLIED, Focus::Splits, 2) },
     duty(partition::UNCHOSEN_CHANGE_READ, Focus::Zones, 13),
     duty(partition::CURSOR_IGNORED, Focus::Indexes, 11),
     duty(partition::CURSORS_READ_EARLY, Focus::Indexes, 4),
