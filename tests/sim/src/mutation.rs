@@ -149,6 +149,6 @@ pub static TABLE: [Row; 71] = [
     disaster(partition::LOCAL_CLOCK_TRUSTED, 0),
     disaster(control::CUT_BY_WALL_CLOCK, 0),
     disaster(partition::CLOSED_WHILE_PREPARED, 0),
-    disaster(partition::WATERMARK_PASSES_PREPARED, 0),
+    disaster(partition::WATERMARK_PASSES_PREPARED, 16),
     disaster(crate::archives::EMPTY_STORE_USED, 0),
 ];
