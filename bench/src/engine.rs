@@ -25,9 +25,7 @@ use figures::Report;
 use std::path::Path;
 pub(crate) use steps::{Data, Latencies, Outcome, Step};
 
-/// The name of our engine.
 pub(crate) const OWN: &str = "evenkeel";
-/// All engines that can be compared.
 pub(crate) const ENGINES: [&str; 5] = [OWN, "rocksdb", "lmdb", "redb", "fjall"];
 const MANY: u64 = 32;
 /// Data is this many times the memory.
@@ -40,7 +38,6 @@ const ITEMS_PER_WARMING_GET: u64 = 256;
 const MEMORY_PER_WARM_ITEM: u64 = 64 << 10;
 const WARM_GETS_MAX: u64 = 1 << 32;
 
-/// Memory in quick mode.
 const QUICK_MEMORY_MIB: u64 = 16;
 const QUICK_SECONDS: f64 = 0.5;
 const QUICK_OVERWRITE_SECONDS: f64 = 3.0;

@@ -19,7 +19,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Progress interval of the preload.
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 /// Advice for a preload that exhausts its retries.
 const ADVICE: &str = "if the target is busy, retry later; if it is full, use fewer or smaller items";
@@ -69,7 +68,6 @@ fn no_success(results: &Results) -> BenchError {
     BenchError::Check { faults: vec![format!("{}: {why}", results.target)] }
 }
 
-/// Formats a target's error.
 fn words((code, faults): (&String, &Faults)) -> String {
     printable(&format!("{code}: {}", faults.first))
 }

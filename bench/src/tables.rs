@@ -10,7 +10,6 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 const PHASE: &str = "creating tables";
-/// Tables created concurrently.
 const MADE_TOGETHER: u32 = 16;
 const ACTIVE_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_PAUSE: Duration = Duration::from_millis(20);

@@ -122,7 +122,6 @@ fn summary(seen: &Observations) -> String {
     )
 }
 
-/// Checks a history and prints the verdict.
 fn judge(history: &History) -> Result<(), BenchError> {
     let refuse = |fault: &str| Err(BenchError::Check { faults: vec![fault.to_owned()] });
     let has_succeeded = |outcome| matches!(outcome, Outcome::Ok { .. } | Outcome::ConditionFailed { .. });

@@ -41,7 +41,6 @@ impl Baselines {
         Ok(Baselines { directory, blocks, appends, reads, many_reads, strategy: String::new() })
     }
 
-    /// Measures all baselines once.
     pub(super) fn measure(&mut self, seconds: f64, reads_max: u64) -> Result<(), BenchError> {
         let lasts = Duration::from_secs_f64(seconds);
         let (append, strategy) = baseline::measure(self.directory.join("log"), FRAME_BYTES, lasts, None)?;

@@ -114,7 +114,6 @@ impl Child {
         self.group.is_some()
     }
 
-    /// Runs a step.
     pub(crate) fn perform(&mut self, step: Step) -> Result<Outcome, BenchError> {
         let name = format!("{step:?}").chars().take_while(char::is_ascii_alphabetic).collect::<String>();
         self.epoch += 1;

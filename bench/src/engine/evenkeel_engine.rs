@@ -46,7 +46,6 @@ const CHECKPOINT_AGAIN_AFTER: Duration = Duration::from_millis(100);
 const LOAD_ENTRY_BYTES: usize = 64 << 10;
 const LOAD_ENTRY_ITEMS_MAX: usize = 64;
 const LOAD_WRITERS: u64 = 8;
-/// A page of a scan.
 const SCAN_PAGE_BYTES: usize = 1 << 20;
 /// Operations served from memory before a task yields.
 const OPERATIONS_PER_TURN: u64 = 32;
@@ -123,7 +122,6 @@ fn config(request: &Request) -> EngineConfig {
     }
 }
 
-/// Which partition has a key.
 fn partition(key: &[u8]) -> PartitionId {
     PartitionId(u64::from(key[0] >> (u8::BITS - PARTITION_BITS)))
 }
@@ -460,7 +458,6 @@ struct Span {
 }
 
 impl Span {
-    /// A period that begins now.
     fn of(seconds: f64) -> Span {
         let (start, lasts) = (Instant::now(), Duration::from_secs_f64(seconds));
         Span { start, lasts, is_stopped: Rc::default() }

@@ -30,7 +30,6 @@ pub const WRONG: &str = "wrong answer";
 const PHASE: &str = "items";
 const TABLES: &str = "heal";
 const SEED: u64 = 26;
-/// Preload concurrency.
 const FILLERS: usize = 128;
 /// Retry timeout and backoff for preload puts that overloaded nodes reject.
 const ROOM_WITHIN: Duration = Duration::from_secs(60);

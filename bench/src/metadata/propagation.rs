@@ -149,7 +149,6 @@ impl WatchedCluster {
         self.until_known(LED_TABLE, &key, is_elsewhere).await
     }
 
-    /// Creates a table and waits until it is active.
     async fn make(&self, name: &str) -> Result<Arc<TableRow>, BenchError> {
         tables::make_one(&self.client, CreateTable::new(name, items::schema())).await?;
         self.client.table(name).await.map_err(BenchError::in_phase(PHASE))

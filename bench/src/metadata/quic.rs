@@ -33,7 +33,6 @@ use tokio::task::LocalSet;
 const TABLES: &str = "looked-up";
 /// Different frames that are sent in turn.
 const FRAMES: usize = 1_024;
-/// Frames in flight.
 const IN_FLIGHT: usize = 64;
 const WARM_UP: Duration = Duration::from_millis(500);
 const LASTS: Duration = Duration::from_secs(3);

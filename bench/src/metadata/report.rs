@@ -148,7 +148,6 @@ impl Report {
     }
 }
 
-/// Describes a phase's cache state.
 fn described(phase: &str) -> &'static str {
     match phase {
         "cold" => "the router has just started",

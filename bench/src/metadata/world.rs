@@ -10,7 +10,6 @@ use evenkeel_model::{
     TableId, encode_item,
 };
 
-/// Partitions of each table.
 const OF_TABLE: u64 = 100;
 const ZONES: u32 = 3;
 const NODES_OF_ZONE: u32 = 100;

@@ -45,7 +45,6 @@ pub(crate) struct Measure {
     pub(crate) of: fn(&Figures) -> f64,
 }
 
-/// All compared metrics.
 pub(crate) const MEASURES: [Measure; 4] = [
     Measure { name: "per second", is_more_better: true, of: |figures| figures.per_second },
     Measure { name: "p50 us", is_more_better: false, of: |figures| figures.intended.p50_us },

@@ -7,7 +7,6 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Maximum number of programs listed.
 const OTHERS_MAX: usize = 5;
 /// Programs below this percentage of all CPUs are omitted.
 const OTHERS_PERCENT_MIN: f64 = 0.1;

@@ -43,7 +43,6 @@ struct Operations {
 }
 
 impl TimeSlices {
-    /// Creates an empty series.
     pub(super) fn new() -> TimeSlices {
         TimeSlices { length: Duration::from_secs(1), parts: Vec::new() }
     }

@@ -130,7 +130,6 @@ fn row(f: &mut fmt::Formatter<'_>, name: &str, cells: &[impl fmt::Display; 9]) -
     writeln!(f)
 }
 
-/// Describes the offered load.
 pub(crate) fn pace(asked_per_second: Option<f64>) -> String {
     asked_per_second.map_or("maximum rate".to_owned(), |asked| format!("{} per second", short(asked)))
 }

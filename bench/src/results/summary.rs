@@ -26,7 +26,6 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// Whether a stage is measured.
     pub(crate) fn is_measured(&self, place: usize) -> bool {
         self.stretches.get(place).is_some_and(|stretch| stretch.is_measured)
     }
@@ -36,7 +35,6 @@ impl Setup {
         (0..self.stretches.len()).filter(|place| self.is_measured(*place)).collect()
     }
 
-    /// Describes a stage.
     pub(crate) fn title(&self, place: usize) -> String {
         let Some(stretch) = self.stretches.get(place) else { return String::new() };
         let what = format!("{} for {} s", pace(asked(stretch.pace)), short(stretch.lasts.as_secs_f64()));
@@ -102,7 +100,6 @@ impl Summary {
         self.began.is_some()
     }
 
-    /// When the load began.
     pub(crate) fn began(&self) -> SystemTime {
         self.began.unwrap_or_else(SystemTime::now)
     }
@@ -112,7 +109,6 @@ impl Summary {
         self.wholes.get(&stretch).map(|whole| &whole.seen)
     }
 
-    /// Operations in flight.
     pub(crate) fn in_flight(&self) -> u64 {
         let sum = |count: fn(&Interval) -> u64| -> u64 {
             self.wholes.values().map(|whole| count(&whole.seen)).sum()

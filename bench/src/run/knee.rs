@@ -94,7 +94,6 @@ fn only_rate(plan: &Plan) -> Result<f64, BenchError> {
     }
 }
 
-/// The same plan at another rate.
 fn at_rate(plan: &Plan, rate: f64) -> Plan {
     let mut plan = plan.clone();
     for stretch in &mut plan.stretches {

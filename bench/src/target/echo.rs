@@ -39,7 +39,6 @@ fn endpoint() -> Result<Endpoint, Fault> {
 }
 
 impl Echoes {
-    /// Connects from this endpoint.
     async fn open(&self, endpoint: &Endpoint) -> Result<EchoSession, Fault> {
         let connecting = endpoint.connect_with(self.client.clone(), self.address, SERVER_NAME);
         let connection = connecting.map_err(lost)?.await.map_err(lost)?;

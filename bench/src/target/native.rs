@@ -144,7 +144,6 @@ fn set_version() -> Vec<u8> {
     update.encode()
 }
 
-/// `attribute_exists(pk)`.
 fn exists() -> Vec<u8> {
     let mut condition = Condition::default();
     condition.test(Test::Exists(Path::attribute(items::PARTITION)));

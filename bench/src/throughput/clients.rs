@@ -26,7 +26,6 @@ use tokio::time::{sleep, sleep_until, timeout};
 const PHASE: &str = "clients";
 const NO_PANIC: &str = "clients say what went wrong and do not panic";
 const SEED: u64 = 27;
-/// Request timeout.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// Backoff of an unpaced client after a rejection, similar to an SDK's first.
 const REFUSED_PAUSE: Duration = Duration::from_millis(20);

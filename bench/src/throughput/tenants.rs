@@ -22,7 +22,6 @@ const PHASE: &str = "tenants";
 /// The flooding tenant's table, and its offered load relative to its limit.
 const FLOODED: &str = "flooded";
 const FLOOD: f64 = 10.0;
-/// Number of flooding clients.
 const FLOODERS: f64 = 64.0;
 /// The other tenant's table, and its reads per second.
 const CALM: &str = "calm";

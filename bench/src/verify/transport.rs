@@ -121,7 +121,6 @@ fn saw(item: Option<&StoredItem>) -> Result<Outcome, String> {
     Ok(Outcome::Ok { returned: Some(image) })
 }
 
-/// Classifies a client error.
 fn ended(request: Request, error: Error) -> Result<Outcome, String> {
     match error {
         Error::ConditionFailed { .. } if matches!(request, Request::PutIf { .. }) => {
@@ -205,7 +204,6 @@ fn over_http(key: &str, request: Request) -> (&'static str, Value) {
     }
 }
 
-/// Classifies an HTTP response.
 fn meaning(request: Request, answer: Answer) -> Result<Outcome, String> {
     let is_servers_fault = answer.status >= 500;
     let body = match answer.success() {

@@ -170,7 +170,6 @@ mod tests {
     use std::time::Instant;
     use tokio::net::{TcpListener, TcpSocket};
 
-    /// The router at an address.
     async fn router(address: SocketAddr) -> Vec<Rc<Router>> {
         let url = format!("http://{address}");
         let routers = Routers::new(Names::new(vec![url.parse().unwrap()], "none".into()).unwrap(), 1);

@@ -112,7 +112,6 @@ pub fn start(config: CanaryConfig) -> Result<CanaryHandle, ConfigError> {
     Ok(CanaryHandle { config, live, seen, pulse, renewal, stop, thread })
 }
 
-/// The host name.
 fn host_name() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
     name.map_or_else(|_| "localhost".to_owned(), |name| name.trim().to_owned())

@@ -11,7 +11,6 @@ use tokio::net::lookup_host;
 
 /// Routers do not look at the region of a signature.
 const REGION: &str = "us-east-1";
-/// Maximum number of routers probed.
 const ROUTERS_MAX: usize = 256;
 /// An address is dropped after it is missing from this many DNS lookups.
 const LOOKS_TO_FORGET: u32 = 2;

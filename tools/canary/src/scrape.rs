@@ -39,7 +39,6 @@ impl Samples {
         self.0.iter().any(|sample| sample.metric == metric)
     }
 
-    /// Adds a series.
     pub(crate) fn add(&mut self, metric: &str, labels: &[(&str, &str)], value: f64) {
         self.0.push(Sample { metric: metric.to_owned(), labels: owned(labels).collect(), value });
     }
@@ -52,7 +51,6 @@ impl Samples {
         self
     }
 
-    /// Iterates over the series.
     pub(crate) fn into_series(self) -> impl Iterator<Item = Sample> {
         self.0.into_iter()
     }

@@ -3,7 +3,6 @@
 use evenkeel_node::REMOVED_STATUS;
 use std::process::ExitCode;
 
-/// Descriptions, indexed by exit status.
 const MEANINGS: [&str; 4] = [
     "done",
     "failed; the reason is on standard error",

@@ -34,11 +34,9 @@ use std::path::{Path, PathBuf};
 
 /// The cluster's topology file.
 const CLUSTER_FILE: &str = "cluster.toml";
-/// The directory of the operator's files.
 const OPERATOR: &str = "operator";
 /// The key that encrypts users' secrets.
 const KEY_FILE: &str = "users.key";
-/// Default of `--cores-per-node` in a new cluster.
 const CORES_DEFAULT: u16 = 2;
 /// The error for a reserved host name.
 const KEPT_FOR_ROLES: &str = "names ending in .evenkeel are reserved for cluster roles";

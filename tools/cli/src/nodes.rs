@@ -12,7 +12,6 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// Poll interval while draining.
 const DRAIN_LOOKED_AT: Duration = Duration::from_secs(1);
 /// How long polls may keep failing; longer than an election.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
@@ -206,7 +205,6 @@ fn kept(node: &NodeState, awaited: &str) -> String {
     format!("node {} keeps its {} replicas until {awaited}", node.address.id, node.copies)
 }
 
-/// Describes the effect of a node's state change.
 fn changed(state: &ClusterState, node: &NodeState) -> String {
     let (id, copies) = (node.address.id, node.copies);
     match node.life {

@@ -14,7 +14,6 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Health check interval.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Arguments of `evenkeel router`.

@@ -10,7 +10,6 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 use tracing::Level;
 
-/// Send timeout.
 const SENT_WITHIN: Duration = Duration::from_secs(1);
 
 /// The notification socket of the service manager, if any.

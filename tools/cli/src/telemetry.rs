@@ -15,7 +15,6 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-/// The variable that chooses what is logged.
 const FILTER_VARIABLE: &str = "EVENKEEL_LOG";
 
 /// Whether to log JSON. Global, because logging starts before the configuration is read.

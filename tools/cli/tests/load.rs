@@ -13,7 +13,6 @@ fn help(bench: &str) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// The flags that a text names.
 fn flags(text: &str) -> BTreeSet<&str> {
     let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-');
     let is_flag = |word: &&str| {

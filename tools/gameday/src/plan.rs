@@ -11,7 +11,6 @@ use serde::{Deserialize, Deserializer};
 use std::fmt;
 use std::time::Duration;
 
-/// Longest game day, in minutes.
 const MINUTES_MAX: u32 = 480;
 /// Maximum requests per second, including load faults.
 const LOAD_MAX: u32 = 1_000;

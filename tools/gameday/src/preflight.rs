@@ -25,7 +25,6 @@ use tokio::time::sleep;
 const USER: &str = "gameday";
 /// The signing region. Routers accept any.
 const REGION: &str = "us-east-1";
-/// The canary's requests per second.
 const CANARY_PER_SECOND: u32 = 5;
 /// How long the canary must be healthy, and the timeout for that.
 const WELL_FOR: Duration = Duration::from_secs(10);

@@ -109,7 +109,6 @@ pub enum DisplayUnit {
 }
 
 impl Threshold {
-    /// Whether the value meets the condition.
     pub(crate) fn holds(self, value: f64) -> bool {
         match self {
             Threshold::Above(bound) => value > bound,
@@ -130,7 +129,6 @@ impl Severity {
 }
 
 impl DisplayUnit {
-    /// Formats a value.
     pub(crate) fn text(self, value: f64) -> String {
         match self {
             DisplayUnit::Number => ((value * 10.0).round() / 10.0).to_string(),

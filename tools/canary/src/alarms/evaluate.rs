@@ -227,7 +227,6 @@ fn is_meant(term: &Term, labels: &Labels) -> bool {
     term.labels.iter().all(fits)
 }
 
-/// Aggregates a group's series.
 fn together(how: Aggregation, members: &[(Labels, Evaluation)]) -> Option<Evaluation> {
     let values = members.iter().map(|(_, found)| found.value);
     let value = match how {

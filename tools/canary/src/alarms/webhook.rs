@@ -19,9 +19,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Maximum queued alerts.
 const WAITING_MAX: usize = 1000;
-/// Maximum alerts per message.
 const TOLD_AT_ONCE_MAX: usize = 64;
 const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 /// Initial retry backoff, doubled after each failure.
@@ -230,7 +228,6 @@ impl From<String> for Refusal {
 }
 
 impl Refusal {
-    /// Classifies an error response.
     fn new(status: StatusCode, said: &[u8]) -> Refusal {
         let advice = match status {
             StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => None,

@@ -9,7 +9,6 @@ use evenkeel_model::{Attribute, AttributeValue, Attributes, ItemView, KeySchema,
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// Longer values are truncated in table cells.
 const CELL_CHARACTERS_MAX: usize = 48;
 
 /// Writes a stored item in DynamoDB's JSON.

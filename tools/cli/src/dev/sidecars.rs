@@ -10,7 +10,6 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 
-/// The canary's requests per second.
 const CANARY_PER_SECOND: u32 = 1;
 
 /// What is wanted.

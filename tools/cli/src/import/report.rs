@@ -11,7 +11,6 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::time::Instant;
 
-/// How many bad lines are shown one by one.
 const BAD_SHOWN_MAX: u64 = 10;
 
 /// A file that lists lines of the input.

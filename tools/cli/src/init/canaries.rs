@@ -7,9 +7,7 @@ use evenkeel_machines::{Fleet, Machine as Listed, written};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The file of a canary, among those of its machine.
 const CANARY_FILE: &str = "canary.toml";
-/// The list of machines.
 const LIST_FILE: &str = "machines.toml";
 
 fn path(directory: &Path, machine: &Machine) -> PathBuf {

@@ -10,7 +10,6 @@ use std::ops::Not;
 const NODE_PORT: u16 = 7101;
 /// UDP port of metadata servers.
 const METADATA_PORT: u16 = 7100;
-/// Port of the API.
 const HTTP_PORT: u16 = 8000;
 /// Admin endpoints, on loopback.
 const NODE_ADMIN: &str = "127.0.0.1:9101";

@@ -23,7 +23,6 @@ impl List {
         self.text.push('\n');
     }
 
-    /// Begins the next step.
     fn step(&mut self, what: &str) {
         self.steps += 1;
         self.say(&format!("\n# {}. {what}:", self.steps));

@@ -18,13 +18,11 @@ use tokio::time::sleep;
 
 /// Timeout of read-only commands.
 const LOOKED_WITHIN: Duration = Duration::from_secs(60);
-/// Timeout for uploading and installing a package.
 const INSTALLED_WITHIN: Duration = Duration::from_secs(600);
 /// How long the canary may take to get its key and its first answers.
 const CANARY_WITHIN: Duration = Duration::from_secs(60);
 /// How long the cluster is watched before anything is touched.
 const WATCHED_BEFORE: Duration = Duration::from_secs(10);
-/// Poll interval.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Consecutive healthy polls required, since nodes report once per second.
 const WHOLE_LOOKS: u32 = 3;
