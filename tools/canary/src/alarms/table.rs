@@ -6,25 +6,17 @@ use Severity::{Critical, Warning};
 const MINUTE: u32 = 60;
 const HOUR: u32 = 60 * MINUTE;
 const DAY_S: f64 = 86_400.0;
-const FIVE_MINUTES: TimeRange = TimeRange::Rate { minutes: 5 };
+const NODE: &[&str] = &["instance", "node"];
 
 /// Item requests with any outcome.
-const ASKED: Term = Term { metric: "evenkeel_router_table_requests_total", labels: &[], over: FIVE_MINUTES };
-const CERTIFICATE: Value = Value {
-    how: Aggregation::Each,
-    by: &[],
-    terms: &[Term { metric: "evenkeel_certificate_expires_seconds", labels: &[], over: TimeRange::Now }],
-};
+const ASKED: Term = rate("evenkeel_router_table_requests_total", 5);
+const CERTIFICATE: Value = each(&[gauge("evenkeel_certificate_expires_seconds")]);
 
 /// All alarms, the most urgent ones first.
 pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelDown",
-        value: Value {
-            how: Aggregation::Each,
-            by: &[],
-            terms: &[Term { metric: "up", labels: &[("job", &["evenkeel"])], over: TimeRange::Now }],
-        },
+        value: each(&[gauge("up").matching(&[("job", &["evenkeel"])])]),
         per: None,
         when: Threshold::Equals(0.0),
         lasts_s: MINUTE,
@@ -37,11 +29,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelNotReady",
-        value: Value {
-            how: Aggregation::Each,
-            by: &[],
-            terms: &[Term { metric: "evenkeel_ready", labels: &[], over: TimeRange::Now }],
-        },
+        value: each(&[gauge("evenkeel_ready")]),
         per: None,
         when: Threshold::Equals(0.0),
         lasts_s: MINUTE,
@@ -53,15 +41,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelPartitionsDown",
-        value: Value {
-            how: Aggregation::Max,
-            by: &[],
-            terms: &[Term {
-                metric: "evenkeel_cluster_partitions",
-                labels: &[("copies", &["none"])],
-                over: TimeRange::Now,
-            }],
-        },
+        value: max(&[gauge("evenkeel_cluster_partitions").matching(&[("copies", &["none"])])]),
         per: None,
         when: Threshold::Above(0.0),
         lasts_s: MINUTE,
@@ -73,11 +53,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelCatalogueDown",
-        value: Value {
-            how: Aggregation::Sum,
-            by: &[],
-            terms: &[Term { metric: "evenkeel_cluster_nodes", labels: &[], over: TimeRange::Now }],
-        },
+        value: sum(&[gauge("evenkeel_cluster_nodes")]),
         per: None,
         when: Threshold::Equals(0.0),
         lasts_s: MINUTE,
@@ -90,11 +66,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelMetadataDown",
-        value: Value {
-            how: Aggregation::Max,
-            by: &[],
-            terms: &[Term { metric: "evenkeel_metadata_whole", labels: &[], over: TimeRange::Now }],
-        },
+        value: max(&[gauge("evenkeel_metadata_whole")]),
         per: None,
         when: Threshold::Equals(0.0),
         lasts_s: MINUTE,
@@ -106,20 +78,8 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelServerErrors",
-        value: Value {
-            how: Aggregation::Sum,
-            by: &[],
-            terms: &[Term {
-                metric: "evenkeel_router_requests_total",
-                labels: &[("class", &["5xx"])],
-                over: FIVE_MINUTES,
-            }],
-        },
-        per: Some(Value {
-            how: Aggregation::Sum,
-            by: &[],
-            terms: &[Term { metric: "evenkeel_router_requests_total", labels: &[], over: FIVE_MINUTES }],
-        }),
+        value: sum(&[rate("evenkeel_router_requests_total", 5).matching(&[("class", &["5xx"])])]),
+        per: Some(sum(&[rate("evenkeel_router_requests_total", 5)])),
         when: Threshold::Above(0.01),
         lasts_s: 5 * MINUTE,
         severity: Critical,
@@ -131,11 +91,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelDiskFull",
-        value: Value {
-            how: Aggregation::Max,
-            by: &["instance", "node"],
-            terms: &[Term { metric: "evenkeel_disk_full", labels: &[], over: TimeRange::Now }],
-        },
+        value: max(&[gauge("evenkeel_disk_full")]).by(NODE),
         per: None,
         when: Threshold::Above(0.0),
         lasts_s: 0,
@@ -160,16 +116,9 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelTableFails",
-        value: Value {
-            how: Aggregation::Sum,
-            by: &["table"],
-            terms: &[Term {
-                metric: "evenkeel_router_table_requests_total",
-                labels: &[("outcome", &["failed"])],
-                over: FIVE_MINUTES,
-            }],
-        },
-        per: Some(Value { how: Aggregation::Sum, by: &["table"], terms: &[ASKED] }),
+        value: sum(&[rate("evenkeel_router_table_requests_total", 5).matching(&[("outcome", &["failed"])])])
+            .by(&["table"]),
+        per: Some(sum(&[ASKED]).by(&["table"])),
         when: Threshold::Above(0.01),
         lasts_s: 10 * MINUTE,
         severity: Critical,
@@ -181,12 +130,8 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelApplicationsNotice",
-        value: Value {
-            how: Aggregation::Sum,
-            by: &[],
-            terms: &[Term { metric: "evenkeel_router_requests_lost_total", labels: &[], over: FIVE_MINUTES }],
-        },
-        per: Some(Value { how: Aggregation::Sum, by: &[], terms: &[ASKED] }),
+        value: sum(&[rate("evenkeel_router_requests_lost_total", 5)]),
+        per: Some(sum(&[ASKED])),
         when: Threshold::Above(0.001),
         lasts_s: 5 * MINUTE,
         severity: Critical,
@@ -198,15 +143,8 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelCanariesFail",
-        value: Value {
-            how: Aggregation::Sum,
-            by: &["instance"],
-            terms: &[Term {
-                metric: "evenkeel_canary_requests_total",
-                labels: &[("outcome", &["lost"])],
-                over: TimeRange::Increase { minutes: 5 },
-            }],
-        },
+        value: sum(&[increase("evenkeel_canary_requests_total", 5).matching(&[("outcome", &["lost"])])])
+            .by(&["instance"]),
         per: None,
         when: Threshold::Above(2.0),
         lasts_s: MINUTE,
@@ -218,15 +156,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelWrongAnswer",
-        value: Value {
-            how: Aggregation::Sum,
-            by: &["instance"],
-            terms: &[Term {
-                metric: "evenkeel_canary_wrong_answers_total",
-                labels: &[],
-                over: TimeRange::Increase { minutes: 10 },
-            }],
-        },
+        value: sum(&[increase("evenkeel_canary_wrong_answers_total", 10)]).by(&["instance"]),
         per: None,
         when: Threshold::Above(0.0),
         lasts_s: 0,
@@ -239,15 +169,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelNoQuorum",
-        value: Value {
-            how: Aggregation::Max,
-            by: &[],
-            terms: &[Term {
-                metric: "evenkeel_canary_partitions_without_quorum",
-                labels: &[],
-                over: TimeRange::Now,
-            }],
-        },
+        value: max(&[gauge("evenkeel_canary_partitions_without_quorum")]),
         per: None,
         when: Threshold::Above(0.0),
         lasts_s: MINUTE,
@@ -259,11 +181,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelPartitionQuarantined",
-        value: Value {
-            how: Aggregation::Max,
-            by: &["instance", "node", "partition"],
-            terms: &[Term { metric: "evenkeel_partition_quarantined", labels: &[], over: TimeRange::Now }],
-        },
+        value: max(&[gauge("evenkeel_partition_quarantined")]).by(&["instance", "node", "partition"]),
         per: None,
         when: Threshold::Above(0.0),
         lasts_s: 0,
@@ -276,15 +194,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelClockOffset",
-        value: Value {
-            how: Aggregation::Max,
-            by: &["instance", "node"],
-            terms: &[Term {
-                metric: "evenkeel_clock_offset_milliseconds",
-                labels: &[],
-                over: TimeRange::Now,
-            }],
-        },
+        value: max(&[gauge("evenkeel_clock_offset_milliseconds")]).by(NODE),
         per: None,
         when: Threshold::Above(200.0),
         lasts_s: MINUTE,
@@ -296,11 +206,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelTimestampsInFuture",
-        value: Value {
-            how: Aggregation::Max,
-            by: &["instance", "node"],
-            terms: &[Term { metric: "evenkeel_clock_future_seconds", labels: &[], over: TimeRange::Now }],
-        },
+        value: max(&[gauge("evenkeel_clock_future_seconds")]).by(NODE),
         per: None,
         when: Threshold::Above(1.0),
         lasts_s: MINUTE,
@@ -312,15 +218,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelTransactionStuck",
-        value: Value {
-            how: Aggregation::Max,
-            by: &["instance", "node"],
-            terms: &[Term {
-                metric: "evenkeel_oldest_prepared_transaction_seconds",
-                labels: &[],
-                over: TimeRange::Now,
-            }],
-        },
+        value: max(&[gauge("evenkeel_oldest_prepared_transaction_seconds")]).by(NODE),
         per: None,
         when: Threshold::Above(60.0),
         lasts_s: 0,
@@ -333,11 +231,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelBackgroundJobFails",
-        value: Value {
-            how: Aggregation::Max,
-            by: &["instance", "node", "kind"],
-            terms: &[Term { metric: "evenkeel_background_jobs_failing", labels: &[], over: TimeRange::Now }],
-        },
+        value: max(&[gauge("evenkeel_background_jobs_failing")]).by(&["instance", "node", "kind"]),
         per: None,
         when: Threshold::Above(0.0),
         lasts_s: 5 * MINUTE,
@@ -362,11 +256,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelCopiesMissing",
-        value: Value {
-            how: Aggregation::Max,
-            by: &[],
-            terms: &[Term { metric: "evenkeel_cluster_copies_missing", labels: &[], over: TimeRange::Now }],
-        },
+        value: max(&[gauge("evenkeel_cluster_copies_missing")]),
         per: None,
         when: Threshold::Above(0.0),
         lasts_s: 30 * MINUTE,
@@ -380,19 +270,8 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelDiskFillsUp",
-        value: Value {
-            how: Aggregation::Sum,
-            by: &["instance", "node"],
-            terms: &[Term { metric: "evenkeel_disk_room_bytes", labels: &[], over: TimeRange::Now }],
-        },
-        per: Some(Value {
-            how: Aggregation::Sum,
-            by: &["instance", "node"],
-            terms: &[
-                Term { metric: "evenkeel_disk_room_bytes", labels: &[], over: TimeRange::Now },
-                Term { metric: "evenkeel_disk_used_bytes", labels: &[], over: TimeRange::Now },
-            ],
-        }),
+        value: sum(&[gauge("evenkeel_disk_room_bytes")]).by(NODE),
+        per: Some(sum(&[gauge("evenkeel_disk_room_bytes"), gauge("evenkeel_disk_used_bytes")]).by(NODE)),
         when: Threshold::Below(0.15),
         lasts_s: 10 * MINUTE,
         severity: Warning,
@@ -403,16 +282,13 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelWritesRefused",
-        value: Value {
-            how: Aggregation::Sum,
-            by: &["instance", "node"],
-            terms: &[
-                Term { metric: "evenkeel_refused_table_full_total", labels: &[], over: FIVE_MINUTES },
-                Term { metric: "evenkeel_refused_log_full_total", labels: &[], over: FIVE_MINUTES },
-                Term { metric: "evenkeel_refused_above_share_total", labels: &[], over: FIVE_MINUTES },
-                Term { metric: "evenkeel_refused_busy_total", labels: &[], over: FIVE_MINUTES },
-            ],
-        },
+        value: sum(&[
+            rate("evenkeel_refused_table_full_total", 5),
+            rate("evenkeel_refused_log_full_total", 5),
+            rate("evenkeel_refused_above_share_total", 5),
+            rate("evenkeel_refused_busy_total", 5),
+        ])
+        .by(NODE),
         per: None,
         when: Threshold::Above(0.0),
         lasts_s: 10 * MINUTE,
@@ -424,15 +300,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelTableThrottled",
-        value: Value {
-            how: Aggregation::Sum,
-            by: &["table"],
-            terms: &[Term {
-                metric: "evenkeel_router_throttled_requests_total",
-                labels: &[],
-                over: TimeRange::Rate { minutes: 2 },
-            }],
-        },
+        value: sum(&[rate("evenkeel_router_throttled_requests_total", 2)]).by(&["table"]),
         per: None,
         when: Threshold::Above(0.0),
         lasts_s: 5 * MINUTE,
@@ -445,11 +313,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelIndexBehind",
-        value: Value {
-            how: Aggregation::Max,
-            by: &["instance", "node"],
-            terms: &[Term { metric: "evenkeel_index_lag_seconds", labels: &[], over: TimeRange::Now }],
-        },
+        value: max(&[gauge("evenkeel_index_lag_seconds")]).by(NODE),
         per: None,
         when: Threshold::Above(60.0),
         lasts_s: 5 * MINUTE,
@@ -462,15 +326,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelSlow",
-        value: Value {
-            how: Aggregation::Quantile99,
-            by: &[],
-            terms: &[Term {
-                metric: "evenkeel_router_request_microseconds_bucket",
-                labels: &[],
-                over: FIVE_MINUTES,
-            }],
-        },
+        value: p99(&[rate("evenkeel_router_request_microseconds_bucket", 5)]),
         per: None,
         when: Threshold::Above(100_000.0),
         lasts_s: 10 * MINUTE,
@@ -483,20 +339,9 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelRouterFails",
-        value: Value {
-            how: Aggregation::Sum,
-            by: &["router"],
-            terms: &[Term {
-                metric: "evenkeel_canary_attempts_total",
-                labels: &[("outcome", &["failed"])],
-                over: FIVE_MINUTES,
-            }],
-        },
-        per: Some(Value {
-            how: Aggregation::Sum,
-            by: &["router"],
-            terms: &[Term { metric: "evenkeel_canary_attempts_total", labels: &[], over: FIVE_MINUTES }],
-        }),
+        value: sum(&[rate("evenkeel_canary_attempts_total", 5).matching(&[("outcome", &["failed"])])])
+            .by(&["router"]),
+        per: Some(sum(&[rate("evenkeel_canary_attempts_total", 5)]).by(&["router"])),
         when: Threshold::Above(0.5),
         lasts_s: 5 * MINUTE,
         severity: Warning,
@@ -507,11 +352,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelCanarySilent",
-        value: Value {
-            how: Aggregation::Max,
-            by: &[],
-            terms: &[Term { metric: "evenkeel_canary_silent", labels: &[], over: TimeRange::Now }],
-        },
+        value: max(&[gauge("evenkeel_canary_silent")]),
         per: None,
         when: Threshold::Above(0.0),
         lasts_s: 10 * MINUTE,
@@ -524,11 +365,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelArchiveBehind",
-        value: Value {
-            how: Aggregation::Max,
-            by: &["instance", "node"],
-            terms: &[Term { metric: "evenkeel_archive_unsent_seconds", labels: &[], over: TimeRange::Now }],
-        },
+        value: max(&[gauge("evenkeel_archive_unsent_seconds")]).by(NODE),
         per: None,
         when: Threshold::Above(900.0),
         lasts_s: 0,
@@ -541,15 +378,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelArchiveGap",
-        value: Value {
-            how: Aggregation::Sum,
-            by: &["instance", "node"],
-            terms: &[Term {
-                metric: "evenkeel_archive_gaps_total",
-                labels: &[],
-                over: TimeRange::Increase { minutes: 60 },
-            }],
-        },
+        value: sum(&[increase("evenkeel_archive_gaps_total", 60)]).by(NODE),
         per: None,
         when: Threshold::Above(0.0),
         lasts_s: 0,
@@ -562,15 +391,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelArchiveDiffers",
-        value: Value {
-            how: Aggregation::Sum,
-            by: &["instance", "node"],
-            terms: &[Term {
-                metric: "evenkeel_archive_differences_total",
-                labels: &[],
-                over: TimeRange::Increase { minutes: 60 },
-            }],
-        },
+        value: sum(&[increase("evenkeel_archive_differences_total", 60)]).by(NODE),
         per: None,
         when: Threshold::Above(0.0),
         lasts_s: 0,
@@ -584,15 +405,12 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelDamage",
-        value: Value {
-            how: Aggregation::Max,
-            by: &["instance", "node"],
-            terms: &[
-                Term { metric: "evenkeel_bad_pages", labels: &[], over: TimeRange::Now },
-                Term { metric: "evenkeel_bad_frames", labels: &[], over: TimeRange::Now },
-                Term { metric: "evenkeel_damaged_partitions", labels: &[], over: TimeRange::Now },
-            ],
-        },
+        value: max(&[
+            gauge("evenkeel_bad_pages"),
+            gauge("evenkeel_bad_frames"),
+            gauge("evenkeel_damaged_partitions"),
+        ])
+        .by(NODE),
         per: None,
         when: Threshold::Above(0.0),
         lasts_s: HOUR,
@@ -605,15 +423,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelCheckpointsFail",
-        value: Value {
-            how: Aggregation::Each,
-            by: &[],
-            terms: &[Term {
-                metric: "evenkeel_checkpoints_failed_total",
-                labels: &[],
-                over: TimeRange::Increase { minutes: 30 },
-            }],
-        },
+        value: each(&[increase("evenkeel_checkpoints_failed_total", 30)]),
         per: None,
         when: Threshold::Above(0.0),
         lasts_s: 30 * MINUTE,
@@ -625,3 +435,43 @@ pub const ALARMS: &[Alarm] = &[
         page: "damage.md",
     },
 ];
+
+const fn gauge(metric: &'static str) -> Term {
+    Term { metric, labels: &[], over: TimeRange::Now }
+}
+
+const fn rate(metric: &'static str, minutes: u32) -> Term {
+    Term { metric, labels: &[], over: TimeRange::Rate { minutes } }
+}
+
+const fn increase(metric: &'static str, minutes: u32) -> Term {
+    Term { metric, labels: &[], over: TimeRange::Increase { minutes } }
+}
+
+const fn each(terms: &'static [Term]) -> Value {
+    Value { how: Aggregation::Each, by: &[], terms }
+}
+
+const fn sum(terms: &'static [Term]) -> Value {
+    Value { how: Aggregation::Sum, by: &[], terms }
+}
+
+const fn max(terms: &'static [Term]) -> Value {
+    Value { how: Aggregation::Max, by: &[], terms }
+}
+
+const fn p99(terms: &'static [Term]) -> Value {
+    Value { how: Aggregation::Quantile99, by: &[], terms }
+}
+
+impl Term {
+    const fn matching(self, labels: &'static [(&'static str, &'static [&'static str])]) -> Term {
+        Term { labels, ..self }
+    }
+}
+
+impl Value {
+    const fn by(self, by: &'static [&'static str]) -> Value {
+        Value { by, ..self }
+    }
+}
