@@ -64,6 +64,9 @@ type Extractor = fn(&EngineResults, &Settings) -> Option<f64>;
 /// Extracts a metric from the baselines.
 type BaselineExtractor = fn(&Baselines) -> Option<f64>;
 
+/// A row's name, unit and extractors.
+type Metric = (&'static str, &'static str, Extractor, BaselineExtractor);
+
 fn rounds(measured: &EngineResults, take: impl Fn(&Round) -> Option<f64>) -> Option<f64> {
     median(measured.rounds.iter().filter_map(take).collect())
 }
@@ -89,7 +92,7 @@ fn per_get(round: &Round, bytes_or_reads: f64) -> Option<f64> {
     gets(&round.cold_get, |gets| gets.count as f64).map(|count| bytes_or_reads / count)
 }
 
-const ROWS: [(&str, &str, Extractor, BaselineExtractor); 29] = [
+const ROWS: [Metric; 29] = [
     (
         "durable put, 1 writer: p50",
         "us",
@@ -240,16 +243,13 @@ impl<'a> Report<'a> {
         measured: &'a [EngineResults],
     ) -> Report<'a> {
         let engines = children.iter().map(|child| child.engine.as_str());
-        let row =
-            |(name, unit, take, take_floor): &(&'static str, &'static str, Extractor, BaselineExtractor)| {
-                Row {
-                    name,
-                    unit,
-                    values: std::iter::once(take_floor(floors))
-                        .chain(measured.iter().map(|measured| take(measured, &plan.settings)))
-                        .collect(),
-                }
-            };
+        let row = |(name, unit, take, take_floor): &Metric| Row {
+            name,
+            unit,
+            values: std::iter::once(take_floor(floors))
+                .chain(measured.iter().map(|measured| take(measured, &plan.settings)))
+                .collect(),
+        };
         let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         let mut report = Report {
             processors: std::thread::available_parallelism().map_or(1, usize::from),
@@ -301,25 +301,15 @@ impl<'a> Report<'a> {
     /// The goals whose metrics were measured.
     fn aims(&self) -> Vec<Aim> {
         let own = |name: &str| self.value(name, OWN);
-        let ratio = |one: Option<f64>, other: Option<f64>| Some(one? / other?);
+        let ratio = |name: &str, column: &str| Some(own(name)? / self.value(name, column)?);
         let mut aims = Vec::new();
         let mut at_most = |name: &str, measured: Option<f64>, aim: f64| {
-            let aim =
-                measured.map(|measured| Aim { name: name.to_owned(), measured, aim, met: measured <= aim });
-            aims.extend(aim);
+            aims.extend(measured.map(|measured| Aim::at_most(name.to_owned(), measured, aim)));
         };
         let put = "durable put, 1 writer: p50";
-        at_most(
-            "durable put p50 / append, at most",
-            ratio(own(put), self.value(put, FLOOR)),
-            PUT_TO_FLOOR_MAX,
-        );
+        at_most("durable put p50 / append, at most", ratio(put, FLOOR), PUT_TO_FLOOR_MAX);
         let get = "cold get: p50";
-        at_most(
-            "cold get p50 / raw read, at most",
-            ratio(own(get), self.value(get, FLOOR)),
-            COLD_GET_TO_READ_MAX,
-        );
+        at_most("cold get p50 / raw read, at most", ratio(get, FLOOR), COLD_GET_TO_READ_MAX);
         at_most("warm get p50, us, at most", own("warm get: p50"), WARM_GET_US_MAX);
         let (put, get) = ("put beside merges, p99.9 to idle", "get beside merges, p99.9 to idle");
         at_most("put p99.9 beside merges / idle, at most", own(put), MERGE_TO_IDLE_MAX);
@@ -332,15 +322,15 @@ impl<'a> Report<'a> {
             aims.extend(measured.map(|measured| Aim::at_least(name, measured, aim)));
         };
         let (gets, scan) = ("cold gets, 32 readers", "scan");
-        let reads = ratio(own(gets), self.value(gets, FLOOR));
+        let reads = ratio(gets, FLOOR);
         at_least(format!("cold gets of {MANY} readers / raw reads, at least"), reads, COLD_GETS_TO_READS_MIN);
-        let scans = ratio(own(scan), self.value(scan, "rocksdb"));
+        let scans = ratio(scan, "rocksdb");
         at_least("scan / rocksdb's, at least".to_owned(), scans, SCAN_TO_ROCKSDB_MIN);
         let puts = "durable puts, 32 writers";
         for engine in self.columns.iter().filter(|column| ![FLOOR, OWN].contains(column)) {
             let least = if *engine == "rocksdb" { PUTS_TO_ROCKSDB_MIN } else { PUTS_TO_OTHERS_MIN };
             let name = format!("puts of {MANY} writers / {engine}'s, at least");
-            at_least(name, ratio(own(puts), self.value(puts, engine)), least);
+            at_least(name, ratio(puts, engine), least);
         }
         aims
     }
@@ -479,7 +469,7 @@ mod tests {
 
     /// A report with only these values for the baseline, our engine and RocksDB.
     fn report(known: &[(&str, [f64; 3])]) -> Report<'static> {
-        let row = |&(name, unit, ..): &(&'static str, &'static str, Extractor, BaselineExtractor)| {
+        let row = |&(name, unit, ..): &Metric| {
             let values = known.iter().find(|(known, _)| *known == name).map(|(_, values)| values.map(Some));
             Row { name, unit, values: values.unwrap_or_default().into() }
         };
