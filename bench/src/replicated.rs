@@ -103,71 +103,27 @@ struct Ratio {
     bound: f64,
 }
 
+const fn p50_ratio(name: &'static str, in_flight: u32, other: Work, bound: f64) -> Ratio {
+    Ratio { name, in_flight, other, figure: |measured| measured.p50_us, aim: Aim::at_most, bound }
+}
+
+const fn p99_ratio(name: &'static str, in_flight: u32, other: Work, bound: f64) -> Ratio {
+    Ratio { name, in_flight, other, figure: |measured| measured.p99_us, aim: Aim::at_most, bound }
+}
+
+const fn throughput_ratio(name: &'static str, in_flight: u32, other: Work, bound: f64) -> Ratio {
+    Ratio { name, in_flight, other, figure: |measured| measured.per_second, aim: Aim::at_least, bound }
+}
+
 const RATIOS: [Ratio; 8] = [
-    Ratio {
-        name: "put p50 at 1 in flight, three copies to one, at most",
-        in_flight: 1,
-        other: ONE_PUT,
-        figure: |measured| measured.p50_us,
-        aim: Aim::at_most,
-        bound: 2.0,
-    },
-    Ratio {
-        name: "put p50 at 1 in flight, ours to etcd's, at most",
-        in_flight: 1,
-        other: ETCD,
-        figure: |measured| measured.p50_us,
-        aim: Aim::at_most,
-        bound: 0.5,
-    },
-    Ratio {
-        name: "put p50 at 1 in flight, ours to Redis', at most",
-        in_flight: 1,
-        other: REDIS,
-        figure: |measured| measured.p50_us,
-        aim: Aim::at_most,
-        bound: 1.0,
-    },
-    Ratio {
-        name: "puts per second at 32 in flight, ours to etcd's, at least",
-        in_flight: 32,
-        other: ETCD,
-        figure: |measured| measured.per_second,
-        aim: Aim::at_least,
-        bound: 4.5,
-    },
-    Ratio {
-        name: "puts per second at 32 in flight, ours to Redis', at least",
-        in_flight: 32,
-        other: REDIS,
-        figure: |measured| measured.per_second,
-        aim: Aim::at_least,
-        bound: 2.0,
-    },
-    Ratio {
-        name: "puts per second at 256 in flight, ours to etcd's, at least",
-        in_flight: 256,
-        other: ETCD,
-        figure: |measured| measured.per_second,
-        aim: Aim::at_least,
-        bound: 4.5,
-    },
-    Ratio {
-        name: "puts per second at 256 in flight, ours to Redis', at least",
-        in_flight: 256,
-        other: REDIS,
-        figure: |measured| measured.per_second,
-        aim: Aim::at_least,
-        bound: 1.7,
-    },
-    Ratio {
-        name: "put p99 at 32 in flight, ours to etcd's, at most",
-        in_flight: 32,
-        other: ETCD,
-        figure: |measured| measured.p99_us,
-        aim: Aim::at_most,
-        bound: 1.0,
-    },
+    p50_ratio("put p50 at 1 in flight, three copies to one, at most", 1, ONE_PUT, 2.0),
+    p50_ratio("put p50 at 1 in flight, ours to etcd's, at most", 1, ETCD, 0.5),
+    p50_ratio("put p50 at 1 in flight, ours to Redis', at most", 1, REDIS, 1.0),
+    throughput_ratio("puts per second at 32 in flight, ours to etcd's, at least", 32, ETCD, 4.5),
+    throughput_ratio("puts per second at 32 in flight, ours to Redis', at least", 32, REDIS, 2.0),
+    throughput_ratio("puts per second at 256 in flight, ours to etcd's, at least", 256, ETCD, 4.5),
+    throughput_ratio("puts per second at 256 in flight, ours to Redis', at least", 256, REDIS, 1.7),
+    p99_ratio("put p99 at 32 in flight, ours to etcd's, at most", 32, ETCD, 1.0),
 ];
 
 impl Ratio {
