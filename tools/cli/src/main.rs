@@ -8,6 +8,7 @@ mod archive;
 mod availability;
 mod canary;
 mod certs;
+mod clock;
 mod cluster;
 #[cfg(test)]
 mod compatibility;

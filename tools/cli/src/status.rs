@@ -3,6 +3,7 @@
 mod archive;
 mod outage;
 
+use crate::clock::now_ms;
 use crate::cluster::{ClusterArguments, ClusterError};
 use crate::nodes::life;
 use crate::output::{Output, columns, print, print_json, span};
@@ -14,7 +15,6 @@ use evenkeel_console::outage::RECOVER;
 use evenkeel_console::problems;
 use evenkeel_model::{NodeId, NodeStatus};
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A node's missing heartbeats are shown after this many milliseconds.
 const SILENT_MS: u64 = 10_000;
@@ -38,8 +38,7 @@ pub fn run(arguments: &StatusArguments) -> Result<(), ClusterError> {
         let archive = client.archive_states().await?;
         match arguments.cluster.output {
             Output::Table => {
-                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                let archived = archive::text(&archive, &state, now.as_millis() as u64);
+                let archived = archive::text(&archive, &state, now_ms());
                 print(&(text(&state, &problems) + &faulty(&state, &servers) + &archived))?;
             }
             Output::Json => {

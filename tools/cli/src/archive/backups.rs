@@ -1,6 +1,7 @@
 //! `evenkeel archive backups`: the backups in an object store, read without any cluster.
 
 use super::{Archive, ArchiveError, ReadArguments, shown_moment};
+use crate::clock::now_ms;
 use crate::output::{Output, columns, print, print_json, size, tell};
 use evenkeel_archive::limits::GETS_MAX;
 use evenkeel_archive::names;
@@ -10,7 +11,6 @@ use evenkeel_model::catalogue::{RowError, TableRow};
 use evenkeel_model::{Backup, ClusterId, ItemView};
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A backup's manifest.
 pub struct StoredBackup {
@@ -30,7 +30,7 @@ impl StoredBackup {
         archive: &Archive,
         clusters: &[ClusterId],
     ) -> Result<Vec<StoredBackup>, ObjectError> {
-        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let now_ms = now_ms();
         // A restored cluster has the same manifests as the lost one.
         let mut backups = BTreeMap::new();
         for cluster in clusters {
@@ -42,7 +42,7 @@ impl StoredBackup {
                     continue;
                 }
                 match StoredBackup::decode(&content?) {
-                    Ok(found) if found.backup.expires_ms.is_some_and(|ms| u128::from(ms) <= now_ms) => {}
+                    Ok(found) if found.backup.expires_ms.is_some_and(|ms| ms <= now_ms) => {}
                     Ok(found) => drop(backups.insert(found.backup.id, found)),
                     Err(error) => {
                         tell(format_args!("warning: backup {} is unreadable: {error}", object.name))

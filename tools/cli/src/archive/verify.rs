@@ -1,6 +1,7 @@
 //! `evenkeel archive verify`: checks that every backup and recovery point can be restored.
 
 use super::{Archive, ArchiveError, Catalogue, ReadArguments, bases_of, shown_moment};
+use crate::clock::now_ms;
 use crate::output::{Output, print, print_json};
 use evenkeel_archive::names::{Folder, GapName, LogName, SnapshotName, backups, table_folder, tables};
 use evenkeel_archive::{
@@ -13,7 +14,6 @@ use evenkeel_model::{Backup, PartitionId, Slot, TableId, Timestamp};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 const NS_PER_MS: u64 = 1_000_000;
 const MS_PER_DAY: u64 = 24 * 3600 * 1000;
@@ -44,11 +44,10 @@ pub async fn run(look: &ReadArguments, reads_content: bool) -> Result<(), Archiv
             Some(table.ok_or_else(|| ArchiveError::NoTable(name.clone()))?.id)
         }
     };
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut verified = VerifyReport {
         archive: &archive,
         catalogue,
-        now_ms: u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX),
+        now_ms: now_ms(),
         reads_content,
         bar: bar(),
         partitions: 0,

@@ -2,6 +2,7 @@
 
 use super::features::{self, IndexCommand};
 use super::{DataError, ask, hot};
+use crate::clock::now_ms;
 use crate::cluster::ClusterArguments;
 use crate::import::key_attribute;
 use crate::output::{Output, columns, print, print_json, size, span};
@@ -11,7 +12,7 @@ use evenkeel_model::catalogue::features::{GlobalIndex, LocalIndex};
 use evenkeel_model::catalogue::{SettingsChange, TableRow, TableStatus, Throughput, is_hidden};
 use evenkeel_model::{KeyAttribute, KeySchema};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 /// How long a new table is waited for. If it takes longer, it is shown as CREATING.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(30);
@@ -214,11 +215,6 @@ fn print_one(row: &TableRow, counts: Option<(u64, u64)>, output: Output) -> Resu
         Output::Json => print_json(&as_json(row, counts))?,
     }
     Ok(())
-}
-
-fn now_ms() -> u64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn key(attribute: &KeyAttribute) -> String {

@@ -1,5 +1,6 @@
 //! Exports as DynamoDB writes them to S3, in a folder.
 
+use crate::clock::now_ms;
 use crate::data::DataError;
 use evenkeel_dynamodb::ArnKind;
 use evenkeel_dynamodb::reply::{table_arn, table_uuid};
@@ -10,7 +11,6 @@ use evenkeel_transfer::export::{Export, ExportInfo, ExportLocation, File};
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A placeholder for ARNs; tables have no region.
 const REGION: &str = "us-east-1";
@@ -22,11 +22,6 @@ pub struct Folder {
     place: PathBuf,
     export: Export<fn() -> u64>,
     about: ExportInfo,
-}
-
-fn now_ms() -> u64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn random() -> u64 {
