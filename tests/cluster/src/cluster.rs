@@ -73,7 +73,8 @@ fn free_address() -> String {
     free.expect("there are free ports").to_string()
 }
 
-fn node_file(data: &Path, id: u32) -> PathBuf {
+/// The configuration file of a node.
+pub fn node_file(data: &Path, id: u32) -> PathBuf {
     data.join(format!("node-{id}/node.toml"))
 }
 
@@ -84,10 +85,20 @@ async fn start_all(program: &Path, data: &Path) -> Vec<Process> {
     vec![one, two, three, Process::start(program, "router", data.join("router.toml")).await]
 }
 
-/// Changes a configuration file.
-fn change_file(file: &Path, change: impl FnOnce(&mut Table)) {
+/// Reads a configuration file.
+pub fn read_toml(file: &Path) -> Table {
     let text = std::fs::read_to_string(file).expect("dev has written it");
-    let mut config: Table = text.parse().expect("it is TOML");
+    text.parse().unwrap_or_else(|error| panic!("{}: {error}", file.display()))
+}
+
+/// The id of the cluster in a directory.
+pub fn cluster_id(data: &Path) -> String {
+    read_toml(&node_file(data, 1))["cluster"]["id"].as_str().expect("every cluster has one").to_owned()
+}
+
+/// Changes a configuration file.
+pub fn change_file(file: &Path, change: impl FnOnce(&mut Table)) {
+    let mut config = read_toml(file);
     change(&mut config);
     std::fs::write(file, config.to_string()).expect("it was written here before");
 }

@@ -1,6 +1,7 @@
 //! A canary beside a real cluster: it notices an outage, calls somebody, and tells the cluster of it afterwards.
 
 use evenkeel_client::{AvailabilityRecord, EventKind, ReporterKind, now_s};
+use evenkeel_cluster_tests::cluster::read_toml;
 use evenkeel_cluster_tests::processes::KeptDown;
 use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
 use serde_json::Value;
@@ -104,8 +105,7 @@ fn serve(text: &'static str) -> (SocketAddr, mpsc::Receiver<String>) {
 
 /// The file of a canary for this cluster that watches one endpoint and calls another.
 fn configure(dev: &Dev, watched: SocketAddr, webhook: SocketAddr) -> String {
-    let client = std::fs::read_to_string(dev.client_file()).expect("dev wrote it");
-    let client: toml::Table = client.parse().expect("it is TOML");
+    let client = read_toml(&dev.client_file());
     format!(
         "canary = {{ name = \"desk\", endpoints = [\"http://{}\"], per_second = 20 }}\n\
          alarms = {{ watch = [\"{watched}\"], webhook = \"http://{webhook}/hook\" }}\n\

@@ -1,14 +1,15 @@
 //! What operators change in configuration files: hosts that have names, and new values while processes run.
 
+use evenkeel_cluster_tests::cluster::read_toml;
 use evenkeel_cluster_tests::processes::{ChildGuard, signal};
-use evenkeel_cluster_tests::{Dev, binary, data_directory};
+use evenkeel_cluster_tests::{binary, stopped_cluster};
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
-use toml::{Table, Value};
+use toml::Value;
 
 /// Far more than a process takes to say something.
 const SAID_WITHIN: Duration = Duration::from_secs(30);
@@ -58,14 +59,10 @@ impl Process {
     }
 }
 
-fn read(file: &Path) -> Table {
-    fs::read_to_string(file).expect("dev has written it").parse().expect("dev writes TOML")
-}
-
 /// Gives the hosts of a node's file a name; yields the file.
 fn name_hosts(cluster: &Path, node: u32) -> PathBuf {
     let file = cluster.join(format!("node-{node}/node.toml"));
-    let mut config = read(&file);
+    let mut config = read_toml(&file);
     for node in config["cluster"]["nodes"].as_array_mut().expect("a list") {
         node["host"] = "localhost".into();
     }
@@ -77,13 +74,11 @@ fn name_hosts(cluster: &Path, node: u32) -> PathBuf {
 
 #[test]
 fn hosts_have_names_and_new_values_need_no_restart_or_are_said_to_need_one() {
-    let directory = data_directory();
-    let exit = Dev::start(directory.path()).stop();
-    assert!(exit.status.success(), "{exit:?}");
+    let directory = stopped_cluster();
     let nodes = [1, 2, 3].map(|node| Process::start("node", &name_hosts(directory.path(), node)));
 
     let file = directory.path().join("router.toml");
-    let mut config = read(&file);
+    let mut config = read_toml(&file);
     for seed in config["cluster"]["seeds"].as_array_mut().expect("a list") {
         *seed = seed.as_str().expect("text").replace("127.0.0.1", "localhost").into();
     }
@@ -94,7 +89,7 @@ fn hosts_have_names_and_new_values_need_no_restart_or_are_said_to_need_one() {
     let wanted = "new values applied: http.connections_max; others need a restart: http.region";
     router.reload(&config.to_string(), wanted);
 
-    let mut config = read(&nodes[0].file);
+    let mut config = read_toml(&nodes[0].file);
     config["cluster"]["replace_after_seconds"] = Value::Integer(900);
     nodes[0].reload(&config.to_string(), "new values applied: cluster.replace_after_seconds");
     nodes[0].reload("[node]\nidd = 1", "did you mean `id`?");

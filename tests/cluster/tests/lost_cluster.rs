@@ -5,6 +5,7 @@ use evenkeel_client::{
     TableChange,
 };
 use evenkeel_cluster_tests::binary::{printed, run};
+use evenkeel_cluster_tests::cluster::cluster_id;
 use evenkeel_cluster_tests::{Cluster, binary, data_directory};
 use evenkeel_model::catalogue::SettingsChange;
 use serde_json::Value;
@@ -88,9 +89,7 @@ async fn a_lost_cluster_comes_back_even_if_that_is_interrupted() {
         cluster.kill(process).await;
     }
     drop(cluster);
-    let file: toml::Table =
-        std::fs::read_to_string(&config).expect("it is there").parse().expect("it is TOML");
-    let lost = file["cluster"]["id"].as_str().expect("every cluster has one");
+    let lost = cluster_id(directory.path());
     // As if the cluster had been lost before the first entries of this table were sent.
     let sent = archive.path().join(format!("{lost}/t/{new:016x}"));
     std::fs::remove_dir_all(sent).expect("it was listed");
@@ -99,7 +98,7 @@ async fn a_lost_cluster_comes_back_even_if_that_is_interrupted() {
     let cluster = Cluster::start(binary::evenkeel(), directory.path(), change).await;
     let (client, config) = (&cluster.client, node_file(directory.path()));
     let data = directory.path().to_str().expect("cargo's directories have names of text");
-    let restore = ["restore", "cluster", "--from", lost, "--config", &config, "--cluster", data];
+    let restore = ["restore", "cluster", "--from", &lost, "--config", &config, "--cluster", data];
     let said = printed(&restore).await;
     assert!(said.ends_with(" 2 tables\n"), "{said}");
     assert_eq!((items(client, TABLE).await, items(client, NEW).await), (vec![item], vec![]));

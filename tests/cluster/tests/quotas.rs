@@ -1,14 +1,14 @@
 //! Limits of throughput that nodes hold by themselves. Native clients pass no router that would.
 
 use evenkeel_client::{Client, CreateTable, Error, Quota};
+use evenkeel_cluster_tests::cluster::{change_file, node_file};
 use evenkeel_cluster_tests::processes::{pid, signal};
 use evenkeel_cluster_tests::{Dev, data_directory, native};
 use evenkeel_model::catalogue::Throughput;
-use evenkeel_model::{AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType};
-use std::fs;
+use evenkeel_model::{AttributeValue, Attributes, KeyType};
 use std::path::Path;
 use std::time::{Duration, Instant};
-use toml::{Table, Value};
+use toml::Value;
 
 /// Far more than it takes until new limits are known everywhere.
 const REFUSED_WITHIN: Duration = Duration::from_secs(60);
@@ -18,19 +18,16 @@ const PARTITION_UNITS: i64 = 100;
 /// Has the nodes throttle from now on.
 fn throttle(cluster: &Path) {
     for node in 1..=3 {
-        let file = cluster.join(format!("node-{node}/node.toml"));
-        let text = fs::read_to_string(&file).expect("dev has written it");
-        let mut config: Table = text.parse().expect("dev writes TOML");
-        config["admission"]["throttle"] = true.into();
-        config["admission"]["partition_units"] = Value::Integer(PARTITION_UNITS);
-        fs::write(&file, config.to_string()).expect("a file of the test");
+        change_file(&node_file(cluster, node), |config| {
+            config["admission"]["throttle"] = true.into();
+            config["admission"]["partition_units"] = Value::Integer(PARTITION_UNITS);
+        });
         signal("HUP", pid(cluster, &format!("node-{node}")).expect("it runs"));
     }
 }
 
 async fn create(client: &Client, name: &str, throughput: Option<Throughput>) {
-    let partition = KeyAttribute { name: "pk".to_owned(), key_type: KeyType::S };
-    let request = CreateTable::new(name, KeySchema { partition, sort: None });
+    let request = CreateTable::with_keys(name, ("pk", KeyType::S), None);
     client.create_table(CreateTable { throughput, ..request }).await.expect("no such table yet");
 }
 

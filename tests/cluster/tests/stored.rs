@@ -13,6 +13,7 @@ mod stuck;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use evenkeel_authentication::AccessKey;
+use evenkeel_cluster_tests::cluster::{change_file, node_file};
 use evenkeel_cluster_tests::http::{list_tables, now_s};
 use evenkeel_cluster_tests::{Dev, Http, binary, data_directory};
 use evenkeel_model::hex::Hex;
@@ -44,23 +45,17 @@ fn unpack(archive: impl Read, to: &Path) -> PathBuf {
 
 /// Other clusters from the same archive may run beside this one: none may take another's node for its own.
 fn give_free_ports(data: &Path) {
-    let files: Vec<PathBuf> = (1..=3).map(|node| data.join(format!("node-{node}/node.toml"))).collect();
-    let mut configurations: Vec<toml::Table> = files.iter().map(|file| read_toml(file)).collect();
     let sockets = [(); 3].map(|()| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("there are free ports"));
-    for (file, configuration) in files.iter().zip(&mut configurations) {
-        let nodes = configuration["cluster"]["nodes"].as_array_mut().expect("a list of nodes");
-        assert_eq!(nodes.len(), sockets.len());
-        for (node, socket) in nodes.iter_mut().zip(&sockets) {
-            let port = socket.local_addr().expect("it is bound").port();
-            node.as_table_mut().expect("a node").insert("port".to_owned(), i64::from(port).into());
-        }
-        fs::write(file, configuration.to_string()).expect("it was unpacked here");
+    for id in 1..=3 {
+        change_file(&node_file(data, id), |configuration| {
+            let nodes = configuration["cluster"]["nodes"].as_array_mut().expect("a list of nodes");
+            assert_eq!(nodes.len(), sockets.len());
+            for (node, socket) in nodes.iter_mut().zip(&sockets) {
+                let port = socket.local_addr().expect("it is bound").port();
+                node.as_table_mut().expect("a node").insert("port".to_owned(), i64::from(port).into());
+            }
+        });
     }
-}
-
-fn read_toml(path: &Path) -> toml::Table {
-    let text = fs::read_to_string(path).expect("a node has its configuration");
-    text.parse().unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
 /// Every item with its table, as text.

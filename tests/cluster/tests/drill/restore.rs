@@ -4,6 +4,7 @@
 use super::{CUT_WITHIN, LOOK_PAUSE, SENT_EVERY, archive_at, protect, server, text};
 use evenkeel_client::{AttributeValue, Attributes, Client, Number};
 use evenkeel_cluster_tests::binary::printed;
+use evenkeel_cluster_tests::cluster::cluster_id;
 use evenkeel_cluster_tests::{Cluster, Random, binary, data_directory};
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::Write as _;
@@ -187,13 +188,6 @@ fn moment(second: u64) -> String {
     String::from_utf8(output.stdout).expect("text").trim().to_owned()
 }
 
-/// The id of the cluster in a directory.
-pub fn id_of(data: &Path) -> String {
-    let text = std::fs::read_to_string(data.join("node-1/node.toml")).expect("each node has its file");
-    let node: toml::Table = text.parse().expect("it is TOML");
-    node["cluster"]["id"].as_str().expect("every cluster has one").to_owned()
-}
-
 /// Begins to bring a cluster back, and ends that while the first table is being made.
 async fn interrupt(restore: &[&str], client: &Client) {
     let (began, mut attempt) = (Instant::now(), Box::pin(printed(restore)));
@@ -241,7 +235,7 @@ async fn a_million_items_come_back_to_a_second_and_again_when_their_cluster_is_l
     }
     // The catalogue is not asked for. It is sent when its time has come.
     sleep(4 * SENT_EVERY).await;
-    let lost = id_of(data);
+    let lost = cluster_id(data);
     for process in 0..cluster.process_count() {
         cluster.kill(process).await;
     }

@@ -8,6 +8,7 @@ mod source;
 
 use super::{CUT_WITHIN, archive, text};
 use evenkeel_cluster_tests::binary::{printed, run};
+use evenkeel_cluster_tests::cluster::cluster_id;
 use evenkeel_cluster_tests::{Cluster, Random, binary, data_directory};
 use evenkeel_model::time::time_text;
 use history::{Content, History, now_ms};
@@ -124,7 +125,7 @@ async fn everything_advertised_restores_after_the_cluster_is_destroyed() {
     while began.elapsed().as_secs() < 60 * minutes {
         source.inject(FAULTS[random.below(FAULTS.len() as u64) as usize]).await;
     }
-    let (last_sample_ms, id) = (now_ms(), crate::restore::id_of(old.path()));
+    let (last_sample_ms, id) = (now_ms(), cluster_id(old.path()));
     let (history, advertised) = source.destroy().await;
     old.close().unwrap();
     println!("destroyed after {} acknowledged writes", history.acknowledged());

@@ -1,10 +1,11 @@
 //! `evenkeel recover` and the offline export, on the directories of 564a2dec.
 
 use super::orders::check_features;
-use super::{access_key, assert_same, content, expected, found, read_toml, stored, unpack};
+use super::{access_key, assert_same, content, expected, found, stored, unpack};
 use crate::disaster_recovery::{assert_fails, survivor};
 use evenkeel_cluster_tests::binary::printed;
 use evenkeel_cluster_tests::bit_rot::rot_leaves;
+use evenkeel_cluster_tests::cluster::change_file;
 use evenkeel_cluster_tests::http::{list_tables, now_s};
 use evenkeel_cluster_tests::processes::ChildGuard;
 use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
@@ -32,9 +33,7 @@ async fn an_interrupted_recovery_resumes_and_keeps_items_settings_users_and_back
     let (directory, new) = (data_directory(), data_directory());
     let old = unpack(stored(COMMIT, "killed.tar.zst"), directory.path());
     let file = old.join("node-2/node.toml");
-    let mut node = read_toml(&file);
-    node["archive"]["url"] = format!("file://{}/archive", old.display()).into();
-    fs::write(&file, node.to_string()).unwrap();
+    change_file(&file, |node| node["archive"]["url"] = format!("file://{}/archive", old.display()).into());
     fs::copy(old.join("users.key"), new.path().join("users.key")).unwrap();
     let before = content(&old.join("node-2"));
     let dev = Dev::start(new.path());
