@@ -15,11 +15,17 @@ pub fn evenkeel() -> &'static Path {
     })
 }
 
+/// A command of the binary with no input and piped output.
+pub fn command(arguments: &[&str]) -> Command {
+    let mut command = Command::new(evenkeel());
+    command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+}
+
 /// Runs a command of the binary to its end. The process ends if nobody waits any more.
 pub async fn run(arguments: &[&str]) -> Output {
-    let mut command = tokio::process::Command::new(evenkeel());
-    command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
-    command.output().await.expect("the program starts")
+    let mut command = tokio::process::Command::from(command(arguments));
+    command.kill_on_drop(true).output().await.expect("the program starts")
 }
 
 /// Runs a command that must succeed; yields what it printed.

@@ -10,7 +10,7 @@ use serde_json::Value;
 use std::convert::Infallible;
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::process::{Child, Command, ExitStatus, Output};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
@@ -80,15 +80,8 @@ impl Dev {
     /// How it ended, if it did so before it was ready. It is killed if it waits for somebody to accept a loss of data.
     pub fn try_start(data: &Path, arguments: &[&str]) -> Result<Dev, Exit> {
         let started = Instant::now();
-        let mut child = Command::new(binary::evenkeel())
-            .args(["dev", "--port", "0", "--data"])
-            .arg(data)
-            .args(arguments)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the binary starts");
+        let mut command = binary::command(&["dev", "--port", "0", "--data"]);
+        let mut child = command.arg(data).args(arguments).spawn().expect("the binary starts");
         let said = Arc::new(Mutex::new(String::new()));
         let (ready, is_ready) = mpsc::channel();
         let (speaking, silent) = mpsc::channel();
@@ -133,10 +126,16 @@ impl Dev {
         self.data.join("client.toml")
     }
 
+    /// A command of the binary for this cluster, with no input and piped output.
+    pub fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = binary::command(arguments);
+        command.arg("--cluster").arg(self.client_file());
+        command
+    }
+
     /// Runs a command of the binary on this cluster.
     pub fn run(&self, arguments: &[&str]) -> Output {
-        let mut command = Command::new(binary::evenkeel());
-        command.args(arguments).arg("--cluster").arg(self.client_file()).output().expect("the binary starts")
+        self.command(arguments).output().expect("the binary starts")
     }
 
     /// What such a command prints, which must succeed.
@@ -197,9 +196,7 @@ impl Dev {
 
     /// Sends a signal that ends it, and waits.
     pub fn signal(mut self, name: &str) -> Exit {
-        let kill = format!("kill -{name} {}", self.child.id());
-        let sent = Command::new("sh").args(["-c", &kill]).status().expect("sh runs");
-        assert!(sent.success(), "{kill}: {sent}");
+        crate::processes::signal(name, self.child.id());
         self.wait()
     }
 

@@ -1,27 +1,18 @@
 //! `evenkeel import` in a process of its own.
 
-use crate::{Dev, binary};
+use crate::Dev;
 use std::io::Write;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 
 /// The arguments that create a table with the keys `pk` and `sk`, both strings.
 pub const CREATE: [&str; 5] = ["--create", "--partition-key", "pk", "--sort-key", "sk"];
 
 /// Imports into a table and waits for the end; `input` is standard input.
 pub fn import(dev: &Dev, table: &str, arguments: &[&str], input: &[u8]) -> Output {
-    let mut child = Command::new(binary::evenkeel())
-        .args(["import", "--table", table, "--cluster"])
-        .arg(dev.client_file())
-        .args(arguments)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the binary starts");
-    let mut stdin = child.stdin.take().expect("piped");
+    let mut command = dev.command(&["import", "--table", table]);
+    let mut child = command.args(arguments).stdin(Stdio::piped()).spawn().expect("the binary starts");
     // An import that reads no standard input may have ended before.
-    let _ = stdin.write_all(input);
-    drop(stdin);
+    let _ = child.stdin.take().expect("piped").write_all(input);
     child.wait_with_output().expect("it is our child")
 }
 

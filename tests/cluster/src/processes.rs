@@ -1,11 +1,12 @@
 //! Processes that end with their test, signals, and the processes of `evenkeel dev --processes`: their ids, and whether
 //! the cluster is whole again.
 
-use crate::{Dev, binary};
+use crate::Dev;
 use serde_json::Value;
+use std::io::{BufRead, BufReader};
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::{Child, Command, ExitStatus};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
@@ -16,6 +17,32 @@ pub const GOES_ON_WITHIN: Duration = Duration::from_secs(60);
 
 /// A process that is killed when this is dropped.
 pub struct ChildGuard(pub Child);
+
+impl ChildGuard {
+    /// Starts a command.
+    pub fn spawn(command: &mut Command) -> ChildGuard {
+        ChildGuard(command.spawn().expect("the binary starts"))
+    }
+
+    /// Reads the first line of standard output, and closes the pipe.
+    pub fn first_line(&mut self) -> String {
+        let mut line = String::new();
+        BufReader::new(self.0.stdout.take().expect("piped")).read_line(&mut line).expect("text");
+        line
+    }
+
+    /// Waits until the process exits; panics after the timeout.
+    pub fn wait_within(&mut self, timeout: Duration) -> ExitStatus {
+        let began = Instant::now();
+        loop {
+            if let Some(status) = self.0.try_wait().expect("it is our child") {
+                return status;
+            }
+            assert!(began.elapsed() < timeout, "still running after {timeout:?}");
+            thread::sleep(Duration::from_millis(10));
+        }
+    }
+}
 
 impl Deref for ChildGuard {
     type Target = Child;
@@ -96,18 +123,12 @@ fn is_of(data: &Path, pid: u32) -> bool {
 
 /// What `evenkeel partition list` says.
 pub async fn partitions(dev: &Dev) -> Vec<Value> {
-    let client_file = dev.client_file();
+    let mut command = dev.command(&["partition", "list", "--output", "json"]);
     // Writers of the test go on meanwhile.
-    let listing = tokio::task::spawn_blocking(move || {
-        Command::new(binary::evenkeel())
-            .args(["partition", "list", "--output", "json", "--cluster"])
-            .arg(client_file)
-            .output()
-    });
+    let listing = tokio::task::spawn_blocking(move || command.output());
     let listed = listing.await.expect("it does not panic").expect("the binary starts");
     assert!(listed.status.success(), "{listed:?}");
-    let listed: Value = serde_json::from_slice(&listed.stdout).expect("JSON");
-    listed.as_array().expect("an array").clone()
+    serde_json::from_slice(&listed.stdout).expect("a JSON array")
 }
 
 /// Waits until every partition of a cluster with one table has three replicas that answer.

@@ -3,9 +3,8 @@
 use crate::binary;
 use crate::http::Http;
 use crate::processes::ChildGuard;
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 /// A running `evenkeel router`, killed when this is dropped.
 pub struct Router {
@@ -22,21 +21,13 @@ impl Router {
 
     /// The same with variables of the environment, which count more than the file.
     pub fn start_with(data: &Path, variables: &[(&str, &str)]) -> Router {
-        let mut child = Command::new(binary::evenkeel())
-            .args(["router", "--config"])
-            .arg(data.join("router.toml"))
-            .envs(variables.iter().copied())
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("the binary starts");
-        let mut line = String::new();
-        let mut output = BufReader::new(child.stdout.take().expect("piped"));
-        output.read_line(&mut line).expect("it speaks UTF-8");
-        let mut router = Router { _child: ChildGuard(child), address: String::new() };
+        let mut command = binary::command(&["router", "--config"]);
+        command.arg(data.join("router.toml")).envs(variables.iter().copied()).stderr(Stdio::inherit());
+        let mut child = ChildGuard::spawn(&mut command);
+        let line = child.first_line();
         let address = line.trim_end().strip_prefix("ready: http://");
-        router.address = address.unwrap_or_else(|| panic!("the router said {line:?}")).to_owned();
-        router
+        let address = address.unwrap_or_else(|| panic!("the router said {line:?}")).to_owned();
+        Router { _child: child, address }
     }
 
     /// Host and port of its endpoint.

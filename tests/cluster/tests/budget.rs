@@ -1,16 +1,12 @@
 //! `evenkeel bench budget` on a cluster that it starts itself.
 
 use evenkeel_cluster_tests::{binary, data_directory};
-use std::process::Command;
 
 #[test]
 fn a_budget_names_every_depth_of_puts_and_of_gets() {
     let directory = data_directory();
-    let output = Command::new(binary::evenkeel())
-        .args(["bench", "budget", "--rate", "200", "--duration", "300ms", "--data"])
-        .arg(directory.path())
-        .output()
-        .expect("the binary starts");
+    let budget = ["bench", "budget", "--rate", "200", "--duration", "300ms", "--data"];
+    let output = binary::command(&budget).arg(directory.path()).output().expect("the binary starts");
     assert!(output.status.success(), "{output:?}");
     let said = String::from_utf8(output.stdout).expect("text");
     let lines = |begin: &str| said.lines().filter(|line| line.starts_with(begin)).count();

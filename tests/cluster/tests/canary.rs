@@ -2,13 +2,13 @@
 
 use evenkeel_client::{AvailabilityRecord, EventKind, ReporterKind, now_s};
 use evenkeel_cluster_tests::cluster::read_toml;
-use evenkeel_cluster_tests::processes::KeptDown;
+use evenkeel_cluster_tests::processes::{ChildGuard, KeptDown};
 use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ const DAY_S: u64 = 86_400;
 
 /// `evenkeel canary`, killed when it is forgotten.
 struct Canary {
-    child: Child,
+    child: ChildGuard,
     admin: String,
 }
 
@@ -27,8 +27,7 @@ impl Canary {
     fn start(file: &Path) -> Canary {
         let mut command = Command::new(binary::evenkeel());
         command.args(["canary", "--attached", "--config"]).arg(file);
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the binary starts");
+        let mut child = ChildGuard::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
         let said = BufReader::new(child.stdout.take().expect("piped"));
         let admin = said
             .lines()
@@ -70,14 +69,6 @@ impl Canary {
     fn stop(mut self) -> ExitStatus {
         drop(self.child.stdin.take());
         self.child.wait().expect("it is our child")
-    }
-}
-
-impl Drop for Canary {
-    fn drop(&mut self) {
-        // Both fail only where it has ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

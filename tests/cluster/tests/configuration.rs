@@ -6,7 +6,6 @@ use evenkeel_cluster_tests::{binary, stopped_cluster};
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 use toml::Value;
@@ -24,24 +23,14 @@ struct Process {
 impl Process {
     /// Starts it and waits until it is ready.
     fn start(command: &str, file: &Path) -> Process {
-        let mut child = Command::new(binary::evenkeel())
-            .args([command, "--config"])
-            .arg(file)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the binary starts");
+        let mut child = ChildGuard::spawn(binary::command(&[command, "--config"]).arg(file));
         let errors = BufReader::new(child.stderr.take().expect("piped"));
         let (say, said) = mpsc::channel();
         // The receiver is gone when the test has ended.
         std::thread::spawn(move || errors.lines().map_while(Result::ok).try_for_each(|line| say.send(line)));
-        let mut line = String::new();
-        let mut output = BufReader::new(child.stdout.take().expect("piped"));
-        let process = Process { child: ChildGuard(child), file: file.to_owned(), said };
-        output.read_line(&mut line).expect("text");
+        let line = child.first_line();
         assert!(line.starts_with("ready"), "{}: {line:?}", file.display());
-        process
+        Process { child, file: file.to_owned(), said }
     }
 
     /// Writes another file and sends SIGHUP; waits until the process says this.

@@ -3,12 +3,11 @@
 use crate::archive::ask_until;
 use evenkeel_cluster_tests::http::create_table;
 use evenkeel_cluster_tests::import::{CREATE, assert_imported, import};
-use evenkeel_cluster_tests::{Dev, Http, binary, data_directory};
+use evenkeel_cluster_tests::{Dev, Http, data_directory};
 use flate2::Compression;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::path::Path;
-use std::process::Command;
 
 const COUNT: usize = 200;
 
@@ -280,13 +279,7 @@ async fn an_export_that_contradicts_its_manifests_fails() {
     for (case, reason) in reasons.into_iter().enumerate() {
         let name = format!("case-{case}");
         let root = bucket.join(&name);
-        let mut command = Command::new(binary::evenkeel());
-        command
-            .args(["export", "--table", "source", "--cluster"])
-            .arg(dev.client_file())
-            .arg("--dynamodb")
-            .arg(&root);
-        assert!(command.output().unwrap().status.success());
+        dev.text_of(&["export", "--table", "source", "--dynamodb", root.to_str().unwrap()]);
         let export = only(&root.join("AWSDynamoDB"));
         let data = only(&export.join("data"));
         let damaged = match case {

@@ -7,7 +7,7 @@ use hyper::{Request, StatusCode};
 use serde_json::{Value, json};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 use std::time::{Duration, Instant};
 
 const TABLE: &str = "inspected";
@@ -21,9 +21,7 @@ const BLOCK_BYTES: usize = 4096;
 const FOUND_WITHIN: Duration = Duration::from_secs(120);
 
 fn inspect(data: &Path, arguments: &[&str]) -> Output {
-    let output =
-        Command::new(binary::evenkeel()).args(["inspect", "--data"]).arg(data).args(arguments).output();
-    output.expect("the binary starts")
+    binary::command(&["inspect", "--data"]).arg(data).args(arguments).output().expect("the binary starts")
 }
 
 fn as_json(output: &Output) -> Value {

@@ -4,25 +4,17 @@
 use evenkeel_cluster_tests::processes::signal;
 use evenkeel_cluster_tests::{Dev, binary, data_directory};
 use serde_json::Value;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, ChildStderr, Command, Stdio};
+use std::process::{Child, ChildStderr};
 
 /// Items of most loads here.
 const FEW: &str = "200";
 
 /// Starts a load of so many items on this target, with more arguments.
 fn start(dev: &Dev, target: &str, items: &str, json: &Path, arguments: &[&str]) -> Child {
-    Command::new(binary::evenkeel())
-        .args(["bench", "run", "--target", target, "--items", items, "--warm-up", "0", "--cluster"])
-        .arg(dev.client_file())
-        .arg("--json")
-        .arg(json)
-        .args(arguments)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the binary starts")
+    let mut command = dev.command(&["bench", "run", "--target", target, "--items", items, "--warm-up", "0"]);
+    command.arg("--json").arg(json).args(arguments).spawn().expect("the binary starts")
 }
 
 /// Waits until it has said this on standard error; yields what follows.
@@ -78,10 +70,9 @@ fn a_cluster_that_dies_meanwhile_is_errors_and_not_a_hang() {
         let load = ["--workload", "get=1,put=1", "--rate", "100", "--duration", "4s", "--timeout", "500ms"];
         let mut bench = start(&dev, &target, FEW, &json, &load);
         // A line a second tells what has ended.
-        let mut said = wait_for(&mut bench, "/s, p50");
+        let said = wait_for(&mut bench, "/s, p50");
         dev.kill();
-        let mut rest = String::new();
-        said.read_to_string(&mut rest).expect("text");
+        let rest = std::io::read_to_string(said).expect("text");
         let output = bench.wait_with_output().expect("it is our child");
         assert!(output.status.success(), "{target}: {rest} {output:?}");
         let results = read(&json);
@@ -97,10 +88,9 @@ fn a_run_that_is_ended_while_items_are_put_is_reported_too() {
     let json = directory.path().join("run.json");
     // More items than anybody would wait for.
     let mut bench = start(&dev, "quic://", "1000000000", &json, &[]);
-    let mut said = wait_for(&mut bench, " items into ");
+    let said = wait_for(&mut bench, " items into ");
     signal("INT", bench.id());
-    let mut rest = String::new();
-    said.read_to_string(&mut rest).expect("text");
+    let rest = std::io::read_to_string(said).expect("text");
     let output = bench.wait_with_output().expect("it is our child");
     assert!(output.status.success() && rest.contains("ended early, with "), "{rest} {output:?}");
     let results = read(&json);
@@ -113,8 +103,7 @@ fn a_program_and_a_running_cluster_are_measured_in_turn() {
     let directory = data_directory();
     let dev = Dev::start(&directory.path().join("data"));
     let json = directory.path().join("ab.json");
-    let output = Command::new(binary::evenkeel())
-        .args(["bench", "ab"])
+    let output = binary::command(&["bench", "ab"])
         .arg(binary::evenkeel())
         .arg(format!("http://{}", dev.address()))
         .args(["--rounds", "2", "--duration", "400ms", "--warm-up", "0", "--rate", "100", "--items", "50"])
@@ -135,23 +124,19 @@ fn a_program_and_a_running_cluster_are_measured_in_turn() {
 fn a_rate_that_holds_is_found() {
     let directory = data_directory();
     let dev = Dev::start(&directory.path().join("data"));
-    let output = Command::new(binary::evenkeel())
-        .args(["bench", "knee", "--target", &format!("http://{}", dev.address()), "--items", "50"])
-        // Everything is fast enough, so that only the number of requests counts.
-        .args([
-            "--limit",
-            "1h",
-            "--rate",
-            "400",
-            "--duration",
-            "200ms",
-            "--warm-up",
-            "0",
-            "--concurrency",
-            "8",
-        ])
-        .output()
-        .expect("the binary starts");
+    let output = binary::command(&[
+        "bench",
+        "knee",
+        "--target",
+        &format!("http://{}", dev.address()),
+        "--items",
+        "50",
+    ])
+    // Everything is fast enough, so that only the number of requests counts.
+    .args(["--limit", "1h"])
+    .args(["--rate", "400", "--duration", "200ms", "--warm-up", "0", "--concurrency", "8"])
+    .output()
+    .expect("the binary starts");
     let report = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && report.contains("operations per second keep the p99"), "{output:?}");
     dev.stop();

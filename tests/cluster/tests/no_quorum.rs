@@ -5,14 +5,11 @@ use evenkeel_cluster_tests::processes::GOES_ON_WITHIN;
 use evenkeel_cluster_tests::{Cluster, Http, binary, data_directory};
 use hyper::Request;
 use serde_json::{Value, json};
-use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 
 fn spawn(arguments: &[&str]) -> Child {
-    let mut command = Command::new(binary::evenkeel());
-    command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    command.kill_on_drop(true).spawn().expect("the program starts")
+    Command::from(binary::command(arguments)).kill_on_drop(true).spawn().expect("the program starts")
 }
 
 /// Waits for a line with this text; returns what follows it.

@@ -5,10 +5,8 @@ use evenkeel_cluster_tests::processes::ChildGuard;
 use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
 use serde_json::{Value, json};
 use std::fs;
-use std::io::{BufRead, BufReader, Read};
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// Far more than reports and the last members of a new table take on a busy machine.
@@ -113,42 +111,14 @@ fn write_fourth(data: &Path) -> PathBuf {
     path
 }
 
-/// A process of `evenkeel node`, killed when it is forgotten.
-struct Node(ChildGuard);
-
-impl Node {
-    fn start(file: &Path) -> Node {
-        let mut command = Command::new(binary::evenkeel());
-        command.args(["node", "--config"]).arg(file);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        Node(ChildGuard(command.spawn().expect("the binary starts")))
-    }
-
-    /// The exit status, and everything that it says on standard error, once it has ended by itself.
-    fn last_words(mut self) -> (Option<i32>, String) {
-        let began = Instant::now();
-        let status = loop {
-            if let Some(status) = self.0.try_wait().expect("it is our child") {
-                break status;
-            }
-            assert!(began.elapsed() < SHOWN_WITHIN, "it still runs");
-            std::thread::sleep(Duration::from_millis(10));
-        };
-        let mut said = String::new();
-        self.0.stderr.take().expect("piped").read_to_string(&mut said).expect("text");
-        (status.code(), said)
-    }
-}
-
 #[test]
 fn a_node_joins_by_any_other_one_and_leaves_for_good_when_it_holds_nothing() {
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     let file = write_fourth(directory.path());
-    let mut fourth = Node::start(&file);
-    let mut line = String::new();
-    BufReader::new(fourth.0.stdout.take().expect("piped")).read_line(&mut line).expect("text");
-    assert_eq!(line, "ready\n");
+    let start_fourth = || ChildGuard::spawn(binary::command(&["node", "--config"]).arg(&file));
+    let mut fourth = start_fourth();
+    assert_eq!(fourth.first_line(), "ready\n");
     until_status(&dev, |status| status["nodes"].as_array().is_some_and(|nodes| nodes.len() == 4));
 
     let drained = dev.json_of(&["node", "drain", "4", "--wait"]);
@@ -156,7 +126,9 @@ fn a_node_joins_by_any_other_one_and_leaves_for_good_when_it_holds_nothing() {
     drop(fourth);
     assert_eq!(dev.json_of(&["node", "remove", "4"])["life"], "gone");
     assert_eq!(dev.json_of(&["node", "list"]).as_array().map(Vec::len), Some(3));
-    let (status, said) = Node::start(&file).last_words();
+    let mut removed = start_fourth();
+    let status = removed.wait_within(SHOWN_WITHIN).code();
+    let said = std::io::read_to_string(removed.stderr.take().expect("piped")).expect("text");
     assert_eq!(status, Some(3), "{said}");
     assert!(said.contains("node 4 was permanently removed from the cluster"), "{said}");
 }

@@ -1,23 +1,17 @@
 //! What a command does when nobody reads what it prints: `evenkeel dev | head -1`.
 
 use evenkeel_cluster_tests::import::CREATE;
-use evenkeel_cluster_tests::processes::signal;
+use evenkeel_cluster_tests::processes::{ChildGuard, signal};
 use evenkeel_cluster_tests::{Dev, Http, binary, data_directory};
-use std::io::{BufRead, BufReader, Read, Write};
-use std::process::{Command, Output, Stdio};
+use std::io::Write;
+use std::process::{Output, Stdio};
 
 /// Runs a command whose standard output, and standard error if `both`, is a pipe that nobody reads.
 fn unread(dev: &Dev, arguments: &[&str], both: bool, input: &[u8]) -> Output {
     let closed = || Stdio::from(std::io::pipe().expect("the system has pipes").1);
-    let mut child = Command::new(binary::evenkeel())
-        .args(arguments)
-        .arg("--cluster")
-        .arg(dev.client_file())
-        .stdin(Stdio::piped())
-        .stdout(closed())
-        .stderr(if both { closed() } else { Stdio::piped() })
-        .spawn()
-        .expect("the binary starts");
+    let mut command = dev.command(arguments);
+    command.stdin(Stdio::piped()).stdout(closed()).stderr(if both { closed() } else { Stdio::piped() });
+    let mut child = command.spawn().expect("the binary starts");
     child.stdin.take().expect("piped").write_all(input).expect("it reads");
     child.wait_with_output().expect("it is our child")
 }
@@ -45,21 +39,13 @@ async fn a_reader_that_has_seen_enough_stops_no_command() {
 #[tokio::test]
 async fn dev_goes_on_serving_when_only_its_first_line_is_read() {
     let directory = data_directory();
-    let mut dev = Command::new(binary::evenkeel())
-        .args(["dev", "--port", "0", "--data"])
-        .arg(directory.path())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the binary starts");
-    let mut line = String::new();
-    BufReader::new(dev.stdout.take().expect("piped")).read_line(&mut line).expect("it says where it is");
+    let mut dev = ChildGuard::spawn(binary::command(&["dev", "--port", "0", "--data"]).arg(directory.path()));
+    let line = dev.first_line();
     let address = line.trim().strip_prefix("ready: http://").expect("the first line is for programs");
     let mut http = Http::connect(address).await.expect("it serves");
     http.create_table("voyages", &[("ship", "S")]).await;
     assert_eq!(http.count("voyages").await, 0);
     signal("TERM", dev.id());
-    let mut said = String::new();
-    dev.stderr.take().expect("piped").read_to_string(&mut said).expect("text");
+    let said = std::io::read_to_string(dev.stderr.take().expect("piped")).expect("text");
     assert_eq!((dev.wait().expect("it is our child").code(), said.trim()), (Some(0), "stopping"));
 }

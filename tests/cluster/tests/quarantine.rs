@@ -9,7 +9,7 @@ use evenkeel_cluster_tests::{Dev, binary, data_directory};
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 const TABLE: &str = "poisoned";
@@ -48,8 +48,7 @@ async fn until(what: &str, mut is_done: impl FnMut() -> bool) {
 
 /// Forces flushes of a partition until the cluster has logged this many panics.
 async fn crash(dev: &Dev, id: &str, panics: usize) {
-    let mut command = Command::new(binary::evenkeel());
-    command.args(["partition", "scrub", id, "--cluster"]).arg(dev.client_file());
+    let mut command = dev.command(&["partition", "scrub", id]);
     let mut scrub = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
     until("a panic", || {
         if scrub.try_wait().unwrap().is_some() {

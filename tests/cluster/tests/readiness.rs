@@ -8,7 +8,7 @@ use evenkeel_local::ca::{CertificateAuthority, Owner, Validity};
 use evenkeel_local::certificates;
 use evenkeel_model::NodeId;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -33,8 +33,7 @@ impl Process {
 
     /// Waits until it says that it is ready.
     fn ready(mut self) -> Process {
-        let mut line = String::new();
-        BufReader::new(self.child.stdout.take().expect("piped")).read_line(&mut line).expect("text");
+        let line = self.child.first_line();
         assert!(line.starts_with("ready"), "it said {line:?}");
         self
     }
@@ -152,8 +151,7 @@ fn nobody_is_ready_whose_certificate_has_expired() {
         assert!(reason.starts_with("not ready: no partition on this node has a leader"), "{reason}");
         assert!(reason.lines().any(|line| line.contains(".pem expired on 2020-01-01: ")), "{reason}");
     }
-    let mut router = Command::new(binary::evenkeel());
-    let ended = router.arg("router").arg("--config").arg(cluster.join("router.toml")).output();
+    let ended = binary::command(&["router", "--config"]).arg(cluster.join("router.toml")).output();
     let ended = ended.expect("the binary starts");
     assert!(
         !ended.status.success() && ended.stdout.is_empty(),
@@ -282,8 +280,7 @@ fn a_second_router_on_a_taken_admin_port_does_not_start() {
     let dev = Dev::start(cluster);
     let taken = TcpListener::bind("127.0.0.1:0").expect("there are free ports");
     let file = router_file(cluster, taken.local_addr().expect("it listens"));
-    let mut command = Command::new(binary::evenkeel());
-    let output = command.args(["router", "--config"]).arg(file).output().expect("the binary starts");
+    let output = binary::command(&["router", "--config"]).arg(file).output().expect("the binary starts");
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0), "{said}");
     assert!(

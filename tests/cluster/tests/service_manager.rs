@@ -5,7 +5,7 @@ use evenkeel_cluster_tests::{Dev, binary, data_directory};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -30,15 +30,10 @@ impl Service {
         let address = SocketAddr::from_abstract_name(&name).expect("the name is short");
         let socket = UnixDatagram::bind_addr(&address).expect("nobody else has the name");
         socket.set_read_timeout(Some(HEARD_WITHIN)).expect("it is a socket");
-        let child = Command::new(binary::evenkeel())
-            .args([command, "--config"])
-            .arg(file)
-            .env("NOTIFY_SOCKET", format!("@{name}"))
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .spawn()
-            .expect("the binary starts");
-        Service { child: ChildGuard(child), socket }
+        let mut command = binary::command(&[command, "--config"]);
+        command.arg(file).env("NOTIFY_SOCKET", format!("@{name}"));
+        command.stdout(Stdio::null()).stderr(Stdio::inherit());
+        Service { child: ChildGuard::spawn(&mut command), socket }
     }
 
     /// Waits until the process says this.

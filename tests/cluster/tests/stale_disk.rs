@@ -2,12 +2,12 @@
 //! acknowledged is still there when the others are back.
 
 use evenkeel_client::Client;
-use evenkeel_cluster_tests::processes::signal;
+use evenkeel_cluster_tests::processes::{ChildGuard, signal};
 use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
 use evenkeel_model::{AttributeValue, Attributes, Number};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 const TABLE: &str = "kept";
@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One process of `evenkeel node`, killed when it is forgotten.
 struct Node {
-    child: Child,
+    child: ChildGuard,
     said: PathBuf,
 }
 
@@ -26,15 +26,10 @@ impl Node {
     fn start(data: &Path, id: u32) -> Node {
         let said = data.join(format!("node-{id}.said"));
         let output = File::create(&said).expect("a file in the directory of the test");
-        let child = Command::new(binary::evenkeel())
-            .args(["node", "--config"])
-            .arg(directory(data, id).join("node.toml"))
-            .stdin(Stdio::null())
-            .stdout(output.try_clone().expect("one more handle"))
-            .stderr(output)
-            .spawn()
-            .expect("the binary starts");
-        Node { child, said }
+        let mut command = binary::command(&["node", "--config"]);
+        command.arg(directory(data, id).join("node.toml"));
+        command.stdout(output.try_clone().expect("one more handle")).stderr(output);
+        Node { child: ChildGuard::spawn(&mut command), said }
     }
 
     fn said(&self) -> String {
@@ -65,9 +60,6 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // Both fail only where it has ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
         if std::thread::panicking() {
             eprintln!("{} says:\n{}", self.said.display(), self.said());
         }

@@ -1,21 +1,20 @@
 //! Nodes that wait for others at their start: they say so, and they end when they are told to.
 
+use evenkeel_cluster_tests::processes::ChildGuard;
 use evenkeel_cluster_tests::{binary, processes, stopped_cluster};
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::process::ExitStatus;
+use std::time::Duration;
 
 const ENDED_WITHIN: Duration = Duration::from_secs(30);
 
-fn spawn(arguments: &[&str], path: &Path) -> Child {
-    let mut command = Command::new(binary::evenkeel());
-    command.args(arguments).arg(path).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    command.spawn().expect("the binary starts")
+fn spawn(arguments: &[&str], path: &Path) -> ChildGuard {
+    ChildGuard::spawn(binary::command(arguments).arg(path))
 }
 
 /// Reads standard error until a line says this.
-fn await_line(child: &mut Child, wanted: &str) -> String {
+fn await_line(child: &mut ChildGuard, wanted: &str) -> String {
     let lines = BufReader::new(child.stderr.take().expect("piped")).lines();
     let mut lines = lines.map_while(Result::ok);
     let line = lines.find(|line| line.contains(wanted)).unwrap_or_else(|| panic!("it never said {wanted:?}"));
@@ -24,19 +23,9 @@ fn await_line(child: &mut Child, wanted: &str) -> String {
     line
 }
 
-fn signal(child: &mut Child, name: &str) -> ExitStatus {
+fn signal(child: &mut ChildGuard, name: &str) -> ExitStatus {
     processes::signal(name, child.id());
-    let began = Instant::now();
-    loop {
-        if let Some(status) = child.try_wait().expect("it is our child") {
-            return status;
-        }
-        if began.elapsed() > ENDED_WITHIN {
-            child.kill().expect("it runs");
-            panic!("it still ran {} s after SIG{name}", ENDED_WITHIN.as_secs());
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    child.wait_within(ENDED_WITHIN)
 }
 
 /// A node without its disk must be taken in again before it is ready.
@@ -54,8 +43,7 @@ fn a_node_says_for_whom_it_waits_and_ends_when_it_is_told_to() {
         let named = ["no response from node 2 (127.0.0.1:", " and node 3 (127.0.0.1:"];
         assert!(named.iter().all(|part| line.contains(part)), "{line}");
         assert_eq!(signal(&mut node, name).code(), Some(0), "SIG{name}");
-        let mut said = String::new();
-        node.stdout.take().expect("piped").read_to_string(&mut said).expect("text");
+        let said = std::io::read_to_string(node.stdout.take().expect("piped")).expect("text");
         assert!(!said.contains("ready"), "{said}");
     }
 }

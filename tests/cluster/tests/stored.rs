@@ -24,7 +24,6 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read};
 use std::net::{Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 /// Where `dev` of that commit had its data, in the archive.
 const DATA: &str = "evenkeel-data";
@@ -190,8 +189,7 @@ fn what_a_later_version_has_closed_to_this_one_is_refused_and_not_touched() {
     let closed = fs::read_to_string(&store).expect("every node has one") + "format = 2\n";
     fs::write(&store, closed).expect("it is ours");
     let before = content(&node);
-    let started =
-        Command::new(binary::evenkeel()).args(["node", "--config"]).arg(node.join("node.toml")).output();
+    let started = binary::command(&["node", "--config"]).arg(node.join("node.toml")).output();
     let started = started.expect("the binary starts");
     let said = String::from_utf8_lossy(&started.stderr);
     assert_eq!(started.status.code(), Some(1), "{said}");

@@ -97,10 +97,8 @@ impl Upgraded {
 
     async fn versions(&self) -> String {
         let file = self.cluster.data.join("client.toml");
-        let arguments = ["node", "versions", "--cluster"].map(OsStr::new);
-        let said = output(binary::evenkeel(), &[&arguments[..], &[file.as_os_str()]].concat()).await;
-        assert!(said.status.success(), "{said:?}");
-        String::from_utf8(said.stdout).expect("text")
+        let arguments = ["node", "versions", "--cluster", file.to_str().expect("text")];
+        timeout(TIMEOUT, binary::printed(&arguments)).await.expect("it ends")
     }
 
     /// Starts a program that cannot read the log of the first node on a copy of its directory.

@@ -4,11 +4,11 @@
 
 use evenkeel_client::{Client, Error};
 use evenkeel_cluster_tests::processes::{GOES_ON_WITHIN, partitions, pid, signal, until_whole};
-use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
+use evenkeel_cluster_tests::{Dev, data_directory, native};
 use evenkeel_model::{AttributeValue, Attributes, Number};
 use serde_json::json;
 use std::io::Write;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -160,14 +160,8 @@ async fn an_import_passes_while_nodes_are_killed_and_come_back_in_turn() {
     let mut http = dev.http().await;
     http.create_table(TABLE, &[("k", "S")]).await;
     until_whole(&dev).await;
-    let mut import = Command::new(binary::evenkeel())
-        .args(["import", "--table", TABLE, "-", "--cluster"])
-        .arg(dev.client_file())
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the binary starts");
+    let mut command = dev.command(&["import", "--table", TABLE, "-"]);
+    let mut import = command.stdin(Stdio::piped()).spawn().expect("the binary starts");
     let mut input = import.stdin.take().expect("piped");
     let mut next = 0..;
     let mut feed = || {

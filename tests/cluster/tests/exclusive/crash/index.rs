@@ -1,11 +1,11 @@
 //! A package index through `evenkeel import`: counted, read back equal, and again over a kill.
 
-use evenkeel_cluster_tests::{Dev, Http, Random, binary, data_directory, native};
+use evenkeel_cluster_tests::{Dev, Http, Random, data_directory, native};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Command, Output};
 
 /// The sort key, joined from two fields of a stanza.
 const SORT_KEY: &str = "Version/Architecture";
@@ -147,22 +147,11 @@ fn item(stanza: &Stanza) -> ((String, String), Value) {
 }
 
 fn import(dev: &Dev, table: &str, file: &Path, acknowledged: Option<&Path>) -> Child {
-    let mut command = Command::new(binary::evenkeel());
-    command.args([
-        "import",
-        "--table",
-        table,
-        "--create",
-        "--partition-key",
-        "Package",
-        "--sort-key",
-        SORT_KEY,
-    ]);
-    command.arg("--cluster").arg(dev.client_file()).arg(file);
+    let mut command = dev.command(&["import", "--table", table, "--create"]);
+    command.args(["--partition-key", "Package", "--sort-key", SORT_KEY]).arg(file);
     if let Some(list) = acknowledged {
         command.arg("--acknowledged").arg(list);
     }
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command.spawn().expect("the binary starts")
 }
 
