@@ -54,10 +54,8 @@ impl Applications {
         let mut sums = Vec::new();
         for (client, tally) in self.clients.into_iter().enumerate() {
             let sum = tally.await.expect("an application sees no other errors");
-            let get = json!({ "TableName": TABLE, "Key": key(client), "ConsistentRead": true });
-            let found = http.call("GetItem", get).await;
-            let (found, acknowledged) = (&found["Item"]["tally"]["N"], sum.to_string());
-            assert_eq!(*found, acknowledged, "client {client}: each request counts once");
+            let found = http.get(TABLE, key(client)).await;
+            assert_eq!(found["tally"]["N"], sum.to_string(), "client {client}: each request counts once");
             sums.push(sum);
         }
         sums

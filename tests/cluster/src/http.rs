@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use evenkeel_authentication::{AccessKey, sign};
 use evenkeel_http::Connection;
+use evenkeel_model::limits::BATCH_WRITE_ITEMS_MAX;
 use http_body_util::Full;
 use hyper::header::HeaderValue;
 use hyper::{HeaderMap, Request, StatusCode};
@@ -38,13 +39,16 @@ pub struct Answer {
 /// Why there was no answer.
 pub type NoAnswer = Box<dyn Error + Send + Sync>;
 
-/// What names an operation. Those on streams belong to an interface of their own.
-fn target(operation: &str) -> String {
+/// A request with the headers of an operation. Those on streams belong to an API of their own.
+pub fn post(uri: &str, host: &str, operation: &str) -> hyper::http::request::Builder {
     let api = match operation {
         "ListStreams" | "DescribeStream" | "GetShardIterator" | "GetRecords" => "DynamoDBStreams_20120810",
         _ => "DynamoDB_20120810",
     };
-    format!("{api}.{operation}")
+    Request::post(uri)
+        .header("host", host)
+        .header("content-type", "application/x-amz-json-1.0")
+        .header("x-amz-target", format!("{api}.{operation}"))
 }
 
 impl Http {
@@ -77,11 +81,8 @@ impl Http {
     /// # Errors
     /// Why there is no whole answer.
     pub async fn send(&mut self, operation: &str, body: Bytes) -> Result<Answer, NoAnswer> {
-        let request = Request::post(format!("http://{}/", self.authority))
-            .header("host", &self.authority)
-            .header("content-type", "application/x-amz-json-1.0")
-            .header("x-amz-target", target(operation))
-            .body(Full::new(body))?;
+        let uri = format!("http://{}/", self.authority);
+        let request = post(&uri, &self.authority, operation).body(Full::new(body))?;
         self.request(request).await
     }
 
@@ -119,11 +120,8 @@ impl Http {
     pub async fn create_table(&mut self, name: &str, keys: &[(&str, &str)]) -> Vec<String> {
         let created = self.call("CreateTable", create_table(name, keys)).await;
         let mut seen = vec![status_of(&created["TableDescription"])];
-        for status in self.wait_until_active(name).await {
-            if seen.last() != Some(&status) {
-                seen.push(status);
-            }
-        }
+        seen.extend(self.wait_until_active(name).await);
+        seen.dedup();
         seen
     }
 
@@ -151,6 +149,26 @@ impl Http {
         let described = json!({ "TableName": name });
         while self.try_call("DescribeTable", &described).await.expect("an answer").status == StatusCode::OK {
             assert!(Instant::now() < deadline, "table {name} is still there after 30 s");
+        }
+    }
+
+    /// Writes an item.
+    pub async fn put(&mut self, table: &str, item: &Value) {
+        self.call("PutItem", json!({ "TableName": table, "Item": item })).await;
+    }
+
+    /// Reads an item consistently; null if there is none.
+    pub async fn get(&mut self, table: &str, key: Value) -> Value {
+        let request = json!({ "TableName": table, "Key": key, "ConsistentRead": true });
+        self.call("GetItem", request).await["Item"].take()
+    }
+
+    /// Writes items in batches, none of which may leave an item unprocessed.
+    pub async fn put_all(&mut self, table: &str, items: impl Iterator<Item = Value>) {
+        let puts: Vec<Value> = items.map(|item| json!({ "PutRequest": { "Item": item } })).collect();
+        for batch in puts.chunks(BATCH_WRITE_ITEMS_MAX) {
+            let answer = self.call("BatchWriteItem", json!({ "RequestItems": { table: batch } })).await;
+            assert_eq!(answer["UnprocessedItems"], json!({}));
         }
     }
 
@@ -194,10 +212,7 @@ pub fn attempt(
     number: u32,
     body: &Value,
 ) -> Request<Full<Bytes>> {
-    Request::post(format!("http://{authority}/"))
-        .header("host", authority)
-        .header("content-type", "application/x-amz-json-1.0")
-        .header("x-amz-target", format!("DynamoDB_20120810.{operation}"))
+    post(&format!("http://{authority}/"), authority, operation)
         .header("amz-sdk-invocation-id", id)
         .header("amz-sdk-request", format!("attempt={number}; max=3"))
         .body(Full::new(Bytes::from(body.to_string())))
@@ -237,13 +252,8 @@ pub async fn signed(
     at_s: i64,
 ) -> Answer {
     let body = Bytes::from(body.to_string());
-    let (mut parts, ()) = Request::post("/")
-        .header("host", "localhost")
-        .header("content-type", "application/x-amz-json-1.0")
-        .header("x-amz-target", format!("DynamoDB_20120810.{operation}"))
-        .body(())
-        .expect("a well-formed request")
-        .into_parts();
+    let request = post("/", "localhost", operation).body(());
+    let (mut parts, ()) = request.expect("a well-formed request").into_parts();
     sign(&mut parts, &body, key, token, "eu-west-1", at_s).expect("plain characters");
     http.request(Request::from_parts(parts, Full::new(body))).await.expect("an answer")
 }

@@ -23,13 +23,8 @@ fn named(table: &str) -> Value {
 
 /// Writes all items, in this state.
 async fn write(http: &mut Http, state: &str) {
-    let put = |number: usize| {
-        let item = json!({ "id": { "S": format!("order-{number}") }, "state": { "S": state } });
-        json!({ "PutRequest": { "Item": item } })
-    };
-    let puts: Vec<Value> = (0..ITEMS).map(put).collect();
-    let answer = http.call("BatchWriteItem", json!({ "RequestItems": { TABLE: puts } })).await;
-    assert_eq!(answer["UnprocessedItems"], json!({}));
+    let item = |number| json!({ "id": { "S": format!("order-{number}") }, "state": { "S": state } });
+    http.put_all(TABLE, (0..ITEMS).map(item)).await;
 }
 
 async fn read(http: &mut Http, table: &str) -> Items {
@@ -38,11 +33,16 @@ async fn read(http: &mut Http, table: &str) -> Items {
     items.into_iter().map(|item| (id(&item), item)).collect()
 }
 
-/// What a table holds as soon as it is ACTIVE.
-async fn read_restored(http: &mut Http, table: &str) -> Items {
-    let is_active = |answer: &Value| answer["Table"]["TableStatus"] == "ACTIVE";
-    ask_until(http, "DescribeTable", &named(table), is_active).await;
-    read(http, table).await
+/// Waits until a table is ACTIVE.
+async fn until_active(http: &mut Http, table: &str) {
+    ask_until(http, "DescribeTable", &named(table), |answer| answer["Table"]["TableStatus"] == "ACTIVE")
+        .await;
+}
+
+/// Restores a backup, and waits until the new table is ACTIVE.
+pub async fn restore_backup(http: &mut Http, arn: &Value, table: &str) {
+    http.call("RestoreTableFromBackup", json!({ "BackupArn": arn, "TargetTableName": table })).await;
+    until_active(http, table).await;
 }
 
 /// Asks until the answer says what is wanted.
@@ -106,13 +106,13 @@ async fn a_table_comes_back_from_a_second_from_a_backup_and_from_an_export() {
     let from_backup = json!({ "BackupArn": details["BackupArn"], "TargetTableName": "from-backup" });
     http.call("RestoreTableFromBackup", from_backup).await;
     for (table, expected) in [("from-moment", &placed), ("from-backup", &paid)] {
-        assert_eq!(&read_restored(http, table).await, expected, "{table}");
+        until_active(http, table).await;
+        assert_eq!(&read(http, table).await, expected, "{table}");
     }
     // The archive may have nothing of such a table yet.
     let made = http.call("CreateBackup", json!({ "TableName": "from-backup", "BackupName": "again" })).await;
-    let again = json!({ "BackupArn": made["BackupDetails"]["BackupArn"], "TargetTableName": "from-copy" });
-    http.call("RestoreTableFromBackup", again).await;
-    assert_eq!(read_restored(http, "from-copy").await, paid);
+    restore_backup(http, &made["BackupDetails"]["BackupArn"], "from-copy").await;
+    assert_eq!(read(http, "from-copy").await, paid);
     http.call("DeleteBackup", backup.clone()).await;
     assert_eq!(http.refused("DescribeBackup", backup).await.0, "BackupNotFoundException");
 

@@ -1,9 +1,9 @@
 //! A directory archive that is unmounted, unreachable, damaged or lost. Each node reaches it by a link of its own.
 
-use crate::archive::ask_until;
+use crate::archive::restore_backup;
 use evenkeel_cluster_tests::binary::{printed, run};
 use evenkeel_cluster_tests::{Cluster, binary, data_directory};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -42,10 +42,7 @@ async fn write(cluster: &Cluster, id: &str) {
 async fn restored_count(cluster: &Cluster, name: &str) -> u64 {
     let http = &mut cluster.http().await;
     let made = http.call("CreateBackup", json!({ "TableName": TABLE, "BackupName": name })).await;
-    let restore = json!({ "BackupArn": made["BackupDetails"]["BackupArn"], "TargetTableName": name });
-    http.call("RestoreTableFromBackup", restore).await;
-    let is_active = |answer: &Value| answer["Table"]["TableStatus"] == "ACTIVE";
-    ask_until(http, "DescribeTable", &json!({ "TableName": name }), is_active).await;
+    restore_backup(http, &made["BackupDetails"]["BackupArn"], name).await;
     http.count(name).await
 }
 

@@ -7,8 +7,6 @@ use std::time::{Duration, Instant};
 
 const TABLE: &str = "rotten";
 const ITEMS: usize = 1_500;
-/// The most that one request takes.
-const BATCH: usize = 25;
 /// Far more than copies of a few megabytes take.
 const REPAIRED_WITHIN: Duration = Duration::from_secs(120);
 
@@ -23,9 +21,7 @@ async fn read_all(http: &mut Http) {
     for number in 0..ITEMS {
         let key = json!({ "k": { "S": format!("key {number}") } });
         // Any answer but success fails the test.
-        let found =
-            http.call("GetItem", json!({ "TableName": TABLE, "Key": key, "ConsistentRead": true })).await;
-        assert_eq!(found["Item"]["number"]["N"], number.to_string());
+        assert_eq!(http.get(TABLE, key).await["number"]["N"], number.to_string());
     }
 }
 
@@ -36,20 +32,14 @@ async fn a_node_whose_leaves_all_rot_fails_no_request_and_is_whole_again() {
     let dev = Dev::start(data);
     let mut http = dev.http().await;
     http.create_table(TABLE, &[("k", "S")]).await;
-    let numbers: Vec<usize> = (0..ITEMS).collect();
-    for batch in numbers.chunks(BATCH) {
-        let put = |number: &usize| {
-            let item = json!({
-                "k": { "S": format!("key {number}") },
-                "number": { "N": number.to_string() },
-                "body": { "S": "x".repeat(1_000) },
-            });
-            json!({ "PutRequest": { "Item": item } })
-        };
-        let puts: Vec<Value> = batch.iter().map(put).collect();
-        let answer = http.call("BatchWriteItem", json!({ "RequestItems": { TABLE: puts } })).await;
-        assert_eq!(answer["UnprocessedItems"], json!({}));
-    }
+    let item = |number: usize| {
+        json!({
+            "k": { "S": format!("key {number}") },
+            "number": { "N": number.to_string() },
+            "body": { "S": "x".repeat(1_000) },
+        })
+    };
+    http.put_all(TABLE, (0..ITEMS).map(item)).await;
     // It merges all of it into trees; a start afterwards has none of them in memory.
     let (found, are_equal) = scrub(&dev);
     assert!(are_equal, "{found}");

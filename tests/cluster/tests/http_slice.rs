@@ -19,16 +19,6 @@ fn key(partition: &str, sort: &str) -> Value {
     json!({ "pk": text(partition), "sk": text(sort) })
 }
 
-async fn put(http: &mut Http, table: &str, item: &Value) {
-    http.call("PutItem", json!({ "TableName": table, "Item": item })).await;
-}
-
-async fn get(http: &mut Http, table: &str, key: Value) -> Value {
-    let mut answer =
-        http.call("GetItem", json!({ "TableName": table, "Key": key, "ConsistentRead": true })).await;
-    answer["Item"].take()
-}
-
 #[tokio::test]
 async fn a_table_is_created_described_listed_deleted_and_created_again() {
     let directory = data_directory();
@@ -52,7 +42,7 @@ async fn a_table_is_created_described_listed_deleted_and_created_again() {
     let rest = http.call("ListTables", json!({ "ExclusiveStartTableName": "beta" })).await;
     assert_eq!(rest, json!({ "TableNames": ["gamma", "orders"] }));
 
-    put(http, "orders", &key("p", "s")).await;
+    http.put("orders", &key("p", "s")).await;
     http.delete_table("orders").await;
     let (error, message) =
         http.refused("GetItem", json!({ "TableName": "orders", "Key": key("p", "s") })).await;
@@ -61,7 +51,7 @@ async fn a_table_is_created_described_listed_deleted_and_created_again() {
         ("ResourceNotFoundException", "Requested resource not found")
     );
     http.create_table("orders", &KEYS).await;
-    assert_eq!(get(http, "orders", key("p", "s")).await, Value::Null, "the new table is another one");
+    assert_eq!(http.get("orders", key("p", "s")).await, Value::Null, "the new table is another one");
     assert_eq!(http.count("orders").await, 0);
 }
 
@@ -79,13 +69,8 @@ async fn items_of_every_type_come_back_and_are_there_after_a_restart() {
         .collect();
     let keys = [("pk", AttributeValue::S("all".into())), ("sk", AttributeValue::S("types".into()))];
     items.push(data::every_type().into_iter().chain(keys).collect());
-    for batch in items.chunks(25) {
-        let writes: Vec<Value> =
-            batch.iter().map(|item| json!({ "PutRequest": { "Item": typed(item) } })).collect();
-        let answer = http.call("BatchWriteItem", json!({ "RequestItems": { "types": writes } })).await;
-        assert_eq!(answer["UnprocessedItems"], json!({}));
-    }
-    put(http, "types", &key("gone", "1")).await;
+    http.put_all("types", items.iter().map(typed)).await;
+    http.put("types", &key("gone", "1")).await;
     let old = json!({ "TableName": "types", "Key": key("gone", "1"), "ReturnValues": "ALL_OLD" });
     assert_eq!(http.call("DeleteItem", old.clone()).await["Attributes"], key("gone", "1"));
     assert_eq!(http.call("DeleteItem", old).await, json!({}), "deleting what is not there succeeds");
@@ -97,10 +82,10 @@ async fn items_of_every_type_come_back_and_are_there_after_a_restart() {
     let http = &mut dev.http().await;
     for item in &items {
         let attribute = |name| typed_value(item.get(name).expect("a key attribute"));
-        let found = get(http, "types", json!({ "pk": attribute("pk"), "sk": attribute("sk") })).await;
+        let found = http.get("types", json!({ "pk": attribute("pk"), "sk": attribute("sk") })).await;
         assert_eq!(found, typed(item));
     }
-    assert_eq!(get(http, "types", key("gone", "1")).await, Value::Null);
+    assert_eq!(http.get("types", key("gone", "1")).await, Value::Null);
     assert_eq!(http.count("types").await, items.len() as u64);
     let exit = dev.signal("INT");
     assert_eq!(exit.status.code(), Some(0), "SIGINT: {}", exit.said);
@@ -114,8 +99,8 @@ async fn query_pages_in_sort_order_both_ways_and_by_each_condition() {
     http.create_table("sorted", &KEYS).await;
     let sort = |n: usize| format!("{}/{n:03}", if n < 60 { "early" } else { "late" });
     for n in 0..100 {
-        put(http, "sorted", &key("p", &sort(n))).await;
-        put(http, "sorted", &key("other", &sort(n))).await;
+        http.put("sorted", &key("p", &sort(n))).await;
+        http.put("sorted", &key("other", &sort(n))).await;
     }
     let query = |condition: &str, values: Value, more: Value| {
         let mut body = json!({
@@ -194,7 +179,7 @@ async fn numbers_sort_by_value_to_their_38th_digit() {
     let mut random = Random::from_environment();
     ordered.extend((0..60).map(|_| random.number()));
     for number in &ordered {
-        put(http, "numbers", &json!({ "pk": { "N": "1.0" }, "sk": { "N": number.to_string() } })).await;
+        http.put("numbers", &json!({ "pk": { "N": "1.0" }, "sk": { "N": number.to_string() } })).await;
     }
     ordered.sort();
     ordered.dedup();
@@ -222,7 +207,7 @@ async fn scan_pages_by_limit_and_by_size_and_sees_each_item_once() {
         if n % 6 == 0 {
             item["large"] = text(&large);
         }
-        put(http, "scanned", &item).await;
+        http.put("scanned", &item).await;
     }
     for limit in [None, Some(1), Some(7), Some(60), Some(61)] {
         let mut body = json!({ "TableName": "scanned" });
@@ -343,7 +328,7 @@ async fn one_connection_serves_many_requests_on_http_1_and_2_and_refuses_what_is
     let mut ids = Vec::new();
     for n in 0..50 {
         for http in [&mut one, &mut two] {
-            put(http, "kept", &key("p", &n.to_string())).await;
+            http.put("kept", &key("p", &n.to_string())).await;
             let body = json!({ "TableName": "kept", "Key": key("p", &n.to_string()) });
             let answer = http.try_call("GetItem", &body).await.expect("an answer");
             answer.check();
@@ -384,8 +369,8 @@ async fn a_second_process_on_the_same_data_is_refused_and_the_first_goes_on() {
         "names the directory: {}",
         exit.said
     );
-    put(http, "guarded", &key("p", "s")).await;
-    assert_eq!(get(http, "guarded", key("p", "s")).await, key("p", "s"));
+    http.put("guarded", &key("p", "s")).await;
+    assert_eq!(http.get("guarded", key("p", "s")).await, key("p", "s"));
 }
 
 #[tokio::test]
@@ -395,7 +380,7 @@ async fn the_segments_of_a_scan_are_the_table_without_overlap() {
     let http = &mut dev.http().await;
     http.create_table("segments", &KEYS[..1]).await;
     for n in 0..60 {
-        put(http, "segments", &json!({ "pk": text(&format!("item {n}")) })).await;
+        http.put("segments", &json!({ "pk": text(&format!("item {n}")) })).await;
     }
     let mut seen = Vec::new();
     for segment in 0..7 {
@@ -430,7 +415,7 @@ async fn many_writers_of_one_counter_lose_no_increment() {
     for writer in writers {
         writer.await.expect("no writer panics");
     }
-    assert_eq!(get(http, "counters", json!({ "pk": text("a") })).await["hits"], json!({ "N": "400" }));
+    assert_eq!(http.get("counters", json!({ "pk": text("a") })).await["hits"], json!({ "N": "400" }));
 }
 
 #[tokio::test]

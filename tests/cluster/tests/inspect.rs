@@ -1,9 +1,8 @@
 //! `evenkeel inspect`: says that the files of a killed cluster are whole, and finds a byte that is not. So does the
 //! scrub of a running node.
 
-use evenkeel_cluster_tests::{Dev, Http, binary, data_directory};
-use http_body_util::Full;
-use hyper::{Request, StatusCode};
+use evenkeel_cluster_tests::{Dev, binary, data_directory};
+use hyper::StatusCode;
 use serde_json::{Value, json};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -168,11 +167,8 @@ fn blocks_with(pages: &Path, word: &str) -> Vec<u64> {
 }
 
 /// How many shards have looked at everything they store, since the start.
-async fn shards_looked_through(admin: &str) -> usize {
-    let mut http = Http::connect(admin).await.expect("the admin endpoint takes connections");
-    let request = Request::get("/metrics").header("host", admin).body(Full::default());
-    let answer = http.request(request.expect("a well-formed request")).await.expect("an answer");
-    let text = answer.text();
+async fn shards_looked_through(dev: &Dev) -> usize {
+    let text = dev.admin("/metrics").await.text();
     let rounds = text.lines().filter(|line| line.starts_with("evenkeel_scrub_rounds_total{"));
     rounds.filter(|line| !line.ends_with(" 0")).count()
 }
@@ -183,15 +179,8 @@ async fn a_first_start_tells_of_no_damage() {
     // Only one shard of each node founds the catalogue; the others write nothing of their own.
     let dev = Dev::start_with(directory.path(), &["--cores-per-node", "2"]);
     let deadline = Instant::now() + FOUND_WITHIN;
-    loop {
-        let said = dev.said();
-        let admin = said.split_once("admin:       http://").and_then(|(_, rest)| rest.split_once("/metrics"));
-        if let Some((admin, _)) = admin
-            && shards_looked_through(admin).await == 6
-        {
-            break;
-        }
-        assert!(Instant::now() < deadline, "not all shards were looked through: {said}");
+    while shards_looked_through(&dev).await != 6 {
+        assert!(Instant::now() < deadline, "not all shards were looked through: {}", dev.said());
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let exit = dev.stop();

@@ -20,13 +20,14 @@ fn item(key: u64) -> Value {
     json!({ "k": { "S": format!("key {key}") } })
 }
 
-async fn put(http: &mut Http, table: &str, key: u64) {
-    http.call("PutItem", json!({ "TableName": table, "Item": item(key) })).await;
+async fn fill(http: &mut Http, table: &str) {
+    for key in 0..KEYS {
+        http.put(table, &item(key)).await;
+    }
 }
 
 async fn get(http: &mut Http, key: u64) {
-    let found = http.call("GetItem", json!({ "TableName": TABLE, "Key": item(key), "ConsistentRead": true }));
-    assert_eq!(found.await["Item"], item(key));
+    assert_eq!(http.get(TABLE, item(key)).await, item(key));
 }
 
 /// How many look-ups the metadata servers of a cluster have answered: at least so many, once they stand still.
@@ -58,7 +59,7 @@ async fn each_request_looks_up_once_whether_its_way_is_remembered_or_not() {
         let mut http = router.http().await;
         let before = look_ups(&dev, 0).await;
         for key in 0..KEYS {
-            put(&mut http, TABLE, key).await;
+            http.put(TABLE, &item(key)).await;
             get(&mut http, key).await;
         }
         let keys: Vec<Value> = (0..KEYS).map(item).collect();
@@ -76,9 +77,7 @@ async fn a_router_starts_into_load() {
     let dev = Dev::start(directory.path());
     let mut http = dev.http().await;
     http.create_table(TABLE, &[("k", "S")]).await;
-    for key in 0..KEYS {
-        put(&mut http, TABLE, key).await;
-    }
+    fill(&mut http, TABLE).await;
     let router = Router::start(directory.path());
     let ask = |_| {
         let address = router.address().to_owned();
@@ -105,14 +104,10 @@ async fn tables_in_use_need_no_metadata_server_and_new_ones_wait_for_one() {
     let mut http = dev.http().await;
     http.create_table(TABLE, &[("k", "S")]).await;
     until_whole(&dev).await;
-    for key in 0..KEYS {
-        put(&mut http, TABLE, key).await;
-    }
+    fill(&mut http, TABLE).await;
     let one = KeptDown::new(data, &["metadata-1"]);
     http.create_table("second", &[("k", "S")]).await;
-    for key in 0..KEYS {
-        put(&mut http, "second", key).await;
-    }
+    fill(&mut http, "second").await;
     drop(one);
 
     let all = KeptDown::new(data, &["metadata-1", "metadata-2"]);

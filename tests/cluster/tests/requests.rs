@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use evenkeel_authentication::{AccessKey, sign};
-use evenkeel_cluster_tests::http::{Answer, create_table};
+use evenkeel_cluster_tests::http::{Answer, create_table, now_s, post};
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -10,7 +10,7 @@ use http_body_util::Full;
 use hyper::{Request, StatusCode};
 use serde_json::{Value, json};
 use std::io::Write;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 const KNOWN_WITHIN: Duration = Duration::from_secs(30);
 
@@ -22,10 +22,7 @@ fn gzip(plain: &[u8]) -> Bytes {
 
 /// A request with the headers that clients send, and more.
 fn request(operation: &str, host: &str, headers: &[(&str, &str)]) -> hyper::http::request::Parts {
-    let mut request = Request::post("/")
-        .header("host", host)
-        .header("content-type", "application/x-amz-json-1.0")
-        .header("x-amz-target", format!("DynamoDB_20120810.{operation}"));
+    let mut request = post("/", host, operation);
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
@@ -56,7 +53,7 @@ async fn bodies_may_come_compressed_and_are_signed_as_they_are_sent() {
         tokio::task::yield_now().await;
     }
     let key = printed_key(&dev);
-    let now_s = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970").as_secs() as i64;
+    let now_s = now_s();
     let mut item = json!({ "pk": { "S": "a" } });
     item["text"]["S"] = Value::from("tea ".repeat(20_000));
     let put = json!({ "TableName": "boxes", "Item": item }).to_string();

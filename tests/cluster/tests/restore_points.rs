@@ -1,6 +1,6 @@
 //! Tables and backups of a cluster that is killed under transactions, restored into a fresh `evenkeel dev`.
 
-use crate::archive::ask_until;
+use crate::archive::restore_backup;
 use evenkeel_cluster_tests::binary::printed;
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
 use serde_json::{Value, json};
@@ -25,9 +25,8 @@ async fn increment(http: &mut Http, tables: &[&str]) {
 }
 
 async fn counter(http: &mut Http, table: &str) -> u64 {
-    let get = json!({ "TableName": table, "Key": { "id": { "S": "counter" } }, "ConsistentRead": true });
-    let found = http.call("GetItem", get).await;
-    found["Item"]["n"]["N"].as_str().map_or(0, |n| n.parse().expect("it is an integer"))
+    let found = http.get(table, json!({ "id": { "S": "counter" } })).await;
+    found["n"]["N"].as_str().map_or(0, |n| n.parse().expect("it is an integer"))
 }
 
 async fn back_up(http: &mut Http, table: &str) -> String {
@@ -60,11 +59,8 @@ async fn lose_cluster(data: &Path, url: &str, new: &Dev) -> LostCluster {
     for table in ["idle", PAIR[0], PAIR[1]] {
         http.create_table(table, &[("id", "S")]).await;
         let on = json!({ "PointInTimeRecoveryEnabled": true });
-        http.call(
-            "UpdateContinuousBackups",
-            json!({ "TableName": table, "PointInTimeRecoverySpecification": on }),
-        )
-        .await;
+        let change = json!({ "TableName": table, "PointInTimeRecoverySpecification": on });
+        http.call("UpdateContinuousBackups", change).await;
     }
     increment(http, &["idle"]).await;
     increment(http, &PAIR).await;
@@ -119,13 +115,7 @@ async fn whole_transactions_and_all_backups_come_back_from_the_store_alone() {
 
     let listed = http.call("ListBackups", json!({})).await;
     assert_eq!(listed["BackupSummaries"][0]["BackupArn"], lost.first_backup);
-    http.call(
-        "RestoreTableFromBackup",
-        json!({ "BackupArn": lost.first_backup, "TargetTableName": "first" }),
-    )
-    .await;
-    let is_active = |answer: &Value| answer["Table"]["TableStatus"] == "ACTIVE";
-    ask_until(http, "DescribeTable", &json!({ "TableName": "first" }), is_active).await;
+    restore_backup(http, &json!(lost.first_backup), "first").await;
     assert_eq!(counter(http, "first").await, 1);
 
     let listed: Value = printed(&["archive", "backups", "--url", &url, "-o", "json"]).await.parse().unwrap();

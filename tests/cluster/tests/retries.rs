@@ -5,23 +5,10 @@ use evenkeel_cluster_tests::{Dev, Http, Router, data_directory};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
-async fn send(
-    http: &mut Http,
-    authority: &str,
-    operation: &str,
-    id: &str,
-    number: u32,
-    body: &Value,
-) -> Answer {
-    let request = attempt(authority, operation, id, number, body);
-    let answer = http.request(request).await.expect("an answer");
+async fn send(http: &mut Http, host: &str, operation: &str, id: &str, number: u32, body: &Value) -> Answer {
+    let answer = http.request(attempt(host, operation, id, number, body)).await.expect("an answer");
     answer.check();
     answer
-}
-
-async fn get(http: &mut Http, key: &str) -> Value {
-    let get = json!({ "TableName": "counts", "Key": { "pk": { "S": key } }, "ConsistentRead": true });
-    http.call("GetItem", get).await["Item"].take()
 }
 
 #[tokio::test]
@@ -66,6 +53,6 @@ async fn what_an_sdk_repeats_through_another_router_is_done_once() {
     one.call("PutItem", json!({ "TableName": "counts", "Item": newer })).await;
     let again = send(&mut other, there, "BatchWriteItem", "id-4", 2, &batch).await;
     assert_eq!((again.status, again.json()), (StatusCode::OK, first.json()));
-    assert_eq!(get(&mut one, "c").await["n"], json!({ "N": "1" }));
-    assert_eq!(get(&mut one, "d").await, newer);
+    assert_eq!(one.get("counts", json!({ "pk": { "S": "c" } })).await["n"], json!({ "N": "1" }));
+    assert_eq!(one.get("counts", json!({ "pk": { "S": "d" } })).await, newer);
 }

@@ -6,7 +6,7 @@
 //! last one.
 
 use super::{assert_same, expected, items_of, opens_whole, stored, unpack};
-use crate::archive::ask_until;
+use crate::archive::{ask_until, restore_backup};
 use crate::http_cases::carry_out;
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
 use serde_json::{Value, json};
@@ -109,9 +109,7 @@ async fn open_shards(http: &mut Http, stream: &str) -> BTreeMap<String, Records>
 /// Makes a table of the backup, which must have what the table had when the cluster was killed.
 async fn restore(http: &mut Http, backup: &Value) {
     let restored = "restored";
-    http.call("RestoreTableFromBackup", json!({ "BackupArn": backup, "TargetTableName": restored })).await;
-    let is_active = |answer: &Value| answer["Table"]["TableStatus"] == "ACTIVE";
-    ask_until(http, "DescribeTable", &json!({ "TableName": restored }), is_active).await;
+    restore_backup(http, backup, restored).await;
     let of_table =
         |line: &String| serde_json::from_str::<Value>(line).is_ok_and(|noted| noted["table"] == TABLE);
     let expected: BTreeSet<String> = expected(COMMIT).into_iter().filter(of_table).collect();

@@ -2,7 +2,7 @@
 //! stream, TTL, point-in-time recovery and a backup of its first 600 items.
 
 use super::{assert_same, expected, found, items_of, opens_whole, scanned, stored, unpack};
-use crate::archive::ask_until;
+use crate::archive::{ask_until, restore_backup};
 use evenkeel_cluster_tests::binary::printed;
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
 use serde_json::{Value, json};
@@ -52,10 +52,7 @@ pub(super) async fn check_features(http: &mut Http) {
 
     let backup = &http.call("ListBackups", table).await["BackupSummaries"][0];
     assert_eq!(backup["BackupName"], "first-600");
-    let restore = json!({ "BackupArn": backup["BackupArn"], "TargetTableName": "restored" });
-    http.call("RestoreTableFromBackup", restore).await;
-    let is_active = |answer: &Value| answer["Table"]["TableStatus"] == "ACTIVE";
-    ask_until(http, "DescribeTable", &json!({ "TableName": "restored" }), is_active).await;
+    restore_backup(http, &backup["BackupArn"], "restored").await;
     assert_same(&items_of(http, "restored", TABLE).await, &lines(&orders[..600]), "in the backup");
 }
 
