@@ -41,10 +41,8 @@ async fn whoever_enforces_lets_in_users_and_nobody_else() {
     refused_as(&unsigned, "MissingAuthenticationTokenException");
     let guessed = AccessKey { id: first.id.clone(), secret: "guess".to_owned().into() };
     refused_as(&list_tables(http, &guessed, None, now_s()).await, "InvalidSignatureException");
-    refused_as(
-        &list_tables(http, &AccessKey::generate(), None, now_s()).await,
-        "UnrecognizedClientException",
-    );
+    let unknown = list_tables(http, &AccessKey::generate(), None, now_s()).await;
+    refused_as(&unknown, "UnrecognizedClientException");
     let late =
         refused_as(&list_tables(http, &first, None, now_s() - 1000).await, "InvalidSignatureException");
     assert!(late.starts_with("Signature expired: "), "{late}");

@@ -126,12 +126,9 @@ fn matches(expected: &Value, found: &Value) -> bool {
         (Value::Object(expected), Value::Object(found)) => {
             let open = expected.contains_key("...");
             let named = expected.iter().filter(|(name, _)| *name != "...");
-            let mut count = 0;
-            let all = named.into_iter().all(|(name, value)| {
-                count += 1;
-                found.get(name).is_some_and(|found| matches(value, found))
-            });
-            all && (open || count == found.len())
+            let all =
+                named.clone().all(|(name, value)| found.get(name).is_some_and(|found| matches(value, found)));
+            all && (open || named.count() == found.len())
         }
         (Value::Array(expected), Value::Array(found)) => {
             expected.len() == found.len()

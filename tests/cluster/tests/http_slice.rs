@@ -237,73 +237,34 @@ async fn errors_have_the_type_and_text_of_dynamodb() {
     let invalid = "One or more parameter values were invalid: ";
     let too_large = json!({ "pk": text("p"), "sk": text("s"), "v": text(&"x".repeat(400 * 1024)) });
     let digits = json!({ "pk": text("p"), "sk": text("s"), "n": { "N": "9".repeat(39) } });
+    let absent_put = json!({ "TableName": "nowhere", "Item": key("p", "s") });
+    let absent = json!({ "TableName": "nowhere" });
+    let (not_found, validation) = ("ResourceNotFoundException", "ValidationException");
+    let no_table = "Requested resource not found: Table: nowhere not found";
+    let missing = format!("{invalid}Missing the key sk in the item");
+    let mismatch = format!("{invalid}Type mismatch for key pk expected: S actual: N");
+    let too_precise =
+        "1 validation error detected: Attempting to store more than 38 significant digits in a Number";
+    let half_key = json!({ "TableName": "errors", "Key": { "pk": text("p") } });
+    let existing = create_table("errors", &KEYS);
     let cases = [
-        (
-            "PutItem",
-            json!({ "TableName": "nowhere", "Item": key("p", "s") }),
-            "ResourceNotFoundException",
-            "Requested resource not found".to_owned(),
-        ),
-        (
-            "DescribeTable",
-            json!({ "TableName": "nowhere" }),
-            "ResourceNotFoundException",
-            "Requested resource not found: Table: nowhere not found".to_owned(),
-        ),
-        (
-            "DeleteTable",
-            json!({ "TableName": "nowhere" }),
-            "ResourceNotFoundException",
-            "Requested resource not found: Table: nowhere not found".to_owned(),
-        ),
-        (
-            "CreateTable",
-            create_table("errors", &KEYS),
-            "ResourceInUseException",
-            "Table already exists: errors".to_owned(),
-        ),
-        (
-            "PutItem",
-            item(json!({ "pk": text("p") })),
-            "ValidationException",
-            format!("{invalid}Missing the key sk in the item"),
-        ),
-        (
-            "PutItem",
-            item(json!({ "pk": { "N": "1" }, "sk": text("s") })),
-            "ValidationException",
-            format!("{invalid}Type mismatch for key pk expected: S actual: N"),
-        ),
-        (
-            "PutItem",
-            item(too_large),
-            "ValidationException",
-            "Item size has exceeded the maximum allowed size".to_owned(),
-        ),
-        (
-            "PutItem",
-            item(digits),
-            "ValidationException",
-            "1 validation error detected: Attempting to store more than 38 significant digits in a Number"
-                .to_owned(),
-        ),
-        (
-            "GetItem",
-            json!({ "TableName": "errors", "Key": { "pk": text("p") } }),
-            "ValidationException",
-            "The provided key element does not match the schema".to_owned(),
-        ),
+        ("PutItem", absent_put.clone(), not_found, "Requested resource not found"),
+        ("DescribeTable", absent.clone(), not_found, no_table),
+        ("DeleteTable", absent, not_found, no_table),
+        ("CreateTable", existing, "ResourceInUseException", "Table already exists: errors"),
+        ("PutItem", item(json!({ "pk": text("p") })), validation, missing.as_str()),
+        ("PutItem", item(json!({ "pk": { "N": "1" }, "sk": text("s") })), validation, mismatch.as_str()),
+        ("PutItem", item(too_large), validation, "Item size has exceeded the maximum allowed size"),
+        ("PutItem", item(digits), validation, too_precise),
+        ("GetItem", half_key, validation, "The provided key element does not match the schema"),
     ];
     for (operation, body, error, message) in cases {
-        let refused = http.refused(operation, body.clone()).await;
-        assert_eq!(refused, (error.to_owned(), message), "{operation}");
+        let refused = http.refused(operation, body).await;
+        assert_eq!(refused, (error.to_owned(), message.to_owned()), "{operation}");
     }
+
     let namespaces = [
-        (
-            "PutItem",
-            json!({ "TableName": "nowhere", "Item": key("p", "s") }),
-            "com.amazonaws.dynamodb.v20120810#ResourceNotFoundException",
-        ),
+        ("PutItem", absent_put, "com.amazonaws.dynamodb.v20120810#ResourceNotFoundException"),
         ("PutItem", item(json!({ "pk": text("p") })), "com.amazon.coral.validate#ValidationException"),
         ("NoSuchThing", json!({}), "com.amazon.coral.service#UnknownOperationException"),
     ];
@@ -403,18 +364,16 @@ async fn many_writers_of_one_counter_lose_no_increment() {
     http.create_table("counters", &KEYS[..1]).await;
     let increment = json!({ "TableName": "counters", "Key": { "pk": text("a") },
         "UpdateExpression": "ADD hits :one", "ExpressionAttributeValues": { ":one": { "N": "1" } } });
-    let mut writers = Vec::new();
+    let mut writers = tokio::task::JoinSet::new();
     for _ in 0..8 {
         let (mut http, increment) = (dev.http().await, increment.clone());
-        writers.push(tokio::spawn(async move {
+        writers.spawn(async move {
             for _ in 0..50 {
                 http.call("UpdateItem", increment.clone()).await;
             }
-        }));
+        });
     }
-    for writer in writers {
-        writer.await.expect("no writer panics");
-    }
+    writers.join_all().await;
     assert_eq!(http.get("counters", json!({ "pk": text("a") })).await["hits"], json!({ "N": "400" }));
 }
 
@@ -432,28 +391,21 @@ async fn what_is_no_request_of_the_api_is_told_so() {
     let malformed = r#"{"__type":"com.amazon.coral.service#SerializationException"}"#;
     let tables = r#"{"TableNames":[]}"#;
     let not_of_the_api = "<UnknownOperationException/>\n";
+    let list = "DynamoDB_20120810.ListTables";
     let json = "application/x-amz-json-1.0";
     let cases = [
-        ("POST", json, "DynamoDB_20120810.ListTables", "{}", 200, tables, json),
-        (
-            "POST",
-            "Application/X-Amz-Json-1.0; charset=utf-8",
-            "DynamoDB_20120810.ListTables",
-            "{}",
-            200,
-            tables,
-            json,
-        ),
-        ("POST", "application/json", "DynamoDB_20120810.ListTables", "{}", 200, tables, "application/json"),
-        ("POST", json, "DynamoDB_20120810.ListTables", "", 400, malformed, json),
-        ("POST", json, "DynamoDB_20120810.ListTables", "{", 400, malformed, json),
+        ("POST", json, list, "{}", 200, tables, json),
+        ("POST", "Application/X-Amz-Json-1.0; charset=utf-8", list, "{}", 200, tables, json),
+        ("POST", "application/json", list, "{}", 200, tables, "application/json"),
+        ("POST", json, list, "", 400, malformed, json),
+        ("POST", json, list, "{", 400, malformed, json),
         ("POST", json, "DynamoDB_20120810.Sail", "{}", 400, no_such.as_str(), json),
         ("POST", json, "ListTables", "{}", 400, without_version.as_str(), json),
         ("POST", json, "", "{}", 400, no_target.as_str(), json),
-        ("POST", "", "DynamoDB_20120810.ListTables", "{}", 404, not_of_the_api, ""),
-        ("POST", "text/plain", "DynamoDB_20120810.ListTables", "{}", 404, not_of_the_api, ""),
-        ("POST", "application/x-amz-json-1.1", "DynamoDB_20120810.ListTables", "{}", 404, not_of_the_api, ""),
-        ("PUT", json, "DynamoDB_20120810.ListTables", "{}", 404, not_of_the_api, ""),
+        ("POST", "", list, "{}", 404, not_of_the_api, ""),
+        ("POST", "text/plain", list, "{}", 404, not_of_the_api, ""),
+        ("POST", "application/x-amz-json-1.1", list, "{}", 404, not_of_the_api, ""),
+        ("PUT", json, list, "{}", 404, not_of_the_api, ""),
         ("DELETE", "", "", "", 404, not_of_the_api, ""),
     ];
     for (method, content_type, target, body, status, expected, answered_as) in cases {

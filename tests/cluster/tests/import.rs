@@ -1,15 +1,12 @@
 //! `evenkeel import` in a process of its own: every notation, bad lines, a rerun, and what it says.
 
+use crate::import_files::{gzip, write};
 use evenkeel_cluster_tests::data::{random_item, typed};
 use evenkeel_cluster_tests::import::{CREATE, assert_imported, import};
 use evenkeel_cluster_tests::{Dev, Http, Random, data_directory};
 use evenkeel_model::AttributeValue;
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
-use std::io::Write;
-use std::path::Path;
 
 /// DynamoDB's JSON of items by their keys.
 type Items = BTreeMap<(String, String), Value>;
@@ -46,17 +43,6 @@ fn plain(typed: &Value) -> Value {
 
 fn lines(items: &Items, line: impl Fn(&Value) -> String) -> Vec<u8> {
     items.values().map(|item| line(item) + "\n").collect::<String>().into_bytes()
-}
-
-fn gzip(bytes: &[u8]) -> Vec<u8> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(bytes).and_then(|()| encoder.finish()).expect("memory takes all")
-}
-
-fn write(directory: &Path, name: &str, bytes: &[u8]) -> String {
-    let path = directory.join(name);
-    std::fs::write(&path, bytes).expect("a directory of our own");
-    path.display().to_string()
 }
 
 #[tokio::test]
@@ -186,20 +172,12 @@ async fn what_cannot_work_is_said_before_anything_is_written() {
     let http = &mut dev.http().await;
     http.create_table("other", &[("id", "N")]).await;
     let line = br#"{"pk":"a","sk":"b"}"#;
+    let create = ["--create", "--partition-key", "pk", "-"];
+    let create_from_absent = ["--create", "--partition-key", "pk", "-", "/nowhere.json"];
     let cases: [(&str, &[&str], i32, &str); 7] = [
-        (
-            "nowhere",
-            &["--create", "--partition-key", "pk", "-", "/nowhere.json"],
-            1,
-            "/nowhere.json: No such",
-        ),
+        ("nowhere", &create_from_absent, 1, "/nowhere.json: No such"),
         ("nowhere", &["-"], 1, "table nowhere does not exist"),
-        (
-            "other",
-            &["--create", "--partition-key", "pk", "-"],
-            1,
-            "exists with other keys: partition key id:N",
-        ),
+        ("other", &create, 1, "exists with other keys: partition key id:N"),
         ("other", &["-", "/nowhere.json"], 1, "/nowhere.json"),
         ("other", &["/nowhere.json"], 1, "/nowhere.json"),
         ("other", &["--create", "-"], 2, "--partition-key"),

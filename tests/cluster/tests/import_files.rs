@@ -36,9 +36,9 @@ fn csv(delimiter: char, line_end: &str) -> String {
     std::iter::once(header).chain((0..COUNT).map(row)).collect()
 }
 
-fn gzip(text: &str) -> Vec<u8> {
+pub fn gzip(plain: &(impl AsRef<[u8]> + ?Sized)) -> Vec<u8> {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(text.as_bytes()).and_then(|()| encoder.finish()).expect("memory takes all")
+    encoder.write_all(plain.as_ref()).and_then(|()| encoder.finish()).expect("memory takes all")
 }
 
 fn bzip2(text: &str) -> Vec<u8> {
@@ -54,10 +54,12 @@ fn utf16(text: &str) -> Vec<u8> {
     format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-fn write(directory: &Path, name: &str, bytes: &[u8]) {
+/// Writes a file and returns its path.
+pub fn write(directory: &Path, name: &str, bytes: &[u8]) -> String {
     let path = directory.join(name);
     std::fs::create_dir_all(path.parent().expect("below a directory")).expect("a directory of our own");
-    std::fs::write(path, bytes).expect("a directory of our own");
+    std::fs::write(&path, bytes).expect("a directory of our own");
+    path.display().to_string()
 }
 
 async fn scan(http: &mut Http, table: &str) -> Vec<Value> {
@@ -92,8 +94,7 @@ async fn files_that_people_have_are_read_as_they_are() {
     ];
     let expected: Vec<Value> = (0..COUNT).map(typed).collect();
     for (at, (name, bytes)) in cases.iter().enumerate() {
-        write(&files, name, bytes);
-        let (table, file) = (format!("table-{at}"), files.join(name).display().to_string());
+        let (table, file) = (format!("table-{at}"), write(&files, name, bytes));
         let output = import(&dev, &table, &[&CREATE[..], &[&file]].concat(), b"");
         assert_imported(&output, COUNT);
         assert!(scan(http, &table).await == expected, "{name} reads back equal");

@@ -60,25 +60,14 @@ async fn bodies_may_come_compressed_and_are_signed_as_they_are_sent() {
     let too_large = gzip(&vec![b' '; 16 * 1024 * 1024 + 1]);
     let get = r#"{"TableName":"boxes","Key":{"pk":{"S":"a"}},"ConsistentRead":true}"#;
     let table = create_table("boxes", &[("pk", "S")]).to_string();
+    let not_gzip = "Content-Encoding is gzip, but the body is not valid gzip";
     let cases = [
         ("CreateTable", Some("gzip"), gzip(table.as_bytes()), 200, "\"TableDescription\""),
         ("PutItem", Some("gzip"), gzip(put.as_bytes()), 200, "{}"),
         ("GetItem", None, Bytes::from_static(get.as_bytes()), 200, "tea tea"),
         ("GetItem", Some("identity"), Bytes::from_static(get.as_bytes()), 200, "tea tea"),
-        (
-            "GetItem",
-            Some("gzip"),
-            Bytes::from_static(get.as_bytes()),
-            400,
-            "Content-Encoding is gzip, but the body is not valid gzip",
-        ),
-        (
-            "GetItem",
-            Some("gzip"),
-            gzip(get.as_bytes()).slice(..30),
-            400,
-            "Content-Encoding is gzip, but the body is not valid gzip",
-        ),
+        ("GetItem", Some("gzip"), Bytes::from_static(get.as_bytes()), 400, not_gzip),
+        ("GetItem", Some("gzip"), gzip(get.as_bytes()).slice(..30), 400, not_gzip),
         ("GetItem", Some("br"), Bytes::from_static(get.as_bytes()), 400, "Content-Encoding br of"),
         ("GetItem", Some("gzip"), too_large, 413, "The request body exceeds the limit of 16777216 bytes"),
     ];

@@ -29,7 +29,7 @@ async fn kills_in_a_row_lose_nothing_that_was_acknowledged() {
         writers.verify(&dev).await;
         if kill < kills {
             let acknowledged = 300 + random.below(3_000);
-            let (dev, written) = writers.write_until(dev, acknowledged).await;
+            let written = writers.write_until(&dev, acknowledged).await;
             let exit = dev.kill();
             println!("killed after {acknowledged} acknowledged writes: {}", exit.status);
             writers.take_back(written).await;

@@ -27,10 +27,7 @@ type State = Option<u64>;
 /// All writers, while none of them writes.
 pub struct Writers(Vec<Writer>);
 
-/// The writers at work.
-pub struct Written(JoinSet<Writer>);
-
-struct Writer {
+pub struct Writer {
     id: usize,
     random: Random,
     version: u64,
@@ -152,12 +149,12 @@ impl Writers {
     }
 
     /// Lets all write at once; yields as soon as so many writes are acknowledged, while others are under way.
-    pub async fn write_until(&mut self, dev: Dev, target: u64) -> (Dev, Written) {
+    pub async fn write_until(&mut self, dev: &Dev, target: u64) -> JoinSet<Writer> {
         let acknowledged = Arc::new(AtomicU64::new(0));
         let enough = Arc::new(Notify::new());
         let mut written = JoinSet::new();
         for writer in std::mem::take(&mut self.0) {
-            let connection = Connection::open(&dev, writer.id).await;
+            let connection = Connection::open(dev, writer.id).await;
             written.spawn(writer.write(connection, acknowledged.clone(), enough.clone(), target));
         }
         tokio::select! {
@@ -166,12 +163,12 @@ impl Writers {
                 panic!("writer {} ended before the kill", ended.expect("no writer panics").id)
             }
         }
-        (dev, Written(written))
+        written
     }
 
     /// Waits for the writers, whose cluster is gone.
-    pub async fn take_back(&mut self, written: Written) {
-        self.0 = written.0.join_all().await;
+    pub async fn take_back(&mut self, written: JoinSet<Writer>) {
+        self.0 = written.join_all().await;
         self.0.sort_by_key(|writer| writer.id);
         let in_doubt = self.0.iter().flat_map(|writer| &writer.possible).filter(|states| states.len() > 1);
         println!("{} keys in doubt", in_doubt.count());
