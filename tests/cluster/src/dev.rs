@@ -35,6 +35,8 @@ pub struct Dev {
     said: Arc<Mutex<String>>,
     /// Disconnected when both pipes have been closed by the other side.
     silent: mpsc::Receiver<Infallible>,
+    /// Deleted after the process has ended.
+    _directory: Option<TempDir>,
 }
 
 /// How a process ended, and everything that it had printed.
@@ -64,6 +66,14 @@ pub fn stopped_cluster() -> TempDir {
 }
 
 impl Dev {
+    /// Starts on a new data directory, which is deleted when this is dropped.
+    pub fn temporary(arguments: &[&str]) -> Dev {
+        let directory = data_directory();
+        let mut dev = Dev::start_with(directory.path(), arguments);
+        dev._directory = Some(directory);
+        dev
+    }
+
     /// Starts on this data directory and a free port, and waits until it is ready.
     pub fn start(data: &Path) -> Dev {
         Dev::start_with(data, &[])
@@ -102,6 +112,7 @@ impl Dev {
             ready_after: started.elapsed(),
             said,
             silent,
+            _directory: None,
         };
         match heard {
             Ok(_) => Ok(dev),

@@ -1,7 +1,7 @@
 //! Recovery to a second, backups, exports and imports, as applications ask `evenkeel dev` for them.
 
 use evenkeel_cluster_tests::http::create_table;
-use evenkeel_cluster_tests::{Dev, Http, data_directory};
+use evenkeel_cluster_tests::{Dev, Http};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -80,8 +80,7 @@ async fn restorable(http: &mut Http) -> f64 {
 
 #[tokio::test]
 async fn a_table_comes_back_from_a_second_from_a_backup_and_from_an_export() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     http.create_table(TABLE, &KEYS).await;
     write(http, "placed").await;

@@ -91,8 +91,7 @@ async fn whoever_enforces_lets_in_users_and_nobody_else() {
 #[tokio::test]
 async fn whoever_warns_or_is_off_lets_everybody_in() {
     for mode in ["warn", "off"] {
-        let directory = data_directory();
-        let dev = Dev::start_with(directory.path(), &["--authentication", mode]);
+        let dev = Dev::temporary(&["--authentication", mode]);
         let http = &mut dev.http().await;
         let stranger = AccessKey::generate();
         assert_eq!(list_tables(http, &stranger, None, now_s()).await.status, StatusCode::OK, "{mode}");

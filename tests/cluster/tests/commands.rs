@@ -5,8 +5,7 @@ use serde_json::{Value, json};
 
 #[test]
 fn items_are_put_found_and_deleted() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let keys = ["--partition-key", "ship", "--sort-key", "leg:N", "--tag", "team=sea"];
     let made = dev.json_of(&[&["table", "create", "voyages"], &keys[..]].concat());
     assert_eq!((&made["status"], &made["sort_key"]["type"]), (&json!("ACTIVE"), &json!("N")));

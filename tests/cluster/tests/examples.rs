@@ -1,7 +1,7 @@
 //! The examples of the client library, run as a newcomer runs them: on `evenkeel dev`. What the documentation shows of
 //! them is what they do.
 
-use evenkeel_cluster_tests::{Dev, binary, data_directory};
+use evenkeel_cluster_tests::{Dev, binary};
 use std::path::Path;
 use std::process::Command;
 
@@ -21,8 +21,7 @@ fn the_examples_do_what_they_say() {
             "Dogger 11:44 4.8 m\nDogger 11:17 4.9 m\nDogger 10:54 4.8 m\nDogger 10:27 4.9 m\nDogger 10:04 4.8 m\n",
         ),
     ];
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let run = |program: &Path| {
         let output = Command::new(program).arg(dev.client_file()).output();
         let output = output.expect("it was built just now");

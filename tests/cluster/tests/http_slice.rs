@@ -21,8 +21,7 @@ fn key(partition: &str, sort: &str) -> Value {
 
 #[tokio::test]
 async fn a_table_is_created_described_listed_deleted_and_created_again() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     assert_eq!(http.create_table("orders", &KEYS).await, ["ACTIVE"]);
     let table = http.call("DescribeTable", json!({ "TableName": "orders" })).await["Table"].take();
@@ -93,8 +92,7 @@ async fn items_of_every_type_come_back_and_are_there_after_a_restart() {
 
 #[tokio::test]
 async fn query_pages_in_sort_order_both_ways_and_by_each_condition() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     http.create_table("sorted", &KEYS).await;
     let sort = |n: usize| format!("{}/{n:03}", if n < 60 { "early" } else { "late" });
@@ -153,8 +151,7 @@ async fn query_pages_in_sort_order_both_ways_and_by_each_condition() {
 
 #[tokio::test]
 async fn numbers_sort_by_value_to_their_38th_digit() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     http.create_table("numbers", &[("pk", "N"), ("sk", "N")]).await;
     let mut ordered: Vec<Number> = [
@@ -197,8 +194,7 @@ async fn numbers_sort_by_value_to_their_38th_digit() {
 
 #[tokio::test]
 async fn scan_pages_by_limit_and_by_size_and_sees_each_item_once() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     http.create_table("scanned", &KEYS).await;
     let large = "x".repeat(300 * 1024);
@@ -229,8 +225,7 @@ async fn scan_pages_by_limit_and_by_size_and_sees_each_item_once() {
 
 #[tokio::test]
 async fn errors_have_the_type_and_text_of_dynamodb() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     http.create_table("errors", &KEYS).await;
     let item = |item: Value| json!({ "TableName": "errors", "Item": item });
@@ -280,8 +275,7 @@ async fn errors_have_the_type_and_text_of_dynamodb() {
 
 #[tokio::test]
 async fn one_connection_serves_many_requests_on_http_1_and_2_and_refuses_what_is_too_large() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     // Both connections stay the same throughout: a connection that was closed would fail the next call.
     let mut one = dev.http().await;
     one.create_table("kept", &KEYS).await;
@@ -336,8 +330,7 @@ async fn a_second_process_on_the_same_data_is_refused_and_the_first_goes_on() {
 
 #[tokio::test]
 async fn the_segments_of_a_scan_are_the_table_without_overlap() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     http.create_table("segments", &KEYS[..1]).await;
     for n in 0..60 {
@@ -358,8 +351,7 @@ async fn the_segments_of_a_scan_are_the_table_without_overlap() {
 
 #[tokio::test]
 async fn many_writers_of_one_counter_lose_no_increment() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     http.create_table("counters", &KEYS[..1]).await;
     let increment = json!({ "TableName": "counters", "Key": { "pk": text("a") },
@@ -379,8 +371,7 @@ async fn many_writers_of_one_counter_lose_no_increment() {
 
 #[tokio::test]
 async fn what_is_no_request_of_the_api_is_told_so() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     let unknown = |text: &str| {
         format!(r#"{{"__type":"com.amazon.coral.service#UnknownOperationException","message":"{text}"}}"#)
@@ -427,8 +418,7 @@ async fn what_is_no_request_of_the_api_is_told_so() {
 
 #[tokio::test]
 async fn pages_of_other_origins_may_ask_and_read() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     let request = |method: &str| {
         let request = Request::builder().method(method).uri("/").header("host", dev.address());

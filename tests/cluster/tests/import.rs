@@ -76,8 +76,7 @@ async fn every_notation_is_read_back_equal_and_a_rerun_changes_nothing() {
 
 #[tokio::test]
 async fn plain_json_becomes_the_types_that_json_has_and_keeps_38_digits() {
-    let directory = data_directory();
-    let dev = Dev::start(&directory.path().join("data"));
+    let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     let digits = "1234567890123456789012345678901234567.8";
     let line = format!(
@@ -147,8 +146,7 @@ async fn bad_lines_are_named_one_by_one_and_the_others_are_written() {
 
 #[tokio::test]
 async fn of_lines_with_one_key_the_last_one_stays() {
-    let directory = data_directory();
-    let dev = Dev::start(&directory.path().join("data"));
+    let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     let mut input = String::new();
     for version in 0..50 {
@@ -167,8 +165,7 @@ async fn of_lines_with_one_key_the_last_one_stays() {
 
 #[tokio::test]
 async fn what_cannot_work_is_said_before_anything_is_written() {
-    let directory = data_directory();
-    let dev = Dev::start(&directory.path().join("data"));
+    let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     http.create_table("other", &[("id", "N")]).await;
     let line = br#"{"pk":"a","sk":"b"}"#;

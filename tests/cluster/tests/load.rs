@@ -122,8 +122,7 @@ fn a_program_and_a_running_cluster_are_measured_in_turn() {
 
 #[test]
 fn a_rate_that_holds_is_found() {
-    let directory = data_directory();
-    let dev = Dev::start(&directory.path().join("data"));
+    let dev = Dev::temporary(&[]);
     let output = binary::command(&[
         "bench",
         "knee",

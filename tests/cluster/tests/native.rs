@@ -105,8 +105,7 @@ async fn what_one_path_writes_the_other_reads() {
 
 #[tokio::test]
 async fn a_query_reads_one_partition_key_in_order_both_ways() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let client = native::connect(&dev.client_file()).await;
     create(&client, "sorted").await;
     for n in 0..60 {
@@ -146,8 +145,7 @@ async fn a_query_reads_one_partition_key_in_order_both_ways() {
 
 #[tokio::test]
 async fn the_keys_of_a_table_are_spread_over_all_three_nodes() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let client = native::connect(&dev.client_file()).await;
     let table = create(&client, "spread").await;
     for n in 0..90 {
@@ -192,8 +190,7 @@ async fn the_keys_of_a_table_are_spread_over_all_three_nodes() {
 
 #[tokio::test]
 async fn errors_say_what_the_application_did() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let client = native::connect(&dev.client_file()).await;
     create(&client, "errors").await;
     let missing = client.put("nowhere", key("a", "b")).await;

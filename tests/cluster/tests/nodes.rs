@@ -33,8 +33,7 @@ fn until_status(dev: &Dev, shows: impl Fn(&Value) -> bool) {
 
 #[tokio::test]
 async fn a_cluster_shows_its_nodes_and_parts_with_none_that_it_needs() {
-    let directory = data_directory();
-    let dev = Dev::start(&directory.path().join("data"));
+    let dev = Dev::temporary(&[]);
     let is_up = |node: &Value| node["life"] == "up";
     until_status(&dev, |status| status["nodes"].as_array().is_some_and(|nodes| nodes.iter().all(is_up)));
     dev.http().await.create_table("voyages", &[("ship", "S")]).await;

@@ -13,8 +13,7 @@ const SEEN_WITHIN: Duration = Duration::from_secs(30);
 
 #[tokio::test]
 async fn every_metric_says_what_it_means_as_the_docs_do() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/metrics.md");
     let page = std::fs::read_to_string(page).expect("it is there");
     let shown = dev.admin("/metrics").await.text();
@@ -40,8 +39,7 @@ async fn every_metric_says_what_it_means_as_the_docs_do() {
 
 #[tokio::test]
 async fn a_router_tells_a_native_client_where_the_nodes_are() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let mut config = native::config(&dev.client_file());
     config.seeds = vec![format!("http://{}", dev.admin_address().await)];
     let client = Client::connect(config).await.expect("the router knows the way");
@@ -51,8 +49,7 @@ async fn a_router_tells_a_native_client_where_the_nodes_are() {
 
 #[tokio::test]
 async fn a_request_is_followed_from_the_router_to_the_disks_if_it_asks_for_that() {
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     http.create_table("voyages", &[("ship", "S")]).await;
     let body = json!({ "TableName": "voyages", "Item": { "ship": { "S": "Aurora" } } });

@@ -18,8 +18,7 @@ fn unread(dev: &Dev, arguments: &[&str], both: bool, input: &[u8]) -> Output {
 
 #[tokio::test]
 async fn a_reader_that_has_seen_enough_stops_no_command() {
-    let directory = data_directory();
-    let dev = Dev::start(&directory.path().join("data"));
+    let dev = Dev::temporary(&[]);
     let commands: [&[&str]; 4] = [
         &["partition", "list"],
         &["partition", "describe", "0"],

@@ -45,8 +45,7 @@ fn printed_key(dev: &Dev) -> AccessKey {
 
 #[tokio::test]
 async fn bodies_may_come_compressed_and_are_signed_as_they_are_sent() {
-    let directory = data_directory();
-    let dev = Dev::start_with(directory.path(), &["--authentication", "enforce"]);
+    let dev = Dev::temporary(&["--authentication", "enforce"]);
     let http = &mut dev.http().await;
     // The key is printed behind the line that says that requests are answered.
     while !dev.said().contains("AWS_SECRET_ACCESS_KEY") {
@@ -129,8 +128,7 @@ async fn settings_of_tables_outlive_a_crash() {
 
 #[tokio::test]
 async fn what_protects_nothing_is_taken_where_the_router_is_told_so_and_never_shown() {
-    let directory = data_directory();
-    let dev = Dev::start_with(directory.path(), &["--accept-without-effect"]);
+    let dev = Dev::temporary(&["--accept-without-effect"]);
     let http = &mut dev.http().await;
     let encryption = json!({ "Enabled": true, "SSEType": "KMS" });
     let mut table = create_table("open", &[("pk", "S")]);

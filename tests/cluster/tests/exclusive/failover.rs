@@ -198,8 +198,7 @@ async fn an_import_passes_while_nodes_are_killed_and_come_back_in_turn() {
 #[tokio::test]
 async fn what_partition_commands_cannot_find_is_named() {
     let _turn = crate::take_turn(module_path!()).await;
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let cases: [(&[&str], &str); 2] = [
         (&["partition", "describe", "99"], "partition 99 does not exist"),
         (&["partition", "list", "--table", "nothing"], "table nothing does not exist"),

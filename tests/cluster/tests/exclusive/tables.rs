@@ -93,8 +93,7 @@ async fn a_table_is_there_for_every_router_when_it_is_made_and_gone_when_it_is_d
 #[tokio::test]
 async fn many_tables_are_made_used_and_deleted_at_the_same_time() {
     let _turn = crate::take_turn(module_path!()).await;
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
+    let dev = Dev::temporary(&[]);
     let mut suites = tokio::task::JoinSet::new();
     for number in 0..TOGETHER {
         let mut http = dev.http().await;
