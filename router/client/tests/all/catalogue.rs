@@ -1,8 +1,8 @@
 //! Tests of creating, changing and deleting tables, partitions and users.
 
 use crate::fake::{Cluster, table_row};
-use crate::{item, key, number, plain, text};
-use evenkeel_client::{Client, Consistency, Error};
+use crate::{client_with, item, key, number, plain, text};
+use evenkeel_client::{Consistency, Error};
 use evenkeel_model::catalogue::{AccessKeyRow, TableRow, TableStatus, UserRow, user_key};
 use evenkeel_model::{Attributes, KeyType, PartitionId, TableId};
 use evenkeel_wire::Kind;
@@ -102,8 +102,7 @@ async fn tables_are_listed_in_pages_and_described() {
 
 #[tokio::test]
 async fn operators_are_told_of_the_partitions_that_the_catalogue_lists() {
-    let cluster = Cluster::start(2);
-    cluster.add_table(&table_row(5, "spread", None), 3);
+    let cluster = Cluster::start(2).with_table("spread", 3);
     cluster.add_table(&table_row(6, "plain", None), 1);
     let client = cluster.client().await;
     let partitions = client.partitions().await.unwrap();
@@ -135,9 +134,7 @@ async fn only_who_follows_users_hears_of_them_and_the_catalogue_is_not_read() {
     assert_eq!((plain.user("ann").await, plain.access_key("key of ann").await), (Ok(None), Ok(None)));
     assert!(cluster.seen(Kind::Watch) == 0 && cluster.seen(Kind::Range) <= 2, "one row is enough");
 
-    let mut config = cluster.config();
-    config.follow_users = true;
-    let client = Client::connect(config).await.unwrap();
+    let client = client_with(&cluster, |config| config.follow_users = true).await;
     assert!(client.known_user("ann").is_some());
     add_user("bob");
     assert!(client.is_user("bob").await.unwrap() && !client.is_user("cid").await.unwrap());

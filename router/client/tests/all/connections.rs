@@ -1,7 +1,7 @@
 //! Many requests on one connection, and connections that break.
 
-use crate::fake::{Action, Cluster, table_row};
-use crate::{item, key, plain, text, until};
+use crate::fake::{Action, Cluster};
+use crate::{fill, item, key, plain, text, until};
 use evenkeel_client::Consistency;
 use evenkeel_client::limits::KEEP_ALIVE;
 use evenkeel_model::key::encode_key;
@@ -36,8 +36,7 @@ async fn an_idle_connection_is_kept_alive_again_and_again() {
 
 #[tokio::test]
 async fn requests_that_come_together_make_one_connection() {
-    let cluster = Cluster::start(2);
-    cluster.add_table(&table_row(5, "spread", None), 2);
+    let cluster = Cluster::start(2).with_table("spread", 2);
     let client = cluster.client().await;
     let before = client.statistics().connections;
     let mut tasks = tokio::task::JoinSet::new();
@@ -65,9 +64,7 @@ async fn malformed_frames_end_the_connection_and_nothing_else() {
 #[tokio::test]
 async fn a_thousand_requests_are_answered_in_reverse() {
     let (cluster, client) = plain().await;
-    for at in 0..1000 {
-        client.put("plain", item(&format!("key {at}"), at)).await.unwrap();
-    }
+    fill(&client, "plain", 1000).await;
     let mut held = cluster.hold(Kind::Get, 1000);
     let mut tasks = tokio::task::JoinSet::new();
     for at in 0..1000 {

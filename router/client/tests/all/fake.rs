@@ -26,16 +26,11 @@ pub enum Action {
     Refuse(RefusalCode),
     CloseConnection,
     /// No answer; the request goes to the test, which may answer it later.
-    Hold(mpsc::UnboundedSender<HeldRequest>),
+    Hold(mpsc::UnboundedSender<IncomingRequest>),
     /// Bytes that are not a frame.
     Garbage,
     /// The right response with one bit changed.
     FlippedBit,
-}
-
-/// A request that waits for the test.
-pub struct HeldRequest {
-    request: IncomingRequest,
 }
 
 /// The scripted actions and recorded requests.
@@ -92,6 +87,12 @@ impl Cluster {
         self.change(|data| data.add_table(row, partitions));
     }
 
+    /// Adds table 5, which has no sort key.
+    pub fn with_table(self, name: &str, partitions: usize) -> Cluster {
+        self.add_table(&table_row(5, name, None), partitions);
+        self
+    }
+
     /// Removes a table and its partitions.
     pub fn remove_table(&self, name: &str) {
         self.change(|data| {
@@ -144,7 +145,7 @@ impl Cluster {
     }
 
     /// Holds the next `count` requests of this kind.
-    pub fn hold(&self, kind: Kind, count: usize) -> mpsc::UnboundedReceiver<HeldRequest> {
+    pub fn hold(&self, kind: Kind, count: usize) -> mpsc::UnboundedReceiver<IncomingRequest> {
         let (sender, held) = mpsc::unbounded_channel();
         for _ in 0..count {
             self.next(kind, Action::Hold(sender.clone()));
@@ -188,16 +189,6 @@ fn tell(data: &mut Data, id: PartitionId) {
     data.write_row(partition_key(id), &row);
 }
 
-impl HeldRequest {
-    pub async fn answer(self) {
-        self.request.answer().await;
-    }
-
-    pub fn close_connection(self) {
-        self.request.close_connection();
-    }
-}
-
 /// Records a request, and consumes it if an action is scripted.
 fn act(script: &Mutex<Script>, request: IncomingRequest) -> Option<IncomingRequest> {
     let mut script = script.lock().unwrap();
@@ -211,7 +202,7 @@ fn act(script: &Mutex<Script>, request: IncomingRequest) -> Option<IncomingReque
             request.send(request.reply(&Refusal::new(code, format!("{code:?} by the fake"))));
         }
         Some(Action::CloseConnection) => request.close_connection(),
-        Some(Action::Hold(sender)) => drop(sender.send(HeldRequest { request })),
+        Some(Action::Hold(sender)) => drop(sender.send(request)),
         Some(Action::Garbage) => request.send(Bytes::from_static(&[0xAB; 100])),
         Some(Action::FlippedBit) => {
             tokio::spawn(async move {

@@ -1,7 +1,7 @@
 //! Tests of fan-out to all partitions of a table.
 
 use crate::fake::{Cluster, table_row};
-use crate::item;
+use crate::fill;
 use evenkeel_client::limits::PARTITIONS_COUNTED_MAX;
 use evenkeel_client::{Client, TableRow};
 use evenkeel_model::PartitionId;
@@ -74,9 +74,7 @@ async fn a_shard_is_asked_for_where_it_is_known_to_be_also_after_a_split() {
 #[tokio::test]
 async fn the_partitions_of_a_table_are_counted_side_by_side() {
     let (cluster, client, row) = spread().await;
-    for at in 0..40 {
-        client.put("spread", item(&format!("key {at}"), at)).await.unwrap();
-    }
+    fill(&client, "spread", 40).await;
     let counted = asked_concurrently(&cluster, Kind::PartitionStatistics, client.table_counts(&row)).await;
     assert_eq!(counted.unwrap().0, 40);
     assert_eq!(cluster.seen(Kind::PartitionStatistics), 7);

@@ -1,5 +1,6 @@
 //! The first request to a table sends as many look-ups as later ones: one per partition.
 
+use crate::until;
 use evenkeel_client::testing::Cluster;
 use evenkeel_client::{CreateTable, KeyType, SortCondition};
 use evenkeel_wire::message::LookUps;
@@ -7,7 +8,6 @@ use evenkeel_wire::{Kind, decode};
 use serde::Serialize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 /// The partitions of a table in memory.
 const PARTITIONS: usize = 4;
@@ -65,11 +65,6 @@ async fn each_write_of_a_batch_looks_up_for_itself() {
     let batch = (0..25).fold(batch, |batch, number| batch.put("berths", &Berth { port: "Hull", number }));
     batch.await.unwrap();
     // Cache hits did not wait for their look-ups.
-    let all_have_come = async {
-        while asked.load(Ordering::Relaxed) < 25 {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(30), all_have_come).await.unwrap();
+    until(|| asked.load(Ordering::Relaxed) >= 25).await;
     assert_eq!(asked.load(Ordering::Relaxed), 25);
 }

@@ -1,15 +1,13 @@
 //! Tests of the in-memory cluster's public API.
 
-use crate::number;
+use crate::{client_with, full_range, number};
 use evenkeel_client::testing::{Cluster, Failure, RefusalCode, Request};
-use evenkeel_client::{
-    Change, Client, Consistency, CreateTable, Error, RangeRequest, TableChange, WriteOptions,
-};
+use evenkeel_client::{Change, Client, CreateTable, Error, RangeRequest, TableChange, WriteOptions};
 use evenkeel_expression::{Action, Comparator, Condition, Operand, Path, Test, Update};
 use evenkeel_model::catalogue::{TableRow, TableStatus, Throughput};
 use evenkeel_model::item::ReturnContent;
 use evenkeel_model::key::encode_key;
-use evenkeel_model::{AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, KeyValue, encode_item};
+use evenkeel_model::{AttributeValue, Attributes, KeyType, KeyValue, encode_item};
 use std::time::Duration;
 
 fn port(name: &str) -> Attributes {
@@ -17,8 +15,7 @@ fn port(name: &str) -> Attributes {
 }
 
 fn request(name: &str) -> CreateTable {
-    let partition = KeyAttribute { name: "port".to_owned(), key_type: KeyType::S };
-    CreateTable::new(name, KeySchema { partition, sort: None })
+    CreateTable::with_keys(name, ("port", KeyType::S), None)
 }
 
 /// A cluster with the table `ports`.
@@ -120,15 +117,7 @@ async fn a_filter_leaves_out_items_but_not_what_they_cost() {
         let name = AttributeValue::S(format!("port {ships}"));
         client.put("ports", Attributes::from_iter([("port", name), ("ships", number(ships))])).await.unwrap();
     }
-    let range = RangeRequest {
-        lower: Vec::new(),
-        upper: None,
-        consistency: Consistency::Strong,
-        reverse: false,
-        items_max: 100,
-        bytes_max: u32::MAX,
-        filter: Some(fewer_ships(5)),
-    };
+    let range = RangeRequest { filter: Some(fewer_ships(5)), ..full_range(100) };
     let page = client.range_encoded(&table, &range).await.unwrap();
     assert_eq!((page.len(), page.scanned(), page.more), (5, 20, false));
 }
@@ -141,9 +130,7 @@ async fn the_client_makes_good_what_fails_unless_it_may_try_only_once() {
     assert_eq!(moor(&client, &table).await, Ok(number(1)), "it is repeated, and counts once");
     assert_eq!(client.statistics().retries, 2);
 
-    let mut config = cluster.config();
-    config.retry.attempts_max = 1;
-    let client = Client::connect(config).await.unwrap();
+    let client = client_with(&cluster, |config| config.retry.attempts_max = 1).await;
     type Case = (Failure, fn(&Error) -> bool);
     let cases: [Case; 5] = [
         (Failure::Overloaded, |error| matches!(error, Error::Overloaded { .. })),

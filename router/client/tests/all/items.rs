@@ -1,8 +1,8 @@
 //! Items, and the pages of queries and scans.
 
 use crate::fake::{Action, Cluster, table_row};
-use crate::{item, key, number, plain, text};
-use evenkeel_client::{Change, Consistency, Error, Query, RangeRequest, SortCondition, WriteOptions};
+use crate::{fill, full_range, item, key, number, plain, text};
+use evenkeel_client::{Change, Error, Query, RangeRequest, SortCondition, WriteOptions};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{Attributes, KeyType, KeyValue, Number, encode_item};
 use evenkeel_wire::{Kind, RefusalCode};
@@ -73,12 +73,9 @@ async fn what_is_invalid_is_refused_before_it_is_sent() {
 
 #[tokio::test]
 async fn a_scan_visits_every_item_of_every_partition_once() {
-    let cluster = Cluster::start(2);
-    cluster.add_table(&table_row(5, "spread", None), 5);
+    let cluster = Cluster::start(2).with_table("spread", 5);
     let client = cluster.client().await;
-    for at in 0..40 {
-        client.put("spread", item(&format!("key {at}"), at)).await.unwrap();
-    }
+    fill(&client, "spread", 40).await;
     for limit in [None, Some(1), Some(7), Some(40), Some(41)] {
         let (mut values, mut after) = (Vec::new(), None);
         loop {
@@ -99,28 +96,16 @@ async fn a_scan_visits_every_item_of_every_partition_once() {
 
 #[tokio::test]
 async fn a_range_walks_partitions_in_key_order_and_says_whether_it_ended() {
-    let cluster = Cluster::start(2);
-    cluster.add_table(&table_row(5, "spread", None), 4);
+    let cluster = Cluster::start(2).with_table("spread", 4);
     let client = cluster.client().await;
     let table = client.table("spread").await.unwrap();
-    let mut keys: Vec<Vec<u8>> = Vec::new();
-    for at in 0..30 {
-        let name = KeyValue::S(format!("key {at}"));
-        keys.push(encode_key(&name, None));
-        client.put("spread", item(&format!("key {at}"), at)).await.unwrap();
-    }
+    fill(&client, "spread", 30).await;
+    let mut keys: Vec<Vec<u8>> =
+        (0..30).map(|at| encode_key(&KeyValue::S(format!("key {at}")), None)).collect();
     keys.sort();
     let size = item("key 00", 10).size_bytes() as u32;
     for reverse in [false, true] {
-        let whole = RangeRequest {
-            lower: vec![],
-            upper: None,
-            consistency: Consistency::Strong,
-            reverse,
-            items_max: 1000,
-            bytes_max: u32::MAX,
-            filter: None,
-        };
+        let whole = RangeRequest { reverse, ..full_range(1000) };
         let inner = RangeRequest { lower: keys[3].clone(), upper: Some(keys[27].clone()), ..whole.clone() };
         let cases = [
             (whole.clone(), 0..30, false),

@@ -1,8 +1,8 @@
 //! Tests of moved partitions, and of leaders that differ from the catalogue.
 
 use crate::fake::{Action, Cluster, table_row};
-use crate::{item, key};
-use evenkeel_client::{Client, Consistency, HedgePolicy, TakeShares};
+use crate::{client_with, item, key};
+use evenkeel_client::{Consistency, HedgePolicy, TakeShares};
 use evenkeel_model::catalogue::Rates;
 use evenkeel_model::key::encode_key;
 use evenkeel_model::units::Usage;
@@ -13,8 +13,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 
 #[tokio::test]
 async fn a_partition_that_has_moved_is_found_again() {
-    let cluster = Cluster::start(2);
-    cluster.add_table(&table_row(5, "plain", None), 1);
+    let cluster = Cluster::start(2).with_table("plain", 1);
     let client = cluster.client().await;
     client.put("plain", item("a", 1)).await.unwrap();
     cluster.move_partition(PartitionId(500), NodeId(2));
@@ -25,8 +24,7 @@ async fn a_partition_that_has_moved_is_found_again() {
 
 #[tokio::test]
 async fn whoever_is_said_to_lead_is_asked_for_items_and_for_the_catalogue() {
-    let cluster = Cluster::start(2);
-    cluster.add_table(&table_row(5, "plain", None), 1);
+    let cluster = Cluster::start(2).with_table("plain", 1);
     let client = cluster.client().await;
     cluster.lead(PartitionId(500), NodeId(2));
     cluster.lead(PartitionId::CATALOGUE, NodeId(2));
@@ -44,8 +42,7 @@ async fn whoever_is_said_to_lead_is_asked_for_items_and_for_the_catalogue() {
 
 #[tokio::test]
 async fn a_leader_that_has_moved_is_asked_where_another_member_says_that_it_is() {
-    let cluster = Cluster::start(2);
-    cluster.add_table(&table_row(5, "plain", None), 1);
+    let cluster = Cluster::start(2).with_table("plain", 1);
     cluster.copy_partition(PartitionId(500), NodeId(2));
     // An unresponsive address, like that of a node that has moved.
     let former = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
@@ -77,12 +74,9 @@ async fn shares_of_throughput_come_from_whoever_leads_the_catalogue() {
 
 #[tokio::test]
 async fn a_get_that_takes_longer_than_usual_is_answered_by_a_second_replica() {
-    let cluster = Cluster::start(2);
-    cluster.add_table(&table_row(5, "plain", None), 1);
+    let cluster = Cluster::start(2).with_table("plain", 1);
     cluster.copy_partition(PartitionId(500), NodeId(2));
-    let mut config = cluster.config();
-    config.hedge = Some(HedgePolicy::default());
-    let client = Client::connect(config).await.unwrap();
+    let client = client_with(&cluster, |config| config.hedge = Some(HedgePolicy::default())).await;
     client.put("plain", item("a", 1)).await.unwrap();
     let table = client.table("plain").await.unwrap();
     let encoded = encode_key(&KeyValue::S("a".to_owned()), None);

@@ -1,7 +1,7 @@
 //! Tests of client discovery and shutdown.
 
-use crate::fake::{self, Cluster, table_row};
-use crate::{item, key, plain, until};
+use crate::fake::{self, Cluster};
+use crate::{client_with, item, key, plain, until};
 use evenkeel_client::limits::CONNECT_TIMEOUT;
 use evenkeel_client::{Client, Error};
 use evenkeel_model::ClusterId;
@@ -50,11 +50,8 @@ async fn another_cluster_is_refused() {
 
 #[tokio::test]
 async fn any_node_leads_to_the_catalogue() {
-    let cluster = Cluster::start(2);
-    cluster.add_table(&table_row(5, "plain", None), 1);
-    let mut config = cluster.config();
-    config.seeds = vec![cluster.seed(1)];
-    let client = Client::connect(config).await.unwrap();
+    let cluster = Cluster::start(2).with_table("plain", 1);
+    let client = client_with(&cluster, |config| config.seeds = vec![cluster.seed(1)]).await;
     client.put("plain", item("a", 1)).await.unwrap();
 }
 

@@ -1,8 +1,8 @@
 //! Tests of look-up counts and metadata server failures.
 
 use crate::fake::{Action, Cluster, table_row};
-use crate::{item, key, plain, until};
-use evenkeel_client::{Client, Consistency, Error, KeyHint, RangeRequest};
+use crate::{client_with, fill, full_range, item, key, plain, until};
+use evenkeel_client::{Client, Consistency, Error, KeyHint};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{KeyValue, NodeId, PartitionId, encode_item};
 use evenkeel_wire::frame::OWNERS_TOLD_FROM;
@@ -41,8 +41,7 @@ async fn tables_that_come_and_go_cost_a_client_nothing() {
 
 #[tokio::test]
 async fn servers_are_asked_once_a_request_whatever_the_cache_holds() {
-    let cluster = Cluster::start(2);
-    cluster.add_table(&table_row(5, "spread", None), 4);
+    let cluster = Cluster::start(2).with_table("spread", 4);
     let client = cluster.client().await;
     let table = client.table("spread").await.unwrap();
     assert_eq!(cluster.look_ups(), 1, "the table was not known");
@@ -73,10 +72,7 @@ async fn servers_are_asked_once_a_request_whatever_the_cache_holds() {
     assert!((1..=4).contains(&misses[2]) && (3..40).contains(&misses[3]), "{misses:?}");
 
     let before = cluster.look_ups();
-    let (lower, upper, filter) = (Vec::new(), None, None);
-    let (consistency, reverse, items_max, bytes_max) = (Consistency::Strong, false, 100, u32::MAX);
-    let all = RangeRequest { lower, upper, consistency, reverse, items_max, bytes_max, filter };
-    client.range_encoded(&table, &all).await.unwrap();
+    client.range_encoded(&table, &full_range(100)).await.unwrap();
     lookups_are((&cluster, &client), before, 4, "a page of each partition").await;
 }
 
@@ -101,8 +97,7 @@ async fn who_knows_the_way_does_not_wait_for_the_look_up_and_who_does_not_waits(
 
 #[tokio::test]
 async fn lookups_go_along_with_requests_to_cores_that_serve_metadata() {
-    let cluster = Cluster::start(3);
-    cluster.add_table(&table_row(5, "spread", None), 3);
+    let cluster = Cluster::start(3).with_table("spread", 3);
     cluster.data().servers.push(NodeId(2));
     let client = cluster.client().await;
     let get_all = async || {
@@ -134,8 +129,7 @@ async fn lookups_go_along_with_requests_to_cores_that_serve_metadata() {
 
 #[tokio::test]
 async fn a_table_that_is_opened_for_a_request_is_looked_up_together_with_its_partition() {
-    let cluster = Cluster::start(1);
-    cluster.add_table(&table_row(5, "spread", None), 4);
+    let cluster = Cluster::start(1).with_table("spread", 4);
     let encoded = encode_key(&KeyValue::S("a".to_owned()), None);
     let hints = [
         (KeyHint::Encoded(encoded.clone()), 1),
@@ -157,8 +151,7 @@ async fn a_table_that_is_opened_for_a_request_is_looked_up_together_with_its_par
 
 #[tokio::test]
 async fn retries_look_up_only_if_the_partition_is_somewhere_else() {
-    let cluster = Cluster::start(2);
-    cluster.add_table(&table_row(5, "plain", None), 1);
+    let cluster = Cluster::start(2).with_table("plain", 1);
     cluster.data().servers.push(NodeId(2));
     let client = cluster.client().await;
     client.put("plain", item("a", 1)).await.unwrap();
@@ -192,8 +185,7 @@ async fn retries_look_up_only_if_the_partition_is_somewhere_else() {
 
 #[tokio::test]
 async fn a_miss_goes_to_the_next_server_if_one_does_not_answer_or_refuses() {
-    let cluster = Cluster::start(2);
-    cluster.add_table(&table_row(5, "plain", None), 1);
+    let cluster = Cluster::start(2).with_table("plain", 1);
     cluster.data().servers.push(NodeId(2));
     let actions = [
         Action::CloseConnection,
@@ -212,12 +204,9 @@ async fn a_miss_goes_to_the_next_server_if_one_does_not_answer_or_refuses() {
 
 #[tokio::test]
 async fn tables_in_use_go_on_without_metadata_servers_and_others_when_one_is_back() {
-    let cluster = Cluster::start(1);
-    cluster.add_table(&table_row(5, "used", None), 1);
+    let cluster = Cluster::start(1).with_table("used", 1);
     cluster.add_table(&table_row(6, "unused", None), 1);
-    let mut config = cluster.config();
-    config.retry.attempts_max = 3;
-    let client = Client::connect(config).await.unwrap();
+    let client = client_with(&cluster, |config| config.retry.attempts_max = 3).await;
     client.put("used", item("a", 1)).await.unwrap();
     cluster.data().servers.clear();
     for _ in 0..10 {
@@ -236,8 +225,7 @@ async fn tables_in_use_go_on_without_metadata_servers_and_others_when_one_is_bac
 
 #[tokio::test]
 async fn a_silent_server_holds_up_nobody_who_knows_the_way() {
-    let cluster = Cluster::start(1);
-    cluster.add_table(&table_row(5, "used", None), 1);
+    let cluster = Cluster::start(1).with_table("used", 1);
     cluster.add_table(&table_row(6, "unused", None), 1);
     let client = cluster.client().await;
     client.put("used", item("a", 1)).await.unwrap();
@@ -251,17 +239,14 @@ async fn a_silent_server_holds_up_nobody_who_knows_the_way() {
 
 #[tokio::test]
 async fn a_cluster_of_an_earlier_version_is_looked_up_in_its_catalogue_and_only_by_those_who_miss() {
-    let cluster = Cluster::start(2);
-    cluster.add_table(&table_row(5, "spread", None), 4);
+    let cluster = Cluster::start(2).with_table("spread", 4);
     {
         let mut data = cluster.data();
         data.version = OWNERS_TOLD_FROM - 1;
         data.servers.clear();
     }
     let client = cluster.client().await;
-    for at in 0..40 {
-        client.put("spread", item(&format!("key {at}"), at)).await.unwrap();
-    }
+    fill(&client, "spread", 40).await;
     let ranges = cluster.seen(Kind::Range);
     cluster.lead(PartitionId(501), NodeId(1));
     for at in 0..40 {

@@ -22,9 +22,9 @@ mod transactions;
 mod typed_items;
 mod users;
 
-use evenkeel_client::Client;
+use evenkeel_client::{Client, ClientConfig, Consistency, RangeRequest, testing};
 use evenkeel_model::{AttributeValue, Attributes, Number};
-use fake::{Cluster, table_row};
+use fake::Cluster;
 use std::time::Duration;
 
 fn text(value: &str) -> AttributeValue {
@@ -45,8 +45,7 @@ fn item(pk: &str, value: u64) -> Attributes {
 
 /// One node, one client, one table `plain` in one partition.
 async fn plain() -> (Cluster, Client) {
-    let cluster = Cluster::start(1);
-    cluster.add_table(&table_row(5, "plain", None), 1);
+    let cluster = Cluster::start(1).with_table("plain", 1);
     let client = cluster.client().await;
     (cluster, client)
 }
@@ -59,4 +58,23 @@ async fn until(is_so: impl Fn() -> bool) {
         }
     };
     tokio::time::timeout(Duration::from_secs(30), reached).await.expect("it becomes so");
+}
+
+async fn client_with(cluster: &testing::Cluster, change: impl FnOnce(&mut ClientConfig)) -> Client {
+    let mut config = cluster.config();
+    change(&mut config);
+    Client::connect(config).await.unwrap()
+}
+
+/// Puts the items `key 0`, `key 1` and so on.
+async fn fill(client: &Client, table: &str, count: u64) {
+    for at in 0..count {
+        client.put(table, item(&format!("key {at}"), at)).await.unwrap();
+    }
+}
+
+fn full_range(items_max: u32) -> RangeRequest {
+    let (lower, consistency) = (Vec::new(), Consistency::Strong);
+    let (upper, filter) = (None, None);
+    RangeRequest { lower, upper, consistency, reverse: false, items_max, bytes_max: u32::MAX, filter }
 }

@@ -1,8 +1,8 @@
 //! Tests of retries and errors after rejections, lost responses and timeouts.
 
-use crate::fake::{Action, Cluster, table_row};
-use crate::{item, key, plain, until};
-use evenkeel_client::{Client, Error};
+use crate::fake::{Action, Cluster};
+use crate::{client_with, item, key, plain, until};
+use evenkeel_client::Error;
 use evenkeel_model::encode_item;
 use evenkeel_wire::{Kind, RefusalCode};
 use std::time::Duration;
@@ -19,11 +19,8 @@ async fn a_busy_node_is_asked_again() {
 
 #[tokio::test]
 async fn a_node_that_stays_busy_is_not_asked_for_ever() {
-    let cluster = Cluster::start(1);
-    cluster.add_table(&table_row(5, "plain", None), 1);
-    let mut config = cluster.config();
-    config.retry.attempts_max = 3;
-    let client = Client::connect(config).await.unwrap();
+    let cluster = Cluster::start(1).with_table("plain", 1);
+    let client = client_with(&cluster, |config| config.retry.attempts_max = 3).await;
     for _ in 0..10 {
         cluster.next(Kind::Put, Action::Refuse(RefusalCode::Overloaded));
     }
@@ -83,11 +80,8 @@ async fn an_attempt_that_says_nothing_of_what_it_did_is_repeated_and_writes_unde
 
 #[tokio::test]
 async fn a_write_that_may_have_happened_and_is_not_answered_has_an_unknown_outcome() {
-    let cluster = Cluster::start(1);
-    cluster.add_table(&table_row(5, "plain", None), 1);
-    let mut config = cluster.config();
-    config.retry.attempts_max = 2;
-    let client = Client::connect(config).await.unwrap();
+    let cluster = Cluster::start(1).with_table("plain", 1);
+    let client = client_with(&cluster, |config| config.retry.attempts_max = 2).await;
     for action in [Action::CloseConnection, Action::Refuse(RefusalCode::Invalid)] {
         cluster.next(Kind::Put, action);
     }
@@ -100,11 +94,8 @@ async fn a_write_that_may_have_happened_and_is_not_answered_has_an_unknown_outco
 
 #[tokio::test]
 async fn no_answer_ends_at_the_deadline_and_a_late_one_is_dropped() {
-    let cluster = Cluster::start(1);
-    cluster.add_table(&table_row(5, "plain", None), 1);
-    let mut config = cluster.config();
-    config.timeout = Duration::from_millis(50);
-    let client = Client::connect(config).await.unwrap();
+    let cluster = Cluster::start(1).with_table("plain", 1);
+    let client = client_with(&cluster, |config| config.timeout = Duration::from_millis(50)).await;
     let mut held = cluster.hold(Kind::Get, 1);
     assert!(matches!(client.get("plain", key("a")).await, Err(Error::Expired { .. })));
     held.recv().await.unwrap().answer().await;
@@ -116,11 +107,8 @@ async fn no_answer_ends_at_the_deadline_and_a_late_one_is_dropped() {
 
 #[tokio::test]
 async fn a_node_that_is_gone_is_unavailable() {
-    let cluster = Cluster::start(2);
-    cluster.add_table(&table_row(5, "spread", None), 2);
-    let mut config = cluster.config();
-    config.timeout = Duration::from_millis(300);
-    let client = Client::connect(config).await.unwrap();
+    let cluster = Cluster::start(2).with_table("spread", 2);
+    let client = client_with(&cluster, |config| config.timeout = Duration::from_millis(300)).await;
     cluster.stop_node(1);
     let mut failed = 0;
     for at in 0..10 {

@@ -1,6 +1,6 @@
 //! Tests of request tracing.
 
-use crate::fake::{Action, Cluster, table_row};
+use crate::fake::{Action, Cluster};
 use crate::{item, key, plain};
 use evenkeel_client::{FoundTrace, Trace};
 use evenkeel_model::{NodeId, PartitionId};
@@ -10,8 +10,7 @@ use std::time::Instant;
 
 #[tokio::test]
 async fn a_followed_request_leaves_its_steps_where_they_are_found() {
-    let cluster = Cluster::start(2);
-    cluster.add_table(&table_row(5, "plain", None), 1);
+    let cluster = Cluster::start(2).with_table("plain", 1);
     let client = cluster.client().await;
     cluster.lead(PartitionId(500), NodeId(2));
     let trace = Arc::new(Trace::new("REQUEST", Instant::now()));

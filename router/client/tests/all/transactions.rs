@@ -23,8 +23,7 @@ struct Row {
 
 /// Two nodes with a table of four partitions, in which all items have the value 0.
 pub async fn spread() -> (Cluster, Client) {
-    let cluster = Cluster::start(2);
-    cluster.add_table(&table_row(5, "spread", None), 4);
+    let cluster = Cluster::start(2).with_table("spread", 4);
     let client = cluster.client().await;
     put_all(&client, 0).await.unwrap();
     assert!(cluster.seen(Kind::Prepare) > 1 && cluster.seen(Kind::Prepare) == cluster.seen(Kind::Finish));

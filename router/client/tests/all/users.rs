@@ -1,6 +1,6 @@
 //! Tests of the user cache.
 
-use crate::until;
+use crate::{client_with, until};
 use evenkeel_client::Client;
 use evenkeel_client::testing::Cluster;
 use evenkeel_model::Slot;
@@ -21,9 +21,7 @@ fn put(cluster: &Cluster, name: &str, rights: &str) {
 
 /// A client that follows users.
 async fn follower(cluster: &Cluster) -> Client {
-    let mut config = cluster.config();
-    config.follow_users = true;
-    Client::connect(config).await.unwrap()
+    client_with(cluster, |config| config.follow_users = true).await
 }
 
 #[tokio::test]
