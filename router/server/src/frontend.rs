@@ -150,9 +150,7 @@ impl Frontend {
         }
         answer.into_response(content_type, id)
     }
-}
 
-impl Frontend {
     async fn run(
         &self,
         operation: Operation,

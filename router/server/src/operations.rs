@@ -25,7 +25,7 @@ use crate::throughput::{SHARE_USED, Throughput};
 use bytes::Bytes;
 use evenkeel_client::{Blame, Client, Consistency, Error, KeyHint, Quota};
 use evenkeel_dynamodb::request::TableAccess;
-use evenkeel_dynamodb::{ApiError, ErrorKind, ExceededLimit, Operation};
+use evenkeel_dynamodb::{ApiError, ErrorKind, ExceededLimit, Operation, reply};
 use evenkeel_model::catalogue::{TableRow, TableStatus};
 use std::sync::Arc;
 use std::time::Instant;
@@ -202,8 +202,8 @@ async fn carry_out(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         Operation::PutResourcePolicy => policies::put(call).await,
         Operation::GetResourcePolicy => policies::get(call).await,
         Operation::DeleteResourcePolicy => policies::delete(call).await,
-        Operation::DescribeLimits => Ok(tables::describe_limits()),
-        Operation::DescribeEndpoints => Ok(tables::describe_endpoints(call.host)),
+        Operation::DescribeLimits => Ok(respond(reply::write_limits)),
+        Operation::DescribeEndpoints => Ok(respond(|out| reply::write_endpoints(out, call.host))),
         Operation::UpdateTimeToLive => ttl::update(call).await,
         Operation::DescribeTimeToLive => tables::describe_time_to_live(call).await,
         Operation::DescribeContinuousBackups => recovery::describe(call).await,
@@ -225,6 +225,13 @@ async fn carry_out(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         Operation::DescribeImport => transfers::describe_import(call).await,
         Operation::ListImports => transfers::list_imports(call).await,
     }
+}
+
+/// A successful response with the body that `write` produces.
+fn respond(write: impl FnOnce(&mut Vec<u8>)) -> ApiResponse {
+    let mut out = Vec::with_capacity(ANSWER_BYTES);
+    write(&mut out);
+    ApiResponse::done(out)
 }
 
 /// The exhausted limit, if this is a throttling error.

@@ -3,7 +3,7 @@
 
 use super::recovery::{backing_up, exists, ms_of};
 use super::tables::counts;
-use super::{ANSWER_BYTES, Call};
+use super::{Call, respond};
 use crate::archive::{Archive, JobFilter, new_id, now_ms, store_error};
 use crate::response::{ApiResponse, api_error, malformed};
 use bytes::Bytes;
@@ -28,9 +28,7 @@ pub async fn create(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let archive = call.archive()?;
     exists(call, &request.table).await?;
     let made = make(call, archive, &request.table, request.name, BackupKind::User).await?;
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_backup_details(&mut out, &made.describe(call.region));
-    Ok(ApiResponse::done(out))
+    Ok(respond(|out| reply::write_backup_details(out, &made.describe(call.region))))
 }
 
 /// Creates a backup of a table's current state.
@@ -145,9 +143,7 @@ pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 }
 
 fn described(call: &Call<'_>, found: &StoredBackup, is_deleted: bool) -> ApiResponse {
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_backup(&mut out, &found.describe(call.region), is_deleted);
-    ApiResponse::done(out)
+    respond(|out| reply::write_backup(out, &found.describe(call.region), is_deleted))
 }
 
 /// DeleteBackup.
@@ -199,7 +195,5 @@ pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     // The pagination ARN must name a table that the caller may see.
     let table = request.table.as_deref().or(found.last().map(|kept| kept.table.name.as_str()));
     let last = last.map(|id| ArnKind::Backup.arn(call.region, table.unwrap_or("backups"), id));
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_backups(&mut out, &described, last.as_deref());
-    Ok(ApiResponse::done(out))
+    Ok(respond(|out| reply::write_backups(out, &described, last.as_deref())))
 }

@@ -1,7 +1,7 @@
 //! Batch operations. Items are processed independently and concurrently.
 
 use super::items::{wanted_for, weigh};
-use super::{ANSWER_BYTES, Call, OpenTable, consistency};
+use super::{ANSWER_BYTES, Call, OpenTable, consistency, respond};
 use crate::offload::sized;
 use crate::response::{ApiResponse, api_error, malformed, told};
 use evenkeel_client::{Change, Client, Error, KeyHint, StoredItem, WriteOptions};
@@ -138,9 +138,7 @@ pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         true => Box::pin(collections(&request, &clients, &tables, &encoded)).await,
         false => Vec::new(),
     };
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_batch(&mut out, &unprocessed, &collections, capacity, &units);
-    Ok(ApiResponse::done(out))
+    Ok(respond(|out| reply::write_batch(out, &unprocessed, &collections, capacity, &units)))
 }
 
 /// The sizes of the collections that a batch writes to, by table, for those tables that have local indexes.

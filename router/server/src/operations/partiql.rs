@@ -3,7 +3,7 @@
 use super::batch::all;
 use super::items::{self, GetResult, PageResult, Written};
 use super::transactions::{self, TransactResult};
-use super::{ANSWER_BYTES, Call, OpenTable, is_by_tables};
+use super::{ANSWER_BYTES, Call, OpenTable, is_by_tables, respond};
 use crate::offload::{parsed, sized};
 use crate::response::{ApiResponse, malformed};
 use bytes::Bytes;
@@ -348,9 +348,7 @@ pub async fn execute_transaction(call: &Call<'_>) -> Result<ApiResponse, ApiErro
     }
     let writes = TransactWriteItems { actions, token: request.token, capacity, metrics: false };
     let TransactResult { was_before, used } = transactions::run_writes(call, writes).await?;
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_transacted_statements(&mut out, capacity, was_before, &used);
-    Ok(ApiResponse::done(out))
+    Ok(respond(|out| reply::write_transacted_statements(out, capacity, was_before, &used)))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Point-in-time recovery: its status and restorable window.
 
-use super::{ANSWER_BYTES, Call};
+use super::{Call, respond};
 use crate::archive::{Archive, store_error, unavailable};
 use crate::response::{ApiResponse, api_error};
 use evenkeel_archive_format::gaps::{Gap, Span, lacking};
@@ -45,9 +45,7 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 }
 
 fn answer(backups: &ContinuousBackups) -> ApiResponse {
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_continuous_backups(&mut out, backups);
-    ApiResponse::done(out)
+    respond(|out| reply::write_continuous_backups(out, backups))
 }
 
 /// Rejects a backup request for a missing table.

@@ -3,7 +3,8 @@
 //! A stream has one shard per partition that has written records. A split ends the parent's shard, and each child
 //! partition starts one. All reader state is in the iterator, so any router can continue a read.
 
-use super::{ANSWER_BYTES, Call, OpenTable};
+use super::{ANSWER_BYTES, Call, OpenTable, respond};
+use crate::archive::now_ms;
 use crate::offload::sized;
 use crate::response::{ApiResponse, api_error, malformed};
 use evenkeel_client::{Error, FeedShard, KeyHint};
@@ -19,7 +20,6 @@ use evenkeel_model::catalogue::features::Stream;
 use evenkeel_model::catalogue::{TableRow, TableStatus};
 use evenkeel_model::changes::FeedPosition;
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// ListStreams.
 pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
@@ -39,9 +39,7 @@ pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     });
     let more = tables.len() > request.limit;
     tables.truncate(request.limit);
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_streams(&mut out, call.region, &tables, more);
-    Ok(ApiResponse::done(out))
+    Ok(respond(|out| reply::write_streams(out, call.region, &tables, more)))
 }
 
 /// Opens the table of a stream; `absent` is the error if there is no such stream.
@@ -103,9 +101,9 @@ pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         .collect();
     let more = listed.len() > limit;
     listed.truncate(limit);
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_stream_description(&mut out, call.region, &opened.table, &stream, &listed, more);
-    Ok(ApiResponse::done(out))
+    Ok(respond(|out| {
+        reply::write_stream_description(out, call.region, &opened.table, &stream, &listed, more)
+    }))
 }
 
 /// The not-found error of shard read operations.
@@ -205,12 +203,6 @@ fn shard_at(iterator: &ShardIterator) -> FeedShard {
         last: Slot(0),
         began_ms: 0,
     }
-}
-
-/// Milliseconds since the Unix epoch.
-fn now_ms() -> u64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Operations on tables: the control plane changes them, the catalogue describes them.
 
 use super::batch::all;
-use super::{ANSWER_BYTES, Call, backups, restores};
+use super::{Call, backups, respond, restores};
 use crate::response::{ApiResponse, api_error};
 use evenkeel_client::{Client, CreateTable, Error, FeaturesChange, IndexChange, StreamChange, TableChange};
 use evenkeel_dynamodb::reply::{self, IndexStatistics, RestoreSource, TableDescription};
@@ -215,32 +215,14 @@ pub async fn list_tags(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         Error::TableNotFound { .. } => resource_not_found(&request.arn),
         other => api_error(other),
     })?;
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_tags(&mut out, &row);
-    Ok(ApiResponse::done(out))
-}
-
-/// DescribeLimits.
-pub fn describe_limits() -> ApiResponse {
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_limits(&mut out);
-    ApiResponse::done(out)
-}
-
-/// DescribeEndpoints.
-pub fn describe_endpoints(host: &str) -> ApiResponse {
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_endpoints(&mut out, host);
-    ApiResponse::done(out)
+    Ok(respond(|out| reply::write_tags(out, &row)))
 }
 
 /// DescribeTimeToLive.
 pub async fn describe_time_to_live(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::DescribeOfTable::parse).await?;
     let row = named_row(call.client, &request.table).await?;
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_time_to_live(&mut out, &row);
-    Ok(ApiResponse::done(out))
+    Ok(respond(|out| reply::write_time_to_live(out, &row)))
 }
 
 /// DescribeTable.
@@ -265,9 +247,7 @@ pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         }
     };
     names.truncate(request.limit);
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_list_tables(&mut out, &names, more);
-    Ok(ApiResponse::done(out))
+    Ok(respond(|out| reply::write_list_tables(out, &names, more)))
 }
 
 fn table_answer(
@@ -278,9 +258,9 @@ fn table_answer(
     indexes: &[IndexStatistics],
     source: RestoreSource<'_>,
 ) -> ApiResponse {
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_table(&mut out, member, region, &TableDescription { row, items, bytes, indexes, source });
-    ApiResponse::done(out)
+    respond(|out| {
+        reply::write_table(out, member, region, &TableDescription { row, items, bytes, indexes, source })
+    })
 }
 
 fn in_use(message: String) -> ApiError {

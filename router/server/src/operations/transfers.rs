@@ -2,7 +2,7 @@
 
 use super::recovery::{backing_up, look, timestamp};
 use super::restores::need_recovery;
-use super::{ANSWER_BYTES, Call, tables};
+use super::{Call, respond, tables};
 use crate::archive::{new_id, now_ms};
 use crate::response::ApiResponse;
 use crate::transfers::{ExportJob, ImportJob, Jobs, begin};
@@ -216,9 +216,7 @@ pub async fn list_exports(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(ListJobs::parse_exports).await?;
     let jobs = Jobs::new(call.mounted_archive().await?, JobKind::Export);
     let (found, last) = jobs.list(&request, |table| call.caller.sees(table)).await?;
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_exports(&mut out, &found, last.map(|id| id.to_string()));
-    Ok(ApiResponse::done(out))
+    Ok(respond(|out| reply::write_exports(out, &found, last.map(|id| id.to_string()))))
 }
 
 /// ListImports, filtered by the caller's permissions.
@@ -226,9 +224,7 @@ pub async fn list_imports(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(ListJobs::parse_imports).await?;
     let jobs = Jobs::new(call.mounted_archive().await?, JobKind::Import);
     let (found, last) = jobs.list(&request, |table| call.caller.sees(table)).await?;
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_imports(&mut out, &found, last.map(import_token));
-    Ok(ApiResponse::done(out))
+    Ok(respond(|out| reply::write_imports(out, &found, last.map(import_token))))
 }
 
 fn described(kind: JobKind, description: RequestFields) -> ApiResponse {
@@ -236,9 +232,7 @@ fn described(kind: JobKind, description: RequestFields) -> ApiResponse {
         JobKind::Export => "ExportDescription",
         JobKind::Import => "ImportTableDescription",
     };
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_job(&mut out, name, description);
-    ApiResponse::done(out)
+    respond(|out| reply::write_job(out, name, description))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The UpdateTimeToLive handler.
 
 use super::tables::{changing, named_row};
-use super::{ANSWER_BYTES, Call};
+use super::{Call, respond};
 use crate::response::ApiResponse;
 use evenkeel_client::{ExpiryChange, FeaturesChange, TableChange};
 use evenkeel_dynamodb::request::UpdateTimeToLive;
@@ -21,7 +21,5 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let (change, settings) = (TableChange::default(), SettingsChange::default());
     let changed = call.client.update_full_table(name, change, settings, duties).await;
     changed.map_err(|error| changing(name, error))?;
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
-    reply::write_expiry(&mut out, &request.attribute, request.is_on);
-    Ok(ApiResponse::done(out))
+    Ok(respond(|out| reply::write_expiry(out, &request.attribute, request.is_on)))
 }
