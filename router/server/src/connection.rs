@@ -286,19 +286,9 @@ mod tests {
     /// Longer than any step of a test takes.
     const SHORT: Duration = Duration::from_millis(150);
 
-    /// Runs `peer` against a server with short timeouts, and returns the close reasons.
+    /// Runs `peer` against a server with one connection slot and short timeouts, and returns the close reasons.
     fn counted<Run: Future<Output = ()>>(
-        places: usize,
-        answer_bytes: usize,
-        peer: impl FnOnce(SocketAddr) -> Run,
-    ) -> Vec<u64> {
-        counted_over(None, places, answer_bytes, peer)
-    }
-
-    /// The same, over TLS if there is a certificate.
-    fn counted_over<Run: Future<Output = ()>>(
         https: Option<Https>,
-        places: usize,
         answer_bytes: usize,
         peer: impl FnOnce(SocketAddr) -> Run,
     ) -> Vec<u64> {
@@ -310,11 +300,8 @@ mod tests {
             let answerer = Rc::new(Bulk(answer_bytes, Counts::default()));
             let (_stop, stopped) = watch::channel(false);
             let (drained, _all_drained) = tokio::sync::mpsc::channel(1);
-            let places = ConnectionSlots {
-                head_timeout: SHORT,
-                unread_timeout: SHORT,
-                ..ConnectionSlots::new(places)
-            };
+            let places =
+                ConnectionSlots { head_timeout: SHORT, unread_timeout: SHORT, ..ConnectionSlots::new(1) };
             let ended = Rc::new(RefCell::new(Vec::new()));
             let accepting = {
                 let (answerer, ended) = (answerer.clone(), ended.clone());
@@ -351,7 +338,7 @@ mod tests {
     #[test]
     fn a_peer_that_sends_no_whole_head_is_cut_off_and_counted() {
         for sent in ["", "P", "POST / HTTP/1.1\r\nhost: me\r\n"] {
-            let ended = counted(1, 1, |address| async move {
+            let ended = counted(None, 1, |address| async move {
                 assert_eq!(talk(address, sent.as_bytes()).await, "", "{sent:?}");
             });
             assert_eq!(ended, [0, 1, 0, 0], "{sent:?}");
@@ -361,7 +348,7 @@ mod tests {
     #[test]
     fn a_peer_that_does_not_read_is_cut_off_and_counted() {
         for header in ["host: me", "content-length: 0"] {
-            let ended = counted(1, 64 << 20, |address| async move {
+            let ended = counted(None, 64 << 20, |address| async move {
                 let mut stream = TcpStream::connect(address).await.unwrap();
                 let request = format!("POST / HTTP/1.1\r\n{header}\r\n\r\n");
                 stream.write_all(request.as_bytes()).await.unwrap();
@@ -374,7 +361,7 @@ mod tests {
     #[test]
     fn a_peer_that_asks_no_more_is_cut_off_and_counted() {
         for header in ["host: me", "content-length: 0"] {
-            let ended = counted(1, 3, |address| async move {
+            let ended = counted(None, 3, |address| async move {
                 let answer = talk(address, format!("POST / HTTP/1.1\r\n{header}\r\n\r\n").as_bytes()).await;
                 assert!(answer.starts_with("HTTP/1.1 200 ") && answer.ends_with("\r\n\r\nxxx"), "{answer:?}");
             });
@@ -384,7 +371,7 @@ mod tests {
 
     #[test]
     fn requests_that_come_together_are_answered_in_turn_whatever_their_kind() {
-        counted(1, 3, |address| async move {
+        counted(None, 3, |address| async move {
             let post = |header: &str| format!("POST / HTTP/1.1\r\ncontent-length: 2\r\n{header}\r\n{{}}");
             let requests =
                 [post(""), post(""), post("expect: it\r\n"), post("connection: close\r\n")].concat();
@@ -396,7 +383,7 @@ mod tests {
 
     #[test]
     fn beyond_the_limit_connections_are_told_to_come_again() {
-        let ended = counted(1, 1, |address| async move {
+        let ended = counted(None, 1, |address| async move {
             let first = TcpStream::connect(address).await.unwrap();
             assert!(talk(address, b"").await.starts_with("HTTP/1.1 503 "));
             drop(first);
@@ -406,7 +393,7 @@ mod tests {
 
     #[test]
     fn a_head_that_is_too_long_is_answered_with_431() {
-        counted(1, 1, |address| async move {
+        counted(None, 1, |address| async move {
             let long = "x".repeat(4 * HEAD_BYTES_MAX);
             let head = format!("POST / HTTP/1.1\r\nhost: me\r\nx-long: {long}\r\n\r\n");
             let answer = talk(address, head.as_bytes()).await;
@@ -418,7 +405,7 @@ mod tests {
     fn requests_are_answered_over_tls() {
         let pem = pem();
         let (https, connector) = (Https::new(&pem).unwrap(), connector(&pem));
-        let ended = counted_over(Some(https), 1, 3, |address| async move {
+        let ended = counted(Some(https), 3, |address| async move {
             let stream = TcpStream::connect(address).await.unwrap();
             let mut stream = connector.connect("localhost".try_into().unwrap(), stream).await.unwrap();
             let request = b"POST / HTTP/1.1\r\nhost: me\r\nconnection: close\r\n\r\n";
@@ -433,12 +420,12 @@ mod tests {
     #[test]
     fn who_speaks_no_tls_is_told_so_and_counted() {
         let https = Https::new(&pem()).unwrap();
-        let ended = counted_over(Some(https.clone()), 1, 1, |address| async move {
+        let ended = counted(Some(https.clone()), 1, |address| async move {
             let answer = talk(address, b"POST / HTTP/1.1\r\nhost: me\r\n\r\n").await;
             assert!(answer.starts_with("HTTP/1.1 400 ") && answer.ends_with("in the URL\n"), "{answer:?}");
         });
         assert_eq!(ended, [0, 0, 0, 1]);
-        let ended = counted_over(Some(https), 1, 1, |address| async move {
+        let ended = counted(Some(https), 1, |address| async move {
             assert_eq!(talk(address, b"").await, "", "a peer that says nothing is cut off");
         });
         assert_eq!(ended, [0, 1, 0, 0]);

@@ -27,20 +27,14 @@ fn throughput() -> Throughput {
 
 /// The status and the body of the response to a request.
 pub(super) async fn answer(client: &Client, operation: Operation, body: &str) -> (u16, String) {
-    counted(&throughput(), client, operation, body).await
+    carried_out(&throughput(), (client, None), operation, body).await
 }
 
-/// Runs a request and counts its outcome like the HTTP front end.
-async fn counted(
-    throughput: &Throughput,
-    client: &Client,
-    operation: Operation,
-    body: &str,
-) -> (u16, String) {
-    carried_out(throughput, (client, None), operation, body).await
+async fn create_table(client: &Client, name: &str, key: &str) {
+    client.create_table_if_missing(CreateTable::with_keys(name, (key, KeyType::S), None)).await.unwrap();
 }
 
-/// Runs a request with an optional archive.
+/// Runs a request with an optional archive, and counts its outcome like the HTTP front end.
 async fn carried_out(
     throughput: &Throughput,
     (client, archive): (&Client, Option<&Archive>),
@@ -77,10 +71,7 @@ async fn a_table_that_was_made_anew_is_used_as_it_is_now() {
     let cluster = Cluster::start().await;
     let (client, owner) = (cluster.client().await, cluster.client().await);
     for key in ["name", "number", "name"] {
-        owner
-            .create_table_if_missing(CreateTable::with_keys("ships", (key, KeyType::S), None))
-            .await
-            .unwrap();
+        create_table(&owner, "ships", key).await;
         let put = |key| format!(r#"{{"TableName":"ships","Item":{{"{key}":{{"S":"Meteor"}}}}}}"#);
         assert_eq!(answer(&client, Operation::PutItem, &put(key)).await, (200, "{}".to_owned()), "{key}");
         let (status, refusal) = answer(&client, Operation::PutItem, &put("ship")).await;
@@ -95,8 +86,7 @@ async fn a_table_that_was_made_anew_is_used_as_it_is_now() {
 async fn an_index_is_there_from_when_it_is_added_until_it_is_deleted() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
-    let table = CreateTable::with_keys("ships", ("name", KeyType::S), None);
-    client.create_table_if_missing(table).await.unwrap();
+    create_table(&client, "ships", "name").await;
     let put = r#"{"TableName":"ships","Item":{"name":{"S":"Meteor"},"port":{"S":"Hull"},"tons":{"N":"70"}}}"#;
     assert_eq!(answer(&client, Operation::PutItem, put).await.0, 200);
     let update = |more: &str| format!(r#"{{"TableName":"ships",{more}}}"#);
@@ -139,8 +129,7 @@ async fn a_batch_looks_up_once_for_each_item_whether_its_table_is_known_or_not()
 async fn a_request_has_the_time_that_its_look_up_leaves() {
     const HELD: Duration = Duration::from_millis(20);
     let (cluster, left_us) = (Cluster::start().await, Arc::<Mutex<Vec<(Kind, u64)>>>::default());
-    let table = CreateTable::with_keys("ships", ("name", KeyType::S), None);
-    cluster.client().await.create_table_if_missing(table).await.unwrap();
+    create_table(&cluster.client().await, "ships", "name").await;
     let (client, told) = (cluster.client().await, left_us.clone());
     cluster.intercept(move |request| {
         let kind = request.kind().filter(|kind| [Kind::LookUps, Kind::Put].contains(kind));
@@ -176,10 +165,8 @@ fn done(done: u64) -> Tally {
 async fn an_answer_counts_once_for_each_of_its_tables() {
     let (cluster, throughput) = (Cluster::start().await, throughput());
     let client = cluster.client().await;
-    for table in ["ships", "berths"] {
-        let table = CreateTable::with_keys(table, ("name", KeyType::S), None);
-        client.create_table_if_missing(table).await.unwrap();
-    }
+    create_table(&client, "ships", "name").await;
+    create_table(&client, "berths", "name").await;
     let put = |name| format!(r#"[{{"PutRequest":{{"Item":{{"name":{{"S":"{name}"}}}}}}}}]"#);
     let arn = "arn:aws:dynamodb:eu-west-1:000000000000:table/ships";
     let batch = format!(
@@ -196,7 +183,7 @@ async fn an_answer_counts_once_for_each_of_its_tables() {
         (Operation::PutItem, conditional, 400),
         (Operation::PutItem, wrong, 400),
     ] {
-        let answer = counted(&throughput, &client, operation, body).await;
+        let answer = carried_out(&throughput, (&client, None), operation, body).await;
         assert_eq!(answer.0, status, "{answer:?}");
     }
     let observed = observed(&throughput);
@@ -208,10 +195,8 @@ async fn an_answer_counts_once_for_each_of_its_tables() {
 async fn transactions_and_statements_count_like_other_requests() {
     let (cluster, throughput) = (Cluster::start().await, throughput());
     let client = cluster.client().await;
-    for table in ["ships", "berths"] {
-        let table = CreateTable::with_keys(table, ("name", KeyType::S), None);
-        client.create_table_if_missing(table).await.unwrap();
-    }
+    create_table(&client, "ships", "name").await;
+    create_table(&client, "berths", "name").await;
     let put = |table| format!(r#"{{"Put":{{"TableName":"{table}","Item":{{"name":{{"S":"Meteor"}}}}}}}}"#);
     let statement = |text| format!(r#"{{"Statement":"{text}"}}"#);
     for (operation, body, status) in [
@@ -223,7 +208,7 @@ async fn transactions_and_statements_count_like_other_requests() {
         (Operation::ExecuteStatement, statement("INSERT INTO ships VALUE {'name': 'Meteor'}"), 400),
         (Operation::ExecuteStatement, statement("SELECT * FROM ships WHERE name = 'Meteor'"), 200),
     ] {
-        let answer = counted(&throughput, &client, operation, &body).await;
+        let answer = carried_out(&throughput, (&client, None), operation, &body).await;
         assert_eq!(answer.0, status, "{answer:?}");
     }
     let observed = observed(&throughput);
@@ -253,16 +238,13 @@ async fn a_table_that_cannot_be_opened_is_still_charged_with_the_failure() {
     let mut config = cluster.config();
     config.cached_routes = 0;
     let client = Client::connect(config).await.unwrap();
-    client
-        .create_table_if_missing(CreateTable::with_keys("ships", ("name", KeyType::S), None))
-        .await
-        .unwrap();
+    create_table(&client, "ships", "name").await;
     let scan = |table| format!(r#"{{"TableName":"{table}"}}"#);
-    assert_eq!(counted(&throughput, &client, Operation::Scan, &scan("ships")).await.0, 200);
+    assert_eq!(carried_out(&throughput, (&client, None), Operation::Scan, &scan("ships")).await.0, 200);
     drop(cluster);
     let hasty = client.within(Duration::from_millis(50));
     for table in ["ships", "berths"] {
-        let answer = counted(&throughput, &hasty, Operation::Scan, &scan(table)).await;
+        let answer = carried_out(&throughput, (&hasty, None), Operation::Scan, &scan(table)).await;
         assert!(answer.0 >= 500, "{answer:?}");
     }
     let observed = observed(&throughput);
