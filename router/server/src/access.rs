@@ -22,11 +22,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// The result of a signature check, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The signature is valid.
     Verified,
-    /// There is no signature.
     Missing,
-    /// The signature is wrong.
     Wrong,
     /// It could not be checked.
     Unchecked,
@@ -35,7 +32,6 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// All of them.
     pub const ALL: [Verdict; 5] =
         [Verdict::Verified, Verdict::Missing, Verdict::Wrong, Verdict::Unchecked, Verdict::Forbidden];
 

@@ -31,7 +31,6 @@ const MARKER_GRACE: Duration = Duration::from_secs(1);
 pub struct Archive {
     /// The cluster that owns it.
     pub cluster: ClusterId,
-    /// Its object store.
     pub store: Store,
     /// State shared by all workers.
     pub shared: Arc<Shared>,
@@ -51,7 +50,6 @@ pub struct Shared {
 
 /// A listing query for backups, exports or imports.
 pub struct JobFilter<'a> {
-    /// Their folder.
     pub folder: &'a str,
     /// The ID to start after.
     pub after: Option<JobId>,
@@ -59,7 +57,6 @@ pub struct JobFilter<'a> {
     pub from_ms: Option<u64>,
     /// The exclusive end time.
     pub to_ms: Option<u64>,
-    /// Maximum results.
     pub limit: usize,
 }
 

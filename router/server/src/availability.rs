@@ -34,7 +34,6 @@ pub struct RequestTarget {
     pub throttled: Cell<bool>,
 }
 
-/// A request's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestOutcome {
     /// Served, including failed conditions and duplicate items.
@@ -129,7 +128,6 @@ pub struct WorkerAvailability {
 }
 
 impl WorkerAvailability {
-    /// Creates empty counters.
     pub fn new() -> WorkerAvailability {
         WorkerAvailability {
             unknown: TableAvailability::default(),

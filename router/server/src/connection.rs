@@ -43,7 +43,6 @@ const TURNED_AWAY: &[u8] =
 /// Why a connection was ended by the router.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
-    /// There were too many.
     TooMany,
     /// No request came, or not all of its head.
     NoRequest,
@@ -119,9 +118,7 @@ pub enum Content {
     Coming(Incoming),
 }
 
-/// A request handler.
 pub trait Handler: 'static {
-    /// Answers one request.
     fn answer(
         &self,
         request: Request<Content>,

@@ -44,7 +44,6 @@ pub struct Consumption {
 /// A table's unreported counters: reads, then writes.
 #[derive(Default)]
 pub struct TableCounts {
-    /// The table name.
     pub name: String,
     /// Whether it is an internal table, invisible to applications.
     pub is_own: bool,
@@ -75,7 +74,6 @@ impl Consumption {
         Consumption { shown, tables, ids, others, observed: WorkerAvailability::new() }
     }
 
-    /// A table's counters.
     pub fn of(&self, table: &TableRow) -> Rc<TableCounts> {
         let known = self.tables.borrow().get(&table.id).cloned();
         let counts = known.unwrap_or_else(|| self.begin(table));
@@ -133,7 +131,6 @@ impl TableCounts {
         throttled.set(throttled.get() + 1);
     }
 
-    /// Counts a throttled request.
     pub fn throttle_request(&self) {
         self.throttled_requests.set(self.throttled_requests.get() + 1);
     }

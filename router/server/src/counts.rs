@@ -49,7 +49,6 @@ fn add(cell: &Cell<u64>, amount: u64) {
 }
 
 impl Counts {
-    /// A request was answered.
     pub fn answered(&self, operation: Option<Operation>, status: u16, took: Duration, bytes: (usize, usize)) {
         match operation {
             Some(operation) => add(&self.answered.0[operation as usize][class(status)], 1),
@@ -68,7 +67,6 @@ impl Counts {
         self.ended.iter().map(Cell::get).collect()
     }
 
-    /// A connection was opened.
     pub fn opened(&self) -> ConnectionGuard<'_> {
         add(&self.open, 1);
         ConnectionGuard(&self.open)

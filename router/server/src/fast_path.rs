@@ -37,7 +37,6 @@ const JOINED_BYTES_MAX: usize = 16 * 1024;
 /// Why a connection left the fast path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FastPathExit {
-    /// The connection is over.
     Ended,
     /// No request came for too long.
     Silent,
@@ -156,7 +155,6 @@ async fn answer<A: Handler>(
     Some(response)
 }
 
-/// Writes a response.
 async fn write(stream: &mut TimeoutStream, parts: &Parts, body: &Bytes, is_last: bool) -> io::Result<()> {
     let joined = body.len().min(JOINED_BYTES_MAX);
     let mut out: Vec<u8> = Vec::with_capacity(HEAD_BYTES + joined);

@@ -44,7 +44,6 @@ const BODY_BYTES_PER_SECOND_MIN: u64 = 16 * 1024;
 
 /// What all requests of a worker share.
 pub struct Frontend {
-    /// The worker's native client.
     pub client: Client,
     /// Region in ARNs, where a request names none.
     pub region: String,
@@ -56,15 +55,11 @@ pub struct Frontend {
     pub admission: Admission,
     /// Table throughput accounting.
     pub throughput: Throughput,
-    /// The worker's counters.
     pub counts: Counts,
-    /// Request ids.
     pub ids: RefCell<RequestIds>,
-    /// The trace sampler.
     pub follower: TraceSampler,
     /// The cached `Date` header.
     pub date: Date,
-    /// The worker's archive handle, if configured.
     pub archive: Option<Archive>,
 }
 

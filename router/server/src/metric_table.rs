@@ -4,39 +4,29 @@
 
 use evenkeel_process::Metric;
 
-/// Responses by operation and class.
 pub const REQUESTS: Metric = Metric::counter(
     "evenkeel_router_requests_total",
     "Responses, by operation and HTTP status class: 2xx, 4xx or 5xx.",
 );
-/// Responses to requests for no known operation.
 pub const REQUESTS_UNKNOWN: Metric =
     Metric::counter("evenkeel_router_requests_unknown_total", "Requests for an unknown DynamoDB operation.");
-/// The buckets of latencies.
 pub const LATENCY_BUCKET: Metric = Metric::counter(
     "evenkeel_router_request_microseconds_bucket",
     "Histogram of latency in microseconds, from the end of the request headers to the response.",
 );
-/// Their sum.
 pub const LATENCY_SUM: Metric =
     Metric::counter("evenkeel_router_request_microseconds_sum", "Sum of request latencies in microseconds.");
-/// Their count.
 pub const LATENCY_COUNT: Metric =
     Metric::counter("evenkeel_router_request_microseconds_count", "Requests in the latency histogram.");
-/// Bytes of requests.
 pub const RECEIVED: Metric =
     Metric::counter("evenkeel_router_received_bytes_total", "Request body bytes received.");
-/// Bytes of responses.
 pub const SENT: Metric = Metric::counter("evenkeel_router_sent_bytes_total", "Response body bytes sent.");
-/// Checked signatures.
 pub const SIGNATURES: Metric = Metric::counter(
     "evenkeel_router_signatures_total",
     "Request signatures, by verdict: verified, missing, wrong, unchecked (catalogue unavailable) or \
      forbidden (valid, but the user lacks permission).",
 );
-/// Open connections.
 pub const CONNECTIONS: Metric = Metric::gauge("evenkeel_router_connections", "Open client connections.");
-/// Ended connections.
 pub const CONNECTIONS_ENDED: Metric = Metric::counter(
     "evenkeel_router_connections_ended_total",
     "Connections closed by the router, by reason: too_many (over http.connections_max), no_request, unread \
@@ -78,23 +68,19 @@ pub const THROTTLE_EVENTS: [Metric; 2] = [
         "Item writes throttled; WriteThrottleEvents in CloudWatch.",
     ),
 ];
-/// Throttled requests.
 pub const THROTTLED_REQUESTS: Metric = Metric::counter(
     "evenkeel_router_throttled_requests_total",
     "Requests throttled, counting a batch only if all its items were; ThrottledRequests in CloudWatch.",
 );
-/// Item request outcomes by table.
 pub const TABLE_REQUESTS: Metric = Metric::counter(
     "evenkeel_router_table_requests_total",
     "Item requests per table, by the labels way (read or write) and outcome (done or failed), excluding \
      client errors and throttles. The table is (unknown) if its lookup failed.",
 );
-/// Attempts after the first one.
 pub const REPEATED: Metric = Metric::counter(
     "evenkeel_router_requests_repeated_total",
     "Item requests that were SDK retries, according to amz-sdk-request.",
 );
-/// Failures that the SDK will not retry.
 pub const LOST: Metric = Metric::counter(
     "evenkeel_router_requests_lost_total",
     "Item requests that failed on the SDK's last attempt: the errors that applications see.",

@@ -35,21 +35,17 @@ const ANSWER_BYTES: usize = 2048;
 
 /// Everything that an operation needs.
 pub struct Call<'a> {
-    /// What to do.
     pub operation: Operation,
     /// When the request arrived.
     pub began: Instant,
-    /// The native client.
     pub client: &'a Client,
     /// Table throughput accounting.
     pub throughput: &'a Throughput,
-    /// Who sent the request.
     pub caller: &'a Caller<'a>,
     /// The region that the request was signed for.
     pub region: &'a str,
     /// The host that the request was sent to.
     pub host: &'a str,
-    /// The request's body.
     pub body: &'a Bytes,
     /// The SDK's retry metadata.
     pub invocation: Option<Invocation<'a>>,
@@ -57,7 +53,6 @@ pub struct Call<'a> {
     pub accept_without_effect: bool,
     /// The tables whose items the request is for.
     pub asked: &'a RequestTarget,
-    /// The archive, if configured.
     pub archive: Option<&'a Archive>,
 }
 

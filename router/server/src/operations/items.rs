@@ -20,15 +20,11 @@ use evenkeel_model::key::encode_item_key;
 use evenkeel_model::{Attributes, encode_item};
 use std::pin::pin;
 
-/// The result of a get.
 pub struct GetResult {
-    /// The item, if there is one.
     pub item: Option<StoredItem>,
-    /// The consumed capacity.
     pub used: CapacityParts,
 }
 
-/// The result of a write.
 pub struct Written {
     /// The old item. It may lack attributes unless the request returns them.
     pub old: Option<StoredItem>,
@@ -38,13 +34,10 @@ pub struct Written {
     pub used: CapacityParts,
 }
 
-/// A page of items.
 pub struct PageResult {
-    /// The items.
     pub page: ItemPage,
     /// The last evaluated key, if more items may follow.
     pub next: Option<Attributes>,
-    /// The consumed capacity.
     pub used: CapacityParts,
 }
 
@@ -62,7 +55,6 @@ pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     sized(stored_bytes, answer).await
 }
 
-/// Reads an item.
 pub async fn run_get(call: &Call<'_>, request: &request::GetItem) -> Result<GetResult, ApiError> {
     let OpenTable { client, table } = call.open(&request.table, || KeyHint::among(&request.key)).await?;
     let key = exact_key(&table.schema, &request.key)?;
@@ -101,7 +93,6 @@ pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     answer(call, &request.write, &request.key, &done, None).await
 }
 
-/// Deletes an item.
 pub async fn run_delete(call: &Call<'_>, request: &request::DeleteItem) -> Result<Written, ApiError> {
     let opened = call.open(&request.write.table, || KeyHint::among(&request.key)).await?;
     let key = exact_key(&opened.table.schema, &request.key)?;

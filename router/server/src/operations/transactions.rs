@@ -50,7 +50,6 @@ struct Tables {
 pub struct TransactResult {
     /// Whether an earlier request with the same token committed it.
     pub was_before: bool,
-    /// The consumed capacity.
     pub used: UsedCapacity,
 }
 
@@ -153,7 +152,6 @@ fn check_distinct<'a>(mut items: impl Iterator<Item = (TableId, &'a [u8])>) -> R
     }
 }
 
-/// Executes the transaction.
 async fn carry_out(
     call: &Call<'_>,
     tables: &Tables,
