@@ -2,7 +2,7 @@
 
 use evenkeel_client::{Client, Reporter, ReporterKind, Tally, Windows, now_s};
 use evenkeel_cluster_tests::http::followed;
-use evenkeel_cluster_tests::{Answer, Dev, Http, data_directory, native};
+use evenkeel_cluster_tests::{Answer, Dev, Http, native};
 use http_body_util::Full;
 use hyper::{Method, Request};
 use serde_json::{Value, json};
@@ -56,8 +56,7 @@ async fn follow_a_write(dev: &Dev, client: &Client) {
 
 #[tokio::test]
 async fn each_panel_has_its_data_and_only_browsers_of_this_machine_get_them() {
-    let directory = data_directory();
-    let dev = Dev::try_start(directory.path(), &["--console-port", "0"]).expect("it starts");
+    let dev = Dev::temporary(&["--console-port", "0"]);
     dev.http().await.create_table("voyages", &[("ship", "S")]).await;
     let client = native::connect(&dev.client_file()).await;
     follow_a_write(&dev, &client).await;
@@ -100,8 +99,7 @@ async fn each_panel_has_its_data_and_only_browsers_of_this_machine_get_them() {
 
 #[tokio::test]
 async fn only_the_panel_of_availability_lacks_data_until_somebody_keeps_them() {
-    let directory = data_directory();
-    let dev = Dev::try_start(directory.path(), &["--console-port", "0"]).expect("it starts");
+    let dev = Dev::temporary(&["--console-port", "0"]);
     let console = Console::of(&dev).await;
     let path = "/data/availability?hours=1";
     let answer = console.ask(Method::GET, path, "localhost").await;

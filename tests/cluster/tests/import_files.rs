@@ -166,8 +166,8 @@ async fn of_many_bad_lines_ten_are_shown_all_are_counted_and_a_file_lists_them()
     let dev = Dev::start(&directory.path().join("data"));
     let http = &mut dev.http().await;
     let pair = |n: usize| format!("{{\"pk\":\"a\",\"sk\":\"{n}\"}}\n{{\"pk\":\"a\"}}\n");
-    write(directory.path(), "clear \u{1b}[2J.jsonl", (0..50).map(pair).collect::<String>().as_bytes());
-    let file = directory.path().join("clear \u{1b}[2J.jsonl").display().to_string();
+    let pairs: String = (0..50).map(pair).collect();
+    let file = write(directory.path(), "clear \u{1b}[2J.jsonl", pairs.as_bytes());
     let list = directory.path().join("bad").display().to_string();
     let arguments = [&CREATE[..], &[&file]].concat();
     let output = import(&dev, "bad", &arguments, b"");

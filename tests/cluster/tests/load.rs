@@ -123,19 +123,13 @@ fn a_program_and_a_running_cluster_are_measured_in_turn() {
 #[test]
 fn a_rate_that_holds_is_found() {
     let dev = Dev::temporary(&[]);
-    let output = binary::command(&[
-        "bench",
-        "knee",
-        "--target",
-        &format!("http://{}", dev.address()),
-        "--items",
-        "50",
-    ])
-    // Everything is fast enough, so that only the number of requests counts.
-    .args(["--limit", "1h"])
-    .args(["--rate", "400", "--duration", "200ms", "--warm-up", "0", "--concurrency", "8"])
-    .output()
-    .expect("the binary starts");
+    let target = format!("http://{}", dev.address());
+    let output = binary::command(&["bench", "knee", "--target", &target, "--items", "50"])
+        // Everything is fast enough, so that only the number of requests counts.
+        .args(["--limit", "1h"])
+        .args(["--rate", "400", "--duration", "200ms", "--warm-up", "0", "--concurrency", "8"])
+        .output()
+        .expect("the binary starts");
     let report = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && report.contains("operations per second keep the p99"), "{output:?}");
     dev.stop();

@@ -28,12 +28,8 @@ fn schema() -> KeySchema {
     KeySchema { partition: attribute("pk"), sort: Some(attribute("sk")) }
 }
 
-fn request(name: &str) -> CreateTable {
-    CreateTable::new(name, schema())
-}
-
 async fn create(client: &Client, name: &str) -> TableRow {
-    let made = client.create_table(request(name)).await.expect("no such table yet");
+    let made = client.create_table(CreateTable::new(name, schema())).await.expect("no such table yet");
     assert_eq!((made.status, &made.schema), (TableStatus::Active, &schema()));
     assert_eq!(client.describe_table(name).await.as_ref(), Ok(&made));
     made
@@ -64,11 +60,7 @@ async fn what_one_path_writes_the_other_reads() {
     let mut items: Vec<Attributes> =
         (0..300).map(|n| random_item(&format!("p{}", n % 40), &format!("s{n}"), &mut random)).collect();
     let all_types = key("all", "types");
-    let pairs = |item: &Attributes| -> Vec<(String, AttributeValue)> {
-        item.iter().map(|attribute| (attribute.name.clone(), attribute.value.clone())).collect()
-    };
-    let types = every_type().into_iter().map(|(name, value)| (name.to_owned(), value));
-    items.push(types.chain(pairs(&all_types)).collect());
+    items.push(every_type().into_iter().chain([("pk", text("all")), ("sk", text("types"))]).collect());
     for (n, item) in items.iter().enumerate() {
         if n.is_multiple_of(2) {
             client.put("shared", item.clone()).await.expect("a valid item");
@@ -195,7 +187,10 @@ async fn errors_say_what_the_application_did() {
     create(&client, "errors").await;
     let missing = client.put("nowhere", key("a", "b")).await;
     assert_eq!(missing, Err(Error::TableNotFound { table: "nowhere".to_owned() }));
-    assert!(matches!(client.create_table(request("errors")).await, Err(Error::TableExists { .. })));
+    assert!(matches!(
+        client.create_table(CreateTable::new("errors", schema())).await,
+        Err(Error::TableExists { .. })
+    ));
     let half: Attributes = [("pk", text("a"))].into_iter().collect();
     assert!(matches!(client.put("errors", half.clone()).await, Err(Error::Invalid { .. })));
     assert!(matches!(client.get("errors", half).await, Err(Error::Invalid { .. })));

@@ -4,20 +4,15 @@ use bytes::Bytes;
 use evenkeel_authentication::{AccessKey, sign};
 use evenkeel_cluster_tests::http::{Answer, create_table, now_s, post};
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use http_body_util::Full;
 use hyper::{Request, StatusCode};
 use serde_json::{Value, json};
-use std::io::Write;
 use std::time::{Duration, Instant};
 
 const KNOWN_WITHIN: Duration = Duration::from_secs(30);
 
 fn gzip(plain: &[u8]) -> Bytes {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-    encoder.write_all(plain).expect("memory takes it");
-    encoder.finish().expect("memory takes it").into()
+    crate::import_files::gzip(plain).into()
 }
 
 /// A request with the headers that clients send, and more.

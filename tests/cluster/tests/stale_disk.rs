@@ -36,10 +36,6 @@ impl Node {
         fs::read_to_string(&self.said).expect("it was made here")
     }
 
-    fn signal(&self, name: &str) {
-        signal(name, self.child.id());
-    }
-
     fn kill(mut self) {
         self.child.kill().expect("it runs");
         self.child.wait().expect("it is our child");
@@ -115,10 +111,10 @@ async fn a_node_with_an_older_copy_of_its_directory_is_refused_and_nothing_is_lo
     let end = write(&client, 0).await;
     // As a snapshot of a machine that runs.
     let (present, copy, newest) = (directory(data, 3), data.join("copy"), data.join("newest"));
-    three.signal("STOP");
+    signal("STOP", three.child.id());
     let copied = Command::new("cp").arg("-a").args([&present, &copy]).status();
     assert!(copied.is_ok_and(|status| status.success()));
-    three.signal("CONT");
+    signal("CONT", three.child.id());
     let end = write(&client, end).await;
 
     three.kill();

@@ -2,8 +2,7 @@
 
 use evenkeel_cluster_tests::{Dev, Http, Random, data_directory, native};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::{Child, Command, Output};
 
@@ -74,16 +73,9 @@ pub fn generated(count: usize, random: &mut Random) -> Vec<Stanza> {
             (0..1 + letters).map(letter).collect::<String>()
         };
         let (summary, depends) = (word(60), word(200));
-        writeln!(
-            text,
-            "Package: package-{name}\nVersion: 1:{}.{}~rc1\nArchitecture: amd64",
-            name % 7,
-            name % 3
-        )
-        .and_then(|()| {
-            writeln!(text, "Depends: {depends}\nDescription: {summary}\n {depends}\n .\n {summary}\n")
-        })
-        .expect("memory takes all");
+        let version = format!("1:{}.{}~rc1", name % 7, name % 3);
+        text += &format!("Package: package-{name}\nVersion: {version}\nArchitecture: amd64\n");
+        text += &format!("Depends: {depends}\nDescription: {summary}\n {depends}\n .\n {summary}\n\n");
     }
     parse(&text)
 }
@@ -124,9 +116,7 @@ pub async fn import_and_kill(stanzas: Vec<Stanza>, random: &mut Random) {
         assert!(found.contains_key(&key), "line {line}, {key:?}, was acknowledged and is lost");
     }
     // Of a key with two lines either may be there; every item is one of them.
-    let whole: Vec<(_, Value)> = stanzas.iter().map(item).collect();
-    let whole: std::collections::BTreeSet<_> =
-        whole.into_iter().map(|(key, item)| (key, item.to_string())).collect();
+    let whole: BTreeSet<_> = stanzas.iter().map(item).map(|(key, item)| (key, item.to_string())).collect();
     for (key, item) in found {
         assert!(
             whole.contains(&(key.clone(), item.to_string())),
