@@ -31,8 +31,7 @@ async fn keep_writing(partition: Rc<TestPartition>) {
 #[test]
 fn readers_see_all_that_an_entry_changes_or_nothing_of_it() {
     for seed in seeds(6) {
-        let mut world = World::new(seed, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(seed);
         let (partition, is_over) = (world.partition(leader), Rc::new(Cell::new(false)));
         let over = is_over.clone();
         world.runtime.spawn(async move {
@@ -53,8 +52,7 @@ fn readers_see_all_that_an_entry_changes_or_nothing_of_it() {
 
 #[test]
 fn changes_of_another_term_or_with_a_foreign_key_are_not_made() {
-    let mut world = World::new(3, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(3);
     let (partition, term) = (world.partition(leader), world.partition(leader).term().unwrap());
     let end = partition.report().end;
     let refused = write_in(&mut world, leader, both(Some("a")), term + 1);

@@ -48,8 +48,7 @@ fn a_second_that_is_closed_stays_closed() {
 
 #[test]
 fn a_time_is_closed_once_and_only_by_the_leader() {
-    let mut world = World::new(1, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(1);
     let time = now(&world);
     let first = close(&mut world, leader, time).unwrap();
     assert_eq!(first.slot, world.partition(leader).applied());
@@ -70,8 +69,7 @@ fn a_time_is_closed_once_and_only_by_the_leader() {
 
 #[test]
 fn content_is_given_out_as_of_its_place_in_the_log() {
-    let mut world = World::new(2, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(2);
     put(&mut world, leader, 11, "first").unwrap().unwrap();
     let (pinned, at, time) = world.partition(leader).content().unwrap();
     assert_eq!((pinned.slot(), at.slot), (at.slot, world.partition(leader).applied()));

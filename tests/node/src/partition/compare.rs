@@ -16,8 +16,7 @@ fn write(world: &mut World, core: usize, number: u8, value: &str) {
 }
 
 fn filled(seed: u64) -> (World, usize) {
-    let mut world = World::new(seed, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(seed);
     (0..KEYS).for_each(|number| write(&mut world, leader, number, "first"));
     world.settle(&[0, 1, 2]);
     (world, leader)

@@ -13,8 +13,7 @@ fn failing(world: &World, leader: usize) -> Vec<ReplicaDescriptor> {
 
 #[test]
 fn a_member_that_is_silent_for_long_is_failing_until_it_is_heard_again() {
-    let mut world = World::new(31, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(31);
     let lost = (leader + 1) % 3;
     world.pass(2 * SECOND);
     assert_eq!(failing(&world, leader), []);
@@ -33,8 +32,7 @@ fn a_member_that_is_silent_for_long_is_failing_until_it_is_heard_again() {
 
 #[test]
 fn a_member_that_is_cut_off_again_and_again_is_failing_although_it_is_there() {
-    let mut world = World::new(32, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(32);
     let degraded = (leader + 1) % 3;
     let mut rounds = 0;
     while failing(&world, leader).is_empty() {

@@ -53,8 +53,7 @@ fn write(
 #[test]
 fn each_change_of_an_item_is_in_the_feed_once_whoever_leads() {
     for seed in seeds(10) {
-        let mut world = World::new(seed, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(seed);
         put(&mut world, leader, 11, "before").unwrap().unwrap();
         renew(&mut world, leader, 5, stream(5)).unwrap();
         for value in ["a", "a", "b"] {
@@ -86,8 +85,7 @@ fn each_change_of_an_item_is_in_the_feed_once_whoever_leads() {
 
 #[test]
 fn a_change_holds_what_indexes_need_and_is_left_out_if_nothing_changes_for_them() {
-    let mut world = World::new(2, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(2);
     renew(&mut world, leader, 5, by_group(9)).unwrap();
     let some = |text: &str| AttributeValue::S(text.to_owned());
     let of =
@@ -113,8 +111,7 @@ fn a_change_holds_what_indexes_need_and_is_left_out_if_nothing_changes_for_them(
 
 #[test]
 fn an_item_that_cannot_stand_in_an_index_is_refused_and_a_wrong_type_before_the_condition() {
-    let mut world = World::new(3, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(3);
     let wrong = item_of(&[("group", number(1))]);
     write(&mut world, leader, &[11], wrong.clone(), None).unwrap();
     renew(&mut world, leader, 5, by_group(9)).unwrap();
@@ -151,8 +148,7 @@ fn an_item_that_cannot_stand_in_an_index_is_refused_and_a_wrong_type_before_the_
 
 #[test]
 fn nobody_but_its_table_writes_to_an_index() {
-    let mut world = World::new(4, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(4);
     renew(&mut world, leader, 5, TableFeatures { role: Role::Index, ..TableFeatures::default() }).unwrap();
     let refused = put(&mut world, leader, 11, "a").unwrap();
     assert!(matches!(refused, Err(WriteError::NotForClients)), "{refused:?}");
@@ -160,8 +156,7 @@ fn nobody_but_its_table_writes_to_an_index() {
 
 #[test]
 fn nobody_writes_where_a_partition_keeps_rows_of_its_own() {
-    let mut world = World::new(5, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(5);
     let head = margin().key(SystemRow::Head, &[]);
     let refused = write(&mut world, leader, &head, item("a"), None);
     assert!(matches!(refused, Err(WriteError::Item(_))), "{refused:?}");
@@ -169,8 +164,7 @@ fn nobody_writes_where_a_partition_keeps_rows_of_its_own() {
 
 #[test]
 fn it_is_written_down_when_an_item_is_due() {
-    let mut world = World::new(6, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(6);
     renew(&mut world, leader, 5, expiry()).unwrap();
     let late = 10_000_000_000;
     // A TTL far in the past is ignored, and so is a string.
@@ -201,8 +195,7 @@ fn it_is_written_down_when_an_item_is_due() {
 #[test]
 fn expired_token_claims_are_deleted_in_one_entry_and_transactions_are_left_to_be_settled() {
     const UNTIL_S: u64 = 10_000_000_000;
-    let mut world = World::new(7, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(7);
     renew(&mut world, leader, 5, TableFeatures { role: Role::Ledger, ..expiry() }).unwrap();
     for (key, until_s) in [(11, UNTIL_S), (12, UNTIL_S), (13, UNTIL_S + 1)] {
         write(&mut world, leader, &[key], item_of(&[("until", number(until_s))]), None).unwrap();

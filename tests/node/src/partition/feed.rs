@@ -33,8 +33,7 @@ fn head(world: &mut World, partition: &Rc<TestPartition>) -> Option<Head> {
 
 #[test]
 fn changes_are_read_in_pages_and_gone_when_they_are_trimmed() {
-    let mut world = World::new(1, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(1);
     renew(&mut world, leader, 5, all(5)).unwrap();
     for value in ["a", "b", "c"] {
         put(&mut world, leader, 11, value).unwrap().unwrap();
@@ -58,8 +57,7 @@ fn changes_are_read_in_pages_and_gone_when_they_are_trimmed() {
 
 #[test]
 fn a_leader_says_what_indexes_have_once_it_has_read_the_head() {
-    let mut world = World::new(2, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(2);
     let partition = world.partition(leader);
     assert_eq!(partition.changelog().feed_report().unwrap(), None);
     renew(&mut world, leader, 5, all(5)).unwrap();
@@ -86,8 +84,7 @@ fn a_leader_says_what_indexes_have_once_it_has_read_the_head() {
 
 #[test]
 fn a_table_is_told_once_and_only_if_all_members_can_follow() {
-    let mut world = World::new(3, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(3);
     renew(&mut world, leader, 5, all(5)).unwrap();
     let end = world.partition(leader).report().end;
     for version in [4, 5] {
@@ -104,8 +101,7 @@ fn a_table_is_told_once_and_only_if_all_members_can_follow() {
 #[test]
 fn a_split_leaves_the_feed_to_the_left_half_and_begins_another_one() {
     for seed in seeds(6) {
-        let mut world = World::new(seed, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(seed);
         renew(&mut world, leader, 5, all(5)).unwrap();
         for key in [11, 18] {
             put(&mut world, leader, key, "whole").unwrap().unwrap();

@@ -10,8 +10,7 @@ fn put(world: &mut World, leader: usize, key: &[u8], text: &str) {
 
 #[test]
 fn a_follower_names_the_keys_that_were_changed_unless_there_are_too_many() {
-    let mut world = World::new(3, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(3);
     put(&mut world, leader, &[11], "before");
     world.settle(&[0, 1, 2]);
     let follower = world.partition((leader + 1) % 3);

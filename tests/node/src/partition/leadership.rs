@@ -12,8 +12,7 @@ use std::time::Duration;
 
 #[test]
 fn a_follower_says_who_leads_and_answers_eventual_reads_only() {
-    let mut world = World::new(1, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(1);
     put(&mut world, leader, 11, "a").unwrap().unwrap();
     world.settle(&[0, 1, 2]);
     let other = (leader + 1) % 3;
@@ -31,8 +30,7 @@ fn a_follower_says_who_leads_and_answers_eventual_reads_only() {
 #[test]
 fn who_follows_a_lost_leader_names_none_until_there_is_another() {
     for seed in seeds(4) {
-        let mut world = World::new(seed, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(seed);
         let follower = world.partition((leader + 1) % 3);
         assert_eq!(follower.redirect().leader, Some(descriptor(leader).member), "seed={seed}");
         world.crash(leader);
@@ -61,8 +59,7 @@ fn leadership_is_handed_over_without_a_wait() {
 #[test]
 fn an_orderly_stop_hands_leadership_over_within_milliseconds() {
     for seed in seeds(4) {
-        let mut world = World::new(seed, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(seed);
         let term = world.partition(leader).term();
         assert!(term.is_some(), "seed={seed}");
         world.are_disks_prompt = true;
@@ -88,8 +85,7 @@ fn nobody_waits_for_a_leader_that_was_dropped_from_its_shard() {
 
 #[test]
 fn a_write_bound_to_a_term_is_not_made_in_another() {
-    let mut world = World::new(3, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(3);
     let partition = world.partition(leader);
     let term = partition.term();
     let write = move |partition: Rc<TestPartition>| async move {

@@ -68,8 +68,7 @@ fn get_within(world: &mut World, core: usize, max_wait: Duration) -> Option<bool
 fn after_a_pause_that_the_clock_has_not_counted_a_leader_asks_the_others_before_it_answers() {
     const SOON: Duration = Duration::from_millis(5);
     for seed in seeds(20) {
-        let mut world = World::new(seed, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(seed);
         put(&mut world, leader, 11, "old").unwrap().unwrap();
         world.pass(SECOND);
         assert_eq!(get_within(&mut world, leader, SOON), Some(true));

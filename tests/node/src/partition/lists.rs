@@ -13,8 +13,7 @@ fn heard(world: &World, news: &[LeadershipWatch], core: usize) -> (bool, bool) {
 
 #[test]
 fn a_core_says_what_it_leads_once_and_again_when_that_changes() {
-    let mut world = World::new(41, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(41);
     let news: Vec<LeadershipWatch> = (0..3).map(|core| world.shard(core).led_news()).collect();
     for core in 0..3 {
         assert_eq!(heard(&world, &news, core), (core == leader, core == leader));
@@ -36,8 +35,7 @@ fn a_core_says_what_it_leads_once_and_again_when_that_changes() {
 
 #[test]
 fn a_core_knows_whether_any_group_has_a_leader_that_can_answer() {
-    let mut world = World::new(42, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(42);
     let follower = (leader + 1) % 3;
     world.pass(SECOND);
     assert!([leader, follower].iter().all(|&core| world.shard(core).is_any_led()));

@@ -13,8 +13,7 @@ const INDEX: u8 = 2;
 
 /// A group with a local index by `value`.
 fn indexed() -> (World, usize) {
-    let mut world = World::new(7, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(7);
     renew(&mut world, leader, 5, by_value()).unwrap();
     (world, leader)
 }

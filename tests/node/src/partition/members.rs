@@ -87,8 +87,7 @@ fn a_number_is_given_once_whoever_leads() {
 
 #[test]
 fn a_follower_gives_no_number_and_none_comes_in_that_was_not_given() {
-    let mut world = World::new(1, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(1);
     let other = (leader + 1) % 3;
     let follower = world.partition(other);
     let refused = world.run(SECOND, async move { follower.membership().reserve_number().await }).unwrap();
@@ -102,8 +101,7 @@ fn a_follower_gives_no_number_and_none_comes_in_that_was_not_given() {
 
 #[test]
 fn a_write_behind_a_change_that_is_not_chosen_yet_is_told_so() {
-    let mut world = World::new(4, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(4);
     let (partition, item) = (world.partition(leader), item("x"));
     let written = async move {
         let mut reserving = pin!(partition.membership().reserve_number());
@@ -119,8 +117,7 @@ fn a_write_behind_a_change_that_is_not_chosen_yet_is_told_so() {
 
 /// An idle group with a new replica on the spare core. Returns the world, the leader and that replica.
 fn with_newcomer(seed: u64) -> (World, usize, ReplicaDescriptor) {
-    let mut world = World::new(seed, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(seed);
     world.start(3);
     let add = ReplicaDescriptor {
         member: world.reserve_number(leader),

@@ -45,8 +45,7 @@ fn a_member_is_swapped_for_a_new_one_that_copies_the_content() {
 #[test]
 fn a_member_whose_log_lost_records_is_silent_and_another_one_takes_its_place_there() {
     for seed in seeds(20) {
-        let mut world = World::new(seed, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(seed);
         for count in 0..20u8 {
             put(&mut world, leader, 11 + count % 8, &format!("{count}")).unwrap().unwrap();
         }

@@ -64,8 +64,7 @@ fn all_members_know_the_newest_settings_after_crashes_and_copies() {
 #[test]
 fn a_new_member_knows_the_settings_whatever_it_keeps() {
     for kind in [MemberKind::Storage, MemberKind::Log] {
-        let mut world = World::new(6, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(6);
         renew(&mut world, leader, 3).unwrap();
         let gone = (leader + 1) % 3;
         world.crash(gone);
@@ -84,8 +83,7 @@ fn a_new_member_knows_the_settings_whatever_it_keeps() {
 #[test]
 fn a_log_replica_that_begins_anew_knows_the_settings_whatever_is_lost_on_the_way() {
     for seed in seeds(8) {
-        let mut world = World::new(seed, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(seed);
         renew(&mut world, leader, 3).unwrap();
         let gone = (leader + 1) % 3;
         world.crash(gone);
@@ -103,16 +101,14 @@ fn a_log_replica_that_begins_anew_knows_the_settings_whatever_is_lost_on_the_way
 
 #[test]
 fn a_follower_refuses_settings_and_names_the_leader() {
-    let mut world = World::new(4, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(4);
     let refused = renew(&mut world, (leader + 1) % 3, 1);
     assert!(matches!(refused, Err(WriteError::NotLeader(_))), "{refused:?}");
 }
 
 #[test]
 fn an_older_version_is_not_written_behind_a_newer_one_that_is_in_flight() {
-    let mut world = World::new(5, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(5);
     world.settle(&[0, 1, 2]);
     world.cut_off(leader, true);
     let end = world.partition(leader).report().end;

@@ -105,8 +105,7 @@ fn settle(world: &mut World) -> Vec<(u8, String)> {
 fn a_partition_that_is_split_goes_on_in_its_children() {
     let settings = PartitionSettings { version: 7, ..PartitionSettings::default() };
     for seed in seeds(10) {
-        let mut world = World::new(seed, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(seed);
         let partition = world.partition(leader);
         world.run(5 * SECOND, async move { partition.renew_settings(settings).await }).unwrap().unwrap();
         let slots = write_each(&mut world, "first", 0);
@@ -135,8 +134,7 @@ fn a_partition_that_is_split_goes_on_in_its_children() {
 
 #[test]
 fn a_split_outside_the_range_or_that_a_member_cannot_follow_is_refused() {
-    let mut world = World::new(3, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(3);
     for key in [vec![10], vec![20], vec![25]] {
         let partition = world.partition(leader);
         let plan = PlannedSplit { key: key.clone(), ..plan() };
@@ -198,8 +196,7 @@ fn all_are(value: &str) -> Vec<(u8, String)> {
 #[test]
 fn a_split_loses_nothing_whoever_dies_and_whenever() {
     for seed in seeds(40) {
-        let mut world = World::new(seed, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(seed);
         write_each(&mut world, "first", 0);
         let partition = world.partition(leader);
         world.runtime.spawn(async move { drop(partition.splitter().split(&plan()).await) });
@@ -217,8 +214,7 @@ fn a_split_loses_nothing_whoever_dies_and_whenever() {
 #[test]
 fn a_member_that_the_last_entry_did_not_reach_gets_it_before_the_others_stop() {
     for seed in seeds(10) {
-        let mut world = World::new(seed, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(seed);
         write_each(&mut world, "first", 0);
         world.settle(&[0, 1, 2]);
         let (other, missed) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -237,8 +233,7 @@ fn a_member_that_the_last_entry_did_not_reach_gets_it_before_the_others_stop() {
 #[test]
 fn children_and_the_outcomes_that_they_know_survive_a_restart() {
     for seed in seeds(10) {
-        let mut world = World::new(seed, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(seed);
         let slots = write_each(&mut world, "first", 0);
         split(&mut world, leader);
         write_each(&mut world, "second", 100);
@@ -255,8 +250,7 @@ fn children_and_the_outcomes_that_they_know_survive_a_restart() {
 
 #[test]
 fn a_member_that_missed_the_split_gives_way_to_the_children_after_a_while() {
-    let mut world = World::new(5, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(5);
     write_each(&mut world, "first", 0);
     world.settle(&[0, 1, 2]);
     let behind = (leader + 1) % 3;
@@ -280,8 +274,7 @@ fn a_member_that_missed_the_split_gives_way_to_the_children_after_a_while() {
 #[test]
 fn a_half_that_is_said_to_be_made_survives_a_crash() {
     for seed in seeds(20) {
-        let mut world = World::new(seed, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(seed);
         split(&mut world, leader);
         let follower = (leader + 1) % 3;
         let halves = world.shard(leader).children(ID);
@@ -315,8 +308,7 @@ fn a_split_holds_up_clients_for_less_than_50_ms() {
 
 #[test]
 fn whoever_deletes_a_partition_finds_its_children_without_their_generation() {
-    let mut world = World::new(4, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(4);
     split(&mut world, leader);
     for (id, generation, left) in [
         (ID, GENERATION, 2),
@@ -368,8 +360,7 @@ fn the_only_member_of_a_group_splits_alone() {
 fn a_half_can_be_split_at_once_and_what_comes_of_it_survives_a_restart() {
     let again = || PlannedSplit { key: vec![13], left: PartitionId(21), right: PartitionId(22) };
     for seed in seeds(6) {
-        let mut world = World::new(seed, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(seed);
         let slots = write_each(&mut world, "first", 0);
         split(&mut world, leader);
         let count = |world: &World| [0, 1, 2].map(|core| world.shard(core).partition_count());

@@ -94,8 +94,7 @@ fn without_the_check_what_was_acknowledged_is_lost() {
 #[test]
 fn copies_of_all_disks_of_one_moment_are_taken_in() {
     for seed in seeds(10) {
-        let mut world = World::new(seed, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(seed);
         let (partition, before) = (world.partition(leader), item("before"));
         world.run(SECOND, async move { partition.put(&[12, 0], &before).await.unwrap() }).unwrap();
         world.settle(&[0, 1, 2]);

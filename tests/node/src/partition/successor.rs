@@ -89,8 +89,7 @@ fn a_new_member_goes_on_with_the_copy_that_a_replaced_one_has_left() {
 
 #[test]
 fn a_member_that_may_still_count_is_not_replaced_and_a_late_drop_harms_no_newer_one() {
-    let mut world = World::new(3, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(3);
     write(&mut world, leader, 1, "first").unwrap();
     let core = (leader + 1) % 3;
     let (shard, present) = (world.shard(core), descriptor(core).member);

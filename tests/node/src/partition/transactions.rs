@@ -146,8 +146,7 @@ fn found(world: &mut World, core: usize, key: u8) -> Option<String> {
 
 #[test]
 fn a_transaction_in_one_partition_is_one_entry_and_is_made_once() {
-    let mut world = World::new(3, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(3);
     let partition = world.partition(leader);
     let ten = Message::new(&world, 1, true, put_all(10..20, "a"));
     let end = partition.report().end;
@@ -178,8 +177,7 @@ fn a_transaction_in_one_partition_is_one_entry_and_is_made_once() {
 #[test]
 fn a_prepared_item_stays_as_it_is_until_the_decision_and_nobody_else_writes_it() {
     for (commits, expected) in [(true, [Some("new"), None]), (false, [Some("old"), Some("old")])] {
-        let mut world = World::new(5, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(5);
         for key in [11, 12] {
             put(&mut world, leader, key, "old").unwrap().unwrap();
         }
@@ -285,8 +283,7 @@ fn a_late_copy_of_a_message_prepares_nothing() {
 
 #[test]
 fn a_request_that_is_in_flight_is_not_begun_again() {
-    let mut world = World::new(9, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(9);
     let first = Message { has_first: true, ..Message::new(&world, 1, false, put_all(11..12, "new")) };
     assert!(matches!(prepare(&mut world, leader, &first), Ok(PrepareOutcome::Ready(_))));
     let again = Message { number: 2, ..first };

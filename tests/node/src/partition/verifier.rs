@@ -80,8 +80,7 @@ fn copies_that_agree_at_a_mark_are_told_once() {
     assert_eq!(Some(agreed.mark), world.partition(leader).report().mark);
     assert_eq!(world.shard(leader).take_agreed(), []);
 
-    let mut world = World::new(1, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(1);
     begin_comparison(&mut world, leader);
     assert!(world.until(60 * SECOND, |world| world.partition(leader).scrub().comparison().is_over));
     assert_eq!(world.shard(leader).take_agreed(), [], "nobody wants to know");

@@ -13,8 +13,7 @@ use std::time::Duration;
 
 #[test]
 fn whoever_follows_a_write_sees_it_reach_each_disk_and_then_be_applied() {
-    let mut world = World::new(3, 1 << 20);
-    let leader = world.leader();
+    let (mut world, leader) = World::with_leader(3);
     let (followed, writing) = (world.partition(leader), world.partition(leader));
     let seen = Rc::new(RefCell::new(vec![followed.progress()]));
     let following = seen.clone();
@@ -85,8 +84,7 @@ fn writes_that_are_made_together_are_sent_and_acknowledged_together() {
 #[test]
 fn a_failed_condition_waits_for_the_pending_write_it_was_held_against() {
     for comes_back in [true, false] {
-        let mut world = World::new(8, 1 << 20);
-        let leader = world.leader();
+        let (mut world, leader) = World::with_leader(8);
         put(&mut world, leader, 11, "a").unwrap().unwrap();
         world.cut_off(leader, true);
         let answers: Rc<RefCell<Vec<String>>> = Rc::default();

@@ -232,6 +232,14 @@ impl World {
         world
     }
 
+    /// A group with a log tail of 1 MiB that has elected a leader, and the leader's core.
+    #[track_caller]
+    pub fn with_leader(seed: u64) -> (World, usize) {
+        let mut world = World::new(seed, 1 << 20);
+        let leader = world.leader();
+        (world, leader)
+    }
+
     /// Creates a member on a core.
     pub fn create(&mut self, core: usize, member: Member) {
         self.create_of(ID, core, member);
