@@ -51,11 +51,7 @@ fn with_log_replica(seed: u64) -> (World, usize, usize) {
         place: place(SPARE),
     };
     world.create(SPARE, add.into());
-    world.partition(leader).membership().swap(descriptor(lost).member, add).unwrap();
-    let joined = |world: &World| {
-        world.partition(leader).redirect().members.descriptors().any(|descriptor| descriptor == add)
-    };
-    assert!(world.until(10 * SECOND, joined), "{}", world.describe(leader));
+    world.swap(leader, descriptor(lost).member, add, 10 * SECOND);
     (world, leader, other)
 }
 

@@ -19,11 +19,7 @@ fn a_member_is_swapped_for_a_new_one_that_copies_the_content() {
         world.start(3);
         let add = ReplicaDescriptor { member: world.reserve_number(leader), kind, place: place(3) };
         world.create(3, add.into());
-        world.partition(leader).membership().swap(descriptor(gone).member, add).unwrap();
-        let joined = |world: &World| {
-            world.partition(leader).redirect().members.descriptors().any(|descriptor| descriptor == add)
-        };
-        assert!(world.until(10 * SECOND, joined));
+        world.swap(leader, descriptor(gone).member, add, 10 * SECOND);
         put(&mut world, leader, 11, "after").unwrap().unwrap();
         let kept = (leader + 2) % 3;
         if kind == MemberKind::Storage {
@@ -85,11 +81,7 @@ fn a_member_whose_log_lost_records_is_silent_and_another_one_takes_its_place_the
         world.create(lost, add.into());
         assert_eq!(world.shard(lost).broken(), [], "seed={seed}");
         let leader = world.leader();
-        world.partition(leader).membership().swap(former.id, add).unwrap();
-        let joined = |world: &World| {
-            world.partition(leader).redirect().members.descriptors().any(|descriptor| descriptor == add)
-        };
-        assert!(world.until(10 * SECOND, joined), "seed={seed}: {}", world.describe(leader));
+        world.swap(leader, former.id, add, 10 * SECOND);
         world.settle(&[0, 1, 2]);
         // It votes: it and one other form a quorum.
         world.crash(leader);

@@ -24,14 +24,6 @@ fn storage(member: MemberId, core: usize) -> ReplicaDescriptor {
     ReplicaDescriptor { member, kind: MemberKind::Storage, place: place(core) }
 }
 
-fn swap(world: &mut World, leader: usize, remove: MemberId, add: ReplicaDescriptor) {
-    world.partition(leader).membership().swap(remove, add).unwrap();
-    let joined = |world: &World| {
-        world.partition(leader).redirect().members.descriptors().any(|descriptor| descriptor == add)
-    };
-    assert!(world.until(20 * SECOND, joined), "{}", world.describe(leader));
-}
-
 /// Replaces a member while its core is down. Returns the leader, the restarted core with the orphan, and the new
 /// member.
 fn with_a_copy_left(seed: u64) -> (World, usize, usize, MemberId) {
@@ -49,7 +41,7 @@ fn with_a_copy_left(seed: u64) -> (World, usize, usize, MemberId) {
     world.start(SPARE);
     let add = storage(world.reserve_number(leader), SPARE);
     world.create(SPARE, add.into());
-    swap(&mut world, leader, descriptor(away).member, add);
+    world.swap(leader, descriptor(away).member, add, 20 * SECOND);
     for number in 0..20 {
         write(&mut world, leader, number, "second").unwrap();
     }
@@ -76,7 +68,7 @@ fn a_new_member_goes_on_with_the_copy_that_a_replaced_one_has_left() {
             assert_eq!(world.partition(back).member(), add.member);
         }
         assert_eq!(world.partition(back).settings(), SETTINGS);
-        swap(&mut world, leader, present, add);
+        world.swap(leader, present, add, 20 * SECOND);
         world.settle(&[leader, (back + 1) % 3, back]);
         assert_eq!(world.network.bases.borrow().len(), copies, "nothing is copied");
         // It votes: it and one other form a quorum.

@@ -11,7 +11,9 @@ pub use crate::harness::{GENERATION, TestPartition, TestShard, descriptor, item,
 use evenkeel_host::memory::{MemoryDisk, Random, TestRuntime};
 use evenkeel_host::{BLOCK_BYTES, FileId, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{AttributeValue, ItemView, PartitionId, ShardAddr, TableId, Timestamp, encode_item};
+use evenkeel_model::{
+    AttributeValue, ItemView, PartitionId, ReplicaDescriptor, ShardAddr, TableId, Timestamp, encode_item,
+};
 use evenkeel_partition::{
     Body, CoreConfig, CoreMessage, GroupMessage, Outbox, RangeRequest, Shard, Verifier,
 };
@@ -258,6 +260,16 @@ impl World {
         self.run(Duration::from_secs(5), async move { partition.membership().reserve_number().await })
             .unwrap()
             .unwrap()
+    }
+
+    /// Replaces a member and waits until the leader lists the new one.
+    #[track_caller]
+    pub fn swap(&mut self, leader: usize, remove: MemberId, add: ReplicaDescriptor, max_wait: Duration) {
+        self.partition(leader).membership().swap(remove, add).unwrap();
+        let joined = |world: &World| {
+            world.partition(leader).redirect().members.descriptors().any(|descriptor| descriptor == add)
+        };
+        assert!(self.until(max_wait, joined), "{}", self.describe(leader));
     }
 
     /// Starts a core on what its disk holds.
