@@ -13,8 +13,7 @@ use std::{cell::Cell, rc::Rc, time::Duration};
 
 #[test]
 fn a_checkpoint_lets_the_log_go_round_and_is_found_again() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     let mut model = std::collections::BTreeMap::new();
     for slot in 1..=400u64 {
         let key = format!("k{:03}", slot * 7 % 150);
@@ -86,8 +85,7 @@ fn comes_back(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine) {
 
 #[test]
 fn a_merge_of_a_partition_that_went_and_came_back_is_of_no_use() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     runtime.block_on(&disk, engine.append_next(P1, put(1, "k", b"old")).unwrap()).unwrap();
     engine.apply_to(P1, Slot(1));
     let merge = engine.checkpoint(P1, &[]);
@@ -137,8 +135,7 @@ fn pinned_keys(runtime: &TestRuntime, disk: &MemoryDisk, pinned: &TestPinned, lo
 
 #[test]
 fn a_pinned_state_outlives_changes_checkpoints_and_its_partition() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     let append = |slot: u64| {
         let durable = engine.append_next(P1, put(slot, &format!("k{slot:02}"), &[1; 2000])).unwrap();
         runtime.block_on(&disk, durable).unwrap();

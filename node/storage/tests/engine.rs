@@ -3,10 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 use crate::common::*;
-use evenkeel_host::{
-    FileId,
-    memory::{MemoryDisk, TestRuntime},
-};
+use evenkeel_host::{FileId, memory::TestRuntime};
 use evenkeel_model::{ClusterId, Generation, NodeId, ShardId, Slot, Timestamp};
 use evenkeel_storage::{
     EngineConfig, OpenError, Operation, PartitionError, Position, RangeQuery, ReadError,
@@ -16,8 +13,7 @@ use std::rc::Rc;
 
 #[test]
 fn what_is_applied_is_read_and_survives_a_restart() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     runtime.block_on(&disk, engine.append_next(P1, put(1, "a", b"1")).unwrap()).unwrap();
     runtime.block_on(&disk, engine.append_next(P1, put(2, "b", b"2")).unwrap()).unwrap();
     runtime.block_on(&disk, engine.append_next(P1, delete(3, "a")).unwrap()).unwrap();
@@ -46,8 +42,7 @@ fn what_is_applied_is_read_and_survives_a_restart() {
 
 #[test]
 fn operations_of_one_entry_are_applied_in_order() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     let key: Rc<[u8]> = Rc::from(*b"k");
     let put = |image: &[u8]| Operation::Put { key: Rc::clone(&key), image: Rc::from(image) };
     let operations = vec![put(b"1"), Operation::Delete { key: Rc::clone(&key) }, put(b"22")];
@@ -59,8 +54,7 @@ fn operations_of_one_entry_are_applied_in_order() {
 
 #[test]
 fn a_range_is_read_in_both_directions_and_in_pages() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     for slot in 1..=9 {
         drop(engine.append_next(P1, put(slot, &format!("k{slot}"), b"12345678")).unwrap());
     }
@@ -90,8 +84,7 @@ fn a_range_is_read_in_both_directions_and_in_pages() {
 
 #[test]
 fn partitions_are_created_once_and_dropped_in_their_generation() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     let wait = |future| runtime.block_on(&disk, future);
     let again = engine.create_partition(P1, Generation(2), b"");
     assert_eq!(runtime.block_on(&disk, again), Err(PartitionError::Exists { id: P1, generation: G1 }));
@@ -117,8 +110,7 @@ fn partitions_are_created_once_and_dropped_in_their_generation() {
 
 #[test]
 fn files_of_another_cluster_node_or_shard_are_refused_by_name() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     runtime.block_on(&disk, engine.close()).unwrap();
     let file = FileId::Pages;
     let opened = |config: EngineConfig| open(&TestRuntime::new(2), &disk, config).err();

@@ -3,10 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 use crate::common::*;
-use evenkeel_host::{
-    Runtime,
-    memory::{MemoryDisk, TestRuntime},
-};
+use evenkeel_host::{Runtime, memory::TestRuntime};
 use evenkeel_model::Slot;
 use evenkeel_storage::{Entry, PartitionError, Refused, WalFailed, wal::frame};
 use std::{cell::Cell, rc::Rc, time::Duration};
@@ -23,8 +20,7 @@ fn append_counted(runtime: &TestRuntime, engine: &TestEngine, slot: u64, bytes: 
 
 #[test]
 fn all_that_is_appended_in_one_turn_shares_a_frame() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     disk.set_automatic(false);
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"")).unwrap();
     let done = Rc::new(Cell::new(0));
@@ -44,8 +40,7 @@ fn all_that_is_appended_in_one_turn_shares_a_frame() {
 
 #[test]
 fn two_frames_are_in_flight_and_acknowledged_in_order() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     disk.set_automatic(false);
     let done = Rc::new(Cell::new(0));
     for slot in 1..=3 {
@@ -114,8 +109,7 @@ fn beside_a_frame_with_several_records_only_one_that_is_worth_a_write_leaves() {
 
 #[test]
 fn beyond_the_queue_appends_are_refused_as_busy_and_change_nothing() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     disk.set_automatic(false);
     let done = Rc::new(Cell::new(0));
     let mut slot = 1;
@@ -148,8 +142,7 @@ fn beyond_the_queue_appends_are_refused_as_busy_and_change_nothing() {
 
 #[test]
 fn entries_that_come_together_do_not_make_the_queue_longer_without_end() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     disk.set_automatic(false);
     let append = |entry: Entry| {
         let checksum = entry.checksum(P1, G1, engine.end(P1).checksum);
@@ -178,8 +171,7 @@ fn entries_that_come_together_do_not_make_the_queue_longer_without_end() {
 
 #[test]
 fn a_new_file_is_made_in_a_hurry_only_if_records_wait_for_it() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     runtime.run_ready();
     disk.set_automatic(false);
     disk.hold_everything();
@@ -205,8 +197,7 @@ fn a_new_file_is_made_in_a_hurry_only_if_records_wait_for_it() {
 
 #[test]
 fn a_failed_write_stops_the_log_for_all_that_wait_and_all_that_come() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     disk.set_automatic(false);
     let waiting: Vec<_> =
         (1..=3).map(|slot| engine.append_next(P1, put(slot, "k", &[1; 6000])).unwrap()).collect();
@@ -225,8 +216,7 @@ fn a_failed_write_stops_the_log_for_all_that_wait_and_all_that_come() {
 #[test]
 fn after_close_and_after_the_last_handle_nothing_more_is_written_and_nothing_is_lost() {
     for close in [true, false] {
-        let disk = MemoryDisk::automatic();
-        let (runtime, engine) = started(&disk);
+        let (runtime, disk, engine) = started_with(config());
         let durable = engine.append_next(P1, put(1, "k", b"v")).unwrap();
         if close {
             runtime.block_on(&disk, engine.close()).unwrap();
@@ -245,8 +235,7 @@ fn after_close_and_after_the_last_handle_nothing_more_is_written_and_nothing_is_
 
 #[test]
 fn an_idle_log_covers_its_last_frame_and_then_takes_no_more_room() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     runtime.block_on(&disk, engine.append_next(P1, put(1, "k", b"v")).unwrap()).unwrap();
     let before = engine.statistics();
     runtime.pass(&disk, Duration::from_millis(9));
@@ -268,8 +257,7 @@ fn an_idle_log_covers_its_last_frame_and_then_takes_no_more_room() {
 
 #[test]
 fn nothing_is_written_beside_the_empty_frame_that_is_written_again() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     runtime.pass(&disk, Duration::from_millis(50));
     disk.set_automatic(false);
     while disk.in_flight().is_empty() {
@@ -293,8 +281,7 @@ fn nothing_is_written_beside_the_empty_frame_that_is_written_again() {
 
 #[test]
 fn what_follows_the_records_of_a_frame_is_zero_though_memory_is_used_again() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     for slot in 1..=12 {
         let bytes = if slot % 2 == 0 { 7000 } else { 5 };
         runtime.block_on(&disk, engine.append_next(P1, put(slot, "k", &vec![0xEE; bytes])).unwrap()).unwrap();
@@ -308,8 +295,7 @@ fn what_follows_the_records_of_a_frame_is_zero_though_memory_is_used_again() {
 
 #[test]
 fn an_entry_larger_than_a_frame_goes_in_one_of_its_own() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     let big = vec![9; 19 * 1024];
     for slot in 1..=6 {
         let image = if slot % 2 == 0 { &big[..] } else { b"small" };

@@ -63,8 +63,7 @@ fn the_memtable_budget_counts_what_is_in_flight_and_admits_what_frees() {
 
 #[test]
 fn recovery_counts_table_bytes_as_they_were() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     for slot in 1..=50 {
         let key = format!("k{}", slot % 7);
         let entry = if slot % 5 == 0 { delete(slot, &key) } else { put(slot, &key, &vec![1; slot as usize]) };
@@ -82,8 +81,7 @@ fn recovery_counts_table_bytes_as_they_were() {
 
 #[test]
 fn a_full_log_refuses_until_a_partition_is_dropped_and_then_goes_round() {
-    let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
-    let (engine, _) = open(&runtime, &disk, short_log()).unwrap();
+    let (runtime, disk, engine) = empty_engine(short_log());
     for round in 1..=20u32 {
         runtime.block_on(&disk, engine.create_partition(P1, Generation(round), b"m")).unwrap();
         let mut slot = 0;
@@ -166,8 +164,7 @@ fn on_a_log_full_to_its_last_record_the_partition_that_keeps_it_full_can_be_drop
 
 #[test]
 fn a_full_disk_takes_deletions_and_starts_and_all_else_once_there_is_room() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     runtime.block_on(&disk, engine.append_next(P1, put(1, "a", b"1")).unwrap()).unwrap();
     runtime.pass(&disk, Duration::from_millis(1));
     assert!(!engine.is_disk_full());
@@ -199,8 +196,7 @@ fn a_full_disk_takes_deletions_and_starts_and_all_else_once_there_is_room() {
 
 #[test]
 fn on_a_full_disk_the_log_goes_round_in_the_files_that_are_there() {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started(&disk);
+    let (runtime, disk, engine) = started_with(config());
     let (mut slot, mut rounds) = (0, 0);
     while slot < 30 {
         slot += 1;

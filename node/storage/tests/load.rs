@@ -114,8 +114,7 @@ fn check_files(disk: &MemoryDisk) {
 
 #[test]
 fn keys_out_of_order_and_ids_that_are_taken_are_refused_and_leave_nothing() {
-    let (disk, runtime) = (MemoryDisk::automatic(), TestRuntime::new(1));
-    let (engine, _) = open(&runtime, &disk, config()).unwrap();
+    let (runtime, disk, engine) = empty_engine(config());
     let pair = |key: &str| (key.as_bytes().to_vec(), vec![1; 9000]);
     for second in ["b", "a"] {
         let refused = runtime.block_on(&disk, load(engine.clone(), vec![pair("b"), pair(second)]));

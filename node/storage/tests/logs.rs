@@ -9,8 +9,7 @@ use evenkeel_storage::{Counts, EngineConfig, Entry, Position, RecoveredPartition
 use std::{ops::RangeInclusive, time::Duration};
 
 fn started(config: EngineConfig, kind: MemberKind) -> (TestRuntime, MemoryDisk, TestEngine) {
-    let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
-    let (engine, _) = open(&runtime, &disk, config).unwrap();
+    let (runtime, disk, engine) = empty_engine(config);
     runtime.block_on(&disk, engine.create_partition_of(kind, P1, G1, b"meta")).unwrap();
     (runtime, disk, engine)
 }

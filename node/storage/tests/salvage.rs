@@ -56,9 +56,7 @@ fn image(id: PartitionId, slot: u64) -> Vec<u8> {
 
 impl World {
     fn new() -> World {
-        let disk = MemoryDisk::automatic();
-        let runtime = TestRuntime::new(1);
-        let (engine, _) = open(&runtime, &disk, config()).unwrap();
+        let (runtime, disk, engine) = empty_engine(config());
         let mut world = World { disk, runtime, engine, written: BTreeMap::new() };
         for id in [BUSY, FLIPPED, IDLE] {
             world.create(id);

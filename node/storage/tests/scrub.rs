@@ -32,9 +32,7 @@ fn key(number: u64) -> String {
 impl World {
     /// A partition with a tree of many leaves, and one that is only in the WAL.
     fn new() -> World {
-        let disk = MemoryDisk::automatic();
-        let runtime = TestRuntime::new(1);
-        let (engine, _) = open(&runtime, &disk, config()).unwrap();
+        let (runtime, disk, engine) = empty_engine(config());
         let world = World { disk, runtime, engine };
         world.run(world.engine.create_partition(P1, G1, b"one")).unwrap();
         for number in 1..=ITEMS {
@@ -145,9 +143,7 @@ fn what_is_whole_is_looked_at_and_nothing_is_told() {
 
 #[test]
 fn a_log_with_a_single_frame_is_whole() {
-    let disk = MemoryDisk::automatic();
-    let runtime = TestRuntime::new(1);
-    let (engine, _) = open(&runtime, &disk, config()).unwrap();
+    let (runtime, disk, engine) = empty_engine(config());
     let world = World { disk, runtime, engine };
     assert_eq!(world.engine.statistics().frame_durable, 1);
     assert_eq!(world.scrub(), []);
@@ -155,9 +151,7 @@ fn a_log_with_a_single_frame_is_whole() {
 
 #[test]
 fn a_log_whose_only_segment_is_just_being_begun_is_whole() {
-    let disk = MemoryDisk::automatic();
-    let runtime = TestRuntime::new(1);
-    let (engine, _) = open(&runtime, &disk, config()).unwrap();
+    let (runtime, disk, engine) = empty_engine(config());
     let world = World { disk, runtime, engine };
     // With the first frame these fill a segment of eight blocks, and leave nothing in it that is needed.
     for (id, meta) in [(P1, vec![1; 16_000]), (P2, vec![])] {

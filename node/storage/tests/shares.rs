@@ -25,8 +25,7 @@ struct World {
 
 impl World {
     fn new(count: u64, config: EngineConfig) -> World {
-        let (disk, runtime) = (MemoryDisk::automatic(), TestRuntime::new(1));
-        let (engine, _) = open(&runtime, &disk, config).unwrap();
+        let (runtime, disk, engine) = empty_engine(config);
         let ids = (1..=count).map(PartitionId);
         for id in ids.clone() {
             runtime.block_on(&disk, engine.create_partition(id, G1, b"")).unwrap();

@@ -18,8 +18,7 @@ fn accept(engine: &TestEngine, slot: u64, ballot: Ballot, image: &[u8]) {
 
 /// A replica with four entries, three of them applied, and a promise.
 fn left() -> (TestRuntime, MemoryDisk, TestEngine) {
-    let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
-    let (engine, _) = open(&runtime, &disk, config()).unwrap();
+    let (runtime, disk, engine) = empty_engine(config());
     runtime.block_on(&disk, engine.create_partition(P1, G1, b"former")).unwrap();
     (1..=4).for_each(|slot| accept(&engine, slot, PRESENT, b"v"));
     drop(engine.promise(P1, FORMER).unwrap());

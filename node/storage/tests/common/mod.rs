@@ -108,23 +108,18 @@ pub fn open(
     runtime.block_on(disk, Engine::open(disk.clone(), runtime.clone(), config))
 }
 
-/// An engine on a new disk, with one partition.
-pub fn started(disk: &MemoryDisk) -> (TestRuntime, TestEngine) {
-    started_on(disk, config())
-}
-
-/// The same with this configuration, on a disk that completes at once.
-pub fn started_with(config: EngineConfig) -> (TestRuntime, MemoryDisk, TestEngine) {
-    let disk = MemoryDisk::automatic();
-    let (runtime, engine) = started_on(&disk, config);
+/// An engine without partitions on a new disk that completes at once.
+pub fn empty_engine(config: EngineConfig) -> (TestRuntime, MemoryDisk, TestEngine) {
+    let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+    let (engine, _) = open(&runtime, &disk, config).expect("the disk is empty");
     (runtime, disk, engine)
 }
 
-fn started_on(disk: &MemoryDisk, config: EngineConfig) -> (TestRuntime, TestEngine) {
-    let runtime = TestRuntime::new(1);
-    let (engine, _) = open(&runtime, disk, config).expect("the disk is empty");
-    runtime.block_on(disk, engine.create_partition(P1, G1, b"meta")).expect("there is room");
-    (runtime, engine)
+/// The same with one partition.
+pub fn started_with(config: EngineConfig) -> (TestRuntime, MemoryDisk, TestEngine) {
+    let (runtime, disk, engine) = empty_engine(config);
+    runtime.block_on(&disk, engine.create_partition(P1, G1, b"meta")).expect("there is room");
+    (runtime, disk, engine)
 }
 
 /// Closes and reopens an engine; also returns the first recovered partition.
