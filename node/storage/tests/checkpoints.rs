@@ -26,8 +26,7 @@ fn a_checkpoint_lets_the_log_go_round_and_is_found_again() {
         runtime.block_on(&disk, engine.append_next(P1, entry).unwrap()).unwrap();
         engine.apply_to(P1, Slot(slot));
         if slot % 90 == 0 {
-            runtime.block_on(&disk, engine.checkpoint(P1, format!("state {slot}").as_bytes())).unwrap();
-            runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+            flush_and_commit(&runtime, &disk, &engine, P1, format!("state {slot}").as_bytes());
         }
     }
     let model: Items = model.into_iter().collect();
@@ -63,8 +62,7 @@ fn promises_alone_have_merges_made_before_the_log_is_full() {
 #[test]
 fn no_checkpoint_is_due_that_could_let_nothing_go() {
     let (runtime, disk, engine) = started_with(short_log());
-    runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    flush_and_commit(&runtime, &disk, &engine, P1, &[]);
     let mut slot = 1;
     while let Ok(durable) = engine.append_next(P1, put(slot, "k", &[1; 3000])) {
         runtime.block_on(&disk, durable).unwrap();
@@ -109,8 +107,7 @@ fn a_checkpoint_of_what_a_partition_was_lets_nothing_go_of_what_it_is() {
         let Ok(durable) = engine.append_next(P2, put(slot, "k", &[2; 3000])) else { break };
         runtime.block_on(&disk, durable).unwrap();
         engine.apply_to(P2, Slot(slot));
-        runtime.block_on(&disk, engine.checkpoint(P2, &[])).unwrap();
-        runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+        flush_and_commit(&runtime, &disk, &engine, P2, &[]);
     }
     runtime.stop();
     let disk = disk.cut_power(|_, _, _| false);
@@ -148,8 +145,7 @@ fn a_pinned_state_outlives_changes_checkpoints_and_its_partition() {
     engine.apply_to(P1, Slot(30));
     let late = engine.pin(P1).unwrap();
     runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
-    runtime.block_on(&disk, engine.checkpoint(P1, b"")).unwrap();
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    flush_and_commit(&runtime, &disk, &engine, P1, b"");
     runtime.block_on(&disk, engine.drop_partition(P1, G1)).unwrap();
     runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
     runtime.pass(&disk, Duration::from_millis(20));

@@ -27,8 +27,7 @@ fn corrupt() -> (TestRuntime, MemoryDisk, TestEngine) {
     let (runtime, disk, engine) = started_with(config());
     (1..=ITEMS).for_each(|slot| append(&runtime, &disk, &engine, slot, 1));
     engine.apply_to(P1, Slot(ITEMS));
-    runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    flush_and_commit(&runtime, &disk, &engine, P1, &[]);
     runtime.block_on(&disk, engine.close()).unwrap();
     let content = disk.content(FileId::Pages);
     for (at, _) in
@@ -104,8 +103,7 @@ fn content_in_its_place_makes_a_partition_whole_and_the_log_goes_on_behind_it() 
         assert!(items(&runtime, &disk, &engine, P1) == expected);
         // It is flushed again and survives a restart.
         runtime.block_on(&disk, runtime.sleep(Duration::from_secs(1)));
-        runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
-        runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+        flush_and_commit(&runtime, &disk, &engine, P1, &[]);
         runtime.block_on(&disk, engine.close()).unwrap();
         let runtime = TestRuntime::new(3);
         let (engine, _) = open(&runtime, &disk, config()).unwrap();

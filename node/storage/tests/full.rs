@@ -124,8 +124,7 @@ fn a_log_full_to_its_last_record_goes_round_once_a_checkpoint_lets_it() {
     // The idle WAL covers its last frame.
     runtime.pass(&disk, Duration::from_millis(30));
     engine.apply_to(P1, Slot(slot));
-    runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    flush_and_commit(&runtime, &disk, &engine, P1, &[]);
     runtime.pass(&disk, Duration::from_millis(30));
     runtime.block_on(&disk, engine.append_next(P1, put(slot + 1, "k", &[1; 3000])).unwrap()).unwrap();
 }
@@ -203,8 +202,7 @@ fn on_a_full_disk_the_log_goes_round_in_the_files_that_are_there() {
         runtime.block_on(&disk, engine.append_next(P1, put(slot, "k", &[1; 3000])).unwrap()).unwrap();
     }
     engine.apply_to(P1, Slot(slot));
-    runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    flush_and_commit(&runtime, &disk, &engine, P1, &[]);
     runtime.pass(&disk, Duration::from_millis(1));
     disk.set_full(true);
     while rounds < 5 {
@@ -213,8 +211,7 @@ fn on_a_full_disk_the_log_goes_round_in_the_files_that_are_there() {
         assert_eq!(refused, Refused::DiskFull);
         engine.apply_to(P1, Slot(slot));
         assert!(is_due(&engine), "a merge makes room");
-        runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
-        runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+        flush_and_commit(&runtime, &disk, &engine, P1, &[]);
         runtime.pass(&disk, Duration::from_millis(30));
         rounds += 1;
     }

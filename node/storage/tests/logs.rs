@@ -21,8 +21,7 @@ fn accept(engine: &TestEngine, slot: u64, bytes: usize) {
 }
 
 fn write_down(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine) {
-    runtime.block_on(disk, engine.checkpoint(P1, b"state")).unwrap();
-    runtime.block_on(disk, engine.commit_checkpoint()).unwrap();
+    flush_and_commit(runtime, disk, engine, P1, b"state");
     runtime.pass(disk, Duration::from_millis(50));
 }
 

@@ -39,8 +39,7 @@ fn opened(
         runtime.block_on(&disk, durable).unwrap();
     }
     engine.apply_to(P1, Slot(slot));
-    runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    flush_and_commit(&runtime, &disk, &engine, P1, &[]);
     runtime.block_on(&disk, engine.close()).unwrap();
     drop(engine);
     runtime.stop();

@@ -65,15 +65,13 @@ fn a_promise_in_the_frame_in_which_a_merge_began_outlives_two_starts() {
     drop(engine.append_next(P2, put(1, "k", b"v")).unwrap());
     engine.mark(P1, b"at 1").unwrap();
     drop(engine.promise(P1, ballot(5)).unwrap());
-    runtime.block_on(&disk, engine.checkpoint(P1, b"at 1")).unwrap();
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    flush_and_commit(&runtime, &disk, &engine, P1, b"at 1");
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
     assert_eq!(found.promised, ballot(5));
 
     // The WAL releases unneeded segments.
     engine.apply_to(P2, Slot(1));
-    runtime.block_on(&disk, engine.checkpoint(P2, b"at 1")).unwrap();
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    flush_and_commit(&runtime, &disk, &engine, P2, b"at 1");
     drop(engine.append_next(P2, put(2, "k", b"v")).unwrap());
     let (.., found) = restarted(&runtime, &disk, engine);
     assert_eq!(found.promised, ballot(5));
@@ -379,8 +377,7 @@ fn come_back(applied: u64, more: u64) -> (TestRuntime, MemoryDisk, TestEngine) {
         accept(&engine, accepted(2, slot - 1, put(slot, &format!("k{slot}"), b"v")));
     }
     engine.apply_to(P1, Slot(applied));
-    runtime.block_on(&disk, engine.checkpoint(P1, b"")).unwrap();
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    flush_and_commit(&runtime, &disk, &engine, P1, b"");
     for slot in applied + 1..=applied + more {
         accept(&engine, accepted(2, slot, put(slot, &format!("k{slot}"), b"v")));
     }

@@ -47,8 +47,7 @@ fn what_is_applied_stays_and_what_was_promised_is_void() {
     // The log continues, also after a checkpoint.
     accept(&engine, 4, PRESENT, b"other");
     engine.apply_to(P1, Slot(4));
-    runtime.block_on(&disk, engine.checkpoint(P1, b"state")).unwrap();
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    flush_and_commit(&runtime, &disk, &engine, P1, b"state");
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
     assert_eq!((&found.meta[..], found.promised), (&b"present"[..], PRESENT));
     assert_eq!(keys(&runtime, &disk, &engine), ["k1", "k2", "k3", "k4"]);
@@ -79,8 +78,7 @@ fn the_log_that_the_former_replica_kept_for_others_goes() {
         runtime.pass(&disk, Duration::from_millis(1));
     }
     engine.apply_to(P1, Slot(24));
-    runtime.block_on(&disk, engine.checkpoint(P1, b"state")).unwrap();
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    flush_and_commit(&runtime, &disk, &engine, P1, b"state");
     runtime.pass(&disk, Duration::from_millis(50));
     assert!(engine.statistics().segments_live < 3, "{:?}", engine.statistics());
 }

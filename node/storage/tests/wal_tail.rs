@@ -266,8 +266,7 @@ fn a_reader_that_keeps_up_needs_no_disk() {
 /// Checkpoints the partition, so it needs no WAL records.
 fn write_down(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine) {
     engine.apply_to(P1, engine.end(P1).slot);
-    runtime.block_on(disk, engine.checkpoint(P1, b"")).unwrap();
-    runtime.block_on(disk, engine.commit_checkpoint()).unwrap();
+    flush_and_commit(runtime, disk, engine, P1, b"");
     runtime.pass(disk, Duration::from_millis(30));
 }
 

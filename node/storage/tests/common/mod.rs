@@ -145,6 +145,19 @@ pub fn restarted_with(
     (runtime, disk, engine, recovery.partitions.remove(0))
 }
 
+/// Flushes a partition and commits the checkpoint.
+#[track_caller]
+pub fn flush_and_commit(
+    runtime: &TestRuntime,
+    disk: &MemoryDisk,
+    engine: &TestEngine,
+    id: PartitionId,
+    state: &[u8],
+) {
+    runtime.block_on(disk, engine.checkpoint(id, state)).expect("the flush succeeds");
+    runtime.block_on(disk, engine.commit_checkpoint()).expect("the commit succeeds");
+}
+
 /// Whether a flush or checkpoint commit is due.
 pub fn is_due(engine: &TestEngine) -> bool {
     let mut due = pin!(engine.checkpoints_due());
