@@ -71,6 +71,13 @@ impl Group {
         Group::founded(founders())
     }
 
+    /// A group in which replica 0 has won the election.
+    fn with_leader() -> Group {
+        let mut group = Group::new();
+        group.input(0, Input::Campaign);
+        group
+    }
+
     /// Three replicas. Those that are not initial members may join.
     fn founded(founders: Configuration) -> Group {
         let replica = |member: Member| match founders.contains(member.id) {
@@ -138,8 +145,7 @@ fn message(replica: &mut Replica, now: u64, facts: &TestEnvironment, from: u32, 
 
 #[test]
 fn a_write_is_chosen_by_three_and_an_idle_group_sends_nothing_and_stays_small() {
-    let mut group = Group::new();
-    group.input(0, Input::Campaign);
+    let mut group = Group::with_leader();
     assert_eq!(group.replicas[0].standing(), ReplicaRole::Leader);
     for slot in 2..100 {
         assert_eq!(group.propose(0), Ok(Slot(slot)));
@@ -176,8 +182,7 @@ fn sent_to_second(out: &Output) -> Vec<usize> {
 
 #[test]
 fn what_is_proposed_in_one_turn_goes_in_one_message_to_each_member() {
-    let mut group = Group::new();
-    group.input(0, Input::Campaign);
+    let mut group = Group::with_leader();
     let mut out = Output::default();
     for checksum in 1..=5 {
         group.replicas[0].propose(group.now, &[checksum], &group.facts, &mut out).unwrap();
@@ -230,8 +235,7 @@ fn leadership_goes_to_who_has_most_of_the_log_and_is_whole() {
 
 #[test]
 fn leadership_does_not_go_to_who_waits_for_old_entries() {
-    let mut group = Group::new();
-    group.input(0, Input::Campaign);
+    let mut group = Group::with_leader();
     let mut out = Output::default();
     assert_eq!(group.replicas[0].propose(group.now, &[7], &group.facts, &mut out), Ok(Slot(2)));
     group.replicas[0].send_proposed(group.now, &group.facts, &mut out);
@@ -259,8 +263,7 @@ fn a_damaged_member_leaves_an_election_to_others_and_stands_if_nobody_does() {
 
 #[test]
 fn a_relinquished_group_is_led_by_the_one_it_was_handed_to() {
-    let mut group = Group::new();
-    group.input(0, Input::Campaign);
+    let mut group = Group::with_leader();
     group.propose(0).unwrap();
     group.input(0, Input::Transfer { to: Some(MemberId(3)) });
     assert_eq!(group.replicas[2].standing(), ReplicaRole::Leader);
@@ -272,8 +275,7 @@ fn a_relinquished_group_is_led_by_the_one_it_was_handed_to() {
 
 #[test]
 fn a_leader_without_a_quorums_support_steps_down() {
-    let mut group = Group::new();
-    group.input(0, Input::Campaign);
+    let mut group = Group::with_leader();
     group.facts.live.set(false);
     group.input(0, Input::Liveness);
     assert_eq!(group.replicas[0].standing(), ReplicaRole::Leader);
@@ -309,8 +311,7 @@ fn a_leader_knows_what_two_members_with_trees_hold() {
     group.settle(0, out);
     assert_eq!((group.replicas[0].chosen().slot, held(&group)), (Slot(3), Some(Slot(2))));
 
-    let mut whole = Group::new();
-    whole.input(0, Input::Campaign);
+    let whole = Group::with_leader();
     assert_eq!(whole.replicas[0].held_by_trees(), None, "without a log replica nobody asks");
 }
 
@@ -328,8 +329,7 @@ fn a_log_replica_can_do_without_what_is_chosen_unless_a_change_of_members_is_in_
 
 #[test]
 fn a_member_that_has_the_entry_behind_which_a_log_begins_copies_nothing() {
-    let mut group = Group::new();
-    group.input(0, Input::Campaign);
+    let mut group = Group::with_leader();
     group.propose(0).unwrap();
     let (follower, facts) = (&mut group.replicas[1], &group.facts);
     let (base, ballot, configuration) = (follower.end(), follower.promised(), founders());
@@ -341,8 +341,7 @@ fn a_member_that_has_the_entry_behind_which_a_log_begins_copies_nothing() {
 
 #[test]
 fn a_swap_that_breaks_a_rule_is_refused() {
-    let mut group = Group::new();
-    group.input(0, Input::Campaign);
+    let mut group = Group::with_leader();
     assert_eq!(group.reserve(0), Ok(MemberId(4)));
     let mut out = Output::default();
     let mut swap = |remove: u32, id: u32| {
@@ -358,8 +357,7 @@ fn a_swap_that_breaks_a_rule_is_refused() {
 
 #[test]
 fn a_reserved_number_is_not_given_again_whoever_leads() {
-    let mut group = Group::new();
-    group.input(0, Input::Campaign);
+    let mut group = Group::with_leader();
     assert_eq!([group.reserve(0), group.reserve(0)], [Ok(MemberId(4)), Ok(MemberId(5))]);
     group.input(0, Input::Transfer { to: Some(MemberId(3)) });
     assert_eq!(group.reserve(0), Err(ProposeError::NotLeader(Some(MemberId(3)))));
@@ -368,8 +366,7 @@ fn a_reserved_number_is_not_given_again_whoever_leads() {
 
 #[test]
 fn only_a_group_of_one_grows_and_then_it_needs_others() {
-    let mut three = Group::new();
-    three.input(0, Input::Campaign);
+    let mut three = Group::with_leader();
     assert_eq!([three.reserve(0), three.reserve(0)], [Ok(MemberId(4)), Ok(MemberId(5))]);
     assert_eq!(three.grow([4, 5]), Err(ProposeError::BadSwap));
 
@@ -388,8 +385,7 @@ fn may_end(group: &Group, at: usize) -> Result<Configuration, ProposeError> {
 
 #[test]
 fn a_log_ends_only_when_all_members_can_follow() {
-    let mut group = Group::new();
-    group.input(0, Input::Campaign);
+    let mut group = Group::with_leader();
     assert_eq!(may_end(&group, 1), Err(ProposeError::NotLeader(Some(MemberId(1)))));
     assert_eq!(may_end(&with_log_replica(), 0), Err(ProposeError::SwapPending), "one has no tree");
     group.facts.damaged.set(Some(MemberId(3)));
@@ -413,8 +409,7 @@ fn a_log_ends_only_when_all_members_can_follow() {
 
 #[test]
 fn nothing_follows_the_end_of_a_log_whoever_leads() {
-    let mut group = Group::new();
-    group.input(0, Input::Campaign);
+    let mut group = Group::with_leader();
     let (last, mut out) = (may_end(&group, 0).expect("all are ready"), Output::default());
     let other = group.replicas[0].end_with(group.now, founders(), 77, &group.facts, &mut out);
     assert_eq!((other, out.actions.len()), (Err(ProposeError::BadSwap), 0));
@@ -585,8 +580,7 @@ fn accept_below_the_promised_ballot_is_refused() {
 /// A leader whose log begins later than the third member needs. Returns the messages that it sent to that
 /// member at each input.
 fn sent_while_copying(inputs: &[Input<'_>]) -> Vec<Vec<Message>> {
-    let mut group = Group::new();
-    group.input(0, Input::Campaign);
+    let mut group = Group::with_leader();
     (2..5).for_each(|slot| assert_eq!(group.propose(0), Ok(Slot(slot))));
     let leader = &mut group.replicas[0];
     let (base, configuration) = (leader.chosen(), *leader.configuration());
@@ -627,8 +621,7 @@ fn a_member_that_begins_anew_is_sent_nothing_before_it_says_that_it_has() {
 
 #[test]
 fn a_member_that_has_got_ahead_while_the_log_was_read_for_it_does_not_begin_anew() {
-    let mut group = Group::new();
-    group.input(0, Input::Campaign);
+    let mut group = Group::with_leader();
     (2..5).for_each(|slot| assert_eq!(group.propose(0), Ok(Slot(slot))));
     let (base, configuration) = (group.replicas[0].chosen(), *group.replicas[0].configuration());
     let trimmed = Input::Trimmed { to: MemberId(3), after: Slot(2), base, configuration };
