@@ -5,6 +5,7 @@ mod common;
 
 use bytes::Bytes;
 use common::{Authority, Recorder, on_a_core, sealed, serve};
+use evenkeel_driver::Core;
 use evenkeel_model::NodeId;
 use evenkeel_quic::{
     CloseCode, ConnectError, Connection, Endpoint, Lane, Role, SERVER_NAME, limits, node_name,
@@ -18,6 +19,13 @@ use std::{
     task::{Poll, Waker},
 };
 
+/// A client certified as `name` and a node, with certificates of one CA.
+fn endpoints(core: &Core, name: &str, client: &Recorder, server: &Recorder) -> (Endpoint, Endpoint) {
+    let authority = Authority::new();
+    let client = serve(core, authority.issue(&[name]).config(), client);
+    (client, serve(core, authority.issue(&["node.evenkeel"]).config(), server))
+}
+
 async fn connect(from: &Endpoint, to: &Endpoint) -> Connection {
     from.connect(to.local_addr(), SERVER_NAME).await.unwrap()
 }
@@ -29,10 +37,8 @@ fn body(bytes: usize, seed: usize) -> Vec<u8> {
 #[test]
 fn frames_of_any_size_come_back_on_their_lane_in_order() {
     on_a_core(|core| async move {
-        let authority = Authority::new();
         let (asking, echoing) = (Recorder::silent(), Recorder::echoing());
-        let client = serve(&core, authority.issue(&["router.evenkeel"]).config(), &asking);
-        let server = serve(&core, authority.issue(&["node.evenkeel"]).config(), &echoing);
+        let (client, server) = endpoints(&core, "router.evenkeel", &asking, &echoing);
         let connection = connect(&client, &server).await;
         let sizes = [0, 1, 47, 48, 1000, 1152, 1153, 20_000, 70_000, 1 << 20, 4 << 20, 3];
         let lanes: Vec<Lane> = (0..5).map(|_| connection.open_lane().unwrap()).collect();
@@ -61,10 +67,8 @@ fn frames_of_any_size_come_back_on_their_lane_in_order() {
 #[test]
 fn sixty_four_requests_in_flight_are_all_answered_once() {
     on_a_core(|core| async move {
-        let authority = Authority::new();
         let (asking, echoing) = (Recorder::silent(), Recorder::echoing());
-        let client = serve(&core, authority.issue(&["client.evenkeel"]).config(), &asking);
-        let server = serve(&core, authority.issue(&["node.evenkeel"]).config(), &echoing);
+        let (client, server) = endpoints(&core, "client.evenkeel", &asking, &echoing);
         let lane = connect(&client, &server).await.open_lane().unwrap();
         let mut next = 0;
         let mut answered = 0;
@@ -97,10 +101,8 @@ fn a_corrupt_frame_closes_the_connection_with_a_reason_and_once() {
     ];
     for (expected, flip) in flips {
         on_a_core(move |core| async move {
-            let authority = Authority::new();
             let (asking, echoing) = (Recorder::silent(), Recorder::echoing());
-            let client = serve(&core, authority.issue(&["client.evenkeel"]).config(), &asking);
-            let server = serve(&core, authority.issue(&["node.evenkeel"]).config(), &echoing);
+            let (client, server) = endpoints(&core, "client.evenkeel", &asking, &echoing);
             let connection = connect(&client, &server).await;
             let lane = connection.open_lane().unwrap();
             lane.send(sealed(b"good", 1)).unwrap();
@@ -166,10 +168,8 @@ fn a_node_proves_which_one_it_is_and_no_other_passes_for_it() {
 #[test]
 fn datagrams_arrive_by_themselves_and_too_large_ones_never() {
     on_a_core(|core| async move {
-        let authority = Authority::new();
         let (asking, serving) = (Recorder::silent(), Recorder::silent());
-        let client = serve(&core, authority.issue(&["node.evenkeel"]).config(), &asking);
-        let server = serve(&core, authority.issue(&["node.evenkeel"]).config(), &serving);
+        let (client, server) = endpoints(&core, "node.evenkeel", &asking, &serving);
         let connection = connect(&client, &server).await;
         let most = connection.datagram_bytes_max().unwrap();
         assert!(most > 1000, "{most}");
@@ -198,10 +198,8 @@ fn datagrams_arrive_by_themselves_and_too_large_ones_never() {
 #[test]
 fn a_lane_of_greater_priority_does_not_wait_for_others() {
     on_a_core(|core| async move {
-        let authority = Authority::new();
         let serving = Recorder::silent();
-        let client = serve(&core, authority.issue(&["node.evenkeel"]).config(), &Recorder::silent());
-        let server = serve(&core, authority.issue(&["node.evenkeel"]).config(), &serving);
+        let (client, server) = endpoints(&core, "node.evenkeel", &Recorder::silent(), &serving);
         let connection = connect(&client, &server).await;
         let (bulk, urgent) = (connection.open_lane().unwrap(), connection.open_lane().unwrap());
         bulk.set_priority(-1);
@@ -306,7 +304,6 @@ fn a_lane_with_too_much_to_send_is_not_read() {
     on_a_core(|core| async move {
         const ANSWER_BYTES: usize = 256 * 1024;
         const REQUESTS: usize = 400;
-        let authority = Authority::new();
         let asking = Recorder::silent();
         let waiting_max = Rc::new(Cell::new(0));
         let answering = Recorder::answering({
@@ -316,8 +313,7 @@ fn a_lane_with_too_much_to_send_is_not_read() {
                 waiting_max.set(waiting_max.get().max(lane.outgoing_bytes()));
             }
         });
-        let client = serve(&core, authority.issue(&["client.evenkeel"]).config(), &asking);
-        let server = serve(&core, authority.issue(&["node.evenkeel"]).config(), &answering);
+        let (client, server) = endpoints(&core, "client.evenkeel", &asking, &answering);
         let lane = connect(&client, &server).await.open_lane().unwrap();
         // The requests are large, so that a batch of datagrams holds few of them.
         for id in 0..REQUESTS {
@@ -337,10 +333,8 @@ fn a_lane_with_too_much_to_send_is_not_read() {
 #[test]
 fn a_held_lane_delivers_nothing_until_it_is_resumed() {
     on_a_core(|core| async move {
-        let authority = Authority::new();
         let (asking, serving) = (Recorder::silent(), Recorder::answering(|lane, _| lane.hold()));
-        let client = serve(&core, authority.issue(&["client.evenkeel"]).config(), &asking);
-        let server = serve(&core, authority.issue(&["node.evenkeel"]).config(), &serving);
+        let (client, server) = endpoints(&core, "client.evenkeel", &asking, &serving);
         let connection = connect(&client, &server).await;
         let (held, other) = (connection.open_lane().unwrap(), connection.open_lane().unwrap());
         held.send(sealed(b"first", 1)).unwrap();
@@ -358,10 +352,8 @@ fn a_held_lane_delivers_nothing_until_it_is_resumed() {
 #[test]
 fn answers_of_other_tasks_leave_together() {
     on_a_core(|core| async move {
-        let authority = Authority::new();
         let (asking, serving) = (Recorder::silent(), Recorder::silent());
-        let client = serve(&core, authority.issue(&["client.evenkeel"]).config(), &asking);
-        let server = serve(&core, authority.issue(&["node.evenkeel"]).config(), &serving);
+        let (client, server) = endpoints(&core, "client.evenkeel", &asking, &serving);
         let lane = connect(&client, &server).await.open_lane().unwrap();
         for id in 0..32 {
             lane.send(sealed(&body(100, 1), id)).unwrap();
@@ -381,7 +373,6 @@ fn answers_of_other_tasks_leave_together() {
 #[test]
 fn tasks_that_a_lone_frame_wakes_run_before_anything_is_sent() {
     on_a_core(|core| async move {
-        let authority = Authority::new();
         let serving: Rc<RefCell<Option<Endpoint>>> = Rc::default();
         let sent = Rc::new(Cell::new((0, 0)));
         let answering = Recorder::answering({
@@ -397,8 +388,7 @@ fn tasks_that_a_lone_frame_wakes_run_before_anything_is_sent() {
             }
         });
         let asking = Recorder::silent();
-        let client = serve(&core, authority.issue(&["client.evenkeel"]).config(), &asking);
-        let server = serve(&core, authority.issue(&["node.evenkeel"]).config(), &answering);
+        let (client, server) = endpoints(&core, "client.evenkeel", &asking, &answering);
         serving.replace(Some(server.clone()));
         let lane = connect(&client, &server).await.open_lane().unwrap();
         lane.send(sealed(b"alone", 1)).unwrap();
@@ -414,10 +404,8 @@ fn small_frames_of_one_turn_fill_datagrams_and_come_in_order() {
     on_a_core(|core| async move {
         // Exceeds the peer's window, so some chunks are written partially.
         const FRAMES: usize = 40_000;
-        let authority = Authority::new();
         let serving = Recorder::silent();
-        let client = serve(&core, authority.issue(&["node.evenkeel"]).config(), &Recorder::silent());
-        let server = serve(&core, authority.issue(&["node.evenkeel"]).config(), &serving);
+        let (client, server) = endpoints(&core, "node.evenkeel", &Recorder::silent(), &serving);
         let lane = connect(&client, &server).await.open_lane().unwrap();
         let before = client.statistics();
         for id in 0..FRAMES {
@@ -440,10 +428,8 @@ fn small_frames_of_one_turn_fill_datagrams_and_come_in_order() {
 #[test]
 fn a_shutdown_tells_the_peers_and_takes_nothing_more() {
     on_a_core(|core| async move {
-        let authority = Authority::new();
         let (asking, serving) = (Recorder::silent(), Recorder::echoing());
-        let client = serve(&core, authority.issue(&["client.evenkeel"]).config(), &asking);
-        let server = serve(&core, authority.issue(&["node.evenkeel"]).config(), &serving);
+        let (client, server) = endpoints(&core, "client.evenkeel", &asking, &serving);
         let connection = connect(&client, &server).await;
         let lane = connection.open_lane().unwrap();
         lane.send(sealed(b"hello", 1)).unwrap();
@@ -464,10 +450,8 @@ fn a_shutdown_tells_the_peers_and_takes_nothing_more() {
 #[test]
 fn a_closed_connection_reports_the_reason_given_and_leaves_others_alone() {
     on_a_core(|core| async move {
-        let authority = Authority::new();
         let (asking, serving) = (Recorder::silent(), Recorder::echoing());
-        let client = serve(&core, authority.issue(&["client.evenkeel"]).config(), &asking);
-        let server = serve(&core, authority.issue(&["node.evenkeel"]).config(), &serving);
+        let (client, server) = endpoints(&core, "client.evenkeel", &asking, &serving);
         let (first, second) = (connect(&client, &server).await, connect(&client, &server).await);
         let accepted = serving.until(|log| (log.opened.len() == 2).then(|| log.opened.remove(0))).await;
         accepted.close(CloseCode::Refused, "wrong cluster");
