@@ -34,6 +34,15 @@ async fn open(core: &Core, path: &Path, strategy: Option<SyncStrategy>) -> Uring
     core.open_disk(path, DiskConfig { strategy }).await.unwrap()
 }
 
+/// Runs a test on a new core, with the disk at `path` open.
+fn with_disk<Run: Future<Output = ()> + 'static>(
+    path: &Path,
+    test: impl FnOnce(UringDisk) -> Run + Send + 'static,
+) {
+    let path = path.to_owned();
+    on_a_core(move |core| async move { test(open(&core, &path, Some(SyncStrategy::Linked)).await).await });
+}
+
 fn block(number: u8, blocks: usize) -> Vec<u8> {
     (0..blocks * BLOCK_BYTES).map(|at| number.wrapping_mul(31).wrapping_add(at as u8)).collect()
 }
@@ -75,10 +84,7 @@ fn what_was_appended_is_read_back_after_opening_again() {
 
 #[test]
 fn adjacent_buffers_of_any_lengths_are_filled_together() {
-    let directory = directory();
-    let path = directory.path().to_owned();
-    on_a_core(move |core| async move {
-        let disk = open(&core, &path, Some(SyncStrategy::Linked)).await;
+    with_disk(directory().path(), |disk| async move {
         disk.create(SEGMENT, SEGMENT_BYTES).await.unwrap();
         let mut written = disk.page_buffer(16 * BLOCK_BYTES);
         written.copy_from_slice(&(0..16).flat_map(|number| block(number, 1)).collect::<Vec<_>>());
@@ -98,10 +104,7 @@ fn adjacent_buffers_of_any_lengths_are_filled_together() {
 #[test]
 fn whatever_begins_together_is_done() {
     const WRITES: usize = 200;
-    let directory = directory();
-    let path = directory.path().to_owned();
-    on_a_core(move |core| async move {
-        let disk = open(&core, &path, Some(SyncStrategy::Linked)).await;
+    with_disk(directory().path(), |disk| async move {
         disk.create(FileId::Pages, (WRITES * BLOCK_BYTES) as u64).await.unwrap();
         let write = |number: usize| {
             let mut buffer = disk.page_buffer(BLOCK_BYTES);
@@ -123,10 +126,7 @@ fn whatever_begins_together_is_done() {
 
 #[test]
 fn reads_at_the_same_time_are_all_done() {
-    let directory = directory();
-    let path = directory.path().to_owned();
-    on_a_core(move |core| async move {
-        let disk = open(&core, &path, Some(SyncStrategy::Linked)).await;
+    with_disk(directory().path(), |disk| async move {
         disk.create(SEGMENT, SEGMENT_BYTES).await.unwrap();
         for count in 1..20_u64 {
             let read = |number| {
@@ -173,9 +173,7 @@ fn appends_are_in_flight_before_anyone_waits_and_when_nobody_does() {
         disk.sync(SEGMENT).await.unwrap();
         drop((disk, core));
     });
-    let path = directory.path().to_owned();
-    on_a_core(move |core| async move {
-        let disk = open(&core, &path, Some(SyncStrategy::Linked)).await;
+    with_disk(directory.path(), |disk| async move {
         let read = disk.read(SEGMENT, 0, disk.buffer(16 * BLOCK_BYTES)).await.unwrap();
         for number in 0..16u8 {
             let at = usize::from(number) * BLOCK_BYTES;
@@ -187,9 +185,7 @@ fn appends_are_in_flight_before_anyone_waits_and_when_nobody_does() {
 #[test]
 fn an_executor_may_end_with_appends_in_flight() {
     let directory = directory();
-    let path = directory.path().to_owned();
-    on_a_core(move |core| async move {
-        let disk = open(&core, &path, Some(SyncStrategy::Linked)).await;
+    with_disk(directory.path(), |disk| async move {
         disk.create(SEGMENT, SEGMENT_BYTES).await.unwrap();
         for number in 0..8 {
             let mut buffer = disk.buffer(RING_BUFFER_BYTES);
@@ -197,9 +193,7 @@ fn an_executor_may_end_with_appends_in_flight() {
             drop(disk.append(SEGMENT, number * RING_BUFFER_BYTES as u64, buffer, RING_BUFFER_BYTES));
         }
     });
-    let path = directory.path().to_owned();
-    on_a_core(move |core| async move {
-        let disk = open(&core, &path, Some(SyncStrategy::Linked)).await;
+    with_disk(directory.path(), |disk| async move {
         let bytes = 8 * RING_BUFFER_BYTES;
         let read = disk.read(SEGMENT, 0, disk.buffer(bytes)).await.unwrap();
         assert!(read.iter().all(|byte| *byte == 7));
@@ -228,10 +222,7 @@ fn a_directory_is_opened_once_and_its_unfinished_files_are_removed() {
 
 #[test]
 fn errors_say_what_was_attempted_and_where() {
-    let directory = directory();
-    let path = directory.path().to_owned();
-    on_a_core(move |core| async move {
-        let disk = open(&core, &path, Some(SyncStrategy::Linked)).await;
+    with_disk(directory().path(), |disk| async move {
         let missing = disk.read(SEGMENT, 0, disk.buffer(BLOCK_BYTES)).await.unwrap_err();
         assert_eq!((missing.operation, missing.source.kind), ("read", std::io::ErrorKind::NotFound));
         disk.create(SEGMENT, 2 * BLOCK_BYTES as u64).await.unwrap();
