@@ -2,11 +2,13 @@
 
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::{
-    AttributeValue, Attributes, Generation, NodeId, ReplicaDescriptor, ShardAddr, ShardId, encode_item,
+    AttributeValue, Attributes, Generation, KeyAttribute, KeySchema, KeyType, NodeId, ReplicaDescriptor,
+    ShardAddr, ShardId, encode_item,
 };
 use evenkeel_partition::{CoreConfig, OUTCOMES_KEPT_NS, Partition, Shard};
 use evenkeel_paxos::{MemberId, MemberKind};
 use evenkeel_storage::{Engine, EngineConfig, Recovery};
+use evenkeel_wire::message::{Billing, CreateTable};
 use std::time::Duration;
 
 pub type TestEngine = Engine<MemoryDisk, TestRuntime>;
@@ -27,6 +29,17 @@ pub fn descriptor(core: usize) -> ReplicaDescriptor {
 
 pub fn item(text: &str) -> Vec<u8> {
     encode_item(&Attributes::from_iter([("text", AttributeValue::S(text.to_owned()))]))
+}
+
+pub fn on_demand_table(name: &str) -> CreateTable {
+    let partition = KeyAttribute { name: "id".to_owned(), key_type: KeyType::S };
+    CreateTable {
+        name: name.to_owned(),
+        schema: KeySchema { partition, sort: None },
+        billing: Billing::OnDemand,
+        deletion_protection: false,
+        tags: Vec::new(),
+    }
 }
 
 pub fn small_engine(place: ShardAddr, table_bytes_max: u64) -> EngineConfig {

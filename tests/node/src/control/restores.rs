@@ -2,20 +2,17 @@
 
 use crate::control::cluster::archive::{LACKING, TAKING_IN};
 use crate::control::cluster::{Cluster, REPLACE_AFTER, SECOND, TestPartition, place, zone};
+use crate::harness::on_demand_table;
 use evenkeel_control::ControlError;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{
     PartitionRow, Restored, SettingsChange, TableRow, TableStatus, loaders, origin_key, partitions_prefix,
     table_key,
 };
-use evenkeel_model::{
-    Attributes, Generation, ItemView, KeyAttribute, KeySchema, KeyType, Part, PartitionId, TableId,
-    Timestamp, key,
-};
+use evenkeel_model::{Attributes, Generation, ItemView, Part, PartitionId, TableId, Timestamp, key};
 use evenkeel_partition::RangeRequest;
 use evenkeel_wire::message::{
-    Billing, CreateTable, Recovery, RecoveryChange, RestoreTable, ShardWishes, SplitReason, SplitRequest,
-    TableRestorePoint,
+    Recovery, RecoveryChange, RestoreTable, ShardWishes, SplitReason, SplitRequest, TableRestorePoint,
 };
 use evenkeel_wire::{Frame, decode, encode, frame};
 use std::cell::RefCell;
@@ -80,14 +77,7 @@ fn cut(cluster: &Cluster) -> TableRestorePoint {
 
 /// The request to restore a table from these parts.
 fn order(name: &str, parts: &[Part]) -> Frame {
-    let partition = KeyAttribute { name: "id".to_owned(), key_type: KeyType::S };
-    let table = CreateTable {
-        name: name.to_owned(),
-        schema: KeySchema { partition, sort: None },
-        billing: Billing::OnDemand,
-        deletion_protection: false,
-        tags: Vec::new(),
-    };
+    let table = on_demand_table(name);
     let (settings, duties, parts) = (SettingsChange::default(), Vec::new(), parts.to_vec());
     let order = RestoreTable { table, settings, duties, restored: RESTORED, parts };
     frame::open(encode(&order, 0, 0)).unwrap()

@@ -1,6 +1,7 @@
 //! The control plane over one node's in-memory shards: tables and node states.
 
 use crate::control::world::{TIMEOUT, World, place};
+use crate::harness::on_demand_table;
 use evenkeel_control::heartbeat::{HeartbeatOutcome, Reporter, report};
 use evenkeel_control::{ControlError, Nodes};
 use evenkeel_host::Runtime;
@@ -8,10 +9,7 @@ use evenkeel_model::catalogue::{
     FIRST_VERSION, NodeRow, PartitionRow, PartitionSettings, SettingsAckRow, SettingsChange, TableStatus,
     UserRow, node_key, partition_key, told_key, user_key,
 };
-use evenkeel_model::{
-    Generation, KeyAttribute, KeySchema, KeyType, MemberId, NodeId, NodeStatus, PartitionId, ShardAddr,
-    TableId,
-};
+use evenkeel_model::{Generation, MemberId, NodeId, NodeStatus, PartitionId, ShardAddr, TableId};
 use evenkeel_wire::message::{
     Billing, ChangeUser, CreateTable, NewAccessKey, NodeAddress, NodeChange, SetUser, ShardLoad, ShardReport,
     ShardReportAck, ShardWishes, SplitReason, SplitRequest, UpdateTable, UserAction,
@@ -52,14 +50,7 @@ impl World {
     }
 
     fn create_table(&self) {
-        let partition = KeyAttribute { name: "id".to_owned(), key_type: KeyType::S };
-        let create = CreateTable {
-            name: TABLE.to_owned(),
-            schema: KeySchema { partition, sort: None },
-            billing: Billing::OnDemand,
-            deletion_protection: false,
-            tags: Vec::new(),
-        };
+        let create = on_demand_table(TABLE);
         let create = frame::open(encode(&create, 0, 0)).unwrap();
         let create = decode::<CreateTable>(&create).unwrap();
         let created = self.control.create_table(create, SettingsChange::default(), TIMEOUT);

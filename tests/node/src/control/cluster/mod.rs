@@ -3,7 +3,7 @@
 
 pub mod archive;
 
-use crate::harness::{GENERATION, open_engine, small_engine};
+use crate::harness::{GENERATION, on_demand_table, open_engine, small_engine};
 pub use crate::harness::{SECOND, TestPartition, TestShard};
 use archive::Archive;
 use evenkeel_control::heartbeat::{HeartbeatOutcome, Reporter, report};
@@ -15,16 +15,15 @@ use evenkeel_host::Runtime;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::catalogue::{PartitionRow, SettingsChange, partition_key};
 use evenkeel_model::{
-    ClusterId, ItemView, KeyAttribute, KeySchema, KeyType, MemberId, MemberKind, NodeId, PartitionId,
-    ReplicaDescriptor, ShardAddr, ShardId, encode_item,
+    ClusterId, ItemView, MemberId, MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId,
+    encode_item,
 };
 use evenkeel_partition::{CoreConfig, CoreMessage, CreateError, Outbox, Shard};
 use evenkeel_paxos::Member;
 use evenkeel_wire::message::{
-    ArchiveState, ArchiveUpTo, AskFeed, BeginWithContent, Billing, CreatePartition, CreateTable,
-    DropPartition, FeedState, GrowGroup, HealthReport, NodeAddress, PartitionState, PassLead, RegisterNode,
-    RenewDuties, RenewSettings, ReplaceMember, ShardHealth, ShardReport, SplitPartition, SplitResponse,
-    TakeBack,
+    ArchiveState, ArchiveUpTo, AskFeed, BeginWithContent, CreatePartition, CreateTable, DropPartition,
+    FeedState, GrowGroup, HealthReport, NodeAddress, PartitionState, PassLead, RegisterNode, RenewDuties,
+    RenewSettings, ReplaceMember, ShardHealth, ShardReport, SplitPartition, SplitResponse, TakeBack,
 };
 use evenkeel_wire::{decode, encode, frame};
 use std::cell::{Cell, RefCell};
@@ -464,14 +463,7 @@ impl Cluster {
 
     /// The same, with a timeout for creating its groups.
     pub fn create_table_within(&self, max_wait: Duration, name: &str) {
-        let partition = KeyAttribute { name: "id".to_owned(), key_type: KeyType::S };
-        let table = CreateTable {
-            name: name.to_owned(),
-            schema: KeySchema { partition, sort: None },
-            billing: Billing::OnDemand,
-            deletion_protection: false,
-            tags: Vec::new(),
-        };
+        let table = on_demand_table(name);
         let frame = frame::open(encode(&table, 0, 0)).unwrap();
         let table = decode::<CreateTable>(&frame).unwrap();
         self.run(self.control().create_table(table, SettingsChange::default(), max_wait)).unwrap();
