@@ -34,6 +34,14 @@ fn all(cluster: &Cluster, count: usize, holds: impl Fn(&ReplicaDescriptor) -> bo
         && groups.values().all(|descriptors| descriptors.len() == 3 && descriptors.iter().all(&holds))
 }
 
+fn has_member(cluster: &Cluster, id: PartitionId, holds: impl Fn(&ReplicaDescriptor) -> bool) -> bool {
+    groups(cluster).get(&id).is_some_and(|descriptors| descriptors.iter().any(holds))
+}
+
+fn member_count(cluster: &Cluster, holds: impl Fn(&ReplicaDescriptor) -> bool) -> usize {
+    groups(cluster).into_values().flatten().filter(holds).count()
+}
+
 pub fn is_copy(descriptor: &ReplicaDescriptor) -> bool {
     descriptor.kind == MemberKind::Storage
 }
@@ -91,11 +99,7 @@ fn a_change_of_members_does_not_undo_one_that_has_overtaken_it() {
     cluster.network.cut_off.set(Some(beside.node.0));
     cluster.pass(SECOND / 2);
     cluster.network.cut_off.set(None);
-    let is_in = |cluster: &Cluster| {
-        groups(cluster)
-            .get(&id)
-            .is_some_and(|descriptors| descriptors.iter().any(|descriptor| descriptor.member >= stand_in))
-    };
+    let is_in = |cluster: &Cluster| has_member(cluster, id, |descriptor| descriptor.member >= stand_in);
     assert!(cluster.until(10 * SECOND, is_in).is_some(), "{:?}", groups(&cluster));
 }
 
@@ -319,9 +323,7 @@ fn a_lost_node_costs_no_group_its_third_voter_for_long_and_is_replaced_later() {
     assert!(took.is_some_and(|took| took >= REPLACE_AFTER / 2), "it is waited for: {took:?}");
 
     cluster.start(lost.0);
-    let counted = |cluster: &Cluster| {
-        groups(cluster).values().flatten().filter(|descriptor| descriptor.place.node == lost).count()
-    };
+    let counted = |cluster: &Cluster| member_count(cluster, |descriptor| descriptor.place.node == lost);
     let is_tidy = |cluster: &Cluster| cluster.held(lost.0) == counted(cluster);
     assert!(cluster.until(TIMEOUT, is_tidy).is_some(), "copies that nobody needs are dropped");
 }
@@ -421,14 +423,15 @@ fn a_copy_that_had_to_make_room_for_a_log_replica_is_soon_made_anew() {
     let log =
         followers(&cluster, id).into_iter().find(|descriptor| !is_copy(descriptor)).expect("it stands in");
     cluster.replace(id, &log, place(5), MemberKind::Log);
-    let has = |cluster: &Cluster, wanted: &dyn Fn(&ReplicaDescriptor) -> bool| {
-        groups(cluster).get(&id).is_some_and(|descriptors| descriptors.iter().any(wanted))
-    };
     let is_moved = |descriptor: &ReplicaDescriptor| !is_copy(descriptor) && descriptor.place == place(5);
-    assert!(cluster.until(5 * SECOND, |cluster| has(cluster, &is_moved)).is_some());
+    assert!(cluster.until(5 * SECOND, |cluster| has_member(cluster, id, is_moved)).is_some());
     // All nodes are up, and nothing is left that could come back.
     let is_anew = |descriptor: &ReplicaDescriptor| is_copy(descriptor) && descriptor.place == place(2);
-    assert!(cluster.until(TIMEOUT, |cluster| has(cluster, &is_anew)).is_some(), "{:?}", groups(&cluster));
+    assert!(
+        cluster.until(TIMEOUT, |cluster| has_member(cluster, id, is_anew)).is_some(),
+        "{:?}",
+        groups(&cluster)
+    );
 }
 
 #[test]
@@ -460,9 +463,7 @@ fn a_node_that_stops_now_and_then_leaves_its_work_to_others_and_moves_no_data() 
     let cluster = with_table();
     let before = places(&cluster);
     let is_degraded = |descriptor: &ReplicaDescriptor| descriptor.place.node == NodeId(6);
-    let count = |cluster: &Cluster| {
-        groups(cluster).values().flatten().filter(|descriptor| is_degraded(descriptor)).count()
-    };
+    let count = |cluster: &Cluster| member_count(cluster, is_degraded);
     let (all_members, mut rounds) = (count(&cluster), 0);
     assert!(all_members > 0);
     while count(&cluster) > 0 {
@@ -588,9 +589,7 @@ fn a_log_replica_that_was_replaced_while_it_was_cut_off_is_dropped() {
     cluster.network.cut_off.set(Some(node));
     assert!(cluster.until(TIMEOUT, |cluster| do_without(cluster, &[6, node])).is_some());
     cluster.network.cut_off.set(None);
-    let counted = |cluster: &Cluster| {
-        groups(cluster).values().flatten().filter(|descriptor| descriptor.place.node.0 == node).count()
-    };
+    let counted = |cluster: &Cluster| member_count(cluster, |descriptor| descriptor.place.node.0 == node);
     let is_tidy = cluster.until(TIMEOUT, |cluster| cluster.held(node) == counted(cluster)).is_some();
     assert!(is_tidy, "node {node} holds {} members, and {} count", cluster.held(node), counted(&cluster));
 }
@@ -601,11 +600,7 @@ fn moved_without_a_word(cluster: &Cluster) -> (PartitionId, ShardAddr, ShardAddr
     let (id, [(moved, to), _]) = any_followers(cluster);
     cluster.network.uninformed.set(Some(moved.place.node.0));
     cluster.replace(id, &moved, to, MemberKind::Storage);
-    let has_moved = |cluster: &Cluster| {
-        groups(cluster)
-            .get(&id)
-            .is_some_and(|descriptors| descriptors.iter().any(|descriptor| descriptor.place == to))
-    };
+    let has_moved = |cluster: &Cluster| has_member(cluster, id, |descriptor| descriptor.place == to);
     assert!(cluster.until(10 * SECOND, has_moved).is_some(), "{:?}", groups(cluster));
     cluster.network.uninformed.set(None);
     (id, moved.place, to)
@@ -617,11 +612,7 @@ fn a_copy_that_missed_that_it_was_replaced_makes_room_when_its_place_is_needed()
     let (id, before, lost) = moved_without_a_word(&cluster);
     // Only its previous node can replace it.
     cluster.kill(lost.node.0);
-    let is_back = |cluster: &Cluster| {
-        groups(cluster)
-            .get(&id)
-            .is_some_and(|descriptors| descriptors.iter().any(|descriptor| descriptor.place == before))
-    };
+    let is_back = |cluster: &Cluster| has_member(cluster, id, |descriptor| descriptor.place == before);
     assert!(cluster.until(10 * SECOND, is_back).is_some(), "{:?}", groups(&cluster));
 }
 
@@ -629,9 +620,7 @@ fn a_copy_that_missed_that_it_was_replaced_makes_room_when_its_place_is_needed()
 fn a_copy_that_missed_that_it_was_replaced_goes_although_nobody_needs_its_place() {
     let cluster = with_table();
     let (_, before, _) = moved_without_a_word(&cluster);
-    let counted = |cluster: &Cluster| {
-        groups(cluster).values().flatten().filter(|descriptor| descriptor.place == before).count()
-    };
+    let counted = |cluster: &Cluster| member_count(cluster, |descriptor| descriptor.place == before);
     let is_tidy = |cluster: &Cluster| cluster.held(before.node.0) == counted(cluster);
     assert!(cluster.until(TIMEOUT, is_tidy).is_some(), "{:?}", groups(&cluster));
 }
@@ -663,11 +652,7 @@ fn a_table_is_deleted_with_members_that_the_catalogue_has_not_heard_of() {
     let cluster = with_table();
     let (id, [(lost, beside), _]) = any_followers(&cluster);
     cluster.replace(id, &lost, beside, MemberKind::Log);
-    let is_in = |cluster: &Cluster| {
-        groups(cluster)
-            .get(&id)
-            .is_some_and(|descriptors| descriptors.iter().any(|descriptor| descriptor.place == beside))
-    };
+    let is_in = |cluster: &Cluster| has_member(cluster, id, |descriptor| descriptor.place == beside);
     assert!(cluster.until(10 * SECOND, is_in).is_some(), "{:?}", groups(&cluster));
     cluster.run(cluster.control().delete_table("orders", 10 * SECOND)).unwrap();
     assert!(cluster.machine(beside.node.0).serving(id).is_none(), "the new member is left");
@@ -741,9 +726,7 @@ fn a_member_that_is_gone_from_a_shard_that_is_up_is_replaced_there() {
     let is_new = |descriptor: &ReplicaDescriptor| {
         descriptor.place == lost.place && descriptor.member > lost.member && is_copy(descriptor)
     };
-    let is_whole = |cluster: &Cluster| {
-        groups(cluster).get(&id).is_some_and(|descriptors| descriptors.iter().any(is_new))
-    };
+    let is_whole = |cluster: &Cluster| has_member(cluster, id, is_new);
     assert!(cluster.until(TIMEOUT, is_whole).is_some(), "{:?}", groups(&cluster));
     cluster.pass(SECOND);
     assert_eq!(machine.serving(id).map(|copy| copy.counts().items), Some(2));
