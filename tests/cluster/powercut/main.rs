@@ -1,7 +1,7 @@
-//! Power cuts under the real node; see `run.sh`, which calls this in name spaces of its own.
+//! Power-cut test of a real node. `run.sh` runs it in private namespaces.
 //!
-//! `powercut NAME DIRECTORY` records a workload, cuts it at random points, starts the node on each disk that is
-//! left, and looks for all that was acknowledged before the cut. The last line is `N kept, M lost`.
+//! `powercut NAME DIRECTORY` records a workload, cuts it at random points, starts the node on each resulting disk, and
+//! verifies every write acknowledged before the cut. The last line is `N kept, M lost`.
 
 mod recording;
 mod stack;
@@ -17,12 +17,12 @@ use std::process::Command;
 use workload::{Acknowledged, MARK, count_in};
 
 const CUTS: usize = 40;
-/// One node of one core, with so little memory that its tables go into trees while it is recorded.
+/// One single-core node, with so little memory that it flushes during the recording.
 const NODE: [&str; 6] = ["--nodes", "1", "--cores-per-node", "1", "--memory-mib", "48"];
 
 type Failure = Box<dyn Error>;
 
-/// Cuts behind which everything was found, and the others.
+/// Cuts without and with data loss.
 #[derive(Default)]
 struct Counts {
     kept: usize,
@@ -68,7 +68,7 @@ async fn record(directory: &Path, random: &mut Random) -> Result<Acknowledged, F
     Ok(acknowledged)
 }
 
-/// Cuts the power at random points behind the first mark.
+/// Cuts the power at random points after the first marker.
 async fn cut(
     name: &str,
     directory: &Path,
@@ -112,13 +112,13 @@ async fn cut(
     Ok(())
 }
 
-/// A copy that leaves holes holes.
+/// Copies a file, preserving holes.
 fn copy(from: &Path, to: &Path) -> Result<(), Failure> {
     let status = Command::new("cp").arg("--sparse=always").args([from, to]).status()?;
     if status.success() { Ok(()) } else { Err(format!("cp: {status}").into()) }
 }
 
-/// Starts the node on what a cut has left, and looks for all that was promised.
+/// Starts the node on a disk image and verifies the acknowledged writes.
 async fn find(image: &Path, at: &Path, acknowledged: &Acknowledged, promised: usize) -> Result<(), String> {
     let mounted = Mounted::new(image, at, false).map_err(|error| error.to_string())?;
     let dev = Dev::try_start(&at.join("data"), &NODE);

@@ -45,7 +45,7 @@ pub struct Recording {
     entries: Vec<Entry>,
 }
 
-/// What became of the writes behind the last flush, at one cut.
+/// Outcomes of the unflushed writes at one cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WriteOutcomes {
     /// Landed as a whole.
@@ -65,7 +65,7 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 }
 
 impl Recording {
-    /// Reads where everything is.
+    /// Opens and indexes a recording.
     pub fn open(path: &Path) -> io::Result<Recording> {
         let file = File::open(path)?;
         let mut sector = [0; SECTOR_BYTES as usize];
@@ -126,8 +126,7 @@ impl Recording {
         Ok(())
     }
 
-    /// Lets entries land on `disk` that were not flushed when the power went: each does, does not, or does in
-    /// some of its sectors.
+    /// Applies unflushed entries to `disk`: each is kept, dropped or torn.
     pub fn tear(
         &self,
         entries: std::ops::Range<usize>,

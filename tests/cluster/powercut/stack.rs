@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 const DISK_BYTES: u64 = 2 << 30;
 /// Of the recording, sparse as well.
 const RECORDING_BYTES: u64 = 6 << 30;
-/// Far more than the daemon takes to start and to end.
+/// Start and stop timeout of the daemon.
 const DAEMON_WITHIN: Duration = Duration::from_secs(30);
-/// Far more than the files of a process outlive it.
+/// Timeout for the kernel to release a dead process's files.
 const GONE_WITHIN: Duration = Duration::from_secs(30);
 
 fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
@@ -46,7 +46,7 @@ impl Mounted {
         let made =
             if is_new { run("mkfs.ext4", &["-q", "-F", "-b", "4096", &device]) } else { Ok(String::new()) };
         let mounted = made.and_then(|_| run("mount", &["-t", "ext4", &device, text(at)]));
-        // From here on the device goes with the mount; without one, now.
+        // The device is released on unmount, or now if the mount failed.
         let detached = run("losetup", &["--detach", &device]);
         mounted?;
         let mounted = Mounted { at: at.to_owned(), is_mounted: true };
@@ -71,7 +71,7 @@ impl Mounted {
 impl Drop for Mounted {
     fn drop(&mut self) {
         if self.is_mounted {
-            // On the way out with another error: once it is idle, if it is not yet.
+            // On the error path, unmount lazily.
             let _ = run("umount", &["--lazy", text(&self.at)]);
         }
     }

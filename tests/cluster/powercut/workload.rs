@@ -1,8 +1,7 @@
-//! Writers that know what was acknowledged, and a marker that says so on the recorded disk itself.
+//! Writers that track acknowledgements, and a marker that stores their count on the recorded disk.
 //!
-//! The marker's block is written after the acknowledgements that it counts have arrived: at a cut behind it all of
-//! them must be there. It is written by direct IO over blocks that exist, and never flushed, so that it makes
-//! nothing else durable.
+//! The marker is written after the acknowledgements it counts, so those writes must survive any later cut. It
+//! overwrites existing blocks with direct I/O and is never flushed, so it makes nothing else durable.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -23,7 +22,7 @@ const BLOCK_BYTES: usize = 4096;
 /// What a marker's block begins with; a count of acknowledgements follows.
 pub const MARK: &[u8; 16] = b"acknowledged so ";
 
-/// A write: by whom, of which key, which version of it.
+/// A write's writer, key and version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Write {
     writer: usize,
@@ -113,7 +112,7 @@ impl Marker {
         Ok(Marker { file, memory: vec![0; 2 * BLOCK_BYTES] })
     }
 
-    /// Marks each count that it is told of, or a later one.
+    /// Writes each received count, or a later one.
     fn mark(mut self, told: &mpsc::Receiver<usize>) -> io::Result<()> {
         let start = self.memory.as_ptr().align_offset(BLOCK_BYTES);
         let block = &mut self.memory[start..start + BLOCK_BYTES];
@@ -139,7 +138,7 @@ impl Acknowledged {
         self.0.len()
     }
 
-    /// Looks for the first `count` of them: what is wrong, if anything is.
+    /// Verifies the first `count` writes.
     pub async fn look_for(&self, count: usize, dev: &Dev) -> Result<(), String> {
         let mut least = BTreeMap::new();
         for write in &self.0[..count] {

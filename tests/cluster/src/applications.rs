@@ -1,5 +1,4 @@
-//! What applications do all the time while something happens to their cluster: each adds one to an item of its own, again
-//! and again, and repeats a request as an SDK does. Each request must count once.
+//! Background load: each client increments its own item and retries like an SDK. Each request must apply exactly once.
 
 use crate::http::{Http, attempt, is_throttled};
 use crate::processes::GOES_ON_WITHIN;
@@ -15,7 +14,7 @@ pub const TABLE: &str = "tallies";
 /// Pause before a request is repeated.
 const REPEAT_AFTER: Duration = Duration::from_millis(50);
 
-/// Applications at work. They end with an error that an SDK would show, and then [`Applications::stop`] panics.
+/// Running clients. An error that an SDK would surface stops them and makes [`Applications::stop`] panic.
 pub struct Applications {
     run: Arc<Run>,
     clients: Vec<JoinHandle<u64>>,
@@ -29,7 +28,7 @@ struct Run {
 }
 
 impl Applications {
-    /// Starts one for each of these sums, which are what the items have, at the endpoint `host:port`.
+    /// Starts one client per counter against `host:port`. `sums` are the current values.
     pub fn start(address: &str, sums: &[u64]) -> Applications {
         let run = Arc::new(Run::default());
         let start =
@@ -38,7 +37,7 @@ impl Applications {
         Applications { run, clients }
     }
 
-    /// Waits for so many more acknowledged requests.
+    /// Waits for this many more acknowledged requests.
     pub async fn more(&self, requests: u64) {
         let count = || self.run.acknowledged.load(Ordering::Relaxed);
         let (wanted, began) = (count() + requests, Instant::now());
@@ -48,7 +47,7 @@ impl Applications {
         }
     }
 
-    /// Lets them end, and checks that each of their requests has counted once; yields the sums.
+    /// Stops the clients, checks that each request applied once, and returns the sums.
     pub async fn stop(self, http: &mut Http) -> Vec<u64> {
         self.run.is_over.store(true, Ordering::Relaxed);
         let mut sums = Vec::new();
@@ -66,7 +65,7 @@ fn key(client: usize) -> Value {
     json!({ "client": { "S": client.to_string() } })
 }
 
-/// Adds one to an item until the run is over; yields the sum.
+/// Increments an item until the run ends. Returns the sum.
 async fn tally(run: Arc<Run>, address: String, client: usize, mut sum: u64) -> u64 {
     let mut connection = None;
     while !run.is_over.load(Ordering::Relaxed) {
@@ -82,7 +81,7 @@ async fn tally(run: Arc<Run>, address: String, client: usize, mut sum: u64) -> u
     sum
 }
 
-/// Sends one request until it is answered, as an SDK does: the same bytes under the same id.
+/// Retries a request like an SDK, with the same bytes and id.
 async fn insist(connection: &mut Option<Http>, address: &str, id: &str, body: &Value) {
     let began = Instant::now();
     for number in 1.. {

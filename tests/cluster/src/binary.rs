@@ -22,13 +22,13 @@ pub fn command(arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs a command of the binary to its end. The process ends if nobody waits any more.
+/// Runs a subcommand to completion. Dropping the future kills it.
 pub async fn run(arguments: &[&str]) -> Output {
     let mut command = tokio::process::Command::from(command(arguments));
     command.kill_on_drop(true).output().await.expect("the program starts")
 }
 
-/// Runs a command that must succeed; yields what it printed.
+/// Runs a command that must succeed. Returns its output.
 pub async fn printed(arguments: &[&str]) -> String {
     let output = run(arguments).await;
     assert!(output.status.success(), "evenkeel {}: {output:?}", arguments.join(" "));

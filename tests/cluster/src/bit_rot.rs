@@ -1,5 +1,4 @@
-//! Damages the pages of a node, even of a running one, as a disk may damage data that was written
-//! long ago. [`frames`] does so to its log.
+//! Injects bit rot into a node's pages, even while it runs. [`frames`] does the same for its WAL.
 
 pub mod frames;
 

@@ -26,18 +26,18 @@ pub use run::{Options, run};
 
 use std::time::Duration;
 
-/// Why a run did not end well.
+/// Why a run failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ChaosError {
     /// It could not be run at all.
     #[error("NOT RUN: {0}")]
     NotRun(String),
-    /// The system refused something during the run.
+    /// An OS operation failed.
     #[error("NOT RUN to its end: {what}: {reason}")]
     System {
         /// What was done.
         what: String,
-        /// What the system said.
+        /// The OS error.
         reason: String,
     },
     /// A process does not start or end as it should.
@@ -48,7 +48,7 @@ pub enum ChaosError {
         /// What it did instead.
         reason: String,
     },
-    /// The cluster did not become whole.
+    /// The cluster did not recover.
     #[error("everything was healed, and after {after:?} {what}")]
     NoRecovery {
         /// What is still wrong.

@@ -1,5 +1,4 @@
-//! A cluster whose processes a test runs itself, each from its file: so files may be changed before, and each process may
-//! run another program than it did.
+//! A cluster whose processes the test manages, so it can change each one's configuration and binary.
 
 use crate::http::Http;
 use crate::native;
@@ -16,7 +15,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 use toml::Table;
 
-/// Far more than a start or an orderly stop takes on a busy machine.
+/// Timeout of a start or graceful stop.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// What the status of a process that was killed says.
 const SIGKILL: i32 = 9;
@@ -27,9 +26,9 @@ pub struct Cluster {
     pub data: PathBuf,
     /// Host and port of the router.
     pub address: String,
-    /// A client that asks the nodes.
+    /// A native client.
     pub client: Client,
-    /// The nodes, and the router behind them.
+    /// The nodes, then the router.
     processes: Vec<Process>,
 }
 
@@ -125,8 +124,8 @@ pub async fn until_whole(client: &Client) {
 }
 
 impl Cluster {
-    /// Lets a program make a cluster, because its files are those that people have, and runs each process of it. Before that
-    /// `change` gets the configuration of each node.
+    /// Creates a cluster with `program`, so that its files match a user's, and starts each process. `change` first
+    /// edits each node's configuration.
     pub async fn start(program: &Path, data: &Path, change: impl Fn(&mut Table)) -> Cluster {
         let dev = ["dev", "--processes", "--port", "0", "--data"].map(OsStr::new);
         stop(&mut start(program, &[&dev[..], &[data.as_os_str()]].concat()).await).await;
@@ -147,7 +146,7 @@ impl Cluster {
         Http::connect(&self.address).await.expect("the router takes connections")
     }
 
-    /// How many processes there are: the nodes, and the router behind them.
+    /// The number of processes: the nodes, then the router.
     pub fn process_count(&self) -> usize {
         self.processes.len()
     }
@@ -168,7 +167,7 @@ impl Cluster {
         address
     }
 
-    /// Stops a process in order.
+    /// Stops a process gracefully.
     pub async fn stop(&mut self, at: usize) {
         stop(&mut self.processes[at].child).await;
     }
@@ -195,7 +194,7 @@ impl Cluster {
         self.processes = start_all(program, &self.data).await;
     }
 
-    /// Waits until every partition has a leader and three copies that keep up.
+    /// Waits until every partition has a leader and three in-sync replicas.
     pub async fn until_whole(&self) {
         until_whole(&self.client).await;
     }

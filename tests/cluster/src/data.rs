@@ -6,7 +6,7 @@ use evenkeel_model::{Attribute, AttributeValue, Attributes, Number};
 use serde_json::{Map, Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// A sequence of numbers that a seed determines, and data made of them.
+/// A seeded generator of test data.
 #[derive(Clone, Debug)]
 pub struct Random(evenkeel_gameday::Random);
 

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// What a node says whose only copy of the catalogue lacks something: it will never be ready by itself.
+/// Logged when the only catalogue replica has lost data; the node will not become ready unaided.
 const ACCEPT_LOSS: &str = "recover 0 --accept-loss";
 const LOSS_NOTICED_WITHIN: Duration = Duration::from_secs(2);
 /// Far more than a start takes on a busy machine; only benches check times.
@@ -23,7 +23,7 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 const STOPPED_WITHIN: Duration = Duration::from_secs(60);
 const READY: &str = "ready: http://";
 const ADMIN: &str = "admin:       http://";
-/// Far more than it takes to say where the admin endpoint is.
+/// Timeout for the admin address to be printed.
 const SAID_WITHIN: Duration = Duration::from_secs(30);
 
 /// A running `evenkeel dev`.
@@ -243,7 +243,7 @@ fn listen(
         let _speaking = speaking;
         for line in BufReader::new(pipe).lines().map_while(Result::ok) {
             if let (Some(ready), Some(address)) = (&ready, line.strip_prefix(READY)) {
-                // Nobody waits for a second one.
+                // Only the first is awaited.
                 let _ = ready.send(address.trim_end_matches('/').to_owned());
             }
             let mut said = said.lock().expect("no listener panics");

@@ -1,7 +1,7 @@
-//! A server between nodes and their object store that loses calls.
+//! A fault-injecting proxy between nodes and their object store.
 //!
-//! Half of all calls fail: some of them before they reach the store, some when it has done them and its answer is lost. While
-//! the store is to be away, all fail. Requests pass as they are, with their signatures.
+//! Half of all calls lose their request or their response; during an outage all fail. Requests are forwarded unchanged,
+//! with their signatures.
 
 use crate::Random;
 use crate::http::NoAnswer;
@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use tokio::net::TcpListener;
 
-/// What becomes of calls.
+/// The failure mode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FaultProfile {
     /// All are answered.
@@ -26,13 +26,13 @@ pub enum FaultProfile {
     Away,
 }
 
-/// What becomes of one call.
+/// The outcome of one call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum CallOutcome {
     Answered,
     /// It never reaches the store.
     Lost,
-    /// The store does it, and nobody hears of that.
+    /// The store executes it, but the response is lost.
     Unheard,
 }
 
@@ -49,7 +49,7 @@ struct State {
 }
 
 impl FlakyProxy {
-    /// Begins to pass calls on to the store at `host:port`; the weather is fair.
+    /// Starts proxying to `host:port`, without faults.
     pub fn start(store: String, random: Random) -> FlakyProxy {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("there are free ports");
         listener.set_nonblocking(true).expect("every socket can do that");
@@ -72,7 +72,7 @@ impl FlakyProxy {
         &self.address
     }
 
-    /// Changes what becomes of calls from here on.
+    /// Sets the failure mode.
     pub fn turn(&self, fault_profile: FaultProfile) {
         *self.state.fault_profile.lock().expect("no call panics") = fault_profile;
     }

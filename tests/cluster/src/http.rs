@@ -1,6 +1,6 @@
-//! A small DynamoDB client on bare HTTP, which sees every byte of an answer.
+//! A minimal DynamoDB client that exposes raw HTTP responses.
 //!
-//! Every answer is checked: it must have a request id, a length, and the exact checksum of the bytes sent.
+//! Each response must have a request id, a length and a correct checksum.
 
 use bytes::Bytes;
 use evenkeel_authentication::{AccessKey, sign};
@@ -25,7 +25,7 @@ pub struct Http {
     connection: Connection,
 }
 
-/// An answer, as it was sent.
+/// A raw response.
 #[derive(Debug)]
 pub struct Answer {
     /// The HTTP status.
@@ -36,7 +36,7 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-/// Why there was no answer.
+/// A transport error.
 pub type NoAnswer = Box<dyn Error + Send + Sync>;
 
 /// A request with the headers of an operation. Those on streams belong to an API of their own.
@@ -55,7 +55,7 @@ impl Http {
     /// Connects with HTTP/1.1.
     ///
     /// # Errors
-    /// What the system says.
+    /// The OS error.
     pub async fn connect(authority: &str) -> Result<Http, NoAnswer> {
         Ok(Http { authority: authority.to_owned(), connection: Connection::open(authority, None).await? })
     }
@@ -63,15 +63,15 @@ impl Http {
     /// Connects with HTTP/2 at once, without negotiation.
     ///
     /// # Errors
-    /// What the system says.
+    /// The OS error.
     pub async fn connect_http2(authority: &str) -> Result<Http, NoAnswer> {
         Ok(Http { authority: authority.to_owned(), connection: Connection::open_http2(authority).await? })
     }
 
-    /// Sends one operation and reads the answer, whatever it says.
+    /// Sends one operation and reads the response, whatever it says.
     ///
     /// # Errors
-    /// Why there is no whole answer.
+    /// Why there is no complete response.
     pub async fn try_call(&mut self, operation: &str, body: &Value) -> Result<Answer, NoAnswer> {
         self.send(operation, body.to_string().into()).await
     }
@@ -79,7 +79,7 @@ impl Http {
     /// Sends any bytes as the body of an operation.
     ///
     /// # Errors
-    /// Why there is no whole answer.
+    /// Why there is no complete response.
     pub async fn send(&mut self, operation: &str, body: Bytes) -> Result<Answer, NoAnswer> {
         let uri = format!("http://{}/", self.authority);
         let request = post(&uri, &self.authority, operation).body(Full::new(body))?;
@@ -89,14 +89,14 @@ impl Http {
     /// Sends any request.
     ///
     /// # Errors
-    /// Why there is no whole answer.
+    /// Why there is no complete response.
     pub async fn request(&mut self, request: Request<Full<Bytes>>) -> Result<Answer, NoAnswer> {
         let response = tokio::time::timeout(ANSWER_WITHIN, self.connection.send(request, usize::MAX));
         let (parts, body) = response.await??.into_parts();
         Ok(Answer { status: parts.status, headers: parts.headers, body })
     }
 
-    /// Sends an operation that must succeed, and yields the answer's JSON.
+    /// Sends an operation that must succeed, and returns the response's JSON.
     pub async fn call(&mut self, operation: &str, body: Value) -> Value {
         let answer = self.try_call(operation, &body).await;
         let answer = answer.unwrap_or_else(|error| panic!("{operation} {}: {error}", shortened(&body)));
@@ -105,7 +105,7 @@ impl Http {
         answer.json()
     }
 
-    /// Sends an operation that must fail; yields its type without the namespace, and its message.
+    /// Sends an operation that must fail; returns its type without the namespace, and its message.
     pub async fn refused(&mut self, operation: &str, body: Value) -> (String, String) {
         let answer = self.try_call(operation, &body).await;
         let answer = answer.unwrap_or_else(|error| panic!("{operation} {}: {error}", shortened(&body)));
@@ -116,7 +116,7 @@ impl Http {
         (name.to_owned(), message)
     }
 
-    /// Creates a table with these keys (`name`, `type`) and waits until it is ACTIVE; yields the statuses seen.
+    /// Creates a table with these keys (`name`, `type`) and waits until it is ACTIVE; returns the statuses seen.
     pub async fn create_table(&mut self, name: &str, keys: &[(&str, &str)]) -> Vec<String> {
         let created = self.call("CreateTable", create_table(name, keys)).await;
         let mut seen = vec![status_of(&created["TableDescription"])];
@@ -125,7 +125,7 @@ impl Http {
         seen
     }
 
-    /// Waits until a table is ACTIVE; yields the statuses seen.
+    /// Waits until a table is ACTIVE; returns the statuses seen.
     pub async fn wait_until_active(&mut self, name: &str) -> Vec<String> {
         let mut seen = Vec::new();
         let deadline = Instant::now() + TABLE_ACTIVE_WITHIN;
@@ -219,7 +219,7 @@ pub fn attempt(
         .expect("a well-formed request")
 }
 
-/// The same for an operation that is sent once, and whose way routers and nodes note.
+/// The same for a traced operation that is sent once.
 pub fn followed(authority: &str, operation: &str, body: &Value) -> Request<Full<Bytes>> {
     let mut request = attempt(authority, operation, "followed", 1, body);
     request.headers_mut().insert("x-evenkeel-trace", HeaderValue::from_static("1"));
@@ -304,7 +304,7 @@ impl Answer {
         (text("__type"), text("message") + &text("Message"))
     }
 
-    /// Checks everything that must hold for every answer of an operation.
+    /// Checks everything that must hold for every response of an operation.
     pub fn check(&self) {
         assert!(!self.header("x-amzn-requestid").is_empty(), "no request id: {:?}", self.headers);
         assert_eq!(self.header("content-type"), "application/x-amz-json-1.0");

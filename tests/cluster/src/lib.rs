@@ -1,9 +1,7 @@
-//! Helpers of the tests on a real cluster: they run the `evenkeel` binary in a process of its own and talk to its
-//! sockets.
+//! Helpers for tests that run the `evenkeel` binary as a separate process.
 //!
-//! Of the cluster's code only the native client and the maker of certificates are linked into these tests.
-//! Everything else they do from outside, by requests, arguments and signals. Helpers panic with what they saw,
-//! because the test then fails; [`chaos`] is a program of its own and returns errors.
+//! Only the native client and the CA are linked in; everything else uses requests, arguments and signals. Helpers panic
+//! on failure, except [`chaos`], which is a standalone program and returns errors.
 
 pub mod applications;
 pub mod binary;

@@ -1,5 +1,4 @@
-//! Processes that end with their test, signals, and the processes of `evenkeel dev --processes`: their ids, and whether
-//! the cluster is whole again.
+//! Process guards, signals, and the pids and health of `evenkeel dev --processes`.
 
 use crate::Dev;
 use serde_json::Value;

@@ -19,7 +19,7 @@ impl Router {
         Router::start_with(data, &[])
     }
 
-    /// The same with variables of the environment, which count more than the file.
+    /// The same with environment variables, which override the file.
     pub fn start_with(data: &Path, variables: &[(&str, &str)]) -> Router {
         let mut command = binary::command(&["router", "--config"]);
         command.arg(data.join("router.toml")).envs(variables.iter().copied()).stderr(Stdio::inherit());

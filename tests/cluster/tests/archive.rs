@@ -1,4 +1,4 @@
-//! Recovery to a second, backups, exports and imports, as applications ask `evenkeel dev` for them.
+//! Point-in-time recovery, backups, exports and imports through the API of `evenkeel dev`.
 
 use evenkeel_cluster_tests::http::create_table;
 use evenkeel_cluster_tests::{Dev, Http};
@@ -45,7 +45,7 @@ pub async fn restore_backup(http: &mut Http, arn: &Value, table: &str) {
     until_active(http, table).await;
 }
 
-/// Asks until the answer says what is wanted.
+/// Polls until the response matches.
 pub async fn ask_until(
     http: &mut Http,
     operation: &str,
@@ -62,7 +62,7 @@ pub async fn ask_until(
     }
 }
 
-/// Waits until the table can be restored to the present moment; yields that, in seconds since 1970.
+/// Waits until the table can be restored to the present moment; returns that, in seconds since 1970.
 async fn restorable(http: &mut Http) -> f64 {
     let time = |answer: &Value, name: &str| {
         answer["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"][name].as_f64()
@@ -120,7 +120,7 @@ async fn a_table_comes_back_from_a_second_from_a_backup_and_from_an_export() {
     assert!(dev.stop().status.success());
 }
 
-/// Exports the table as it was at a time; yields where its items are.
+/// Exports the table as it was at a time; returns where its items are.
 async fn export(http: &mut Http, moment: f64) -> String {
     let table = http.call("DescribeTable", named(TABLE)).await["Table"]["TableArn"].clone();
     let order = json!({ "TableArn": table, "S3Bucket": BUCKET, "S3Prefix": "daily", "ExportTime": moment });
@@ -135,7 +135,7 @@ async fn export(http: &mut Http, moment: f64) -> String {
     format!("{folder}/data/")
 }
 
-/// Makes a table of exported items; yields what it holds.
+/// Makes a table of exported items; returns what it holds.
 async fn import(http: &mut Http, prefix: &str) -> Items {
     let order = json!({
         "S3BucketSource": { "S3Bucket": BUCKET, "S3KeyPrefix": prefix },

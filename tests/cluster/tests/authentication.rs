@@ -1,4 +1,4 @@
-//! Signatures and users, with real processes: who is let in, who is not, and in which words.
+//! Authentication with real processes: accepted and rejected requests, and their error messages.
 
 use evenkeel_authentication::AccessKey;
 use evenkeel_cluster_tests::http::{Answer, access_key, list_tables, now_s};
@@ -15,7 +15,7 @@ fn refused_as(answer: &Answer, name: &str) -> String {
     message
 }
 
-/// Asks until the router has followed the catalogue.
+/// Polls until the router has caught up with the catalogue.
 async fn until(http: &mut Http, key: &AccessKey, token: Option<&str>, status: StatusCode) -> Answer {
     let began = Instant::now();
     loop {

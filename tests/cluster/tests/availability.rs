@@ -1,4 +1,4 @@
-//! What routers count of requests, and tell the cluster.
+//! The request counts that routers report to the cluster.
 
 use evenkeel_client::{AvailabilityRecord, now_s};
 use evenkeel_cluster_tests::http::attempt;
@@ -36,7 +36,7 @@ async fn until_counted(dev: &Dev, metric: &str, labels: &[&str], expected: u64) 
     }
 }
 
-/// How many writes routers have told of the table, done and failed ones.
+/// Successful and failed writes reported for the table.
 async fn told(dev: &Dev) -> (u64, u64) {
     let client = native::connect(&dev.client_file()).await;
     let (mut done, mut failed) = (0, 0);
@@ -80,7 +80,7 @@ async fn routers_tell_what_became_of_requests_by_whose_fault_it_was() {
     until_counted(&dev, "evenkeel_router_requests_lost_total", &[], 1).await;
     client.close().await;
 
-    // A router that stops in order tells the rest, unless the cluster is too busy to listen.
+    // On graceful shutdown a router reports the rest, unless the cluster is overloaded.
     for _ in 0..10 {
         let (mut http, began) = (dev.http().await, Instant::now());
         while !http.try_call("PutItem", &put("name")).await.is_ok_and(|answer| answer.status.is_success()) {

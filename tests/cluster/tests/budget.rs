@@ -14,6 +14,6 @@ fn a_budget_names_every_depth_of_puts_and_of_gets() {
         assert_eq!(lines(depth), 2, "{depth}\n{said}");
     }
     assert_eq!(lines("core: a double echo,"), 1, "only gets ask two cores\n{said}");
-    // Of the servers' processor time nothing is known beneath the native client.
+    // Server CPU time is not measured below the native client.
     assert_eq!(lines("native client, "), 5, "{said}");
 }

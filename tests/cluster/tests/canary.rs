@@ -1,4 +1,4 @@
-//! A canary beside a real cluster: it notices an outage, calls somebody, and tells the cluster of it afterwards.
+//! A canary detects an outage, calls a webhook, and later reports the outage to the cluster.
 
 use evenkeel_client::{AvailabilityRecord, EventKind, ReporterKind, now_s};
 use evenkeel_cluster_tests::cluster::read_toml;
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 const SEEN_WITHIN: Duration = Duration::from_secs(60);
 const DAY_S: u64 = 86_400;
 
-/// `evenkeel canary`, killed when it is forgotten.
+/// `evenkeel canary`, killed on drop.
 struct Canary {
     child: ChildGuard,
     admin: String,
@@ -36,7 +36,7 @@ impl Canary {
         Canary { child, admin: admin.expect("it says where its admin endpoint is") }
     }
 
-    /// The whole answer of its admin endpoint.
+    /// The complete response of its admin endpoint.
     fn get(&self, path: &str) -> String {
         let mut stream = TcpStream::connect(&self.admin).expect("it listens");
         write!(stream, "GET {path} HTTP/1.1\r\nHost: it\r\nConnection: close\r\n\r\n").expect("it reads");
@@ -65,14 +65,14 @@ impl Canary {
         }
     }
 
-    /// Lets it stop in order.
+    /// Stops it gracefully.
     fn stop(mut self) -> ExitStatus {
         drop(self.child.stdin.take());
         self.child.wait().expect("it is our child")
     }
 }
 
-/// Answers every request with this text, on 127.0.0.1; yields where, and the bodies of the requests.
+/// Answers every request with this text, on 127.0.0.1; returns where, and the bodies of the requests.
 fn serve(text: &'static str) -> (SocketAddr, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("there are free ports");
     let address = listener.local_addr().expect("it listens");

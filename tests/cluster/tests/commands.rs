@@ -90,7 +90,7 @@ fn what_is_exported_can_be_imported() {
 
 #[test]
 fn a_table_is_held_to_its_throughput_only_if_dev_is_told_so() {
-    // It costs a hundred units of a table that has one in a second.
+    // Costs 100 units; the table has 1 per second.
     let item = format!(r#"{{"pk":"a","text":"{}"}}"#, "x".repeat(100 << 10));
     for throttle in [false, true] {
         let directory = data_directory();

@@ -1,4 +1,4 @@
-//! What operators change in configuration files: hosts that have names, and new values while processes run.
+//! Host names in configuration files, and live reload.
 
 use evenkeel_cluster_tests::cluster::read_toml;
 use evenkeel_cluster_tests::processes::{ChildGuard, signal};
@@ -13,7 +13,7 @@ use toml::Value;
 /// Far more than a process takes to say something.
 const SAID_WITHIN: Duration = Duration::from_secs(30);
 
-/// A node or a router with its file, killed when it is forgotten.
+/// A node or router with its configuration file, killed on drop.
 struct Process {
     child: ChildGuard,
     file: PathBuf,
@@ -48,7 +48,7 @@ impl Process {
     }
 }
 
-/// Gives the hosts of a node's file a name; yields the file.
+/// Gives the hosts of a node's file a name; returns the file.
 fn name_hosts(cluster: &Path, node: u32) -> PathBuf {
     let file = cluster.join(format!("node-{node}/node.toml"));
     let mut config = read_toml(&file);

@@ -43,7 +43,7 @@ impl Console {
     }
 }
 
-/// Writes an item, and waits until the cluster remembers how that went.
+/// Writes an item and waits for its trace.
 async fn follow_a_write(dev: &Dev, client: &Client) {
     let body = json!({ "TableName": "voyages", "Item": { "ship": { "S": "Aurora" } } });
     let request = followed(dev.address(), "PutItem", &body);

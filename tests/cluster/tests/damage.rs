@@ -1,4 +1,4 @@
-//! All leaves of a running node rot: no request fails, and its copies are made again.
+//! Corrupts all leaves of a running node: no request fails, and its replicas are rebuilt.
 
 use evenkeel_cluster_tests::bit_rot::rot_leaves;
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
@@ -20,7 +20,7 @@ fn scrub(dev: &Dev) -> (Value, bool) {
 async fn read_all(http: &mut Http) {
     for number in 0..ITEMS {
         let key = json!({ "k": { "S": format!("key {number}") } });
-        // Any answer but success fails the test.
+        // Any response but success fails the test.
         assert_eq!(http.get(TABLE, key).await["number"]["N"], number.to_string());
     }
 }
@@ -40,7 +40,7 @@ async fn a_node_whose_leaves_all_rot_fails_no_request_and_is_whole_again() {
         })
     };
     http.put_all(TABLE, (0..ITEMS).map(item)).await;
-    // It merges all of it into trees; a start afterwards has none of them in memory.
+    // The scrub flushes everything, so no item is in memory after a restart.
     let (found, are_equal) = scrub(&dev);
     assert!(are_equal, "{found}");
     assert!(dev.stop().status.success());

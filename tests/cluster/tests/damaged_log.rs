@@ -1,5 +1,5 @@
-//! Bytes that change in a node's log: the node starts, and what other nodes have comes back by itself. What was only there
-//! is refused until somebody accepts the loss.
+//! WAL corruption: the node starts and repairs itself from other replicas. Unreplicated data is unavailable until an
+//! operator accepts the loss.
 
 use evenkeel_cluster_tests::bit_rot::frames::rot_frames;
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
@@ -16,7 +16,7 @@ const LOST: usize = 17;
 /// Far more than new members need to copy a few items.
 const WHOLE_WITHIN: Duration = Duration::from_secs(60);
 
-/// What stands in no other record.
+/// A string unique to one record.
 fn word(table: &str, number: usize) -> String {
     format!("<{} {number:06}>", &table[..1])
 }
@@ -55,8 +55,8 @@ fn partitions(dev: &Dev) -> Vec<Value> {
     dev.json_of(&["partition", "list"]).as_array().expect("an array").clone()
 }
 
-/// Waits until every partition has three members that have applied the same; yields for each partition the numbers of its
-/// members.
+/// Waits until every partition has three members that have applied the same; returns for each partition the numbers of
+/// its members.
 fn until_whole(dev: &Dev) -> Vec<Vec<u64>> {
     let began = Instant::now();
     let whole = |partition: &Value| -> Option<Vec<u64>> {
@@ -205,7 +205,7 @@ async fn dev_starts_with_the_nodes_that_can_start_and_names_the_other() {
     std::fs::write(&store, right).expect("it can be written");
     let dev = Dev::start(data);
     until_whole(&dev);
-    // Two of three who hold the catalogue are needed.
+    // The catalogue needs two of three replicas.
     dev.stop();
     for node in [2, 3] {
         std::fs::write(data.join(format!("node-{node}/data/store.toml")), "no TOML")

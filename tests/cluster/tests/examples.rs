@@ -1,5 +1,4 @@
-//! The examples of the client library, run as a newcomer runs them: on `evenkeel dev`. What the documentation shows of
-//! them is what they do.
+//! Runs the client examples on `evenkeel dev` and checks them against the documentation.
 
 use evenkeel_cluster_tests::{Dev, binary};
 use std::path::Path;
@@ -42,7 +41,7 @@ fn the_examples_do_what_they_say() {
 
 #[test]
 fn the_documentation_shows_the_quickstart_as_it_is() {
-    // Indentation is the page's own business.
+    // Ignore indentation.
     let lines = |text: &str| text.lines().map(|line| format!("{}\n", line.trim())).collect::<String>();
     for page in PAGES {
         let block = page.split("```rust\n").nth(1).and_then(|rest| rest.split("```").next());

@@ -75,7 +75,7 @@ fn repeated(text: &str) -> String {
     out
 }
 
-/// Carries out a step, and repeats it if it is to be answered so soon. An error says what came of it instead.
+/// Runs a step, with retries if it has `soon`. The error describes the actual response.
 pub async fn carry_out(http: &mut Http, step: &Value) -> Result<(), String> {
     let deadline = Instant::now() + SOON;
     let mut outcome = carry_out_once(http, step).await;
@@ -119,7 +119,7 @@ async fn carry_out_once(http: &mut Http, step: &Value) -> Result<(), String> {
     }
 }
 
-/// Whether an answer is what is expected, where `"*"` is anything.
+/// Whether a response is what is expected, where `"*"` is anything.
 fn matches(expected: &Value, found: &Value) -> bool {
     match (expected, found) {
         (Value::String(any), _) if any == "*" => true,

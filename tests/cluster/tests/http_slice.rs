@@ -1,4 +1,4 @@
-//! The whole path by the HTTP API: a real process, bare requests, exact answers.
+//! End-to-end tests of the HTTP API with raw requests and exact responses.
 
 use bytes::Bytes;
 use evenkeel_cluster_tests::data::{self, random_item, typed, typed_value};

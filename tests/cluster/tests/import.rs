@@ -1,4 +1,4 @@
-//! `evenkeel import` in a process of its own: every notation, bad lines, a rerun, and what it says.
+//! `evenkeel import`: all formats, bad lines, reruns and output.
 
 use crate::import_files::{gzip, write};
 use evenkeel_cluster_tests::data::{random_item, typed};

@@ -1,5 +1,4 @@
-//! `evenkeel inspect`: says that the files of a killed cluster are whole, and finds a byte that is not. So does the
-//! scrub of a running node.
+//! `evenkeel inspect` accepts a killed cluster's files and detects a corrupt byte, as does a running node's scrub.
 
 use evenkeel_cluster_tests::{Dev, binary, data_directory};
 use hyper::StatusCode;
@@ -10,7 +9,7 @@ use std::process::Output;
 use std::time::{Duration, Instant};
 
 const TABLE: &str = "inspected";
-/// More than half of the memory for tables, so that trees are made.
+/// More than half the memtable budget, to force a flush.
 const ITEMS: usize = 600;
 const ITEM_BYTES: usize = 40_000;
 /// Of both halves, for one shard.
@@ -29,7 +28,7 @@ fn as_json(output: &Output) -> Value {
     shards[0].clone()
 }
 
-/// What an item consists of, again and again; wherever one begins to read it, it is no other item's.
+/// An item's repeating filler, unique at any alignment.
 fn word(number: usize) -> String {
     format!("<{number:06}>")
 }
@@ -101,7 +100,7 @@ async fn a_byte_that_is_wrong_is_found_wherever_it_matters() {
         ("the last superblock", pages(), offset(last) + 17, Some(offset(last))),
         ("the catalogue", pages(), offset(catalogue) + 9, Some(offset(catalogue))),
         ("a root page", pages(), offset(&tree["root_offset"]) + 40, Some(offset(&tree["root_offset"]))),
-        // Where the frame begins that this is part of, the writes before decide.
+        // The start of the enclosing frame depends on earlier writes.
         ("a frame of the log", directory.join("wal").join(format!("{segment}.log")), 1 << 20, None),
     ];
     for (what, path, at, named) in places {
@@ -116,7 +115,7 @@ async fn a_byte_that_is_wrong_is_found_wherever_it_matters() {
         drop(flipped);
         assert_eq!(inspect(data, &["--verify"]).status.code(), Some(0), "{what}: it is right again");
     }
-    // A look leaves nothing behind.
+    // Inspection has no side effects.
     let dev = Dev::start(data);
     assert_eq!(dev.http().await.count(TABLE).await, ITEMS as u64);
     assert_eq!(dev.stop().status.code(), Some(0));
@@ -124,9 +123,9 @@ async fn a_byte_that_is_wrong_is_found_wherever_it_matters() {
     a_running_node_finds_it(data, &pages()).await;
 }
 
-/// The scrub of a running node tells of a leaf that is wrong; the items on it are refused, all others are read.
+/// The scrub reports a corrupt leaf. Only reads of its items fail.
 async fn a_running_node_finds_it(data: &Path, pages: &Path) {
-    // The first items are in the tree for long. What they have been copied from is free, and nobody looks there.
+    // The first items were flushed long ago. Their old pages are free and not scrubbed.
     let broken = 17;
     let blocks = blocks_with(pages, &word(broken));
     assert!(!blocks.is_empty(), "item {broken} is in no page");
@@ -156,7 +155,7 @@ async fn a_running_node_finds_it(data: &Path, pages: &Path) {
     assert_eq!(inspect(data, &["--verify"]).status.code(), Some(0));
 }
 
-/// Offsets of blocks that hold nothing but a word of eight bytes, again and again.
+/// Offsets of blocks filled with a repeated 8-byte word.
 fn blocks_with(pages: &Path, word: &str) -> Vec<u64> {
     let bytes = std::fs::read(pages).expect("it is there");
     let repeated = word.repeat(BLOCK_BYTES / word.len() + 1);
@@ -166,7 +165,7 @@ fn blocks_with(pages: &Path, word: &str) -> Vec<u64> {
     found.map(|(number, _)| (number * BLOCK_BYTES) as u64).collect()
 }
 
-/// How many shards have looked at everything they store, since the start.
+/// The number of shards that have completed a scrub since startup.
 async fn shards_looked_through(dev: &Dev) -> usize {
     let text = dev.admin("/metrics").await.text();
     let rounds = text.lines().filter(|line| line.starts_with("evenkeel_scrub_rounds_total{"));

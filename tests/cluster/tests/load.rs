@@ -17,7 +17,7 @@ fn start(dev: &Dev, target: &str, items: &str, json: &Path, arguments: &[&str]) 
     command.arg("--json").arg(json).args(arguments).spawn().expect("the binary starts")
 }
 
-/// Waits until it has said this on standard error; yields what follows.
+/// Waits until it has said this on standard error; returns what follows.
 fn wait_for(bench: &mut Child, text: &str) -> BufReader<ChildStderr> {
     let mut said = BufReader::new(bench.stderr.take().expect("piped"));
     let mut line = String::new();
@@ -69,7 +69,7 @@ fn a_cluster_that_dies_meanwhile_is_errors_and_not_a_hang() {
         let json = directory.path().join("run.json");
         let load = ["--workload", "get=1,put=1", "--rate", "100", "--duration", "4s", "--timeout", "500ms"];
         let mut bench = start(&dev, &target, FEW, &json, &load);
-        // A line a second tells what has ended.
+        // One progress line per second.
         let said = wait_for(&mut bench, "/s, p50");
         dev.kill();
         let rest = std::io::read_to_string(said).expect("text");
@@ -86,7 +86,7 @@ fn a_run_that_is_ended_while_items_are_put_is_reported_too() {
     let directory = data_directory();
     let dev = Dev::start(&directory.path().join("data"));
     let json = directory.path().join("run.json");
-    // More items than anybody would wait for.
+    // Too many items to finish.
     let mut bench = start(&dev, "quic://", "1000000000", &json, &[]);
     let said = wait_for(&mut bench, " items into ");
     signal("INT", bench.id());

@@ -1,4 +1,4 @@
-//! `evenkeel restore cluster`: what comes back of a cluster of which only its archive is left.
+//! `evenkeel restore cluster` from the archive alone.
 
 use evenkeel_client::{
     AttributeValue, Attributes, Client, CreateTable, ExpiryChange, FeaturesChange, KeyType, RecoveryChange,
@@ -20,7 +20,7 @@ const NEW: &str = "harbours";
 const SENT_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
-/// Switches the expiry and the recovery of the table on or off.
+/// Enables or disables TTL and point-in-time recovery.
 async fn switch(client: &Client, is_on: bool) {
     let (expiry, recovery) = match is_on {
         true => (ExpiryChange::On("until".to_owned()), RecoveryChange::On(None)),
@@ -47,7 +47,7 @@ async fn create(client: &Client, table: &str) {
     client.create_table_if_missing(table).await.expect("there is room for it");
 }
 
-/// Waits until an archive has a table and knows its name; yields the table's number.
+/// Waits until an archive has a table and knows its name; returns the table's number.
 async fn until_archived(config: &str, table: &str) -> u64 {
     let began = Instant::now();
     loop {
@@ -104,7 +104,7 @@ async fn a_lost_cluster_comes_back_even_if_that_is_interrupted() {
     assert_eq!((items(client, TABLE).await, items(client, NEW).await), (vec![item], vec![]));
     assert_eq!(are_on(client).await, (true, true));
 
-    // What an attempt leaves that ends before the last steps.
+    // The state after an interrupted restore.
     switch(client, false).await;
     let said = printed(&restore).await;
     assert!(said.ends_with(" 1 tables\n"), "{said}");

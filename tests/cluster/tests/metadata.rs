@@ -1,5 +1,5 @@
-//! Metadata servers, and what routers remember of their answers: each request looks up once, whatever is remembered,
-//! and tables in use need no metadata server.
+//! Metadata servers and route caches: each request makes one look-up, cached or not, and tables in use survive a
+//! metadata outage.
 
 use evenkeel_cluster_tests::http::create_table;
 use evenkeel_cluster_tests::processes::{GOES_ON_WITHIN, KeptDown, until_whole};
@@ -13,7 +13,7 @@ const TABLE: &str = "berths";
 const KEYS: u64 = 40;
 /// Connections to a router that has just started.
 const CONNECTIONS: u64 = 32;
-/// Cores copy their numbers into metrics once a second.
+/// Cores publish metrics once per second.
 const COPIED_WITHIN: Duration = Duration::from_secs(3);
 
 fn item(key: u64) -> Value {
@@ -30,7 +30,7 @@ async fn get(http: &mut Http, key: u64) {
     assert_eq!(http.get(TABLE, item(key)).await, item(key));
 }
 
-/// How many look-ups the metadata servers of a cluster have answered: at least so many, once they stand still.
+/// Look-ups served, once the count is stable and at least `least`.
 async fn look_ups(dev: &Dev, least: u64) -> u64 {
     let (began, mut before) = (Instant::now(), None);
     loop {

@@ -1,4 +1,4 @@
-//! The whole path by the native client, on the same data as the HTTP API.
+//! End-to-end tests of the native client, on the same data as the HTTP API.
 
 use evenkeel_client::{Client, Consistency, CreateTable, Error, Query, RangeRequest, SortCondition};
 use evenkeel_cluster_tests::data::{every_type, random_item, typed};

@@ -76,7 +76,7 @@ fn run_on_without_a_removed_node(arguments: &[&str]) {
     assert_eq!(dev.json_of(&["node", "remove", "4"])["life"], "gone");
     assert_eq!(dev.stop().status.code(), Some(0));
     let (dev, began) = (start(), Instant::now());
-    // Whoever watches a process removes this file when the process is not to come back.
+    // The supervisor removes this file when it will not restart the process.
     let is_watched = || directory.path().join("node-4.pid").exists();
     while !dev.said().contains("the other nodes run without it") || is_watched() {
         assert!(began.elapsed() < SHOWN_WITHIN, "{}", dev.said());

@@ -1,4 +1,4 @@
-//! What programs that watch a cluster read: metrics, the status of processes, their logs, and the way of a request.
+//! Observability: metrics, process status, logs and request traces.
 
 use evenkeel_client::Client;
 use evenkeel_cluster_tests::http::followed;
@@ -57,7 +57,7 @@ async fn a_request_is_followed_from_the_router_to_the_disks_if_it_asks_for_that(
     answer.check();
     let (id, deadline) = (answer.header("x-amzn-requestid"), Instant::now() + SEEN_WITHIN);
     let parts = loop {
-        // The router hands over what it has noted after it has answered.
+        // The router submits its trace after responding.
         let output = dev.run(&["trace", id, "-o", "json"]);
         let parts: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         if parts[0]["is_origin"] == true {
@@ -95,7 +95,7 @@ fn a_log_is_json_if_the_file_says_so() {
     let json_file = file.with_file_name("json.toml");
     std::fs::write(&json_file, text).expect("dev wrote beside it");
     let lines = |key: Option<&str>| -> (Option<i32>, Vec<Value>) {
-        // It stops as soon as it has started, because nobody holds its standard input.
+        // It exits at once because its standard input is closed.
         let mut command = Command::new(binary::evenkeel());
         command.args(["node", "--attached", "--config"]).arg(&json_file).env("EVENKEEL_LOG", "info");
         command.envs(key.map(|key| ("EVENKEEL__TLS__KEY", key)));

@@ -1,4 +1,4 @@
-//! What a command does when nobody reads what it prints: `evenkeel dev | head -1`.
+//! Commands with a closed output pipe, as in `evenkeel dev | head -1`.
 
 use evenkeel_cluster_tests::import::CREATE;
 use evenkeel_cluster_tests::processes::{ChildGuard, signal};

@@ -1,4 +1,4 @@
-//! The steps of the README and of pages under `docs`, typed one after the other: each works where it stands.
+//! Runs the commands of the README and of pages under `docs`, in order.
 
 use evenkeel_cluster_tests::{Dev, binary, data_directory};
 use std::path::Path;

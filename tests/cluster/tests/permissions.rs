@@ -1,4 +1,4 @@
-//! What users may do by their rights, with real processes: each operation of the API is refused to whoever has none.
+//! Authorization with real processes: every operation is denied without permission.
 
 use evenkeel_authentication::AccessKey;
 use evenkeel_cluster_tests::http::{access_key, create_table, now_s, signed};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 const FOLLOWED_WITHIN: Duration = Duration::from_secs(30);
 
-/// The answer to an operation of a user: nothing if it went well, or else the error's name.
+/// The error name of an operation, or `None` on success.
 async fn outcome(http: &mut Http, key: &AccessKey, (operation, body): (&str, &Value)) -> Option<String> {
     let answer = signed(http, key, None, operation, body, now_s()).await;
     answer.check();
@@ -96,7 +96,7 @@ async fn users_do_what_their_rights_allow_and_nothing_else() {
     assert_eq!(outcome(http, &clerk, ("PutItem", &put("others"))).await, denied);
     assert_eq!(outcome(http, &clerk, ("DeleteTable", &scan("orders"))).await, denied);
 
-    // A right that is taken away ends a moment later, and with it the sight of other tables.
+    // Revocation takes effect shortly, and also hides the other tables.
     dev.json_of(&["user", "allow", "clerk", "write:orders"]);
     until(http, &clerk, ("Scan", &scan("others")), Some("AccessDeniedException")).await;
     let listed = signed(http, &clerk, None, "ListTables", &list, now_s()).await;
@@ -111,7 +111,7 @@ async fn users_do_what_their_rights_allow_and_nothing_else() {
     telling["ReturnValues"] = json!("ALL_OLD");
     assert_eq!(outcome(http, &clerk, ("PutItem", &telling)).await, denied, "it would read");
 
-    // All of it goes well for whoever may do everything, in this order.
+    // With full permissions, all succeed in this order.
     for (operation, body) in operations("new") {
         let expected = (operation == "GetResourcePolicy").then_some("PolicyNotFoundException");
         assert_eq!(outcome(http, &owner, (operation, &body)).await.as_deref(), expected, "{operation}");

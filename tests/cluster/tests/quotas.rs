@@ -1,4 +1,4 @@
-//! Limits of throughput that nodes hold by themselves. Native clients pass no router that would.
+//! Throughput limits enforced by nodes, since native clients bypass routers.
 
 use evenkeel_client::{Client, CreateTable, Error, Quota};
 use evenkeel_cluster_tests::cluster::{change_file, node_file};
@@ -12,7 +12,7 @@ use toml::Value;
 
 /// Far more than it takes until new limits are known everywhere.
 const REFUSED_WITHIN: Duration = Duration::from_secs(60);
-/// What a partition may take in a second.
+/// A partition's capacity units per second.
 const PARTITION_UNITS: i64 = 100;
 
 /// Has the nodes throttle from now on.
@@ -31,7 +31,7 @@ async fn create(client: &Client, name: &str, throughput: Option<Throughput>) {
     client.create_table(CreateTable { throughput, ..request }).await.expect("no such table yet");
 }
 
-/// Writes an item of this size again and again until this quota is used up; yields what the client is told.
+/// Writes items of this size until this quota is exhausted. Returns the error message.
 async fn until_refused(client: &Client, table: &str, bytes: usize, wanted: Quota) -> String {
     let (key, text) = (AttributeValue::S("a".to_owned()), AttributeValue::S("x".repeat(bytes)));
     let item = Attributes::from_iter([("pk", key), ("text", text)]);

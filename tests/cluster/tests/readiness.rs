@@ -1,4 +1,4 @@
-//! The admin ports of routers and nodes: what `/readyz` says of them, and who may look.
+//! The admin ports of routers and nodes: `/readyz` and access control.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 /// Far more than it takes to notice.
 const SEEN_WITHIN: Duration = Duration::from_secs(30);
 
-/// A process with an admin endpoint, killed when it is forgotten.
+/// A process with an admin endpoint, killed on drop.
 struct Process {
     child: ChildGuard,
     admin: SocketAddr,
@@ -38,7 +38,7 @@ impl Process {
         self
     }
 
-    /// Status and text of a page, if there is an answer. `visitor` is a name and a pass, with a colon between them.
+    /// Status and body of a page, if it responds. `visitor` is `user:password`.
     fn get(&self, path: &str, visitor: Option<&str>) -> Option<(u16, String)> {
         let mut stream = TcpStream::connect(self.admin).ok()?;
         let visitor = visitor.map(|visitor| format!("Authorization: Basic {}\r\n", BASE64.encode(visitor)));
@@ -51,12 +51,12 @@ impl Process {
         Some((status.expect("a status"), body.trim_end().to_owned()))
     }
 
-    /// Whether it is ready, and why not, if there is an answer.
+    /// Whether it is ready, and why not, if there is a response.
     fn readyz(&self) -> Option<(bool, String)> {
         self.get("/readyz", None).map(|(status, text)| (status == 200, text))
     }
 
-    /// Waits until it is ready, or not; yields what it says then.
+    /// Waits until it is ready, or not; returns what it says then.
     fn until(&self, ready: bool) -> String {
         self.until_it_says(ready, |_| true)
     }
@@ -212,12 +212,12 @@ fn renewed_certificates_are_taken_up_while_processes_run() {
         process.until_it_says(true, |text| text == "ready");
     }
     drop(third);
-    // It trusts the new authority only, so the others must show certificates of that one.
+    // It trusts only the new CA, so the others must present new certificates.
     let third = node(cluster, 3).ready();
     third.until_it_says(true, |text| text == "ready");
 }
 
-/// Puts identities of a new authority in the place of those of nodes and router.
+/// Reissues the node and router certificates from a new CA.
 fn renew(directory: &Path, days: u32) {
     let authority = CertificateAuthority::make(Validity::Days(days)).expect("there is randomness");
     let nodes = (1..=3).map(|id| (certificates::node(id), Owner::Node(NodeId(id))));
@@ -290,7 +290,7 @@ fn a_second_router_on_a_taken_admin_port_does_not_start() {
     dev.stop();
 }
 
-/// Puts identities that have expired in the place of those of nodes and router.
+/// Installs expired node and router certificates.
 fn expire(directory: &Path) {
     let key = KeyPair::generate().expect("there is randomness");
     let mut params = CertificateParams::new(Vec::new()).expect("no names");

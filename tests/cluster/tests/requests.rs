@@ -1,4 +1,4 @@
-//! What requests may look like beside their JSON, and what a router's file changes about them.
+//! HTTP-level request handling, and the router settings that affect it.
 
 use bytes::Bytes;
 use evenkeel_authentication::{AccessKey, sign};

@@ -1,4 +1,4 @@
-//! Requests that SDKs send again, as they do: the same bytes, the same id, through any router.
+//! SDK retries: the same bytes and id, through any router.
 
 use evenkeel_cluster_tests::http::{Answer, attempt};
 use evenkeel_cluster_tests::{Dev, Http, Router, data_directory};
@@ -43,7 +43,7 @@ async fn what_an_sdk_repeats_through_another_router_is_done_once() {
         assert_eq!(answer.status, StatusCode::OK, "attempt {attempt}: {}", answer.text());
     }
 
-    // A batch that comes again takes nothing back that was written since, whichever of its items it was.
+    // A retried batch must not overwrite later writes to any of its items.
     let items =
         ["c", "d"].map(|key| json!({ "PutRequest": { "Item": { "pk": { "S": key }, "n": { "N": "1" } } } }));
     let batch = json!({ "RequestItems": { "counts": items } });

@@ -1,4 +1,4 @@
-//! What systemd hears of a node and a router. This test listens in its place.
+//! The systemd notifications of nodes and routers, received by a mock.
 
 use evenkeel_cluster_tests::processes::{ChildGuard, signal};
 use evenkeel_cluster_tests::{Dev, binary, data_directory};
@@ -11,13 +11,13 @@ use std::time::Duration;
 
 /// Far more than the pause between two messages, or than a start takes.
 const HEARD_WITHIN: Duration = Duration::from_secs(30);
-/// There is a message a second.
+/// One message per second.
 const MESSAGES_MAX: usize = 60;
 
 /// How many services were started: tests run side by side.
 static SERVICES: AtomicU32 = AtomicU32::new(0);
 
-/// A process started as systemd starts it, killed when it is forgotten.
+/// A process started as by systemd, killed on drop.
 struct Service {
     child: ChildGuard,
     socket: UnixDatagram,

@@ -1,5 +1,5 @@
-//! A node whose directory is put back from an older copy: nobody takes it in who knows of more, and what was
-//! acknowledged is still there when the others are back.
+//! A node restored from a stale disk image is rejected by peers that saw a later WAL position, and no acknowledged
+//! write is lost.
 
 use evenkeel_client::Client;
 use evenkeel_cluster_tests::processes::{ChildGuard, signal};
@@ -11,12 +11,12 @@ use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 const TABLE: &str = "kept";
-/// Nodes hear of each other's logs several times in this time.
+/// Long enough for several exchanges of WAL positions.
 const WRITTEN_FOR: Duration = Duration::from_secs(1);
 /// Far more than it takes on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One process of `evenkeel node`, killed when it is forgotten.
+/// `evenkeel node`, killed on drop.
 struct Node {
     child: ChildGuard,
     said: PathBuf,
@@ -70,7 +70,7 @@ fn key(number: u64) -> Attributes {
     Attributes::from_iter([("k", AttributeValue::N(Number::from(number)))])
 }
 
-/// Writes an item, again and again until that is acknowledged: nodes may have just gone or come.
+/// Retries a put until it is acknowledged, since nodes may have just stopped or started.
 async fn put(client: &Client, number: u64) {
     let began = Instant::now();
     while let Err(error) = client.put(TABLE, key(number)).await {
@@ -78,7 +78,7 @@ async fn put(client: &Client, number: u64) {
     }
 }
 
-/// Writes for a while, from this number on; yields the number after the last one.
+/// Writes for a while, from this number on; returns the number after the last one.
 async fn write(client: &Client, mut next: u64) -> u64 {
     let began = Instant::now();
     while began.elapsed() < WRITTEN_FOR {
@@ -130,7 +130,7 @@ async fn a_node_with_an_older_copy_of_its_directory_is_refused_and_nothing_is_lo
     let one = Node::start(data, 1);
     verify(&client, end).await;
 
-    // With what it had when it was killed it is taken in again, and needed.
+    // With its latest directory it rejoins, and is needed for quorum.
     fs::remove_dir_all(&present).expect("its process has ended");
     fs::rename(&newest, &present).expect("its place is free");
     let _three = Node::start(data, 3);

@@ -1,4 +1,4 @@
-//! Nodes that wait for others at their start: they say so, and they end when they are told to.
+//! Nodes that wait for peers at startup log that, and stop on request.
 
 use evenkeel_cluster_tests::processes::ChildGuard;
 use evenkeel_cluster_tests::{binary, processes, stopped_cluster};
@@ -18,7 +18,7 @@ fn await_line(child: &mut ChildGuard, wanted: &str) -> String {
     let lines = BufReader::new(child.stderr.take().expect("piped")).lines();
     let mut lines = lines.map_while(Result::ok);
     let line = lines.find(|line| line.contains(wanted)).unwrap_or_else(|| panic!("it never said {wanted:?}"));
-    // What else it says must go somewhere.
+    // Drain the remaining output.
     std::thread::spawn(move || lines.for_each(drop));
     line
 }
@@ -28,7 +28,7 @@ fn signal(child: &mut ChildGuard, name: &str) -> ExitStatus {
     child.wait_within(ENDED_WITHIN)
 }
 
-/// A node without its disk must be taken in again before it is ready.
+/// A wiped node must rejoin before it is ready.
 fn lose_disk(cluster: &Path, node: u32) {
     std::fs::remove_dir_all(cluster.join(format!("node-{node}/data"))).expect("it was written");
 }

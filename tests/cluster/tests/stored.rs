@@ -1,9 +1,7 @@
-//! Data directories of other versions: those of earlier ones open whole with the present binary, one of a later one is
-//! left alone.
+//! On-disk compatibility: older data directories open intact, and a newer one is left untouched.
 //!
-//! `stored/COMMIT/` holds what `evenkeel dev` of that commit left behind when it was killed, or also when it was stopped
-//! in order, and what is in there: one item a line, its bytes as `{"hex": …}` and its sets sorted; and an access key made
-//! there.
+//! `stored/COMMIT/` holds the directory of that commit's `evenkeel dev` after a kill or a graceful stop, an access key,
+//! and the expected content: one item per line, with bytes as `{"hex": …}` and sets sorted.
 
 mod features;
 mod orders;
@@ -33,7 +31,7 @@ fn stored(commit: &str, file: &str) -> BufReader<File> {
     BufReader::new(File::open(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display())))
 }
 
-/// Unpacks an archive; yields the directory of the cluster.
+/// Unpacks an archive; returns the directory of the cluster.
 fn unpack(archive: impl Read, to: &Path) -> PathBuf {
     let decoder = ruzstd::decoding::StreamingDecoder::new(archive).expect("it is an archive");
     tar::Archive::new(decoder).unpack(to).expect("there is room for it");
@@ -118,7 +116,7 @@ fn bytes(value: &Value) -> Value {
     json!({ "hex": Hex(&bytes).to_string() })
 }
 
-/// Says what is missing or too much, not all that there is.
+/// Prints only the difference.
 fn assert_same(found: &BTreeSet<String>, expected: &BTreeSet<String>, when: &str) {
     let (missing, more) = (expected.difference(found), found.difference(expected));
     let first = (missing.clone().next(), more.clone().next());

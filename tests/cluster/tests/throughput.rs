@@ -22,7 +22,7 @@ async fn a_table_is_throttled_by_what_it_has_used_and_says_so() {
     lenient.call("CreateTable", limited).await;
     lenient.create_table("free", &[("pk", "S")]).await;
 
-    // It costs a hundred units, which come in twenty seconds.
+    // Costs 100 units, which take 20 s to refill.
     let put = |bytes| json!({ "TableName": "limited", "Item": item(bytes) });
     http.call("PutItem", put(100 << 10)).await;
     let answer = http.try_call("PutItem", &put(1)).await.expect("an answer");

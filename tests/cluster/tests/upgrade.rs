@@ -1,9 +1,8 @@
-//! From the program of the release before to this one and back, one process after the other, while applications write.
-//! Then the formats are adopted, and the former program leaves the disk alone; if both programs have the same log
-//! version, it still runs.
+//! Rolling upgrade from the previous release, and rollback, under load. Once the new formats are adopted, the old
+//! binary must leave the disk untouched, or still run if the WAL version is unchanged.
 //!
-//! `EVENKEEL_FORMER` names that program: `cargo xtask long upgrade` builds it.
-//! `EVENKEEL_MINUTES` says how long the cluster goes up and down; it does so once at least.
+//! `EVENKEEL_FORMER` names the old binary; `cargo xtask long upgrade` builds it. `EVENKEEL_MINUTES` sets how long the
+//! cycle repeats; it runs at least once.
 
 use evenkeel_cluster_tests::applications::{Applications, TABLE};
 use evenkeel_cluster_tests::{Cluster, binary, data_directory};
@@ -16,7 +15,7 @@ use std::time::{Duration, Instant};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// A table to which nobody writes while the cluster is upgraded.
+/// A table that is idle during the upgrade.
 const STOCK: &str = "stock";
 const CLIENTS: usize = 6;
 /// Acknowledged requests between two processes that are exchanged.
@@ -61,7 +60,7 @@ impl Upgraded {
         self.cluster.http().await.pages("Scan", body).await.0.iter().map(ToString::to_string).collect()
     }
 
-    /// Has one process after the other run another program, under load, and looks at all that there is then.
+    /// Rolls all processes to another binary under load, then verifies the data.
     async fn exchange(&mut self, program: &Path) {
         eprintln!("from here on with {}", program.display());
         let applications = Applications::start(&self.cluster.address, &self.sums);
@@ -76,7 +75,7 @@ impl Upgraded {
         self.check().await;
     }
 
-    /// Nothing has changed that nobody has written to, and all replicas hold the same.
+    /// Checks that idle data is unchanged and all replicas are equal.
     async fn check(&self) {
         assert!(self.scan().await == self.stock, "the stock has changed");
         let client = &self.cluster.client;

@@ -1,4 +1,4 @@
-//! Expressions: refused with an error or parsed, and what is parsed passes the check of whoever runs it.
+//! Expressions are rejected, or parse into programs that pass validation.
 
 #![no_main]
 

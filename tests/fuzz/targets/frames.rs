@@ -10,7 +10,7 @@ use evenkeel_wire::message::{
 use evenkeel_wire::{HEADER_BYTES, Message, Refusal, decode, frame};
 use libfuzzer_sys::fuzz_target;
 
-/// The message as its sender would have sealed these bytes; a checksum hides nothing from the fuzzer.
+/// Adds a valid checksum, so that the fuzzer reaches the decoder.
 fn decode_as<M>(data: &[u8])
 where
     M: Message + rkyv::Archive,

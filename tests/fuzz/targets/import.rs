@@ -6,7 +6,7 @@ use evenkeel_transfer::input::Text;
 use evenkeel_transfer::records::{Notation, Records};
 use std::io::{self, Cursor, Read};
 
-/// Yields at most so many bytes per read.
+/// Returns at most so many bytes per read.
 struct Chunks(Cursor<Vec<u8>>, usize);
 
 impl Read for Chunks {

@@ -1,4 +1,4 @@
-//! Inventories of a page file as bytes whose checksum is right: refused, or of one mind about every block.
+//! Manifests with valid checksums are rejected, or account for every block consistently.
 
 #![no_main]
 

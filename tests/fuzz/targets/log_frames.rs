@@ -1,5 +1,4 @@
-//! A frame of the log, and the records in it, as a damaged or foreign segment could hold them: refused, or read
-//! to the end without harm.
+//! Corrupt or foreign WAL frames and their records are rejected or read safely.
 
 #![no_main]
 
@@ -13,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 const BLOCK_BYTES: usize = 4096;
 const CHECKSUM: std::ops::Range<usize> = 112..128;
 
-/// The bytes as whole blocks that begin like a frame and have its checksum: that hides nothing from the fuzzer.
+/// Builds whole blocks with a frame header and a valid checksum, so that the fuzzer reaches the decoder.
 fn sealed(data: &[u8]) -> Vec<u8> {
     let mut bytes = data.to_vec();
     bytes.resize(data.len().next_multiple_of(BLOCK_BYTES).max(BLOCK_BYTES), 0);

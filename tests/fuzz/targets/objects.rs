@@ -1,4 +1,4 @@
-//! Objects of archives as bytes whose checksum is right: refused, or written again as they were read.
+//! Archive objects with valid checksums are rejected or round-trip.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Pages of trees as bytes whose checksum is right: refused, or every entry can be reached and stays inside.
+//! Tree pages with valid checksums are rejected, or have all entries reachable and in bounds.
 
 #![no_main]
 

@@ -1,7 +1,7 @@
-//! Items and programs as bytes from outside: refused by their check, or run without harm.
+//! Untrusted items and programs fail validation or run safely.
 //!
-//! The fuzzer's bytes are taken as they are, and as changes of a valid archive: most of what can go wrong
-//! is a reference or a length inside one.
+//! The input is used both raw and as mutations of a valid archive, since most bugs involve an inner reference or
+//! length.
 
 #![no_main]
 

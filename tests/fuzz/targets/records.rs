@@ -1,4 +1,4 @@
-//! Records of the log as bytes: refused, or written again as they were read.
+//! WAL records are rejected or round-trip.
 
 #![no_main]
 

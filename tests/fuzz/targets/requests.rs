@@ -1,4 +1,4 @@
-//! Bodies of every operation: refused with an error or read, and what is read can be stored and told.
+//! Request bodies are rejected, or parse into values that can be stored and returned.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Heads of requests: no header and no query makes the verifier stop, or believe.
+//! No header or query makes the signature verifier panic or accept.
 
 #![no_main]
 

@@ -1,5 +1,4 @@
-//! Statements of PartiQL: refused with an error or planned, and what is planned passes the checks of whoever carries it
-//! out.
+//! PartiQL statements are rejected, or produce plans that pass validation.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! Copies of the superblock as bytes whose checksum is right: refused, or written again to the last bit.
+//! Superblocks with valid checksums are rejected or round-trip exactly.
 
 #![no_main]
 

@@ -1,6 +1,6 @@
-//! The object store of a run in which cores keep an archive: what goes wrong with it, and what comes out of it.
+//! The simulated object store: fault injection and restores.
 //!
-//! It is asked as nodes ask it, and no time passes meanwhile.
+//! Checkers read it through the same interface as nodes, without advancing time.
 
 mod mount;
 
@@ -24,12 +24,12 @@ use std::rc::Rc;
 
 /// The cluster whose archive it is.
 pub const CLUSTER: ClusterId = ClusterId(1);
-/// Memory of a rebuild: so little that most need more.
+/// Memory budget of a rebuild, so small that most exceed it.
 const REBUILD_BYTES_MAX: usize = 16 * 1024;
 /// Longest time of a call of a slow store.
 const SLOW_NS_MAX: u64 = 300_000_000;
 
-/// An object store, and what a run knows of it. A clone is the same one.
+/// A shared handle to a run's object store.
 #[derive(Clone)]
 pub struct Archive {
     inner: Rc<Inner>,
@@ -41,9 +41,9 @@ struct Inner {
     empty: MemoryObjects<TestRuntime>,
     is_replaced: Rc<Cell<bool>>,
     random: RefCell<Random>,
-    /// Those of the cluster are made by whoever reads it too.
+    /// The cluster's mutants also apply to archive readers.
     mutants: &'static [Mutant],
-    /// Where the clients' table is as of one time.
+    /// The restore point of the clients' table.
     cut: RefCell<Option<TableRestorePoint>>,
 }
 
@@ -72,7 +72,7 @@ impl Archive {
         &self.inner.store
     }
 
-    /// Lets it do its work well, badly or not at all from now on; yields what that is called.
+    /// Makes the store healthy, degraded or unavailable. Returns the mode's name.
     pub fn make_trouble(&self) -> &'static str {
         let mut random = self.inner.random.borrow_mut();
         let usual = StoreFaults::default();
@@ -112,7 +112,7 @@ impl Archive {
         self.inner.store.set_faults(StoreFaults::default());
     }
 
-    /// A way to it for a core, which ends with the life of that core.
+    /// An object store proxy that lives as long as a core.
     pub fn store_proxy(&self, runtime: &TestRuntime) -> StoreProxy {
         let limits = StoreLimits { rebuild_bytes_max: REBUILD_BYTES_MAX, ..StoreLimits::default() };
         let (store_proxy, runner) = store_proxy(CLUSTER, limits);
@@ -121,7 +121,7 @@ impl Archive {
         store_proxy
     }
 
-    /// Asks it something at this moment, at which it must have no faults.
+    /// Queries the store immediately. It must have no active faults.
     pub fn ask<T>(&self, asks: impl AsyncFnOnce(StoreProxy) -> T) -> T {
         let (runtime, disk) = (TestRuntime::new(0), MemoryDisk::automatic());
         runtime.set_mutants(self.inner.mutants);
@@ -131,7 +131,7 @@ impl Archive {
         answer
     }
 
-    /// What was held, by the archive alone.
+    /// Rebuilds content from the archive alone.
     ///
     /// # Errors
     /// See [`RebuildError`].
@@ -145,22 +145,22 @@ impl Archive {
         })
     }
 
-    /// The seconds of partitions that it says it cannot give back.
+    /// The periods that the archive reports as not restorable.
     pub fn missing(&self) -> BTreeSet<GapName> {
         self.inner.store.names().iter().filter_map(|name| GapName::parse(name)).collect()
     }
 
-    /// Those of them that were lost to it. Those before it began are none of these.
+    /// The same without periods before archiving began.
     pub fn gaps(&self) -> BTreeSet<GapName> {
         self.missing().into_iter().filter(|gap| gap.from > Timestamp(0)).collect()
     }
 
-    /// Remembers where the clients' table is as of one time, unless that is known already.
+    /// Records the first restore point of the clients' table.
     pub fn note_cut(&self, cut: TableRestorePoint) {
         self.inner.cut.borrow_mut().get_or_insert(cut);
     }
 
-    /// Where that is.
+    /// That restore point.
     pub fn cut(&self) -> Option<TableRestorePoint> {
         self.inner.cut.borrow().clone()
     }

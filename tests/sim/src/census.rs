@@ -1,5 +1,5 @@
-//! Checks who lives where, at every look: each number belongs to one member for ever, no zone has two members of a
-//! group, whoever a group counts on is there, and one partition at a time serves a key.
+//! Checks membership invariants: member ids are never reused, no zone has two members of a group, every listed member
+//! exists, and one partition at a time serves a key.
 
 use crate::cluster::{
     Catalogue, Command, Core, CoreAddr, HostedReplica, ReplicaLocation, ReplicaState, may_be_founder,
@@ -8,23 +8,23 @@ use crate::violation::Violation;
 use crate::world::World;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A place, and how many nodes were there before.
+/// A shard address and its node's incarnation.
 type Home = (CoreAddr, u32);
 
 /// The members on the cores that can be seen, by partition and number.
 type HostedReplicas = BTreeMap<CoreAddr, BTreeMap<(usize, u32), HostedReplica>>;
 
-/// What is known of all members that there ever were.
+/// The record of all past and present members.
 #[derive(Default, Debug)]
 pub struct Census {
     /// Where each one was seen first, by partition and number.
     homes: BTreeMap<(usize, u32), Home>,
-    /// The partition of which each half is one.
+    /// The parent of each child partition.
     parents: BTreeMap<usize, usize>,
 }
 
 impl Census {
-    /// Looks at all cores, which hold these copies. The catalogue is as it was not long ago.
+    /// Checks all cores and their replicas. The catalogue may be slightly stale.
     ///
     /// # Errors
     /// If a rule is broken.
@@ -61,7 +61,7 @@ impl Census {
         Ok(())
     }
 
-    /// Checks that the members of a group are where it believes them to be, and hold what it counts on.
+    /// Checks that a group's members are at their listed shards and hold the entries it relies on.
     fn check_members<C: Core>(
         &self,
         world: &World<C>,
@@ -102,9 +102,8 @@ impl Census {
         self.parents.values().copied().collect()
     }
 
-    /// Whether a founder of a half may have gone with a crash, and is sure to come back. Its core had not written down
-    /// yet that there was a split. The control plane will have it make the founder, and takes note only of one that is
-    /// durable.
+    /// Whether a child's initial member may have been lost in a crash before the split was durable. The control plane
+    /// will recreate it, and records only durable members.
     fn is_awaited(&self, catalogue: &Catalogue, half: usize, member: u32) -> bool {
         let is_made = catalogue.partitions.get(&half).is_some_and(|planned| planned.is_made);
         self.parents.contains_key(&half) && may_be_founder(member) && !is_made
@@ -120,7 +119,7 @@ impl Census {
             && world.harm.is_none_or(|harm| harm.node != descriptor.place.node)
     }
 
-    /// Orders that may still be on their way: each drops a member whose place another one has taken.
+    /// Possible delayed commands, each of which drops a replaced member.
     pub fn late_drops<C: Core>(&self, world: &World<C>) -> Vec<Command> {
         let is_late = |&(&(partition, member), home): &(&(usize, u32), &Home)| {
             let mut later = self.homes.range((partition, member + 1)..(partition + 1, 0));

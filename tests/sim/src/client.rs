@@ -49,12 +49,12 @@ pub enum ClientEvent {
     Timer,
 }
 
-/// What clients ask for in a seed.
+/// The client workload of a seed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Workload {
     /// How many clients there are.
     pub clients: u64,
-    /// How many operations they do at least, all together; they do at most half as many more.
+    /// Minimum total operations; the maximum is 1.5 times this.
     pub operations: u64,
     /// How long a client thinks at most between two operations.
     pub think_ns_max: u64,
@@ -62,8 +62,7 @@ pub struct Workload {
     pub hot_once_in: u64,
     /// One in this many attempts is repeated before it can have been answered.
     pub impatient_once_in: u64,
-    /// All attempts are, at any core. So a new leader hears of operations that are under way, and again of
-    /// finished ones.
+    /// All attempts are retried early, at any core, so new leaders see in-flight and completed operations again.
     pub restless: bool,
     /// Out of sixteen: reads, of which every fourth is eventual.
     pub reads: u64,
@@ -105,13 +104,13 @@ pub struct Clients {
     /// How often all caches have been dropped.
     cache_drops: u64,
     history: History,
-    /// Operations that must succeed before anybody rests; a failed one is repeated.
+    /// Operations that are retried until they succeed.
     required_operations: VecDeque<RequiredOperation>,
     resting: bool,
     begun: u64,
     /// What was last seen under each key, to expect it in conditions.
     last_seen: Vec<Image>,
-    /// The operations of each transaction whose client has heard nothing: one for each key.
+    /// The per-key operations of each transaction with an unknown outcome.
     transactions: BTreeMap<u64, Vec<u64>>,
 }
 
@@ -120,7 +119,7 @@ pub struct Clients {
 struct RequiredOperation {
     key: usize,
     request: Request,
-    /// The client that must do it; nothing if any may.
+    /// The client that must do it; `None` if any may.
     by: Option<u64>,
 }
 
@@ -168,7 +167,7 @@ impl Clients {
         }
     }
 
-    /// Begins to ask.
+    /// Starts the workload.
     pub fn begin_all<C: Core>(&mut self, world: &mut World<C>) {
         for client in 0..self.workload.clients {
             let delay_ns = world.random.below(IDLE_NS_MAX);
@@ -205,7 +204,7 @@ impl Clients {
         &self.history
     }
 
-    /// Takes a transaction into the history. It counts each of its keys up, and nobody is told to what.
+    /// Records a transaction as increments of its keys, with unknown results.
     fn note<C: Core>(&mut self, world: &World<C>, note: &HistoryEvent) {
         let now_ns = world.now_ns();
         match note {
@@ -220,7 +219,7 @@ impl Clients {
         }
     }
 
-    /// It is known what has become of a transaction, unless that was known before.
+    /// Records a transaction's outcome, unless already known.
     pub fn end_transaction(&mut self, now_ns: u64, number: u64, is_written: bool) {
         let outcome = if is_written { Outcome::Ok { returned: None } } else { Outcome::Failed };
         for operation in self.transactions.remove(&number).into_iter().flatten() {
@@ -239,7 +238,7 @@ impl Clients {
         self.begun >= self.workload.operations
     }
 
-    /// From now on they only do errands.
+    /// Stops the workload, except for operations that must succeed.
     pub fn rest(&mut self) {
         self.resting = true;
     }
@@ -249,12 +248,12 @@ impl Clients {
         self.required_operations.push_back(RequiredOperation { key, request, by: None });
     }
 
-    /// Whether no operation is under way.
+    /// Whether no operation is in progress.
     pub fn are_idle(&self) -> bool {
         self.required_operations.is_empty() && self.running.is_empty()
     }
 
-    /// A number that nobody has written.
+    /// A value that was never written.
     pub fn fresh_value(&self) -> i64 {
         i64::try_from(self.begun + 1).expect("runs are short") * 1_000
     }

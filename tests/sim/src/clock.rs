@@ -1,6 +1,6 @@
 //! A machine's clock: it runs a little fast or slow, the rate changes, and it never goes back.
 
-/// Parts in a million are counted in this.
+/// The denominator of ppm.
 const MILLION: i128 = 1_000_000;
 
 /// Maps true time to the time that a machine's clock shows. Both are in nanoseconds.
@@ -36,13 +36,13 @@ impl Clock {
         *self = Clock::new(true_ns.max(self.true_ns), self.local_ns(true_ns), fast_ppm);
     }
 
-    /// Stands still for this long; yields until when.
+    /// Pauses the clock. Returns when it resumes.
     pub fn stand_still(&mut self, true_ns: u64, for_ns: u64) -> u64 {
         *self = Clock::new(true_ns.max(self.true_ns) + for_ns, self.local_ns(true_ns), self.fast_ppm);
         self.true_ns
     }
 
-    /// Goes on, if it stands still.
+    /// Resumes a paused clock.
     pub fn go_on(&mut self, true_ns: u64) {
         self.true_ns = self.true_ns.min(true_ns);
     }

@@ -1,7 +1,6 @@
-//! The seam between the simulator and what it simulates: one core of one node, for one life.
+//! The interface between the simulator and the system under test: one core, from start to crash.
 //!
-//! A core keeps on its disk whatever must last, and everything else in memory. After a crash the simulator drops the
-//! core, with all its tasks, and starts another one on the disk that the crash left behind.
+//! On a crash the simulator drops the core and its tasks, and starts a new one on the surviving disk.
 
 use crate::archives::Archive;
 use crate::coverage::Coverage;
@@ -37,7 +36,7 @@ impl fmt::Display for CoreAddr {
     }
 }
 
-/// A member of a partition's group, and where it lives.
+/// A replica descriptor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplicaLocation {
     /// Its number, never used twice in its group.
@@ -46,14 +45,14 @@ pub struct ReplicaLocation {
     pub is_log: bool,
     /// Its core.
     pub place: CoreAddr,
-    /// Counts the nodes in this place: the first one is 0, and each that replaces it with empty disks is one more.
+    /// How often the node at this position was replaced with empty disks.
     pub incarnation: u32,
 }
 
-/// Copies of a partition.
+/// The replication factor.
 pub const REPLICAS: usize = 3;
 
-/// Whether a member may have founded its group: the first numbers are those of the founders.
+/// Whether a member may be an initial one; those have the lowest ids.
 pub fn may_be_founder(member: u32) -> bool {
     usize::try_from(member).is_ok_and(|member| member <= REPLICAS)
 }
@@ -63,7 +62,7 @@ pub const OUTCOMES_BYTES_MAX: usize = 8 * 1024;
 
 /// The number of the table that clients use.
 pub const CLIENTS_TABLE: u32 = 0;
-/// The number of the table that is made of what that one held.
+/// The number of the table restored from it.
 pub const RESTORED_TABLE: u32 = CLIENTS_TABLE + 2;
 
 /// How large a cluster is.
@@ -83,7 +82,7 @@ pub struct Shape {
     pub cache_bytes: u64,
     /// Bytes of each item besides its value.
     pub padding_bytes: usize,
-    /// What items are like if tables do more than keep them.
+    /// The item schema, if table features are enabled.
     pub items: Option<Rc<Items>>,
     /// The throughput limit that clients run into.
     pub throttle: Throttle,
@@ -138,7 +137,7 @@ impl Shape {
     }
 }
 
-/// An order to all cores. Those that cannot carry it out ignore it.
+/// A command broadcast to all cores. Those that cannot execute it ignore it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Command {
     /// Hand leadership over to another member.
@@ -153,7 +152,7 @@ pub enum Command {
         /// Names the scrub.
         number: u64,
     },
-    /// Make a table.
+    /// Create a table.
     MakeTable {
         /// Its number.
         table: u32,
@@ -169,21 +168,21 @@ pub enum Command {
         partition: usize,
         /// Its generation.
         generation: u32,
-        /// The first key of the right half, by its number.
+        /// The index of the right child's first key.
         key: usize,
     },
-    /// Make the ledger of transactions.
+    /// Create the ledger of transactions.
     MakeLedger,
-    /// Make the second index of the clients' table, or delete it.
+    /// Create the second index of the clients' table, or delete it.
     ChangeIndex {
         /// Whether it is made.
         is_made: bool,
     },
-    /// Have a node keep its copies, or not.
+    /// Change a node's state.
     ChangeNode {
         /// Its place.
         node: usize,
-        /// How many nodes were there before it.
+        /// Its incarnation.
         incarnation: u32,
         /// What becomes of it.
         change: NodeChange,
@@ -204,28 +203,28 @@ pub enum Command {
         /// The core that must do this.
         at: CoreAddr,
     },
-    /// Have the archive take the clients' table.
+    /// Take a restore point of the clients' table.
     CutTable {
         /// As of when, in nanoseconds since the Unix epoch.
         time_ns: u64,
     },
-    /// Make a table of what it has taken.
+    /// Restore a table from that point.
     RestoreTable,
 }
 
-/// What the catalogue says of a table.
+/// A table's catalogue entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Table {
     /// Its identity.
     pub id: u64,
-    /// Whether it can be used: it is neither being made nor being deleted.
+    /// Whether it can be used: it is neither being created nor being deleted.
     pub is_ready: bool,
 }
 
-/// What the catalogue says of a partition.
+/// A partition's catalogue entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PlannedPartition {
-    /// What it is of its table.
+    /// Its table and key range.
     pub part: Part,
     /// Its members.
     pub members: Vec<ReplicaLocation>,
@@ -235,32 +234,31 @@ pub struct PlannedPartition {
     pub is_splitting: bool,
 }
 
-/// What the catalogue says: the plan that cores follow.
+/// The catalogue's content: the desired state of the cluster.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Catalogue {
     /// The tables, by their numbers.
     pub tables: BTreeMap<u32, Table>,
     /// The partitions.
     pub partitions: BTreeMap<usize, PlannedPartition>,
-    /// The nodes that belong to the cluster, or did: their places and how many were there before, and where they are in
-    /// their lives.
+    /// The states of past and present nodes, by position and incarnation.
     pub nodes: BTreeMap<(usize, u32), NodeStatus>,
     /// What the clients' table does besides keeping items.
     pub duties: TableFeatures,
 }
 
-/// What a core holds of a partition, for the checkers.
+/// A replica's state, for the checkers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReplicaState {
     /// The partition.
     pub partition: usize,
-    /// What it is of its table.
+    /// Its table and key range.
     pub part: Part,
     /// The slot up to which it is applied.
     pub applied: u64,
     /// A slot and a hash of the content as of that slot, if it could be read already.
     pub content: Option<(u64, u128)>,
-    /// The last mark at which a merge has ended, and the hash of the tree's content there.
+    /// The last flushed consistency point, and the tree's content hash there.
     pub mark: Option<(u64, u128)>,
     /// Which member it is.
     pub member: u32,
@@ -289,7 +287,7 @@ pub struct HostedReplica {
     pub member: u32,
     /// The last slot of its log.
     pub end: u64,
-    /// If it keeps only the log: the last slot that it has let go of.
+    /// For a log replica, the last truncated slot.
     pub let_go: Option<u64>,
 }
 
@@ -299,9 +297,9 @@ pub struct Start<M> {
     pub place: CoreAddr,
     /// The cluster.
     pub shape: Rc<Shape>,
-    /// The number of this life, counted from 1 since the disk was empty.
+    /// Starts since the disk was empty, from 1.
     pub life: u32,
-    /// For each node, how many others were in its place before; their disks are gone.
+    /// The incarnation of each node.
     pub incarnations: Vec<u32>,
     /// Whether its node tells the cluster which one it has replaced.
     pub announces: bool,
@@ -309,30 +307,29 @@ pub struct Start<M> {
     pub salvages: bool,
     /// What all cores of its node share.
     pub node: NodeState,
-    /// What its metadata server hears, if it has one.
+    /// The route updates that its metadata server receives, if it has one.
     pub news: RouteUpdates,
     /// Where it sends its log, if archives are kept.
     pub archive: Option<Archive>,
-    /// Its disk, as the last life left it; empty in the first one.
+    /// Its disk; empty at the first start.
     pub disk: MemoryDisk,
-    /// The disk was restored from an older copy, and all other cores know of more, so this core must not say anything
-    /// about what it holds.
+    /// The disk is a stale image and all peers saw a later state, so this core must not report its content.
     pub is_old: bool,
     /// What its tasks run on.
     pub runtime: TestRuntime,
-    /// How it speaks to others.
+    /// Its outgoing messages.
     pub outbox: Outbox<M>,
 }
 
-/// One life of one core.
+/// One core, from start to crash.
 pub trait Core: Sized + 'static {
-    /// What cores say to each other.
+    /// A message between cores.
     type Message: Clone + fmt::Debug + 'static;
 
-    /// Whether the cluster keeps its promises when any one disk is damaged or emptied.
+    /// Whether the cluster tolerates one corrupt or wiped disk.
     const OUTLIVES_A_DISK: bool;
 
-    /// Whether its tables can do more than keep items.
+    /// Whether it supports table features.
     const HAS_FEATURES: bool = false;
 
     /// Whether it can keep an archive.
@@ -356,8 +353,7 @@ pub trait Core: Sized + 'static {
     /// Somebody orders something.
     fn obey(&self, order: Command);
 
-    /// The core has done what it could do now, and is about to send this: the time to look at what lasts for a moment
-    /// only. Yields whether it proposes to split a partition with that.
+    /// Checks transient state when the core is idle and about to send `sent`. Returns whether that proposes a split.
     fn end_turn(&self, sent: &[Outgoing<Self::Message>]) -> bool {
         let _ = sent;
         false
@@ -366,7 +362,7 @@ pub trait Core: Sized + 'static {
     /// Why the core cannot go on, so that its process ends and is started again.
     fn stopped(&self) -> Option<String>;
 
-    /// The damage on its disk that it has found and cannot mend, if there is any. The core must then be replaced.
+    /// Unrepairable disk corruption, if any. The core must then be replaced.
     fn damage(&self) -> Option<String> {
         None
     }
@@ -376,7 +372,7 @@ pub trait Core: Sized + 'static {
         None
     }
 
-    /// The last frame of another core's log that this one was told of in this life.
+    /// The last WAL frame of another core reported to this one since it started.
     fn was_told_of(&self, place: CoreAddr, incarnation: u32) -> u64 {
         let _ = (place, incarnation);
         0
@@ -390,7 +386,7 @@ pub trait Core: Sized + 'static {
     /// What the catalogue says, if this core leads it. Reading it may take until a later call.
     fn catalogue(&self) -> Option<Catalogue>;
 
-    /// What its map of the cluster says, if it keeps one.
+    /// Its route map, if it has one.
     fn map(&self) -> Option<ClusterView> {
         None
     }
@@ -400,28 +396,28 @@ pub trait Core: Sized + 'static {
         Vec::new()
     }
 
-    /// All that a partition holds, if this core leads it. Reading may take until a later call. With a `ticket` that has not
-    /// been named before it begins anew; without one the answer holds at this moment.
+    /// A partition's rows, if this core leads it. The read may finish in a later call. A new `ticket` restarts it;
+    /// without one the result is current.
     fn rows(&self, partition: usize, ticket: Option<u64>) -> Option<Rc<Rows>> {
         let _ = (partition, ticket);
         None
     }
 
-    /// All members that are here and take part, or will; nothing if the core cannot tell yet.
+    /// All members that are here and take part, or will; `None` if the core cannot tell yet.
     fn residents(&self) -> Option<Vec<HostedReplica>>;
 
-    /// Whether it refuses the founders of groups, because its log has lost records.
+    /// Whether it rejects initial members because its WAL lost records.
     fn is_forgetful(&self) -> bool {
         false
     }
 
-    /// The partitions that the disk of a core lists. It is a copy that nobody else uses.
+    /// The partitions listed on a private copy of a core's disk.
     fn listed(disk: &MemoryDisk) -> Vec<usize> {
         let _ = disk;
         Vec::new()
     }
 
-    /// The complete copies that it holds. They may include a member that was removed and does not know it yet.
+    /// Its full replicas, including any not yet aware of their removal.
     fn replicas(&self) -> Vec<ReplicaState>;
 }
 
@@ -444,7 +440,7 @@ pub enum Outgoing<M> {
     },
 }
 
-/// Takes everything that a core sends. Clones share their content.
+/// A shared queue of a core's outgoing messages.
 #[derive(Debug)]
 pub struct Outbox<M> {
     outgoing: Rc<RefCell<Vec<Outgoing<M>>>>,

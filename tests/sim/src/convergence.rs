@@ -1,4 +1,4 @@
-//! Tells whether a cluster that has got over everything is as it should be.
+//! Checks that a healed cluster has converged.
 
 use crate::cluster::{Core, CoreAddr, HostedReplica, ReplicaLocation, ReplicaState};
 use crate::maps;
@@ -22,7 +22,7 @@ fn copies_by_partition<C: Core>(world: &World<C>) -> BTreeMap<usize, ReplicaCont
     by_partition
 }
 
-/// Whether only the clients' table is left, all groups are as the catalogue says, and their copies are level.
+/// Whether only the clients' table is left, groups match the catalogue, and replicas are in sync.
 pub fn is_settled<C: Core>(world: &World<C>, operator: &Operator) -> bool {
     let Some(catalogue) = operator.settled() else { return false };
     let copies = copies_by_partition(world);
@@ -41,7 +41,7 @@ pub fn are_gone<C: Core>(world: &World<C>, split: &BTreeSet<usize>) -> bool {
         let is_left = |partition: &usize| {
             split.contains(partition) && residents.iter().all(|resident| resident.partition != *partition)
         };
-        // Where records were lost, a copy stays as it is until another one takes its place.
+        // A replica that lost records stays until it is replaced.
         world.has_corrupt_frames(place.node) || !C::listed(&world.durable_disk(place)).iter().any(is_left)
     };
     split.is_empty() || world.cores().all(is_clean)
@@ -64,7 +64,7 @@ pub fn is_tidy<C: Core>(world: &World<C>, operator: &Operator) -> bool {
     world.cores().all(is_clean) && is_settled(world, operator)
 }
 
-/// What keeps the cluster from being settled, in words for a person.
+/// Describes why the cluster has not converged.
 pub fn describe<C: Core>(world: &World<C>, operator: &Operator) -> String {
     let mut uneven = Vec::new();
     if operator.settled().is_none() {
@@ -80,8 +80,8 @@ pub fn describe<C: Core>(world: &World<C>, operator: &Operator) -> String {
     if uneven.is_empty() { "with all copies level".to_owned() } else { uneven.join("; ") }
 }
 
-/// Whether every member that the newest copy names is as far as that, and its content has been checked, if it has any.
-/// Removed members do not matter. The members must be the planned ones, if these are given.
+/// Whether every member listed by the most advanced replica has caught up and had any content checked. Ignores removed
+/// members. Membership must match `planned`, if given.
 fn is_level(copies: &[(CoreAddr, ReplicaState)], planned: Option<&[ReplicaLocation]>) -> bool {
     let Some((_, newest)) = copies.iter().max_by_key(|(_, copy)| copy.applied) else { return true };
     let members = &newest.members;

@@ -98,7 +98,7 @@ impl fmt::Display for Counts {
     }
 }
 
-/// The counts of the run that is under way. A clone is the same one.
+/// A shared handle to the current run's counts.
 #[derive(Clone, Default, Debug)]
 pub struct Coverage {
     counts: Rc<RefCell<Counts>>,

@@ -1,7 +1,7 @@
-//! Disks that are copied while their node runs, and restored later: they lack everything that was acknowledged since.
+//! Rolls disks back to stale images, losing acknowledged writes.
 //!
-//! They are restored only if all other cores have been told of more by then; otherwise nobody could notice. The cores
-//! that were told do not crash until another node has replaced this one.
+//! This happens only once all peers have seen a later WAL position; otherwise it is undetectable. Those peers do not
+//! crash until the node is replaced.
 
 use crate::cluster::{Core, CoreAddr};
 use crate::disk_damage::{DiskDamage, DiskDamageKind};
@@ -10,7 +10,7 @@ use crate::world::World;
 use evenkeel_host::memory::MemoryDisk;
 use std::collections::BTreeSet;
 
-/// Frames that may be under way, and land on a copy.
+/// In-flight frames that may land on an image.
 const FRAMES_IN_FLIGHT: u64 = 2;
 /// How long a node is away while its disks are restored.
 const PUT_BACK_NS: u64 = 20_000_000;
@@ -23,7 +23,7 @@ pub struct DiskCopy {
 }
 
 impl DiskCopy {
-    /// A copy of the disk of a core as it is now; nothing while the core starts, for then nobody knows what is on it.
+    /// Images a core's disk. Returns `None` during startup, when its content is unknown.
     pub fn take<C: Core>(core: &C, disk: &MemoryDisk) -> Option<DiskCopy> {
         let frame = core.log_frame()? + FRAMES_IN_FLIGHT;
         Some(DiskCopy { disk: disk.cut_power(|_, _, _| false), frame })
@@ -31,7 +31,7 @@ impl DiskCopy {
 }
 
 impl<C: Core> World<C> {
-    /// Ends the node and starts it again on the copies of its disks, where others will notice that.
+    /// Restarts the node on its stale images, if peers can detect that.
     pub fn put_back(&mut self, node: usize) {
         let places: Vec<CoreAddr> = self.shape.places().filter(|place| place.node == node).collect();
         let copies: Vec<(CoreAddr, DiskCopy)> =
@@ -56,7 +56,7 @@ impl<C: Core> World<C> {
         }
     }
 
-    /// Whether all cores that share groups with this one have been told that its log has come further than a frame.
+    /// Whether all peers have seen this core's WAL advance past `frame`.
     fn is_outdone(&self, of: CoreAddr, frame: u64) -> bool {
         let incarnation = self.incarnation(of.node);
         let replicas = self.cores().flat_map(|(_, core)| core.replicas());
@@ -70,7 +70,7 @@ impl<C: Core> World<C> {
         !others.is_empty() && others.iter().all(is_told)
     }
 
-    /// Whether a node is needed because it knows of more than somebody's older copy.
+    /// Whether a node is needed to detect another's stale disk.
     pub fn is_witness(&self, node: usize) -> bool {
         self.harm.is_some_and(|harm| harm.kind == DiskDamageKind::OldCopy && harm.node != node)
     }

@@ -1,9 +1,8 @@
-//! Damaged disks: only one node's at a time, because chosen entries must stay whole on two of three.
+//! Disk corruption, on one node at a time because chosen entries must survive on two of three.
 //!
-//! If anything on a disk may be damaged, another node has to take its node's place. Two kinds of damage are milder. If
-//! pages of trees are rotten, the node copies their partitions again; when it finds no more damage, another node's disk
-//! may be harmed. If a frame of a log is rotten, the node starts without it, and fresh members replace those that have
-//! lost something.
+//! Arbitrary corruption requires replacing the node. Two kinds are milder. Corrupt tree pages are repaired by snapshot
+//! transfer; after a clean scrub, another node may be hit. With a corrupt WAL frame the node starts without it, and new
+//! members replace those that lost data.
 
 use crate::cluster::CoreAddr;
 use evenkeel_host::memory::MemoryDisk;
@@ -26,15 +25,15 @@ pub enum DiskDamageKind {
     Disk,
     /// Its disks were restored from older copies.
     OldCopy,
-    /// Pages of trees are rotten; each occurrence has a number.
+    /// Pages of trees are corrupt; each occurrence has a number.
     Pages(u64),
-    /// A frame of a log is rotten, and its content must be copied from others.
+    /// A frame of a log is corrupt, and its content must be copied from others.
     Frame,
-    /// Another node has taken its place, and the groups have yet to take that in.
+    /// It was replaced, and the groups have not reconfigured yet.
     Replaced,
 }
 
-/// A page that is rotten, as it stands on the disk.
+/// A corrupted page.
 #[derive(Debug)]
 pub struct CorruptPage {
     place: CoreAddr,
@@ -46,7 +45,7 @@ pub struct CorruptPage {
 }
 
 impl CorruptPage {
-    /// Changes a bit of one of the pages of trees on a disk; nothing if there are none.
+    /// Changes a bit of one of the pages of trees on a disk; `None` if there are none.
     pub fn make(place: CoreAddr, disk: &MemoryDisk, random: u64) -> Option<CorruptPage> {
         let content = disk.content(FileId::Pages);
         let is_page = |block: &[u8]| block[..4] == PAGE_MAGIC.to_le_bytes();

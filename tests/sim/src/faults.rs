@@ -9,24 +9,23 @@ use evenkeel_host::memory::{DamageKind, Random};
 use evenkeel_wire::message::NodeChange;
 use std::rc::Rc;
 
-/// Least age of a copy of a disk when it is restored: the others hear of the log five times a
-/// second.
+/// Minimum age of a restored disk image. Peers learn the WAL position five times per second.
 const COPY_AGE_NS: u64 = 500_000_000;
 
 /// How long disks are slow before leaders are asked to hand over; about as long as a write takes
 /// then.
 const LATE_TRANSFER_NS: u64 = 50_000_000;
 
-/// How long a node is cut off from other zones at least: others come to lead what it has led.
+/// Minimum isolation from other zones, long enough for failover.
 const STRANDED_NS: u64 = 1_500_000_000;
 
-/// How long disks are slow when that begins, so that much is under way.
+/// How long disks are slow when that begins, so that much is in progress.
 const SLOW_FIRST_NS: u64 = 300_000_000;
 
 /// The table that comes and goes.
 const OTHER_TABLE: u32 = CLIENTS_TABLE + 1;
 
-/// Something that goes wrong.
+/// An injected fault.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Fault {
     /// Several nodes end at once, each for a while.
@@ -35,9 +34,10 @@ pub enum Fault {
     Cut(End, End, u64),
     /// Nothing gets to a node or from it.
     Isolate(usize, u64),
-    /// Nodes of other zones do not hear a node, which may hear them or not. Clients do, and nodes of its own zone.
+    /// A node cannot send to other zones, and optionally not receive from them. Clients and its own zone are
+    /// unaffected.
     Strand(usize, bool, u64),
-    /// A node is heard and hears no other.
+    /// A node can send to other nodes but not receive.
     Deafen(usize, u64),
     /// A core does nothing.
     Stall(CoreAddr, u64),
@@ -45,7 +45,7 @@ pub enum Fault {
     Pause(usize, u64),
     /// A disk is slow.
     SlowDisk(CoreAddr, u64),
-    /// All disks are slow, and meanwhile every partition is handed over, when much is under way.
+    /// All disks are slow, and every leader transfers with many writes in flight.
     LateTransfers(u64),
     /// A disk completes nothing.
     StuckDisk(CoreAddr, u64),
@@ -55,7 +55,7 @@ pub enum Fault {
     Drift(usize),
     /// A wall clock is set.
     JumpWall(usize, i64),
-    /// Every second client gets no answer for a while; nodes crash some time later.
+    /// Every second client gets no response for a while; nodes crash some time later.
     Mute(u64, u64, Vec<(usize, Crash, u64)>),
     /// A bit of a log, or of a page file, changes.
     Rot(CoreAddr, bool),
@@ -67,7 +67,7 @@ pub enum Fault {
     Damage(CoreAddr, bool, DamageKind),
     /// The next append to a log fails.
     FailedAppend(CoreAddr),
-    /// A node is gone with its disks, and another comes in its place after a while. It says so or not.
+    /// A node and its disks are lost. Its later replacement may announce itself as such.
     Replace(usize, u64, bool),
     /// The disks of a node are copied, and put back after a while.
     Copy(usize, u64),
@@ -161,7 +161,7 @@ fn crashes(node: usize, nodes: usize, swarm: &Swarm, random: &mut Random) -> Vec
     (0..count).map(victim).collect()
 }
 
-/// Lets it go wrong.
+/// Injects a fault.
 pub fn inflict<C: Core>(world: &mut World<C>, fault: Fault) {
     world.trace(|| format!("fault: {fault:?}"));
     world.seen.note(name(&fault));
@@ -236,7 +236,7 @@ pub fn inflict<C: Core>(world: &mut World<C>, fault: Fault) {
                 world.order_after(for_ns, Command::Serve { at, serves: true });
             }
             if world.swarm.tables {
-                // While it is being made, their maps are still empty.
+                // While it is being created, their maps are still empty.
                 world.order_after(for_ns, Command::MakeTable { table: OTHER_TABLE });
             }
         }

@@ -1,12 +1,11 @@
-//! What a seed has much of in which tables do more than keep items.
+//! The workload focus of seeds with table features.
 //!
-//! There, things go wrong when several rare events meet within milliseconds. A run that has a little of everything hardly
-//! ever gets that far.
+//! Their bugs need several rare events within milliseconds, which a uniform mix almost never produces.
 
 use crate::swarm::Swarm;
 use evenkeel_host::memory::Random;
 
-/// What a seed has much of.
+/// The feature that a seed stresses.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Focus {
     /// A mix of all features.
@@ -26,20 +25,20 @@ pub enum Focus {
     Trimming,
 }
 
-/// How often something happens besides the operations of clients.
+/// Rates of events besides ordinary client operations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EventRates {
-    /// Longest pause of a core between two things that it asks for, in nanoseconds.
+    /// Maximum pause between a transaction client's operations, in nanoseconds.
     pub pause_ns_max: u64,
     /// Out of eight of these: writes of items that expire.
     pub sessions: u64,
-    /// Out of eight: items that are read together. The rest are transactions.
+    /// Out of eight: snapshot reads. The rest are transactions.
     pub reads: u64,
-    /// One coordinator in this many stops at some step, for good or for a while.
+    /// One coordinator in this many stops at some step, permanently or for a while.
     pub halts_once_in: u64,
     /// One message in this many is sent once more.
     pub copied_once_in: u64,
-    /// One look of the operator in this many brings a wish for an index, or against one.
+    /// One operator poll in this many creates or deletes an index.
     pub index_once_in: u64,
 }
 
@@ -60,7 +59,7 @@ impl Focus {
         Focus::ALL[usize::try_from(drawn).expect("it is below seven")]
     }
 
-    /// Adds the faults to a seed without which there would be little to see.
+    /// Enables the faults that this focus needs.
     pub fn suit(self, swarm: &mut Swarm) {
         swarm.splits |= self == Focus::Splits;
         swarm.transfers |= matches!(self, Focus::Splits | Focus::Transactions | Focus::Expiry);
@@ -68,7 +67,7 @@ impl Focus {
         swarm.stalls |= self == Focus::Indexes;
         swarm.isolation |= matches!(self, Focus::Indexes | Focus::Trimming);
         if self == Focus::Transactions {
-            // Coordinators have to outlive others' patience.
+            // Coordinators must outlive the participants' timeouts.
             (swarm.fault_pause_ns, swarm.mass_crashes) = (800_000_000, false);
         }
         if self == Focus::Zones {

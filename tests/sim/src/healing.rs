@@ -1,13 +1,13 @@
-//! Tells when the cluster has got over a damaged or lost disk, so that another one may be harmed.
+//! Detects recovery from a corrupt or lost disk, after which another may be hit.
 //!
-//! Replacing members is the work of the control plane. This file only looks at what cores hold.
+//! This module only observes; the control plane replaces members.
 
 use crate::cluster::{Catalogue, Command, Core, CoreAddr, HostedReplica, ReplicaLocation, ReplicaState};
 use crate::disk_damage::{DiskDamage, DiskDamageKind};
 use crate::world::World;
 use std::collections::BTreeMap;
 
-/// The newest copy that can be seen of each partition in the catalogue.
+/// The most advanced visible replica of each partition in the catalogue.
 fn newest<C: Core>(world: &World<C>, catalogue: &Catalogue) -> BTreeMap<usize, ReplicaState> {
     let mut newest: BTreeMap<usize, ReplicaState> = BTreeMap::new();
     let replicas = world.cores().flat_map(|(_, core)| core.replicas());
@@ -20,7 +20,7 @@ fn newest<C: Core>(world: &World<C>, catalogue: &Catalogue) -> BTreeMap<usize, R
     newest
 }
 
-/// Ends the harm of a node if nothing is left of it.
+/// Clears a node's damage record once it is repaired.
 pub fn look<C: Core>(world: &mut World<C>, catalogue: &Catalogue) {
     match world.harm {
         Some(DiskDamage { node, kind: DiskDamageKind::Pages(number) }) => look_for_rot(world, node, number),
@@ -31,11 +31,10 @@ pub fn look<C: Core>(world: &mut World<C>, catalogue: &Catalogue) {
     }
 }
 
-/// Looks whether every group has fresh members in the place of those that are lost.
+/// Checks whether every group has replaced its lost members.
 ///
-/// All members must know that this was chosen. While only a leader knows, the members from before the change are still
-/// needed, and one of them is gone. A log replica on a node of one core does not count: it may have to make room for
-/// the copy, and then its group has two voters.
+/// All members must know that the change was chosen; until then the old members are needed, and one is gone. A log
+/// replica on a single-core node does not count: it may be dropped for the full replica, leaving two voters.
 fn look_for_fresh<C: Core>(world: &mut World<C>, catalogue: &Catalogue, node: usize) {
     let newest = newest(world, catalogue);
     let is_whole = |(partition, copy): (&usize, &ReplicaState)| {
@@ -74,7 +73,7 @@ fn is_gone<C: Core>(world: &World<C>, partition: usize, descriptor: &ReplicaLoca
     descriptor.incarnation != world.incarnation(descriptor.place.node) || is_harmed && is_forgotten()
 }
 
-/// Makes a node check all its pages, until it finds no damage and all its members are whole.
+/// Scrubs a node until its pages and replicas are intact.
 fn look_for_rot<C: Core>(world: &mut World<C>, node: usize, number: u64) {
     let places: Vec<CoreAddr> = world.shape.places().filter(|place| place.node == node).collect();
     let is_whole = |place: &CoreAddr| {

@@ -1,7 +1,7 @@
-//! Faults in the moment in which a leader proposes to split its partition.
+//! Faults injected just as a leader proposes a split.
 //!
-//! If they meet the leader, the next one may or may not find that proposal, and may propose a split of its own. If they
-//! meet another member, it may miss the split.
+//! If they hit the leader, its successor may miss the proposal and propose another split. If they hit a follower, it
+//! may miss the split.
 
 use crate::cluster::Core;
 use crate::faults::{Fault, inflict};
@@ -10,7 +10,7 @@ use crate::world::World;
 
 /// One in this many splits is interrupted.
 const INTERRUPTED_ONCE_IN: u64 = 3;
-/// A node ends within this time: before, while or after it writes that there is a split.
+/// The node crashes within this time: before, while or after it logs the split.
 const ENDS_NS_MAX: u64 = 2_000_000;
 
 impl<C: Core> World<C> {

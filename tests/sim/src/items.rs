@@ -1,7 +1,6 @@
-//! Items of the clients' table in seeds in which tables do more than keep items: they have real keys, and attributes by which
-//! indexes find them.
+//! Items for seeds with table features, with real keys and index attributes.
 //!
-//! Whoever writes an item leaves a mark in it, so each version of an item tells who has made it.
+//! Each version of an item carries its writer's id.
 
 use evenkeel_model::catalogue::TableFeatures;
 use evenkeel_model::catalogue::features::{Expiry, GlobalIndex, IndexStatus, LocalIndex, Stream, StreamView};
@@ -12,7 +11,7 @@ use evenkeel_model::{
     TableId,
 };
 
-/// The number that clients count with.
+/// The counter attribute.
 pub const VALUE: &str = "value";
 /// Who has written the item last.
 pub const MARK: &str = "mark";
@@ -130,7 +129,7 @@ pub fn index(number: usize) -> GlobalIndex {
     }
 }
 
-/// What identifies items of the clients' table.
+/// The key schema of the clients' table.
 pub fn schema() -> KeySchema {
     KeySchema { partition: attribute(ID, KeyType::S), sort: Some(attribute(AT, KeyType::N)) }
 }
@@ -151,7 +150,7 @@ pub fn group(value: i64) -> Option<NamedAttribute> {
     (value % LONER_EVERY != 0).then(|| (GROUP, AttributeValue::S((value % GROUPS).to_string())))
 }
 
-/// Who writes an item.
+/// The writer id attribute.
 pub fn mark(mark: u64) -> NamedAttribute {
     (MARK, number(mark))
 }

@@ -1,4 +1,4 @@
-//! The successive lives of one core: what it runs on, and what a crash leaves of it.
+//! One core across restarts: its runtime, its disk, and what survives a crash.
 
 use crate::archives::Archive;
 use crate::cluster::{Core, CoreAddr, Outbox, Shape, Start};
@@ -16,7 +16,7 @@ const USUAL_NS: std::ops::Range<u64> = 60_000..400_000;
 /// A slow disk is this much slower.
 const SLOWNESS: u64 = 100;
 
-/// How a life ends.
+/// The kind of crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Crash {
     /// Only the process ends: unsynced writes are still there.
@@ -25,14 +25,14 @@ pub enum Crash {
     PowerCut,
 }
 
-/// A core of a machine, through its lives.
+/// A core's state across restarts.
 pub(crate) struct Slot<C: Core> {
     pub place: CoreAddr,
     /// The core, while it lives.
     pub core: Option<C>,
-    /// The number of its life, from 1; a completion of the disk belongs to the life that asked for it.
+    /// The start count, from 1. A disk completion belongs to the start that submitted it.
     pub life: u32,
-    /// How many lives it has had since its disk was empty.
+    /// Starts since its disk was empty.
     lives: u32,
     pub disk: MemoryDisk,
     /// The copy of the disk that may be restored later.
@@ -49,37 +49,36 @@ pub(crate) struct Slot<C: Core> {
     pub wake_at: Option<u64>,
     /// The number of the next operation of the disk that has no time of completion yet.
     timed: u64,
-    /// An append of this life that is damaged without anybody knowing. Until others behind it are durable, no
-    /// start could find out.
+    /// A silently corrupted append since the last start. Recovery can detect it only once later appends are durable.
     damaged: Option<usize>,
     seen: Coverage,
     watch: PromiseChecker,
 }
 
-/// Everything that a core's life begins with.
+/// The start parameters of a core.
 pub(crate) struct BootParameters<'a> {
     pub shape: &'a Rc<Shape>,
     pub seed: u64,
-    /// For each node, how many others were in its place before.
+    /// The incarnation of each node.
     pub incarnations: &'a [u32],
     /// Whether its node says which one it has replaced.
     pub announces: bool,
-    /// Whether it must start without rotten frames.
+    /// Whether it must start without corrupt frames.
     pub salvages: bool,
     /// What all cores of its node share.
     pub node: &'a NodeState,
-    /// What metadata servers hear.
+    /// The route updates that metadata servers receive.
     pub news: RouteUpdates,
     pub archive: &'a Option<Archive>,
     /// The time on the machine's clocks.
     pub local_ns: u64,
     pub wall_ahead_ns: i64,
-    /// The mistakes that it makes.
+    /// The enabled mutants.
     pub mutants: &'static [Mutant],
 }
 
 impl<C: Core> Slot<C> {
-    /// A core that has not lived yet, on an empty disk.
+    /// An unstarted core with an empty disk.
     pub fn new(place: CoreAddr, seen: &Coverage, watch: &PromiseChecker) -> Slot<C> {
         Slot {
             place,
@@ -102,7 +101,7 @@ impl<C: Core> Slot<C> {
         }
     }
 
-    /// Begins the next life.
+    /// Starts the core.
     pub fn start(&mut self, birth: &BootParameters<'_>) {
         assert!(self.core.is_none(), "a core lives once at a time");
         (self.life, self.lives) = (self.life + 1, self.lives + 1);
@@ -131,7 +130,7 @@ impl<C: Core> Slot<C> {
         }));
     }
 
-    /// Ends the life: the tasks are gone, and some sectors of the writes under way.
+    /// Crashes the core, losing its tasks and some sectors of in-flight writes.
     pub fn crash(&mut self, crash: Crash, random: &mut Random) {
         self.runtime.stop();
         (self.core, self.damaged) = (None, None);
@@ -143,7 +142,7 @@ impl<C: Core> Slot<C> {
         };
     }
 
-    /// Ends the life, and the disk with it.
+    /// Stops the core and wipes its disk.
     pub fn empty(&mut self) {
         self.runtime.stop();
         (self.core, self.damaged, self.lives) = (None, None, 0);
@@ -151,7 +150,7 @@ impl<C: Core> Slot<C> {
         self.disk = empty_disk();
     }
 
-    /// Takes note that the next append is damaged.
+    /// Records that the next append is damaged.
     pub fn damages_next_append(&mut self) {
         self.damaged = Some(self.disk.append_count());
     }
@@ -187,7 +186,7 @@ fn empty_disk() -> MemoryDisk {
     disk
 }
 
-/// Which sectors of a write under way have reached the disk.
+/// Which sectors of a write in progress have reached the disk.
 #[derive(Clone, Copy)]
 enum PersistedSectors {
     All,

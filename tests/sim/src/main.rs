@@ -1,7 +1,7 @@
-//! `evenkeel-sim`: runs seeds of the simulator from the command line.
+//! `evenkeel-sim`: runs simulator seeds.
 //!
-//! Exit status: 0 no seed failed, 1 a promise was broken (printed last) or, in a range, a required event
-//! never happened, 2 called wrongly.
+//! Exit status: 0 on success; 1 on a violation (printed last), or if a range missed a required event; 2 on a usage
+//! error.
 
 use clap::Parser;
 use evenkeel_sim::Plan;

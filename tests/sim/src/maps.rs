@@ -1,7 +1,7 @@
-//! Checks what metadata servers know.
+//! Checks the route maps of metadata servers.
 //!
-//! While things go wrong, no map may have a partition that the catalogue never had. When all is calm, each map has to
-//! say what the catalogue and the leaders of all groups say.
+//! During faults, no map may contain a partition that the catalogue never had. After healing, each must match the
+//! catalogue and all leaders.
 
 use crate::cluster::{Catalogue, Core, CoreAddr, ReplicaLocation, ReplicaState, Table};
 use crate::convergence;
@@ -10,7 +10,7 @@ use crate::world::World;
 use evenkeel_model::{NodeStatus, TableId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What somebody says of the whole cluster.
+/// One component's view of the cluster.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct ClusterView {
     /// The tables, as in a [`Catalogue`].
@@ -28,13 +28,13 @@ pub struct LocatedPartition {
     pub generation: u32,
     /// Its least encoded key.
     pub lower: Vec<u8>,
-    /// The least encoded key behind it.
+    /// Its exclusive upper bound.
     pub upper: Option<Vec<u8>>,
     /// The ballot of its leader.
     pub ballot: Ballot,
     /// The core that leads it.
     pub leader: Option<CoreAddr>,
-    /// The places of its members, how many nodes were there before, and whether the member keeps only the log.
+    /// Each member's shard address, incarnation, and whether it is a log replica.
     pub members: BTreeSet<(CoreAddr, u32, bool)>,
 }
 
@@ -56,7 +56,7 @@ pub fn are_true<C: Core>(world: &World<C>, catalogue: &Catalogue) -> bool {
     truth.is_some_and(|truth| maps(world).all(|(_, map)| map == truth))
 }
 
-/// What is wrong on maps, in words for a person.
+/// Describes the errors in the maps.
 pub fn describe<C: Core>(world: &World<C>, catalogue: &Catalogue) -> Vec<String> {
     let Some(truth) = truth(world, catalogue) else { return Vec::new() };
     let wrong = |(place, map): (CoreAddr, ClusterView)| {
@@ -72,7 +72,7 @@ fn maps<C: Core>(world: &World<C>) -> impl Iterator<Item = (CoreAddr, ClusterVie
     world.cores().filter_map(|(place, core)| Some((place, core.map()?)))
 }
 
-/// What maps have to say; nothing while some group has no leader.
+/// The expected map, or `None` while a group has no leader.
 fn truth<C: Core>(world: &World<C>, catalogue: &Catalogue) -> Option<ClusterView> {
     let copies = convergence::copies(world);
     let leaders: BTreeMap<usize, &(CoreAddr, ReplicaState)> =

@@ -12,7 +12,7 @@ use std::mem::discriminant;
 /// Most runs that may be spent on this.
 const RUNS_MAX: u32 = 300;
 
-/// The smallest plan that was found to fail as `plan` does, and how it fails; nothing if `plan` passes.
+/// The smallest plan that was found to fail as `plan` does, and how it fails; `None` if `plan` passes.
 pub fn minimise<C: Core>(plan: &Plan) -> Option<(Plan, Failure)> {
     let quiet = Plan { tracing: false, ..plan.clone() };
     let failure = *run::<C>(&quiet).err()?;

@@ -1,4 +1,4 @@
-//! The mistakes that the simulator must find when they are switched on, one at a time.
+//! The mutants that the simulator must detect, one at a time.
 
 use crate::Plan;
 use crate::client::OLDER_ANSWER_TAKEN;
@@ -14,17 +14,16 @@ use evenkeel_node_service::mutants as service;
 use evenkeel_partition::mutants as partition;
 use evenkeel_storage::mutants as storage;
 
-/// A mistake, its trap in the design's list, and a seed that finds it. That seed is tried first, so that the
-/// usual test is short.
+/// A mutant, its trap number in the design, and a seed that detects it. That seed runs first, to keep the test short.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
     /// The trap's number; 0 if it is none of these.
     pub trap: u8,
-    /// What goes wrong.
+    /// The mutant.
     pub mutant: [Mutant; 1],
     /// A seed that shows it.
     pub seed: u64,
-    /// If it shows only where tables do more than keep items: what such a run must have much of.
+    /// The required focus, if it needs table features.
     pub focus: Option<Focus>,
     /// The scenario in which it shows most often, if ordinary seeds seldom show it.
     pub scenario: Option<Scenario>,
@@ -35,7 +34,7 @@ pub struct Row {
 }
 
 impl Row {
-    /// A run with this mistake.
+    /// A run with this mutant.
     pub fn plan(&'static self, seed: u64) -> Plan {
         Plan {
             mutants: &self.mutant,

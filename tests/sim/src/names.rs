@@ -1,4 +1,4 @@
-//! What the simulator calls cores, members, partitions and tables, and what the cluster calls them.
+//! Converts between simulator and cluster ids of cores, members, partitions and tables.
 
 use crate::cluster::{self, REPLICAS, ReplicaLocation as Sitting, Shape};
 use crate::items::INDEXES;
@@ -13,18 +13,18 @@ const NODES_MAX: u32 = 16;
 /// The number of the ledger of transactions. Those of global indexes are greater, and of all other tables less.
 pub const LEDGER_TABLE: u32 = 1_000;
 
-/// A place of the cluster, under the number of the node that is or was there.
+/// The shard address of a core in this incarnation.
 pub fn place(place: cluster::CoreAddr, incarnation: u32) -> ShardAddr {
     let node = u32::try_from(place.node).expect("few nodes") + 1 + NODES_MAX * incarnation;
     ShardAddr { node: NodeId(node), shard: ShardId(u16::try_from(place.core).expect("few cores")) }
 }
 
-/// Which place of the simulator that is, whoever is or was there.
+/// The simulated core of a shard address, of any incarnation.
 pub fn there(place: ShardAddr) -> cluster::CoreAddr {
     cluster::CoreAddr { node: node_number(place.node).0, core: usize::from(place.shard.0) }
 }
 
-/// The place of a node, and how many were there before it.
+/// A node's position and incarnation.
 pub fn node_number(node: NodeId) -> (usize, u32) {
     (((node.0 - 1) % NODES_MAX) as usize, (node.0 - 1) / NODES_MAX)
 }
@@ -46,7 +46,7 @@ pub fn partition_number(id: PartitionId) -> usize {
     usize::try_from(id.0).expect("few ids are given")
 }
 
-/// What a partition is of its table.
+/// A partition's table and key range.
 pub fn part(row: &PartitionRow) -> Part {
     Part {
         table: row.table.0,
@@ -100,7 +100,7 @@ pub fn address(shape: &Shape, id: NodeId) -> NodeAddress {
     }
 }
 
-/// The members that the catalogue is founded with, and whose places a configuration names.
+/// The catalogue's initial members, as configured.
 pub fn catalogue_replicas(incarnations: &[u32]) -> Vec<ReplicaDescriptor> {
     let descriptor = |(node, &incarnation): (usize, &u32)| ReplicaDescriptor {
         member: MemberId(u32::try_from(node).expect("few nodes") + 1),

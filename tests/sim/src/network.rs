@@ -43,12 +43,12 @@ impl Network {
         self.cut.insert((from, to));
     }
 
-    /// Mends one direction.
+    /// Heals one direction.
     pub fn repair(&mut self, from: End, to: End) {
         self.cut.remove(&(from, to));
     }
 
-    /// Mends everything.
+    /// Heals all links.
     pub fn heal(&mut self) {
         self.cut.clear();
     }
@@ -64,7 +64,7 @@ impl Network {
         if random.below(MILLION) < swarm.drop {
             return Delivery::Lost;
         }
-        // A client's stream carries each frame once; links between cores begin anew and repeat themselves.
+        // Client streams deliver once; links between cores reconnect and resend.
         let streamed = from == End::Clients || to == End::Clients;
         let twice = !streamed && random.below(MILLION) < swarm.duplicate;
         let mut delay_ns = || {

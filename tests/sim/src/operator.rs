@@ -1,7 +1,6 @@
-//! The operator of the simulated cluster. It asks the control plane for tables and splits, reads the catalogue, and
-//! switches off nodes that were drained.
+//! The simulated operator: requests tables and splits, reads the catalogue, and shuts down drained nodes.
 //!
-//! What it asks for may get lost, so it looks again and asks again.
+//! Requests may be lost, so it polls and retries.
 
 use crate::cluster::{
     CLIENTS_TABLE, Catalogue, Command, Core, CoreAddr, PlannedPartition, RESTORED_TABLE, ReplicaLocation,
@@ -14,7 +13,7 @@ use evenkeel_model::catalogue::features::IndexStatus;
 use evenkeel_model::{NodeStatus, TableId};
 use evenkeel_wire::message::NodeChange;
 
-/// Interval between its looks at the catalogue.
+/// The catalogue poll interval.
 pub const OPERATOR_EVERY_NS: u64 = 50_000_000;
 
 /// Time until another node comes in the place of one that was switched off.
@@ -25,7 +24,7 @@ const SWITCHED_OFF_NS: u64 = 500_000_000;
 pub struct Operator {
     /// What the catalogue said last.
     catalogue: Catalogue,
-    runs_gc: bool,
+    is_cleaning_up: bool,
     /// How many partitions a table gets by splits at most.
     splits_max: usize,
     /// The node that is to be emptied, and stays switched on.
@@ -38,7 +37,7 @@ impl Operator {
         Operator { splits_max, ..Operator::default() }
     }
 
-    /// Reads the catalogue, if that is possible now, and asks for what is not as it should be.
+    /// Reads the catalogue if possible, and requests any missing changes.
     pub fn look<C: Core>(&mut self, world: &mut World<C>) {
         let Some(found) = world.cores().find_map(|(_, core)| core.catalogue()) else { return };
         for table in found.tables.keys().filter(|table| !self.catalogue.tables.contains_key(*table)) {
@@ -55,7 +54,7 @@ impl Operator {
             world.order(Command::MakeTable { table: CLIENTS_TABLE });
         }
         let others = found.tables.iter().filter(|(table, state)| !stays(**table) && state.is_ready);
-        for (&table, _) in others.filter(|_| self.runs_gc) {
+        for (&table, _) in others.filter(|_| self.is_cleaning_up) {
             world.order(Command::DeleteTable { table });
         }
         self.see_to_drained(world, &found);
@@ -70,8 +69,7 @@ impl Operator {
         self.catalogue = found;
     }
 
-    /// Switches nodes off that were drained and are empty, and removes them; others come in their place. In the end all
-    /// nodes keep what they have.
+    /// Shuts down, removes and replaces drained nodes. At the end of the run, drains are cancelled.
     fn see_to_drained<C: Core>(&self, world: &mut World<C>, found: &Catalogue) {
         for (&(node, incarnation), &life) in &found.nodes {
             if self.emptied == Some(node) && incarnation == world.incarnation(node) {
@@ -86,7 +84,7 @@ impl Operator {
             if incarnation != world.incarnation(node) {
                 // Until its number is given up, new tables may wait for it.
                 world.order(Command::ChangeNode { node, incarnation, change: NodeChange::Remove });
-            } else if self.runs_gc {
+            } else if self.is_cleaning_up {
                 world.order(Command::ChangeNode { node, incarnation, change: NodeChange::KeepOn });
             } else if world.harm.is_none() && is_empty(world, found, node) {
                 world.seen.note("drained node switched off");
@@ -99,7 +97,7 @@ impl Operator {
     /// back, and keeps the group's row to drop it then.
     fn remove_lost_majorities<C: Core>(&self, world: &mut World<C>) {
         let partitions = self.catalogue.partitions.values();
-        for planned in partitions.filter(|planned| self.runs_gc && self.is_orphan(planned)) {
+        for planned in partitions.filter(|planned| self.is_cleaning_up && self.is_orphan(planned)) {
             let is_lost = |descriptor: &&ReplicaLocation| {
                 descriptor.incarnation != world.incarnation(descriptor.place.node)
             };
@@ -119,7 +117,7 @@ impl Operator {
 
     /// From now on only the clients' table may stay.
     pub fn run_gc(&mut self) {
-        self.runs_gc = true;
+        self.is_cleaning_up = true;
     }
 
     /// Has a node drained, which stays switched on.
@@ -127,7 +125,7 @@ impl Operator {
         self.emptied = Some(node);
     }
 
-    /// Whether no group counts on a node.
+    /// Whether no group relies on a node.
     pub fn is_free(&self, node: usize) -> bool {
         is_free(&self.catalogue, node)
     }
@@ -170,7 +168,7 @@ impl Operator {
             .any(|planned| planned.is_splitting && planned.members.iter().any(|descriptor| descriptor.is_log))
     }
 
-    /// What the catalogue said last, in words for a person.
+    /// Describes the last catalogue read.
     pub fn describe(&self) -> String {
         let Catalogue { tables, partitions, .. } = &self.catalogue;
         let those = |is_meant: &dyn Fn(&PlannedPartition) -> bool| -> Vec<usize> {
@@ -195,13 +193,13 @@ fn stays(table: u32) -> bool {
     table == CLIENTS_TABLE || table == RESTORED_TABLE || is_hidden(table)
 }
 
-/// Whether no group counts on a node.
+/// Whether no group relies on a node.
 fn is_free(found: &Catalogue, node: usize) -> bool {
     let mut descriptors = found.partitions.values().flat_map(|planned| &planned.members);
     descriptors.all(|descriptor| descriptor.place.node != node)
 }
 
-/// Whether no group counts on a node, and it holds nothing.
+/// Whether no group relies on a node, and it holds nothing.
 fn is_empty<C: Core>(world: &World<C>, found: &Catalogue, node: usize) -> bool {
     let mut places = world.shape.places().filter(|place| place.node == node);
     let holds_nothing = |place| {

@@ -1,4 +1,4 @@
-//! The real implementation: each core runs `node/node` on its own engine, observed by the checkers.
+//! The real implementation: each core runs `node/service` on its own engine, observed by the checkers.
 
 mod catalogue_reader;
 mod commands;
@@ -49,12 +49,11 @@ use std::time::Duration;
 const GENERATION: Generation = Generation(1);
 /// Fewer than usual: links are seldom cut in one direction for long enough to reach ten.
 const BLOCKED_PROBES_MAX: u8 = 4;
-/// Hardly more than one item in a piece, so that copies take several.
+/// About one item per chunk, so that snapshots need several.
 const PIECE_BYTES: usize = 1;
-/// Short enough for a few marks of each partition in a run.
+/// Short enough for a few consistency points per partition and run.
 const MARK_INTERVAL_NS: u64 = 1_000_000_000;
-/// Bytes of a segment, of a frame and of tables in memory if tables have indexes: what an index takes at once stands in one
-/// entry.
+/// Segment, frame and memtable bytes with indexes: an index batch must fit in one entry.
 const WITH_INDEXES: (u64, usize, u64) = (128 * 1024, 96 * 1024, 256 * 1024);
 /// Fast enough for a scrub within a second.
 const SCRUB_BYTES_PER_SECOND: u64 = 4 << 20;
@@ -64,7 +63,7 @@ type Local = Partition<MemoryDisk, TestRuntime>;
 type LocalEngine = Engine<MemoryDisk, TestRuntime>;
 type LocalShard = Shard<MemoryDisk, TestRuntime>;
 
-/// One life of a core.
+/// A core running the production code, from start to crash.
 pub struct Replicas {
     at: cluster::CoreAddr,
     own: ShardAddr,
@@ -74,9 +73,9 @@ pub struct Replicas {
     node: Rc<OnceCell<Rc<Node>>>,
     /// What is wrong with the disk.
     damage: Rc<RefCell<Option<String>>>,
-    /// The scrub that is under way, and the last one that has found no damage.
+    /// The scrub that is in progress, and the last one that has found no damage.
     scrubs: Rc<Cell<(Option<u64>, Option<u64>)>>,
-    /// How far others' logs have come, as this core was told.
+    /// The reported WAL positions of peers.
     told: RefCell<BTreeMap<ShardAddr, u64>>,
     /// The nodes that have sent replication messages.
     linked: RefCell<BTreeSet<NodeId>>,
@@ -89,7 +88,7 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// Runs a seed on them. All that this takes is compiled here, once for every program that does it.
+    /// Runs a seed. Not generic, so that the simulator is compiled once for all callers.
     ///
     /// # Errors
     /// If a promise is broken.
@@ -137,7 +136,7 @@ fn config(place: ShardAddr, shape: &Shape, keeps_archive: bool) -> EngineConfig 
 fn core_config(own: ShardAddr, way: ObservedOutbox) -> CoreConfig {
     let mut config = CoreConfig::new(own, Rc::new(way));
     (config.tail_bytes_max, config.copy_tail_bytes_max) = (2 * 1024, 8 * 1024);
-    // Some nodes help others from their logs, some with copies.
+    // Some nodes catch followers up from the WAL, others by snapshot.
     config.read_back_bytes = if own.node.0.is_multiple_of(2) { 256 * 1024 } else { 0 };
     config.settings.blocked_probes_max = BLOCKED_PROBES_MAX;
     config.piece_bytes = PIECE_BYTES;
@@ -146,7 +145,7 @@ fn core_config(own: ShardAddr, way: ObservedOutbox) -> CoreConfig {
     config
 }
 
-/// Reads the log, without its rotten frames if that is allowed.
+/// Reads the log, without its corrupt frames if that is allowed.
 async fn open_engine(start: &Start<Envelope>, own: ShardAddr) -> Result<(LocalEngine, Recovery), OpenError> {
     let Start { shape, outbox, disk, runtime, salvages, archive, .. } = start;
     let config = config(own, shape, archive.is_some());
@@ -340,14 +339,14 @@ impl Core for Replicas {
         let Some(node) = self.node.get() else { return Vec::new() };
         self.notice(&node.shard);
         node.note_cuts();
-        // Members on an older copy no longer answer for what they hold.
+        // Replicas on a stale disk image are not checked.
         let partitions = node.shard.partitions().into_iter().filter(|_| !self.is_old);
         partitions.filter_map(|partition| self.state(&node.shard, &partition)).collect()
     }
 }
 
 impl Replicas {
-    /// Scrubs everything, unless a scrub is under way.
+    /// Scrubs everything, unless a scrub is in progress.
     fn scrub(&self, number: u64) {
         let Some(engine) = self.node.get().map(|node| node.engine.clone()) else { return };
         let (in_flight, found) = self.scrubs.get();
@@ -381,7 +380,7 @@ impl Replicas {
         if partition.is_removed() || !configuration.contains(member) {
             return None;
         }
-        // After a split the halves are checked, and nobody answers for the whole any more.
+        // After a split, only the children are checked.
         if partition.is_split() && !partition.serves() {
             return None;
         }

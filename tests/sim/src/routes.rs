@@ -4,18 +4,18 @@ use crate::cluster::{CLIENTS_TABLE, Catalogue, Shape};
 use crate::names::is_hidden;
 use std::collections::BTreeSet;
 
-/// What a partition is of its table, for all its life.
+/// A partition's immutable identity and key range.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Part {
     /// The identity of the table, which may be gone.
     pub table: u64,
-    /// Names this life of the partition.
+    /// Its generation.
     pub generation: u32,
     /// Its least encoded key.
     pub lower: Vec<u8>,
-    /// The least encoded key behind it; nothing if there is none.
+    /// Its exclusive upper bound, if any.
     pub upper: Option<Vec<u8>>,
-    /// The partition of which it is a half.
+    /// Its parent partition.
     pub parent: Option<usize>,
 }
 
@@ -47,7 +47,7 @@ impl Routes {
     /// What the catalogue says of the clients' table. It is empty as long as there is no such table.
     ///
     /// # Errors
-    /// If some key has no owner, or two, in words for a person.
+    /// If some key has no owner, or two, as text.
     pub fn read(shape: &Shape, catalogue: &Catalogue) -> Result<Routes, String> {
         let Some(table) = catalogue.tables.get(&CLIENTS_TABLE) else { return Ok(Routes::default()) };
         let parts = parts_of(catalogue, table.id);
@@ -93,10 +93,9 @@ impl Routes {
     }
 }
 
-/// The partitions of a table, in the order of their keys.
+/// A table's partitions in key order.
 ///
-/// The catalogue may have changed while it was read, so a partition may be listed beside its halves. These have greater
-/// numbers, and so has whatever came of them.
+/// The catalogue read is not atomic, so a parent may appear with its descendants, which have greater ids.
 fn parts_of(catalogue: &Catalogue, table: u64) -> Vec<(usize, &Part)> {
     let planned = catalogue.partitions.iter().map(|(partition, planned)| (*partition, &planned.part));
     let all: Vec<(usize, &Part)> = planned.filter(|(_, part)| part.table == table).collect();

@@ -1,15 +1,13 @@
-//! One seed from beginning to end.
+//! Runs one seed.
 //!
-//! *Safety*: clients work while faults come and go, until there have been enough operations and crashes.
-//! Requests may fail, but no answer may be wrong. *Liveness*: everything is healed, and within a bounded time
-//! each partition must take a write, each key a read, the groups must be as the catalogue says, the copies must be
-//! equal, and metadata servers must know where everything is. Then the history is judged.
+//! *Safety*: clients run under faults until there are enough operations and crashes. Requests may fail, but no response
+//! may be wrong. *Liveness*: within a deadline after healing, each partition must accept a write and each key a read,
+//! groups must match the catalogue, replicas must be equal, and route maps current. Then the history is checked.
 //!
-//! In some seeds tables do more than keep items; then all that follows from these is compared too (`duties`). In others
-//! an archive is kept, and compared with what partitions have held (`archive`).
+//! Some seeds also check table features (`duties`) or the archive (`archive`).
 //!
-//! Faults also undo each other's effects: a member that has missed something learns it when its leader is gone for a
-//! moment. So some seeds end with *rain*: messages get lost, and nothing else is wrong.
+//! Faults can mask each other: a lagging member catches up when its leader briefly fails. So some seeds end with a
+//! phase of message loss only.
 
 mod archive;
 mod disaster;
@@ -55,29 +53,29 @@ const LIVENESS_NS_MAX: u64 = 60_000_000_000;
 /// How long it may take until every group is as it should be. A node has to be down for a while before its members are
 /// replaced, and what has failed often is tried again only after a pause.
 const SETTLED_NS_MAX: u64 = 180_000_000_000;
-/// How long it may take until every metadata server knows what leaders say. What was lost is told again after half a
-/// second, or found by comparing maps every 5 s; but some of the cores that are asked in turn may have left.
+/// Timeout for route maps to converge. Lost updates are resent after 0.5 s or found by comparing maps every 5 s, but
+/// some polled cores may have left.
 const TOLD_NS_MAX: u64 = 30_000_000_000;
-/// How often maps are looked at while things go wrong.
+/// Interval of map checks during faults.
 const MAPS_EVERY_NS: u64 = 20 * OPERATOR_EVERY_NS;
 /// One seed in this many waits until nothing provisional is left either.
 const PATIENT_EVERY: u64 = 50;
-/// How long that may take. Nodes that have stumbled often must work well for minutes before they get members back.
+/// The timeout for that. Flapping nodes must be healthy for minutes before they get replicas back.
 const GC_NS_MAX: u64 = 1_200_000_000_000;
-/// One seed in this many ends with rain, if it has nodes to spare.
+/// One seed in this many ends with a message-loss phase, if it has spare nodes.
 const RAINY_EVERY: u64 = 10;
-/// How many messages in a million get lost then. Cores hardly ever lose each other's support by that.
+/// The loss rate in that phase, in ppm. It rarely costs a core its peers' support.
 const RAIN: u64 = 100_000;
-/// The node that is emptied in the rain. Another one is in its zone.
+/// The node drained in that phase. Its zone has another.
 const EMPTIED: usize = 0;
-/// How long a process that has ended by itself is away.
+/// Restart delay after a process exits.
 const STARTED_AGAIN_NS: u64 = 100_000_000;
 /// Time until a node with a damaged disk is replaced.
 const REPLACED_NS: u64 = 50_000_000;
-/// How often copies are compared and leases counted.
+/// Interval of replica and lease checks.
 const LOOK_EVERY_STEPS: u64 = 64;
 
-/// What a seed showed.
+/// The result of a seed.
 #[derive(Clone, Debug)]
 pub struct Report {
     /// The seed.
@@ -105,7 +103,7 @@ pub struct Plan {
     pub seed: u64,
     /// Prints what happens.
     pub tracing: bool,
-    /// The mistakes that the cluster makes.
+    /// The enabled mutants.
     pub mutants: &'static [Mutant],
     /// The faults that are left out, by their number in the run.
     pub spared: BTreeSet<u64>,
@@ -117,13 +115,13 @@ pub struct Plan {
     pub clients_max: Option<u64>,
     /// How many partitions a table gets by splits at most.
     pub splits_max: Option<usize>,
-    /// Whether tables do more than keep items, also if they would not in this seed.
+    /// Forces table features on.
     pub has_features: bool,
-    /// What it has much of then, in place of what the seed draws.
+    /// Overrides the seed's focus.
     pub focus: Option<Focus>,
     /// Replaces the cluster size and the faults that the seed draws.
     pub scenario: Option<Scenario>,
-    /// Whether an archive is kept and a table made of it, also if that would not be so in this seed.
+    /// Forces archiving and a restore.
     pub archives: bool,
     /// Whether the run ends with the loss of the cluster, even if this seed would not.
     pub disaster: bool,
@@ -144,7 +142,7 @@ impl Plan {
 /// Runs a seed.
 ///
 /// # Errors
-/// If a promise is broken.
+/// If a guarantee is violated.
 pub fn run<C: Core>(plan: &Plan) -> Result<Report, Box<Failure>> {
     let seed = plan.seed;
     // After a panic nothing that the run has touched is used again.
@@ -230,11 +228,11 @@ struct Simulation<C: Core> {
     steps: u64,
     /// The content of each partition at each slot, and who held it first.
     contents: BTreeMap<(usize, u64), (u128, CoreAddr)>,
-    /// The content of each partition's tree at each mark, and the core that reported it first.
+    /// Each partition's tree hash at each consistency point, and the core that reported it first.
     marks: BTreeMap<(usize, u64), (u128, CoreAddr)>,
     /// The cores whose trees were compared with that.
     compared: BTreeSet<(usize, u64, CoreAddr)>,
-    /// What is looked at of the index that was filled last.
+    /// The check of the latest index backfill.
     filling: BackfillCheck,
     /// What the archive is asked for in the end.
     archived: Archived,
@@ -263,7 +261,7 @@ impl<C: Core> Simulation<C> {
         })
     }
 
-    /// Nothing goes wrong until the cluster is founded and the clients have their table.
+    /// Bootstraps the cluster and creates the clients' table, without faults.
     fn found(&mut self) -> Result<(), Violation> {
         let swarm = std::mem::replace(&mut self.world.swarm, Swarm::calm());
         self.world.after(OPERATOR_EVERY_NS, Occurrence::Operator);
@@ -294,7 +292,7 @@ impl<C: Core> Simulation<C> {
         Err(Violation::DoesNotCount { operations, crashes, after_s })
     }
 
-    /// Whether clients have worked for long enough. What tables do besides keeping items takes time, and few operations.
+    /// Whether the workload has run long enough. Table features need time rather than operations.
     fn have_worked(&self) -> bool {
         match self.world.shape.items {
             Some(_) => self.world.now_ns() >= features::BUSY_UNTIL_NS,
@@ -319,8 +317,8 @@ impl<C: Core> Simulation<C> {
         self.world.after(pause_ns, Occurrence::Fault);
     }
 
-    /// The phase of recovery: every partition takes a write, every key a read, every copy catches up, and nothing is
-    /// left of other tables.
+    /// The recovery phase: every partition accepts a write and every key a read, all replicas catch up, and other
+    /// tables are deleted.
     fn recover(&mut self) -> Result<(), Violation> {
         let has_steady_clocks = !self.world.swarm.wall_jumps;
         let is_patient = self.plan.seed % PATIENT_EVERY == 1 && has_steady_clocks;
@@ -341,7 +339,7 @@ impl<C: Core> Simulation<C> {
             self.clients.send_on_required_operation(key, Request::Get { consistency: Consistency::Strong });
         }
         self.until("a key cannot be read", LIVENESS_NS_MAX, are_idle)?;
-        // A partition is split once its lost copy is back, which may take as long as everything provisional.
+        // A split waits for the lost replica's replacement, which can take as long as the full cleanup.
         let may_split = |simulation: &Self| !simulation.operator.has_split_without_copy();
         self.until("a split waits for a copy", GC_NS_MAX, may_split)?;
         let is_settled = |simulation: &Self| convergence::is_settled(&simulation.world, &simulation.operator);
@@ -363,11 +361,11 @@ impl<C: Core> Simulation<C> {
             let is_tidy = |simulation: &Self| convergence::is_tidy(&simulation.world, &simulation.operator);
             self.until("something provisional is left", GC_NS_MAX, is_tidy)?;
         }
-        // While copies move, no other disk may turn out to be damaged.
+        // No other disk may be corrupt while replicas move.
         if is_rainy && self.world.harm.is_none() { self.empty_in_rain() } else { Ok(()) }
     }
 
-    /// Empties a node while messages get lost. Members that have missed that they were replaced must go too.
+    /// Drains a node under message loss. Members that missed their removal must be dropped too.
     fn empty_in_rain(&mut self) -> Result<(), Violation> {
         self.world.trace(|| format!("node {EMPTIED} is emptied in the rain"));
         self.world.swarm.drop = if self.plan.calm_network { 0 } else { RAIN };
@@ -395,7 +393,7 @@ impl<C: Core> Simulation<C> {
         Ok(())
     }
 
-    /// Lets the next event happen; yields whether it is time for a fault.
+    /// Lets the next event happen; returns whether it is time for a fault.
     fn step(&mut self) -> Result<bool, Violation> {
         self.steps += 1;
         let before_ns = self.world.now_ns();
@@ -481,7 +479,7 @@ impl<C: Core> Simulation<C> {
         self.world.watch.wrong().map_or(Ok(()), |wrong| Err(Violation::Wrong(wrong)))
     }
 
-    /// Compares a copy with what others held at the same slot.
+    /// Compares a replica with others at the same slot.
     fn compare(&mut self, other: CoreAddr, replica: &ReplicaState) -> Result<(), Violation> {
         let partition = replica.partition;
         self.note_part(replica);
@@ -513,7 +511,7 @@ impl<C: Core> Simulation<C> {
         Err(Violation::WordBroken { partition, member, place, acknowledged, promised, end, ballot })
     }
 
-    /// Judges what the clients saw.
+    /// Checks the client history.
     fn judge(&self) -> Result<(), Violation> {
         let history = self.clients.history();
         if let Some(unchosen) = reads::unchosen(history).into_iter().next() {

@@ -1,4 +1,4 @@
-//! A cluster of three nodes that keeps an archive, and in which a test says what happens. Nothing goes wrong besides.
+//! A scripted three-node cluster with an archive and no random faults.
 
 pub mod orphans;
 
@@ -28,15 +28,15 @@ use std::time::Duration;
 /// Keys of each of the first partitions. Keys are numbered through all of them.
 pub const KEYS: usize = 6;
 
-/// How long something is waited for that has to come true.
+/// Timeout for a condition.
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// Pause between two looks.
+/// The poll interval.
 const LOOK_PAUSE: Duration = Duration::from_millis(10);
-/// How long a client waits for an answer before it asks again.
+/// How long a client waits for a response before it asks again.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(50);
 /// Pause between orders that are repeated.
 const ORDER_PAUSE: Duration = Duration::from_millis(500);
-/// How often it asks.
+/// Maximum attempts per request.
 const ATTEMPTS_MAX: u32 = 2_000;
 
 /// The cluster, and its only client.
@@ -49,7 +49,7 @@ pub struct ScriptedCluster {
 }
 
 impl ScriptedCluster {
-    /// A cluster that makes these mistakes, with a table that has a partition for each node.
+    /// A cluster with these mutants, and a table with one partition per node.
     pub fn new(mutants: &'static [Mutant]) -> ScriptedCluster {
         ScriptedCluster::with_nodes(REPLICAS, true, mutants)
     }
@@ -135,13 +135,13 @@ impl ScriptedCluster {
         let (catalogue, key) = (self.operator.catalogue(), self.world.shape.encoded(key));
         let table = catalogue.tables[&CLIENTS_TABLE].id;
         let owns = |part: &Part| part.table == table && part.owns(&key);
-        // A partition may be listed beside its halves, whose numbers are greater.
+        // A parent may be listed with its children, whose ids are greater.
         let mut owners = catalogue.partitions.iter().filter(|(_, listed)| owns(&listed.part));
         let (partition, listed) = owners.next_back().expect("every key has an owner");
         (*partition, listed.part.clone())
     }
 
-    /// The copies of the partition that owns a key, the leader's first.
+    /// The replicas of a key's partition, leader first.
     pub fn copies(&self, key: usize) -> Vec<(CoreAddr, ReplicaState)> {
         self.copies_of(self.partition(key).0)
     }
@@ -160,7 +160,7 @@ impl ScriptedCluster {
         self.copies(key).first().filter(|(_, copy)| copy.serves).map(|(place, _)| *place)
     }
 
-    /// Whether three copies of a partition are level, and hold the same.
+    /// Whether three replicas are in sync and equal.
     pub fn is_level(&self, key: usize) -> bool {
         let copies = self.copies(key);
         let is_same = |(_, copy): &(CoreAddr, ReplicaState)| {
@@ -171,7 +171,7 @@ impl ScriptedCluster {
         copies.len() == REPLICAS && copies.iter().all(is_same)
     }
 
-    /// Sends a request to a node, and does not wait for the answer.
+    /// Sends a request to a node, and does not wait for the response.
     pub fn tell(&mut self, to: CoreAddr, key: usize, request: Request) {
         self.sequence += 1;
         self.send(to, 1, key, request);
@@ -197,7 +197,7 @@ impl ScriptedCluster {
         self.world.call(0, to, frame::open(request).expect("it was just encoded"));
     }
 
-    /// Asks whoever leads, until there is an answer.
+    /// Retries a request until the leader responds.
     fn ask(&mut self, key: usize, request: Request, expected: Kind) -> Frame {
         self.sequence += 1;
         for attempt in 1..=ATTEMPTS_MAX {
@@ -219,7 +219,7 @@ impl ScriptedCluster {
         self.ask(key, Request::Put { value }, Kind::Written);
     }
 
-    /// Writes a value under each key: its number, and this besides.
+    /// Writes each key's number plus `more`.
     pub fn write_all(&mut self, more: i64) {
         for (key, value) in (0..self.world.shape.key_count()).zip(more..) {
             self.write(key, value);
@@ -248,7 +248,7 @@ impl ScriptedCluster {
         self.until("that halves are there", |scene| scene.operator.settled().is_some());
     }
 
-    /// Has another copy of a partition lead.
+    /// Transfers the leadership of a key's partition.
     pub fn hand_over(&mut self, key: usize) {
         let ((partition, _), before) = (self.partition(key), self.leader(key));
         while self.leader(key).is_none_or(|now| Some(now) == before) {
@@ -259,7 +259,7 @@ impl ScriptedCluster {
         }
     }
 
-    /// Has a table made of what the clients' table holds.
+    /// Restores the clients' table into a new one.
     pub fn restore(&mut self) {
         let time_ns = self.wall_ns();
         while self.archive.cut().is_none() {
@@ -279,7 +279,7 @@ impl ScriptedCluster {
         items.is_some() && items == self.items(CLIENTS_TABLE)
     }
 
-    /// How many copies of each of its partitions there are at least that hold the same.
+    /// The minimum number of equal replicas among its partitions.
     pub fn restored_copies(&self) -> usize {
         let same = |partition| {
             let copies = self.copies_of(partition);
@@ -296,7 +296,7 @@ impl ScriptedCluster {
         own.map(|(partition, _)| *partition).collect()
     }
 
-    /// The items of a table; nothing if some of them cannot be read at the moment.
+    /// The items of a table; `None` if some of them cannot be read at the moment.
     fn items(&self, table: u32) -> Option<Vec<KeyAndImage>> {
         let mut items = Vec::new();
         for partition in self.partitions_of(table) {
@@ -307,7 +307,7 @@ impl ScriptedCluster {
         Some(items)
     }
 
-    /// Ends a node, which is away for a while.
+    /// Crashes a node for this long.
     pub fn crash(&mut self, node: usize, away: Duration) {
         self.world.crash(node, Crash::Kill, away.as_nanos() as u64);
     }
@@ -320,12 +320,12 @@ impl ScriptedCluster {
         }
     }
 
-    /// Mends all links.
+    /// Heals all links.
     pub fn join(&mut self) {
         self.world.network.heal();
     }
 
-    /// Changes the item of a key in one copy, as a bug would.
+    /// Silently changes an item in one replica.
     ///
     /// # Panics
     /// If the node is down.
@@ -335,13 +335,13 @@ impl ScriptedCluster {
         self.pass(Duration::from_secs(1));
     }
 
-    /// The members of a partition whose copies were found to be wrong.
+    /// The members of a partition found to diverge.
     pub fn found_wrong(&self, key: usize) -> Vec<u32> {
         let (partition, _) = self.partition(key);
         self.world.cores().flat_map(|(_, core)| core.found_wrong(partition)).collect()
     }
 
-    /// How often a copy on a node was replaced because it was wrong.
+    /// The number of divergent replicas repaired on a node.
     pub fn repaired(&self, at: CoreAddr) -> u64 {
         self.world.core(at).map_or(0, Replicas::repaired)
     }

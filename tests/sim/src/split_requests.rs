@@ -1,8 +1,7 @@
-//! Wishes to have partitions split where clients write, as leaders say them whose partitions take too much; and to have an
-//! index made or deleted.
+//! Generates split requests, as leaders of hot partitions do, and requests to create or delete an index.
 //!
-//! The control plane takes up a wish only if nothing else is being done with the partition, so there are many more of
-//! them than splits.
+//! The control plane accepts a split only if no other operation runs on the partition, so requests far outnumber
+//! splits.
 
 use crate::cluster::{CLIENTS_TABLE, Catalogue, Command, Core, Shape, Table};
 use crate::items::INDEXES;
@@ -12,16 +11,16 @@ use crate::world::World;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// One in this many looks of the operator brings a wish.
+/// One operator poll in this many requests a split.
 const REQUEST_ONCE_IN: u64 = 4;
-/// The same where tables do more than keep items. There must be something to take over when a partition is split.
+/// The same with table features, so that children have state to inherit.
 const LATER_REQUEST_ONCE_IN: u64 = 8;
-/// As many keys are used more than others.
+/// The number of hot keys.
 const HOT_KEYS: u64 = 2;
-/// How long after a wish a table is deleted at most, if it is not the clients'.
+/// Maximum delay from a split request to the deletion of its table, unless it is the clients'.
 const DELETED_NS_MAX: u64 = 50_000_000;
 
-/// Says a wish now and then. Each table gets at most `splits_max` partitions more than it began with.
+/// Occasionally requests a split, up to `splits_max` extra partitions per table.
 pub fn wish<C: Core>(world: &mut World<C>, catalogue: &Catalogue, splits_max: usize) {
     let request_once_in = if world.shape.items.is_some() { LATER_REQUEST_ONCE_IN } else { REQUEST_ONCE_IN };
     if !world.swarm.splits || !world.random.once_in(request_once_in) {
@@ -56,7 +55,7 @@ pub fn wish<C: Core>(world: &mut World<C>, catalogue: &Catalogue, splits_max: us
     }
 }
 
-/// Has the ledger of transactions made, and the second index of the clients' table made and deleted again and again.
+/// Creates the ledger, and repeatedly creates and deletes the second index.
 pub fn request_index_changes<C: Core>(world: &mut World<C>, catalogue: &Catalogue) {
     if world.shape.items.is_none() || !catalogue.tables.contains_key(&CLIENTS_TABLE) {
         return;
@@ -71,7 +70,7 @@ pub fn request_index_changes<C: Core>(world: &mut World<C>, catalogue: &Catalogu
     }
 }
 
-/// The key that halves those of a partition; nothing if it has none behind its least one.
+/// A partition's median key, or `None` if it has none after its first.
 fn middle(shape: &Shape, part: &Part) -> Option<usize> {
     let is_inside = |key: &usize| {
         let key = shape.encoded(*key);
@@ -81,7 +80,7 @@ fn middle(shape: &Shape, part: &Part) -> Option<usize> {
     inside.get(inside.len() / 2).copied()
 }
 
-/// Counts what has come of wishes between two looks at the catalogue.
+/// Counts the effects of requests between two catalogue polls.
 pub fn notice<C: Core>(world: &World<C>, before: &Catalogue, now: &Catalogue) {
     let new = now.partitions.iter().filter(|(partition, _)| !before.partitions.contains_key(*partition));
     let parents: BTreeSet<usize> = new.filter_map(|(_, planned)| planned.part.parent).collect();

@@ -4,25 +4,25 @@
 use crate::cluster::{REPLICAS, Shape};
 use evenkeel_host::memory::Random;
 
-/// Most parts in a million that a clock runs fast or slow.
+/// Maximum clock drift, in ppm.
 pub const DRIFT_PPM_MAX: i32 = 4_000;
 
-/// One in this many seeds has tables that do more than keep items.
+/// One seed in this many enables table features.
 const FEATURES_ONCE_IN: u64 = 12;
 
-/// Which words of leaders about their groups reach a metadata server.
+/// Which route updates reach a metadata server.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum RouteUpdates {
     /// All that no fault holds up.
     #[default]
     All,
-    /// Only those that nodes tell.
+    /// Only those that nodes report.
     Told,
     /// Only those that it finds in the maps of others.
     Compared,
 }
 
-/// The faults of a seed. Rates are in a million; 0 is off.
+/// The faults of a seed. Rates are in ppm; 0 is off.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Swarm {
     /// Messages lost.
@@ -35,7 +35,7 @@ pub struct Swarm {
     pub delay_ns_max: u64,
     /// Links that carry nothing, in one direction.
     pub cuts: bool,
-    /// Nodes that nobody reaches.
+    /// Isolated nodes.
     pub isolation: bool,
     /// Power cuts, besides killed processes.
     pub power_cuts: bool,
@@ -71,9 +71,9 @@ pub struct Swarm {
     pub drains: bool,
     /// Disks that are restored from older copies.
     pub old_copies: bool,
-    /// Most parts in a million that clocks are fast or slow.
+    /// Maximum clock drift, in ppm.
     pub drift_ppm: i32,
-    /// Wall clocks that are set.
+    /// Wall clock jumps.
     pub wall_jumps: bool,
     /// Answers that half of the clients never get, while nodes crash.
     pub mutes: bool,
@@ -87,7 +87,7 @@ pub struct Swarm {
     pub splits: bool,
     /// Clients whose caches are dropped, and metadata servers that end.
     pub metadata: bool,
-    /// What metadata servers hear; if only what they compare, one of them.
+    /// The route updates that metadata servers receive. Comparison-only applies to just one server.
     pub news: RouteUpdates,
     /// Tables with indexes, a stream and expiry, and transactions. These take a run several times as long.
     pub duties: bool,
@@ -171,7 +171,7 @@ impl Swarm {
         swarm.delay_ns_max = 1_000_000 << random.below(10);
         swarm.fault_pause_ns = 100_000_000 << random.below(4);
         swarm.corrupt_pages = random.once_in(2);
-        // A core that shared only a deleted group with this one need not remember how far the log here had come.
+        // A peer that shared only a deleted group may forget this core's WAL position.
         swarm.old_copies = random.once_in(2) && !tables;
         // Drawn from a copy, so that everything else in a seed stays as it was.
         let mut unseen = random.clone();
@@ -194,14 +194,13 @@ impl Swarm {
     /// Leaves out what a cluster of this size could not stand.
     pub fn suit(&mut self, shape: &Shape) {
         let has_spares = shape.nodes > REPLICAS;
-        // With a node to spare, members move. A core that shares no group any more with this one need not remember how
-        // far the log here had come.
+        // With a spare node replicas move, and former peers may forget this core's WAL position.
         self.old_copies &= !has_spares;
-        // Members of halves move too.
+        // Replicas of child partitions move too.
         self.splits &= !self.old_copies;
         self.drains &= has_spares;
         if self.drains {
-            // If one core is left in a zone, groups have two members while a copy moves there. No disk may fail then.
+            // With one core left in a zone, groups have two members while a replica moves there. No disk may fail then.
             (self.rot, self.lost_writes, self.misdirected_writes) = (false, false, false);
             (self.corrupt_frames, self.emptied_disks) = (false, false);
         }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// What a range of seeds showed.
+/// The results of a range of seeds.
 #[derive(Clone, Default, Debug)]
 pub struct Sweep {
     /// Seeds that passed.

@@ -1,13 +1,13 @@
-//! Compares the items of a table with all that must follow from them.
+//! Checks a table's derived data against its items.
 //!
-//! | what | must be |
+//! | data | invariant |
 //! |---|---|
-//! | rows of an index | the projections of all items, and nothing else |
-//! | records of a stream, for each key | a chain: each begins with what the one before has left, and the last one leaves the item |
-//! | what a transaction has written | all of its keys, each once, or none |
-//! | transactions, and what was read together | in some order ([`serial`]) |
+//! | index rows | exactly the projections of all items |
+//! | stream records of a key | each old image is the previous new image, and the last is the item |
+//! | a transaction's writes | all applied once, or none |
+//! | transactions and snapshot reads | serializable ([`serial`]) |
 //!
-//! For this it needs whole partitions as of one moment at which nothing is under way.
+//! It needs a snapshot of all partitions while they are quiescent.
 
 use crate::cluster::{CLIENTS_TABLE, Catalogue};
 use crate::items::{self, Items, UNTIL, mark_in, number_in};
@@ -26,11 +26,11 @@ use evenkeel_model::{ItemView, KeyAttribute, TableId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// What was read together is named from this number on, so that it is told from transactions.
+/// The first id of snapshot reads, distinct from transaction ids.
 const READS_FROM: u64 = MARKS_OF_OTHERS;
 const NS_PER_S: u64 = 1_000_000_000;
 
-/// What the leader of a partition says of its feed.
+/// A feed's state at its leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Feed {
     /// The partition.
@@ -39,7 +39,7 @@ pub struct Feed {
     pub name: u64,
     /// Whether every index has all of it.
     pub is_through: bool,
-    /// Whether some index has yet to get the items that were there before it.
+    /// Whether an index backfill is pending.
     pub is_filling: bool,
 }
 
@@ -75,7 +75,7 @@ struct Content {
     local: Images,
     /// Records of the stream, by the keys of their items.
     records: BTreeMap<Vec<u8>, BTreeMap<FeedPosition, Record>>,
-    /// All changes, whoever needs them.
+    /// All change log entries, for any consumer.
     changes: usize,
     /// Items that wait for the decision of a transaction.
     prepared: usize,
@@ -83,7 +83,7 @@ struct Content {
     names: usize,
 }
 
-/// What a write has made of an item.
+/// A stream record.
 #[derive(Debug)]
 struct Record {
     at: Timestamp,
@@ -152,7 +152,7 @@ impl Tables {
     pub fn read(catalogue: &Catalogue, rows: impl Fn(usize) -> Option<Rc<Rows>>) -> Option<Tables> {
         let listed =
             catalogue.partitions.iter().filter(|(_, listed)| listed.part.table != TableId::CATALOGUE.0);
-        // All are asked before one is missed, so that they are read at the same time.
+        // Start all reads before checking any, so that they run concurrently.
         let read: Vec<(&Part, Option<Rc<Rows>>)> =
             listed.map(|(partition, listed)| (&listed.part, rows(*partition))).collect();
         let mut contents: BTreeMap<u64, Content> = BTreeMap::new();
@@ -184,7 +184,7 @@ impl Tables {
         self.clients.changes == 0
     }
 
-    /// Compares everything. Without a stream nobody knows what has become of transactions.
+    /// Runs all checks. Transaction outcomes are known only with a stream.
     ///
     /// # Errors
     /// What is wrong, in words for a person.
@@ -279,8 +279,7 @@ impl Tables {
         records.any(|records| records.values().any(|record| record.mark == Some(txn.number)))
     }
 
-    /// Checks that transactions which were left when they were decided are in all of their items or in none. Nobody has
-    /// written these since.
+    /// Checks that transactions abandoned after the decision are atomic. Their items must not have been written since.
     ///
     /// # Errors
     /// What is wrong, in words for a person.
@@ -296,7 +295,7 @@ impl Tables {
         Ok(())
     }
 
-    /// For each key who has made and read its versions. Of a condition that held it is known which version it saw.
+    /// The writers and readers of each key's versions. A passed condition counts as a read.
     fn chains(
         &self,
         items: &Items,
@@ -322,8 +321,8 @@ impl Tables {
     }
 }
 
-/// An item that an index lacks although nobody has written it since the index was made, in words for a person. `found` are
-/// the keys of the index, and `rows` what a partition with this lower bound held later.
+/// Describes an item missing from an index though unchanged since its creation. `found` has the index keys; `rows` is a
+/// later read of the partition that starts at `lower`.
 pub fn lacking(index: &GlobalIndex, found: &BTreeSet<Rc<[u8]>>, lower: &[u8], rows: &Rows) -> Option<String> {
     let head = SystemRange::of(lower).key(SystemRow::Head, &[]);
     let (_, head) = rows.rows.iter().find(|(key, _)| key[..] == head[..])?;

@@ -1,10 +1,9 @@
-//! Transactions of clients, and what these have heard of them.
+//! Client transactions and their observed outcomes.
 //!
-//! If a client gets no result, it may retry through another coordinator with the same token. So a transaction may be in
-//! progress several times.
+//! A client without a result may retry through another coordinator with the same token, so attempts can overlap.
 //!
-//! Each transaction counts the items of some keys up by one, and may ask that another item is as somebody has left it. Its
-//! number is its mark in these items ([`crate::items`]).
+//! Each transaction increments some items, and may have a condition on another item's last writer. Its number is its
+//! writer id in these items ([`crate::items`]).
 
 use crate::focus::{EventRates, Focus};
 use evenkeel_caller::Verdict;
@@ -13,9 +12,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Transactions of a run while things go wrong.
+/// Maximum transactions in the fault phase.
 const TRANSACTIONS_MAX: u64 = 80;
-/// Marks of other clients are greater than the numbers of all transactions.
+/// Writer ids of other clients exceed all transaction numbers.
 pub const MARKS_OF_OTHERS: u64 = 1 << 32;
 
 /// What a transaction does.
@@ -23,11 +22,11 @@ pub const MARKS_OF_OTHERS: u64 = 1 << 32;
 pub struct TransactionPlan {
     /// Its name, from 1 on.
     pub number: u64,
-    /// The keys whose items count up.
+    /// The keys to increment.
     pub adds: Vec<usize>,
     /// Another key, and who must have written its item last.
     pub condition: Option<(usize, u64)>,
-    /// Whether its coordinator leaves it when it is decided and the first group has written it.
+    /// Whether its coordinator abandons it after the first partition commits.
     pub is_left: bool,
 }
 
@@ -41,25 +40,25 @@ impl TransactionPlan {
 /// What clients do.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub enum ClientMode {
-    /// They ask for transactions.
+    /// Clients run transactions.
     #[default]
     Busy,
-    /// They ask for nothing.
+    /// Clients are idle.
     Resting,
-    /// They ask for a last one on each pair of the first partitions, whose coordinators leave it when it is decided.
+    /// Clients run a last one per pair of initial partitions, abandoned after the decision.
     Leaving,
 }
 
-/// Something that belongs into the history of all clients.
+/// An event for the client history.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum HistoryEvent {
     /// A transaction begins.
     Begun(TransactionPlan),
-    /// Its client has been told what has become of it.
+    /// Its client learned the outcome.
     Ended {
         /// Its number.
         number: u64,
-        /// Whether all of it is written, or nothing.
+        /// Whether it committed.
         is_written: bool,
     },
 }
@@ -67,7 +66,7 @@ pub enum HistoryEvent {
 #[derive(Debug)]
 struct OpenTransaction {
     txn: TransactionPlan,
-    /// How often it was asked for.
+    /// Attempts so far.
     attempts: u32,
 }
 
@@ -75,27 +74,26 @@ struct OpenTransaction {
 struct Inner {
     focus: Focus,
     mood: ClientMode,
-    /// Those whose clients have not been told how they ended.
+    /// Transactions with unknown outcomes.
     open: BTreeMap<u64, OpenTransaction>,
     all: Vec<TransactionPlan>,
     notes: Vec<HistoryEvent>,
     /// Who has written the item of a key last, as far as clients have seen.
     marks: BTreeMap<usize, u64>,
-    /// What was read together: keys, and who has written their items.
+    /// Snapshot reads: keys and their last writers.
     reads: Vec<Vec<(usize, u64)>>,
-    /// How many transactions were left when they were decided.
+    /// Transactions abandoned after the decision.
     left: usize,
 }
 
-/// The transactions of one run. A clone is the same.
+/// A shared handle to a run's transactions.
 #[derive(Clone, Default, Debug)]
 pub struct Transactions {
     inner: Rc<RefCell<Inner>>,
 }
 
 impl Transactions {
-    /// What a client asks for next: a transaction of which it has heard nothing, or a new one. `keys` are those of each of
-    /// the first `partitions`.
+    /// The next transaction: a retry or a new one. `keys` is the count per initial partition.
     pub fn take(&self, partitions: usize, keys: usize, random: &mut Random) -> Option<TransactionPlan> {
         let inner = &mut *self.inner.borrow_mut();
         if inner.mood == ClientMode::Busy && random.once_in(2) {
@@ -134,51 +132,51 @@ impl Transactions {
         Some(txn)
     }
 
-    /// A coordinator tells a client what has become of a transaction.
+    /// Records the outcome that a coordinator returned.
     pub fn hear(&self, number: u64, verdict: Verdict) {
         let inner = &mut *self.inner.borrow_mut();
         let Some(open) = inner.open.get(&number) else { return };
         let is_written = match verdict {
             Verdict::Committed | Verdict::Before => true,
             Verdict::Refused | Verdict::OtherTime | Verdict::Apart => false,
-            // It is asked for again.
+            // It will be retried.
             Verdict::InProgress | Verdict::OtherRequest | Verdict::Unknown => return,
         };
-        // While another attempt may be under way, nobody knows that nothing will be written.
+        // Another in-flight attempt may still commit.
         if is_written || open.attempts == 1 {
             inner.notes.push(HistoryEvent::Ended { number, is_written });
         }
         inner.open.remove(&number);
     }
 
-    /// A coordinator has left a transaction when it was decided.
+    /// Counts a transaction abandoned after the decision.
     pub fn leave(&self) {
         self.inner.borrow_mut().left += 1;
     }
 
-    /// How many were left so.
+    /// The number of those.
     pub fn left(&self) -> usize {
         self.inner.borrow().left
     }
 
-    /// The keys of the last transaction, which may be under way.
+    /// The keys of the last transaction, which may be in progress.
     pub fn last(&self) -> Option<Vec<usize>> {
         self.inner.borrow().all.last().map(|txn| txn.adds.clone())
     }
 
-    /// A client sees items together: their keys, and who has written them.
+    /// Records a snapshot read.
     pub fn see(&self, read: Vec<(usize, u64)>) {
         let inner = &mut *self.inner.borrow_mut();
         inner.marks.extend(read.iter().copied());
         inner.reads.push(read);
     }
 
-    /// What the run has much of.
+    /// Sets the run's focus.
     pub fn change_focus(&self, focus: Focus) {
         self.inner.borrow_mut().focus = focus;
     }
 
-    /// How often something happens in it.
+    /// The event rates of that focus.
     pub fn habits(&self) -> EventRates {
         self.inner.borrow().focus.habits()
     }
@@ -188,7 +186,7 @@ impl Transactions {
         self.inner.borrow().mood
     }
 
-    /// They do something else from now on.
+    /// Sets the workload phase.
     pub fn change_mood(&self, mood: ClientMode) {
         self.inner.borrow_mut().mood = mood;
     }
@@ -203,7 +201,7 @@ impl Transactions {
         self.inner.borrow().all.clone()
     }
 
-    /// All that was read together.
+    /// All snapshot reads.
     pub fn reads(&self) -> Vec<Vec<(usize, u64)>> {
         self.inner.borrow().reads.clone()
     }

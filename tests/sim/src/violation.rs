@@ -1,4 +1,4 @@
-//! What can be wrong with a run.
+//! The ways in which a run can fail.
 
 use crate::cluster::CoreAddr;
 use crate::watch::Ballot;
@@ -6,10 +6,10 @@ use evenkeel_history::{Explanation, final_state, reads};
 use std::fmt;
 use std::rc::Rc;
 
-/// A promise that was broken.
+/// A violated guarantee.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Violation {
-    /// A key's operations have no order.
+    /// A key's history is not linearizable.
     #[error("not linearizable: {0}")]
     NotLinearizable(Box<Explanation>),
     /// The search for an order took too long, so the result is unknown.
@@ -21,7 +21,7 @@ pub enum Violation {
     /// A read saw something that was not chosen.
     #[error("read of what was never chosen: {0}")]
     Unchosen(Box<reads::UnwrittenRead>),
-    /// A session went back.
+    /// A session's reads were not monotonic.
     #[error("session went back: {0}")]
     WentBack(Box<reads::NonMonotonicRead>),
     /// Two cores would serve strong reads of a partition at the same moment.
@@ -74,7 +74,7 @@ pub enum Violation {
         /// The other.
         other: CoreAddr,
     },
-    /// A group counts on a new member that has learned nothing yet.
+    /// A group relies on a new member that has learned nothing yet.
     #[error("taken in early: member {member} of partition {partition} at {place} has an empty log")]
     TakenInEarly {
         /// The partition.
@@ -84,7 +84,7 @@ pub enum Violation {
         /// Its core.
         place: CoreAddr,
     },
-    /// A group counts on a member that was dropped.
+    /// A group relies on a member that was dropped.
     #[error("member gone: {place} has no member {member} of partition {partition} any more")]
     Vanished {
         /// The partition.
@@ -103,14 +103,14 @@ pub enum Violation {
         partition: usize,
         /// The log replica.
         member: u32,
-        /// The last slot that it has let go of.
+        /// Its last truncated slot.
         upto: u64,
         /// The core that lacks some of that.
         place: CoreAddr,
         /// The end of its log.
         end: u64,
     },
-    /// Copies differ at the same slot.
+    /// Replicas differ at the same slot.
     #[error("copies differ: {one} and {other} at slot {slot} of partition {partition}")]
     CopiesDiffer {
         /// The partition.
@@ -122,7 +122,7 @@ pub enum Violation {
         /// The other.
         other: CoreAddr,
     },
-    /// A member has lost something that it said it had.
+    /// A member lost an acknowledged entry or a promise.
     #[error(
         "word broken: member {member} of partition {partition} at {place} had acknowledged slot {acknowledged} \
          and promised ballot {promised:?}, and has slots to {end} and ballot {ballot:?}"
@@ -143,7 +143,7 @@ pub enum Violation {
         /// The greatest ballot it knows to have promised.
         ballot: Ballot,
     },
-    /// Something does not follow from the items of a table, or not all of it does.
+    /// Derived data does not match the table's items.
     #[error("tables differ: {0}")]
     TablesDiffer(String),
     /// The archive gives something else than a partition held.
@@ -154,7 +154,7 @@ pub enum Violation {
         /// The slot.
         slot: u64,
     },
-    /// The archive does not have something, and names no gap.
+    /// The archive lacks data without reporting a gap.
     #[error("archive lacks: {0}")]
     ArchiveLacks(String),
     /// A core has seen something that must not happen.

@@ -1,11 +1,8 @@
-//! Records what members have said that they hold, and so must hold through every crash. Also compares halves with
-//! the partition that was split, and collects faults that cores have noticed themselves. Partitions of indexes keep their word
-//! on how much they have of a feed.
+//! Checks that acknowledged state survives crashes, that children match their parent after a split, and that index
+//! cursors never regress. Also collects violations reported by cores.
 //!
-//! A member that acknowledges entries or promises a ballot says so in a message. Whatever happens to its
-//! process, it must still know all of that when it is back: the entries up to the one it acknowledged, as far as
-//! they are chosen, and a ballot no lesser than the one promised. Only a member with a new number is free of
-//! this.
+//! After any restart a member must still have the chosen entries that it acknowledged, and a ballot at least as high as
+//! it promised. Only a new member id resets this.
 
 use crate::transactions::Transactions;
 use std::cell::RefCell;
@@ -15,7 +12,7 @@ use std::rc::Rc;
 /// A ballot, as its round and its replica.
 pub type Ballot = (u64, u32);
 
-/// What a member has said.
+/// A member's acknowledgement and promise.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Promise {
     /// Its durable log equals a leader's up to this slot.
@@ -28,20 +25,20 @@ pub struct Promise {
 struct Inner {
     /// By partition and member, with the ballot under which the log was equal to its leader's.
     words: BTreeMap<(usize, u32), (Promise, Ballot)>,
-    /// The greatest slot of each partition that anybody has applied.
+    /// The highest applied slot of each partition.
     chosen: BTreeMap<usize, u64>,
     /// The numbers under which members were ordered, by partition.
     ordered: BTreeSet<(usize, u32)>,
-    /// By partition and the end of its log: what it held there, and what its halves began with there.
+    /// Content hashes of a parent and its children, by parent and split slot.
     ends: BTreeMap<(usize, u64), BTreeMap<usize, u128>>,
     /// The partitions that were ever written into the catalogue, with their generations.
     listed: BTreeSet<(usize, u32)>,
-    /// By the partition of an index and the feed: up to where it has said that it has that.
+    /// Reported cursors, by index partition and feed.
     taken: BTreeMap<(usize, u64), u64>,
     wrong: Option<String>,
 }
 
-/// The watch over one run. A clone is the same one.
+/// A shared handle to a run's invariant checker.
 #[derive(Clone, Default, Debug)]
 pub struct PromiseChecker {
     inner: Rc<RefCell<Inner>>,
@@ -76,15 +73,14 @@ impl PromiseChecker {
         word.ballot = word.ballot.max(ballot);
     }
 
-    /// Somebody has applied the log of a partition up to a slot.
+    /// Records that a replica has applied up to a slot.
     pub fn applied(&self, partition: usize, slot: u64) {
         let chosen = &mut self.inner.borrow_mut().chosen;
         let known = chosen.entry(partition).or_default();
         *known = slot.max(*known);
     }
 
-    /// The leader of a group has a new member made under a number that was reserved for it. Whatever becomes of that
-    /// member, nobody else may get the number.
+    /// Records that a leader requested a member with a reserved id, which must never be reused.
     pub fn ordered(&self, partition: usize, member: u32) {
         let is_new = self.inner.borrow_mut().ordered.insert((partition, member));
         if !is_new {
@@ -92,8 +88,7 @@ impl PromiseChecker {
         }
     }
 
-    /// The part of a member's word that must still be true. Of its log that is only the chosen part, because a
-    /// later leader may have replaced the rest.
+    /// What a member must still hold. Only chosen entries count, since a later leader may overwrite the rest.
     pub fn word(&self, partition: usize, member: u32) -> Promise {
         let inner = self.inner.borrow();
         let chosen = inner.chosen.get(&partition).copied().unwrap_or_default();
@@ -107,13 +102,13 @@ impl PromiseChecker {
         self.inner.borrow_mut().listed.insert((partition, generation));
     }
 
-    /// Whether somebody has done so.
+    /// Whether the catalogue ever listed this partition.
     pub fn was_listed(&self, partition: usize, generation: u32) -> bool {
         self.inner.borrow().listed.contains(&(partition, generation))
     }
 
-    /// Where the log of a partition ends, the partition or a half of it has this content, as a sum over its items.
-    /// Yields whether both halves are known, and the whole: then they are compared.
+    /// Records the content hash of a parent or child at the split slot. Once all three are known, compares them and
+    /// returns true.
     pub fn held(&self, whole: usize, end: u64, partition: usize, content: u128) -> bool {
         let held = {
             let ends = &mut self.inner.borrow_mut().ends;
@@ -132,12 +127,12 @@ impl PromiseChecker {
         true
     }
 
-    /// Up to where a partition of an index has said that it has a feed.
+    /// An index partition's reported cursor in a feed.
     pub fn taken(&self, partition: usize, feed: u64) -> u64 {
         self.inner.borrow().taken.get(&(partition, feed)).copied().unwrap_or_default()
     }
 
-    /// It says so again, to somebody whose question came when `before` had been said.
+    /// Records a reported cursor. `before` was the cursor when the request arrived.
     pub fn takes(&self, partition: usize, feed: u64, before: u64, upto: u64) {
         if upto < before {
             self.report(format!(
@@ -154,7 +149,7 @@ impl PromiseChecker {
         &self.transactions
     }
 
-    /// Reports that something is wrong in itself; the first report counts.
+    /// Reports a violation. Only the first is kept.
     pub fn report(&self, wrong: String) {
         self.inner.borrow_mut().wrong.get_or_insert(wrong);
     }
@@ -195,7 +190,7 @@ mod tests {
     #[test]
     fn children_hold_what_the_whole_held_at_the_end_of_its_log() {
         let watch = PromiseChecker::default();
-        // A leader that lost its place had proposed to end the log earlier.
+        // A deposed leader had proposed an earlier split.
         assert!(!watch.held(3, 7, 3, 1));
         assert!(!watch.held(3, 9, 3, u128::MAX) && !watch.held(3, 9, 5, 1));
         assert!(watch.held(3, 9, 6, u128::MAX - 1));
@@ -208,7 +203,7 @@ mod tests {
     fn an_index_never_has_less_of_a_feed_than_it_said() {
         let watch = PromiseChecker::default();
         watch.takes(4, 7, 0, 9);
-        // An answer that was late is no fault.
+        // A response that was late is no fault.
         watch.takes(4, 7, 0, 5);
         assert_eq!((watch.taken(4, 7), watch.taken(5, 7), watch.wrong()), (9, 0, None));
         watch.takes(4, 7, 9, 8);

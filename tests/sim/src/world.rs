@@ -27,7 +27,7 @@ use std::rc::Rc;
 /// A node whose disks were emptied takes part under its old identity.
 pub const IDENTITY_REUSED: Mutant = Mutant("cluster: a node with emptied disks takes part as the one it was");
 
-/// What is in the queue.
+/// A queued event.
 #[derive(Clone, Debug)]
 enum Event<M> {
     Message {
@@ -46,7 +46,7 @@ enum Event<M> {
         life: u32,
         operation: u64,
     },
-    /// What came for a stalled core. It waits in that process, and ends with it.
+    /// An event buffered by a stalled core, and lost if it crashes.
     Held {
         to: CoreAddr,
         life: u32,
@@ -100,7 +100,7 @@ pub struct World<C: Core> {
     pub shape: Rc<Shape>,
     /// The partitions of the clients' table, as the operator saw them last.
     pub routes: Routes,
-    /// What can go wrong.
+    /// The enabled faults.
     pub swarm: Swarm,
     /// The random source of everything except faults.
     pub random: Random,
@@ -114,9 +114,9 @@ pub struct World<C: Core> {
     pub archive: Option<Archive>,
     /// How often all caches of clients were dropped.
     pub cache_drops: u64,
-    /// What metadata servers hear, also when everything else is healed.
+    /// The route updates that metadata servers receive, even after healing.
     news: RouteUpdates,
-    /// Until when every second client gets no answer.
+    /// Until when every second client gets no response.
     muted_until: u64,
     /// The node whose disk is damaged.
     pub harm: Option<DiskDamage>,
@@ -138,7 +138,7 @@ pub struct World<C: Core> {
 }
 
 impl<C: Core> World<C> {
-    /// A cluster whose nodes start now, for the first time, and make these mistakes.
+    /// Starts a new cluster with these mutants.
     pub fn new(
         shape: Shape,
         archive: Option<Archive>,
@@ -279,7 +279,7 @@ impl<C: Core> World<C> {
         self.slots[self.index(place)].disk.cut_power(|_, _, _| false)
     }
 
-    /// Whether a test wants this mistake to be made.
+    /// Whether this mutant is enabled.
     pub(crate) fn mutant_enabled(&self, mutant: Mutant) -> bool {
         self.mutants.contains(&mutant)
     }
@@ -304,12 +304,12 @@ impl<C: Core> World<C> {
         }
     }
 
-    /// Lets every core hear an order.
+    /// Broadcasts a command.
     pub fn order(&mut self, order: Command) {
         self.order_after(0, order);
     }
 
-    /// Lets every core hear an order after a while.
+    /// Broadcasts a command after a delay.
     pub fn order_after(&mut self, delay_ns: u64, order: Command) {
         for to in self.shape.places() {
             self.queue(delay_ns, Event::Order { to, order });
@@ -369,7 +369,7 @@ impl<C: Core> World<C> {
         self.run_core(index);
     }
 
-    /// Runs what is ready in a core, and carries away what it says and writes.
+    /// Runs a core's ready tasks, and schedules its messages and disk I/O.
     fn run_core(&mut self, index: usize) {
         let slot = &mut self.slots[index];
         slot.runtime.run_ready();

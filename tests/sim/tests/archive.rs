@@ -1,7 +1,6 @@
-//! Archives where nothing else goes wrong: each test tells a story, and names the mistake that would spoil it.
+//! Scripted archive tests, each with the mutant that it must detect.
 //!
-//! Random seeds show that an archive is whole after everything that may happen. Many a mistake they would get over, or hide
-//! behind another fault. Here each of these shows.
+//! Random seeds check the archive under all faults, but often recover from these mutants or mask them.
 
 use evenkeel_archive::names::{Folder, SnapshotName};
 use evenkeel_archive::{RebuildLimit, StoreProxy, mutants};
@@ -16,12 +15,12 @@ use std::time::Duration;
 const SECOND: Duration = Duration::from_secs(1);
 /// Long enough for a cluster to do whatever it still had to.
 const REST: Duration = Duration::from_secs(10);
-/// The first key of the partition that all stories are about.
+/// The first key of the partition under test.
 const KEY: usize = 0;
-/// A value that nobody writes otherwise.
+/// A value not written elsewhere.
 const ODD: i64 = 987_654_321;
 
-/// Checks that a story ends well, and does not if this mistake is made.
+/// Checks that a scenario passes, and fails with this mutant.
 fn ends_well_unless(mutant: &'static [Mutant; 1], story: fn(&'static [Mutant]) -> bool) {
     assert!(story(&[]), "it ends badly without a mistake");
     let [Mutant(name)] = mutant;
@@ -44,14 +43,14 @@ fn leader(scene: &mut ScriptedCluster) -> CoreAddr {
 
 #[test]
 fn an_item_that_a_bug_has_changed_is_found_named_and_repaired() {
-    // If it has changed two of three copies, most are wrong, and only the archive knows better.
+    // With two of three replicas changed, only the archive can overrule the majority.
     for count in [1, 2] {
         let mut scene = archived(&[]);
         let copies = scene.copies(KEY);
         let wrong: Vec<(CoreAddr, u32)> =
             copies.iter().rev().take(count).map(|(place, copy)| (*place, copy.member)).collect();
         wrong.iter().for_each(|(place, _)| scene.falsify(*place, KEY));
-        // Copies are compared when somebody has written.
+        // Replicas are compared only after a write.
         scene.write(KEY + 1, 7);
         scene.until("that it is named", |scene| {
             let found = scene.found_wrong(KEY);
@@ -68,7 +67,7 @@ fn an_item_that_a_bug_has_changed_is_found_named_and_repaired() {
     }
 }
 
-/// A leader takes a write of which nobody else hears.
+/// A leader accepts a write that is never replicated.
 fn what_is_not_chosen_stays_here(mutants: &'static [Mutant]) -> bool {
     let mut scene = archived(mutants);
     let leader = leader(&mut scene);
@@ -89,8 +88,8 @@ fn an_entry_is_archived_once_it_is_chosen() {
     ends_well_unless(&[mutants::UNCHOSEN_SENT], what_is_not_chosen_stays_here);
 }
 
-/// A leader has taken a write of which nobody else heard, and then learned what came in its place. Meanwhile the store is
-/// away, and when it is back, no other node is there.
+/// During a store outage, a leader's unreplicated entry is overwritten. When the store returns, it is the only node
+/// left.
 fn the_last_node_archives_what_it_has_learned(mutants: &'static [Mutant]) -> bool {
     let mut scene = archived(mutants);
     scene.set_away(true);
@@ -117,13 +116,13 @@ fn an_entry_that_has_lost_its_slot_is_in_nobodys_way() {
     ends_well_unless(&[mutants::RIVAL_KEPT], the_last_node_archives_what_it_has_learned);
 }
 
-/// All nodes end twice before they have sent what was written while the store was away.
+/// All nodes crash twice before uploading the writes of a store outage.
 fn what_nobody_has_sent_is_sent_after_a_restart(mutants: &'static [Mutant]) -> bool {
     let mut scene = archived(mutants);
     scene.set_away(true);
     (1..=5).for_each(|round| scene.write_all(100 * round));
-    // A partition that nobody writes to keeps the log behind its last records, whatever the archive needs. After a start all
-    // partitions are merged, so the next start needs nothing of this.
+    // An idle partition pins the WAL regardless of the archive. Startup flushes all partitions, so the second start
+    // does not need it.
     for _ in 0..2 {
         (0..3).for_each(|node| scene.crash(node, SECOND));
         scene.pass(REST);
@@ -138,7 +137,7 @@ fn the_log_stays_until_the_archive_has_it() {
     ends_well_unless(&[mutants::LET_GO_EARLY], what_nobody_has_sent_is_sent_after_a_restart);
 }
 
-/// The archive of a partition is lost, and begins anew with what its leader holds, which is wrong.
+/// A partition's archive is lost and restarts from a divergent leader.
 fn a_wrong_copy_is_outvoted(mutants: &'static [Mutant]) -> bool {
     let mut scene = archived(mutants);
     scene.set_away(true);
@@ -146,7 +145,7 @@ fn a_wrong_copy_is_outvoted(mutants: &'static [Mutant]) -> bool {
     let store = scene.archive().store().clone();
     let lost = store.names().into_iter().filter(|name| name.starts_with(&folder.to_string()));
     assert!(lost.filter(|name| store.lose(name)).count() > 0);
-    // The next leader has not sent it. When copies agree on what is written now, it wants to see that in the archive.
+    // The next leader did not upload it, and checks the archive once replicas agree on a new write.
     scene.hand_over(KEY);
     scene.write(KEY + 2, 9);
     scene.pass(REST);
@@ -160,7 +159,7 @@ fn a_wrong_copy_is_outvoted(mutants: &'static [Mutant]) -> bool {
     scene.read(KEY) == 0
 }
 
-/// Whether the archive of a partition has a base that goes back to one copy.
+/// Whether a partition's archive has a snapshot that derives from a single replica.
 fn has_unsure_base(scene: &ScriptedCluster, folder: Folder) -> bool {
     let names = scene.archive().store().names();
     let mut bases = names.iter().filter(|name| name.starts_with(&folder.bases()));
@@ -184,7 +183,7 @@ fn a_table_is_restored_while_a_zone_is_away_and_gets_its_third_copies_later() {
     assert!(scene.comes(REST, ScriptedCluster::is_restored));
 }
 
-/// A partition was split before the time from which on everything can be restored.
+/// A partition was split before the recovery window began.
 fn children_outlive_the_whole(mutants: &'static [Mutant]) -> bool {
     const DAY_MS: u64 = 24 * 3600 * 1000;
     let mut scene = archived(mutants);
@@ -193,7 +192,7 @@ fn children_outlive_the_whole(mutants: &'static [Mutant]) -> bool {
     scene.write_all(100);
     scene.until_archived();
     scene.pass(REST);
-    // What could be restored until lately stays a day longer.
+    // Data is retained for a day after it leaves the window.
     let from_ms = scene.wall_ns() / 1_000_000 + DAY_MS;
     let collected = scene
         .archive()

@@ -1,7 +1,6 @@
-//! Tests the simulator itself on model clusters: one that keeps its promises, and variants with one
-//! mistake each, which must be found. The models are not real stores.
+//! Tests the simulator on toy clusters: a correct model, and mutants of it that must be detected.
 //!
-//! `EVENKEEL_SEED=n` runs one seed of the right model and prints what happens.
+//! `EVENKEEL_SEED=n` traces one seed of the correct model.
 
 mod model;
 

@@ -1,8 +1,7 @@
-//! The mutation score of the simulator: each known mistake is switched on, and must be found.
+//! Mutation tests: the simulator must detect each mutant.
 //!
-//! The usual run first tries the seed that is known to find the mistake.
-//! `EVENKEEL_LONG=1` searches from seed 0 on for all of them and prints the first seed that finds each.
-//! `EVENKEEL_MISTAKE=n` searches for one mistake only.
+//! By default the known seed runs first. `EVENKEEL_LONG=1` searches from seed 0 and prints the first seed that detects
+//! each. `EVENKEEL_MISTAKE=n` selects one mutant.
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
@@ -13,10 +12,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::time::Instant;
 
-/// More seeds than any mistake takes.
+/// More seeds than any mutant needs.
 const SEEDS_MAX: u64 = 1_000;
 
-/// The first seed that finds a mistake, and what it says.
+/// The first seed that detects a mutant, and its violation.
 fn find(row: &'static Row, long: bool) -> Option<(u64, String)> {
     let known = (!long).then_some(row.seed);
     let (seed, violation) = known

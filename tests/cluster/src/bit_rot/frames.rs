@@ -1,7 +1,7 @@
-//! Damages frames in the log of a node, even of a running one, as a disk may damage what was written a moment ago.
+//! Corrupts recent WAL frames of a node, even while it runs.
 //!
-//! Only frames that a later one calls durable go bad. Without its word nobody can tell a lost frame from one that was
-//! never acknowledged. docs/internals/log-format.md says why, and draws the header that is read here.
+//! Only frames that a later frame records as durable are corrupted. Otherwise a lost frame is indistinguishable from an
+//! unacknowledged one. See docs/internals/log-format.md for the reason and the header layout.
 
 use std::fs::{self, File};
 use std::io;
@@ -11,11 +11,10 @@ use std::path::{Path, PathBuf};
 const BLOCK_BYTES: usize = 4096;
 const SECTOR_BYTES: usize = 512;
 const FRAME_MAGIC: u32 = 0x454B_5746;
-/// A byte of the header that is 0 in every whole frame: here a bit changes.
+/// A byte of the header that is 0 in every intact frame: here a bit changes.
 const ROTS_AT: usize = 100;
 const BIT: u8 = 8;
-/// So many frames at the end of the log stay whole. Two may be on their way to the disk, and the one before them says
-/// which are durable.
+/// Trailing frames left intact: two may be in flight, and the one before records which are durable.
 const SPARED: usize = 3;
 /// Most frames of a log that go bad at a time.
 const CORRUPT_MAX: usize = 4;
@@ -29,7 +28,7 @@ pub struct CorruptFrame {
     wal: PathBuf,
 }
 
-/// What the header of a whole frame says.
+/// The header of an intact frame.
 struct Frame {
     /// Where it begins in its file.
     offset: usize,
@@ -43,7 +42,7 @@ struct Frame {
     oldest_segment: u32,
 }
 
-/// The segment that a log is written to, with its whole frames.
+/// The active WAL segment and its intact frames.
 struct Segment {
     path: PathBuf,
     frames: Vec<Frame>,
@@ -75,7 +74,7 @@ pub fn rot_frames(data: &Path) -> io::Result<Vec<CorruptFrame>> {
     Ok(corrupt)
 }
 
-/// The frames to damage. Between them others stay whole, and so does the first one, by which the segment is found.
+/// The frames to damage. Between them others stay intact, and so does the first one, by which the segment is found.
 fn to_rot(frames: &[Frame]) -> impl Iterator<Item = &Frame> {
     let durable = frames.iter().nth_back(SPARED - 1).map_or(0, |frame| frame.durable);
     let may_rot = move |frame: &&Frame| frame.records > 0 && frame.sequence <= durable;
@@ -93,7 +92,7 @@ impl CorruptFrame {
         Ok(last.is_some_and(|last| last.oldest_segment <= self.segment))
     }
 
-    /// Whether a node that has said this at its start knows that the frame is lost.
+    /// Whether this startup output reports the frame as lost.
     pub fn is_told(&self, said: &str) -> bool {
         // "frame 7 is lost", or "frames 7 to 9 are lost".
         let mut lost = said.lines().filter_map(|line| line.split_once(" is corrupt: frame"));
@@ -114,7 +113,7 @@ impl Segment {
         let mut newest: Option<(u32, PathBuf)> = None;
         for entry in fs::read_dir(wal)? {
             let path = entry?.path();
-            // Others are files that are still being made.
+            // Others are files that are still being created.
             if path.extension().is_some_and(|extension| extension == "log") {
                 let mut block = [0; BLOCK_BYTES];
                 File::open(&path)?.read_exact_at(&mut block, 0)?;
@@ -216,7 +215,7 @@ mod tests {
         let said = format!("node starting\n{one}\n{more}\n");
         let told: Vec<u64> = (1..=20).filter(|&sequence| frame(sequence).is_told(&said)).collect();
         assert_eq!(told, [7, 9, 10, 11]);
-        // Why a log does not open names the first lost frame only, and others that are whole.
+        // The open error names only the first lost frame, and some intact ones.
         let refused = "segment-00000001 at offset 4096 is corrupt: expected frame 7, found no intact frame";
         assert!(!frame(7).is_told(refused) && !frame(7).is_told(""));
     }

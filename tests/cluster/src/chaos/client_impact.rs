@@ -15,21 +15,21 @@ use std::time::Duration;
 /// How long an operation may take when the leader of its partition fails. Usually it is 1 to 1.4 s, because the lease
 /// has to end before another one is elected.
 const FAILOVER_MAX: Duration = Duration::from_secs(3);
-/// Faults that ended so long before an operation are still told with it.
+/// Faults that ended at most this long before an operation are reported with it.
 const NEAR: Duration = Duration::from_secs(15);
 
-/// What is to be said of an operation.
+/// The verdict on an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// Two whole copies were there all the time, and it went well.
+    /// It succeeded, with a healthy quorum throughout.
     Fine,
-    /// They were not, so that it may have gone badly.
+    /// A fault allowed it to fail or be slow.
     Excused(Cause),
-    /// It went badly without an excuse.
+    /// It failed or was slow without an excuse.
     Violation,
 }
 
-/// What all users felt.
+/// Client-observed results of a run.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Summary<'a> {
     /// How many operations there were.
@@ -44,7 +44,7 @@ pub struct Summary<'a> {
     pub violations: Vec<&'a ObservedOperation>,
 }
 
-/// Judges an operation by the excuses that there are for its partition, in order of time.
+/// Checks an operation against its partition's excused periods, which are in time order.
 pub fn judge(observed: &ObservedOperation, excuses: &[ExpectedOutage]) -> Verdict {
     let first = excuses.partition_point(|excuse| excuse.until <= observed.began);
     let during: Vec<&ExpectedOutage> =
@@ -61,7 +61,7 @@ pub fn judge(observed: &ObservedOperation, excuses: &[ExpectedOutage]) -> Verdic
     }
 }
 
-/// Tells of an operation, and of the faults near it, a line each.
+/// Describes an operation and nearby faults, one per line.
 pub fn describe(observed: &ObservedOperation, history: &History, marks: &[FaultEvent]) -> Vec<String> {
     let (took, began) = (observed.took().as_secs_f64(), observed.began.as_secs_f64());
     let asked = match history.operations().iter().find(|operation| operation.id == observed.id) {
@@ -85,7 +85,7 @@ pub fn describe(observed: &ObservedOperation, history: &History, marks: &[FaultE
 }
 
 impl<'a> Summary<'a> {
-    /// Judges all operations; `excuses` knows those for a partition and an asker.
+    /// Checks all operations. `excuses` returns the excused periods of a partition and caller.
     pub fn of(
         observed: &'a [ObservedOperation],
         excuses: impl Fn(usize, ClientKind) -> Vec<ExpectedOutage>,
@@ -142,7 +142,7 @@ mod tests {
         }
     }
 
-    /// No two copies are there from 10 s to 20 s, and the router is away from then to 22 s.
+    /// No quorum from 10 s to 20 s, then no router until 22 s.
     fn excuses() -> Vec<ExpectedOutage> {
         let excuse = |from, until, cause| ExpectedOutage {
             from: Duration::from_secs(from),

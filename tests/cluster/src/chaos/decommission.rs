@@ -1,4 +1,4 @@
-//! A node that leaves in order, as the documentation tells operators: it is drained, switched off, and removed.
+//! The documented decommissioning procedure: drain, shut down, remove.
 
 use super::ChaosError;
 use super::machines::Machines;
@@ -7,17 +7,17 @@ use std::process::{Command, Output};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// Pause before a command that has failed is given again.
+/// Retry delay of a failed command.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// The node, and what is being done with it.
+/// A node being decommissioned.
 pub struct Decommission {
     node: String,
     step: Step,
 }
 
 enum Step {
-    /// Its copies move to other nodes.
+    /// Its replicas move to other nodes.
     Drain(RetriedCommand),
     /// It holds nothing that is needed, and may be switched off at any time.
     SwitchOff,
@@ -31,7 +31,7 @@ impl Decommission {
         Decommission { node: node.to_string(), step: Step::Drain(RetriedCommand::default()) }
     }
 
-    /// Goes on as far as possible now, and yields whether the node has left. It is only switched off if it `can_stop`.
+    /// Advances the procedure and returns whether the node has left. Shuts it down only if `can_stop`.
     ///
     /// # Errors
     /// If the node does not stop as it should.
@@ -64,7 +64,7 @@ impl Decommission {
     }
 }
 
-/// A command that is given again until it succeeds: while others suffer, the cluster may not answer.
+/// A command that is retried until it succeeds, since other faults may make the cluster unavailable.
 #[derive(Default)]
 struct RetriedCommand {
     running: Option<JoinHandle<io::Result<Output>>>,

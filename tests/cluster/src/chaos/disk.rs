@@ -1,14 +1,13 @@
-//! Makes disks slow, as far as the system allows it.
+//! Slow-disk injection.
 //!
-//! If control groups of block devices can be made, a process is limited to few writes a second. Otherwise it is
-//! stopped and continued in short turns, which slows down everything and not just its disk. The report says
-//! which of the two was used.
+//! Limits a process's write IOPS with a cgroup if possible. Otherwise it repeatedly pauses the process, which slows
+//! more than its disk. The report names the method.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Writes a second of a slow disk: a frame of the log waits for tens of milliseconds.
+/// Write IOPS of a slow disk: a WAL frame waits tens of milliseconds.
 const WRITES_PER_SECOND: u32 = 25;
 const V1: &str = "/sys/fs/cgroup/blkio";
 const V2: &str = "/sys/fs/cgroup";
@@ -23,7 +22,7 @@ pub enum SlowDisk {
         /// The group that they come from and return to.
         home: PathBuf,
     },
-    /// By stopping the process again and again.
+    /// By stopping the process repeatedly.
     Stutter {
         /// Why no control group does it.
         reason: String,

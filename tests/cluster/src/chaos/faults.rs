@@ -1,8 +1,7 @@
-//! Inflicts faults on the machines, and takes them back.
+//! Injects and reverts faults.
 //!
-//! A fault is taken back before its machine suffers another one. Faults of different machines may overlap, even so that
-//! no majority is left. Only one disk at a time is lost or damaged: before the next one, each partition must have three
-//! whole copies again.
+//! A machine has one fault at a time. Faults on different machines may overlap, even to the loss of quorum. Only one
+//! disk is lost or corrupted until every partition has three intact replicas again.
 
 use super::ChaosError;
 use super::decommission::Decommission;
@@ -21,21 +20,21 @@ use std::time::Duration;
 const TICK: Duration = Duration::from_millis(20);
 /// How long a stuttering process is stopped, and then runs.
 const STUTTER: Duration = Duration::from_millis(60);
-/// How long the machine of a lost node stays without another one, if the others cannot make up for it.
+/// How long a lost node's machine stays vacant if the others cannot take over its replicas.
 const VACANT_MAX: Duration = Duration::from_secs(60);
 
-/// What went wrong, and when.
+/// The record of an injected fault.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FaultEvent {
     /// When it began, since the run did.
     pub began: Duration,
-    /// When it was taken back.
+    /// When it was reverted.
     pub ended: Duration,
     /// What.
     pub kind: Kind,
     /// The node that it hit, if it was a single one.
     pub node: u32,
-    /// When that node was gone for good, if it was.
+    /// When that node was gone permanently, if it was.
     pub gone: Option<Duration>,
     /// The directions in which nothing got through.
     pub cuts: Vec<(End, End)>,
@@ -60,7 +59,7 @@ impl FaultEvent {
     }
 }
 
-/// A fault that is under way.
+/// An active fault.
 struct Active {
     fault: Fault,
     mark: FaultEvent,
@@ -79,11 +78,11 @@ struct Corruption {
     frames: Vec<CorruptFrame>,
 }
 
-/// Inflicts the faults of a schedule on machines until it is told to stop; then takes back those under way.
+/// Injects scheduled faults until stopped, then reverts the active ones.
 pub struct Nemesis {
     /// The machines.
     pub machines: Machines,
-    /// What went wrong so far.
+    /// Faults injected so far.
     pub marks: Vec<FaultEvent>,
     members: Members,
     schedule: Schedule,
@@ -117,7 +116,7 @@ impl Nemesis {
         }
     }
 
-    /// Goes on until `stop` is set, and then until everything except copies is whole again.
+    /// Runs until `stop` is set, then reverts all faults. Does not wait for replica repair.
     ///
     /// # Errors
     /// If the system refuses, or a node does not stop.
@@ -139,7 +138,7 @@ impl Nemesis {
         if let Some(at) = self.active.iter().position(|active| active.until <= now) {
             self.end_one(at)?;
         }
-        // A node that was told to stop ends in its own time; taking back the fault waits for it.
+        // Graceful shutdown is asynchronous; reverting the fault waits for it.
         let active = &self.active;
         let stops = |at: usize| {
             active.iter().any(|active| active.fault.kind == Kind::Stop && active.fault.machine == at)
@@ -151,7 +150,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Whether each partition has three whole copies, so that it can bear the loss of one.
+    /// Whether each partition has three intact replicas, and so can lose one.
     fn are_copies_whole(&self) -> bool {
         let rots = |active: &Active| matches!(active.fault.kind, Kind::RottenPages | Kind::RottenLog);
         let listing = self.members.listing();
@@ -161,7 +160,7 @@ impl Nemesis {
             && !self.active.iter().any(rots)
     }
 
-    /// Whether a machine has a node that does not suffer now. To join or leave, or to take over copies, is not to suffer.
+    /// Whether a machine has a node without an active fault. Joining, leaving and receiving replicas do not count.
     fn is_free(&self, at: usize) -> bool {
         let suffers = |active: &Active| active.fault.machine == at && !active.fault.kind.changes_node();
         !self.machines.is_vacant(at) && !self.active.iter().any(suffers)
@@ -206,7 +205,7 @@ impl Nemesis {
             _ => true,
         };
         if !is_there {
-            // Before the first merge there are no pages, and a node without copies writes no records.
+            // No pages exist before the first flush, and a node without replicas writes no records.
             self.schedule.put_back(fault.kind);
             return Ok(());
         }
@@ -216,7 +215,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Tells of a fault that begins now.
+    /// Reports the start of a fault.
     fn enter(&self, fault: Fault, now: Duration) -> Active {
         let text = self.describe(&fault);
         let (lasts, until) = match fault.kind.changes_node() {
@@ -276,7 +275,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Takes a node away with its disk; yields which one.
+    /// Destroys a node and its disk. Returns its id.
     fn lose(&mut self, at: usize) -> Result<u32, ChaosError> {
         let lost = self.machines.lose(at)?;
         self.lost.push(lost);
@@ -294,11 +293,11 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Takes back a fault.
+    /// Reverts a fault.
     fn end_one(&mut self, index: usize) -> Result<(), ChaosError> {
         let Active { fault, mut mark, stutters, corrupt, .. } = self.active.swap_remove(index);
         let at = fault.machine;
-        // Two faults may cut the same way: it is open again once both are over.
+        // A link cut by two faults heals only when both end.
         let is_cut = |cut| self.active.iter().any(|active| active.fault.cuts.contains(cut));
         let over = fault.cuts.iter().filter(|cut| !is_cut(cut));
         over.copied().try_for_each(|(from, to)| network::heal(from, to))?;
@@ -333,8 +332,8 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Has a node start on a log that has lost frames. What was merged since then needs none of them, so some of the
-    /// newest are damaged too, just before the node is killed.
+    /// Restarts a node on a corrupt WAL. A flush may have made the lost frames obsolete, so recent ones are also
+    /// corrupted just before the kill.
     fn salvage(&mut self, at: usize, mut lost: Vec<CorruptFrame>) -> Result<(), ChaosError> {
         lost.extend(self.machines.rot_frames(at)?);
         self.machines.restart_without(at, &lost)?;
@@ -351,7 +350,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Looks how far nodes are that join or leave, and whether others have made up for those that are lost.
+    /// Polls joins, drains and the re-replication of lost nodes.
     fn look_after_changes(&mut self, now: Duration) -> Result<(), ChaosError> {
         let is_whole = self.are_copies_whole();
         for index in 0..self.active.len() {

@@ -1,7 +1,7 @@
 //! The machines of a run and their processes: a node on each, metadata servers on two of them, and the router on one of
 //! its own. As an operator would, the run configures them by files and controls them by signals.
 //!
-//! A machine whose node has left for good carries on with a fresh one. So machines have an index of their own, apart
+//! A machine whose node has left permanently carries on with a fresh one. So machines have an index of their own, apart
 //! from the ids of nodes.
 
 mod damage;
@@ -22,15 +22,15 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Machines with nodes: two in each zone, so that what one loses can be made again on the other.
+/// Two per zone, so that lost replicas can be rebuilt within the zone.
 pub const MACHINES: usize = 6;
 /// Nodes that have a certificate: the first ones, and those that come later.
 const NODES_MAX: u32 = 256;
 /// The zones they are in, in turn.
 pub const ZONES: [&str; 3] = ["a", "b", "c"];
-/// Copies of the catalogue, at first on the first machines.
+/// Catalogue replicas, initially on the first machines.
 const CATALOGUE_COPIES: usize = 3;
-/// How long a node may be down before others get its copies: the least that a configuration may say.
+/// Downtime before a node's replicas are replaced: the minimum allowed.
 const REPLACE_AFTER_SECONDS: u32 = 10;
 const NODE_PORT: u16 = 7101;
 const HTTP_PORT: u16 = 8000;
@@ -38,7 +38,7 @@ const ADMIN_PORT: u16 = 8001;
 /// The zone of the router, whose eventually consistent reads go there.
 const ROUTER_ZONE: &str = "b";
 const READY_WITHIN: Duration = Duration::from_secs(60);
-/// Longest time that an orderly stop takes, whatever the other nodes do.
+/// Timeout of a graceful shutdown, regardless of other nodes.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 const SIGTERM: i32 = 15;
 const LOOK_PAUSE: Duration = Duration::from_millis(10);
@@ -48,7 +48,7 @@ struct Process {
     child: Child,
     /// Gets a message when the process has said that it is ready.
     ready: mpsc::Receiver<()>,
-    /// Whether somebody has heard that.
+    /// Whether that message was received.
     is_ready: Cell<bool>,
 }
 
@@ -57,7 +57,7 @@ struct Machine {
     node: u32,
     /// The node that this one replaced, if any.
     replaces: Option<u32>,
-    /// Whether the node has left for good, and no other has come yet.
+    /// Whether the node has left permanently, and no other has come yet.
     is_vacant: bool,
     process: Option<Process>,
     is_stopped: bool,
@@ -80,7 +80,7 @@ pub struct Machines {
     homes: Vec<usize>,
     is_formed: bool,
     slow_disk: SlowDisk,
-    /// Processes that ended although nobody had told them to.
+    /// Processes that exited unexpectedly.
     pub ended: Vec<String>,
 }
 
@@ -148,7 +148,7 @@ impl Machines {
         &self.homes
     }
 
-    /// Whether the node of a machine has left for good, and no other has come yet.
+    /// Whether the node of a machine has left permanently, and no other has come yet.
     pub fn is_vacant(&self, at: usize) -> bool {
         self.machines[at].is_vacant
     }
@@ -248,7 +248,7 @@ impl Machines {
         process.is_none_or(|process| self.slow_disk.hold(process, slow))
     }
 
-    /// Kills the node of a machine and empties its disk; yields the lost node. The machine is vacant then.
+    /// Kills a machine's node and wipes its disk, leaving it vacant. Returns the node id.
     ///
     /// # Errors
     /// If files refuse.
@@ -261,7 +261,7 @@ impl Machines {
         Ok(lost)
     }
 
-    /// Stops the node of a machine in order, for good. The machine is vacant then.
+    /// Shuts a machine's node down permanently, leaving it vacant.
     ///
     /// # Errors
     /// As for [`Machines::await_stopped`].
@@ -275,7 +275,7 @@ impl Machines {
     /// Starts a fresh node on a vacant machine; it may take the place of another one.
     ///
     /// # Errors
-    /// If files or processes refuse.
+    /// On an I/O error.
     pub fn settle(&mut self, at: usize, replaces: Option<u32>) -> Result<(), ChaosError> {
         assert!(self.machines[at].is_vacant, "a machine has one node");
         self.homes.push(at);
@@ -288,8 +288,7 @@ impl Machines {
         self.homes.len() + MACHINES <= NODES_MAX as usize
     }
 
-    /// Takes note of processes that have ended although nobody told them to, and starts them again, as a service
-    /// manager would.
+    /// Records unexpected exits and restarts those processes, like a service manager.
     ///
     /// # Errors
     /// If they cannot be started.
@@ -309,7 +308,7 @@ impl Machines {
         self.look_at_metadata()
     }
 
-    /// Stops everything in order, nodes all at the same time.
+    /// Stops all processes gracefully, the nodes concurrently.
     ///
     /// # Errors
     /// The first node that does not stop.
@@ -320,7 +319,7 @@ impl Machines {
         (0..MACHINES).try_for_each(|at| self.await_stopped(at))
     }
 
-    /// A command of an operator, who says these words to `evenkeel`.
+    /// An `evenkeel` command with these arguments.
     pub fn command(&self, words: &[&str]) -> Command {
         let mut command = network::on(End::Clients, &self.evenkeel);
         command.args(words).arg("--cluster").arg(self.client_file());
@@ -353,7 +352,7 @@ impl Machines {
         Ok(Process { child, ready, is_ready: Cell::default() })
     }
 
-    /// Writes the configuration of a machine's node; yields the file.
+    /// Writes the configuration of a machine's node; returns the file.
     fn write_node_file(&self, at: usize) -> Result<PathBuf, ChaosError> {
         let Machine { node, replaces, .. } = self.machines[at];
         let replaces = replaces.map(|lost| format!("replaces = {lost}\n")).unwrap_or_default();
@@ -391,7 +390,7 @@ impl Machines {
         listed.collect()
     }
 
-    /// Where clients may begin.
+    /// Seed addresses for clients.
     fn seeds() -> Vec<String> {
         (0..MACHINES).map(|at| format!("{}:{NODE_PORT}", End::Machine(at).address())).collect()
     }
@@ -406,7 +405,7 @@ impl Machines {
         self.write_router_file(CACHED_ROUTES)
     }
 
-    /// Writes the router's configuration, by which it remembers the places of so many partitions.
+    /// Writes the router's configuration with this route cache size.
     fn write_router_file(&self, cached_routes: usize) -> Result<(), ChaosError> {
         let (seeds, cluster, host) = (Machines::seeds(), &self.cluster, End::Router.address());
         let router = format!(
@@ -447,7 +446,7 @@ fn system(path: &Path) -> impl FnOnce(std::io::Error) -> ChaosError {
 fn listen(output: impl Read, ready: &mpsc::Sender<()>) {
     for line in BufReader::new(output).lines().map_while(Result::ok) {
         if line.starts_with("ready") {
-            // Only at the first start somebody waits for this.
+            // Only the first start has a receiver.
             let _ = ready.send(());
         }
     }

@@ -1,6 +1,6 @@
-//! Who the members of all groups are, as the catalogue lists them.
+//! Group membership according to the catalogue.
 //!
-//! This is looked at several times a second, whatever goes wrong. No two members of a group may ever be in one zone.
+//! Polled several times per second, also during faults. No two members of a group may share a zone.
 
 use evenkeel_client::limits::RANGE_BYTES_MAX;
 use evenkeel_client::{Client, Consistency, RangeRequest};
@@ -17,13 +17,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// By then the catalogue lists the members that groups have now, even if a cut link has held up the news.
+/// Maximum lag of the catalogue's membership, even with a cut link.
 pub const LISTED_WITHIN: Duration = Duration::from_secs(15);
-/// Copies that each partition should have.
+/// The replication factor.
 const COPIES: usize = 3;
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
-/// The rows of all partitions, until others were listed.
+/// One version of all partition rows.
 #[derive(Clone, Debug)]
 pub struct PartitionRows {
     /// When they were asked for first.
@@ -42,11 +42,11 @@ pub struct Listing {
     /// All that was listed, with what is listed now.
     pub past: Vec<PartitionRows>,
     zones: BTreeMap<NodeId, String>,
-    /// When each member was asked that has answered last, since the run began.
+    /// When each member's last successful probe was sent, relative to the run's start.
     pub heard: BTreeMap<(PartitionId, MemberId), Duration>,
 }
 
-/// The newest listing, for whoever wants to know. Clones share it.
+/// A shared handle to the latest listing.
 #[derive(Clone, Default)]
 pub struct Members(Arc<Mutex<Listing>>);
 
@@ -56,13 +56,13 @@ impl Members {
         self.0.lock().expect("nobody panics while it is locked")
     }
 
-    /// Looks again and again. What must never be goes into the record.
+    /// Polls the catalogue and records violations.
     pub async fn follow(self, record: Rc<Record>, native: Native, clock: Clock) {
         // The catalogue is a table like every other. Its rows are found by its number alone.
         let catalogue = TableRow { id: TableId::CATALOGUE, ..TableRow::clone(&native.table) };
         loop {
             let at = clock.now();
-            // While nobody leads the catalogue, no row changes.
+            // No row changes while the catalogue has no leader.
             if let Ok((rows, zones)) = read(&native.client, &catalogue).await {
                 let mut listing = self.listing();
                 listing.at = at;
@@ -77,7 +77,7 @@ impl Members {
         }
     }
 
-    /// Asks all members again and again what they hold.
+    /// Polls the state of all members.
     pub async fn hear(self, client: Client, clock: Clock) {
         loop {
             let at = clock.now();
@@ -103,13 +103,13 @@ impl Listing {
         &self.past[count(at).saturating_sub(1)..count(at + LISTED_WITHIN)]
     }
 
-    /// When [`Listing::around`] yields something else.
+    /// When [`Listing::around`] returns something else.
     pub fn turns(&self) -> impl Iterator<Item = Duration> {
         let turns = |listed: &PartitionRows| [listed.since.saturating_sub(LISTED_WITHIN), listed.since];
         self.past.iter().flat_map(turns)
     }
 
-    /// Whether each group has three whole copies, none of them on one of these nodes.
+    /// Whether each group has three full replicas, none on these nodes.
     pub fn is_whole_without(&self, lost: &[u32]) -> bool {
         let copies = |row: &PartitionRow| {
             let is_copy = |descriptor: &&ReplicaDescriptor| {

@@ -1,10 +1,9 @@
-//! The network of a run: each machine is a network namespace, and one bridge connects them all.
+//! The test network: one namespace per machine, joined by a bridge.
 //!
-//! A cut is one-way and silent: in the sender's namespace the receiver's address is tied to a hardware address that
-//! nobody has, so packets leave but never arrive. No firewall is needed, and the sender learns nothing.
+//! A cut is one-way and silent: the sender maps the receiver's IP to an unused MAC address. No firewall is needed, and
+//! the sender gets no error.
 //!
-//! All this is inside namespaces that `tests/cluster/chaos/run.sh` has made and that end with it, so nothing needs
-//! to be removed here.
+//! The namespaces end with `tests/cluster/chaos/run.sh`, so no cleanup is needed.
 
 use super::ChaosError;
 use evenkeel_gameday::workload::ClientKind;
@@ -12,7 +11,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::Command;
 
-/// A hardware address that nobody has; its second bit says that it was made up locally.
+/// An unused, locally administered MAC address.
 const NOWHERE: &str = "02:00:00:00:00:01";
 const BRIDGE: &str = "hub";
 const PORT: &str = "eth0";
@@ -110,14 +109,14 @@ pub fn on(end: End, program: &Path) -> Command {
 /// From now on nothing that `from` sends reaches `to`.
 ///
 /// # Errors
-/// If the system refuses.
+/// On an OS error.
 pub fn cut(from: End, to: End) -> Result<(), ChaosError> {
     let address = to.address().to_string();
     let words = ["neigh", "replace", &address, "lladdr", NOWHERE, "nud", "permanent", "dev", device(from)];
     ip(from.namespace().as_deref(), &words).map(|_| ())
 }
 
-/// Takes back a cut.
+/// Heals a cut.
 ///
 /// # Errors
 /// If the system refuses.

@@ -1,10 +1,10 @@
-//! When two whole copies of a partition were there, as the run knows from the faults that it made.
+//! Derives from the injected faults when each partition had a healthy quorum.
 //!
-//! A fault takes copies away, and they are there again some time after its end. As long as two of them reach each
-//! other, clients that reach them should feel no more than a failover. All other times are excuses.
+//! A fault disables replicas until some time after it ends. While two replicas are connected, clients that reach them
+//! should observe at most a failover. All other periods are excused.
 //!
-//! The cluster is believed in two things only: who the members of a group are, and that a member has answered. Members
-//! are listed late. So it is an excuse if two copies were missing among any members that the group may have had.
+//! The cluster is trusted only for group membership and for whether a member responded. Membership listings lag, so a
+//! period is excused if any possible membership lacked two replicas.
 
 use super::faults::FaultEvent;
 use super::machines::METADATA_SERVERS;
@@ -17,22 +17,21 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-/// How long after a fault a copy is there again: its node has started, connected and caught up, and its group has a
-/// leader.
+/// Time after a fault for a replica to restart, connect and catch up, and for its group to elect a leader.
 const BACK_WITHIN: Duration = Duration::from_secs(5);
-/// The same if pages or a log were damaged, so that the copy is made again.
+/// The same after page or WAL corruption, which requires a rebuild.
 const REPAIRED_WITHIN: Duration = Duration::from_secs(15);
 
-/// Why a client may feel more than a failover.
+/// Why a client may observe more than a failover.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Cause {
-    /// No two whole copies reached each other.
+    /// No two healthy replicas were connected.
     Copies,
-    /// Who asked was cut off from a copy that may have led.
+    /// The caller was cut off from a possible leader.
     Way,
     /// The router did not run, or had not found the cluster yet.
     Router,
-    /// The router remembered no places, and no metadata server could tell them.
+    /// The route cache was empty and no metadata server was available.
     Places,
 }
 
@@ -47,7 +46,7 @@ impl fmt::Display for Cause {
     }
 }
 
-/// A time in which a client may feel more than a failover.
+/// A period in which a client may observe more than a failover.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ExpectedOutage {
     /// When it began.
@@ -58,7 +57,7 @@ pub struct ExpectedOutage {
     pub cause: Cause,
 }
 
-/// What a run knows of its past.
+/// The fault and membership timeline of a run.
 pub struct FaultHistory<'a> {
     listing: &'a Listing,
     /// The machine of each node, from node 1 on.
@@ -71,9 +70,9 @@ pub struct FaultHistory<'a> {
 struct Interval<'a> {
     from: Duration,
     until: Duration,
-    /// The faults that may have been felt.
+    /// Faults that may have been in effect.
     faults: Vec<&'a FaultEvent>,
-    /// What may have been true of all groups.
+    /// Possible memberships of all groups.
     listed: &'a [PartitionRows],
     /// What the router lacked for any request.
     router: Option<Cause>,
@@ -83,11 +82,11 @@ struct Interval<'a> {
 struct Knowledge {
     router_runs: bool,
     servers_know: bool,
-    /// Whether the router remembers where partitions are.
+    /// Whether the router has cached routes.
     is_remembered: bool,
 }
 
-/// From when on the copies that a fault took away are there again.
+/// When the replicas hit by a fault are available again.
 fn back_at(fault: &FaultEvent) -> Duration {
     let within = match fault.kind {
         Kind::RottenPages | Kind::RottenLog => REPAIRED_WITHIN,
@@ -96,7 +95,7 @@ fn back_at(fault: &FaultEvent) -> Duration {
     fault.ended + within
 }
 
-/// Whether some copies never come back from faults of this kind: others take their places.
+/// Whether this kind of fault destroys replicas permanently.
 fn is_lasting(kind: Kind) -> bool {
     matches!(kind, Kind::RottenLog | Kind::EmptyDisk | Kind::Lose | Kind::Drain)
 }
@@ -122,7 +121,7 @@ impl<'a> FaultHistory<'a> {
         past
     }
 
-    /// When those had an excuse for whom `asker` asks the nodes, in order of time. `is_asked` chooses the partition.
+    /// Excused periods for requests through `asker`, in time order. `is_asked` selects the partition.
     pub fn excuses(&self, is_asked: &dyn Fn(&PartitionRow) -> bool, asker: End) -> Vec<ExpectedOutage> {
         let mut excuses: Vec<ExpectedOutage> = Vec::new();
         for stretch in &self.stretches {
@@ -136,7 +135,7 @@ impl<'a> FaultHistory<'a> {
         excuses
     }
 
-    /// What a partition may have lacked for those who ask from there.
+    /// Why a partition may have been unavailable from this endpoint.
     fn lack(
         &self,
         stretch: &Interval<'_>,
@@ -168,7 +167,7 @@ impl<'a> FaultHistory<'a> {
         leaders.any(|leader| stretch.is_cut(asker, *leader)).then_some(Cause::Way)
     }
 
-    /// Whether a fault that may be felt at this time has taken a member's copy away.
+    /// Whether a fault disables a replica at this time.
     fn takes(
         &self,
         fault: &FaultEvent,
@@ -203,10 +202,10 @@ impl Interval<'_> {
 }
 
 impl Knowledge {
-    /// Goes on to a stretch; yields what the router lacks in it.
+    /// Advances to a period. Returns why the router is unavailable in it.
     fn go_on(&mut self, past: &FaultHistory<'_>, stretch: &Interval<'_>) -> Option<Cause> {
         let suffers = |kind: Kind| stretch.faults.iter().any(|fault| fault.kind == kind);
-        // Whoever has just started learns from the catalogue.
+        // A restarted process loads its state from the catalogue.
         let is_led = past.lack(stretch, &|row| row.id == PartitionId::CATALOGUE, End::Router).is_none();
         self.router_runs = !suffers(Kind::KillRouter) && (self.router_runs || is_led);
         self.servers_know = !suffers(Kind::KillMetadata) && (self.servers_know || is_led);
@@ -278,7 +277,7 @@ mod tests {
             fault(Kind::Pause, 2, 17.0, 18.0),
             fault(Kind::RottenPages, 3, 40.0, 44.0),
             fault(Kind::SlowDisk, 1, 50.0, 51.0),
-            // Nobody has a copy on this node.
+            // This node has no replicas.
             fault(Kind::Kill, 4, 52.0, 53.0),
             fault(Kind::KillAll, 1, 90.0, 91.0),
         ];

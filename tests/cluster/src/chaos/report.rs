@@ -1,4 +1,4 @@
-//! What is told of a run when it is over, and whether it has passed.
+//! The final report and verdict of a run.
 
 use super::ChaosError;
 use super::client_impact::{self, Summary};
@@ -18,7 +18,7 @@ use std::time::Duration;
 /// In a run as long as this, every kind of fault must happen. Lost and damaged disks come one after the other, and that
 /// takes long.
 const ALL_KINDS_WITHIN: Duration = Duration::from_secs(300);
-/// Most operations without an excuse that are shown to a person.
+/// Maximum number of unexcused operations printed.
 const SHOWN_MAX: usize = 20;
 
 /// The report when all is over.
@@ -27,9 +27,9 @@ pub struct Report<'a> {
     pub options: &'a Options,
     /// What clients did and saw.
     pub record: &'a Record,
-    /// What went wrong.
+    /// The injected faults.
     pub marks: &'a [FaultEvent],
-    /// Processes that ended although nobody had told them to.
+    /// Processes that exited unexpectedly.
     pub ended: &'a [String],
     /// The members of all groups.
     pub listing: &'a Listing,
@@ -116,7 +116,7 @@ impl Report<'_> {
         self.marks.iter().filter(|mark| mark.kind == kind).count()
     }
 
-    /// Tells what users felt; yields the number of violations.
+    /// Prints client-observed availability. Returns the number of violations.
     fn print_observed(&self, history: &History) -> usize {
         let (observed, ranges) = (self.record.observed.borrow(), &self.record.ranges);
         let past = FaultHistory::new(self.marks, self.listing, self.homes);
@@ -142,7 +142,7 @@ impl Report<'_> {
         summary.violations.len()
     }
 
-    /// Tells what is wrong with what clients and the run itself saw; yields the number of violations.
+    /// Prints correctness violations and returns their number.
     fn print_seen(&self, history: &History) -> usize {
         let mut count = 0;
         println!(

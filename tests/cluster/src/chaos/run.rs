@@ -26,12 +26,11 @@ use tokio::time::{sleep, timeout};
 
 /// The table that is written.
 const TABLE: &str = "chaos";
-/// Patience with an answer over HTTP; the router gives up before.
+/// HTTP timeout; longer than the router's.
 const HTTP_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the cluster may take to serve all requests again when everything is healed.
 const WHOLE_WITHIN: Duration = Duration::from_secs(60);
-/// How long it may take to have three whole copies of everything. A node that has failed often gets its copies back
-/// only when it has been well for long.
+/// Timeout for full replication. A flapping node gets replicas back only after a long healthy period.
 const COPIES_WITHIN: Duration = Duration::from_secs(300);
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 /// How long a comparison of replicas may take while things go wrong; then the next partition is compared.
@@ -152,8 +151,8 @@ async fn make_table(client: &Client) -> Result<Ranges, ChaosError> {
     }
 }
 
-/// Compares the replicas of each partition again and again; any difference is a fault. For a comparison replicas
-/// merge what was written, which also makes pages that can rot.
+/// Continuously compares replicas; any difference is a violation. Comparisons force flushes, which also create pages to
+/// corrupt.
 async fn compare(record: Rc<Record>, client: Client) {
     loop {
         sleep(LOOK_PAUSE).await;
@@ -183,7 +182,7 @@ fn http_way(random: Random) -> HttpTransport {
     HttpTransport::new([router], TABLE, HTTP_TIMEOUT, random)
 }
 
-/// Waits until every partition takes writes from every kind of client, every key can be read, and no copy lags.
+/// Waits until every partition accepts writes from each kind of client, every key is readable, and no replica lags.
 async fn recover(
     record: &Record,
     natives: &[Client],
@@ -248,7 +247,7 @@ async fn until_equal(record: &Record, client: &Client, clock: Clock) -> Result<(
     Ok(())
 }
 
-/// Does an operation, again and again, until it succeeds.
+/// Retries an operation until it succeeds.
 #[expect(clippy::too_many_arguments, reason = "the parts of a run, in one private function")]
 async fn insist(
     record: &Record,
@@ -275,7 +274,7 @@ async fn insist(
     }
 }
 
-/// Waits until every partition has a leader and three whole copies at the same slot.
+/// Waits until every partition has a leader and three full replicas at the same slot.
 async fn until_level(client: &Client, machines: &mut Machines, clock: Clock) -> Result<(), ChaosError> {
     let began = clock.now();
     loop {
@@ -296,7 +295,7 @@ async fn until_level(client: &Client, machines: &mut Machines, clock: Clock) -> 
     }
 }
 
-/// Why the replicas of a partition are not level, if so.
+/// Why a partition's replicas are not in sync, if so.
 fn unevenness(partition: &PartitionDescription) -> Option<String> {
     let id = partition.partition;
     let copy = |replica: &evenkeel_client::ReplicaDescription| match &replica.state {

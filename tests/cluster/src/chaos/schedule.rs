@@ -1,7 +1,7 @@
-//! Which faults come, when, and for how long: all drawn from a seed.
+//! The seeded fault schedule.
 //!
-//! Each round has all kinds in a random order, so a run of one round has seen them all. A kind that cannot be when its
-//! turn comes waits, and is the next one as soon as it can.
+//! Each round has every kind once, in random order. A kind that is impossible at its turn runs as soon as it becomes
+//! possible.
 
 use super::machines::MACHINES;
 use super::network::End;
@@ -14,7 +14,7 @@ const LASTS_MIN: Duration = Duration::from_millis(300);
 /// Longest pause between the end of a fault and the beginning of the next.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 const PAUSE_MIN: Duration = Duration::from_millis(500);
-/// One in this many faults begins while the one before it is still under way.
+/// One in this many faults begins while the one before it is still in progress.
 const OVERLAPS_ONCE_IN: u64 = 4;
 /// Least number of rounds that fit into a run.
 const ROUNDS_MIN: u32 = 2;
@@ -30,9 +30,9 @@ pub enum Kind {
     KillRouter,
     /// SIGKILL of all metadata servers.
     KillMetadata,
-    /// The router forgets where partitions are, and remembers none for a while.
+    /// The router's route cache is cleared and temporarily disabled.
     DropCaches,
-    /// An orderly stop of a node, which starts again.
+    /// A graceful restart of a node.
     Stop,
     /// SIGSTOP of a node, and SIGCONT.
     Pause,
@@ -52,7 +52,7 @@ pub enum Kind {
     RottenPages,
     /// Frames of the log of a running node are damaged. Later it is killed, and starts on what is left.
     RottenLog,
-    /// A node is killed and its disk emptied, and nobody tells the cluster.
+    /// A node is killed and wiped without notice to the cluster.
     Lose,
     /// A node is drained, switched off and removed.
     Drain,
@@ -113,7 +113,7 @@ impl Kind {
     }
 }
 
-/// Something that goes wrong.
+/// A scheduled fault.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fault {
     /// What.
@@ -124,7 +124,7 @@ pub struct Fault {
     pub cuts: Vec<(End, End)>,
     /// How long.
     pub lasts: Duration,
-    /// Time from its end to the beginning of the next fault; nothing if that begins halfway through this one.
+    /// Time from its end to the beginning of the next fault; `None` if that begins halfway through this one.
     pub pause: Option<Duration>,
 }
 

@@ -11,7 +11,7 @@ use std::path::Path;
 const ROUNDS: usize = 15;
 /// Measured time of a turn.
 const TURN: &str = "4s";
-/// How much more processor time and latency archiving may cost.
+/// Maximum CPU and latency overhead of archiving.
 const PROCESSOR_TIME_MAX: f64 = 1.03;
 const P99_MAX: f64 = 1.10;
 
@@ -21,7 +21,7 @@ struct Round {
     p99_us: f64,
 }
 
-/// Asks for puts at a rate; yields the figures.
+/// Asks for puts at a rate; returns the figures.
 async fn load(cluster: &Cluster, more: &[&str]) -> Value {
     let file = cluster.data.join("figures.json");
     let run =
@@ -39,7 +39,7 @@ async fn start(data: &Path, change: impl Fn(&mut toml::Table)) -> Cluster {
     cluster
 }
 
-/// Processor time that the nodes of a cluster have taken so far, in ticks of the system's clock.
+/// Total CPU time of the nodes, in clock ticks.
 fn ticks(cluster: &Cluster) -> u64 {
     let of = |pid: u32| -> u64 {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("the node runs");
@@ -65,15 +65,15 @@ async fn an_archive_takes_little_processor_time_and_delays_nobody() {
     let url = format!("url = \"file://{}\"\n", memory.path().display());
     let with = start(directories[1].path(), |node| archive(node, &url)).await;
     let most = load(&without, &["--no-fill", "--rate", "max"]).await;
-    // So that both have the same behind them.
+    // Give both clusters the same history.
     load(&with, &["--no-fill", "--rate", "max"]).await;
     let rate = format!("{:.0}", most["per_second"].as_f64().expect("a number") / 3.0);
     println!("at {rate} puts a second");
 
     let mut turns: [Vec<Round>; 2] = [Vec::new(), Vec::new()];
     let mut begun = [0, 0];
-    // What a cluster does behind a turn belongs to it. So each turn is counted until the next one begins, and the last one
-    // only ends the one before.
+    // Background work counts towards its turn, so each is measured until the next begins. The last only closes the
+    // previous one.
     for round in 0..=ROUNDS {
         for (side, cluster) in [&without, &with].into_iter().enumerate() {
             let now = ticks(cluster);

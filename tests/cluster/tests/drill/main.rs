@@ -1,9 +1,8 @@
-//! Archives on a real S3 server: what they name when nodes are killed and the server fails, a table that comes back to a
-//! second, a cluster that comes back when nothing is left of it, and what archiving costs.
+//! Archive drills on a real S3 server: gap reporting under faults, point-in-time restore, cluster restore, and
+//! archiving overhead.
 //!
-//! `EVENKEEL_S3_PORT` is the port of such a server on this machine, which has the bucket `evenkeel`; who asks it is in the
-//! usual variables. `cargo xtask long archive` starts one. `EVENKEEL_MINUTES` says how long nodes
-//! are killed.
+//! `EVENKEEL_S3_PORT` is the port of a local server with the bucket `evenkeel`; credentials come from the usual
+//! variables. `cargo xtask long archive` starts one. `EVENKEEL_MINUTES` sets how long nodes are killed.
 
 mod cost;
 mod restore;
@@ -16,7 +15,7 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use toml::Table;
 
-/// How long what was written may wait before it is sent.
+/// The upload interval.
 const SENT_EVERY: Duration = Duration::from_secs(5);
 /// How long the archive may take to have everything.
 const CUT_WITHIN: Duration = Duration::from_secs(180);
@@ -46,7 +45,7 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("cargo's directories have names of text")
 }
 
-/// Has a table be restorable to any second from here on.
+/// Enables point-in-time recovery.
 async fn protect(client: &Client, table: &str) {
     client.recovery(table, Some(RecoveryChange::On(None))).await.expect("the cluster keeps an archive");
     let began = Instant::now();

@@ -1,5 +1,5 @@
-//! A million items that are written to all the time, alone and in transactions, come back as they were at a second, and again
-//! when nothing is left of their cluster.
+//! Point-in-time restore of a million items under continuous writes and transactions, repeated after the cluster is
+//! lost.
 
 use super::{CUT_WITHIN, LOOK_PAUSE, SENT_EVERY, archive_at, protect, server, text};
 use evenkeel_client::{AttributeValue, Attributes, Client, Number};
@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 const TABLE: &str = "stock";
-/// What it was at a second.
+/// The restored table.
 const COPY: &str = "stock-then";
 const ITEMS: u64 = 1_000_000;
 const CLIENTS: u64 = 8;
@@ -32,7 +32,7 @@ const NS_PER_SECOND: u64 = 1_000_000_000;
 /// The value of each item, by the item's number.
 type Content = HashMap<u64, u64>;
 
-/// A write, and when its client began it and had its answer.
+/// A write with its start and end times.
 struct Write {
     value: u64,
     from_ns: u64,
@@ -71,7 +71,7 @@ impl Load {
         Load { is_over, count, clients }
     }
 
-    /// Waits for so many more writes.
+    /// Waits for this many more writes.
     async fn more(&self, writes: u64) {
         let wanted = self.count.load(Ordering::Relaxed) + writes;
         while self.count.load(Ordering::Relaxed) < wanted {
@@ -130,7 +130,7 @@ async fn put(client: &Client, items: &BTreeSet<u64>, value: u64) {
     transaction.send().await.expect("nobody else writes these items");
 }
 
-/// For each write that was under way at a time: whether each of its items has it in this content.
+/// For each write that was in progress at a time: whether each of its items has it in this content.
 fn in_flight(writes: &Writes, time_ns: u64, content: &Content) -> Vec<Vec<bool>> {
     // A client makes one write at a time.
     let mut of_clients: HashMap<u64, Vec<bool>> = HashMap::new();
@@ -142,7 +142,8 @@ fn in_flight(writes: &Writes, time_ns: u64, content: &Content) -> Vec<Vec<bool>>
     of_clients.into_values().collect()
 }
 
-/// Whether an item may have had a value at a time: that of the last write that was over, or of one that was under way.
+/// Whether an item may have had a value at a time: that of the last write that was over, or of one that was in
+/// progress.
 fn may_be(value: u64, writes: Option<&Vec<Write>>, time_ns: u64) -> bool {
     let writes = writes.map(Vec::as_slice).unwrap_or_default();
     let over = writes.iter().rfind(|write| write.until_ns <= time_ns).map_or(0, |write| write.value);
@@ -188,7 +189,7 @@ fn moment(second: u64) -> String {
     String::from_utf8(output.stdout).expect("text").trim().to_owned()
 }
 
-/// Begins to bring a cluster back, and ends that while the first table is being made.
+/// Starts a cluster restore and interrupts it during the first table.
 async fn interrupt(restore: &[&str], client: &Client) {
     let (began, mut attempt) = (Instant::now(), Box::pin(printed(restore)));
     while client.describe_table(TABLE).await.is_err() {
@@ -233,7 +234,7 @@ async fn a_million_items_come_back_to_a_second_and_again_when_their_cluster_is_l
         let cut = cluster.client.within(CUT_WITHIN).cut_table(table, None).await;
         cut.expect("the archive gets everything");
     }
-    // The catalogue is not asked for. It is sent when its time has come.
+    // The catalogue's upload is not forced, so wait for its interval.
     sleep(4 * SENT_EVERY).await;
     let lost = cluster_id(data);
     for process in 0..cluster.process_count() {

@@ -1,4 +1,4 @@
-//! Nodes are killed while the object store loses calls and is away for long. Whatever the archive misses then, it names.
+//! Kills nodes during object store failures and outages. The archive must report every gap.
 
 use super::{CUT_WITHIN, LOOK_PAUSE, archive_at, protect, server, text};
 use evenkeel_cluster_tests::applications::{Applications, TABLE};
@@ -16,15 +16,15 @@ const CLIENTS: usize = 6;
 /// Acknowledged requests before a node is killed.
 const REQUESTS: u64 = 200;
 const MINUTES: u64 = 10;
-/// How much of a log may wait for the archive: so little that it is lost to it when the server is away for a minute.
+/// WAL backlog limit, so small that a one-minute outage causes a gap.
 const BACKLOG_BYTES: i64 = 32 << 20;
 /// How long the archive may take to be whole again, after everything else is.
 const HEALED_WITHIN: Duration = Duration::from_secs(300);
 
-/// Writes a megabyte a second, in the background.
+/// Writes 1 MB per second in the background.
 async fn start_load(data: &str, lasts: Duration) -> Child {
     let arguments = ["bench", "run", "--cluster", data, "--workload", "put=100", "--items", "20000"];
-    // The items are put while nobody is killed.
+    // Load the items before any kills.
     printed(&[&arguments[..], &["--duration", "1s"]].concat()).await;
     let mut load = Command::new(binary::evenkeel());
     load.args(arguments).args(["--no-fill", "--duration", &format!("{}s", lasts.as_secs())]);
@@ -76,7 +76,7 @@ async fn an_archive_names_what_it_misses_when_nodes_are_killed_and_the_store_fai
     }
 }
 
-/// Waits until no hole in the archive lacks a name, and everything can be rebuilt.
+/// Waits until every gap is recorded and everything can be rebuilt.
 async fn until_verified(config: &str) {
     let began = Instant::now();
     loop {

@@ -53,7 +53,7 @@ impl Log {
         }
     }
 
-    /// Waits for so many more writes.
+    /// Waits for this many more writes.
     async fn more(&self, writes: u64) {
         let (wanted, began) = (self.count() + writes as usize, Instant::now());
         while self.count() < wanted {
@@ -137,7 +137,7 @@ async fn tables_come_and_go_while_a_node_is_stopped() {
     assert_eq!(http.create_table("during", &[("k", "S")]).await, ["ACTIVE"], "nobody waits for that node");
     http.call("PutItem", json!({ "TableName": "during", "Item": { "k": { "S": "one" } } })).await;
     signal("CONT", stopped);
-    // The copies of the new table on it are made, and those of the old one dropped.
+    // Its replicas of the new table are created, and those of the old one dropped.
     until_whole(&dev).await;
     assert_eq!(http.count("during").await, 1);
     assert_eq!(dev.stop().status.code(), Some(0));

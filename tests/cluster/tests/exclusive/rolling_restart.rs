@@ -1,5 +1,4 @@
-//! A rolling restart as applications see it: every process stops in order and comes back, one after the other, and SDKs
-//! have nothing to do but repeat requests. Each request counts once.
+//! A graceful rolling restart needs only SDK retries, and each request applies exactly once.
 
 use evenkeel_cluster_tests::applications::{Applications, TABLE};
 use evenkeel_cluster_tests::processes::{pid, signal, until_whole};

@@ -1,4 +1,4 @@
-//! Tables as applications make and delete them: there when CreateTable answers, gone when DeleteTable does.
+//! A table is usable when CreateTable returns, and gone when DeleteTable returns.
 
 use evenkeel_cluster_tests::http::create_table;
 use evenkeel_cluster_tests::{Dev, Http, Router, data_directory, native};
@@ -12,7 +12,7 @@ const TOGETHER: usize = 200;
 const DONE_WITHIN: Duration = Duration::from_secs(60);
 /// How long DeleteTable waits until its table is gone.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Far more than it takes to tell a few partitions the settings of their table.
+/// Timeout for table settings to propagate.
 const TOLD_WITHIN: Duration = Duration::from_secs(30);
 
 fn named(table: &str) -> Value {
@@ -30,8 +30,7 @@ async fn make(http: &mut Http, table: &str, keys: &[(&str, &str)]) {
     assert_eq!(made["TableDescription"]["TableStatus"], "ACTIVE");
 }
 
-/// Makes one of many tables at the same time, as an application does that waits until its table is ACTIVE: for a table
-/// that takes longer than a request may, CreateTable answers CREATING.
+/// Creates one of many concurrent tables and waits for ACTIVE. CreateTable returns CREATING if it runs out of time.
 async fn make_and_wait(http: &mut Http, table: &str, keys: &[(&str, &str)]) {
     let mut made = http.call("CreateTable", create_table(table, keys)).await["TableDescription"].take();
     let deadline = Instant::now() + DONE_WITHIN;
@@ -43,7 +42,7 @@ async fn make_and_wait(http: &mut Http, table: &str, keys: &[(&str, &str)]) {
     assert_eq!(made["TableStatus"], "ACTIVE", "{made}");
 }
 
-/// Deletes one of many tables at the same time. Only if DeleteTable has waited as long as it may, the table need not be gone.
+/// Deletes one of many concurrent tables. It must be gone unless DeleteTable ran out of time.
 async fn delete_and_wait(http: &mut Http, table: &str) {
     let began = Instant::now();
     http.call("DeleteTable", named(table)).await;
@@ -84,7 +83,7 @@ async fn a_table_is_there_for_every_router_when_it_is_made_and_gone_when_it_is_d
             assert_eq!(one.refused(operation, body).await.0, "ResourceNotFoundException", "round {round}");
         }
     }
-    // As after an answer that was lost.
+    // As after a response that was lost.
     make(one, "again", schemas[0]).await;
     let (error, message) = two.refused("CreateTable", create_table("again", schemas[0])).await;
     assert_eq!((&*error, &*message), ("ResourceInUseException", "Table already exists: again"));

@@ -43,7 +43,7 @@ async fn indexes_streams_settings_and_backups_of_an_earlier_version_go_on() {
     assert_eq!(dev.stop().status.code(), Some(0));
 }
 
-/// Writes an item, and waits until the indexes of its table have it; yields its key.
+/// Writes an item, and waits until the indexes of its table have it; returns its key.
 async fn write(http: &mut Http) -> Value {
     let key = json!({ "ship": { "S": "Evenkeel" }, "leg": { "N": "1" } });
     let mut item = key.clone();
@@ -84,7 +84,7 @@ async fn new_records(http: &mut Http, streams: &Value) -> Vec<Value> {
     new
 }
 
-/// The open shards of a stream, each with its records. There are few enough for one answer.
+/// The open shards of a stream, each with its records. There are few enough for one response.
 async fn open_shards(http: &mut Http, stream: &str) -> BTreeMap<String, Records> {
     let described = http.call("DescribeStream", json!({ "StreamArn": stream })).await;
     let mut found = BTreeMap::new();

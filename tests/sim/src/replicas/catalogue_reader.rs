@@ -1,6 +1,6 @@
-//! Reads the catalogue where it is led.
+//! Reads the catalogue at its leader.
 //!
-//! As with members' items, a read may need a page of the disk, and so may end only at a later call.
+//! A read may need disk I/O and finish in a later call.
 
 use super::Local;
 use crate::cluster::{CLIENTS_TABLE, Catalogue, PlannedPartition, Table};
@@ -16,19 +16,19 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// Why rows can be taken apart.
+/// Why decoding cannot fail.
 const WHOLE: &str = "the control plane writes whole rows";
 
 type PendingRead = Pin<Box<dyn Future<Output = Result<Catalogue, ReadError>>>>;
 
-/// The read that is under way, if any.
+/// The read that is in progress, if any.
 #[derive(Default)]
 pub struct Listing {
     reading: Option<PendingRead>,
 }
 
 impl Listing {
-    /// Goes on to read; yields what was read when that has ended.
+    /// Goes on to read; returns what was read when that has ended.
     pub fn look(&mut self, partition: &Rc<Local>) -> Option<Catalogue> {
         let reading = self.reading.get_or_insert_with(|| Box::pin(read(Rc::clone(partition))));
         match reading.as_mut().poll(&mut Context::from_waker(Waker::noop())) {

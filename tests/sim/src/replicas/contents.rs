@@ -1,6 +1,6 @@
-//! Reads all that partitions hold where they are led: items, and what stands beside them.
+//! Reads a partition's items and system rows at its leader.
 //!
-//! As with members' items, a read may need pages of the disk, and so may end only at a later call.
+//! A read may need disk I/O and finish in a later call.
 
 use super::{Local, LocalEngine};
 use crate::tables::Rows;
@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Waker};
 
 type PendingRead = Pin<Box<dyn Future<Output = Option<Rows>>>>;
 
-/// The reads of one core, by partition and whether somebody has a ticket for them.
+/// One core's reads, by partition and by whether they have a ticket.
 #[derive(Default)]
 pub struct Contents {
     contents: BTreeMap<(usize, bool), Content>,
@@ -28,7 +28,7 @@ struct Content {
 }
 
 impl Contents {
-    /// Yields what a partition holds, or goes on to read it; see [`Core::rows`](crate::Core::rows).
+    /// Returns what a partition holds, or goes on to read it; see [`Core::rows`](crate::Core::rows).
     pub fn look(
         &mut self,
         number: usize,
@@ -56,7 +56,7 @@ impl Contents {
     }
 }
 
-/// Everything in a partition, unless somebody else has led it meanwhile.
+/// All rows of a partition, unless its leader term changed meanwhile.
 async fn all_rows(partition: Rc<Local>, engine: LocalEngine) -> Option<Rows> {
     let (term, applied) = (partition.term()?, partition.applied().0);
     let query = RangeQuery {

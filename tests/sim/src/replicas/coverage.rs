@@ -1,4 +1,4 @@
-//! Counts what is worth it: events that can be seen on a core, each once.
+//! Counts coverage events on a core, each once.
 
 use super::{LocalShard, Replicas};
 use crate::names::partition_number;
@@ -16,7 +16,7 @@ pub struct CountedEvents {
     checkpoints: u64,
     compared: u64,
     marks_passed: u64,
-    /// How often its map was put right.
+    /// Repairs of its route map.
     repaired: u64,
     /// Objects that it has sent to the archive, and comparisons with that.
     archived: (u64, u64),
@@ -29,7 +29,7 @@ pub struct CountedEvents {
 }
 
 impl Replicas {
-    /// Takes note of what arrives, if it is worth counting or remembering.
+    /// Records what arrives, if it is worth counting or remembering.
     pub(super) fn note_arrival(&self, from: ShardAddr, message: &CoreMessage) {
         match message {
             // Without items it only tells a log replica where to begin.
@@ -104,7 +104,7 @@ impl Replicas {
         }
     }
 
-    /// Counts what was done about the archive. It and all copies never differ.
+    /// Counts archive events. The archive must never differ from all replicas.
     fn notice_archive(&self, noticed: &mut CountedEvents) {
         let Some(archiver) = self.node.get().and_then(|node| node.service.archive.archiver().ok()) else {
             return;

@@ -1,5 +1,4 @@
-//! Observes a core's messages and answers for the watch: promises in messages are noted, and reads of
-//! entries that are not applied are reported. Also puts messages into words for people.
+//! Records the promises in a core's messages, reports reads of unapplied entries, and formats messages for traces.
 
 use super::Local;
 use crate::cluster;
@@ -31,7 +30,7 @@ pub enum Payload {
     Overloaded,
 }
 
-/// The way out of a core.
+/// A core's outgoing transport.
 pub struct ObservedOutbox {
     pub from: ShardAddr,
     pub outbox: cluster::Outbox<Envelope>,
@@ -64,7 +63,7 @@ fn note_promises(watch: &PromiseChecker, message: &CoreMessage) {
     }
 }
 
-/// Takes note of the partitions that the leader of the catalogue writes down.
+/// Records the partitions that the leader of the catalogue writes down.
 fn note_rows(watch: &PromiseChecker, message: &CoreMessage) {
     let CoreMessage::Group(GroupMessage { partition, body: Body::Consensus { entries, .. }, .. }) = message
     else {

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 type PendingRead = Pin<Box<dyn Future<Output = Result<Page, ReadError>>>>;
 
-/// The reads of one core, by partition and member: one that was replaced is still looked at when another one has come.
+/// One core's reads, by partition and member, since a replaced member is still checked.
 #[derive(Default)]
 pub struct ReplicaReads {
     looks: BTreeMap<(usize, u32), ReplicaRead>,
@@ -31,9 +31,8 @@ struct ReplicaRead {
 }
 
 impl ReplicaReads {
-    /// Yields what was read last, and begins a new read if the member, which is on this shard, has moved. A merge must not
-    /// change the content, so it is read again after each, and so it is when a wrong copy was replaced by another one as of
-    /// the same slot.
+    /// Returns the last result, and starts a new read if the replica has advanced. Also rereads after a flush, which
+    /// must not change the content, and after a repair at the same slot.
     pub fn look(
         &mut self,
         partition: usize,
@@ -78,7 +77,7 @@ pub async fn all_items(member: Rc<Local>) -> Result<Page, ReadError> {
     member.range_eventual(request).await
 }
 
-/// Whether what was written later has a later timestamp, in a half also behind what the whole had written.
+/// Whether timestamps follow write order, also across a split.
 fn is_in_order(page: &Page) -> bool {
     let written = |(_, image): &(Rc<[u8]>, Rc<[u8]>)| {
         let header = ItemView::parse(image).expect("a stored item is whole").header();
@@ -89,7 +88,7 @@ fn is_in_order(page: &Page) -> bool {
     written.windows(2).all(|pair| pair[0].0 == pair[1].0 || pair[0].1 < pair[1].1)
 }
 
-/// The sum of a hash of each item. So the sums of two halves are that of the whole.
+/// The sum of item hashes, so two children add up to their parent.
 fn hash(page: &Page) -> u128 {
     let item = |(key, image): &(Rc<[u8]>, Rc<[u8]>)| xxh3_128_with_seed(image, xxh3_64(key));
     page.items.iter().map(item).fold(0, u128::wrapping_add)

@@ -1,5 +1,4 @@
-//! Splits, as a core of the simulated cluster has part in them: what it is told, and what can be seen while they are
-//! made.
+//! Observes and checks splits on a core.
 
 use super::Local;
 use super::message_tap::{Envelope, Payload};
@@ -11,19 +10,19 @@ use evenkeel_model::{MemberId, PartitionId, Slot};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage};
 use std::rc::Rc;
 
-/// What one life of a core has seen of splits.
+/// The splits that a core has seen since it started.
 #[derive(Default)]
 pub struct Splits {
     /// How many partitions were split here.
     count: u64,
-    /// Partitions that this core wants to end with the last entry of their logs.
+    /// Partitions for which this core has proposed a split entry.
     ending: Vec<Rc<Local>>,
-    /// Halves to which nothing has been written yet, and the slots where they begin.
+    /// Children without writes yet, and their starting slots.
     young: Vec<(Slot, Rc<Local>)>,
 }
 
 impl Splits {
-    /// Looks at what a core sends at the end of a turn. Yields whether it begins to propose a split with that.
+    /// Returns whether a turn's outgoing messages first propose a split.
     pub fn look_for_ends(&mut self, node: &Node, sent: &[Outgoing<Envelope>]) -> bool {
         let before = self.ending.len();
         for partition in sent.iter().filter_map(changed_for_long) {
@@ -35,8 +34,8 @@ impl Splits {
         self.ending.len() > before
     }
 
-    /// Reads what partitions hold when only the last entry of their logs is under way, and what their halves begin with.
-    /// Either lasts for a moment only, so this has to be called after each turn of the core.
+    /// Reads a parent when only its split entry is in flight, and its children's initial content. Both are transient,
+    /// so call this after every turn.
     pub fn compare(&mut self, node: &Node, looks: &mut ReplicaReads) {
         let (shard, outbox) = (&node.shard, &node.outbox);
         let count = shard.split_count();
@@ -75,7 +74,7 @@ impl Splits {
     }
 }
 
-/// The partition of a message that proposes an entry whose note lasts, as the last entry of a log does.
+/// The partition of a proposal with persistent entry metadata, such as a split entry.
 fn changed_for_long(sent: &Outgoing<Envelope>) -> Option<PartitionId> {
     let Outgoing::Message { message: Envelope { said: Payload::Core(message), .. }, .. } = sent else {
         return None;
@@ -97,7 +96,7 @@ impl Node {
         (left.len()..count).for_each(|_| self.outbox.note("cut after a restart"));
     }
 
-    /// Counts a message from a half, if this core learns from it that the split was chosen.
+    /// Counts a child's message that shows this core that the split was chosen.
     pub fn note_half(&self, message: &CoreMessage) {
         let CoreMessage::Group(GroupMessage { partition, generation, .. }) = message else { return };
         if self.engine.generation(*partition).is_some() {
@@ -111,7 +110,7 @@ impl Node {
         }
     }
 
-    /// Counts a founder of a half that has just been made and begins with nothing, because its core missed the split.
+    /// Counts a child's initial member that starts empty because its core missed the split.
     pub fn note_founder(&self, partition: PartitionId, member: MemberId) {
         let half = self.local(partition).filter(|half| half.row().parent.is_some());
         let is_empty = half.is_some_and(|half| half.member() == member && half.applied() == Slot(0));

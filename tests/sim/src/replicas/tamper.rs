@@ -1,4 +1,4 @@
-//! What tests do to copies behind the cluster's back, and what becomes known of that.
+//! Injects silent replica divergence, and observes its detection.
 
 use super::Replicas;
 use crate::names::partition_id;
@@ -7,8 +7,7 @@ use evenkeel_model::Timestamp;
 use evenkeel_storage::RangeQuery;
 
 impl Replicas {
-    /// Gives an item in the copy here the content of the next one, as a bug would: all checksums are right. Nobody may write
-    /// to the partition meanwhile.
+    /// Overwrites a local item with the next one's content, with valid checksums. The partition must be idle.
     ///
     /// # Panics
     /// If the copy is not here.
@@ -33,13 +32,13 @@ impl Replicas {
         });
     }
 
-    /// The members that are to copy a partition again, after the last comparison that was made from here.
+    /// The members that this core's last comparison marked for rebuild.
     pub fn found_wrong(&self, partition: usize) -> Vec<u32> {
         let wrong = self.local(partition).map(|member| member.scrub().comparison().copying);
         wrong.into_iter().flatten().map(|member| member.0).collect()
     }
 
-    /// How often copies here were replaced because they were wrong.
+    /// The number of divergent replicas repaired here.
     pub fn repaired(&self) -> u64 {
         self.node.get().map_or(0, |node| node.shard.repaired_count())
     }

@@ -1,8 +1,8 @@
-//! What is checked in seeds in which an archive is kept.
+//! Checks for seeds with an archive.
 //!
-//! Once everything is healed, the archive alone must soon give back what each partition holds, and what it held at former
-//! marks, unless it names a gap there. From then on it must lose nothing more. In some of these seeds a table is made of what
-//! the clients' table held at a moment of the run, while another core comes to lead the catalogue.
+//! After healing, the archive alone must soon restore each partition's current content and earlier consistency points,
+//! except in reported gaps. No new gap may appear. Some seeds also restore the clients' table to a point in time during
+//! a catalogue failover.
 
 use super::{LIVENESS_NS_MAX, Plan, Simulation};
 use crate::archives::{Archive, wanted};
@@ -26,30 +26,30 @@ use std::rc::Rc;
 
 /// One seed in this many keeps an archive.
 const ARCHIVES_EVERY: u64 = 10;
-/// Segments of its logs: so many that little is let go before it is sent.
+/// Enough WAL segments that few are recycled before upload.
 const SEGMENTS: u64 = 128;
-/// One seed in this many makes a table of its archive.
+/// One seed in this many restores a table.
 const RESTORES_EVERY: u64 = 50;
 /// How long it may take until the archive has what was written.
 const ARCHIVED_NS_MAX: u64 = 120_000_000_000;
-/// How long it may take until a table is there that begins with content, with all its copies.
+/// Timeout for a restored table to be fully replicated.
 const RESTORED_NS_MAX: u64 = 300_000_000_000;
-/// Pause between two looks, and between orders that are repeated.
+/// The poll and retry interval.
 const LOOK_PAUSE_NS: u64 = 500_000_000;
-/// How long the cluster has for what it has still to compare of the time before it was healed.
+/// Time to finish comparisons that date from before healing.
 const REST_NS: u64 = 10_000_000_000;
-/// How long the node is away that leads the catalogue while the table is made.
+/// Downtime of the catalogue's leader during the restore.
 const AWAY_NS: u64 = 1_000_000_000;
-/// How many former marks are looked at.
+/// The number of earlier consistency points checked.
 const MARKS: usize = 20;
 
 type Images = BTreeMap<Rc<[u8]>, Rc<[u8]>>;
 type Marks = BTreeMap<(usize, u64), (u128, CoreAddr)>;
 
-/// What is known of the run for the end of it.
+/// State collected for the final archive check.
 #[derive(Default)]
 pub(super) struct Archived {
-    /// What each partition that there ever was is of its table.
+    /// The key ranges of all past and present partitions.
     pub parts: BTreeMap<usize, Part>,
     /// Moments in which something went wrong, in nanoseconds since the Unix epoch.
     moments: Vec<u64>,
@@ -67,14 +67,14 @@ pub(super) fn begin<C: Core>(plan: &Plan, shape: &mut Shape, swarm: &mut Swarm) 
 }
 
 impl<C: Core> Simulation<C> {
-    /// Takes note of a partition.
+    /// Records a partition.
     pub(super) fn note_part(&mut self, replica: &ReplicaState) {
         if self.world.archive.is_some() {
             self.archived.parts.entry(replica.partition).or_insert_with(|| replica.part.clone());
         }
     }
 
-    /// Lets something go wrong with the object store too, or go well again.
+    /// Injects or clears an object store fault.
     pub(super) fn make_trouble_for_archive(&mut self) {
         if let Some(archive) = &self.world.archive {
             self.world.seen.note(archive.make_trouble());
@@ -90,7 +90,7 @@ impl<C: Core> Simulation<C> {
     /// Checks that the archive has everything, and soon has what comes later.
     pub(super) fn check_archive(&mut self) -> Result<(), Violation> {
         let Some(archive) = self.world.archive.clone() else { return Ok(()) };
-        // While it is waited for, copies come to further marks, which it need not have yet.
+        // Consistency points reached while waiting need not be archived yet.
         let marks = self.marks.clone();
         self.compare_present(&archive)?;
         self.compare_former(&archive, &marks)?;
@@ -108,7 +108,7 @@ impl<C: Core> Simulation<C> {
             return Err(Violation::ArchiveLacks(format!("{gap:?}, and nothing was wrong then")));
         }
         let restores = self.plan.archives || self.plan.seed % RESTORES_EVERY == 4;
-        // Tables that do more have rows that no other table takes over.
+        // Table features add rows that a restore does not copy.
         if restores && self.world.shape.items.is_none() { self.restore(&archive) } else { Ok(()) }
     }
 
@@ -137,7 +137,7 @@ impl<C: Core> Simulation<C> {
         let listed = self.operator.catalogue().partitions.iter();
         let parts: Vec<(usize, Part)> = listed.map(|(id, listed)| (*id, listed.part.clone())).collect();
         for (partition, part) in parts {
-            // If the archive begins anew, it never has what was held before; if somebody writes, it is always a little late.
+            // A restarted archive lacks earlier states, and under writes it always lags.
             let mut held = Vec::new();
             loop {
                 held.push(self.read(partition)?);
@@ -153,7 +153,7 @@ impl<C: Core> Simulation<C> {
         Ok(())
     }
 
-    /// Compares the archive with what copies held at some of these marks.
+    /// Compares the archive with the replicas at some of these consistency points.
     fn compare_former(&self, archive: &Archive, marks: &Marks) -> Result<(), Violation> {
         let tables = self.operator.catalogue().tables.values().map(|table| table.id);
         let tables: BTreeSet<u64> = tables.chain([TableId::CATALOGUE.0]).collect();
@@ -170,7 +170,7 @@ impl<C: Core> Simulation<C> {
                     self.world.seen.note("archive compared with a mark");
                 }
                 Ok(_) => return Err(Violation::ArchiveDiffers { partition, slot }),
-                // What was lost of a whole is missed by its halves.
+                // A parent's gap also affects its children.
                 Err(_) if gaps.iter().any(|gap| self.comes_from(*gap, partition)) => {}
                 Err(error) => return Err(Violation::ArchiveLacks(format!("mark at slot {slot}: {error}"))),
             }
@@ -184,7 +184,7 @@ impl<C: Core> Simulation<C> {
         successors(Some(partition), parent).any(|whole| whole == other)
     }
 
-    /// Gives an order again and again until it is carried out.
+    /// Retries a command until it takes effect.
     fn insist(&mut self, order: Command, what: &str, done: impl Fn(&Self) -> bool) -> Result<(), Violation> {
         let end_ns = self.world.now_ns() + RESTORED_NS_MAX;
         while !done(self) {
@@ -203,7 +203,7 @@ impl<C: Core> Simulation<C> {
         self.operator.catalogue().tables.get(&table).copied()
     }
 
-    /// A moment of the run that the archive can give back: one in which something went wrong, or else the present one.
+    /// A restorable time: that of a fault, or else now.
     fn restorable_moment(&mut self, archive: &Archive) -> u64 {
         let gaps = archive.missing();
         let is_there = |time_ns: &u64| {
@@ -215,7 +215,7 @@ impl<C: Core> Simulation<C> {
         moments.get(moments.len() / 2).copied().unwrap_or_else(|| self.wall_ns())
     }
 
-    /// Makes a table of what the clients' table held at a moment of the run, and compares it with that.
+    /// Restores the clients' table to a point in time and verifies it.
     fn restore(&mut self, archive: &Archive) -> Result<(), Violation> {
         let time_ns = self.restorable_moment(archive);
         self.insist(Command::CutTable { time_ns }, "a table is not cut", |_| archive.cut().is_some())?;
@@ -247,7 +247,7 @@ impl<C: Core> Simulation<C> {
         check_moment(&restored, &present, cut.time).map_err(Violation::TablesDiffer)
     }
 
-    /// Ends the node that leads the catalogue, if the table is still being made.
+    /// Crashes the catalogue's leader if the restore is still running.
     fn depose(&mut self) {
         let leads = |(place, core): (CoreAddr, &C)| {
             let is_leader = core.replicas().iter().any(|copy| copy.partition == 0 && copy.serves);
@@ -276,8 +276,7 @@ impl<C: Core> Simulation<C> {
     }
 }
 
-/// Compares what a partition has held at some times with what the archive gives; yields what that lacks, if it has none of
-/// it yet.
+/// Compares a partition's recorded states with the archive. Returns what is missing if none is archived yet.
 fn compare(
     archive: &Archive,
     partition: usize,
@@ -297,8 +296,7 @@ fn compare(
     Ok(lacking)
 }
 
-/// Checks what a table is said to have held at a time by what it holds now: whatever was written by then, and not since, is the
-/// same.
+/// Checks that items last written by `time` are equal in the restored and the current table.
 fn check_moment(then: &Images, now: &Images, time: Timestamp) -> Result<(), String> {
     let written = |image: &[u8]| ItemView::parse(image).expect("a stored item is whole").header().timestamp;
     if let Some(late) = then.values().map(|image| written(image)).find(|written| *written > time) {

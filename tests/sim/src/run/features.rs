@@ -1,8 +1,8 @@
-//! What is checked in seeds in which tables do more than keep items.
+//! Checks for seeds with table features.
 //!
-//! While things go wrong, no two partitions may go on with one feed, and an index that is said to be filled must have all
-//! items that are older than itself. In the end everything must come to rest and agree with the items ([`crate::tables`]).
-//! Then a day passes, while transactions wait that were left when they were decided.
+//! During faults, no two partitions may continue one feed, and a backfilled index must have all older items. At the
+//! end, all derived data must converge to match the items ([`crate::tables`]). Then a day passes with decided but
+//! abandoned transactions pending.
 
 use super::{LIVENESS_NS_MAX, Plan, SETTLED_NS_MAX, Simulation};
 use crate::client::Workload;
@@ -20,13 +20,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// A little more than a day: the longest time that anything is kept which is not an item.
+/// Just over a day, the longest retention of anything but items.
 const DAY_NS: i64 = 25 * 3_600 * 1_000_000_000;
 /// How long all nodes are away then: long enough for each partition to get a new leader, and too short for new members.
 const AWAY_NS: u64 = 2_000_000_000;
 
-/// Until when things go wrong in such a seed: long enough for transactions that were left to be finished by others, and for
-/// indexes to be filled.
+/// End of the fault phase: late enough for transaction recovery and index backfills.
 pub(super) const BUSY_UNTIL_NS: u64 = 12_000_000_000;
 /// Each table has a partition for each core, and each of these costs time. With four nodes there is one to spare.
 const NODES_MAX: usize = 4;
@@ -34,12 +33,12 @@ const NODES_MAX: usize = 4;
 const KEYS_MIN: usize = 4;
 /// Clients think for longer, so that they work until then.
 const THINK_NS_MIN: u64 = 80_000_000;
-/// Pause between two looks at all that tables hold.
+/// The poll interval for table contents.
 const LOOK_PAUSE_NS: u64 = 20_000_000;
 
 type Keys = BTreeSet<Rc<[u8]>>;
 
-/// Has tables do more than keep items, if they should; yields what the run has much of then.
+/// Enables table features if the run calls for them. Returns its focus.
 pub(super) fn begin<C: Core>(
     plan: &Plan,
     shape: &mut Shape,
@@ -59,13 +58,13 @@ pub(super) fn begin<C: Core>(
     let items = if focus == Focus::Trimming { items.without_stream() } else { items };
     shape.items = Some(Rc::new(items));
     focus.suit(swarm);
-    // Partitions whose clocks are minutes apart take no transactions together. Tables of indexes come and go, so no core
-    // need remember how far the log of another one had come.
+    // Transactions fail under minutes of clock skew. Index tables come and go, so peers may forget a core's WAL
+    // position.
     (swarm.wall_jumps, swarm.old_copies) = (false, false);
     focus
 }
 
-/// What is looked at of an index that has just been filled.
+/// The check of a newly backfilled index.
 #[derive(Default)]
 pub(super) struct BackfillCheck {
     /// The indexes that were looked at, by their hidden tables.
@@ -74,7 +73,7 @@ pub(super) struct BackfillCheck {
     ticket: u64,
     /// The index, and the keys of its rows once these are read.
     index: Option<(GlobalIndex, Option<Keys>)>,
-    /// Who leads the partitions that fill an index.
+    /// The leaders of backfilling partitions.
     fillers: BTreeMap<usize, CoreAddr>,
 }
 
@@ -118,8 +117,7 @@ impl<C: Core> Simulation<C> {
         self.look_at_filled()
     }
 
-    /// Reads the rows of an index that has just become active, and then the items. What nobody has written since the index
-    /// was made must have been in it.
+    /// Reads a newly active index, then the items. It must contain every item unchanged since its creation.
     fn look_at_filled(&mut self) -> Result<(), Violation> {
         let Catalogue { tables, duties, .. } = self.operator.catalogue();
         let active = || duties.global.iter().filter(|index| index.status == IndexStatus::Active);
@@ -153,7 +151,7 @@ impl<C: Core> Simulation<C> {
         Ok(())
     }
 
-    /// All tables, if nothing is under way; or else what is, in words for a person.
+    /// All tables if quiescent, or else a description of the pending work.
     fn tables(&self) -> Result<Tables, String> {
         let catalogue = self.operator.settled().ok_or("the catalogue changes")?;
         let clients = catalogue.tables.get(&CLIENTS_TABLE).map(|table| table.id);
@@ -169,7 +167,7 @@ impl<C: Core> Simulation<C> {
         read.ok_or_else(|| "a partition is being read".to_owned())
     }
 
-    /// Waits until nothing is under way and tables are as they should be; yields them.
+    /// Waits until nothing is in progress and tables are as they should be; returns them.
     fn tables_when(&mut self, what: &str, are_good: impl Fn(&Tables) -> bool) -> Result<Tables, Violation> {
         let (found, looked_ns) = (RefCell::new(Err(String::new())), Cell::new(0));
         let are_there = |simulation: &Self| {
@@ -194,7 +192,7 @@ impl<C: Core> Simulation<C> {
         }
     }
 
-    /// Waits until nothing follows any more from what clients have done, and compares all of it.
+    /// Waits for background work to finish, then checks all derived data.
     pub(super) fn compare_tables(&mut self) -> Result<(), Violation> {
         let Some(items) = self.world.shape.items.clone() else { return Ok(()) };
         let tables = self.tables_when("what follows from items does not come to rest", Tables::are_free)?;
@@ -210,8 +208,8 @@ impl<C: Core> Simulation<C> {
         self.let_a_day_pass(&items, &transactions)
     }
 
-    /// Lets coordinators leave transactions that are decided, and a day pass before anybody else can finish them. All of
-    /// each must be written in the end, or nothing, and then nothing may be left of transactions.
+    /// Abandons decided transactions and advances a day before recovery. Each must stay atomic and leave no state
+    /// behind.
     fn let_a_day_pass(&mut self, items: &Items, transactions: &Transactions) -> Result<(), Violation> {
         transactions.change_mood(ClientMode::Leaving);
         let count = self.world.shape.partitions / 2;

@@ -8,7 +8,7 @@ use evenkeel_host::FileId;
 use evenkeel_host::memory::{Append, DamageKind};
 
 impl<C: Core> World<C> {
-    /// Whether a disk of this node may be damaged now: chosen entries must stay whole on two of three.
+    /// Whether a disk of this node may be damaged now: chosen entries must stay intact on two of three.
     pub fn may_harm(&self, node: usize) -> bool {
         let is_healing = |harm: DiskDamage| {
             matches!(harm.kind, DiskDamageKind::Replaced | DiskDamageKind::OldCopy | DiskDamageKind::Frame)
@@ -29,7 +29,7 @@ impl<C: Core> World<C> {
         true
     }
 
-    /// Takes note that no disk is damaged any more.
+    /// Records that no disk is damaged any more.
     pub fn end_harm(&mut self) {
         for page in std::mem::take(&mut self.corrupt) {
             page.restore(&self.slots[self.index(page.place())].disk);

@@ -1,4 +1,4 @@
-//! The lives of machines, and their clocks.
+//! Machine lifecycle and clocks.
 
 use super::{Event, IDENTITY_REUSED, World};
 use crate::clock::Clock;
@@ -18,19 +18,19 @@ pub(super) struct Machine {
     pub incarnation: u32,
     /// Whether the node says which one it has replaced.
     pub announces: bool,
-    /// Whether frames of its logs are rotten.
+    /// Whether frames of its logs are corrupt.
     pub has_corrupt_frames: bool,
 }
 
 impl<C: Core> World<C> {
-    /// Ends the life of all cores of a node, and starts them again after a while.
+    /// Crashes all cores of a node, and restarts them after a delay.
     pub fn crash(&mut self, node: usize, crash: Crash, down_ns: u64) {
         if self.is_witness(node) {
             self.seen.note("crash put off: a node that knows of more than an older copy");
             return;
         }
         if !self.is_covered(node) {
-            // The next start would take the log to end at the damage, and nothing could show otherwise.
+            // Recovery could not distinguish the corruption from the end of the WAL.
             self.seen.note("crash put off: damage that no start could find");
             return;
         }
@@ -70,7 +70,7 @@ impl<C: Core> World<C> {
         self.queue(after_ns, Event::Crash { node, crash, down_ns });
     }
 
-    /// Takes a node away for good, with its disks. Another one comes in its place after a while, and says so or not.
+    /// Destroys a node and its disks. Its later replacement may announce itself as such.
     pub fn replace(&mut self, node: usize, down_ns: u64, announces: bool) {
         self.trace(|| {
             let silently = if announces { "" } else { " without a word" };
@@ -94,7 +94,7 @@ impl<C: Core> World<C> {
         self.queue(down_ns, Event::Restart { node });
     }
 
-    /// How many nodes were in the place of this one before.
+    /// How often the node at this position was replaced.
     pub fn incarnation(&self, node: usize) -> u32 {
         self.machines[node].incarnation
     }

@@ -1,4 +1,4 @@
-//! Where everything is in a model. It never changes, so every core can say it.
+//! The model's static route map, which every core can serve.
 
 use super::{Model, TABLE, members, mutants, part};
 use evenkeel_metadata::Map;

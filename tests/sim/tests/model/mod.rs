@@ -1,6 +1,6 @@
-//! The smallest cluster that is still right. Each partition has a home, the first of its members, which
-//! logs each write on its disk before it applies and answers it. The other members hold copies for
-//! eventual reads; the home sends them its whole state, which is small. There is one table, and it was always there.
+//! A minimal correct cluster with one fixed table. Each partition's first member is its primary, which logs each write
+//! before applying and acknowledging it. It sends its small full state to the other members, which serve eventual
+//! reads.
 
 mod map;
 mod protocol;
@@ -27,7 +27,7 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-/// The mistakes that a model can make. They are chosen when it runs: the simulator is compiled once for all of them.
+/// The model's mutants, selected at run time so that the simulator compiles once.
 pub mod mutants {
     use evenkeel_host::Mutant;
 
@@ -55,7 +55,7 @@ const LOG_BLOCKS: u64 = 1024;
 const RETRY: Duration = Duration::from_millis(20);
 const SHIP: Duration = Duration::from_millis(40);
 
-/// The cores that hold a partition, the home first, each in another zone.
+/// The cores of a partition, primary first, one per zone.
 fn members(shape: &Shape, partition: usize) -> [CoreAddr; REPLICAS] {
     let core = partition / shape.nodes % shape.cores;
     std::array::from_fn(|copy| {
@@ -65,7 +65,7 @@ fn members(shape: &Shape, partition: usize) -> [CoreAddr; REPLICAS] {
     })
 }
 
-/// What a partition is of the only table.
+/// A partition's key range.
 fn part(shape: &Shape, partition: usize) -> Part {
     let bound = |index: usize| key::even_bound(index as u64, shape.partitions as u64);
     let upper = (partition + 1 < shape.partitions).then(|| bound(partition + 1));
@@ -113,7 +113,7 @@ pub struct Model {
 impl Core for Model {
     type Message = (usize, Content);
 
-    /// Only the home has what it has written.
+    /// Writes are durable only on the primary.
     const OUTLIVES_A_DISK: bool = false;
 
     fn start(start: Start<Self::Message>) -> Self {
@@ -238,7 +238,7 @@ impl Core for Model {
                 damaged: false,
             }
         };
-        // A home that has not read its log yet holds nothing yet.
+        // A primary holds nothing until it has replayed its log.
         mine.map(replica).filter(|replica| state.ready || replica.applied > 0).collect()
     }
 }
@@ -346,7 +346,7 @@ impl Model {
         .await
     }
 
-    /// The effect of a write, and how it ends; nothing if its session has moved on.
+    /// The effect of a write, and how it ends; `None` if its session has moved on.
     fn judge(&self, call: &Call) -> Option<(Option<Record>, Outcome)> {
         let state = self.state.borrow();
         let content = state.contents.get(&call.partition);

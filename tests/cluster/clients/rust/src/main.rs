@@ -1,6 +1,6 @@
 //! The AWS SDK for Rust against the HTTP API, with nothing set but the endpoint.
 //!
-//! Each test is a function that yields an error or nothing. The closing line is `N passed, M failed`.
+//! Each test is a function that returns an error or nothing. The closing line is `N passed, M failed`.
 
 use aws_sdk_dynamodb::Client;
 use aws_sdk_dynamodb::error::ProvideErrorMetadata;

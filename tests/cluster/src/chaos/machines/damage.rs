@@ -1,4 +1,4 @@
-//! Damage on the disks of machines, and how a node must start on a damaged log.
+//! Disk corruption, and restart on a corrupt WAL.
 
 use super::{Machines, READY_WITHIN, system};
 use crate::bit_rot::frames::{CorruptFrame, rot_frames};
@@ -8,10 +8,10 @@ use std::fs;
 use std::path::PathBuf;
 
 impl Machines {
-    /// Damages every leaf on the disk of a machine; yields them.
+    /// Damages every leaf on the disk of a machine; returns them.
     ///
     /// # Errors
-    /// If files refuse.
+    /// On an I/O error.
     pub fn rot_leaves(&self, at: usize) -> Result<Vec<CorruptLeaf>, ChaosError> {
         let directory = self.data_of(at);
         rot_leaves(&directory).map_err(system(&directory))
@@ -20,15 +20,15 @@ impl Machines {
     /// Repairs the leaves that are still there.
     ///
     /// # Errors
-    /// If files refuse.
+    /// On an I/O error.
     pub fn restore(&self, corrupt: Vec<CorruptLeaf>) -> Result<(), ChaosError> {
         corrupt.into_iter().try_for_each(CorruptLeaf::restore).map_err(system(&self.data))
     }
 
-    /// Damages some of the newest frames in the log of a machine; yields them.
+    /// Damages some of the newest frames in the log of a machine; returns them.
     ///
     /// # Errors
-    /// If files refuse.
+    /// On an I/O error.
     pub fn rot_frames(&self, at: usize) -> Result<Vec<CorruptFrame>, ChaosError> {
         let directory = self.data_of(at);
         rot_frames(&directory).map_err(system(&directory))

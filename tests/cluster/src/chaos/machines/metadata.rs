@@ -1,5 +1,4 @@
-//! Metadata servers, which are processes of their own on machines with nodes, and how much the router remembers of what
-//! they say.
+//! Dedicated metadata servers on the nodes' machines, and the router's route cache size.
 
 use super::{Machines, ended, kill, signal, tls, write};
 use crate::chaos::ChaosError;
@@ -9,7 +8,7 @@ use std::path::PathBuf;
 /// The machines that have one.
 pub const SERVERS: [usize; 2] = [0, 1];
 const PORT: u16 = 7100;
-/// How many partitions' places the router remembers: what it does if its file does not say.
+/// The default route cache size.
 pub const CACHED_ROUTES: usize = 100_000;
 
 /// Where they listen.
@@ -21,7 +20,7 @@ impl Machines {
     /// Starts the metadata servers that do not run.
     ///
     /// # Errors
-    /// If files or processes refuse.
+    /// On an I/O error.
     pub fn start_metadata(&mut self) -> Result<(), ChaosError> {
         for (index, at) in SERVERS.into_iter().enumerate() {
             if self.metadata[index].is_none() {
@@ -37,7 +36,7 @@ impl Machines {
         self.metadata.iter_mut().for_each(|server| kill(server.take()));
     }
 
-    /// Has the router remember the places of so many partitions from now on.
+    /// Resizes the router's route cache.
     ///
     /// # Errors
     /// If its file cannot be written, or the signal cannot be sent.
@@ -51,7 +50,7 @@ impl Machines {
         if router.is_ready.get() { signal("HUP", router.child.id()) } else { Ok(()) }
     }
 
-    /// Starts metadata servers again that have ended although nobody told them to.
+    /// Restarts metadata servers that exited unexpectedly.
     pub(super) fn look_at_metadata(&mut self) -> Result<(), ChaosError> {
         for (index, at) in SERVERS.into_iter().enumerate() {
             if let Some(status) = ended(&mut self.metadata[index]) {

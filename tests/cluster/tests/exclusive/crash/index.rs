@@ -1,4 +1,4 @@
-//! A package index through `evenkeel import`: counted, read back equal, and again over a kill.
+//! Imports a package index and verifies it, with and without a crash.
 
 use evenkeel_cluster_tests::{Dev, Http, Random, data_directory, native};
 use serde_json::{Value, json};
@@ -151,7 +151,7 @@ async fn read(http: &mut Http, table: &str) -> Items {
     items.into_iter().map(|item| ((text(&item, "Package"), text(&item, SORT_KEY)), item)).collect()
 }
 
-/// Asks until the table has this many items.
+/// Polls until the table has this many items.
 async fn wait_for_items(dev: &Dev, table: &str, enough: u64) {
     let client = native::connect(&dev.client_file()).await;
     loop {

@@ -1,8 +1,7 @@
-//! Concurrent writers that know what was acknowledged.
+//! Concurrent writers that track acknowledgements.
 //!
-//! Each writer owns its keys, so it knows every state that a key may be in: the one last acknowledged, and
-//! after a write without an answer also the one that this write would have made. Items are made from key
-//! and version alone: one that is neither whole nor of a possible version shows.
+//! Each writer owns its keys, so it knows their possible states: the last acknowledged one, and that of an
+//! unacknowledged write. Items derive from key and version, so torn items and impossible versions are detected.
 
 use evenkeel_client::Client;
 use evenkeel_cluster_tests::data::typed;
@@ -18,13 +17,13 @@ use tokio::task::JoinSet;
 const TABLE: &str = "crash";
 const WRITERS: usize = 16;
 const KEYS_PER_WRITER: usize = 60;
-/// A write to a process that was killed gets no answer; how long its writer waits for one.
+/// A write to a process that was killed gets no response; how long its writer waits for one.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 /// A version of a key's item, or that it is deleted.
 type State = Option<u64>;
 
-/// All writers, while none of them writes.
+/// The writers while idle.
 pub struct Writers(Vec<Writer>);
 
 pub struct Writer {
@@ -90,7 +89,7 @@ impl Connection {
 }
 
 impl Writer {
-    /// Writes until there is no answer any more, or no key is free of doubt.
+    /// Writes until there is no response any more, or no key is free of doubt.
     async fn write(
         mut self,
         mut connection: Connection,
@@ -148,7 +147,7 @@ impl Writers {
         dev.http().await.create_table(TABLE, &[("pk", "S"), ("sk", "S")]).await;
     }
 
-    /// Lets all write at once; yields as soon as so many writes are acknowledged, while others are under way.
+    /// Starts all writers. Returns after `target` acknowledgements, with other writes in flight.
     pub async fn write_until(&mut self, dev: &Dev, target: u64) -> JoinSet<Writer> {
         let acknowledged = Arc::new(AtomicU64::new(0));
         let enough = Arc::new(Notify::new());

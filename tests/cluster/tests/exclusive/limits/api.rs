@@ -22,7 +22,8 @@ pub async fn eventually<T>(what: &str, mut check: impl AsyncFnMut() -> Result<T,
     }
 }
 
-/// The first answer that an SDK would not retry. A dropped connection fails the test: that is how a router's panic looks.
+/// The first response that an SDK would not retry. A dropped connection fails the test: that is how a router's panic
+/// looks.
 pub async fn send(cluster: &Cluster, operation: &str, body: String) -> Answer {
     let body = Bytes::from(body);
     eventually(operation, async || {
@@ -36,7 +37,7 @@ pub async fn send(cluster: &Cluster, operation: &str, body: String) -> Answer {
     .await
 }
 
-/// The answer of a call that must succeed.
+/// The response of a call that must succeed.
 pub async fn call(cluster: &Cluster, operation: &str, body: Value) -> Value {
     let answer = send(cluster, operation, body.to_string()).await;
     assert!(answer.status.is_success(), "{operation}: {:.1000}", answer.text());
