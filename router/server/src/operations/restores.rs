@@ -66,12 +66,13 @@ fn restorable(backups: &ContinuousBackups, table: &str, at_ms: i64) -> Result<Ti
     let refused = |text: String| Err(ApiError::new(ErrorKind::InvalidRestoreTime, text));
     let Some((earliest_ms, latest_ms)) = backups.window else {
         return refused(format!(
-            "Table '{table}' cannot be restored to a point in time yet: its first backup is still in progress"
+            "Table '{table}' cannot be restored to a point in time yet: its first backup is still in progress, or \
+             a clock error has left a gap (see `evenkeel status`)"
         ));
     };
     let at_ms = u64::try_from(at_ms).unwrap_or(0);
     let at = time_text(at_ms);
-    if !(earliest_ms..=latest_ms).contains(&at_ms) {
+    if !(earliest_ms..=latest_ms).contains(&at_ms) && Gap::at(&backups.gaps, at_ms).is_none() {
         return refused(format!(
             "RestoreDateTime '{at}' must be within EarliestRestorableDateTime '{}' and LatestRestorableDateTime '{}' for table \
              '{table}'",

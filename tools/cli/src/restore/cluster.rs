@@ -296,10 +296,15 @@ impl ClusterRestore {
     ) -> Result<Vec<Part>, RestoreError> {
         let Snapshot { catalogue, time, point, deleted } = snapshot;
         let failed = |reason: String| RestoreError::Failed { table: table.name.clone(), reason };
-        if let Some(at) = time.filter(|at| point.as_ref().is_some_and(|point| *at != point.time))
-            && let Some(gap) = gap_at(archive, table.id, at).await?
+        if let Some(at) = time.filter(|at| {
+            point.as_ref().is_some_and(|point| *at != point.time || point.unsettled.contains(&table.id))
+        }) && let Some(gap) = gap_at(archive, table.id, at).await?
         {
-            return Err(failed(format!("the time is in a gap of its archive, which {gap}")));
+            return Err(failed(format!(
+                "the time is in a gap of its archive, which {gap}. A clock error or a long store outage causes this; \
+                 `--table {} --salvage` restores its newest writes, possibly with parts of transactions",
+                table.name
+            )));
         }
         let mut found: Vec<LostPartition> = Vec::new();
         for row in catalogue.partitions_of(table.id) {

@@ -40,6 +40,8 @@ pub struct RestorePoint {
     pub vanished: BTreeSet<PartitionId>,
     /// The partitions of tables with timestamps in the future, each with the later time that stands for `time` in it.
     pub clocks: BTreeMap<PartitionId, Timestamp>,
+    /// Tables in the future that have no such times. They fail alone: their gaps may have begun long ago.
+    pub unsettled: BTreeSet<TableId>,
 }
 
 /// What watermarks and object names say of a partition.
@@ -65,7 +67,8 @@ impl FutureTable {
     fn of(partitions: &[Coverage<'_>]) -> Option<FutureTable> {
         let (mut table, mut is_future) = (FutureTable { settled: Timestamp(0), clocks: Vec::new() }, false);
         for Coverage { folder, watermark, .. } in partitions {
-            let watermark = (*watermark)?;
+            let watermark =
+                watermark.unwrap_or(Watermark { settled: Timestamp(u64::MAX), ..Watermark::default() });
             is_future |= watermark.is_future;
             table.settled = table.settled.max(watermark.settled);
             table.clocks.push((folder.partition, watermark.clock));
@@ -88,7 +91,7 @@ impl RestorePoint {
             Folder { cluster: archive.cluster, table: TableId::CATALOGUE, partition: PartitionId::CATALOGUE };
         let Coverage { table, closed, end, .. } =
             coverage(archive, watermarks, "(catalogue)", folder).await?;
-        let (uncovered, vanished, clocks) = Default::default();
+        let (uncovered, vanished, clocks, unsettled) = Default::default();
         let mut point = RestorePoint {
             time: closed.max(end),
             limited_by: table.to_owned(),
@@ -96,8 +99,9 @@ impl RestorePoint {
             uncovered,
             vanished,
             clocks,
+            unsettled,
         };
-        let (mut partitions, mut gaps) = (Vec::new(), Vec::new());
+        let (mut partitions, mut gaps, mut future) = (Vec::new(), Vec::new(), BTreeMap::new());
         let is_writable = |table: &&TableRow| table.status == TableStatus::Active && !is_hidden(&table.name);
         for table in catalogue.tables.iter().filter(is_writable) {
             let (rows, first) = (catalogue.partitions_of(table.id), partitions.len());
@@ -107,10 +111,14 @@ impl RestorePoint {
                 partitions.extend(covered);
                 point.vanished.extend(vanished);
             }
+            if let Some(clocks) = FutureTable::of(&partitions[first..]) {
+                future.insert(table.id, clocks);
+                continue;
+            }
             let mut spans = gaps_of(archive, table.id).await?;
             // A clock error may have no known beginning.
             spans.iter_mut().for_each(|span| span.0 = span.0.max(table.created_ms.min(span.1)));
-            gaps.push((&table.name, spans, FutureTable::of(&partitions[first..])));
+            gaps.push((&table.name, spans));
         }
         // In this order, few logs have to be read.
         partitions.sort_by_key(|partition| partition.closed.max(partition.end));
@@ -124,20 +132,18 @@ impl RestorePoint {
                 point.limit(table, resolved.unwrap_or(end).min(end).max(closed));
             }
         }
-        // Tables in the future may share transactions, so all of them pass their gaps or none does.
-        let at_ms = point.time.0 / NS_PER_MS;
-        let may_pass = gaps.iter().all(|(_, spans, future)| match future {
-            Some(future) => future.settled.0 + SETTLED_NS_MIN <= point.time.0,
-            None => Gap::at(spans, at_ms).is_none(),
-        });
-        if may_pass {
-            point.clocks =
-                gaps.drain(..).filter_map(|(_, _, future)| future).flat_map(|future| future.clocks).collect();
-        }
+        let complete = point.time;
         while let Some((table, gap)) =
-            gaps.iter().find_map(|(table, spans, _)| Some((table, Gap::at(spans, point.time.0 / NS_PER_MS)?)))
+            gaps.iter().find_map(|(table, spans)| Some((table, Gap::at(spans, point.time.0 / NS_PER_MS)?)))
         {
             point.limit(table, Timestamp(gap.span.0 * NS_PER_MS));
+        }
+        // Tables in the future may share transactions, so all of them pass their gaps or none does.
+        let is_settled = |table: &FutureTable| table.settled.0.saturating_add(SETTLED_NS_MIN) <= complete.0;
+        if point.time == complete && future.values().all(is_settled) {
+            point.clocks = future.into_values().flat_map(|table| table.clocks).collect();
+        } else {
+            point.unsettled = future.into_keys().collect();
         }
         point.time.0 -= point.time.0 % 1000;
         Ok(point)

@@ -143,10 +143,11 @@ async fn a_table_in_the_future_passes_its_gap_only_if_its_transactions_had_ended
     fixture.archived(1, 3_600_000, None, None).await;
     let gap = GapName { from: ms(60), to: clock, partition: id };
     fixture.archive.store.put(&gap.in_folder(folder(1)), Default::default()).await.unwrap();
-    for (settled, point_ms, restored) in [(ms(5000), 9000, clock), (ms(8000), 60, ms(60))] {
+    for (settled, restored) in [(ms(5000), clock), (ms(8000), ms(9000))] {
         let future = Watermark { time: ms(9000), is_future: true, clock, settled, ..idle };
         fixture.watermarks.partitions.insert(id, future);
-        let point = fixture.expect(point_ms, "1").await;
+        let point = fixture.expect(9000, "1").await;
+        assert_eq!(point.unsettled.contains(&TableId(1)), restored != clock);
         assert_eq!((point.time_in(id, point.time), point.time_in(id, ms(50))), (restored, ms(50)));
     }
 }
