@@ -78,7 +78,7 @@ fn a_wrong_call_exits_2_and_a_failure_exits_1_both_with_the_reason_on_standard_e
         (&["table", "create", "orders", "--partition-key", "id", "--read-units", "5"], 2, "--write-units"),
         (&["delete", "orders"], 2, "PARTITION-KEY"),
         (&["query", "orders", "a", "--from", "1", "--begins-with", "2"], 2, "--begins-with"),
-        (&["user", "allow", "ann", "reed"], 2, "\"reed\" is no right"),
+        (&["user", "allow", "ann", "reed"], 2, "\"reed\" is not a permission"),
         (&["get", "orders", "-5", "--cluster", "/nowhere/client.toml"], 1, "/nowhere/client.toml"),
     ];
     for (arguments, code, reason) in cases {
