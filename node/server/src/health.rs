@@ -166,7 +166,7 @@ mod tests {
             assert_eq!(note(1, true, false), Ok(()));
         }
         let reason = note(1, true, false).unwrap_err();
-        assert!(reason.ends_with("must run (node 2 is silent)"), "{reason}");
+        assert!(reason.ends_with("must be running (node 2 is silent)"), "{reason}");
         assert_eq!(note(0, true, true), Ok(()), "the other shard works");
         assert!(note(0, false, false).is_err());
         assert_eq!(note(1, true, true), Ok(()));

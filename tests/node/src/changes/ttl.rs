@@ -68,6 +68,8 @@ fn a_stream_keeps_its_records_for_a_day() {
     assert_eq!(records(&world), (2, false));
 
     world.runtime.jump_wall(25 * 3600 * 1_000_000_000);
+    // The cluster time follows a step only once it has lasted.
+    world.pass(5 * SECOND);
     world.write(2, Some(attributes(2, &[])));
     world.pass(5 * SECOND);
     assert_eq!(records(&world), (1, true));
