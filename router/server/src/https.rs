@@ -222,7 +222,7 @@ pub(crate) mod tests {
         assert!(!greets(&https, &connector(&renewed)).await, "it trusts another one");
         https.renew(&Pem { key: pem().key, ..pem() }).unwrap_err();
         let refused = https.renew(&expired()).unwrap_err().to_string();
-        assert!(refused.ends_with(" to 2020-01-01 only"), "{refused}");
+        assert!(refused.ends_with("valid only from 1975-01-01 to 2020-01-01"), "{refused}");
         assert!(greets(&https, &connector(&former)).await, "the former one stays");
         https.renew(&renewed).unwrap();
         assert!(greets(&https, &connector(&renewed)).await);

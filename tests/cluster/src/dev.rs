@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// Logged when the only catalogue replica has lost data; the node will not become ready unaided.
+/// Logged when a catalogue replica has lost data. If no other is intact, the cluster does not become ready.
 const ACCEPT_LOSS: &str = "recover 0 --accept-loss";
 const LOSS_NOTICED_WITHIN: Duration = Duration::from_secs(2);
 /// Far more than a start takes on a busy machine; only benches check times.
@@ -81,7 +81,7 @@ impl Dev {
 
     /// The same with more arguments.
     pub fn start_with(data: &Path, arguments: &[&str]) -> Dev {
-        Dev::try_start(data, arguments).unwrap_or_else(|exit| panic!("dev ended: {exit:?}"))
+        Dev::launch(data, arguments, false).unwrap_or_else(|exit| panic!("dev ended: {exit:?}"))
     }
 
     /// The same where it may end at once.
@@ -89,6 +89,10 @@ impl Dev {
     /// # Errors
     /// How it ended, if it did so before it was ready. It is killed if it waits for somebody to accept a loss of data.
     pub fn try_start(data: &Path, arguments: &[&str]) -> Result<Dev, Exit> {
+        Dev::launch(data, arguments, true)
+    }
+
+    fn launch(data: &Path, arguments: &[&str], stops_at_loss: bool) -> Result<Dev, Exit> {
         let started = Instant::now();
         let mut command = binary::command(&["dev", "--port", "0", "--data"]);
         let mut child = command.arg(data).args(arguments).spawn().expect("the binary starts");
@@ -97,7 +101,7 @@ impl Dev {
         let (speaking, silent) = mpsc::channel();
         listen(child.stdout.take().expect("piped"), said.clone(), speaking.clone(), Some(ready));
         listen(child.stderr.take().expect("piped"), said.clone(), speaking, None);
-        let has_lost = || said.lock().expect("no listener panics").contains(ACCEPT_LOSS);
+        let has_lost = || stops_at_loss && said.lock().expect("no listener panics").contains(ACCEPT_LOSS);
         let heard = loop {
             match is_ready.recv_timeout(LOSS_NOTICED_WITHIN) {
                 Err(mpsc::RecvTimeoutError::Timeout) if !has_lost() && started.elapsed() < READY_WITHIN => {}
