@@ -212,13 +212,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_crate_is_named_after_its_directory_but_for_six() {
+    fn every_crate_is_named_after_its_directory_but_for_seven() {
         let exceptions = [
             "evenkeel-node",
             "evenkeel-node-service",
             "evenkeel-router",
             "evenkeel",
             "xtask",
+            "evenkeel-node-tests",
             "evenkeel-cluster-tests",
         ];
         for Crate { directory, package, .. } in RULES.crates {
