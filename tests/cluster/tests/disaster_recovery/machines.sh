@@ -50,7 +50,7 @@ scp)
     for target; do :; done
     enter "${target%%:*}"
     for file; do
-        [ "$file" = -r ] || [ "$file" = "$target" ] || cp -r "$file" "$MACHINES/$HOST/${target#*:}"
+        [ "$file" = -r ] || [ "$file" = "$target" ] || cp -R "$file" "$MACHINES/$HOST/${target#*:}"
     done
     ;;
 systemctl)
