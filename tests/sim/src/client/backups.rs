@@ -96,6 +96,8 @@ pub async fn insert(client: Rc<SimTransport>, journal: Rc<Journal>) {
         match result {
             Ok(TransactOutcome::Done { .. }) => insert.acknowledged_ns = Some(runtime.now_ns()),
             Ok(TransactOutcome::InProgress) | Err(Error::OutcomeUnknown { .. }) => {}
+            // An attempt whose response was lost may have committed before the table was deleted.
+            Err(Error::TableNotFound { .. }) => {}
             _ => insert.is_rejected = true,
         }
     }
