@@ -1,6 +1,6 @@
 //! The archive's format and its readers, without the storage engine.
 //!
-//! [`names`] and [`format`] define the objects. [`plan()`] finds those that hold a partition's content at a point in time,
+//! [`names`] and [`mod@format`] define the objects. [`plan()`] finds those that hold a partition's content at a point in time,
 //! or reports what is missing, and [`rebuild()`] reads them. [`collect_garbage()`] deletes expired objects.
 
 mod check;
