@@ -56,9 +56,6 @@ pub struct BudgetArguments {
 }
 
 /// Runs it and prints the report.
-///
-/// # Errors
-/// See [`BenchError`].
 pub fn run(arguments: &BudgetArguments) -> Result<(), BenchError> {
     if !(1.0..=RATE_MAX).contains(&arguments.rate) {
         let reason = format!("{} is not between 1 and {RATE_MAX}", arguments.rate);

@@ -40,9 +40,6 @@ pub struct DiskArguments {
 }
 
 /// Runs it and prints the report.
-///
-/// # Errors
-/// See [`BenchError`].
 pub fn run(arguments: &DiskArguments) -> Result<(), BenchError> {
     check_span(arguments.seconds, 1)?;
     arguments.json.iter().try_for_each(|file| results::check(file))?;

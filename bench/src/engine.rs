@@ -64,9 +64,6 @@ struct Round {
 }
 
 /// Performs one step in this process and prints the outcome.
-///
-/// # Errors
-/// See [`BenchError`].
 pub(crate) fn step(arguments: &StepArguments) -> Result<(), BenchError> {
     let fault = BenchError::in_phase("step");
     let request: steps::Request = serde_json::from_str(&arguments.request).map_err(fault)?;
@@ -77,9 +74,6 @@ pub(crate) fn step(arguments: &StepArguments) -> Result<(), BenchError> {
 }
 
 /// Runs it and prints the report.
-///
-/// # Errors
-/// See [`BenchError`].
 pub(crate) fn run(arguments: &EngineArguments) -> Result<(), BenchError> {
     let plan = Plan::new(arguments)?;
     let directory = temporary_directory(arguments.data.as_deref())?;

@@ -30,9 +30,6 @@ const AFTER: Duration = Duration::from_secs(7);
 const TURN: Duration = Duration::from_millis(100);
 
 /// Runs the benchmark, prints the gap, and writes the plot if requested.
-///
-/// # Errors
-/// See [`BenchError`].
 pub fn run(arguments: &FailoverArguments) -> Result<(), BenchError> {
     let directory = temporary_directory(arguments.data.as_deref())?;
     println!("measuring in {}", directory.path().display());

@@ -42,9 +42,6 @@ const PHASES: [(&str, BackgroundLoad); 3] = [
 ];
 
 /// Runs it and prints the report.
-///
-/// # Errors
-/// See [`BenchError`].
 pub fn run(arguments: &FrontArguments) -> Result<(), BenchError> {
     check_span(arguments.seconds, arguments.rounds)?;
     let directory = temporary_directory(arguments.data.as_deref())?;

@@ -46,9 +46,6 @@ struct IdleCounters {
 }
 
 /// Runs it and prints the report.
-///
-/// # Errors
-/// See [`BenchError`].
 pub fn run(arguments: &IdleArguments) -> Result<(), BenchError> {
     check_span(arguments.seconds, 1)?;
     if arguments.groups == 0 {

@@ -29,9 +29,6 @@ struct Row {
 }
 
 /// Runs it and prints a table.
-///
-/// # Errors
-/// See [`BenchError`].
 pub(crate) fn run(arguments: &LeafArguments) -> Result<(), BenchError> {
     check_span(arguments.seconds, arguments.rounds)?;
     let directory = temporary_directory(arguments.data.as_deref())?;

@@ -66,9 +66,6 @@ fn print_measured(text: fmt::Arguments<'_>) {
 }
 
 /// Runs the requested benchmark and prints its results to stdout. `program` is the version string to record in them.
-///
-/// # Errors
-/// See [`BenchError`].
 pub fn run(arguments: BenchArguments, program: &str) -> Result<(), BenchError> {
     match arguments.command {
         BenchCommand::Run(arguments) => run::run(&arguments, program),

@@ -43,9 +43,6 @@ pub fn config(file: &Path) -> Result<ClientConfig, BenchError> {
 }
 
 /// Creates the table, waits until it is active, and preloads it.
-///
-/// # Errors
-/// If a request fails.
 pub fn prepare(config: &ClientConfig, versions: &Arc<Versions>) -> Result<(), BenchError> {
     load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
         let client = connect(config).await?;
@@ -65,9 +62,6 @@ pub fn prepare(config: &ClientConfig, versions: &Arc<Versions>) -> Result<(), Be
 }
 
 /// Adds a global index that projects all attributes, and waits for its backfill.
-///
-/// # Errors
-/// If a request fails.
 pub fn add_index(config: &ClientConfig) -> Result<(), BenchError> {
     let index = GlobalIndex {
         name: "again".to_owned(),

@@ -101,9 +101,6 @@ impl SideResult {
 
 impl Sides {
     /// Starts both multi-process clusters, each with its own extra arguments.
-    ///
-    /// # Errors
-    /// See [`BenchError`].
     pub fn start(
         against: &Path,
         data: Option<&Path>,
@@ -121,9 +118,6 @@ impl Sides {
     }
 
     /// Adds a global index that projects all attributes to this build's table.
-    ///
-    /// # Errors
-    /// If a request fails.
     pub fn add_index(&self) -> Result<(), BenchError> {
         native::add_index(&self.now.config)
     }

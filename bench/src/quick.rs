@@ -83,9 +83,6 @@ const PLACES: RowIndexes = RowIndexes {
 };
 
 /// Runs it and prints the report.
-///
-/// # Errors
-/// See [`BenchError`].
 pub fn run(arguments: &QuickArguments) -> Result<(), BenchError> {
     let (seconds, rounds) = match arguments.check {
         true => (CHECK_SECONDS, 1),

@@ -141,9 +141,6 @@ fn place(work: Work, in_flight: u32) -> usize {
 }
 
 /// Runs it and prints the report.
-///
-/// # Errors
-/// See [`BenchError`].
 pub fn run(arguments: &ReplicatedArguments) -> Result<(), BenchError> {
     check_span(arguments.seconds, arguments.rounds)?;
     let directory = temporary_directory(arguments.data.as_deref())?;

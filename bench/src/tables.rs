@@ -20,9 +20,6 @@ pub fn name(prefix: &str, number: u32) -> String {
 }
 
 /// Creates the first table and returns the partition count per table.
-///
-/// # Errors
-/// If a request fails.
 pub async fn make_first(client: &Client, prefix: &'static str) -> Result<u32, BenchError> {
     make(client, prefix, 0..1).await?;
     let partitions = client.partitions().await.map_err(BenchError::in_phase(PHASE))?;

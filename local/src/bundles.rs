@@ -90,9 +90,6 @@ impl Bundles {
     }
 
     /// Opens the CA in a directory.
-    ///
-    /// # Errors
-    /// See [`BundleError`].
     pub fn open(directory: &Path) -> Result<Bundles, BundleError> {
         let read = |name| {
             let path = directory.join(name);
@@ -149,9 +146,6 @@ impl Bundles {
     }
 
     /// The machines that have certificates from this CA.
-    ///
-    /// # Errors
-    /// See [`BundleError`].
     pub fn machines(&self) -> Result<Vec<String>, BundleError> {
         let mut machines = Vec::new();
         for path in entries(&self.directory)?.into_iter().filter(|path| path.is_dir()) {
@@ -164,9 +158,6 @@ impl Bundles {
 
     /// Renews a machine's certificates for their existing keys and returns the rewritten files. Skips certificates from
     /// other CAs.
-    ///
-    /// # Errors
-    /// See [`BundleError`].
     pub fn renew(&self, machine: &str, term: Validity) -> Result<Vec<PathBuf>, BundleError> {
         let bundle = self.bundle(machine)?;
         let ca = bundle.join(AUTHORITY);
@@ -193,9 +184,6 @@ impl Bundles {
 }
 
 /// The certificates in a file, or in the `*.pem` files of a directory and its subdirectories.
-///
-/// # Errors
-/// See [`BundleError`].
 pub fn find(path: &Path) -> Result<Vec<(PathBuf, Certificate)>, BundleError> {
     let paths = match path.is_dir() {
         false => vec![path.to_owned()],

@@ -138,9 +138,6 @@ impl CertificateAuthority {
     }
 
     /// Opens an existing CA from PEM. `certificates` may also contain other trusted CAs.
-    ///
-    /// # Errors
-    /// See [`AuthorityError`].
     pub fn open(certificates: String, key: &str) -> Result<CertificateAuthority, AuthorityError> {
         let key = KeyPair::from_pem(key)?;
         let public_key = key.subject_public_key_info();
@@ -168,9 +165,6 @@ impl CertificateAuthority {
     }
 
     /// Issues a certificate with a new key. It expires no later than the CA.
-    ///
-    /// # Errors
-    /// See [`AuthorityError`].
     pub fn issue(&self, owner: &Owner, term: Validity) -> Result<Identity, AuthorityError> {
         let key = KeyPair::generate()?;
         let certificate = self.sign(owner.names()?, &key, term)?;
@@ -184,9 +178,6 @@ impl CertificateAuthority {
 
     /// Issues a PEM certificate for the same names and public key, so renewal needs no private key and the owner keeps
     /// its own.
-    ///
-    /// # Errors
-    /// See [`AuthorityError`].
     pub fn renew(&self, certificate: &Certificate, term: Validity) -> Result<String, AuthorityError> {
         let key = SubjectPublicKeyInfo::from_der(&certificate.public_key)?;
         self.sign(certificate.names.clone(), &key, term)

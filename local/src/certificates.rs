@@ -70,9 +70,6 @@ pub fn are_made(directory: &Path, needs_metadata: bool) -> bool {
 
 /// Creates a CA and an identity for each role and for `nodes` nodes, readable by the owner only. Replaces existing
 /// identities.
-///
-/// # Errors
-/// See [`CertificateError`].
 pub fn make(directory: &Path, nodes: u32) -> Result<(), CertificateError> {
     let fault = |path: &Path| {
         let path = path.to_owned();

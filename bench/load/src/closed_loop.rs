@@ -69,9 +69,6 @@ pub enum RunLength {
 }
 
 /// Creates a runtime on the calling thread.
-///
-/// # Errors
-/// Any OS error.
 pub fn runtime() -> io::Result<Runtime> {
     Builder::new_current_thread().enable_all().build()
 }

@@ -41,17 +41,11 @@ struct Timer {
 
 impl Pacer {
     /// Creates the timers. Must be called in a runtime.
-    ///
-    /// # Errors
-    /// Any OS error.
     pub fn new() -> io::Result<Pacer> {
         Ok(Pacer { present: Timer::new()?, ahead: Timer::new()?, in_a_row: 0 })
     }
 
     /// Waits until `moment`, with no system call if it has passed. `next` is the likely next deadline, if known.
-    ///
-    /// # Errors
-    /// Any OS error.
     pub async fn until(&mut self, moment: Instant, next: Option<Instant>) -> io::Result<()> {
         if self.ahead.set_for == Some(moment) {
             mem::swap(&mut self.present, &mut self.ahead);

@@ -11,9 +11,6 @@ use std::thread::Builder;
 
 /// Reads a [`Plan`] from stdin as one JSON line and executes it, printing each [`Interval`] as a line. EOF on stdin
 /// stops the load.
-///
-/// # Errors
-/// See [`LoadError`].
 pub fn serve<T: Target>(target: &T) -> Result<(), LoadError> {
     serve_on(target, BufReader::new(io::stdin()), io::stdout())
 }

@@ -504,9 +504,6 @@ fn read_u64_be(bytes: &[u8], at: usize) -> Option<u64> {
 }
 
 /// Moves this process into the request's cgroup.
-///
-/// # Errors
-/// Any OS error.
 pub fn enter_group(request: &Request) -> io::Result<()> {
     match &request.group {
         // PID 0 means the writing process.

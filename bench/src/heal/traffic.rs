@@ -49,9 +49,6 @@ pub struct Traffic {
 
 impl Traffic {
     /// Creates tables with at least the given number of partitions and preloads them. Must run in a `LocalSet`.
-    ///
-    /// # Errors
-    /// If a request fails.
     pub async fn prepare(
         config: ClientConfig,
         partitions: u32,

@@ -85,9 +85,6 @@ pub struct ScenarioResult {
 }
 
 /// Runs it in a directory.
-///
-/// # Errors
-/// See [`BenchError`].
 pub fn measure(data: &Path, is_quick: bool) -> Result<ScenarioResult, BenchError> {
     let config = LocalConfig::measured(data.to_owned());
     let cluster = LocalCluster::start(LocalConfig { processes: true, ..config })?;

@@ -12,9 +12,6 @@ const CONNECTIONS: u32 = 64;
 const LEFT_MIN: f64 = 0.90;
 
 /// Measures both builds alternately.
-///
-/// # Errors
-/// See [`BenchError`].
 pub fn measure(against: &Path, data: Option<&Path>) -> Result<Comparison, BenchError> {
     let sides = Sides::start(against, data, &[], &[])?;
     sides.compare(Access::Get, CONNECTIONS, SideResult::per_second)

@@ -46,9 +46,6 @@ pub struct PropagationTimes {
 }
 
 /// Measures the delays. The cluster needs a low partition throughput limit, so that it splits soon.
-///
-/// # Errors
-/// See [`BenchError`].
 pub fn measure(cluster: &LocalCluster, is_quick: bool) -> Result<PropagationTimes, BenchError> {
     let config = native::config(&cluster.client_file())?;
     let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;

@@ -58,9 +58,6 @@ pub struct Figures {
 }
 
 /// Measures both at one of the cluster's metadata servers.
-///
-/// # Errors
-/// See [`BenchError`].
 pub fn measure(cluster: &LocalCluster) -> Result<Figures, BenchError> {
     let figures = ask_both(cluster)?;
     for (what, answered) in [("one table", figures.of_one_table), ("16 tables", figures.of_many_tables)] {

@@ -22,9 +22,6 @@ pub struct RejectingPort {
 
 impl RejectingPort {
     /// Listens on a free local port.
-    ///
-    /// # Errors
-    /// Any OS error.
     pub fn open() -> io::Result<RejectingPort> {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;

@@ -12,9 +12,6 @@ use evenkeel_record::entry_metadata::children_of;
 use evenkeel_record::record::RecordView;
 
 /// The rows of a partition's descendants in key order, or its own row if it was never split.
-///
-/// # Errors
-/// See [`RebuildError`].
 pub async fn children(
     store: &impl Objects,
     cluster: ClusterId,

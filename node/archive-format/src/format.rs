@@ -265,9 +265,6 @@ pub struct Log {
 
 impl Log {
     /// Checks an object against its name.
-    ///
-    /// # Errors
-    /// See [`FormatError`].
     pub fn open(name: &LogName, folder: Folder, object: &Bytes) -> Result<Log, FormatError> {
         let body = open_as(ObjectKind::Log, folder, object)?;
         let mut rest = &body[..];
@@ -344,9 +341,6 @@ pub fn take_item<'a>(rest: &mut &'a [u8]) -> Result<(&'a [u8], Option<&'a [u8]>)
 }
 
 /// The items of a part, for [`take_item`].
-///
-/// # Errors
-/// See [`FormatError`].
 pub fn open_part(folder: Folder, object: &Bytes) -> Result<Bytes, FormatError> {
     open_as(ObjectKind::Part, folder, object)
 }
@@ -381,9 +375,6 @@ pub struct SnapshotManifest {
 
 impl SnapshotManifest {
     /// Checks an object against its name.
-    ///
-    /// # Errors
-    /// See [`FormatError`].
     pub fn open(
         name: &SnapshotName,
         folder: Folder,

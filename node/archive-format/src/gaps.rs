@@ -54,9 +54,6 @@ impl fmt::Display for Gap {
 
 /// A table's gaps, each from the last restorable time before it to the first after it. `list` lists a folder after a
 /// given name.
-///
-/// # Errors
-/// See [`ObjectError`].
 pub async fn lacking(
     (cluster, table): (ClusterId, TableId),
     list: impl AsyncFn(String, String) -> Result<ObjectListing, ObjectError>,

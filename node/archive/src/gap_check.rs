@@ -11,9 +11,6 @@ const NS_PER_MS: u64 = 1_000_000;
 impl<D: Disk, R: Runtime> Archiver<D, R> {
     /// Rejects a restore point that falls in a gap. If `is_now`, the same command can succeed later: once a partition's
     /// archive starts, it covers all later times.
-    ///
-    /// # Errors
-    /// See [`ArchiverError`].
     pub async fn refuse_gap(
         &self,
         table: TableId,

@@ -114,9 +114,6 @@ fn read_row(stored: &[u8]) -> Result<PartitionRow, RestoreError> {
 impl<D: Disk, R: Runtime> Archiver<D, R> {
     /// Starts creating an initial member of a new group from archived content. A repeated call succeeds once the member
     /// exists.
-    ///
-    /// # Errors
-    /// See [`ArchiverError`].
     pub fn begin_with_content(self: &Rc<Self>, row: &[u8], source: &Source) -> Result<(), ArchiverError> {
         let failed = |error: RestoreError| ArchiverError::Failed(error.to_string());
         let partition = read_row(row).map_err(failed)?;

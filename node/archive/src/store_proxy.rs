@@ -129,25 +129,16 @@ impl StoreProxy {
     }
 
     /// Stores an object, retrying [for a while](crate::limits::TRIED_FOR).
-    ///
-    /// # Errors
-    /// See [`ObjectError`].
     pub async fn put(&self, name: String, content: Bytes) -> Result<(), ObjectError> {
         self.ask(|answer| Request::Put { name, content, answer }).await
     }
 
     /// The content of an object.
-    ///
-    /// # Errors
-    /// See [`ObjectError`].
     pub async fn get(&self, name: String) -> Result<Bytes, ObjectError> {
         self.ask(|answer| Request::Get { name, answer }).await
     }
 
     /// Lists a folder after the name `after`, like [`Objects::list`](evenkeel_host::Objects::list).
-    ///
-    /// # Errors
-    /// See [`ObjectError`].
     pub async fn list(&self, folder: String, after: String) -> Result<ObjectListing, ObjectError> {
         self.ask(|answer| Request::List { folder, after, answer }).await
     }
@@ -169,25 +160,16 @@ impl StoreProxy {
     }
 
     /// Rebuilds the target and discards the items.
-    ///
-    /// # Errors
-    /// See [`RebuildError`].
     pub async fn hash(&self, wanted: RebuildRequest) -> Result<RebuildSummary, RebuildError> {
         self.ask(|answer| Request::Hash { wanted, answer }).await
     }
 
     /// Rebuilds the target and stores it as a snapshot.
-    ///
-    /// # Errors
-    /// See [`RebuildError`].
     pub async fn extend(&self, wanted: RebuildRequest) -> Result<RebuildSummary, RebuildError> {
         self.ask(|answer| Request::Extend { wanted, answer }).await
     }
 
     /// Stores a snapshot's manifest under its verified name.
-    ///
-    /// # Errors
-    /// See [`RebuildError`].
     pub async fn confirm(&self, base: (Folder, SnapshotName)) -> Result<(), RebuildError> {
         self.ask(|answer| Request::Confirm { base, answer }).await
     }
@@ -250,9 +232,6 @@ impl RebuildStream {
     }
 
     /// The result, after the last item. The items are valid only if this succeeds.
-    ///
-    /// # Errors
-    /// See [`RebuildError`].
     pub async fn end(self) -> Result<RebuildSummary, RebuildError> {
         let RebuildStream { pages, answered, shared } = self;
         // Dropping the receiver cancels an unfinished rebuild.

@@ -84,9 +84,6 @@ impl Waiters {
 
 impl<D: Disk, R: Runtime> Archiver<D, R> {
     /// Closes a time in a partition, so that all future entries are later, and archives everything up to it.
-    ///
-    /// # Errors
-    /// See [`ArchiverError`].
     pub async fn archive_up_to(&self, order: &ArchiveUpTo) -> Result<(), ArchiverError> {
         let partition =
             self.shard.serving(order.partition, order.generation).ok_or(ArchiverError::NotHere)?;

@@ -38,9 +38,6 @@ pub fn first_key<'a>(asked: &'a ArchivedTakeChanges<'_>) -> &'a [u8] {
 }
 
 /// Applies rows to an index partition, or to the child that owns them. Applies none if they span both children.
-///
-/// # Errors
-/// See [`WriteError`].
 pub async fn take_changes<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     asked: &ArchivedTakeChanges<'_>,
@@ -51,9 +48,6 @@ pub async fn take_changes<D: Disk, R: Runtime>(
 }
 
 /// Applies the rows to this partition.
-///
-/// # Errors
-/// See [`WriteError`].
 pub async fn take_changes_in<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     asked: &ArchivedTakeChanges<'_>,
@@ -64,9 +58,6 @@ pub async fn take_changes_in<D: Disk, R: Runtime>(
 }
 
 /// Reads stream records from the partition that owns the feed, or from its left child.
-///
-/// # Errors
-/// See [`ReadError`].
 pub async fn read_changes<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     asked: &ReadChanges,

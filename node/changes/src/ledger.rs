@@ -88,9 +88,6 @@ async fn settle_here<D: Disk, R: Runtime, W: Transport>(
 
 /// Decides a transaction and finishes it on all participants. Returns whether it committed. A committed transaction's
 /// row is deleted once all have finished.
-///
-/// # Errors
-/// See [`ResolveError`].
 pub async fn settle<W: Transport>(
     routes: &Routes<W>,
     transaction: u128,

@@ -80,9 +80,6 @@ pub fn found(together: &TransactionalRead) -> TransactGetResponse<'_> {
 }
 
 /// Prepares actions in a partition, or in the child that owns all their keys.
-///
-/// # Errors
-/// See [`WriteError`].
 pub async fn prepare<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     asked: &ArchivedPrepare<'_>,
@@ -94,9 +91,6 @@ pub async fn prepare<D: Disk, R: Runtime>(
 }
 
 /// Prepares actions in this partition.
-///
-/// # Errors
-/// See [`WriteError`].
 pub async fn prepare_in<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     asked: &ArchivedPrepare<'_>,
@@ -151,9 +145,6 @@ fn action<'a>(asked: &'a ArchivedTransactAction<'_>) -> Result<Action<'a>, Write
 }
 
 /// Applies a decision in a partition, or in the child that owns the key.
-///
-/// # Errors
-/// See [`WriteError`].
 pub async fn finish<D: Disk, R: Runtime>(shard: &Shard<D, R>, asked: &Finish<'_>) -> Result<(), WriteError> {
     let owner = shard.owner(asked.partition, asked.generation, asked.key);
     let owner = owner.ok_or(WriteError::NotOwned(asked.partition))?;
@@ -161,9 +152,6 @@ pub async fn finish<D: Disk, R: Runtime>(shard: &Shard<D, R>, asked: &Finish<'_>
 }
 
 /// Applies a decision in this partition.
-///
-/// # Errors
-/// See [`WriteError`].
 pub async fn finish_in<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     asked: &Finish<'_>,
@@ -172,9 +160,6 @@ pub async fn finish_in<D: Disk, R: Runtime>(
 }
 
 /// Reads several items from a partition, or from the child that owns all their keys.
-///
-/// # Errors
-/// See [`ReadError`].
 pub async fn get_together<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     asked: &ArchivedGetTogether,
@@ -187,9 +172,6 @@ pub async fn get_together<D: Disk, R: Runtime>(
 }
 
 /// Reads several items of this partition.
-///
-/// # Errors
-/// See [`ReadError`].
 pub async fn get_together_in<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     asked: &ArchivedGetTogether,

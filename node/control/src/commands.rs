@@ -18,9 +18,6 @@ use std::time::Duration;
 
 /// Creates a replica from a partition's stored row; durable on return. The intended first leader then runs for
 /// election: it is created last, so the others exist.
-///
-/// # Errors
-/// See [`CreateError`].
 pub async fn make_member<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     id: PartitionId,
@@ -40,9 +37,6 @@ pub async fn make_member<D: Disk, R: Runtime>(
 
 /// Proposes table settings if the local replica leads, and returns once they are chosen. Waits up to `max_wait` for a
 /// leader.
-///
-/// # Errors
-/// See [`WriteError`].
 pub async fn renew_settings<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     order: &RenewSettings,
@@ -55,9 +49,6 @@ pub async fn renew_settings<D: Disk, R: Runtime>(
 }
 
 /// Like [`renew_settings`], for table features.
-///
-/// # Errors
-/// See [`WriteError`].
 pub async fn renew_features<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     order: &RenewDuties<'_>,
@@ -70,9 +61,6 @@ pub async fn renew_features<D: Disk, R: Runtime>(
 }
 
 /// The partition's feed state, if the local replica leads.
-///
-/// # Errors
-/// See [`ReadError`].
 pub fn feed_state<D: Disk, R: Runtime>(shard: &Shard<D, R>, asked: &AskFeed) -> Result<FeedState, ReadError> {
     let partition = shard.serving(asked.partition, asked.generation);
     let partition = partition.ok_or(ReadError::NotOwned(asked.partition))?;
@@ -95,9 +83,6 @@ pub fn feed_state<D: Disk, R: Runtime>(shard: &Shard<D, R>, asked: &AskFeed) -> 
 
 /// Splits a partition if the local replica leads. Waits up to `max_wait` for both children to exist locally and returns
 /// their rows. Idempotent, and may be sent to any member.
-///
-/// # Errors
-/// See [`ReconfigureError`].
 pub async fn split_partition<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     order: &SplitPartition,

@@ -120,9 +120,6 @@ impl Core {
     }
 
     /// Opens a shard's data directory, creating it if needed.
-    ///
-    /// # Errors
-    /// See [`OpenError`].
     pub async fn open_disk(&self, directory: &Path, config: DiskConfig) -> Result<UringDisk, OpenError> {
         UringDisk::open(Rc::clone(&self.ring), self.background(), directory, config).await
     }

@@ -13,9 +13,6 @@ use std::{
 const TEMPORARY: &str = "tmp";
 
 /// Creates a directory and any missing parents.
-///
-/// # Errors
-/// The OS error.
 pub fn make_directory(directory: &Path) -> io::Result<()> {
     let is_named = |directory: &&Path| !directory.as_os_str().is_empty();
     let missing = directory.ancestors().filter(is_named).take_while(|ancestor| !ancestor.exists()).count();

@@ -88,9 +88,6 @@ impl UdpSocket {
     }
 
     /// The socket's local address.
-    ///
-    /// # Errors
-    /// The OS error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }

@@ -103,9 +103,6 @@ pub enum SettingsError {
 
 /// The client's settings; later ones override earlier ones. The environment is read only if the options have no
 /// credentials, so credentials from the two never mix.
-///
-/// # Errors
-/// See [`SettingsError`].
 pub fn settings<Key: FromStr + AsRef<str>>(
     cloud: &Cloud,
     section: &StoreSection,

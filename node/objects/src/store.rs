@@ -77,9 +77,6 @@ impl fmt::Debug for Store {
 impl Store {
     /// Opens the store of a configuration; `environment` gives the value of a variable. The store is not accessed, so it
     /// may be unreachable. Failed requests are not retried.
-    ///
-    /// # Errors
-    /// See [`StoreError`].
     pub fn open(
         section: &StoreSection,
         environment: impl Fn(&str) -> Option<String>,
@@ -88,9 +85,6 @@ impl Store {
     }
 
     /// As [`Store::open`], but throttling (SlowDown), server errors and failed connections are retried for 10 s.
-    ///
-    /// # Errors
-    /// See [`StoreError`].
     pub fn open_retrying(
         section: &StoreSection,
         environment: impl Fn(&str) -> Option<String>,
@@ -122,9 +116,6 @@ impl Store {
     }
 
     /// A scratch store in a directory, created if missing. Objects may be lost on power failure.
-    ///
-    /// # Errors
-    /// See [`StoreError`].
     pub fn directory(path: &Path) -> Result<Store, StoreError> {
         let invalid = |reason| StoreError::Invalid { url: path.display().to_string(), reason };
         std::fs::create_dir_all(path).map_err(|error| invalid(error.to_string()))?;

@@ -148,9 +148,6 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
 
     /// The head as last proposed, or `None` without a feed. The first call in a term waits until all adopted entries
     /// are applied.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub async fn head(self, term: u64) -> Result<Option<Head>, ReadError> {
         self.partition.check_term(term)?;
         if let Some(head) = self.work.head() {
@@ -173,9 +170,6 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     }
 
     /// Changes the head in an entry of its own. Chosen when it returns.
-    ///
-    /// # Errors
-    /// See [`WriteError`].
     pub async fn change_head(self, term: u64, change: impl FnOnce(&mut Head)) -> Result<(), WriteError> {
         let key = self.head_key();
         let latch = self.partition.latches.hold(&key).await;
@@ -189,9 +183,6 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     }
 
     /// Deletes changes, in an entry that the engine admits even when full. Chosen on return.
-    ///
-    /// # Errors
-    /// See [`WriteError`].
     pub async fn trim(self, term: u64, gone: Vec<FeedPosition>) -> Result<(), WriteError> {
         if gone.is_empty() {
             return Ok(());
@@ -205,9 +196,6 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
 
     /// Reads applied changes from a feed position, never splitting a slot. The page ends with the slot that reaches
     /// `rows_max`, or `bytes_max` of images.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub async fn changes(
         self,
         from: FeedPosition,
@@ -303,9 +291,6 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     }
 
     /// Reads the feed state that a split entry needs, and blocks changes to it.
-    ///
-    /// # Errors
-    /// See [`WriteError`].
     pub(crate) async fn ready_to_part(self) -> Result<SplitFeedHead<'a>, WriteError> {
         if !self.work.is_any() && self.kept_in_log().is_none() {
             return Ok(SplitFeedHead::default());

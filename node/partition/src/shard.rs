@@ -191,9 +191,6 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
     /// Creates a single-replica partition from its stored catalogue row; durable on return. Does nothing if this
     /// generation already exists.
-    ///
-    /// # Errors
-    /// See [`CreateError`].
     pub async fn create(&self, id: PartitionId, stored_row: &[u8]) -> Result<(), CreateError> {
         let Member { id: member, kind } = SOLE_MEMBER;
         let descriptor = ReplicaDescriptor { member, kind, place: self.core.hub.config.place };
@@ -203,9 +200,6 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     /// Creates a replica: an initial member, or one that a later swap will admit. Durable on return. Does nothing if it
     /// already exists in this generation, or a later member or a descendant does. If the shard still has a replaced
     /// member's data, the new replica reuses it.
-    ///
-    /// # Errors
-    /// See [`CreateError`].
     pub async fn create_member(
         &self,
         id: PartitionId,

@@ -125,9 +125,6 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
 
     /// Deletes up to `most` rows, starting at `from`, that expired before `now_ms`, in milliseconds since the Unix
     /// epoch. Chosen on return.
-    ///
-    /// # Errors
-    /// See [`WriteError`].
     pub async fn sweep(
         self,
         term: u64,

@@ -140,9 +140,6 @@ impl Replica {
     /// Proposes writes with these chained checksums, in order, after [`Replica::end`], and returns the first slot.
     /// Nothing is sent until [`Replica::send_proposed`]. [`Action::Committed`] reports when they are chosen. If
     /// leadership is lost first, a later leader may still get them chosen.
-    ///
-    /// # Errors
-    /// See [`ProposeError`].
     pub fn propose(
         &mut self,
         now: Time,

@@ -54,9 +54,6 @@ impl Change {
 impl Replica {
     /// Reserves a member id with an entry at the end of the log ([`Replica::end`]). The id is valid once that entry is
     /// chosen. If leadership is lost first, it may be assigned again and must not be used.
-    ///
-    /// # Errors
-    /// See [`ProposeError`].
     pub fn reserve(
         &mut self,
         now: Time,
@@ -72,9 +69,6 @@ impl Replica {
 
     /// Starts replacing `remove` with `add`, whose id must be [reserved](Replica::reserve) and whose replica must exist
     /// ([`Replica::joining`]). Abandons any change still waiting for learners.
-    ///
-    /// # Errors
-    /// See [`ProposeError`].
     pub fn swap(
         &mut self,
         now: Time,
@@ -89,9 +83,6 @@ impl Replica {
 
     /// Starts growing from one member to three. Same preconditions as [`Replica::swap`]; both new members are storage
     /// replicas.
-    ///
-    /// # Errors
-    /// See [`ProposeError`].
     pub fn grow(
         &mut self,
         now: Time,

@@ -60,9 +60,6 @@ pub enum UnusableCertificate {
 
 impl Certificate {
     /// Reads all certificates of a file.
-    ///
-    /// # Errors
-    /// See [`UnusableCertificate`].
     pub fn read_all(file: &[u8]) -> Result<Vec<Certificate>, UnusableCertificate> {
         in_der(file)?.iter().map(|der| Certificate::read(der)).collect()
     }

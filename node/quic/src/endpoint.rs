@@ -202,9 +202,6 @@ pub struct Endpoint {
 
 impl Endpoint {
     /// Binds the socket. Nothing is received before [`run`](Endpoint::run).
-    ///
-    /// # Errors
-    /// See [`BindError`].
     pub fn bind(core: &Core, config: EndpointConfig) -> Result<Endpoint, BindError> {
         let address = config.addr;
         let failed = |source| BindError::Address { address, source };
@@ -279,9 +276,6 @@ impl Endpoint {
     }
 
     /// Opens a connection and waits until it is established. Dropping the future abandons it.
-    ///
-    /// # Errors
-    /// See [`ConnectError`].
     pub async fn connect(&self, address: SocketAddr, server_name: &str) -> Result<Connection, ConnectError> {
         let state = &self.state;
         if state.phase.get() != EndpointPhase::Open {

@@ -87,9 +87,6 @@ fn node_of(certificate: &webpki::EndEntityCert<'_>) -> Option<NodeId> {
 }
 
 /// The roles and node id in a local certificate, given as DER or PEM (the first certificate is used).
-///
-/// # Errors
-/// See [`TlsError`].
 pub fn certificate_identity(certificate: &[u8]) -> Result<(Roles, Option<NodeId>), TlsError> {
     let chain = certificates("certificate", certificate)?;
     Ok(chain.first().map(identity_in).unwrap_or_default())
@@ -152,9 +149,6 @@ pub enum TlsError {
 
 /// The TLS configuration with which a node accepts connections. Each argument is PEM text or DER bytes;
 /// `certificate` may be a chain in PEM.
-///
-/// # Errors
-/// See [`TlsError`].
 pub fn server_tls(authority: &[u8], certificate: &[u8], key: &[u8]) -> Result<Arc<ServerConfig>, TlsError> {
     let verifier =
         WebPkiClientVerifier::builder_with_provider(Arc::new(roots(authority)?), provider()).build()?;
@@ -172,9 +166,6 @@ pub fn server_tls(authority: &[u8], certificate: &[u8], key: &[u8]) -> Result<Ar
 }
 
 /// The TLS configuration with which a node or a client connects to a node; arguments as for [`server_tls`].
-///
-/// # Errors
-/// See [`TlsError`].
 pub fn client_tls(authority: &[u8], certificate: &[u8], key: &[u8]) -> Result<Arc<ClientConfig>, TlsError> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])

@@ -59,9 +59,6 @@ pub struct ArchiveThread {
 
 impl ArchiveThread {
     /// Opens the object store and starts the thread. Nothing is sent yet.
-    ///
-    /// # Errors
-    /// See [`ArchiveError`].
     pub fn start(config: &NodeConfig, section: &ArchiveSection) -> Result<ArchiveThread, ArchiveError> {
         let cluster = config.cluster_id().expect("checked when the configuration was read");
         let store = Store::open(&section.store(), |name| std::env::var(name).ok())?;

@@ -174,17 +174,11 @@ pub fn replace_after_default() -> u32 {
 
 impl NodeConfig {
     /// Reads a file, makes its paths absolute by the file's directory, and checks it.
-    ///
-    /// # Errors
-    /// See [`ConfigError`].
     pub fn load(path: &Path) -> Result<NodeConfig, ConfigError> {
         NodeConfig::load_with(path, &Overrides::default())
     }
 
     /// The same, with overrides applied.
-    ///
-    /// # Errors
-    /// See [`ConfigError`].
     pub fn load_with(path: &Path, overrides: &Overrides) -> Result<NodeConfig, ConfigError> {
         let (mut config, given): (NodeConfig, _) = evenkeel_process::config::read(path, KEYS, overrides)?;
         let base = path.parent().unwrap_or(Path::new(""));

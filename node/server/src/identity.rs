@@ -92,9 +92,6 @@ pub struct Identity {
 impl Identity {
     /// Reads and watches the configured files. The receiver holds the newest usable identity until the renewal is
     /// dropped.
-    ///
-    /// # Errors
-    /// See [`IdentityError`].
     pub fn follow(
         owner: Owner,
         section: &TlsSection,
@@ -114,9 +111,6 @@ impl Identity {
     }
 
     /// Checks that others would accept the files as the identity of their owner.
-    ///
-    /// # Errors
-    /// See [`IdentityError`].
     pub fn check(owner: Owner, section: &TlsSection) -> Result<(), IdentityError> {
         Identity::renewed(owner, section, &section.read()?).map(drop)
     }

@@ -104,9 +104,6 @@ pub fn directory(data: &Path, shard: ShardId) -> PathBuf {
 }
 
 /// Runs a shard on this core until it is told to stop; `ready` is called when it listens.
-///
-/// # Errors
-/// See [`ShardError`].
 pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<(), ShardError> {
     let (engine, recovery) = open_engine(&core, &plan).await?;
     let quarantine = Quarantine::impose(directory(&plan.config.node.data, plan.shard), &engine, &recovery);

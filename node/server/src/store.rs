@@ -73,9 +73,6 @@ struct StoreFile {
 
 impl Store {
     /// Reads a data directory's id, or generates one if the directory is empty.
-    ///
-    /// # Errors
-    /// See [`StoreError`].
     pub fn open(data: &Path, holds_shards: bool, random: impl Fn() -> u64) -> Result<Store, StoreError> {
         let path = data.join(FILE);
         let malformed = |reason: String| StoreError::Malformed { path: path.clone(), reason };

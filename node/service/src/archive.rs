@@ -134,9 +134,6 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
     }
 
     /// The archiver.
-    ///
-    /// # Errors
-    /// See [`NoArchive`].
     pub fn archiver(&self) -> Result<Rc<Archiver<D, R>>, NoArchive> {
         let none = if self.parts.is_some() { NoArchive::NotYet } else { NoArchive::Never };
         self.archiver.borrow().clone().ok_or(none)

@@ -248,9 +248,6 @@ pub fn parse_header(bytes: &[u8; HEADER_BYTES]) -> Result<FrameHeader, FrameErro
 
 /// Opens a whole frame, header and body, and checks it.
 ///
-/// # Errors
-/// See [`FrameError`].
-///
 /// # Panics
 /// If `bytes` is not exactly the header and the body it announces; the caller must ensure this.
 pub fn open(bytes: Bytes) -> Result<Frame, FrameError> {
@@ -266,9 +263,6 @@ pub fn open(bytes: Bytes) -> Result<Frame, FrameError> {
 }
 
 /// Verifies a frame that arrived as a datagram. Also checks its length, which stream framing otherwise guarantees.
-///
-/// # Errors
-/// See [`FrameError`].
 pub fn open_whole(bytes: Bytes) -> Result<Frame, FrameError> {
     let length = FrameError::Length { found: bytes.len() };
     let head = bytes.first_chunk::<HEADER_BYTES>().ok_or(length)?;

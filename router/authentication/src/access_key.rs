@@ -56,9 +56,6 @@ fn owner(user: &str, access_key_id: &str) -> String {
 }
 
 /// Decrypts a secret encrypted by [`AccessKey::seal`].
-///
-/// # Errors
-/// See [`SealError`].
 pub fn open_secret(
     key: &SealingKey,
     user: &str,

@@ -80,9 +80,6 @@ impl SealingKey {
 
     /// Reads a key file. Only its owner may have read access, but a root-owned file may be group-readable, for
     /// services.
-    ///
-    /// # Errors
-    /// See [`KeyFileError`].
     pub fn read(path: &Path) -> Result<SealingKey, KeyFileError> {
         let fault = |source| KeyFileError::File { path: path.to_owned(), source };
         let metadata = fs::metadata(path).map_err(fault)?;
@@ -140,9 +137,6 @@ impl SealingKey {
     }
 
     /// Decrypts a secret bound to `owner`.
-    ///
-    /// # Errors
-    /// See [`SealError`].
     pub fn open(&self, owner: &str, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealError> {
         let (head, text) = sealed.split_at_checked(HEAD_BYTES).ok_or(SealError::Malformed)?;
         if head[0] != VERSION {

@@ -24,9 +24,6 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// Earlier versions count lagging replicas as copies. While such a node runs, a claim that every partition has three
 /// copies is checked against the replicas themselves, so that a rolling upgrade or rollback can rely on it.
-///
-/// # Errors
-/// Read errors.
 pub async fn describe(client: &Client) -> Result<ClusterHealth, Error> {
     let mut health = match client.inner().call(&Control(&DescribeHealth {}), client.deadline()).await {
         // The catalogue's leader does not know the request.

@@ -40,9 +40,6 @@ pub enum TlsError {
 
 /// The TLS configuration for [`crate::ClientConfig`]: it trusts `ca_pem` and presents the chain of
 /// `cert_pem`.
-///
-/// # Errors
-/// See [`TlsError`].
 pub fn client_config(ca_pem: &[u8], cert_pem: &[u8], key_pem: &[u8]) -> Result<Arc<ClientConfig>, TlsError> {
     let mut roots = RootCertStore::empty();
     for authority in certificates("certificate authority", ca_pem)? {

@@ -60,9 +60,6 @@ pub async fn create_with(
 }
 
 /// Returns a user's newest access key. A missing user is created with these permissions, or with all.
-///
-/// # Errors
-/// See [`UserKeyError`].
 pub async fn known_or_new_key(
     client: &Client,
     sealing: &SealingKey,

@@ -72,9 +72,6 @@ async fn nodes_archive(client: &Client) -> Result<bool, ApiError> {
 
 impl Archive {
     /// The archive that a configuration names. `stop` turns true when the router stops.
-    ///
-    /// # Errors
-    /// See [`StoreError`].
     pub fn open(
         cluster: ClusterId,
         section: ArchiveSection,
@@ -96,18 +93,12 @@ impl Archive {
     }
 
     /// Creates a separate handle for another thread, since connections belong to the thread that opened them.
-    ///
-    /// # Errors
-    /// See [`StoreError`].
     pub fn another(&self) -> Result<Archive, StoreError> {
         let store = open(&self.shared.section.store())?.guarded(self.shared.marker.clone());
         Ok(Archive { cluster: self.cluster, store, shared: self.shared.clone() })
     }
 
     /// Enables archiving on nodes that archive only on demand.
-    ///
-    /// # Errors
-    /// If the object store fails.
     pub async fn switch_on(&self, client: &Client) -> Result<(), ApiError> {
         if !self.is_recognised().await? && nodes_archive(client).await? {
             // This may be an empty mount point.

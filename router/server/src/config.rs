@@ -182,17 +182,11 @@ pub fn workers_default() -> usize {
 
 impl RouterConfig {
     /// Reads a file, makes its paths absolute by the file's directory, and checks it.
-    ///
-    /// # Errors
-    /// See [`ConfigError`].
     pub fn load(path: &Path) -> Result<RouterConfig, ConfigError> {
         RouterConfig::load_with(path, &Overrides::default())
     }
 
     /// Loads a file and applies overrides.
-    ///
-    /// # Errors
-    /// See [`ConfigError`].
     pub fn load_with(path: &Path, overrides: &Overrides) -> Result<RouterConfig, ConfigError> {
         let (mut config, _): (RouterConfig, _) = evenkeel_process::config::read(path, KEYS, overrides)?;
         let base = path.parent().unwrap_or(Path::new(""));

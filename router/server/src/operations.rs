@@ -138,9 +138,6 @@ impl Call<'_> {
 }
 
 /// Executes an operation.
-///
-/// # Errors
-/// See [`ApiError`].
 pub async fn run(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     match carry_out(call).await {
         Err(error) if is_by_tables(&error) && call.is_outdated().await => {

@@ -210,9 +210,6 @@ impl Records {
     }
 
     /// The next record, `None` at the end.
-    ///
-    /// # Errors
-    /// An I/O error.
     pub fn next_record(&mut self, schema: &KeySchema) -> io::Result<Option<Record>> {
         match self {
             Records::Ion(stream) => stream.next_record(schema),

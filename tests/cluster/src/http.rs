@@ -53,17 +53,11 @@ pub fn post(uri: &str, host: &str, operation: &str) -> hyper::http::request::Bui
 
 impl Http {
     /// Connects with HTTP/1.1.
-    ///
-    /// # Errors
-    /// The OS error.
     pub async fn connect(authority: &str) -> Result<Http, NoAnswer> {
         Ok(Http { authority: authority.to_owned(), connection: Connection::open(authority, None).await? })
     }
 
     /// Connects with HTTP/2 at once, without negotiation.
-    ///
-    /// # Errors
-    /// The OS error.
     pub async fn connect_http2(authority: &str) -> Result<Http, NoAnswer> {
         Ok(Http { authority: authority.to_owned(), connection: Connection::open_http2(authority).await? })
     }

@@ -132,9 +132,6 @@ impl Archive {
     }
 
     /// Rebuilds content from the archive alone.
-    ///
-    /// # Errors
-    /// See [`RebuildError`].
     pub fn rebuild(&self, wanted: &RebuildRequest) -> Result<(RebuildSummary, Vec<Item>), RebuildError> {
         self.ask(async |store_proxy: StoreProxy| {
             let (mut pages, mut items) = (store_proxy.rebuild(wanted.clone()), Vec::new());

@@ -115,9 +115,6 @@ impl CanarySection {
 
 impl CanaryConfig {
     /// Loads a file, applies overrides, resolves paths against the file's directory, and validates the result.
-    ///
-    /// # Errors
-    /// See [`ConfigError`].
     pub fn load_with(path: &Path, overrides: &Overrides) -> Result<CanaryConfig, ConfigError> {
         let (mut config, _): (CanaryConfig, _) = evenkeel_process::config::read(path, KEYS, overrides)?;
         let base = path.parent().unwrap_or(Path::new(""));

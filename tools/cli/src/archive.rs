@@ -126,9 +126,6 @@ fn bases_of(folder: Folder, group: &Group) -> Vec<SnapshotName> {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`ArchiveError`].
 pub fn run(arguments: &ArchiveArguments) -> Result<(), ArchiveError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {

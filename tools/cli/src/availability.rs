@@ -66,9 +66,6 @@ struct Report {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`AvailabilityError`].
 pub fn run(arguments: &AvailabilityArguments) -> Result<(), AvailabilityError> {
     let AvailabilityArguments { since, table, cluster } = arguments;
     let Range { start: from_s, end: until_s } = stretch_of(*since, now_s());

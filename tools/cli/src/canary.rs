@@ -22,9 +22,6 @@ pub struct CanaryArguments {
 }
 
 /// Runs the canary.
-///
-/// # Errors
-/// See [`ServingError`].
 pub fn run(arguments: &CanaryArguments) -> Result<(), ServingError> {
     server::run::<CanaryHandle>(&arguments.config, arguments.attached)
 }

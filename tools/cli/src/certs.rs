@@ -109,9 +109,6 @@ pub enum CertsError {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`CertsError`].
 pub fn run(arguments: &CertsArguments) -> Result<(), CertsError> {
     let directory = arguments.directory.as_path();
     match &arguments.command {

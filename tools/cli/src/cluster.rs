@@ -65,9 +65,6 @@ impl ClusterArguments {
     }
 
     /// Runs a closure with a connected client.
-    ///
-    /// # Errors
-    /// See [`ClusterError`].
     pub fn ask(
         &self,
         question: impl AsyncFnOnce(&Client) -> Result<(), ClusterError>,

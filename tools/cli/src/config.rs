@@ -114,9 +114,6 @@ pub enum Kind {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`ConfigCommandError`].
 pub fn run(arguments: &ConfigArguments) -> Result<(), ConfigCommandError> {
     let overrides = Overrides::among(std::env::vars_os());
     match &arguments.command {

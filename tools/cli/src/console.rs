@@ -55,9 +55,6 @@ pub enum ConsoleError {
 
 /// Serves the console until stopped. The page is available immediately, even while the cluster is unreachable, when it
 /// is needed most.
-///
-/// # Errors
-/// See [`ConsoleError`].
 pub fn run(arguments: &ConsoleArguments) -> Result<(), ConsoleError> {
     // Created first, so that it outlives the guard's client.
     let runtime = waiting_runtime()?;

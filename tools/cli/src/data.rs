@@ -122,9 +122,6 @@ impl From<PrintError> for DataError {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`DataError`].
 pub fn run(command: &DataCommand) -> Result<(), DataError> {
     match command {
         DataCommand::Table(command) => table::run(command),

@@ -64,9 +64,6 @@ impl Steps {
 }
 
 /// Runs the demonstration.
-///
-/// # Errors
-/// See [`DemoError`].
 pub fn run(arguments: &DevArguments, metrics: &MetricsRenderer) -> Result<(), DemoError> {
     let began = Instant::now();
     let directory = temporary_directory()?;

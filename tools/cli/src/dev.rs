@@ -149,9 +149,6 @@ impl DevArguments {
 }
 
 /// Runs the cluster until it is told to stop.
-///
-/// # Errors
-/// See [`DevError`].
 pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
     let metrics = telemetry::collect_metrics();
     if arguments.demo {

@@ -52,9 +52,6 @@ pub enum DoctorError {
 }
 
 /// Checks the machine and prints the findings.
-///
-/// # Errors
-/// See [`DoctorError`].
 pub fn run(arguments: &DoctorArguments) -> Result<(), DoctorError> {
     let (needs, data) = asked(arguments.config.as_deref())?;
     raise_limits();

@@ -61,9 +61,6 @@ pub enum GamedayCommandError {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`GamedayCommandError`].
 pub fn run(arguments: &GamedayArguments) -> Result<(), GamedayCommandError> {
     let GamedayArguments { plan: path, machines, out, dry_run } = arguments;
     let unusable = |reason| GamedayCommandError::Plan { path: path.clone(), reason };

@@ -152,9 +152,6 @@ fn parse_http_name(text: &str) -> Result<String, &'static str> {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`InitError`].
 pub fn run(arguments: &InitArguments) -> Result<(), InitError> {
     let (directory, file) = (arguments.directory.as_path(), arguments.directory.join(CLUSTER_FILE));
     let before = match arguments.add {

@@ -82,9 +82,6 @@ pub enum InspectError {
 }
 
 /// Inspects every shard under the directory.
-///
-/// # Errors
-/// See [`InspectError`].
 pub fn run(arguments: &InspectArguments) -> Result<(), InspectError> {
     let shards = shards(&arguments.data)?;
     let mut faults = 0;

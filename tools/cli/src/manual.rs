@@ -22,9 +22,6 @@ pub struct ManualError {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`ManualError`].
 pub fn run(arguments: &ManualArguments) -> Result<(), ManualError> {
     let directory = &arguments.directory;
     let written = fs::create_dir_all(directory)

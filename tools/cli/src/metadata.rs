@@ -20,9 +20,6 @@ pub struct MetadataArguments {
 }
 
 /// Runs the server.
-///
-/// # Errors
-/// See [`ServingError`].
 pub fn run(arguments: &MetadataArguments) -> Result<(), ServingError> {
     server::run::<MetadataHandle>(&arguments.config, arguments.attached)
 }

@@ -42,9 +42,6 @@ impl NodeCommandError {
 }
 
 /// Runs the node, or the subcommand.
-///
-/// # Errors
-/// See [`NodeCommandError`].
 pub fn run(arguments: &NodeArguments) -> Result<(), NodeCommandError> {
     if let Some(command) = &arguments.command {
         return Ok(nodes::run(command)?);

@@ -54,9 +54,6 @@ pub enum NodesCommand {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`ClusterError`].
 pub fn run(command: &NodesCommand) -> Result<(), ClusterError> {
     match command {
         NodesCommand::List { cluster } => {

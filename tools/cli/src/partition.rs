@@ -128,9 +128,6 @@ pub enum PartitionError {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`PartitionError`].
 pub fn run(arguments: &PartitionArguments) -> Result<(), PartitionError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (config, output) = (|| ClientConfig::from_file(&arguments.cluster), arguments.output);

@@ -122,9 +122,6 @@ pub fn block_on<T>(work: impl Future<Output = T>) -> Result<T, RecoverError> {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`RecoverError`].
 pub fn run(arguments: &RecoverArguments) -> Result<(), RecoverError> {
     block_on(Box::pin(arguments.run()))?
 }

@@ -18,9 +18,6 @@ pub struct ReloadSignal {
 
 impl ReloadSignal {
     /// Installs the handler. Call it before starting anything that SIGHUP must not kill.
-    ///
-    /// # Errors
-    /// Any OS error.
     pub fn catch() -> io::Result<ReloadSignal> {
         Ok(ReloadSignal { signal: signal(SignalKind::hangup())?, has_terminal: io::stdin().is_terminal() })
     }

@@ -157,9 +157,6 @@ impl From<ObjectError> for RestoreError {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`RestoreError`].
 pub fn run(arguments: &RestoreArguments) -> Result<(), RestoreError> {
     let cluster = match &arguments.command {
         RestoreCommand::Table { cluster, .. } => cluster,

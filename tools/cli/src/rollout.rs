@@ -131,9 +131,6 @@ impl Packages {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`RolloutError`].
 pub fn run(arguments: &RolloutArguments) -> Result<(), RolloutError> {
     waiting_runtime()?.block_on(async {
         match arguments.next.clone().zip(arguments.former.clone()) {

@@ -45,9 +45,6 @@ pub enum RouterCommandError {
 }
 
 /// Runs the router.
-///
-/// # Errors
-/// See [`RouterCommandError`].
 pub fn run(arguments: &RouterArguments) -> Result<(), RouterCommandError> {
     let config = load(arguments)?;
     telemetry::log_as(config.log);

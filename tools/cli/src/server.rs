@@ -107,9 +107,6 @@ pub enum ServingError {
 }
 
 /// Runs a server from its configuration file until a stop signal or, if `attached`, EOF on stdin.
-///
-/// # Errors
-/// See [`ServingError`].
 pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
     let load = || S::load(file, &Overrides::among(std::env::vars_os()));
     let config = load().map_err(NodeError::from)?;

@@ -15,9 +15,6 @@ pub struct StopSignals {
 
 impl StopSignals {
     /// Installs both handlers. Call it before starting anything that needs a graceful shutdown.
-    ///
-    /// # Errors
-    /// Any OS error.
     pub fn catch() -> io::Result<StopSignals> {
         Ok(StopSignals {
             interrupt: signal(SignalKind::interrupt())?,
@@ -71,9 +68,6 @@ impl StopSignals {
 }
 
 /// A single-threaded runtime for timers and signals.
-///
-/// # Errors
-/// Any OS error.
 pub fn waiting_runtime() -> io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
 }

@@ -27,9 +27,6 @@ pub struct StatusArguments {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`ClusterError`].
 pub fn run(arguments: &StatusArguments) -> Result<(), ClusterError> {
     let result = arguments.cluster.ask(async |client| {
         let ClusterHealth { state, problems, .. } = health::describe(client).await?;

@@ -38,9 +38,6 @@ pub enum TraceError {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`TraceError`].
 pub fn run(arguments: &TraceArguments) -> Result<(), TraceError> {
     let TraceArguments { request, cluster } = arguments;
     let mut parts = Vec::new();

@@ -135,9 +135,6 @@ pub enum UserError {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`UserError`].
 pub fn run(arguments: &UserArguments) -> Result<(), UserError> {
     if let UserCommand::Key { file } = &arguments.command {
         SealingKey::create(file)?;

@@ -8,9 +8,6 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`ClusterError`].
 pub fn run(cluster: &ClusterArguments) -> Result<(), ClusterError> {
     cluster.ask(async |client| {
         let nodes = client.node_versions().await?;

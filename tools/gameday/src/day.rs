@@ -56,9 +56,6 @@ pub enum GamedayError {
 
 /// Runs a game day inside a [`LocalSet`](tokio::task::LocalSet). `say` receives progress lines. `interrupted` completes
 /// on each interrupt: the first reverts all faults, the second exits immediately.
-///
-/// # Errors
-/// See [`GamedayError`].
 pub async fn run(
     day: &GameDay,
     say: &dyn Fn(&str),

@@ -109,9 +109,6 @@ impl Report {
     }
 
     /// Writes `gameday.html` and `gameday.svg` into a directory.
-    ///
-    /// # Errors
-    /// Any OS error.
     pub fn write(&self, directory: &Path) -> io::Result<()> {
         fs::write(directory.join("gameday.svg"), &self.picture)?;
         let page = page::whole(&self.title, &self.verdict(), &self.picture, &self.parts);

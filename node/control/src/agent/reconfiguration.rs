@@ -204,18 +204,12 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     }
 
     /// Replaces a member. Succeeds if the replacement is complete, and otherwise reports its progress.
-    ///
-    /// # Errors
-    /// See [`ReconfigureError`].
     pub fn replace(self: &Rc<Self>, order: &ReplaceMember) -> Result<(), ReconfigureError> {
         let ReplaceMember { partition, generation, lost, to, kind } = *order;
         self.change(partition, generation, Change::Replace { lost, to, kind })
     }
 
     /// Adds two members to a single-member group. See [`Reconfigurator::replace`].
-    ///
-    /// # Errors
-    /// See [`ReconfigureError`].
     pub fn grow(self: &Rc<Self>, order: &GrowGroup) -> Result<(), ReconfigureError> {
         self.change(order.partition, order.generation, Change::Grow(order.to))
     }

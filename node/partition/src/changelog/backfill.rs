@@ -50,9 +50,6 @@ enum BackfillAction {
 
 impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     /// Backfills up to `items_max` more items and returns the progress. Chosen on return.
-    ///
-    /// # Errors
-    /// See [`WriteError`].
     pub async fn walk(
         self,
         term: u64,

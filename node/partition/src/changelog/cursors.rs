@@ -97,9 +97,6 @@ component! {
 
 impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
     /// Applies a batch if it starts at the cursor. Returns the durable cursor.
-    ///
-    /// # Errors
-    /// See [`WriteError`].
     pub async fn take_changes(self, batch: &Batch<'_>) -> Result<Slot, WriteError> {
         self.partition.count_request();
         let rows = self.partition.check_all(batch.rows.iter().copied())?;
@@ -147,9 +144,6 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
     }
 
     /// Loads the cursors once per term, after all adopted entries are applied.
-    ///
-    /// # Errors
-    /// See [`WriteError`].
     pub(super) async fn know_cursors(self) -> Result<(), WriteError> {
         if self.cursors.are_known() {
             return Ok(());

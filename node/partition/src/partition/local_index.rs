@@ -75,9 +75,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The size in bytes of this key's item collection, including local indexes. Excludes writes since the last flush.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub async fn weigh(&self, key: &[u8]) -> Result<u64, ReadError> {
         if !self.row.owns(key) {
             return Err(ReadError::NotOwned(self.row.id));

@@ -132,9 +132,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The stored item of a key, strongly consistent.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub async fn get(&self, key: &[u8]) -> Result<Option<Image>, ReadError> {
         self.count_request();
         let term = self.readable().await?;
@@ -144,9 +141,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The stored item of a key, eventually consistent.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub async fn get_eventual(&self, key: &[u8]) -> Result<Option<Image>, ReadError> {
         self.count_request();
         self.has_content()?;
@@ -165,9 +159,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// A page of a range, strongly consistent. The range may reach beyond the partition's own. Other partitions answer
     /// for that part, and `more` does not count it.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub async fn range(&self, request: RangeRequest<'_>) -> Result<Page, ReadError> {
         self.count_request();
         let term = self.readable().await?;
@@ -177,9 +168,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// A page of a range, eventually consistent.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub async fn range_eventual(&self, request: RangeRequest<'_>) -> Result<Page, ReadError> {
         self.count_request();
         self.has_content()?;

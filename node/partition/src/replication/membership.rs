@@ -68,9 +68,6 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     }
 
     /// Begins to grow a group with one member to three. The conditions are those of [`Self::swap`].
-    ///
-    /// # Errors
-    /// See [`ProposeError`].
     pub fn grow(self, add: [ReplicaDescriptor; 2]) -> Result<(), ProposeError> {
         self.check_reads(&add)?;
         self.change_members(&add, |replica, now, facts, out| {

@@ -54,9 +54,6 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
     }
 
     /// The median key by item bytes; `None` if there is none inside the range.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub async fn middle(self) -> Result<Option<Vec<u8>>, ReadError> {
         self.engine().middle(self.id()).await.map_err(|error| self.partition.repair().cannot_read(error))
     }

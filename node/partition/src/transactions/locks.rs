@@ -251,9 +251,6 @@ impl Locks {
 
 impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// Loads the locks unless they are known. The first call in a term waits until all adopted entries are applied.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub(crate) async fn know_locks(self) -> Result<(), ReadError> {
         if !self.locks.are_unread.get() {
             return Ok(());

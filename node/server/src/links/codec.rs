@@ -128,9 +128,6 @@ fn read_log_word(word: &wire::ArchivedWalReport) -> WalReport {
 const SUPPORT_BYTES: usize = evenkeel_wire::HEADER_BYTES + size_of::<wire::ArchivedCoreSupport>();
 
 /// The message in a frame.
-///
-/// # Errors
-/// See [`CodecError`].
 pub fn decode_message(frame: &Frame) -> Result<CoreMessage, CodecError> {
     match Kind::from_number(frame.header.kind) {
         Some(Kind::CoreSupport) => Ok(read_support(decode::<wire::CoreSupport>(frame)?)),

@@ -62,17 +62,11 @@ pub struct ClusterSection {
 
 impl MetadataConfig {
     /// Reads a file, makes its paths absolute by the file's directory, and checks it.
-    ///
-    /// # Errors
-    /// See [`ConfigError`].
     pub fn load(path: &Path) -> Result<MetadataConfig, ConfigError> {
         MetadataConfig::load_with(path, &Overrides::default())
     }
 
     /// The same, with overrides applied.
-    ///
-    /// # Errors
-    /// See [`ConfigError`].
     pub fn load_with(path: &Path, overrides: &Overrides) -> Result<MetadataConfig, ConfigError> {
         let (mut config, _): (MetadataConfig, _) = evenkeel_process::config::read(path, KEYS, overrides)?;
         config.tls.locate(path.parent().unwrap_or(Path::new("")));

@@ -71,9 +71,6 @@ pub enum LoadError {
 impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Creates a partition from the items that `next` yields in ascending key order; durable on return. Cancelling
     /// before the last item leaves nothing behind. Paced like a flush.
-    ///
-    /// # Errors
-    /// See [`LoadError`].
     pub async fn load(
         &self,
         partition: NewPartition<'_>,
@@ -86,9 +83,6 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Creates a partition from a [loaded](Self::load_content) tree; durable on return. It may be created even if the
     /// future is dropped.
-    ///
-    /// # Errors
-    /// See [`LoadError`].
     pub async fn create_loaded(
         &self,
         partition: NewPartition<'_>,

@@ -44,9 +44,6 @@ struct Leaves<D: Disk, R: Runtime> {
 impl<D: Disk, R: Runtime> Engine<D, R> {
     /// The newest image of a key, applied or not. A caller that relies on it must keep others from changing
     /// the key meanwhile.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub async fn newest(&self, id: PartitionId, key: &[u8]) -> Result<LatestImage, ReadError> {
         let tree = {
             let partitions = self.inner.partitions.borrow();
@@ -60,9 +57,6 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     /// The applied image of a key.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub async fn get(&self, id: PartitionId, key: &[u8]) -> Result<Option<Rc<[u8]>>, ReadError> {
         let tree = {
             let partitions = self.inner.partitions.borrow();
@@ -91,9 +85,6 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     /// A page of the applied items of a range.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub async fn range(&self, id: PartitionId, query: RangeQuery) -> Result<Page, ReadError> {
         let is_scan = self.inner.scans.borrow_mut().resume(id, &query);
         let RangeQuery { lower, upper, reverse, items_max, bytes_max } = query;
@@ -173,9 +164,6 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     /// Takes a snapshot of the applied state.
-    ///
-    /// # Errors
-    /// See [`TooManyFrozen`].
     ///
     /// # Panics
     /// If the partition is not here.

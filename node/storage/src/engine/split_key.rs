@@ -11,9 +11,6 @@ const ITEMS_AT_ONCE: usize = 500;
 impl<D: Disk, R: Runtime> Engine<D, R> {
     /// The key that halves a partition's size; `None` if there is no interior one. Ignores the memtable unless it holds
     /// most of the data.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub async fn middle(&self, id: PartitionId) -> Result<Option<Vec<u8>>, ReadError> {
         let (tree, clip, bytes) = {
             let partitions = self.inner.partitions.borrow();
@@ -29,9 +26,6 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     /// The size in bytes of the items between two keys, ignoring the memtable.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub async fn weigh(&self, id: PartitionId, lower: &[u8], upper: &[u8]) -> Result<u64, ReadError> {
         let tree = {
             let partitions = self.inner.partitions.borrow();

@@ -142,9 +142,6 @@ impl Client {
     }
 
     /// The ongoing rollouts and game days. One not ended within a day counts as abandoned.
-    ///
-    /// # Errors
-    /// Read errors.
     pub async fn planned_now(&self, now_s: u64) -> Result<Vec<EventRow>, Error> {
         let mut found = match self.going_on(now_s, 1).await {
             Err(Error::TableNotFound { .. }) => Vec::new(),

@@ -9,9 +9,6 @@ use evenkeel_wire::message::{self, ClusterState, Done, NodeChange};
 
 impl Client {
     /// Returns node states, replica counts and repair progress.
-    ///
-    /// # Errors
-    /// Read errors.
     pub async fn cluster_state(&self) -> Result<ClusterState, Error> {
         self.inner().call(&Control(&message::DescribeCluster {}), self.deadline()).await
     }

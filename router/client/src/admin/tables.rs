@@ -232,9 +232,6 @@ impl Client {
 
     /// Returns up to `limit` sorted table names following `after`, and whether there are more. Omits hidden tables,
     /// such as those of indexes.
-    ///
-    /// # Errors
-    /// Read errors.
     pub async fn list_tables(&self, after: Option<&str>, limit: usize) -> Result<(Vec<String>, bool), Error> {
         let prefix = tables_prefix();
         // Read one extra to detect whether there are more.
@@ -266,9 +263,6 @@ impl Client {
     }
 
     /// All tables, by name, whatever their status.
-    ///
-    /// # Errors
-    /// Read errors.
     pub async fn tables(&self) -> Result<Vec<TableRow>, Error> {
         self.catalogue_rows(tables_prefix(), TableRow::from_attributes).await
     }
@@ -304,9 +298,6 @@ impl Client {
 
     /// A table's item count and size by DynamoDB's rules. Not a snapshot across partitions; with many partitions, the
     /// counts may be a few seconds old.
-    ///
-    /// # Errors
-    /// Read errors.
     pub async fn table_counts(&self, table: &TableRow) -> Result<(u64, u64), Error> {
         let deadline = self.deadline();
         let suffices = |asked: Instant, counts: &[(u64, u64)]| {

@@ -101,9 +101,6 @@ impl Client {
     }
 
     /// All users, by name.
-    ///
-    /// # Errors
-    /// Read errors.
     pub async fn users(&self) -> Result<Vec<UserRow>, Error> {
         self.catalogue_rows(users_prefix(), UserRow::from_attributes).await
     }

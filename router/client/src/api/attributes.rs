@@ -123,9 +123,6 @@ impl Client {
 
     /// Reads a page of all items, in the order of their encoded keys. Begin without `after`, and go on
     /// with [`ResultPage::after`] while there is one.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub async fn scan(
         &self,
         table: &str,

@@ -50,9 +50,6 @@ pub struct FeedPage {
 
 impl Client {
     /// The readable shards of a table's stream, parents before children.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub async fn feed_shards(&self, table: &TableRow) -> Result<Vec<FeedShard>, Error> {
         let deadline = self.deadline();
         let ask = self.ask_shards(table, deadline);
@@ -60,9 +57,6 @@ impl Client {
     }
 
     /// Lists stream shards for paginated callers: reuses a list cached within the last few seconds if it `suffices`.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub async fn feed_shards_lately(
         &self,
         table: &TableRow,
@@ -76,9 +70,6 @@ impl Client {
 
     /// This partition's stream shard, if readable. Queries all partitions only if the shard is not cached. A shard's
     /// records never move, even in splits.
-    ///
-    /// # Errors
-    /// See [`Error`].
     pub async fn feed_shard(
         &self,
         table: &TableRow,

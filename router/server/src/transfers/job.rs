@@ -76,9 +76,6 @@ pub struct RunningJob<S> {
 }
 
 /// Records and starts a job, and returns its description. `place` is its concurrency permit.
-///
-/// # Errors
-/// If the object store fails.
 pub async fn begin<S: State>(
     (archive, place): (&Archive, OwnedSemaphorePermit),
     id: JobId,

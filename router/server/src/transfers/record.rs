@@ -123,9 +123,6 @@ impl<'a> Jobs<'a> {
     }
 
     /// The description of the one with this id, if it is about this table.
-    ///
-    /// # Errors
-    /// If the object store fails.
     pub async fn find(&self, id: JobId, table: &str) -> Result<Option<RequestFields>, ApiError> {
         let found = self.read(id).await?.map(|record| record.described(self.kind, now_ms()));
         Ok(found.filter(|description| table_of(description) == table))
@@ -133,9 +130,6 @@ impl<'a> Jobs<'a> {
 
     /// Lists descriptions, oldest first, for tables visible to the caller. If there may be more, also returns the last
     /// one scanned.
-    ///
-    /// # Errors
-    /// If the object store fails.
     pub async fn list(
         &self,
         request: &ListJobs,

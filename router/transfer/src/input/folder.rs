@@ -56,9 +56,6 @@ struct Summary {
 }
 
 /// Expands a folder to its files, in read order.
-///
-/// # Errors
-/// See [`FolderError`].
 pub fn files(folder: &Path) -> Result<Vec<Source>, FolderError> {
     let mut exports = exports(folder)?;
     match exports.len() {

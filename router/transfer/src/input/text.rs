@@ -50,9 +50,6 @@ impl Text {
     }
 
     /// Reads more input. Returns false at the end.
-    ///
-    /// # Errors
-    /// An I/O error.
     pub fn read_on(&mut self) -> io::Result<bool> {
         if self.ended {
             return Ok(false);
@@ -73,9 +70,6 @@ impl Text {
     }
 
     /// Buffers at least `bytes`, unless the text ends first, and returns the buffer.
-    ///
-    /// # Errors
-    /// Those of the reader.
     pub fn fill(&mut self, bytes: usize) -> io::Result<&[u8]> {
         while self.held().len() < bytes && self.read_on()? {}
         Ok(self.held())
@@ -83,9 +77,6 @@ impl Text {
 
     /// Like [`Text::read_on`], for callers that then scan all that is held again: a large window grows by half, which
     /// keeps their work linear.
-    ///
-    /// # Errors
-    /// Those of the reader.
     pub fn grow(&mut self) -> io::Result<bool> {
         let before = self.held().len();
         let more = if before > 2 * CHUNK_BYTES { before / 2 } else { 1 };
@@ -93,9 +84,6 @@ impl Text {
     }
 
     /// Discards so many bytes without holding them all; false if the text ends first.
-    ///
-    /// # Errors
-    /// Those of the reader.
     pub fn skip(&mut self, mut bytes: usize) -> io::Result<bool> {
         while bytes > 0 && !self.fill(1)?.is_empty() {
             bytes -= self.take(bytes.min(self.held().len())).len();
@@ -124,9 +112,6 @@ impl Text {
     }
 
     /// Skips a byte order mark, as found between concatenated files. Returns whether there was one.
-    ///
-    /// # Errors
-    /// An I/O error.
     pub fn pass_mark(&mut self) -> io::Result<bool> {
         let mark = "\u{feff}".as_bytes();
         let is_there = self.fill(mark.len())?.starts_with(mark);
@@ -139,9 +124,6 @@ impl Text {
     }
 
     /// Skips bytes that match `passed`, and returns the next one; `None` at the end.
-    ///
-    /// # Errors
-    /// An I/O error.
     pub fn pass(&mut self, passed: impl Fn(u8) -> bool) -> io::Result<Option<u8>> {
         loop {
             let end = self.held().iter().position(|&byte| !passed(byte));

@@ -118,9 +118,6 @@ impl Rows {
     }
 
     /// The next row that is not empty, `None` at the end.
-    ///
-    /// # Errors
-    /// An I/O error.
     pub fn next_row(&mut self) -> io::Result<Option<Row<impl ExactSizeIterator<Item = &str> + Clone>>> {
         let mut is_last = false;
         loop {

@@ -20,9 +20,6 @@ use std::io;
 const START_BYTES: usize = "[{'Record'".len();
 
 /// Whether a text begins as Ion that is not JSON. Consumes nothing.
-///
-/// # Errors
-/// Those of the reader.
 pub fn begins_ion(text: &mut Text) -> io::Result<bool> {
     loop {
         let held = text.held();
@@ -43,9 +40,6 @@ pub fn begins_ion(text: &mut Text) -> io::Result<bool> {
 }
 
 /// The records of a stream.
-///
-/// # Errors
-/// Those of the reader.
 pub fn open(mut text: Text) -> io::Result<Records> {
     Ok(match text.fill(BINARY_MARKER.len())?.starts_with(&BINARY_MARKER) {
         true => Records::BinaryIon(BinaryStream::new(text)),

@@ -78,9 +78,6 @@ impl Values {
     }
 
     /// The next value, `None` at the end.
-    ///
-    /// # Errors
-    /// An I/O error.
     pub fn next_value(&mut self) -> io::Result<Option<Value<'_>>> {
         self.pass_broken()?;
         let Some(end) = self.find_value()? else { return Ok(None) };

@@ -273,9 +273,6 @@ impl Machines {
     }
 
     /// Starts a fresh node on a vacant machine; it may take the place of another one.
-    ///
-    /// # Errors
-    /// On an I/O error.
     pub fn settle(&mut self, at: usize, replaces: Option<u32>) -> Result<(), ChaosError> {
         assert!(self.machines[at].is_vacant, "a machine has one node");
         self.homes.push(at);

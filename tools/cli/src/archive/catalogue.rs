@@ -24,9 +24,6 @@ pub struct Catalogue {
 
 impl Catalogue {
     /// Rebuilds the catalogue.
-    ///
-    /// # Errors
-    /// See [`ArchiveError`].
     pub async fn read(archive: &Archive, until: RebuildLimit) -> Result<Catalogue, ArchiveError> {
         let (table, partition) = (TableId::CATALOGUE, PartitionId::CATALOGUE);
         let wanted = RebuildRequest::all(Folder { cluster: archive.cluster, table, partition }, until);

@@ -6,9 +6,6 @@ use evenkeel_archive::names::marker;
 use evenkeel_host::Objects;
 
 /// Creates the marker.
-///
-/// # Errors
-/// See [`ArchiveError`].
 pub async fn run(place: &LocationArguments) -> Result<(), ArchiveError> {
     let archive = place.open().await?;
     let marker = marker(archive.cluster);

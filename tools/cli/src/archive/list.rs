@@ -25,9 +25,6 @@ struct Summary {
 }
 
 /// Lists the tables.
-///
-/// # Errors
-/// See [`ArchiveError`].
 pub async fn run(look: &ReadArguments) -> Result<(), ArchiveError> {
     let archive = look.place.open().await?;
     let names = names(&archive).await;

@@ -73,17 +73,11 @@ struct ArchiveSection {
 
 impl LocationArguments {
     /// Opens the archive.
-    ///
-    /// # Errors
-    /// See [`ArchiveError`].
     pub async fn open(&self) -> Result<Archive, ArchiveError> {
         self.open_other(None).await
     }
 
     /// The same, but among several clusters `own` is no candidate.
-    ///
-    /// # Errors
-    /// See [`ArchiveError`].
     pub async fn open_other(&self, own: Option<ClusterId>) -> Result<Archive, ArchiveError> {
         let (archive, mut clusters) = self.open_all().await?;
         if clusters.len() > 1 {
@@ -93,9 +87,6 @@ impl LocationArguments {
     }
 
     /// All clusters that the arguments match, and the archive of the first.
-    ///
-    /// # Errors
-    /// See [`ArchiveError`].
     pub async fn open_all(&self) -> Result<(Archive, Vec<ClusterId>), ArchiveError> {
         let section = match &self.url {
             Some(url) => StoreSection {
@@ -176,9 +167,6 @@ impl Archive {
     }
 
     /// Rebuilds the requested content and passes its items to `take`.
-    ///
-    /// # Errors
-    /// See [`RebuildError`].
     pub async fn rebuild(
         &self,
         wanted: &RebuildRequest,

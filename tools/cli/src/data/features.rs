@@ -39,9 +39,6 @@ pub enum IndexCommand {
 }
 
 /// Runs the command; `show` prints the table as it is then.
-///
-/// # Errors
-/// See [`DataError`].
 pub fn run(
     command: &IndexCommand,
     show: impl Fn(&TableRow, &ClusterArguments) -> Result<(), DataError>,
@@ -61,18 +58,12 @@ pub fn run(
 }
 
 /// Sets or clears a table's TTL attribute. Returns the table's row.
-///
-/// # Errors
-/// See [`DataError`].
 pub async fn expire(client: &Client, table: &str, by: Option<&str>) -> Result<TableRow, DataError> {
     let expiry = by.map_or(ExpiryChange::Off, |attribute| ExpiryChange::On(attribute.to_owned()));
     update(client, table, FeaturesChange { expiry: Some(expiry), ..FeaturesChange::default() }).await
 }
 
 /// Enables or disables a table's stream. Returns the table's row.
-///
-/// # Errors
-/// See [`DataError`].
 pub async fn stream(client: &Client, table: &str, stream: StreamChange) -> Result<TableRow, DataError> {
     update(client, table, FeaturesChange { stream: Some(stream), ..FeaturesChange::default() }).await
 }

@@ -101,9 +101,6 @@ pub fn get(arguments: &GetArguments) -> Result<(), DataError> {
 }
 
 /// Shows the items of a table.
-///
-/// # Errors
-/// See [`DataError`].
 pub fn scan(arguments: &ScanArguments) -> Result<(), DataError> {
     ask(&arguments.cluster, async |client| {
         let table = client.table(&arguments.table).await?;
@@ -114,9 +111,6 @@ pub fn scan(arguments: &ScanArguments) -> Result<(), DataError> {
 }
 
 /// Shows the items with one partition key.
-///
-/// # Errors
-/// See [`DataError`].
 pub fn query(arguments: &QueryArguments) -> Result<(), DataError> {
     ask(&arguments.cluster, async |client| {
         let table = client.table(&arguments.table).await?;

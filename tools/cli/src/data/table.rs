@@ -119,9 +119,6 @@ fn tag(text: &str) -> Result<(String, String), &'static str> {
 }
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`DataError`].
 pub fn run(command: &TableCommand) -> Result<(), DataError> {
     match command {
         TableCommand::Create(arguments) => ask(&arguments.cluster, async |client| {

@@ -21,9 +21,6 @@ pub struct List {
 
 impl List {
     /// Creates the file.
-    ///
-    /// # Errors
-    /// Any OS error.
     pub fn create(what: &'static str, path: &Path) -> Result<List, ImportError> {
         let failed = |source| ImportError::System { action: format!("create {}", path.display()), source };
         Ok(List { what, file: BufWriter::new(File::create(path).map_err(failed)?) })

@@ -8,9 +8,6 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 
 /// Runs the command.
-///
-/// # Errors
-/// See [`RolloutError`].
 pub async fn run(cluster: &Path, is_sure: bool) -> Result<(), RolloutError> {
     if !is_sure && io::stdin().is_terminal() {
         let reason = "no node can go back to an earlier version afterwards; if you mean it, add --yes";

@@ -128,9 +128,6 @@ macro_rules! reads_of_many {
 
             /// One page: a megabyte of items, and where the next one begins if there may be more. A page can be empty
             /// without being the last, if the filter leaves out all that it held.
-            ///
-            /// # Errors
-            /// See [`Error`].
             pub async fn page(self) -> Result<(Vec<StoredItem>, Option<PageKey>), Error> {
                 self.pages().read().await
             }

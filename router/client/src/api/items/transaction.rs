@@ -145,9 +145,6 @@ impl Transaction {
     }
 
     /// Runs the transaction; equivalent to awaiting it.
-    ///
-    /// # Errors
-    /// See [`TransactionFailure`].
     pub async fn send(self) -> Result<(), TransactionFailure> {
         self.await
     }

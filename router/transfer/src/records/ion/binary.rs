@@ -94,9 +94,6 @@ impl BinaryStream {
     }
 
     /// The next record, `None` at the end.
-    ///
-    /// # Errors
-    /// Those of the reader.
     pub fn next_record(&mut self, schema: &KeySchema) -> io::Result<Option<Record>> {
         let change = loop {
             if self.is_damaged || (self.text.fill(HEADER_BYTES_MAX)?.is_empty() && self.list_bytes == 0) {

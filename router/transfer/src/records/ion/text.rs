@@ -33,9 +33,6 @@ impl TextStream {
     }
 
     /// The next record, `None` at the end.
-    ///
-    /// # Errors
-    /// Those of the reader.
     pub fn next_record(&mut self, schema: &KeySchema) -> io::Result<Option<Record>> {
         let change = loop {
             let has_value = self.skip_to_value()?;

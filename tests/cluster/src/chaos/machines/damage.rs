@@ -9,26 +9,17 @@ use std::path::PathBuf;
 
 impl Machines {
     /// Damages every leaf on the disk of a machine; returns them.
-    ///
-    /// # Errors
-    /// On an I/O error.
     pub fn rot_leaves(&self, at: usize) -> Result<Vec<CorruptLeaf>, ChaosError> {
         let directory = self.data_of(at);
         rot_leaves(&directory).map_err(system(&directory))
     }
 
     /// Repairs the leaves that are still there.
-    ///
-    /// # Errors
-    /// On an I/O error.
     pub fn restore(&self, corrupt: Vec<CorruptLeaf>) -> Result<(), ChaosError> {
         corrupt.into_iter().try_for_each(CorruptLeaf::restore).map_err(system(&self.data))
     }
 
     /// Damages some of the newest frames in the log of a machine; returns them.
-    ///
-    /// # Errors
-    /// On an I/O error.
     pub fn rot_frames(&self, at: usize) -> Result<Vec<CorruptFrame>, ChaosError> {
         let directory = self.data_of(at);
         rot_frames(&directory).map_err(system(&directory))

@@ -18,9 +18,6 @@ pub fn addresses() -> Vec<String> {
 
 impl Machines {
     /// Starts the metadata servers that do not run.
-    ///
-    /// # Errors
-    /// On an I/O error.
     pub fn start_metadata(&mut self) -> Result<(), ChaosError> {
         for (index, at) in SERVERS.into_iter().enumerate() {
             if self.metadata[index].is_none() {
