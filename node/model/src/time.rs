@@ -1,6 +1,9 @@
 //! Timestamps of writes: a hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014).
 
+use std::time::Duration;
+
 use rkyv::{Archive, Deserialize, Serialize};
+use time::OffsetDateTime;
 
 /// Nanoseconds since the Unix epoch, made strictly increasing within a partition.
 #[derive(
@@ -66,27 +69,23 @@ impl LogTime {
 
 /// Formats Unix milliseconds like `2026-01-02T03:04:05.678Z`.
 pub fn time_text(ms: u64) -> String {
-    let (days, ms) = (ms / 86_400_000, ms % 86_400_000);
-    let (year, month, day) = date_of(days);
-    let (hour, minute, second) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60);
+    // `time` ends at the year 9999, and the calendar repeats every 400 years.
+    const CYCLE_MS: u64 = 146_097 * 86_400_000;
+    let at = OffsetDateTime::UNIX_EPOCH + Duration::from_millis(ms % CYCLE_MS);
+    let year = u64::from(at.year().unsigned_abs()) + ms / CYCLE_MS * 400;
+    let (month, day, (hour, minute, second)) = (u8::from(at.month()), at.day(), at.to_hms());
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", ms % 1000)
-}
-
-/// Year, month and day, by the days since the Unix epoch. Years are taken to begin in March, so that a leap day ends one.
-fn date_of(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day_of_month = day - (153 * month + 2) / 5 + 1;
-    let is_next_year = u64::from(month >= 10);
-    (400 * era + year + is_next_year, month + 3 - 12 * is_next_year, day_of_month)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn times_beyond_the_year_9999_are_formatted() {
+        assert_eq!(time_text(253_402_300_799_999), "9999-12-31T23:59:59.999Z");
+        assert_eq!(time_text(u64::MAX), "584556019-04-03T14:25:51.615Z");
+    }
 
     #[test]
     fn a_clock_that_goes_back_still_yields_rising_timestamps() {
