@@ -163,12 +163,12 @@ mod tests {
     #[test]
     fn each_line_of_the_table_has_its_verdict() {
         let cases = [
-            ("the cap is used up, whatever room there is", 1000, 0, Headroom::Plenty, Verdict::KeyRange),
-            ("something is left of the allotment", 99, 0, Headroom::None, Verdict::Go),
-            ("there is plenty of room", 500, 0, Headroom::Plenty, Verdict::Go),
-            ("room is scarce, and it has saved something", 500, 60, Headroom::Scarce, Verdict::Go),
-            ("room is scarce, and it has saved nothing", 500, 0, Headroom::Scarce, Verdict::NoRoom),
-            ("there is no room, whatever it has saved", 500, 60, Headroom::None, Verdict::NoRoom),
+            ("the cap is used up, regardless of headroom", 1000, 0, Headroom::Plenty, Verdict::KeyRange),
+            ("allocated capacity remains", 99, 0, Headroom::None, Verdict::Go),
+            ("there is plenty of headroom", 500, 0, Headroom::Plenty, Verdict::Go),
+            ("little headroom, some burst capacity", 500, 60, Headroom::Scarce, Verdict::Go),
+            ("little headroom, no burst capacity", 500, 0, Headroom::Scarce, Verdict::NoRoom),
+            ("no headroom, regardless of burst capacity", 500, 60, Headroom::None, Verdict::NoRoom),
         ];
         for (what, used, idle_seconds, room, expected) in cases {
             let (mut allocation, now_us) = (partition(), idle_seconds * SECOND_US);
@@ -183,9 +183,9 @@ mod tests {
         let taken = flood(&mut partition(), 0, 10, Headroom::Plenty);
         assert!(near(taken, 11_000), "its cap, after one second of it: {taken}");
         let taken = flood(&mut partition(), 0, 10, Headroom::None);
-        assert!(near(taken, 1_100), "its allotment, after one second of it: {taken}");
+        assert!(near(taken, 1_100), "its allocation, after one second of it: {taken}");
         let taken = flood(&mut partition(), 50 * SECOND_US, 100, Headroom::Scarce);
-        assert!(near(taken, 15_100), "its allotment, and that of 50 seconds before: {taken}");
+        assert!(near(taken, 15_100), "its allocation, and that of 50 seconds before: {taken}");
         let taken = flood(&mut partition(), 1000 * SECOND_US, 100, Headroom::Scarce);
         assert!(near(taken, 40_100), "it saves 300 seconds at most: {taken}");
     }

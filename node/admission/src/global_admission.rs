@@ -8,7 +8,7 @@
 //! instance adopts the current shares and starts without burst capacity.
 
 use crate::bucket::Bucket;
-use crate::local_buckets::{AccessKind, FORMER_DEBT_US, TABLES_ASKED_MAX};
+use crate::local_buckets::{AccessKind, FORMER_DEBT_US, TABLES_PER_REQUEST_MAX};
 use evenkeel_model::catalogue::Rates;
 use evenkeel_model::units::Usage;
 use evenkeel_model::{TableId, Units};
@@ -80,7 +80,7 @@ impl GlobalAdmission {
             let share = if only_listens { told.share } else { account.share(asked.asker, told) };
             TableShare { table: told.table, share }
         };
-        Shares { tables: asked.tables.iter().take(TABLES_ASKED_MAX).map(give).collect() }
+        Shares { tables: asked.tables.iter().take(TABLES_PER_REQUEST_MAX).map(give).collect() }
     }
 
     fn forget_tables(&mut self, now_us: u64) {
@@ -94,8 +94,8 @@ impl GlobalAdmission {
 impl TableAccount {
     /// Creates the account of a table that has been idle for `unused_us`.
     fn new(told: &TableUse, unused_us: u64, now_us: u64) -> TableAccount {
-        let savings = AccessKind::ALL.map(|way| {
-            let limit = way.rate(told.limit).unwrap_or(Units::ZERO);
+        let savings = AccessKind::ALL.map(|access| {
+            let limit = access.rate(told.limit).unwrap_or(Units::ZERO);
             let mut savings = Bucket::full(limit, limit.in_span(SAVED_US), now_us);
             savings.settle(savings.level() - limit.in_span(unused_us.min(SAVED_US)));
             savings
@@ -110,9 +110,9 @@ impl TableAccount {
             return;
         }
         (self.version, self.limit) = (told.version, told.limit);
-        for way in AccessKind::ALL {
-            let limit = way.rate(told.limit).unwrap_or(Units::ZERO);
-            let savings = &mut self.savings[way as usize];
+        for access in AccessKind::ALL {
+            let limit = access.rate(told.limit).unwrap_or(Units::ZERO);
+            let savings = &mut self.savings[access as usize];
             savings.change(limit, limit.in_span(SAVED_US), now_us);
             savings.forgive(FORMER_DEBT_US);
         }
@@ -123,10 +123,10 @@ impl TableAccount {
         self.asked_us = now_us;
         self.askers.retain(|_, asker| now_us.saturating_sub(asker.asked_us) <= SILENCE_US);
         let before = self.askers.get(&asker).copied();
-        let needs = AccessKind::ALL.map(|way| {
-            let (used, refused) = (way.part(told.used), way.part(told.refused));
-            let limit = way.rate(self.limit).unwrap_or(Units::ZERO);
-            let savings = &mut self.savings[way as usize];
+        let needs = AccessKind::ALL.map(|access| {
+            let (used, refused) = (access.part(told.used), access.part(told.refused));
+            let limit = access.rate(self.limit).unwrap_or(Units::ZERO);
+            let savings = &mut self.savings[access as usize];
             savings.fill(now_us);
             savings.settle(match before {
                 _ if only_listens => Units::ZERO,
@@ -135,22 +135,26 @@ impl TableAccount {
                 // at one second.
                 _ => used.min(savings.level() + limit).max(Units::ZERO),
             });
-            need(before.map(|before| (before.needs[way as usize], before.asked_us)), used + refused, now_us)
+            need(
+                before.map(|before| (before.needs[access as usize], before.asked_us)),
+                used + refused,
+                now_us,
+            )
         });
         self.askers.insert(asker, Requester { asked_us: now_us, version: told.version, needs });
     }
 
     /// The next share of a requester that has just reported.
     fn share(&self, asker: u64, told: &TableUse) -> Usage {
-        let [reads, writes] = AccessKind::ALL.map(|way| match way.rate(self.limit) {
-            None => way.part(told.share),
+        let [reads, writes] = AccessKind::ALL.map(|access| match access.rate(self.limit) {
+            None => access.part(told.share),
             Some(limit) => {
                 let wanted = |asker: &Requester| {
-                    let need = asker.needs[way as usize];
+                    let need = asker.needs[access as usize];
                     // Add a margin so that growing load is not throttled.
                     need + Units(need.0 / 5)
                 };
-                let total = limit + Units(self.savings[way as usize].level().0 / SAVINGS_SPENT_IN_S);
+                let total = limit + Units(self.savings[access as usize].level().0 / SAVINGS_SPENT_IN_S);
                 let everyone = self.askers.values().map(wanted).collect();
                 let fair = fair(total.max(Units::ZERO), everyone, wanted(&self.askers[&asker]));
                 // A reserve for load that suddenly shifts between requesters.
@@ -198,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_gets_more_than_it_wants_while_another_one_lacks_something() {
+    fn no_client_gets_more_than_its_demand_while_another_lacks_quota() {
         let cases: [(i64, &[i64], &[i64]); 6] = [
             (100, &[500], &[100]),
             (100, &[10], &[100]),
@@ -221,7 +225,7 @@ mod tests {
         assert_eq!(first, wanted(100), "in half a second");
         let second = need(Some((first, 0)), wanted(0), SECOND_US / 2);
         assert_eq!(second, wanted(50));
-        assert_eq!(need(Some((second, 0)), wanted(300), 3 * SECOND_US), wanted(100), "the word came late");
+        assert_eq!(need(Some((second, 0)), wanted(300), 3 * SECOND_US), wanted(100), "the report came late");
         assert_eq!(need(Some((second, 0)), wanted(20), SECOND_US), wanted(20));
     }
 }

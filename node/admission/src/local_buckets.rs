@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 /// Maximum tables per share request.
-pub(crate) const TABLES_ASKED_MAX: usize = 256;
+pub(crate) const TABLES_PER_REQUEST_MAX: usize = 256;
 /// A table unused for this long is evicted. Its burst capacity is full after half this time, and requesters that still
 /// track it already have their shares of that.
 const FORGOTTEN_AFTER_US: u64 = 600_000_000;
@@ -107,11 +107,11 @@ impl LocalBuckets {
         &mut self,
         table: TableId,
         settings: &PartitionSettings,
-        way: AccessKind,
+        access: AccessKind,
         units: Units,
         now_us: u64,
     ) -> Result<(), u64> {
-        let table_buckets = match way.limit(settings) {
+        let table_buckets = match access.limit(settings) {
             Some(_) => self.tables.entry(table).or_insert_with(|| TableBuckets::new(settings, now_us)),
             // Existing buckets must learn that the limit was removed.
             None => match self.tables.get_mut(&table) {
@@ -122,7 +122,7 @@ impl LocalBuckets {
         if settings.version > table_buckets.version {
             table_buckets.renew(settings, now_us);
         }
-        let Some(allowance) = &mut table_buckets.ways[way as usize] else { return Ok(()) };
+        let Some(allowance) = &mut table_buckets.ways[access as usize] else { return Ok(()) };
         table_buckets.used_us = now_us;
         if !allowance.bucket.take(units, now_us) {
             return Err(allowance.bucket.wait_us().unwrap_or(u64::MAX));
@@ -132,16 +132,16 @@ impl LocalBuckets {
     }
 
     /// Charges the difference between a request's actual and prepaid cost. A negative amount is a refund.
-    pub fn settle(&mut self, table: TableId, way: AccessKind, units: Units) {
-        if let Some(allowance) = self.allowance(table, way) {
+    pub fn settle(&mut self, table: TableId, access: AccessKind, units: Units) {
+        if let Some(allowance) = self.allowance(table, access) {
             allowance.bucket.settle(units);
             allowance.used += units;
         }
     }
 
     /// Records a throttled request of this cost.
-    pub fn refuse(&mut self, table: TableId, way: AccessKind, units: Units) {
-        if let Some(allowance) = self.allowance(table, way) {
+    pub fn refuse(&mut self, table: TableId, access: AccessKind, units: Units) {
+        if let Some(allowance) = self.allowance(table, access) {
             allowance.refused += units;
         }
     }
@@ -153,13 +153,14 @@ impl LocalBuckets {
             .retain(|_, table_buckets| now_us.saturating_sub(table_buckets.used_us) < FORGOTTEN_AFTER_US);
         self.tables.values_mut().for_each(|table_buckets| table_buckets.end_savings(now_us));
         let mut tables: Vec<(&TableId, &mut TableBuckets)> = self.tables.iter_mut().collect();
-        if tables.len() > TABLES_ASKED_MAX {
-            tables.select_nth_unstable_by_key(TABLES_ASKED_MAX, |(_, table_buckets)| {
+        if tables.len() > TABLES_PER_REQUEST_MAX {
+            tables.select_nth_unstable_by_key(TABLES_PER_REQUEST_MAX, |(_, table_buckets)| {
                 Reverse(table_buckets.wanted())
             });
-            tables.truncate(TABLES_ASKED_MAX);
+            tables.truncate(TABLES_PER_REQUEST_MAX);
         }
-        let tables = tables.into_iter().map(|(table, table_buckets)| table_buckets.tell(*table)).collect();
+        let tables =
+            tables.into_iter().map(|(table, table_buckets)| table_buckets.usage_report(*table)).collect();
         TakeShares { asker: self.asker, tables }
     }
 
@@ -168,23 +169,24 @@ impl LocalBuckets {
         for &TableShare { table, share } in &shares.tables {
             let Some(table_buckets) = self.tables.get_mut(&table) else { continue };
             table_buckets.answered_us = now_us;
-            for way in AccessKind::ALL {
-                if let Some(allowance) = &mut table_buckets.ways[way as usize] {
-                    allowance.change(way.part(share), now_us);
+            for access in AccessKind::ALL {
+                if let Some(allowance) = &mut table_buckets.ways[access as usize] {
+                    allowance.change(access.part(share), now_us);
                 }
             }
         }
     }
 
-    fn allowance(&mut self, table: TableId, way: AccessKind) -> Option<&mut Allowance> {
-        self.tables.get_mut(&table)?.ways[way as usize].as_mut()
+    fn allowance(&mut self, table: TableId, access: AccessKind) -> Option<&mut Allowance> {
+        self.tables.get_mut(&table)?.ways[access as usize].as_mut()
     }
 }
 
 impl TableBuckets {
     fn new(settings: &PartitionSettings, now_us: u64) -> TableBuckets {
         let limit = limits(settings);
-        let ways = AccessKind::ALL.map(|way| way.rate(limit).map(|limit| Allowance::whole(limit, now_us)));
+        let ways =
+            AccessKind::ALL.map(|access| access.rate(limit).map(|limit| Allowance::whole(limit, now_us)));
         TableBuckets { version: settings.version, limit, ways, used_us: now_us, answered_us: now_us }
     }
 
@@ -193,8 +195,8 @@ impl TableBuckets {
         if now_us.saturating_sub(self.answered_us) < SAVINGS_LAST_US {
             return;
         }
-        for way in AccessKind::ALL {
-            if let (Some(allowance), Some(limit)) = (&mut self.ways[way as usize], way.rate(self.limit))
+        for access in AccessKind::ALL {
+            if let (Some(allowance), Some(limit)) = (&mut self.ways[access as usize], access.rate(self.limit))
                 && allowance.share > limit
             {
                 allowance.change(limit, now_us);
@@ -206,10 +208,10 @@ impl TableBuckets {
     fn renew(&mut self, settings: &PartitionSettings, now_us: u64) {
         assert!(settings.version > self.version, "settings never go back");
         let (before, limit) = (self.limit, limits(settings));
-        for way in AccessKind::ALL {
-            let allowance = &mut self.ways[way as usize];
-            assert_eq!(allowance.is_some(), way.rate(before).is_some(), "every limit has a token bucket");
-            match (allowance.as_mut(), way.rate(before), way.rate(limit)) {
+        for access in AccessKind::ALL {
+            let allowance = &mut self.ways[access as usize];
+            assert_eq!(allowance.is_some(), access.rate(before).is_some(), "every limit has a token bucket");
+            match (allowance.as_mut(), access.rate(before), access.rate(limit)) {
                 (Some(_), Some(before), Some(limit)) if before == limit => {}
                 (Some(allowance), Some(before), Some(limit)) => {
                     // The share may already reflect the new limit, if another requester reported it first.
@@ -228,9 +230,9 @@ impl TableBuckets {
     }
 
     /// Builds the usage report.
-    fn tell(&mut self, table: TableId) -> TableUse {
+    fn usage_report(&mut self, table: TableId) -> TableUse {
         let usage = |of: fn(&Allowance) -> Units| {
-            let [reads, writes] = self.ways.map(|way| way.as_ref().map_or(Units::ZERO, of));
+            let [reads, writes] = self.ways.map(|access| access.as_ref().map_or(Units::ZERO, of));
             Usage { reads, writes }
         };
         let told = TableUse {
@@ -310,11 +312,11 @@ mod tests {
             (on_demand, [None, Some(Units::whole(9))]),
             (both, [Some(Units::whole(5)), Some(Units::whole(3))]),
         ] {
-            assert_eq!(AccessKind::ALL.map(|way| way.limit(&settings)), expected);
+            assert_eq!(AccessKind::ALL.map(|access| access.limit(&settings)), expected);
         }
         let mut local_buckets = LocalBuckets::new(1);
         assert_eq!(drain(&mut local_buckets, &PartitionSettings::default(), 0), 1000);
-        assert!(local_buckets.ask(0).tables.is_empty(), "nobody else need know of it");
+        assert!(local_buckets.ask(0).tables.is_empty(), "it need not be reported");
     }
 
     #[test]
@@ -372,7 +374,7 @@ mod tests {
         drain(&mut local_buckets, &provisioned(1, 100), 0);
         local_buckets.take(TABLE, &on_demand, AccessKind::Write, Units::ONE, 0).unwrap();
         local_buckets.settle(TABLE, AccessKind::Write, Units::whole(1_000_000));
-        assert_eq!(local_buckets.ask(0).tables[0].used.writes, Units::ZERO, "nobody counts that");
+        assert_eq!(local_buckets.ask(0).tables[0].used.writes, Units::ZERO, "that is not counted");
         assert_eq!(drain(&mut local_buckets, &provisioned(3, 1000), 0), 1000);
         local_buckets.settle(TABLE, AccessKind::Write, Units::whole(500));
         assert_eq!(drain(&mut local_buckets, &provisioned(4, 5), 0), 0);
@@ -409,14 +411,14 @@ mod tests {
     #[test]
     fn of_too_many_tables_the_busiest_come_first_and_all_have_their_turn() {
         let (mut local_buckets, settings) = (LocalBuckets::new(1), provisioned(1, 10));
-        let tables = 2 * TABLES_ASKED_MAX as u64;
+        let tables = 2 * TABLES_PER_REQUEST_MAX as u64;
         for table in 0..tables {
             let units = if table % 2 == 0 { 1 } else { 9 };
             local_buckets.take(TableId(table), &settings, AccessKind::Write, Units::whole(units), 0).unwrap();
         }
         for odd in [1, 0] {
             let asked = local_buckets.ask(0).tables;
-            assert_eq!(asked.len(), TABLES_ASKED_MAX);
+            assert_eq!(asked.len(), TABLES_PER_REQUEST_MAX);
             assert!(asked.iter().all(|told| told.table.0 % 2 == odd));
         }
     }

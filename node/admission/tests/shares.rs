@@ -112,7 +112,7 @@ impl World {
 }
 
 #[test]
-fn a_table_gets_its_limit_whoever_is_asked_for_it() {
+fn a_table_gets_its_limit_through_any_router() {
     let loads: [&[u64]; 5] = [
         &[1500, 1500],
         &[3000, 0],
@@ -162,7 +162,7 @@ fn what_was_used_under_a_higher_limit_is_not_owed_under_a_lower_one() {
 #[test]
 fn a_start_neither_throttles_at_once_nor_later_for_long() {
     let (mut world, load) = (World::new(8), [375; 8]);
-    assert!(world.run(1, &load) > 2.0, "nobody knows of the others yet");
+    assert!(world.run(1, &load) > 2.0, "the others are still unknown");
     for second in 2..10 {
         let used = world.run(1, &load);
         assert!(used > 0.3, "{used} of the limit in second {second}");
@@ -200,5 +200,5 @@ fn a_lost_global_admission_costs_a_burst_and_no_promise() {
     let beyond_s = (world.run(seconds, &load) - 1.0) * seconds as f64;
     assert!((-0.3..=2.0).contains(&beyond_s), "{beyond_s} seconds of the limit beyond it");
     let used = world.run(10, &load);
-    assert!(PROMISED.contains(&used), "{used} of the limit with a new treasury");
+    assert!(PROMISED.contains(&used), "{used} of the limit with a new controller");
 }

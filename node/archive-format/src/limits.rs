@@ -33,7 +33,7 @@ pub const READ_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Memory per core for records awaiting upload. As much again may be kept for reuse.
 pub const KEPT_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Memory per core for reusable object buffers.
-pub const OBJECT_ROOM_BYTES_MAX: usize = 4 * LOG_BYTES_MAX;
+pub const OBJECT_POOL_BYTES_MAX: usize = 4 * LOG_BYTES_MAX;
 /// Memory per core for the newest WAL records. An archiver that lags further reads from disk.
 pub const FRESH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Partitions that a core processes concurrently.

@@ -12,7 +12,7 @@ pub const RIVAL_KEPT: Mutant = Mutant("archive: an entry stays behind one that h
 /// An upload starts one entry late.
 pub const ENTRY_LEFT_OUT: Mutant = Mutant("archive: an entry between two objects is left out");
 /// The WAL is released before the object store acknowledges the upload.
-pub const LET_GO_EARLY: Mutant = Mutant("archive: the log is let go before the object is stored");
+pub const WAL_RELEASED_EARLY: Mutant = Mutant("archive: the log is let go before the object is stored");
 /// A child partition is rebuilt without its parent's content.
 pub const PARENT_FORGOTTEN: Mutant = Mutant("archive: a half is rebuilt without what the whole held");
 /// An unverified snapshot of one replica is used as the reference for the others.

@@ -96,8 +96,8 @@ impl<'a, O: Objects> Archive<'a, O> {
     ) -> Result<Vec<(Folder, LogName)>, RebuildError> {
         let wanted = &RebuildRequest { until: RebuildLimit::Slot(at.slot.next()), ..wanted.clone() };
         let search = Search { archive: self, wanted, apart };
-        let (way, _) = search.follow(folder, Plan::begin(at), &[], false).await?;
-        Ok(way.legs)
+        let (path, _) = search.follow(folder, Plan::begin(at), &[], false).await?;
+        Ok(path.legs)
     }
 
     /// Lists all objects in a folder after a name.
@@ -197,7 +197,7 @@ impl<O: Objects> Search<'_, O> {
                 self.first_log(folder).await?
             }
             Some(parent) => match self.lead(parent, true).await {
-                Ok((way, false)) => way,
+                Ok((path, false)) => path,
                 Err(RebuildError::Lacking(MissingData::Earlier { .. })) if !bases.is_empty() => {
                     return Err(begins_later(folder, bases).into());
                 }
@@ -228,14 +228,14 @@ impl<O: Objects> Search<'_, O> {
     async fn follow(
         &self,
         folder: Folder,
-        way: Plan,
+        path: Plan,
         bases: &[SnapshotName],
         whole: bool,
     ) -> Result<SearchResult, RebuildError> {
         let until = self.wanted.until;
         let mut names = Names::default();
         // A log that ends where the plan does may still show a split there.
-        let mut after = LogName::behind(folder, Slot(way.end.slot.0.saturating_sub(1)));
+        let mut after = LogName::behind(folder, Slot(path.end.slot.0.saturating_sub(1)));
         loop {
             let page = self.archive.store.list(&folder.logs(), &after).await?;
             for object in &page.objects {
@@ -243,9 +243,9 @@ impl<O: Objects> Search<'_, O> {
             }
             let more = page.objects.last().filter(|_| page.more);
             if more.is_none() || until != RebuildLimit::End {
-                let chains = names.chains(&way, until, self.apart);
+                let chains = names.chains(&path, until, self.apart);
                 if let Some((end, is_there)) = chains.goal(whole) {
-                    return Ok((chains.way(way, folder, end), is_there));
+                    return Ok((chains.extend_plan(path, folder, end), is_there));
                 }
                 if more.is_none() {
                     let end = chains.farthest();
@@ -254,7 +254,7 @@ impl<O: Objects> Search<'_, O> {
                         _ if end.0 == Slot(0) => Err(begins_later(folder, bases).into()),
                         Some((from, to)) => Err(MissingData::Entries { partition, from, to }.into()),
                         None if until == RebuildLimit::End && !whole => {
-                            Ok((chains.way(way, folder, end), true))
+                            Ok((chains.extend_plan(path, folder, end), true))
                         }
                         None => Err(MissingData::NotYet { partition, upto: end.0 }.into()),
                     };

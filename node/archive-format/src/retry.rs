@@ -19,7 +19,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Attempts of a request however long they take: a single timeout uses up [`TRIED_FOR`].
 const ATTEMPTS_MIN: u32 = 3;
 /// Interval at which a failing store's error is logged again, in milliseconds.
-const TOLD_EVERY_MS: u64 = 60_000;
+const LOG_INTERVAL_MS: u64 = 60_000;
 
 /// Concurrency limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,7 +95,7 @@ impl Health {
         };
         trouble.since_ms.get_or_insert(now_ms);
         trouble.words = error.to_string();
-        if now_ms.saturating_sub(trouble.told_ms) >= TOLD_EVERY_MS {
+        if now_ms.saturating_sub(trouble.told_ms) >= LOG_INTERVAL_MS {
             trouble.told_ms = now_ms;
             tracing::warn!("object store request failed: {error}");
         }
@@ -198,18 +198,18 @@ mod tests {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let store = MemoryObjects::new(runtime.clone(), 1);
         store.set_faults(StoreFaults { failed_ppm: 500_000, ..StoreFaults::default() });
-        let patient = RetryStore::new(store.clone(), runtime.clone(), StoreLimits::default());
+        let retrying = RetryStore::new(store.clone(), runtime.clone(), StoreLimits::default());
         runtime.block_on(&disk, async {
             for number in 0..50 {
                 let (name, content) = (format!("{number:02}"), Bytes::from(vec![number; 9]));
-                patient.put(&name, content.clone()).await.unwrap();
-                assert_eq!(patient.get(&name).await, Ok(content));
+                retrying.put(&name, content.clone()).await.unwrap();
+                assert_eq!(retrying.get(&name).await, Ok(content));
             }
-            assert_eq!(patient.list("", "").await.unwrap().objects.len(), 50);
+            assert_eq!(retrying.list("", "").await.unwrap().objects.len(), 50);
         });
-        let absent = runtime.block_on(&disk, patient.get("none"));
+        let absent = runtime.block_on(&disk, retrying.get("none"));
         assert_eq!(absent, Err(ObjectError::Absent("none".to_owned())));
-        assert_eq!(patient.gate.health.failing(), None, "what is absent is no failure");
+        assert_eq!(retrying.gate.health.failing(), None, "what is absent is no failure");
     }
 
     #[test]
@@ -217,8 +217,8 @@ mod tests {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let store = MemoryObjects::new(runtime.clone(), 1);
         store.set_faults(StoreFaults { is_away: true, latency_ns: 120_000_000_000, failed_ppm: 0 });
-        let patient = RetryStore::new(store.clone(), runtime.clone(), StoreLimits::default());
-        runtime.block_on(&disk, patient.put("a", Bytes::new())).unwrap_err();
+        let retrying = RetryStore::new(store.clone(), runtime.clone(), StoreLimits::default());
+        runtime.block_on(&disk, retrying.put("a", Bytes::new())).unwrap_err();
         assert_eq!(store.calls().puts, 3);
     }
 
@@ -227,15 +227,15 @@ mod tests {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let store = MemoryObjects::new(runtime.clone(), 1);
         store.set_faults(StoreFaults { is_away: true, ..StoreFaults::default() });
-        let patient = RetryStore::new(store.clone(), runtime.clone(), StoreLimits::default());
+        let retrying = RetryStore::new(store.clone(), runtime.clone(), StoreLimits::default());
         let since_ms = runtime.wall_ns() / 1_000_000;
-        let put = runtime.block_on(&disk, patient.put("a", Bytes::new()));
+        let put = runtime.block_on(&disk, retrying.put("a", Bytes::new()));
         assert!(matches!(put, Err(ObjectError::Away(_))), "{put:?}");
         let tried = Duration::from_nanos(runtime.now_ns());
         assert!(tried > TRIED_FOR - 2 * PAUSE_MAX && tried <= TRIED_FOR, "{tried:?}");
-        assert_eq!(patient.gate.health.failing().unwrap().0, since_ms);
+        assert_eq!(retrying.gate.health.failing().unwrap().0, since_ms);
         store.set_faults(StoreFaults::default());
-        runtime.block_on(&disk, patient.put("a", Bytes::new())).unwrap();
-        assert_eq!(patient.gate.health.failing(), None);
+        runtime.block_on(&disk, retrying.put("a", Bytes::new())).unwrap();
+        assert_eq!(retrying.gate.health.failing(), None);
     }
 }

@@ -22,7 +22,7 @@ const RUNS_MAX: usize = 32;
 /// A chunk is 1/N of the memory budget, so all runs together use half of it.
 const PIECES_IN_MEMORY: usize = 2 * RUNS_MAX;
 /// Approximate memory overhead per item.
-const ITEM_ROOM_BYTES: usize = 96;
+const ITEM_OVERHEAD_BYTES: usize = 96;
 const CHECKSUM_BYTES: usize = 16;
 
 /// Images by key; `None` is a tombstone.
@@ -54,7 +54,7 @@ impl<'a, S: Objects> LatestImages<'a, S> {
     /// Inserts an image or a tombstone.
     pub fn put(&mut self, key: &[u8], image: Option<Box<[u8]>>) {
         let bytes = |image: &Option<Box<[u8]>>| {
-            ITEM_ROOM_BYTES + key.len() + image.as_ref().map_or(0, |image| image.len())
+            ITEM_OVERHEAD_BYTES + key.len() + image.as_ref().map_or(0, |image| image.len())
         };
         self.memory_bytes += bytes(&image);
         if let Some(former) = self.memory.insert(key.into(), image) {

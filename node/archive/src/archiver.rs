@@ -14,7 +14,7 @@
 use crate::buffer_pool::BufferPool;
 use crate::collector::{Buffering, Collector, PartitionInfo};
 use crate::counts::{Counts, add};
-use crate::limits::{LOOK_EVERY, OBJECT_ROOM_BYTES_MAX};
+use crate::limits::{LOOK_EVERY, OBJECT_POOL_BYTES_MAX};
 use crate::names::Folder;
 use crate::pacer::Pacer;
 use crate::request::{RebuildLimit, RebuildRequest};
@@ -78,7 +78,7 @@ pub struct Archiver<D: Disk, R: Runtime> {
     pub(crate) reader: Reader,
     /// Reusable object buffers.
     pub(crate) object_rooms: RefCell<BufferPool>,
-    pub(crate) wishes: Waiters,
+    pub(crate) waiters: Waiters,
     pub(crate) bases: Snapshots,
     pub(crate) references: Verifications,
     pub(crate) loads: Loads,
@@ -105,8 +105,8 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             counts: Counts::default(),
             log: RefCell::new(Collector::new(runtime.clone(), settings.every)),
             reader,
-            object_rooms: RefCell::new(BufferPool::new(OBJECT_ROOM_BYTES_MAX)),
-            wishes: Waiters::default(),
+            object_rooms: RefCell::new(BufferPool::new(OBJECT_POOL_BYTES_MAX)),
+            waiters: Waiters::default(),
             bases: Snapshots::default(),
             references: Verifications::default(),
             loads: Loads::default(),
@@ -138,7 +138,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     async fn read_along(&self) {
         let until_ns = self.runtime.now_ns() + self.pause_ns();
         while let Some(left_ns @ 1..) = until_ns.checked_sub(self.runtime.now_ns()) {
-            let written = unless(self.wishes.heard(), self.engine.until_fresh());
+            let written = unless(self.waiters.heard(), self.engine.until_fresh());
             let written = self.runtime.within(Duration::from_nanos(left_ns), written).await.flatten();
             if written.is_none() || self.is_full() {
                 return;

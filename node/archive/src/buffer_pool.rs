@@ -2,7 +2,7 @@
 //! all other processing of a record.
 
 /// The allocator caches smaller buffers itself.
-const ROOM_BYTES_MIN: usize = 64 * 1024;
+const POOLED_BYTES_MIN: usize = 64 * 1024;
 
 /// A pool of empty buffers.
 pub struct BufferPool {
@@ -20,14 +20,14 @@ impl BufferPool {
 
     /// Takes the largest buffer, if the request is large and fits in it.
     pub fn take(&mut self, bytes: usize) -> Option<Vec<u8>> {
-        let room = self.spare.pop_if(|room| (ROOM_BYTES_MIN..=room.capacity()).contains(&bytes))?;
+        let room = self.spare.pop_if(|room| (POOLED_BYTES_MIN..=room.capacity()).contains(&bytes))?;
         self.free_bytes += room.capacity();
         Some(room)
     }
 
     /// Pools a buffer if it is large and the pool has space.
     pub fn keep(&mut self, mut room: Vec<u8>) {
-        if (ROOM_BYTES_MIN..=self.free_bytes).contains(&room.capacity()) {
+        if (POOLED_BYTES_MIN..=self.free_bytes).contains(&room.capacity()) {
             room.clear();
             self.free_bytes -= room.capacity();
             let at = self.spare.partition_point(|spare| spare.capacity() < room.capacity());

@@ -231,7 +231,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         let founding = self.shard.begin_with_content(row, plan.end, plan.time, next);
         match unless(is_faulty.notified(), founding).await {
             Some(founded) => Ok(founded?),
-            None => Err(fault.take().expect("it was put there before").into()),
+            None => Err(fault.take().expect("the error was stored before").into()),
         }
     }
 

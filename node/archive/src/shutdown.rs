@@ -7,22 +7,22 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub(crate) struct Shutdown {
     is_over: AtomicBool,
-    told: Notify,
+    notify: Notify,
 }
 
 impl Shutdown {
     /// Signals shutdown.
     pub fn close(&self) {
         self.is_over.store(true, Ordering::Release);
-        self.told.notify_waiters();
+        self.notify.notify_waiters();
     }
 
     /// Resolves on shutdown.
     pub async fn closed(&self) {
         // Register first, so that a close between these two lines is not missed.
-        let told = self.told.notified();
+        let notify = self.notify.notified();
         if !self.is_over.load(Ordering::Acquire) {
-            told.await;
+            notify.await;
         }
     }
 }

@@ -18,7 +18,7 @@ pub(crate) enum Destination {
 
 /// A snapshot upload in progress. `put` stores one object.
 pub(crate) struct SnapshotWriter<P> {
-    way: Uploader<P>,
+    uploader: Uploader<P>,
     parts: PartBuilder,
 }
 
@@ -49,7 +49,7 @@ impl<P: AsyncFn(String, Bytes) -> Result<(), ObjectError>> SnapshotWriter<P> {
         put: P,
     ) -> Self {
         SnapshotWriter {
-            way: Uploader { folder, shelf, put },
+            uploader: Uploader { folder, shelf, put },
             parts: PartBuilder::new(folder, generation, slot, writer),
         }
     }
@@ -57,7 +57,7 @@ impl<P: AsyncFn(String, Bytes) -> Result<(), ObjectError>> SnapshotWriter<P> {
     /// Adds the next item in key order.
     pub async fn add(&mut self, key: &[u8], image: &[u8]) -> Result<(), ObjectError> {
         match self.parts.add(key, image) {
-            Some((name, part)) => self.way.store(name.in_folder(self.way.folder), part).await,
+            Some((name, part)) => self.uploader.store(name.in_folder(self.uploader.folder), part).await,
             None => Ok(()),
         }
     }
@@ -69,12 +69,12 @@ impl<P: AsyncFn(String, Bytes) -> Result<(), ObjectError>> SnapshotWriter<P> {
         time: Timestamp,
         is_sure: bool,
     ) -> Result<SnapshotName, ObjectError> {
-        let SnapshotWriter { way, parts } = self;
+        let SnapshotWriter { uploader, parts } = self;
         let (last, (name, manifest)) = parts.finish(at, time, is_sure);
         if let Some((part, object)) = last {
-            way.store(part.in_folder(way.folder), object).await?;
+            uploader.store(part.in_folder(uploader.folder), object).await?;
         }
-        way.store(name.in_folder(way.folder), manifest).await?;
+        uploader.store(name.in_folder(uploader.folder), manifest).await?;
         Ok(name)
     }
 }

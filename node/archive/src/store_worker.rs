@@ -97,34 +97,36 @@ struct Handler<O, S, R> {
 }
 
 /// Replies; the caller may be gone.
-fn tell<T, E>(answer: Responder<T, E>, result: Result<T, E>) {
+fn respond<T, E>(answer: Responder<T, E>, result: Result<T, E>) {
     let _ = answer.send(result);
 }
 
 impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
     async fn serve(&self, request: Request) {
         match request {
-            Request::Put { name, content, answer } => tell(answer, self.store.put(&name, content).await),
-            Request::Get { name, answer } => tell(answer, self.store.get(&name).await),
-            Request::List { folder, after, answer } => tell(answer, self.store.list(&folder, &after).await),
-            Request::Plan { wanted, answer } => tell(answer, self.plan(&wanted).await),
+            Request::Put { name, content, answer } => respond(answer, self.store.put(&name, content).await),
+            Request::Get { name, answer } => respond(answer, self.store.get(&name).await),
+            Request::List { folder, after, answer } => {
+                respond(answer, self.store.list(&folder, &after).await)
+            }
+            Request::Plan { wanted, answer } => respond(answer, self.plan(&wanted).await),
             Request::Rebuild { wanted, pages, answer } => {
                 let take = async |page| match pages.send(page).await {
                     Ok(()) => ControlFlow::Continue(()),
                     Err(_) => ControlFlow::Break(()),
                 };
-                tell(answer, self.rebuild(&wanted, take).await);
+                respond(answer, self.rebuild(&wanted, take).await);
             }
-            Request::Hash { wanted, answer } => tell(answer, self.hash(wanted).await),
-            Request::Extend { wanted, answer } => tell(answer, self.extend(wanted).await),
-            Request::Confirm { base, answer } => tell(answer, self.confirm(base).await),
+            Request::Hash { wanted, answer } => respond(answer, self.hash(wanted).await),
+            Request::Extend { wanted, answer } => respond(answer, self.extend(wanted).await),
+            Request::Confirm { base, answer } => respond(answer, self.confirm(base).await),
             Request::Tidy { windows, others_from_ms, answer } => {
                 let store = self.store.listing_slowly(GC_LISTS_PER_SECOND);
                 // The caller has the cluster time. A local clock that is ahead must not expire backups.
                 let now_ms = others_from_ms.min(self.runtime.wall_ns() / 1_000_000);
                 let archive = Archive { store: &store, mutant_enabled: &*self.mutant_enabled };
                 let mut retention = self.retention.lock().await;
-                tell(answer, retention.run_on(&archive, &windows, others_from_ms, now_ms).await);
+                respond(answer, retention.run_on(&archive, &windows, others_from_ms, now_ms).await);
             }
         }
     }

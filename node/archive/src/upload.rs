@@ -97,9 +97,9 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     /// Whether there are new WAL records or due uploads. Free on an idle core.
     pub(crate) fn has_something_to_do(&self) -> bool {
         let now_ns = self.runtime.now_ns();
-        let is_due = |stretch: &LogRun| stretch.due_ns <= now_ns || self.has_gone_on(stretch);
+        let is_due = |stretch: &LogRun| stretch.due_ns <= now_ns || self.has_advanced(stretch);
         self.engine.next_frame() != self.reader.upto()
-            || self.wishes.has_any()
+            || self.waiters.has_any()
             || self.log.borrow().stretches().any(is_due)
     }
 
@@ -109,7 +109,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     }
 
     /// Whether entries were chosen after they were read. Without later writes, no record shows that.
-    fn has_gone_on(&self, stretch: &LogRun) -> bool {
+    fn has_advanced(&self, stretch: &LogRun) -> bool {
         let applied = || self.applied(stretch.partition, stretch.generation);
         let is_news = |at: Position| stretch.upto() < at.slot && stretch.position(at.slot) == Some(at);
         stretch.is_waiting() && applied().is_some_and(is_news)
@@ -170,7 +170,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         let first = self.log.borrow().stretches().filter_map(LogRun::frame).min();
         let held_from = first.map_or(read_upto, |first| first.min(read_upto));
         self.reader.held_from.set(held_from);
-        let mutant_enabled = self.runtime.mutant_enabled(mutants::LET_GO_EARLY);
+        let mutant_enabled = self.runtime.mutant_enabled(mutants::WAL_RELEASED_EARLY);
         self.engine.hold_log(if mutant_enabled { read_upto } else { held_from });
     }
 
@@ -220,7 +220,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         let is_at_hand = stretch.is_at_hand();
         let held_max = self.reader.log_bytes_max / if is_at_hand { LATE_PART } else { LATE_COPY_PART };
         let is_old = |frame| self.engine.log_bytes_from(frame) > held_max;
-        if self.wishes.has(stretch.partition)
+        if self.waiters.has(stretch.partition)
             || urgent.longest.contains(&stretch.partition)
             || urgent.is_log_long && stretch.frame().is_some_and(is_old)
         {
@@ -253,7 +253,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         if !in_log.is_empty() {
             self.catch_up(in_log).await;
         }
-        self.wishes.tell();
+        self.waiters.wake();
     }
 
     /// Acts on the result for a run.
@@ -281,9 +281,9 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             // Cores poll at different times.
             Ok(UploadDecision::Others) => self.see_again(stretch, self.every_ns() + 2 * self.pause_ns()),
             // Every archive starts this way, so do not wait for other replicas.
-            Ok(UploadDecision::Unheard) => self.stands_apart(stretch, true),
+            Ok(UploadDecision::Unheard) => self.handle_gap(stretch, true),
             // Entries that had to be reread are no longer in the WAL.
-            Ok(UploadDecision::Apart | UploadDecision::InLog(_)) => self.stands_apart(stretch, false),
+            Ok(UploadDecision::Apart | UploadDecision::InLog(_)) => self.handle_gap(stretch, false),
             Err(error) => {
                 self.failed(&error);
                 // Other replicas could not upload the missing entries either.
@@ -318,7 +318,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
 
     /// Handles a gap before a run. Other members may still upload the missing entries. If none does, the leader
     /// restarts the archive from its own content.
-    fn stands_apart(self: &Rc<Self>, mut stretch: LogRun, is_first: bool) {
+    fn handle_gap(self: &Rc<Self>, mut stretch: LogRun, is_first: bool) {
         let (now_ns, every_ns) = (self.runtime.now_ns(), self.every_ns());
         let since_ns = *stretch.apart_since_ns.get_or_insert(now_ns);
         // Longer than followers wait for their leader before uploading.

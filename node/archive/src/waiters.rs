@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Interval at which a waiter triggers another poll.
-const LOOK_AGAIN_EVERY: Duration = Duration::from_millis(100);
+const REPOLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Lifetime of a request that is not renewed.
 const REQUESTED_NS: u64 = 2_000_000_000;
 /// How long a closed time's slot is cached for repeated commands.
@@ -71,7 +71,7 @@ impl Waiters {
     }
 
     /// Wakes the waiters.
-    pub fn tell(&self) {
+    pub fn wake(&self) {
         self.looked.notify_waiters();
     }
 
@@ -89,7 +89,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             self.shard.serving(order.partition, order.generation).ok_or(ArchiverError::NotHere)?;
         let done = async {
             // Reuse the slot, so that retries do not chase new writes.
-            let known = self.wishes.end_of(order).filter(|_| partition.term().is_some());
+            let known = self.waiters.end_of(order).filter(|_| partition.term().is_some());
             let slot = match known {
                 Some(slot) => slot,
                 None => self.end(&partition, order.time).await?,
@@ -97,8 +97,8 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             self.until_archived(&partition, slot).await;
             Ok::<(), WriteError>(())
         };
-        let patient = self.runtime.within(ORDER_TIMEOUT, done);
-        match unless(self.closing.closed(), patient).await.flatten() {
+        let timed = self.runtime.within(ORDER_TIMEOUT, done);
+        match unless(self.closing.closed(), timed).await.flatten() {
             Some(Ok(())) => Ok(()),
             Some(Err(WriteError::NotLeader(redirect))) => Err(ArchiverError::NotLeader(redirect)),
             Some(Err(WriteError::NotOwned(_))) => Err(ArchiverError::NotHere),
@@ -110,7 +110,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
                 Some((_, words)) => {
                     format!("partition {} is waiting for its archive: {words}", order.partition)
                 }
-                None if self.wishes.end_of(order).is_none()
+                None if self.waiters.end_of(order).is_none()
                     && !partition.transactions().open_transactions().is_empty() =>
                 {
                     format!("partition {} is waiting for an open transaction", order.partition)
@@ -124,7 +124,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     async fn end(&self, partition: &Partition<D, R>, time: Timestamp) -> Result<Slot, WriteError> {
         let slot = partition.close_time(time).await?.slot;
         let end = End { time, slot, until_ns: self.runtime.now_ns() + ENDED_NS };
-        self.wishes.ended.borrow_mut().insert(partition.row().id, end);
+        self.waiters.ended.borrow_mut().insert(partition.row().id, end);
         Ok(slot)
     }
 
@@ -139,12 +139,12 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         while self.log.borrow().known(row.id).is_none_or(|known| known.slot < slot) {
             let until_ns = self.runtime.now_ns() + REQUESTED_NS;
             let wish = Waiter { generation: row.generation, table: row.table, applied, frame, until_ns };
-            self.wishes.wanted.borrow_mut().insert(row.id, wish);
+            self.waiters.wanted.borrow_mut().insert(row.id, wish);
             if is_due {
-                self.wishes.new.notify_one();
+                self.waiters.new.notify_one();
             }
             // An unsuccessful poll must not trigger the next one at once, or they would spin.
-            is_due = self.runtime.within(LOOK_AGAIN_EVERY, self.wishes.looked.notified()).await.is_none();
+            is_due = self.runtime.within(REPOLL_INTERVAL, self.waiters.looked.notified()).await.is_none();
         }
     }
 
@@ -158,17 +158,17 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         for (applied, partition) in led {
             let row = partition.row();
             let wish = Waiter { generation: row.generation, table: row.table, applied, frame, until_ns };
-            self.wishes.wanted.borrow_mut().insert(row.id, wish);
+            self.waiters.wanted.borrow_mut().insert(row.id, wish);
         }
-        self.wishes.new.notify_one();
+        self.waiters.new.notify_one();
     }
 
     /// Starts runs for requested partitions that have no WAL records: they were last written long ago, or before
     /// archiving began.
     pub(crate) fn begin_requested(&self) {
         let (now_ns, read_upto) = (self.runtime.now_ns(), self.reader.upto());
-        self.wishes.ended.borrow_mut().retain(|_, end| now_ns < end.until_ns);
-        let mut wanted = self.wishes.wanted.borrow_mut();
+        self.waiters.ended.borrow_mut().retain(|_, end| now_ns < end.until_ns);
+        let mut wanted = self.waiters.wanted.borrow_mut();
         wanted.retain(|_, wish| now_ns < wish.until_ns);
         let mut log = self.log.borrow_mut();
         for (&id, wish) in wanted.iter().filter(|(_, wish)| wish.frame <= read_upto) {

@@ -24,7 +24,7 @@ impl<'a> IndexLag<'a> {
     }
 
     /// Reports the size of the unsent changes and the age of the oldest.
-    pub fn tell(&self, unsent_bytes: u64, lag_ms: u64) {
+    pub fn report(&self, unsent_bytes: u64, lag_ms: u64) {
         let all = &self.counts.unsent_bytes;
         assert!(all.get() >= self.unsent_bytes.get(), "the core's total includes every index");
         all.set(all.get() - self.unsent_bytes.replace(unsent_bytes) + unsent_bytes);
@@ -37,7 +37,7 @@ impl<'a> IndexLag<'a> {
 
 impl Drop for IndexLag<'_> {
     fn drop(&mut self) {
-        self.tell(0, 0);
+        self.report(0, 0);
     }
 }
 
@@ -50,12 +50,12 @@ mod tests {
         let (counts, last) = (Counts::default(), SlowestIndex::default());
         let [one, other] = [1, 2].map(|id| IndexLag::new(&counts, &last, (PartitionId(id), TableId(9))));
         let told = || (counts.unsent_bytes.get(), counts.lag_ms.get());
-        one.tell(10, 500);
-        other.tell(5, 200);
+        one.report(10, 500);
+        other.report(5, 200);
         assert_eq!(told(), (15, 500));
-        one.tell(1, 100);
+        one.report(1, 100);
         assert_eq!(told(), (6, 100));
-        other.tell(5, 300);
+        other.report(5, 300);
         assert_eq!(told(), (6, 300));
         drop(other);
         assert_eq!(told(), (1, 0));

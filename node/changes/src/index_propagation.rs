@@ -163,7 +163,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
         let mutant_enabled = self.shared.runtime.mutant_enabled(mutants::FILLED_TOO_SOON);
         let told = if mutant_enabled { upto.max(self.partition.applied()) } else { upto };
         self.partition.changelog().note_sent(self.index.table, told, 0);
-        self.behind.tell(0, 0);
+        self.behind.report(0, 0);
     }
 
     /// Sends the next changes after a slot. Returns the index's new cursor.
@@ -176,7 +176,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
             return Ok(page.applied);
         }
         assert!(page.applied > upto, "a page of changes ends after the cursor");
-        self.tell_behind(upto, &page);
+        self.report_lag(upto, &page);
         let changes = page.rows.iter().map(|(turn, image)| Some((*turn, Change::parse(image)?.1)));
         let changes: Option<Vec<(FeedPosition, Change<'_>)>> = changes.collect();
         let Some(mut changes) = changes else {
@@ -205,7 +205,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
     }
 
     /// Reports the index lag after reading a page of unsent changes.
-    fn tell_behind(&self, upto: Slot, page: &ChangePage) {
+    fn report_lag(&self, upto: Slot, page: &ChangePage) {
         let page_bytes: u64 = page.rows.iter().map(|(_, image)| image.len() as u64).sum();
         self.partition.changelog().note_sent(self.index.table, upto, page_bytes);
         // Extrapolate the unread remainder from this page.
@@ -214,7 +214,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
         let oldest = page.rows.first().and_then(|(_, image)| StoredHeader::read(image).ok());
         let made_ns = oldest.map_or(u64::MAX, |header| header.timestamp.0);
         let lag_ns = self.shared.runtime.wall_ns().saturating_sub(made_ns);
-        self.behind.tell(unsent_bytes, lag_ns / 1_000_000);
+        self.behind.report(unsent_bytes, lag_ns / 1_000_000);
     }
 
     fn named(&self) -> TableRef<'_> {
@@ -250,7 +250,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
                 let after = self.taken.borrow().get(&at.word.partition).copied().unwrap_or_default();
                 groups.push(Group { at, after, upto: after, rows: Vec::new() });
             }
-            let group = groups.last_mut().expect("there is one for this key");
+            let group = groups.last_mut().expect("this key has a group");
             if row.slot > group.after {
                 group.upto = group.upto.max(row.slot);
                 group.rows.push(IndexRow { key, item: row.item.as_deref() });

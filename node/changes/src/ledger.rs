@@ -240,7 +240,7 @@ mod tests {
                 }
                 WorkerRequest::Update(asked) => self.update(&asked),
                 WorkerRequest::Delete(_) => WorkerReply::Written { old: self.row.take() },
-                asked => panic!("nobody asks this: {asked:?}"),
+                asked => panic!("unexpected request: {asked:?}"),
             };
             Box::pin(async move { told })
         }
@@ -288,13 +288,13 @@ mod tests {
         let (routes, runtime) = (Routes::new(Rc::clone(cluster)), TestRuntime::new(1));
         let settling = pin!(settle(&routes, NUMBER, &runtime));
         let Poll::Ready(settled) = settling.poll(&mut Context::from_waker(Waker::noop())) else {
-            panic!("everybody answers at once");
+            panic!("all responses are immediate");
         };
         (settled, cluster.finished.take())
     }
 
     #[test]
-    fn what_nobody_has_decided_is_cancelled_and_leaves_its_row() {
+    fn an_undecided_transaction_is_cancelled_and_leaves_its_row() {
         let cluster = Rc::new(Cluster::with(State::Pending));
         for _ in 0..2 {
             assert_eq!(settled(&cluster), (Ok(false), vec![(1, false, 0), (3, false, 0)]));

@@ -166,12 +166,12 @@ pub struct Counts {
 /// Runs the workers of all locally led partitions that need them, for as long as it is polled.
 pub async fn run_workers<D: Disk, R: Runtime, W: Transport>(
     shard: Rc<Shard<D, R>>,
-    way: Rc<W>,
+    client: Rc<W>,
     runtime: R,
     pace: Rc<RateLimits>,
     counts: Rc<Counts>,
 ) {
-    let shared = Shared::new(Routes::new(way), runtime.clone(), pace, counts);
+    let shared = Shared::new(Routes::new(client), runtime.clone(), pace, counts);
     let (shared, in_flight) = (Rc::new(shared), Rc::new(RefCell::new(HashSet::new())));
     let mut clock = std::pin::pin!(async {
         shard.monitor_clock(async |peer| shared.routes.clock(peer).await).await;

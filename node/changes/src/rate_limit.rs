@@ -99,7 +99,7 @@ mod tests {
     use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 
     #[test]
-    fn everybody_waits_for_those_before_and_nobody_for_what_was_long_ago() {
+    fn callers_wait_for_recent_predecessors_only() {
         let (runtime, disk, rate) = (TestRuntime::new(1), MemoryDisk::automatic(), RateLimiter::default());
         let pay = |done: u64| {
             let before_ns = runtime.now_ns();

@@ -18,7 +18,7 @@ type Start = (String, Vec<u8>);
 
 /// A routing client for the partitions of all tables.
 pub struct Routes<W> {
-    way: Rc<W>,
+    client: Rc<W>,
     known: RefCell<BTreeMap<Start, Rc<PartitionLocation>>>,
 }
 
@@ -29,8 +29,8 @@ pub(crate) fn owns(at: &PartitionLocation, key: &[u8]) -> bool {
 
 impl<W: Transport> Routes<W> {
     /// Creates a client on this transport.
-    pub fn new(way: Rc<W>) -> Routes<W> {
-        Routes { way, known: RefCell::default() }
+    pub fn new(client: Rc<W>) -> Routes<W> {
+        Routes { client, known: RefCell::default() }
     }
 
     /// Sends a request to the leader of the partition that owns a key. `asked` builds the request for that partition.
@@ -64,7 +64,7 @@ impl<W: Transport> Routes<W> {
         asked: WorkerRequest<'_>,
     ) -> WorkerReply {
         let told = match at.copies.first() {
-            Some(&leader) => self.way.ask(leader, asked).await,
+            Some(&leader) => self.client.ask(leader, asked).await,
             None => WorkerReply::Silent,
         };
         match &told {
@@ -90,7 +90,7 @@ impl<W: Transport> Routes<W> {
         if let Some(at) = self.remembered(table, key) {
             return Owner::At(at);
         }
-        let owner = self.way.find(table, key).await;
+        let owner = self.client.find(table, key).await;
         if let Owner::At(at) = &owner {
             self.learn(table, at.clone());
         }
@@ -99,7 +99,7 @@ impl<W: Transport> Routes<W> {
 
     /// The wall clock of a core, in nanoseconds since the Unix epoch, if it answers.
     pub async fn clock(&self, at: ShardAddr) -> Option<u64> {
-        match self.way.ask(at, WorkerRequest::Clock).await {
+        match self.client.ask(at, WorkerRequest::Clock).await {
             WorkerReply::Clock(wall_ns) => Some(wall_ns),
             _ => None,
         }
@@ -169,19 +169,19 @@ mod tests {
     /// Requests these keys against scripted responses. Returns the last response, the nodes contacted and the keys
     /// looked up.
     fn ask(keys: &[u8], answers: Vec<WorkerReply>) -> (WorkerReply, Vec<u32>, Vec<Vec<u8>>) {
-        let way = Rc::new(Script { answers: RefCell::new(answers), ..Script::default() });
-        let (routes, runtime) = (Routes::new(way.clone()), TestRuntime::new(1));
+        let client = Rc::new(Script { answers: RefCell::new(answers), ..Script::default() });
+        let (routes, runtime) = (Routes::new(client.clone()), TestRuntime::new(1));
         let table = TableRef { name: "t", id: Some(TableId(3)) };
         let mut told = WorkerReply::Silent;
         for key in keys {
             let asking = routes.ask(table, std::slice::from_ref(key), |_| WorkerRequest::Clock);
             told = runtime.block_on(&MemoryDisk::automatic(), asking);
         }
-        (told, way.asked.take(), way.found.take())
+        (told, client.asked.take(), client.found.take())
     }
 
     #[test]
-    fn a_way_is_looked_for_once_and_followed_to_whoever_leads() {
+    fn a_route_is_looked_up_once_and_follows_the_leader() {
         let elsewhere = WorkerReply::Elsewhere(Some(Box::new(partition(10, 7))));
         let (told, asked, found) =
             ask(&[11, 12, 25], vec![elsewhere, WorkerReply::Done, WorkerReply::Done, WorkerReply::Done]);
@@ -190,11 +190,11 @@ mod tests {
     }
 
     #[test]
-    fn while_nobody_is_known_to_lead_all_copies_are_asked_in_turn() {
+    fn all_replicas_are_tried_in_turn_while_the_leader_is_unknown() {
         let nobody = || WorkerReply::Elsewhere(None);
         let (told, asked, _) = ask(&[11], vec![nobody(), nobody(), nobody(), nobody()]);
         assert!(matches!(told, WorkerReply::Elsewhere(None)));
-        assert_eq!(asked, [1, 2, 1, 2], "and then it is up to whoever asks");
+        assert_eq!(asked, [1, 2, 1, 2], "then the caller decides");
     }
 
     #[test]
@@ -206,12 +206,12 @@ mod tests {
 
     #[test]
     fn a_later_table_of_the_same_name_is_another_one() {
-        let way = Rc::new(Script::default());
-        let (routes, runtime) = (Routes::new(way.clone()), TestRuntime::new(1));
+        let client = Rc::new(Script::default());
+        let (routes, runtime) = (Routes::new(client.clone()), TestRuntime::new(1));
         for id in [Some(TableId(3)), None, Some(TableId(4))] {
             let finding = routes.owner(TableRef { name: "t", id }, &[11]);
             runtime.block_on(&MemoryDisk::automatic(), finding);
         }
-        assert_eq!(way.found.borrow().len(), 2);
+        assert_eq!(client.found.borrow().len(), 2);
     }
 }

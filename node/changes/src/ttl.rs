@@ -19,7 +19,7 @@ use std::time::Duration;
 /// Maximum rows deleted per entry.
 const SWEPT_AT_ONCE: usize = 25;
 /// How long a peer's clock reading stays valid.
-const CLOCK_ASKED_EVERY: Duration = Duration::from_secs(60);
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum sleep before rechecking the earliest expiry, in milliseconds: the clock may be stepped meanwhile.
 const REST_MS_MAX: u64 = 24 * 3_600_000;
 
@@ -77,7 +77,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
             };
             pause.end();
             let rest_ms = next.map(|next| self.rest_ms(next.at_ms));
-            let look = (self.shared.pace.expiry_delay)().clamp(PAUSE_MAX, CLOCK_ASKED_EVERY);
+            let look = (self.shared.pace.expiry_delay)().clamp(PAUSE_MAX, CLOCK_POLL_INTERVAL);
             let another_look = async {
                 // By the peer's clock a row may expire slightly later.
                 if !is_left && rest_ms != Some(0) {
@@ -158,7 +158,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
         if others.is_empty() {
             return Some(runtime.wall_ns() / 1_000_000);
         }
-        let is_old = |asked_ns: u64| runtime.now_ns() - asked_ns >= CLOCK_ASKED_EVERY.as_nanos() as u64;
+        let is_old = |asked_ns: u64| runtime.now_ns() - asked_ns >= CLOCK_POLL_INTERVAL.as_nanos() as u64;
         if self.asked.is_none_or(|(asked_ns, _)| is_old(asked_ns)) {
             self.asked = None;
             for place in others {

@@ -166,7 +166,7 @@ mod tests {
         assert!(background_task.ask(Term(1)));
         assert!(!background_task.ask(Term(1)), "the task looks once more, for this one");
         assert_eq!(background_task.asked.get(), 2);
-        assert!(background_task.ask(Term(2)), "the task of the reign before does nothing any more");
+        assert!(background_task.ask(Term(2)), "the previous term's task has stopped");
         background_task.end(Term(1));
         assert!(!background_task.ask(Term(2)), "that one's end is not the end of this one");
         background_task.end(Term(2));

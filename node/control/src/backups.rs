@@ -9,7 +9,7 @@ use crate::DropGuard;
 use crate::catalogue::Term;
 use crate::control::controller;
 use crate::limits::{
-    ARCHIVE_ASKED_EVERY, ARCHIVED_WITHIN, GROUPS_AT_ONCE, RECOVERY_DAYS_MAX, RESTORABLE_BEFORE, RETRY_PAUSE,
+    ARCHIVE_POLL_INTERVAL, ARCHIVED_WITHIN, GROUPS_AT_ONCE, RECOVERY_DAYS_MAX, RESTORABLE_BEFORE, RETRY_PAUSE,
 };
 use crate::members::CallError;
 use crate::tables::validation::table_name;
@@ -118,7 +118,7 @@ impl BackupController<'_> {
     /// The latest restorable time: a moment ago, unless the object store is failing.
     async fn latest_ms(self) -> u64 {
         let now_ns = self.runtime.now_ns();
-        let is_new = |asked_ns: u64| now_ns - asked_ns < ARCHIVE_ASKED_EVERY.as_nanos() as u64;
+        let is_new = |asked_ns: u64| now_ns - asked_ns < ARCHIVE_POLL_INTERVAL.as_nanos() as u64;
         let known = self.recoveries.asked.get().filter(|(asked_ns, _)| is_new(*asked_ns));
         let fails_since_ms = match known {
             Some((_, fails_since_ms)) => fails_since_ms,

@@ -160,17 +160,17 @@ impl Catalogue {
     }
 
     /// The settings version acknowledged by the partitions of each table.
-    pub async fn told(&self) -> Result<Vec<SettingsAckRow>, ControlError> {
+    pub async fn settings_acks(&self) -> Result<Vec<SettingsAckRow>, ControlError> {
         self.rows(told_prefix(), SettingsAckRow::from_attributes).await
     }
 
     /// The settings version acknowledged by the partitions of one table.
-    pub async fn told_of(&self, table: TableId) -> Result<Option<SettingsAckRow>, ControlError> {
+    pub async fn settings_ack(&self, table: TableId) -> Result<Option<SettingsAckRow>, ControlError> {
         self.row(&told_key(table), SettingsAckRow::from_attributes).await
     }
 
     /// Writes the settings version that all partitions of a table have acknowledged.
-    pub async fn put_told(&self, term: Term, row: SettingsAckRow) -> Result<(), ControlError> {
+    pub async fn put_settings_ack(&self, term: Term, row: SettingsAckRow) -> Result<(), ControlError> {
         self.put(term, &told_key(row.table), &row.to_attributes()).await.map(drop)
     }
 

@@ -8,7 +8,7 @@ use crate::catalogue::Term;
 use crate::control::controller;
 use crate::groups::reconfiguration::waiting;
 use crate::groups::row_sync::is_newer;
-use crate::limits::{AWAY_LOOK_PAUSE, GROUPS_AT_ONCE};
+use crate::limits::{GROUPS_AT_ONCE, LIVENESS_POLL_INTERVAL};
 use crate::members::MemberState;
 use crate::{Control, ControlError, StepError};
 use evenkeel_host::Runtime;
@@ -44,9 +44,9 @@ impl<'a> GroupController<'a> {
             control.groups().make_member(term, &row, &descriptor).await
         };
         let is_first = |row: &PartitionRow, one: &ReplicaDescriptor| row.replicas.first() == Some(one);
-        let others = rows.iter().flat_map(founders_of).filter(|(row, one)| !is_first(row, one));
+        let others = rows.iter().flat_map(initial_members_of).filter(|(row, one)| !is_first(row, one));
         let mut left = self.for_members(others, make).await;
-        let firsts = rows.iter().flat_map(founders_of).filter(|(row, one)| is_first(row, one));
+        let firsts = rows.iter().flat_map(initial_members_of).filter(|(row, one)| is_first(row, one));
         for (id, first) in self.for_members(firsts, make).await {
             left.entry(id).or_default().extend(first);
         }
@@ -100,7 +100,7 @@ impl<'a> GroupController<'a> {
             });
         }
         while !waiting.is_empty() {
-            match self.runtime.within(AWAY_LOOK_PAUSE, told.recv()).await.flatten() {
+            match self.runtime.within(LIVENESS_POLL_INTERVAL, told.recv()).await.flatten() {
                 Some((member, done)) => {
                     waiting.remove(&member);
                     done.err().into_iter().for_each(|error| leave(member, error));
@@ -145,7 +145,7 @@ impl<'a> GroupController<'a> {
         let hold = Rc::new(hold.ok_or_else(|| waiting(row, "its membership is changing"))?);
         // Until now members may have been replaced, or the group removed.
         let Some(row) = self.catalogue.partition_row(row.id).await?.map(Rc::new) else { return Ok(()) };
-        let unmade = founders_of(&row).filter(|(row, one)| row.unmade.contains(&one.member));
+        let unmade = initial_members_of(&row).filter(|(row, one)| row.unmade.contains(&one.member));
         let make_held = |control: Rc<Control>, row: Rc<PartitionRow>, descriptor| {
             // An operation on a node that becomes unreachable outlives its caller.
             let hold = Rc::clone(&hold);
@@ -274,7 +274,7 @@ pub(super) fn members_of(
 /// The group's remaining initial members. The control plane creates only these; the group's leader creates each later
 /// member exactly once ([`reconfiguration`](crate::agent::reconfiguration)). Recreating a lost one under the same id
 /// would lose its Paxos promises while the group might still count its vote.
-fn founders_of(
+fn initial_members_of(
     row: &Rc<PartitionRow>,
 ) -> impl Iterator<Item = (Rc<PartitionRow>, ReplicaDescriptor)> + use<> {
     members_of(row).filter(|(row, one)| row.founders.contains(one))

@@ -143,7 +143,7 @@ impl Reporter {
         let load = ShardLoad {
             used_bytes: shard.disk_use().used_bytes,
             // A failed snapshot transfer frees its pages. Reporting them would attract the replica again.
-            free_bytes: if shard.lacks_room() { 0 } else { free_bytes },
+            free_bytes: if shard.is_out_of_space() { 0 } else { free_bytes },
             partitions: shard.copy_count() as u32,
             leaders: shard.leader_count() as u32,
             traffic: self.traffic.average as u64,
@@ -241,7 +241,7 @@ pub async fn report<D: Disk, R: Runtime, Asking: Future<Output = HeartbeatOutcom
     ask: impl Fn(ShardAddr, Rc<ShardReport>) -> Asking,
     is_heard: &Cell<bool>,
 ) {
-    let (news, mut leader, mut guide, mut refused) = (shard.led_news(), None, None, String::new());
+    let (news, mut leader, mut guide, mut refused) = (shard.led_changes(), None, None, String::new());
     let mut outage = OutageLog::new(reporter.own, runtime.now_ns());
     loop {
         let report = reporter.report(shard, &news, nodes.map().version, free_bytes(), runtime.now_ns());
@@ -252,7 +252,7 @@ pub async fn report<D: Disk, R: Runtime, Asking: Future<Output = HeartbeatOutcom
         let asked: VecDeque<ShardAddr> = leader.take().into_iter().chain(holders).chain(guide).collect();
         let ask = |place| runtime.within(REPORT_TIMEOUT, ask(place, report.clone()));
         let mut unreachable = Vec::new();
-        let (told, is_anybody_there) = tell(asked, ask, &mut unreachable).await;
+        let (told, any_responded) = send_in_turn(asked, ask, &mut unreachable).await;
         match told {
             Some(_) => outage.leader_responded(runtime.now_ns()),
             None => outage.no_leader(runtime.now_ns(), &unreachable),
@@ -272,26 +272,26 @@ pub async fn report<D: Disk, R: Runtime, Asking: Future<Output = HeartbeatOutcom
         }
         // If the catalogue moved while this node was down, any other node can redirect to it. One that has just started
         // cannot, so rotate through them until a heartbeat is acknowledged.
-        let is_lost = !is_anybody_there || !is_heard.get();
+        let is_lost = !any_responded || !is_heard.get();
         guide = is_lost.then(|| next_guide(nodes, reporter.own, guide)).flatten();
         runtime.until_round(if is_heard.get() { REPORT_EVERY } else { REPORT_SOON }).await;
     }
 }
 
 /// Tries shards in turn until one gives a final response. Returns that shard and response, and whether any responded.
-async fn tell<Asking: Future<Output = Option<HeartbeatOutcome>>>(
+async fn send_in_turn<Asking: Future<Output = Option<HeartbeatOutcome>>>(
     mut places: VecDeque<ShardAddr>,
     ask: impl Fn(ShardAddr) -> Asking,
     unreachable: &mut Vec<ShardAddr>,
 ) -> (Option<(ShardAddr, HeartbeatOutcome)>, bool) {
-    let (mut asked, mut is_anybody_there) = (Vec::new(), false);
+    let (mut asked, mut any_responded) = (Vec::new(), false);
     while let Some(place) = places.pop_front() {
         if asked.contains(&place) {
             continue;
         }
         asked.push(place);
         let told = ask(place).await.unwrap_or(HeartbeatOutcome::Silent);
-        is_anybody_there |= told != HeartbeatOutcome::Silent;
+        any_responded |= told != HeartbeatOutcome::Silent;
         match told {
             HeartbeatOutcome::Heard(_) | HeartbeatOutcome::Refused(_) => return (Some((place, told)), true),
             HeartbeatOutcome::Elsewhere(leader) => {
@@ -300,7 +300,7 @@ async fn tell<Asking: Future<Output = Option<HeartbeatOutcome>>>(
             HeartbeatOutcome::Silent => unreachable.push(place),
         }
     }
-    (None, is_anybody_there)
+    (None, any_responded)
 }
 
 /// The next shard to try for a redirect: the first shards of other nodes, then this node's other shards. When all nodes
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_said_to_lead_is_told_next_and_nobody_twice() {
+    fn heartbeats_follow_leader_hints_and_try_no_shard_twice() {
         let (runtime, asked) = (TestRuntime::new(1), RefCell::new(Vec::new()));
         let ask = |at: ShardAddr| {
             asked.borrow_mut().push(at.node.0);
@@ -347,14 +347,14 @@ mod tests {
             };
             async move { told }
         };
-        let tell = |nodes: &[u32]| {
+        let send_in_turn = |nodes: &[u32]| {
             let places = nodes.iter().map(|&node| place(node)).collect();
-            runtime.block_on(&MemoryDisk::automatic(), tell(places, ask, &mut Vec::new()))
+            runtime.block_on(&MemoryDisk::automatic(), send_in_turn(places, ask, &mut Vec::new()))
         };
         let heard = HeartbeatOutcome::Heard(ShardReportAck { upto: 4, map: None });
-        assert_eq!(tell(&[1, 2, 3, 5]), (Some((place(3), heard)), true));
+        assert_eq!(send_in_turn(&[1, 2, 3, 5]), (Some((place(3), heard)), true));
         assert_eq!(asked.take(), [1, 2, 7, 3]);
-        assert_eq!((tell(&[1]), tell(&[5, 1])), ((None, false), (None, true)));
+        assert_eq!((send_in_turn(&[1]), send_in_turn(&[5, 1])), ((None, false), (None, true)));
     }
 
     #[test]

@@ -50,7 +50,7 @@ mod splits;
 mod tables;
 mod users;
 
-pub use agent::log_replicas::stand_in_for_failed;
+pub use agent::log_replicas::replace_failed_members;
 pub use agent::orphans::clean_up_orphans;
 pub use agent::reconfiguration::{Reconfigurator, ReconfigureError};
 pub use backups::earliest_ms;

@@ -19,25 +19,25 @@ pub const PARTITIONS_AT_CREATION_MAX: usize = 64;
 /// How long to wait for a group to have a leader; longer than an election.
 pub const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval of node liveness checks while waiting for replicas.
-pub const AWAY_LOOK_PAUSE: Duration = Duration::from_millis(100);
+pub const LIVENESS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a shard checks the groups it leads while another core has failed.
-pub const MEMBERS_LOOKED_AT_EVERY: Duration = Duration::from_millis(250);
+pub const MEMBER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A member unreachable for this long is replaced with a log replica.
 pub const MEMBER_LOST_AFTER: Duration = Duration::from_secs(2);
 /// Maximum log replicas that one shard creates concurrently.
-pub const STAND_INS_AT_ONCE: usize = 128;
+pub const LOG_REPLICAS_AT_ONCE: usize = 128;
 /// Backoff after a failed membership change; doubles with each failure.
 pub const CHANGE_AGAIN_AFTER: Duration = Duration::from_millis(500);
 /// Upper limit of that backoff.
 pub const CHANGE_AGAIN_AFTER_MAX: Duration = Duration::from_secs(30);
 /// Initial interval at which a leader polls for a new member's admission; it doubles.
-pub const JOIN_LOOK_PAUSE: Duration = Duration::from_millis(5);
+pub const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Upper limit of that interval.
-pub const JOIN_LOOK_PAUSE_MAX: Duration = Duration::from_millis(250);
+pub const JOIN_POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);
 /// A new member unreachable for this long is abandoned.
 pub const JOIN_SILENCE_MAX: Duration = Duration::from_secs(5);
 /// How often a leader checks that a slow new member still exists.
-pub const JOIN_ASKED_EVERY: Duration = Duration::from_secs(5);
+pub const JOIN_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a leader avoids an unreachable node for log replicas.
 pub const NODE_AVOIDED_FOR: Duration = Duration::from_secs(10);
 /// How long a replica is not recreated on a shard where it ran out of space, regardless of the requester. The command
@@ -64,7 +64,7 @@ pub const ORPHAN_CANDIDATE_ROUNDS: u64 = 5;
 pub const ORPHAN_CANDIDATE_AFTER: Duration = Duration::from_secs(30);
 /// A log replica not admitted within this time is abandoned. It may be waiting for a member that only another change
 /// can restore.
-pub const STAND_IN_JOINS_WITHIN: Duration = Duration::from_secs(30);
+pub const LOG_REPLICA_JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// After a follower has stalled for this long, its leader checks that it exists.
 pub const MISSING_AFTER: Duration = Duration::from_secs(30);
 /// Backoff before resending a command to a group's leader; it doubles.
@@ -92,9 +92,9 @@ pub const RESTORABLE_BEFORE: Duration = Duration::from_secs(1);
 /// Timeout for archiving all partitions of a table up to one time. After it, a new time is picked.
 pub const ARCHIVED_WITHIN: Duration = Duration::from_secs(300);
 /// How often nodes are polled for the health of their object store.
-pub const ARCHIVE_ASKED_EVERY: Duration = Duration::from_secs(5);
+pub const ARCHIVE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the control plane polls the progress of a restore.
-pub const RESTORE_LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
+pub const RESTORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum failed restores whose reasons are retained.
 pub const RESTORES_FAILED_MAX: usize = 10;
 /// Interval of the repair loop.
@@ -122,7 +122,7 @@ pub const NODE_SUSPECT_AFTER: Duration = Duration::from_secs(2);
 /// A node without a heartbeat for this long is down.
 pub const NODE_DOWN_AFTER: Duration = Duration::from_secs(10);
 /// How often the control plane evaluates heartbeats.
-pub const NODES_LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
+pub const NODE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A shard's heartbeat interval.
 pub const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// The heartbeat interval until the first acknowledgement.
@@ -149,27 +149,27 @@ pub const COPY_READ_BYTES_MAX: usize = 32 * 1024;
 /// this must cover the changes during one.
 pub const KEYS_NOTED_MAX: usize = 128 * 1024;
 /// How often the map updater checks for a local catalogue replica.
-pub const COPY_LOOKED_AT_EVERY: Duration = Duration::from_secs(1);
+pub const REPLICA_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before the next long poll of another map. It batches the steps of a table creation.
 pub const MAP_PAUSE: Duration = Duration::from_millis(20);
 /// That delay while a caller needs an up-to-date map: the other map may lag briefly.
 pub const MAP_PAUSE_MIN: Duration = Duration::from_millis(1);
 /// How often each node is polled for the groups it leads; matches how often cores publish them. It need not be fast,
 /// because a former leader redirects clients immediately.
-pub const LED_ASKED_EVERY: Duration = Duration::from_millis(500);
+pub const LED_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum groups per response to that poll.
-pub const LED_TOLD_MAX: usize = 64;
+pub const LED_GROUPS_MAX: usize = 64;
 /// Maximum changed groups among them. The rest are included in rotation.
-pub const LED_NEWS_MAX: usize = 56;
+pub const LED_CHANGES_MAX: usize = 56;
 /// How often route versions are compared with another map.
-pub const WORDS_COMPARED_EVERY: Duration = Duration::from_secs(5);
+pub const ROUTE_COMPARE_INTERVAL: Duration = Duration::from_secs(5);
 
-const _: () = assert!(LED_NEWS_MAX < LED_TOLD_MAX, "groups have their turns even if everything changes");
+const _: () = assert!(LED_CHANGES_MAX < LED_GROUPS_MAX, "groups have their turns even if everything changes");
 const _: () = assert!(REPORT_EVERY.as_nanos() < NODE_SUSPECT_AFTER.as_nanos());
 const _: () = assert!(NODE_SUSPECT_AFTER.as_nanos() < NODE_DOWN_AFTER.as_nanos());
 const _: () =
     assert!(GROUPS_AT_ONCE * MEMBERS_MAX <= MEMBERS_AT_ONCE, "one piece of work leaves room for others");
 const _: () = assert!(COPY_RETURNS_WITHIN.as_nanos() < COPY_SPARED_AGAIN_AFTER.as_nanos());
 const _: () = assert!(MEMBER_ANSWERS_WITHIN.as_nanos() < ORPHANS_ASK_EVERY.as_nanos());
-const _: () = assert!(MEMBERS_LOOKED_AT_EVERY.as_nanos() < MEMBER_LOST_AFTER.as_nanos());
+const _: () = assert!(MEMBER_CHECK_INTERVAL.as_nanos() < MEMBER_LOST_AFTER.as_nanos());
 const _: () = assert!(PARTITIONS_AT_CREATION_MAX <= GROUPS_AT_ONCE, "so does a new table");

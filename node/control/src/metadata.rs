@@ -42,7 +42,7 @@ pub trait Sources {
     fn led(&self, at: ShardAddr, question: AskLed) -> Reply<'_, LedResponse>;
 
     /// The catalogue leader's applied slot, from a strong one-row `Range` on partition 0. An implementation that had to
-    /// search for the leader passes its address to [`Nodes::hear_of_holder`].
+    /// search for the leader passes its address to [`Nodes::record_holder`].
     fn latest(&self) -> Reply<'_, Slot>;
 }
 
@@ -103,8 +103,11 @@ impl<R: Runtime> MapUpdater<R> {
 
     /// Updates the map until [`MapUpdater::close`]. `copy` returns this core's current replica of partition 0, if any.
     pub async fn run<D: Disk>(&self, copy: impl Fn() -> Option<Rc<Partition<D, R>>>) {
-        let work: [Pin<Box<dyn Future<Output = ()> + '_>>; 3] =
-            [Box::pin(self.follow(&copy)), Box::pin(self.hear_leaders()), Box::pin(self.compare_words())];
+        let work: [Pin<Box<dyn Future<Output = ()> + '_>>; 3] = [
+            Box::pin(self.follow(&copy)),
+            Box::pin(self.poll_leaders()),
+            Box::pin(self.compare_route_versions()),
+        ];
         unless(self.until(|| self.is_closed.get()), all(work)).await;
     }
 
@@ -135,7 +138,7 @@ impl<R: Runtime> MapUpdater<R> {
     ///
     /// # Errors
     /// The catalogue leader does not respond, or the updater was closed.
-    pub async fn until_sure(&self) -> Result<(), CallError> {
+    pub async fn until_current(&self) -> Result<(), CallError> {
         let asked = self.asked.get();
         let mut latest = self.latest.lock().await;
         if latest.0 <= asked {

@@ -5,7 +5,7 @@
 use evenkeel_host::Mutant;
 
 /// A node reports each change only once.
-pub const TOLD_ONCE: Mutant = Mutant("control: a leader's word that was lost is never told again");
+pub const REPORTED_ONCE: Mutant = Mutant("control: a lost route update is never resent");
 /// Differences from another map are ignored.
 pub const HASH_NOT_COMPARED: Mutant = Mutant("control: a map that differs from another one counts as equal");
 /// A replica of a partition without a catalogue row stays as long as another such replica answers.

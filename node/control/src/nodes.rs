@@ -51,7 +51,7 @@ impl Nodes {
     }
 
     /// Records a shard reported to host the catalogue.
-    pub fn hear_of_holder(&self, holder: ShardAddr) {
+    pub fn record_holder(&self, holder: ShardAddr) {
         let mut holders = self.holders.borrow_mut();
         if !holders.contains(&holder) {
             holders.push(holder);
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_word_of_where_a_node_is_holds() {
+    fn the_newest_node_address_wins() {
         let nodes = Nodes::new(vec![node(1, 7000)], Vec::new());
         let address = |id, shard| {
             let place = ShardAddr { node: NodeId(id), shard: ShardId(shard) };

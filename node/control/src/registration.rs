@@ -57,7 +57,7 @@ pub async fn register<R: Runtime, Asking: Future<Output = Registration>>(
     waits: impl Fn(&[ShardAddr]),
 ) -> Result<(), RegistrationError> {
     let mut next = None;
-    let mut tell_at_ns = runtime.now_ns() + REGISTER_TIMEOUT.as_nanos() as u64;
+    let mut report_at_ns = runtime.now_ns() + REGISTER_TIMEOUT.as_nanos() as u64;
     loop {
         let mut silent = Vec::new();
         let mut known = holders();
@@ -74,8 +74,8 @@ pub async fn register<R: Runtime, Asking: Future<Output = Registration>>(
                 break;
             }
         }
-        if runtime.now_ns() >= tell_at_ns {
-            tell_at_ns = runtime.now_ns() + REGISTER_REMINDER.as_nanos() as u64;
+        if runtime.now_ns() >= report_at_ns {
+            report_at_ns = runtime.now_ns() + REGISTER_REMINDER.as_nanos() as u64;
             waits(&silent);
         }
         runtime.sleep(REGISTER_PAUSE).await;
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_asks_itself_first_and_then_whoever_is_said_to_lead() {
+    fn a_node_tries_itself_first_and_then_the_hinted_leader() {
         let (runtime, asked) = (TestRuntime::new(1), RefCell::new(Vec::new()));
         let ask = |place: ShardAddr| {
             asked.borrow_mut().push(place.node.0);

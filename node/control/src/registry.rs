@@ -94,7 +94,7 @@ impl NodeController<'_> {
         // Partitions without a table need no new member: the lost disk has taken theirs with it.
         let mut rows = self.catalogue.partitions().await?;
         rows.retain(|row| !orphans.contains(&row.id));
-        let groups = rows.iter().map(|row| self.take_seat(term, row, old, node));
+        let groups = rows.iter().map(|row| self.replace_predecessor(term, row, old, node));
         let mut waits = Ok(());
         for taken in at_most(GROUPS_AT_ONCE, groups).await {
             match taken {
@@ -108,7 +108,7 @@ impl NodeController<'_> {
     }
 
     /// Swaps a node in for its predecessor in one group, if that has a member there.
-    async fn take_seat(
+    async fn replace_predecessor(
         self,
         term: Term,
         row: &PartitionRow,

@@ -19,7 +19,7 @@ use crate::backups::restore_points::tile;
 use crate::catalogue::Term;
 use crate::control::controller;
 use crate::health::census::copies_wanted;
-use crate::limits::{GROUPS_AT_ONCE, RESTORE_LOOKED_AT_EVERY, RESTORES_FAILED_MAX, RETRY_PAUSE};
+use crate::limits::{GROUPS_AT_ONCE, RESTORE_POLL_INTERVAL, RESTORES_FAILED_MAX, RETRY_PAUSE};
 use crate::members::CallError;
 use crate::placement::{NodeView, place_content};
 use crate::registry::reports::KnownNode;
@@ -161,7 +161,7 @@ impl RestoreController<'_> {
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let began_ns = self.runtime.now_ns();
-        let mut table = self.control.tables().asked_table(&asked.table, (&asked.settings).into())?;
+        let mut table = self.control.tables().requested_table(&asked.table, (&asked.settings).into())?;
         table.settings.restored = Some((&asked.restored).into());
         if !asked.duties.is_empty() {
             table.duties =
@@ -281,7 +281,7 @@ impl RestoreController<'_> {
                 return Err(StepError::Waiting("the next catalogue leader resumes the restore".to_owned()));
             }
             self.catalogue.check(term)?;
-            self.catalogue.sleep_while_leading(RESTORE_LOOKED_AT_EVERY).await;
+            self.catalogue.sleep_while_leading(RESTORE_POLL_INTERVAL).await;
         }
     }
 
@@ -493,7 +493,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_founders_say_is_added_up() {
+    fn reports_of_initial_members_are_summed() {
         let mut state = Restoring::default();
         let begins = |says: &str| Stage::Begins(says.to_owned());
         let away = "node 3 is away";

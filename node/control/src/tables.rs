@@ -46,12 +46,12 @@ impl TableController<'_> {
         settings: SettingsChange,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        let table = self.asked_table(asked, settings)?;
+        let table = self.requested_table(asked, settings)?;
         self.make_table(table, &Throughputs::new(), None, max_wait).await
     }
 
     /// The row of a requested table, without an id yet.
-    pub(crate) fn asked_table(
+    pub(crate) fn requested_table(
         self,
         asked: &ArchivedCreateTable,
         settings: SettingsChange,
@@ -153,13 +153,13 @@ impl TableController<'_> {
         self.or_sweep(term, self.catalogue.put_tables(term, &rows)).await?;
         let is_told = |row: &&TableRow| row.id != table.id && row.status == TableStatus::Active;
         for index in rows.iter().filter(is_told) {
-            self.tell_settings_in_background(term, index);
+            self.propagate_settings_in_background(term, index);
         }
         if full.is_some_and(|full| full.index.is_some()) {
             self.control.indexes().see_to_indexes_in_background(term, &table);
             return Ok((table, None));
         }
-        let told = is_news.then(|| self.tell_settings_in_background(term, &table));
+        let told = is_news.then(|| self.propagate_settings_in_background(term, &table));
         Ok((table, told))
     }
 
@@ -278,7 +278,7 @@ impl TableController<'_> {
                 if table.duties.is_none() {
                     let active = opened(table.clone());
                     self.catalogue.put_table(term, &active).await?;
-                    self.tell_settings_in_background(term, &active);
+                    self.propagate_settings_in_background(term, &active);
                 }
                 if !incomplete.is_empty() {
                     self.control.groups().complete_in_background(term);
@@ -286,7 +286,7 @@ impl TableController<'_> {
                 if !table.duties.is_none() {
                     // Do not block other tables while the groups elect leaders.
                     drop(one.take());
-                    self.open_when_told(term, table).await?;
+                    self.activate_when_propagated(term, table).await?;
                 }
             }
             TableStatus::Deleting => self.control.cleanup().remove_table(term, table).await?,
@@ -295,12 +295,12 @@ impl TableController<'_> {
     }
 
     /// Activates a table once all its partitions have its features, so that no write misses its derived rows.
-    async fn open_when_told(self, term: Term, table: &TableRow) -> Result<(), StepError> {
+    async fn activate_when_propagated(self, term: Term, table: &TableRow) -> Result<(), StepError> {
         let (id, name) = (table.id, Rc::<str>::from(table.name.as_str()));
         let what = format!("index, stream and TTL settings of table {name}");
         let open = move |control: Rc<Control>| {
             let name = Rc::clone(&name);
-            async move { control.tables().tell_and_open(term, id, &name).await }
+            async move { control.tables().propagate_and_activate(term, id, &name).await }
         };
         match self.control.until_done(term, &what, open).await {
             true => Ok(()),
@@ -308,17 +308,17 @@ impl TableController<'_> {
         }
     }
 
-    async fn tell_and_open(self, term: Term, id: TableId, name: &str) -> Result<(), StepError> {
+    async fn propagate_and_activate(self, term: Term, id: TableId, name: &str) -> Result<(), StepError> {
         let is_made = |table: &TableRow| table.id == id && table.status == TableStatus::Creating;
         let Some(table) = self.catalogue.table(name).await?.filter(is_made) else { return Ok(()) };
         let active = opened(table.clone());
-        self.tell_groups(&active).await?;
+        self.send_to_groups(&active).await?;
         let _turn = self.catalogue.turn_of(name).await?;
         if self.catalogue.table(name).await? != Some(table) {
             return Err(StepError::Waiting(format!("table {name} was modified concurrently")));
         }
         self.catalogue.put_table(term, &active).await?;
-        self.catalogue.put_told(term, SettingsAckRow { table: id, version: active.version }).await?;
+        self.catalogue.put_settings_ack(term, SettingsAckRow { table: id, version: active.version }).await?;
         if has_index_in_flight(&active) {
             self.control.indexes().see_to_indexes_in_background(term, &active);
         }

@@ -4,7 +4,7 @@
 //! large ones. Finding a single difference takes one request per level of subdivision.
 
 use crate::map::{Map, is_same, route_key, whereabouts};
-use crate::route::{self, PARTITION_HASH, WORD_HASH};
+use crate::route::{self, PARTITION_HASH, ROUTE_HASH};
 use crate::tree::Tree;
 use evenkeel_model::Slot;
 use evenkeel_model::limits::{ENCODED_KEY_BYTES_MAX, STORED_ITEM_BYTES_MAX};
@@ -15,18 +15,18 @@ use evenkeel_wire::message::{
 use std::collections::HashSet;
 
 /// Maximum ranges per request.
-const ASKED_MAX: usize = 32;
+const REQUEST_RANGES_MAX: usize = 32;
 /// Subranges per subdivision.
 const PARTS: usize = 12;
 /// A range with up to this many entries is returned in full, if it fits.
-const TOLD_WHOLE_MAX: usize = 64;
+const FULL_RANGE_ENTRIES_MAX: usize = 64;
 /// Maximum entries per response.
-const TOLD_MAX: usize = 1024;
+const RESPONSE_ENTRIES_MAX: usize = 1024;
 /// A response adds no entries beyond this size.
-const TOLD_BYTES_MAX: usize = 1024 * 1024;
+const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 
 const _: () = assert!(
-    TOLD_BYTES_MAX + STORED_ITEM_BYTES_MAX + 2 * ASKED_MAX * (PARTS + 1) * ENCODED_KEY_BYTES_MAX
+    RESPONSE_BYTES_MAX + STORED_ITEM_BYTES_MAX + 2 * REQUEST_RANGES_MAX * (PARTS + 1) * ENCODED_KEY_BYTES_MAX
         < BODY_BYTES_MAX,
     "an answer fits into a frame, however long its keys are and its last row is"
 );
@@ -73,7 +73,7 @@ impl Comparison {
 
     /// The number of ranges not in the current request.
     fn unasked(&self) -> usize {
-        self.pending.len().saturating_sub(ASKED_MAX)
+        self.pending.len().saturating_sub(REQUEST_RANGES_MAX)
     }
 }
 
@@ -103,18 +103,18 @@ impl Map {
     /// The differences between this map and the requester's. `slot` is the catalogue slot that this map reflects.
     pub fn compare(&self, asked: &CompareMaps, slot: Slot) -> MapsCompared {
         let mut answer = MapsCompared { slot, ..MapsCompared::default() };
-        let mut room = ResponseBudget { entries: TOLD_MAX, bytes: TOLD_BYTES_MAX };
-        for range in asked.ranges.iter().take(ASKED_MAX) {
+        let mut room = ResponseBudget { entries: RESPONSE_ENTRIES_MAX, bytes: RESPONSE_BYTES_MAX };
+        for range in asked.ranges.iter().take(REQUEST_RANGES_MAX) {
             let sum = self.sum(asked.part, &range.lower, range.upper.as_deref());
             if sum.hash == range.hash {
                 continue;
             }
             // A requester with an empty range needs all of it.
-            if sum.entries > TOLD_WHOLE_MAX && range.hash != 0 {
+            if sum.entries > FULL_RANGE_ENTRIES_MAX && range.hash != 0 {
                 answer.differing.extend(self.parts(asked.part, range, sum.entries));
                 continue;
             }
-            let told = self.tell(asked.part, range, &mut room);
+            let told = self.first_entries(asked.part, range, &mut room);
             if let Some(rest) = told.upper.clone().filter(|_| told.upper != range.upper) {
                 answer.differing.push(self.hashed(asked.part, rest, range.upper.clone()));
             }
@@ -139,7 +139,7 @@ impl Map {
     }
 
     /// The first entries of a range, up to the budget.
-    fn tell(&self, part: MapPart, range: &HashedRange, room: &mut ResponseBudget) -> MapRange {
+    fn first_entries(&self, part: MapPart, range: &HashedRange, room: &mut ResponseBudget) -> MapRange {
         let HashedRange { lower, upper, .. } = range.clone();
         let mut told = MapRange { lower, upper, ..MapRange::default() };
         let (tree, _) = self.tree(part);
@@ -182,7 +182,7 @@ impl Map {
         match part {
             MapPart::Rows => (&self.row_hashes, 0),
             MapPart::Routes => (&self.routes, PARTITION_HASH),
-            MapPart::Words => (&self.routes, WORD_HASH),
+            MapPart::Words => (&self.routes, ROUTE_HASH),
         }
     }
 

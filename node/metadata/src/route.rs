@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 /// The index in [`hashes`] of the partition identity hash.
 pub(crate) const PARTITION_HASH: usize = 0;
 /// The index of the full route hash.
-pub(crate) const WORD_HASH: usize = 1;
+pub(crate) const ROUTE_HASH: usize = 1;
 
 pub(crate) fn write(told: &PartitionLocation) -> Vec<u8> {
     let RouteVersion { partition, generation, version, ballot } = told.word;
@@ -33,7 +33,7 @@ pub(crate) fn write(told: &PartitionLocation) -> Vec<u8> {
 }
 
 /// Decodes the route version from the front of a route.
-fn read_word(from: &mut &[u8]) -> RouteVersion {
+fn read_version(from: &mut &[u8]) -> RouteVersion {
     RouteVersion {
         partition: PartitionId(varint::read(from)),
         generation: Generation(varint::read(from) as u32),
@@ -44,12 +44,12 @@ fn read_word(from: &mut &[u8]) -> RouteVersion {
 
 /// A route's version.
 pub(crate) fn word(mut route: &[u8]) -> RouteVersion {
-    read_word(&mut route)
+    read_version(&mut route)
 }
 
 /// Decodes a route's version, storage replicas and log replicas.
 pub(crate) fn read(mut route: &[u8]) -> (RouteVersion, Vec<ShardAddr>, Vec<ShardAddr>) {
-    let word = read_word(&mut route);
+    let word = read_version(&mut route);
     let copy_count = varint::read(&mut route) as usize;
     let mut copies = Vec::with_capacity(3);
     while !route.is_empty() {
@@ -105,8 +105,8 @@ mod tests {
             hashes(b"key", &write(&PartitionLocation { table, lower, upper, word, copies, logs }))
         };
         let (one, other) = (hashed(7, 1), hashed(7, 2));
-        assert!(one[PARTITION_HASH] == other[PARTITION_HASH] && one[WORD_HASH] != other[WORD_HASH]);
+        assert!(one[PARTITION_HASH] == other[PARTITION_HASH] && one[ROUTE_HASH] != other[ROUTE_HASH]);
         let another = hashed(8, 1);
-        assert!(one[PARTITION_HASH] != another[PARTITION_HASH] && one[WORD_HASH] != another[WORD_HASH]);
+        assert!(one[PARTITION_HASH] != another[PARTITION_HASH] && one[ROUTE_HASH] != another[ROUTE_HASH]);
     }
 }

@@ -73,7 +73,7 @@ fn owner(map: &Map, table: u64, key: &[u8]) -> Option<u64> {
     map.owner(TableId(table), key).map(|found| found.word.partition.0)
 }
 
-fn word_of(map: &Map, key: &[u8], version: u32, leader: u32) -> PartitionLocation {
+fn route_version_of(map: &Map, key: &[u8], version: u32, leader: u32) -> PartitionLocation {
     let known = map.owner(TableId(5), key).unwrap();
     let word = RouteVersion { version, ballot: Ballot { round: 1, replica: leader }, ..known.word };
     PartitionLocation { word, copies: vec![place(leader)], ..known }
@@ -119,9 +119,9 @@ fn the_children_take_the_place_of_a_partition_and_a_deleted_table_leaves_nothing
 }
 
 #[test]
-fn the_newest_word_on_a_partition_counts_and_only_the_catalogue_makes_one() {
+fn the_newest_route_version_wins_and_only_the_catalogue_adds_partitions() {
     let mut map = berths();
-    let (newer, older) = (word_of(&map, b"a", 2, 1), word_of(&map, b"a", 1, 2));
+    let (newer, older) = (route_version_of(&map, b"a", 2, 1), route_version_of(&map, b"a", 1, 2));
     assert!(map.hear(&newer) && !map.hear(&older) && !map.hear(&newer));
     put_partition(&mut map, 5, 6, b"");
     assert_eq!(map.owner(TableId(5), b"a"), Some(newer.clone()), "its row is older");
@@ -194,7 +194,7 @@ fn a_map_becomes_equal_to_another_and_asks_little_if_little_differs() {
     assert_eq!(follower.owner(TableId(1_000), b"z"), leader.owner(TableId(1_000), b"z"));
     assert_eq!(follow(&mut follower, &leader), PARTS.len(), "equal maps ask once for each part");
 
-    let news = word_of(&leader, b"a", 1, 2);
+    let news = route_version_of(&leader, b"a", 1, 2);
     assert!(leader.hear(&news));
     leader.remove(&table_key("table9000"));
     put_partition(&mut leader, 5, 30_000, b"m");
@@ -206,9 +206,9 @@ fn a_map_becomes_equal_to_another_and_asks_little_if_little_differs() {
 }
 
 #[test]
-fn an_older_word_is_not_taken_over() {
+fn an_older_route_version_is_ignored() {
     let (mut one, other) = (berths(), berths());
-    let news = word_of(&one, b"a", 1, 2);
+    let news = route_version_of(&one, b"a", 1, 2);
     assert!(one.hear(&news));
     follow(&mut one, &other);
     assert_eq!(one.owner(TableId(5), b"a"), Some(news));

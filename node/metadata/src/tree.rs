@@ -205,17 +205,17 @@ impl Tree {
     }
 
     /// Starts a key's descent at the root.
-    fn way<'k>(&self, key: &'k [u8]) -> Descent<'_, 'k> {
+    fn descent<'k>(&self, key: &'k [u8]) -> Descent<'_, 'k> {
         Descent { key, node: &self.root, before: None, behind: None, place: 0 }
     }
 
     /// The last entry before a key, and its successor.
     pub fn last_before(&self, key: &[u8]) -> Option<SearchResult<'_>> {
-        let mut way = self.way(key);
-        while way.descend() {
-            way.node.fetch();
+        let mut descent = self.descent(key);
+        while descent.descend() {
+            descent.node.fetch();
         }
-        way.last_before()
+        descent.last_before()
     }
 
     /// The same for a batch of optional keys. They descend in lockstep, so each step's memory is prefetched for all at
@@ -224,15 +224,16 @@ impl Tree {
         &self,
         keys: impl Iterator<Item = Option<&'k [u8]>>,
     ) -> Vec<Option<SearchResult<'_>>> {
-        let mut ways: Vec<Option<Descent<'_, 'k>>> = keys.map(|key| key.map(|key| self.way(key))).collect();
+        let mut descents: Vec<Option<Descent<'_, 'k>>> =
+            keys.map(|key| key.map(|key| self.descent(key))).collect();
         let mut goes_on = true;
         while goes_on {
-            ways.iter().flatten().for_each(|way| way.node.keys().fetch_slots());
+            descents.iter().flatten().for_each(|descent| descent.node.keys().fetch_slots());
             // All pages are equally deep, so all keys arrive in the same step.
-            goes_on = ways.iter_mut().flatten().fold(false, |_, way| way.descend());
+            goes_on = descents.iter_mut().flatten().fold(false, |_, descent| descent.descend());
         }
-        ways.iter().flatten().for_each(|way| way.node.keys().fetch_around(way.place));
-        ways.iter().map(|way| way.as_ref()?.last_before()).collect()
+        descents.iter().flatten().for_each(|descent| descent.node.keys().fetch_around(descent.place));
+        descents.iter().map(|descent| descent.as_ref()?.last_before()).collect()
     }
 
     /// Iterates over the entries from a rank.

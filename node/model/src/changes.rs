@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_there_is_told_from_what_was_empty() {
+    fn absent_is_distinguished_from_empty() {
         for (old, new) in [(None, None), (Some(&b""[..]), None), (None, Some(&b""[..]))] {
             let one = Change { old, new, ..change() };
             assert_eq!(Change::parse(&one.encode()).map(|(_, change)| change), Some(one));

@@ -214,7 +214,7 @@ impl IndexKey {
     /// If there is no value of the sort key.
     pub fn open_prefix(&self, values: &[KeyValue]) -> Vec<u8> {
         assert!(values.len() > self.partition.len(), "only the sort key has a beginning");
-        let (last, values) = values.split_last().expect("there are more than none");
+        let (last, values) = values.split_last().expect("the list is not empty");
         let mut key = self.prefix(values);
         last.encode_open(&mut key);
         key

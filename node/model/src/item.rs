@@ -39,7 +39,7 @@ const VERSION: u16 = 1;
 /// Flag for rows that are not table items.
 const FLAG_SYSTEM_ROW: u8 = 1;
 /// Encoding overhead reserved per non-nested attribute.
-const ATTRIBUTE_ROOM_BYTES: usize = 40;
+const ATTRIBUTE_RESERVE_BYTES: usize = 40;
 
 /// How deep the archive of an item may nest: two sub-objects a level, and the root.
 const ARCHIVE_DEPTH_MAX: usize = 2 * limits::NESTING_LEVELS_READ_MAX + 4;
@@ -97,7 +97,7 @@ pub enum ItemError {
 /// Encodes an item; timestamp and slot are left zero for the partition to stamp.
 pub fn encode_item(attributes: &Attributes) -> Vec<u8> {
     let item_bytes = attributes.size_bytes();
-    let room = ATTRIBUTE_ROOM_BYTES * attributes.as_slice().len();
+    let room = ATTRIBUTE_RESERVE_BYTES * attributes.as_slice().len();
     let mut bytes = Vec::with_capacity(HEADER_BYTES + item_bytes + room);
     bytes.resize(HEADER_BYTES, 0u8);
     bytes[0..2].copy_from_slice(&VERSION.to_le_bytes());

@@ -26,7 +26,7 @@ const ESCAPE_MARK: u8 = 0xFF;
 const TERMINATOR: [u8; 2] = [0x00, 0x01];
 
 /// Capacity reserved besides the partition key value, including a short sort key.
-const KEY_ROOM_BYTES: usize = 48;
+const KEY_RESERVE_BYTES: usize = 48;
 
 /// The type of a key attribute.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
@@ -298,7 +298,7 @@ pub fn encode_item_key(schema: &KeySchema, attributes: &Attributes) -> Option<Ve
 
 /// The common prefix of the encoded keys of all items with this partition key.
 pub fn collection_prefix(partition: &KeyValue) -> Vec<u8> {
-    let mut key = Vec::with_capacity(partition.size_bytes() + KEY_ROOM_BYTES);
+    let mut key = Vec::with_capacity(partition.size_bytes() + KEY_RESERVE_BYTES);
     key.resize(8, 0);
     partition.encode(&mut key);
     let hash = xxh3_64(&key[8..]);

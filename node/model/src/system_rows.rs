@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn items_are_told_from_other_rows() {
+    fn items_are_distinguished_from_other_rows() {
         let item = encode_key(&text("p"), Some(&text("s")));
         assert!(is_item(&item) && is_item(&[11]));
         assert!(!is_item(&behind_item(&item, SystemRow::Token, &[1; 16])));

@@ -54,7 +54,7 @@ pub const NUMBER_REUSED: Mutant = Mutant("partition: a number is given to two me
 pub const SWAP_BEFORE_LEARNED: Mutant =
     Mutant("partition: a member is taken in before it has learned the log");
 /// A log replica trims entries as soon as they are chosen.
-pub const LOG_LET_GO_EARLY: Mutant =
+pub const LOG_TRIMMED_EARLY: Mutant =
     Mutant("partition: a log replica lets go of what only one other disk holds");
 /// A log replica answers eventually consistent reads.
 pub const LOG_REPLICA_READ: Mutant = Mutant("partition: a log replica serves reads");
@@ -72,7 +72,7 @@ pub const CHANGE_LEFT_OUT: Mutant = Mutant("partition: a write leaves its change
 pub const CHANGE_DOUBLED: Mutant = Mutant("partition: a write has its change twice");
 /// A new leader uses the last applied table row instead of a newer one in its log.
 pub const FEATURES_AS_APPLIED: Mutant =
-    Mutant("partition: a new leader takes its duties from what is applied");
+    Mutant("partition: a new leader takes its table features from what is applied");
 /// The feed exposes changes that are not chosen.
 pub const UNCHOSEN_CHANGE_READ: Mutant = Mutant("partition: a feed shows changes that are not chosen");
 /// An index applies changes regardless of its cursor.
@@ -94,7 +94,7 @@ pub const LOCKS_FORGOTTEN: Mutant = Mutant("partition: a new leader forgets what
 /// A prepare is accepted although it is older than the state it meets.
 pub const OLD_PREPARE_TAKEN: Mutant = Mutant("partition: a late copy of a transaction is prepared");
 /// A transactional read can see items before their commit is applied.
-pub const LOCK_LET_GO_EARLY: Mutant = Mutant("partition: a lock ends before the commit is applied");
+pub const LOCK_RELEASED_EARLY: Mutant = Mutant("partition: a lock ends before the commit is applied");
 /// A split separates a transaction token from its first item.
 pub const TOKEN_LEFT_BEHIND: Mutant =
     Mutant("partition: a split parts an item from the name of its transaction");
@@ -104,7 +104,7 @@ pub const SPLIT_WHILE_PREPARED: Mutant = Mutant("partition: a split forgets what
 pub const NAME_IN_FIRST_GROUP_ONLY: Mutant =
     Mutant("partition: a transaction is known by its name in one partition only");
 /// An index acknowledges changes before their entry is chosen.
-pub const CURSOR_BEFORE_CHOSEN: Mutant = Mutant("partition: a cursor is told before it is chosen");
+pub const CURSOR_BEFORE_CHOSEN: Mutant = Mutant("partition: a cursor is reported before it is chosen");
 /// A possibly deposed leader reports that nothing is prepared.
 pub const NOTHING_PREPARED_UNSURE: Mutant =
     Mutant("partition: a leader that is not sure says that nothing is prepared");

@@ -149,12 +149,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             requests: Cell::default(),
         });
         // A group with one member elects itself at once.
-        partition.replication().tell(if sole { Input::Campaign } else { Input::Tick });
+        partition.replication().handle_input(if sole { Input::Campaign } else { Input::Tick });
         partition
     }
 
     pub(crate) fn this(&self) -> Rc<Partition<D, R>> {
-        self.this.upgrade().expect("whoever calls a method holds it")
+        self.this.upgrade().expect("the caller holds a strong reference")
     }
 
     /// What the partition is: its table, range and generation.
@@ -190,7 +190,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.life.set_leading(leads);
         if self.stand.get().is_some() {
             // The ballot has changed, even if this member was already the leader.
-            self.hub.registry.borrow_mut().tell(self.row.id);
+            self.hub.registry.borrow_mut().notify(self.row.id);
         }
     }
 
@@ -228,7 +228,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Hands leadership over, if this member has it.
     pub fn transfer(&self, to: Option<MemberId>) {
-        self.replication().tell(Input::Transfer { to });
+        self.replication().handle_input(Input::Transfer { to });
     }
 
     /// Hands leadership over, if this member has it and there is another one that can take it; returns whether it did.
@@ -267,7 +267,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Stands for election.
     pub fn campaign(&self) {
-        self.replication().tell(Input::Campaign);
+        self.replication().handle_input(Input::Campaign);
     }
 
     /// Whether others have long reported that they reach a leader which this member cannot reach.
@@ -430,8 +430,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Whether the disk lacked space for the snapshot that this replica needs.
-    pub fn lacks_room(&self) -> bool {
-        self.life.lacks_room()
+    pub fn is_out_of_space(&self) -> bool {
+        self.life.is_out_of_space()
     }
 
     /// The active table features, while this member leads.

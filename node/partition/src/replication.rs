@@ -220,7 +220,7 @@ component! {
 
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Passes an input to consensus and executes the resulting actions.
-    pub(crate) fn tell(self, input: Input<'_>) {
+    pub(crate) fn handle_input(self, input: Input<'_>) {
         let mut group = self.group.borrow_mut();
         let group = &mut *group;
         if group.paused {
@@ -280,7 +280,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         group.incoming.clear();
         self.partition.retention().count_held(group);
         self.set_alarm(group);
-        self.tell_stand(group);
+        self.publish_status(group);
         self.partition.life.wake_readers();
     }
 
@@ -297,7 +297,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             }
             Action::Send { to, message, entries, after } => {
                 let votes = out.span(entries);
-                group.places.note_told(*to, commit_notices::told_by(message, votes.len()));
+                group.places.note_chosen_sent(*to, commit_notices::chosen_in(message, votes.len()));
                 if *after <= group.durable || self.mutant_enabled(mutants::SENT_BEFORE_DURABLE) {
                     self.send(group, *to, message, votes);
                 } else {
@@ -498,7 +498,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Handles this group's deadline.
     pub(crate) fn on_alarm(self) {
         self.group.borrow_mut().alarm = None;
-        self.tell(Input::Tick);
+        self.handle_input(Input::Tick);
     }
 
     /// Support began or lapsed with a core on which a member of this group lives.
@@ -509,7 +509,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             !group.leads() && group.alarm.is_some_and(|at| at <= self.hub().now())
         };
         if !waits {
-            self.tell(Input::Liveness);
+            self.handle_input(Input::Liveness);
             self.partition.retention().repeat_held();
         }
     }
@@ -574,9 +574,9 @@ impl<D: Disk, R: Runtime> Writes for Partition<D, R> {
         group.durable = group.durable.max(token);
         self.replication().step(group, Input::Persisted { token });
         while group.held.front().is_some_and(|held| held.0 <= token) {
-            let (_, to, message, votes) = group.held.pop_front().expect("looked at on the line above");
+            let (_, to, message, votes) = group.held.pop_front().expect("checked on the line above");
             let next = group.held.front().filter(|next| next.0 <= token && next.1 == to);
-            let is_superfluous = next.is_some_and(|next| messages::says_all_of(&next.2, &message));
+            let is_superfluous = next.is_some_and(|next| messages::subsumes(&next.2, &message));
             // Once its records are dropped, a replica no longer acknowledges them.
             if !is_superfluous && !self.life.is_halted() {
                 self.replication().send(group, to, &message, &votes);

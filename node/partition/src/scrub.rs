@@ -36,7 +36,7 @@ use std::time::Duration;
 /// Polling interval while members finish their flushes.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Polling interval while a page is on its way.
-const PAGE_LOOK_EVERY: Duration = Duration::from_millis(2);
+const PAGE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Retry interval of a page request.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 /// Timeout for a member's flush at a consistency point, after which a new point is written.
@@ -186,11 +186,11 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     }
 
     /// Sends that digest to the comparing leader.
-    pub(crate) fn tell_mark(self, to: MemberId, keep: bool) {
+    pub(crate) fn send_digest(self, to: MemberId, keep: bool) {
         if keep {
             self.keep_marks();
         } else {
-            self.let_go_of_marks();
+            self.unpin_marks();
         }
         self.partition.replication().send_body(
             &self.partition.group.borrow(),
@@ -200,7 +200,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     }
 
     /// Handles a member's digest.
-    pub(crate) fn hear_of_mark(self, from: MemberId, marked: ConsistencyDigest) {
+    pub(crate) fn handle_digest(self, from: MemberId, marked: ConsistencyDigest) {
         let mut comparing = self.comparing.borrow_mut();
         if comparing.is_in_flight {
             comparing.marked.retain(|(member, _)| *member != from);
@@ -223,13 +223,13 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         comparing.kept_until_ns = self.hub().runtime.now_ns().saturating_add(KEPT_NS);
         if !std::mem::replace(&mut comparing.is_timed, true) {
             let (this, runtime) = (self.partition.weak(), self.hub().runtime.clone());
-            self.hub().runtime.spawn(let_go_in_time(this, runtime));
+            self.hub().runtime.spawn(release_after_timeout(this, runtime));
         }
     }
 
-    fn let_go_of_marks(self) {
+    fn unpin_marks(self) {
         self.comparing.borrow_mut().kept_until_ns = 0;
-        self.engine().let_go_of_marks(self.id());
+        self.engine().unpin_marks(self.id());
     }
 
     /// Sends a page of a tree that is kept.
@@ -246,7 +246,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
 
     /// Handles a leader's verdict that the local data is wrong. A leader whose own data is wrong transfers leadership
     /// immediately, which may be observed before this message.
-    pub(crate) fn hear_of_difference(self, from: MemberId) {
+    pub(crate) fn handle_divergence(self, from: MemberId) {
         let is_member = self.partition.group.borrow().replica.configuration().contains(from);
         if is_member {
             self.engine().found_different(self.id());
@@ -255,13 +255,13 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
 }
 
 /// Drops the retained trees once the leader has timed out.
-async fn let_go_in_time<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R) {
+async fn release_after_timeout<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R) {
     loop {
         let Some(this) = partition.upgrade() else { return };
         let (until_ns, now_ns) = (this.scrub().comparing.borrow().kept_until_ns, runtime.now_ns());
         if until_ns <= now_ns {
             this.scrub().comparing.borrow_mut().is_timed = false;
-            return this.scrub().let_go_of_marks();
+            return this.scrub().unpin_marks();
         }
         drop(this);
         runtime.sleep(Duration::from_nanos(until_ns - now_ns).min(Duration::from_secs(1))).await;
@@ -323,7 +323,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
                 this.replication().send_body(&group, id, Body::MarkWanted { keep: false });
             });
             drop(group);
-            this.scrub().let_go_of_marks();
+            this.scrub().unpin_marks();
         }
         found
     }
@@ -428,7 +428,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
         for &member in wrong.iter().filter(|&&member| member != own) {
             if wrong.contains(&own) {
                 // Leadership must not go there.
-                this.repair().hear_of_damage(member);
+                this.repair().handle_damage_report(member);
             }
             this.replication().send_body(&this.group.borrow(), member, Body::Differs);
         }
@@ -516,7 +516,7 @@ impl<D: Disk, R: Runtime> PageSource for RemotePages<'_, D, R> {
                 );
             }
             drop(this);
-            runtime.sleep(PAGE_LOOK_EVERY).await;
+            runtime.sleep(PAGE_POLL_INTERVAL).await;
         }
         let late = io::Error::new(io::ErrorKind::TimedOut, format!("replica {} sent no page", self.member));
         let error = DiskError::new("read", Some(FileId::Pages), page.extent.offset(), &late);

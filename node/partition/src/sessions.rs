@@ -119,8 +119,8 @@ impl Sessions {
     /// An outcome with its items, if they are there.
     fn recorded(&self, kept: &CompactOutcome) -> Option<RecordedOutcome> {
         let images = self.images.get(&kept.slot);
-        let old = kept.old.told(images.and_then(|images| images.old.as_ref()))?;
-        let new = kept.new.told(images.and_then(|images| images.new.as_ref()))?;
+        let old = kept.old.returned(images.and_then(|images| images.old.as_ref()))?;
+        let new = kept.new.returned(images.and_then(|images| images.new.as_ref()))?;
         Some(RecordedOutcome { slot: kept.slot, old, new })
     }
 
@@ -158,11 +158,11 @@ impl Sessions {
         self.keep_noted(note, slot, made_ns, new);
         let is_old = |kept: &CompactOutcome| kept.made_ns.saturating_add(OUTCOMES_KEPT_NS) < made_ns;
         while self.older.oldest().is_some_and(|kept| is_old(kept) || !self.is_of_use(kept)) {
-            let kept = self.older.pop().expect("looked at on the line above");
+            let kept = self.older.pop().expect("checked on the line above");
             self.forget(&kept);
         }
         while self.older.len() == 0 && self.recent.oldest().is_some_and(is_old) {
-            let kept = self.recent.pop().expect("looked at on the line above");
+            let kept = self.recent.pop().expect("checked on the line above");
             self.forget(&kept);
         }
     }
@@ -210,7 +210,7 @@ impl Sessions {
         }
         self.recent.push(kept);
         if self.recent.len() > RECENT_MAX {
-            let kept = self.recent.pop().expect("there are more than that");
+            let kept = self.recent.pop().expect("the queue is over its limit");
             if self.is_of_use(&kept) { self.older.push(kept) } else { self.forget(&kept) }
         }
     }
@@ -243,7 +243,7 @@ impl Images {
 
 /// A placeholder for an item of which only the size is requested.
 pub(crate) fn size_only(item: &[u8]) -> [u8; HEADER_BYTES] {
-    outline(u32::try_from(stored_item_bytes(item)).expect("a header says it in 32 bits"))
+    outline(u32::try_from(stored_item_bytes(item)).expect("it fits a 32-bit header field"))
 }
 
 #[cfg(test)]
@@ -294,7 +294,7 @@ mod tests {
         assert_eq!(
             sessions.known(token(1, 0), true),
             TokenStatus::Fresh,
-            "nobody repeats a write for so long"
+            "no client retries a write for so long"
         );
     }
 

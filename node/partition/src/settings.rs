@@ -144,7 +144,11 @@ mod tests {
         let standing = TransactionState { prepared: 5, has_tokens: true, ..TransactionState::default() };
         let kept = FeatureState { table: None, standing };
         let longer = Metadata { settings, kept: kept.clone(), ..Metadata::default() }.encode(&founders);
-        assert_eq!(longer[..state.len()], state[..], "programs that know no duties read the same settings");
+        assert_eq!(
+            longer[..state.len()],
+            state[..],
+            "releases without table features read the same settings"
+        );
         assert_eq!(longer[state.len()..], [1, 5, 0, 0, 0, 1, 0, 0, 0, 0]);
         assert_eq!(Metadata::decode(&longer).unwrap().1.kept, kept);
     }

@@ -214,7 +214,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
                 reason: format!("it describes partition {}", row.id),
             });
         }
-        self.make_way(&row, founders, member).await?;
+        self.evict_conflicting(&row, founders, member).await?;
         if self.core.is_here(&row, member)? || self.core.is_outlived(&row) {
             // A child exists before its split record is durable.
             self.core.engine.until_written().await.map_err(PartitionError::from)?;
@@ -343,7 +343,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     fn receive(&self, from: ShardAddr, message: CoreMessage) {
         match message {
             CoreMessage::Group(message) => self.deliver(from, message),
-            CoreMessage::Log(word) => self.hear_of_log(from, word),
+            CoreMessage::Log(word) => self.handle_wal_report(from, word),
             CoreMessage::Support { support, chosen } => {
                 let began = self.hub.peers.supported(from, &support);
                 began.into_iter().for_each(|core| self.liveness_changed(core));
@@ -359,9 +359,11 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             .for_each(|partition| partition.replication().on_liveness());
     }
 
-    fn hear_of_log(&self, from: ShardAddr, word: WalReport) {
+    fn handle_wal_report(&self, from: ShardAddr, word: WalReport) {
         let mutant_enabled = self.hub.runtime.mutant_enabled(mutants::OLD_COPY_TAKEN_IN);
-        self.hub.peers.hear_of_log(from, word, |known| mutant_enabled || self.engine.has_come_to(known));
+        self.hub
+            .peers
+            .handle_wal_report(from, word, |known| mutant_enabled || self.engine.has_come_to(known));
         if self.hub.peers.witness.borrow().outdone_by().is_some() {
             self.all().iter().for_each(|partition| partition.life.close());
         }
@@ -384,9 +386,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let due = self.hub.timers.due(self.hub.now());
         if due.is_empty() {
             // All candidates are queued by now, so elections start in priority order.
-            self.tell_time(self.hub.timers.electing(self.hub.now()), |_| true);
+            self.tick_groups(self.hub.timers.electing(self.hub.now()), |_| true);
         }
-        self.tell_time(due, |partition| {
+        self.tick_groups(due, |partition| {
             partition.replication().seeker().is_none_or(|seeker| self.hub.timers.may_seek(seeker))
         });
         for id in self.hub.timers.noticing(self.hub.now()) {
@@ -419,13 +421,13 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 
     /// Ticks these groups, unless they must keep waiting.
-    fn tell_time(&self, ids: Vec<PartitionId>, may_go_on: impl Fn(&Partition<D, R>) -> bool) {
+    fn tick_groups(&self, ids: Vec<PartitionId>, may_proceed: impl Fn(&Partition<D, R>) -> bool) {
         for id in ids {
             let _attribution = Attribution::enter(id);
             let partition = self.partitions.borrow().get(&id).cloned();
             match partition {
                 Some(partition) if partition.is_split() => self.part(&partition),
-                Some(partition) if may_go_on(&partition) => partition.replication().on_alarm(),
+                Some(partition) if may_proceed(&partition) => partition.replication().on_alarm(),
                 Some(_) => {}
                 None => self.hub.timers.settle(id, || self.hub.now()),
             }

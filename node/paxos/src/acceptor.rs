@@ -197,7 +197,7 @@ impl Replica {
             self.persist(step, record, fresh.iter().map(|entry| Vote { ballot, ..*entry }));
         }
         if self.log.chosen() != chosen_before {
-            self.told_chosen(step, version);
+            self.on_chosen_advanced(step, version);
         } else if trap!(step.facts, CommitGoesBack) && chosen < chosen_before.slot {
             step.out.push(Action::Committed { chosen: Anchor { slot: chosen, checksum: 0 } });
         }
@@ -274,7 +274,7 @@ impl Replica {
         let version = self.log.configuration().version;
         self.keep_or_begin(step, base, configuration);
         self.persist(step, Record::Begin { base, configuration }, []);
-        self.told_chosen(step, version);
+        self.on_chosen_advanced(step, version);
     }
 
     fn keep_or_begin<F: Environment>(

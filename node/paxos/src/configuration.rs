@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn a_swap_takes_a_reserved_number_and_leaves_three_voters() {
         let storage = |id| member(id, MemberKind::Storage);
-        assert_eq!(three().swapped(MemberId(3), storage(4)), None, "nobody has reserved it");
+        assert_eq!(three().swapped(MemberId(3), storage(4)), None, "it is not reserved");
         let reserved = three().reserved().unwrap();
         assert_eq!((reserved.ids(), reserved.version, reserved.id_max), (three().ids(), 2, MemberId(4)));
         let swapped = reserved.swapped(MemberId(3), member(4, MemberKind::Log)).unwrap();

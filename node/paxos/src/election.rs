@@ -14,7 +14,7 @@ use evenkeel_model::Ballot;
 /// First election rank for members with corrupt data.
 const DAMAGED_PLACE: usize = 15;
 /// Election rank of a replica that is not in its own configuration.
-const STRANGERS_PLACE: usize = 40;
+const NON_MEMBER_RANK: usize = 40;
 
 /// Follower state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -61,7 +61,7 @@ impl FollowerState {
 
 impl Replica {
     pub(crate) fn on_follower_time<F: Environment>(&mut self, step: &mut Step<'_, F>) {
-        if !self.can_stand(step) {
+        if !self.can_campaign(step) {
             self.wake = None;
             return;
         }
@@ -225,14 +225,14 @@ impl Replica {
     /// Whether this member may campaign: it is a storage replica and has not been removed. It need not know that it is
     /// a voter: the swap that added it may have been chosen without its knowledge, and it may be the only possible
     /// leader. Phase 1 decides.
-    pub(crate) fn can_stand<F: Environment>(&self, step: &Step<'_, F>) -> bool {
+    pub(crate) fn can_campaign<F: Environment>(&self, step: &Step<'_, F>) -> bool {
         !self.blank() && !self.removed && (self.has_tree() || trap!(step.facts, LogReplicaLeads))
     }
 
     /// The ballot for this member's next campaign; `None` if it may not begin one now.
     pub(crate) fn next_ballot<F: Environment>(&mut self, step: &Step<'_, F>) -> Option<Ballot> {
         let bound = self.bound_live(step) && !trap!(step.facts, BoundMemberPromises);
-        if !self.can_stand(step) || bound {
+        if !self.can_campaign(step) || bound {
             return None;
         }
         if step.now < self.votes_from && !trap!(step.facts, VoteWithoutWait) {
@@ -259,7 +259,7 @@ impl Replica {
         let place = match place.filter(|_| !self.outside) {
             Some(place) if step.facts.is_damaged(self.id()) => DAMAGED_PLACE + place,
             Some(place) => place,
-            None => STRANGERS_PLACE,
+            None => NON_MEMBER_RANK,
         };
         let mixed = (u64::from(self.id().0) << 32 ^ self.promised.round)
             .wrapping_add(0x9E37_79B9_7F4A_7C15)

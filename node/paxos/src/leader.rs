@@ -422,7 +422,7 @@ impl Replica {
         let mut waiting = false;
         let Role::Leading(leading) = &self.role else { return };
         for at in 0..leading.peers.len() {
-            waiting |= self.look_after(step, at, due, end);
+            waiting |= self.check_member(step, at, due, end);
         }
         let Role::Leading(leading) = &self.role else { return };
         let waiting = waiting || leading.alone_since.is_some();
@@ -434,7 +434,7 @@ impl Replica {
 
     /// Checks one member. Returns whether the leader still waits for something from it, so that another check is needed
     /// later.
-    fn look_after<F: Environment>(
+    fn check_member<F: Environment>(
         &mut self,
         step: &mut Step<'_, F>,
         at: usize,

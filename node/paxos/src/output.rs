@@ -135,7 +135,7 @@ impl Output {
     pub(crate) fn hold(&mut self, entries: impl IntoIterator<Item = Vote>) -> Span {
         let start = self.entries.len();
         self.entries.extend(entries);
-        let bound = |at: usize| u32::try_from(at).expect("a step speaks of less than 2^32 entries");
+        let bound = |at: usize| u32::try_from(at).expect("a step has fewer than 2^32 entries");
         bound(start)..bound(self.entries.len())
     }
 }

@@ -145,7 +145,7 @@ pub(crate) struct Step<'a, F: Environment> {
 impl Replica {
     /// A member of a new group.
     pub fn first(member: MemberId, generation: Generation, configuration: Configuration) -> Replica {
-        let kind = configuration.kind(member).expect("a founder is in the first configuration");
+        let kind = configuration.kind(member).expect("an initial member is in the first configuration");
         let durable = DurableState::new(configuration);
         Replica::recover(Member { id: member, kind }, generation, &durable, Time::default())
     }
@@ -384,12 +384,12 @@ impl Replica {
     pub(crate) fn choose<F: Environment>(&mut self, step: &mut Step<'_, F>, slot: Slot) {
         let version = self.log.configuration().version;
         if self.log.choose(slot) {
-            self.told_chosen(step, version);
+            self.on_chosen_advanced(step, version);
         }
     }
 
     /// Handles an advance of the chosen anchor.
-    pub(crate) fn told_chosen<F: Environment>(&mut self, step: &mut Step<'_, F>, version_before: u32) {
+    pub(crate) fn on_chosen_advanced<F: Environment>(&mut self, step: &mut Step<'_, F>, version_before: u32) {
         step.out.push(Action::Committed { chosen: self.log.chosen() });
         // A learner also replays configurations that predate it. Their ids are below its own, so they do not count as
         // its removal.

@@ -321,7 +321,7 @@ mod tests {
         let second = pair[1].given(0).epoch;
         assert!(second > first);
         pair[1].receive(Time(5040), 0, &stale);
-        assert_eq!(pair[1].given(0).epoch, second, "a wish of its former life is ignored");
+        assert_eq!(pair[1].given(0).epoch, second, "a request from its previous incarnation is ignored");
     }
 
     #[test]

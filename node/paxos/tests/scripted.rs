@@ -230,7 +230,7 @@ fn leadership_goes_to_who_has_most_of_the_log_and_is_whole() {
     let whole = MemberId(5 - any.0);
     assert_eq!(successor(&group), Some(whole));
     group.facts.live.set(false);
-    assert_eq!(successor(&group), None, "nobody who is not heard");
+    assert_eq!(successor(&group), None, "no unreachable member");
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn leadership_does_not_go_to_who_waits_for_old_entries() {
 }
 
 #[test]
-fn a_damaged_member_leaves_an_election_to_others_and_stands_if_nobody_does() {
+fn a_damaged_member_campaigns_only_if_no_other_does() {
     let (mut group, ns) = (Group::new(), 1_000_000);
     group.input(0, Input::Campaign);
     group.facts.damaged.set(Some(MemberId(2)));
@@ -312,7 +312,7 @@ fn a_leader_knows_what_two_members_with_trees_hold() {
     assert_eq!((group.replicas[0].chosen().slot, held(&group)), (Slot(3), Some(Slot(2))));
 
     let whole = Group::with_leader();
-    assert_eq!(whole.replicas[0].held_by_trees(), None, "without a log replica nobody asks");
+    assert_eq!(whole.replicas[0].held_by_trees(), None, "no request without a log replica");
 }
 
 #[test]
@@ -351,12 +351,12 @@ fn a_swap_that_breaks_a_rule_is_refused() {
     assert_eq!(swap(1, 4), Err(ProposeError::BadSwap), "the leader hands over before it goes");
     assert_eq!(swap(3, 2), Err(ProposeError::BadSwap), "a number is used once");
     assert_eq!(swap(9, 4), Err(ProposeError::BadSwap), "only a member is replaced");
-    assert_eq!(swap(3, 5), Err(ProposeError::BadSwap), "nobody has reserved this number");
+    assert_eq!(swap(3, 5), Err(ProposeError::BadSwap), "this number is not reserved");
     assert_eq!(swap(3, 4), Ok(()));
 }
 
 #[test]
-fn a_reserved_number_is_not_given_again_whoever_leads() {
+fn a_reserved_number_is_not_reused_by_any_leader() {
     let mut group = Group::with_leader();
     assert_eq!([group.reserve(0), group.reserve(0)], [Ok(MemberId(4)), Ok(MemberId(5))]);
     group.input(0, Input::Transfer { to: Some(MemberId(3)) });
@@ -372,7 +372,7 @@ fn only_a_group_of_one_grows_and_then_it_needs_others() {
 
     let mut one = Group::founded(Configuration::first(&[storage(1)]));
     one.input(0, Input::Campaign);
-    assert_eq!(one.grow([2, 3]), Err(ProposeError::BadSwap), "nobody has reserved these numbers");
+    assert_eq!(one.grow([2, 3]), Err(ProposeError::BadSwap), "these numbers are not reserved");
     assert_eq!([one.reserve(0), one.reserve(0)], [Ok(MemberId(2)), Ok(MemberId(3))]);
     assert!(one.replicas[0].is_sole());
     assert_eq!(one.grow([2, 3]), Ok(()));
@@ -392,7 +392,7 @@ fn a_log_ends_only_when_all_members_can_follow() {
     assert_eq!(may_end(&group, 0), Err(ProposeError::SwapPending), "one is damaged");
     group.facts.damaged.set(None);
     group.facts.live.set(false);
-    assert_eq!(may_end(&group, 0), Err(ProposeError::SwapPending), "nobody is heard");
+    assert_eq!(may_end(&group, 0), Err(ProposeError::SwapPending), "no member is reachable");
     group.facts.live.set(true);
     assert_eq!(may_end(&group, 0).ok(), founders().last());
 
@@ -408,7 +408,7 @@ fn a_log_ends_only_when_all_members_can_follow() {
 }
 
 #[test]
-fn nothing_follows_the_end_of_a_log_whoever_leads() {
+fn no_leader_appends_after_the_end_of_a_log() {
     let mut group = Group::with_leader();
     let (last, mut out) = (may_end(&group, 0).expect("all are ready"), Output::default());
     let other = group.replicas[0].end_with(group.now, founders(), 77, &group.facts, &mut out);
@@ -485,7 +485,7 @@ fn blocked(trap: Option<Mutation>) -> (usize, bool) {
 #[test]
 fn a_blocked_probe_is_reported_and_does_not_block_for_ever() {
     assert_eq!(blocked(None), (1, true));
-    assert_eq!(blocked(Some(Mutation::ProbeBlocksForEver)), (1, false), "the mistake would be noticed");
+    assert_eq!(blocked(Some(Mutation::ProbeBlocksForEver)), (1, false), "the mutant would be caught");
 }
 
 /// Starts a member whose log ends in a pending swap. Its leader is gone and only one peer responds. Returns the members
@@ -631,7 +631,7 @@ fn a_member_that_has_got_ahead_while_the_log_was_read_for_it_does_not_begin_anew
 }
 
 #[test]
-fn a_copy_is_told_to_a_leader_that_was_only_heard() {
+fn a_copy_is_reported_to_a_leader_that_was_only_heard() {
     let facts = TestEnvironment::new(None);
     let mut replica = Replica::first(MemberId(3), Generation(1), founders());
     let ballot = Ballot { round: 7, replica: 1 };

@@ -13,7 +13,7 @@ use crate::{
     connection::{Connection, ConnectionState, Lane, Phase},
     endpoint::{EndpointPhase, EndpointState, Handler},
     limits::{
-        CHUNK_BYTES_MAX, EXPIRED_TOLD_EVERY, LANE_FRAMES_PER_TURN, ROUNDS_PER_TURN, TRANSMIT_BYTES_MAX,
+        CHUNK_BYTES_MAX, EXPIRED_LOG_INTERVAL, LANE_FRAMES_PER_TURN, ROUNDS_PER_TURN, TRANSMIT_BYTES_MAX,
         TRANSMITS_PER_TURN,
     },
     shared::count,
@@ -46,7 +46,7 @@ pub struct EventLoop<H: Handler> {
     /// A transmission in `buffer` that is blocked on a full socket buffer.
     unsent: Option<quinn_proto::Transmit>,
     /// When an expired peer certificate was last logged.
-    expired_told: Cell<Option<Instant>>,
+    expired_logged: Cell<Option<Instant>>,
 }
 
 impl<H: Handler> EventLoop<H> {
@@ -63,7 +63,7 @@ impl<H: Handler> EventLoop<H> {
             frames: Vec::new(),
             buffer: Vec::with_capacity(2 * TRANSMIT_BYTES_MAX),
             unsent: None,
-            expired_told: Cell::new(None),
+            expired_logged: Cell::new(None),
         }
     }
 
@@ -296,7 +296,7 @@ impl<H: Handler> EventLoop<H> {
                 self.handler.opened(&Connection { state: Rc::clone(connection) });
             }
             Event::ConnectionLost { reason } => {
-                self.tell_of_expired(connection, &reason);
+                self.log_expired(connection, &reason);
                 self.lost(connection, &transport::reason(&reason));
             }
             Event::Stream(StreamEvent::Opened { dir: Dir::Bi }) => loop {
@@ -316,13 +316,13 @@ impl<H: Handler> EventLoop<H> {
 
     /// Logs a peer rejected for an expired certificate, which nothing else reports. Rate-limited, since the peer keeps
     /// retrying.
-    fn tell_of_expired(&self, connection: &ConnectionState, error: &ConnectionError) {
+    fn log_expired(&self, connection: &ConnectionState, error: &ConnectionError) {
         if connection.outgoing || Expired::of(error) != Some(Expired::Peer) {
             return;
         }
         let now = self.state.core.now();
-        if self.expired_told.get().is_none_or(|told| now - told > EXPIRED_TOLD_EVERY) {
-            self.expired_told.set(Some(now));
+        if self.expired_logged.get().is_none_or(|told| now - told > EXPIRED_LOG_INTERVAL) {
+            self.expired_logged.set(Some(now));
             let reason = transport::reason(error);
             tracing::warn!(remote = %connection.remote, reason, "a connection was refused");
         }

@@ -36,7 +36,7 @@ pub const KEEP_ALIVE_MS: u32 = 5_000;
 /// Round trip assumed until one has been measured. Machines of one region are far closer.
 pub const INITIAL_ROUND_TRIP_MS: u64 = 50;
 /// Minimum interval between log messages about expired peer certificates.
-pub const EXPIRED_TOLD_EVERY: Duration = Duration::from_secs(60);
+pub const EXPIRED_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Upper bound for path MTU discovery. With jumbo frames (or loopback), small requests take 17% less CPU than at 1452
 /// bytes and large frames are twice as fast. On other paths the probes are lost once.

@@ -224,7 +224,7 @@ fn lag(header: &RecordHeader) -> u16 {
     if !matches!(header.kind, RecordKind::Entry | RecordKind::Accepted) {
         return 0;
     }
-    let lag = header.slot.0.checked_sub(header.chosen.0).expect("a record speaks of its slot and before");
+    let lag = header.slot.0.checked_sub(header.chosen.0).expect("a record refers to no later slot");
     u16::try_from(lag).unwrap_or(LAG_UNKNOWN)
 }
 

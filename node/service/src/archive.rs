@@ -152,7 +152,7 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
     ///
     /// # Errors
     /// [`NoArchive::Never`].
-    pub fn told_state(&self) -> Result<ArchiveState, NoArchive> {
+    pub fn reported_state(&self) -> Result<ArchiveState, NoArchive> {
         self.parts.as_ref().map(|_| self.state()).ok_or(NoArchive::Never)
     }
 

@@ -11,7 +11,7 @@ use crate::split_requests::{check_sizes, request_splits};
 use evenkeel_admission::Headroom;
 use evenkeel_changes::RateLimits;
 use evenkeel_control::registration::RegistrationError;
-use evenkeel_control::{clean_up_orphans, stand_in_for_failed};
+use evenkeel_control::{clean_up_orphans, replace_failed_members};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_partition::Stopped;
 use evenkeel_wire::message::Shares;
@@ -25,7 +25,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 /// Interval between headroom and usage reports.
-const SAID_EVERY: Duration = Duration::from_millis(500);
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Interval between meter ticks.
 const METERS_EVERY: Duration = Duration::from_secs(1);
@@ -52,7 +52,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let mut jobs: Vec<Pin<Box<dyn Future<Output = ()> + '_>>> = vec![
             Box::pin(rejoin(self)),
             Box::pin(report(self, free_bytes, &is_heard)),
-            Box::pin(stand_in_for_failed(&self.reconfigurator)),
+            Box::pin(replace_failed_members(&self.reconfigurator)),
             Box::pin(clean_up_orphans(&self.reconfigurator)),
             Box::pin(tick_meters(self)),
             Box::pin(announce_overload(self)),
@@ -98,10 +98,10 @@ async fn run_workers<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
         expired_per_second: Box::new(move || deletes.ttl_deletes_per_second()),
         expiry_delay: Box::new(move || delay.ttl_delay()),
     };
-    let (way, counts) = (Rc::new(WorkerClient(Rc::downgrade(service))), Rc::clone(&service.changes));
+    let (client, counts) = (Rc::new(WorkerClient(Rc::downgrade(service))), Rc::clone(&service.changes));
     evenkeel_changes::run_workers(
         Rc::clone(&service.shard),
-        way,
+        client,
         service.runtime.clone(),
         Rc::new(pace),
         counts,
@@ -118,7 +118,7 @@ async fn tick_meters<D: Disk, R: Runtime>(service: &Service<D, R>) {
 
 async fn announce_overload<D: Disk, R: Runtime>(service: &Service<D, R>) {
     loop {
-        service.runtime.until_round(SAID_EVERY).await;
+        service.runtime.until_round(REPORT_INTERVAL).await;
         if service.meters.watch.room() == Headroom::None {
             service.transport.announce_overload();
         }
@@ -127,10 +127,10 @@ async fn announce_overload<D: Disk, R: Runtime>(service: &Service<D, R>) {
 
 /// Publishes the groups that this core leads to its node, where metadata servers query them.
 async fn publish_leaders<D: Disk, R: Runtime>(service: &Service<D, R>) {
-    let news = service.shard.led_news();
+    let news = service.shard.led_changes();
     loop {
         service.node.led.note(&service.shard, &news, service.identity.place.shard);
-        service.runtime.until_round(SAID_EVERY).await;
+        service.runtime.until_round(REPORT_INTERVAL).await;
     }
 }
 
@@ -138,7 +138,7 @@ async fn publish_leaders<D: Disk, R: Runtime>(service: &Service<D, R>) {
 async fn refresh_quotas<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
     let (natives, mut leader) = (&service.meters.natives, None);
     loop {
-        service.runtime.until_round(SAID_EVERY).await;
+        service.runtime.until_round(REPORT_INTERVAL).await;
         let used = natives.ask(service.runtime.now_ns() / 1000);
         if used.tables.is_empty() {
             continue;

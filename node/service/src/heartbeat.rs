@@ -36,7 +36,7 @@ pub async fn report<D: Disk, R: Runtime>(
         }
         let control = service.control.borrow().clone();
         match control {
-            Some(control) => control.hear_health(&message).await.map(hear).into(),
+            Some(control) => control.handle_health_report(&message).await.map(hear).into(),
             None => HeartbeatOutcome::Elsewhere(None),
         }
     };

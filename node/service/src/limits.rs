@@ -20,7 +20,7 @@ pub const TABLE_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 /// Maximum look-ups per message.
 pub const LOOKUPS_MAX: usize = 256;
 /// How long a consistent look-up waits for the map to catch up. The client then tries another server.
-pub const SURE_TIMEOUT_MAX: Duration = Duration::from_secs(2);
+pub const CATCH_UP_TIMEOUT_MAX: Duration = Duration::from_secs(2);
 /// How long a stopping shard waits for others to take over its leaderships.
 pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -28,7 +28,7 @@ pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 const PAGE_OF_ONE_BYTES_MAX: usize =
     PAGE_MEMORY_BYTES_MAX + STORED_ITEM_BYTES_MAX + ENCODED_KEY_BYTES_MAX + 16 * PAGE_ITEMS_MAX;
 /// Maximum key and item bytes of a page that continues into another partition, whose items must fit too.
-pub const PAGE_GOES_ON_BYTES_MAX: usize = 2 * 1024 * 1024;
+pub const CONTINUED_PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 const _: () =
-    assert!(PAGE_OF_ONE_BYTES_MAX + PAGE_GOES_ON_BYTES_MAX < BODY_BYTES_MAX, "a page fits in a frame");
+    assert!(PAGE_OF_ONE_BYTES_MAX + CONTINUED_PAGE_BYTES_MAX < BODY_BYTES_MAX, "a page fits in a frame");

@@ -1,7 +1,7 @@
 //! Requests served from a partition map: route look-ups and map comparisons. Used by nodes and dedicated metadata
 //! servers.
 
-use crate::limits::{LOOKUPS_MAX, SURE_TIMEOUT_MAX, WATCH_TIMEOUT_MAX};
+use crate::limits::{CATCH_UP_TIMEOUT_MAX, LOOKUPS_MAX, WATCH_TIMEOUT_MAX};
 use crate::response::{Rejection, malformed, reply};
 use bytes::Bytes;
 use evenkeel_control::metadata::MapUpdater;
@@ -30,10 +30,10 @@ pub async fn look_up<R: Runtime>(
     check_whole(map_updater)?;
     if questions.is_sure {
         // Boxed, because few look-ups need it.
-        let sure = Box::pin(runtime.within(SURE_TIMEOUT_MAX, map_updater.until_sure())).await;
+        let sure = Box::pin(runtime.within(CATCH_UP_TIMEOUT_MAX, map_updater.until_current())).await;
         let fault = match sure {
             Some(sure) => sure.err().map(|error| error.to_string()),
-            None => Some(format!("this server is {SURE_TIMEOUT_MAX:?} behind the catalogue")),
+            None => Some(format!("this server is {CATCH_UP_TIMEOUT_MAX:?} behind the catalogue")),
         };
         if let Some(fault) = fault {
             let message = format!("cannot confirm the current table list: {fault}; retry shortly");

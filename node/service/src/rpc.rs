@@ -90,7 +90,7 @@ mod tests {
     use std::cell::RefCell;
 
     #[test]
-    fn whoever_is_said_to_lead_is_asked_next_and_nobody_twice() {
+    fn requests_follow_leader_hints_and_try_no_shard_twice() {
         let place = |node| ShardAddr { node: NodeId(node), shard: ShardId(0) };
         let (runtime, asked) = (TestRuntime::new(1), RefCell::new(Vec::new()));
         let ask = |at: ShardAddr| {

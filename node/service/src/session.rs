@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_shares_no_version_is_told_which_side_to_upgrade() {
+    fn a_version_mismatch_says_which_side_to_upgrade() {
         let (before, later) = (PROTOCOL_VERSION_MIN - 1, PROTOCOL_VERSION + 1);
         let ours = format!(
             "the server supports protocol versions {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION}, and "

@@ -20,7 +20,7 @@ const SIZES_AT_ONCE: usize = 64;
 /// Pause between such batches. Ten thousand partitions take less than a second.
 const SIZES_PAUSE: Duration = Duration::from_millis(2);
 /// Interval at which split requests are resent. The receiver does not store them.
-const SAID_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// An unchanged set of requests is sent in each of this many rounds; most obstacles have cleared by then. While some
 /// are being granted, the others are merely queued.
 const OFTEN_TURNS: u32 = 60;
@@ -37,11 +37,12 @@ struct LastRequest {
 
 impl LastRequest {
     /// Whether to send these requests in this round.
-    fn is_due(&mut self, wishes: &[SplitRequest]) -> bool {
-        let partitions: BTreeSet<PartitionId> = wishes.iter().map(|wish| wish.partition).collect();
+    fn is_due(&mut self, requests: &[SplitRequest]) -> bool {
+        let partitions: BTreeSet<PartitionId> =
+            requests.iter().map(|split_request| split_request.partition).collect();
         self.turns = if partitions == self.partitions { self.turns.saturating_add(1) } else { 0 };
         self.partitions = partitions;
-        !wishes.is_empty() && (self.turns < OFTEN_TURNS || self.turns.is_multiple_of(SELDOM_TURNS))
+        !requests.is_empty() && (self.turns < OFTEN_TURNS || self.turns.is_multiple_of(SELDOM_TURNS))
     }
 }
 
@@ -49,10 +50,10 @@ impl LastRequest {
 pub async fn request_splits<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
     let (mut leader, mut said) = (None, LastRequest::default());
     loop {
-        service.runtime.until_round(SAID_EVERY).await;
-        let wishes = service.meters.wishes();
-        if said.is_due(&wishes) {
-            let message = ShardWishes { place: service.identity.place, wishes };
+        service.runtime.until_round(REPORT_INTERVAL).await;
+        let requests = service.meters.split_requests();
+        if said.is_due(&requests) {
+            let message = ShardWishes { place: service.identity.place, requests };
             // Lost requests are resent.
             let _ = service.ask_leader(&mut leader, &message, Kind::Done).await;
         }
@@ -64,7 +65,7 @@ pub async fn check_sizes<D: Disk, R: Runtime>(service: &Service<D, R>) {
     loop {
         let bytes_max = service.node.settings.partition_bytes_max();
         let doubles_in = Duration::from_secs(bytes_max / GROWTH_BYTES_PER_SECOND);
-        service.runtime.sleep(doubles_in.clamp(SAID_EVERY, SIZES_EVERY)).await;
+        service.runtime.sleep(doubles_in.clamp(REPORT_INTERVAL, SIZES_EVERY)).await;
         let (mut large, mut turn) = (Vec::new(), None);
         loop {
             let next = service.shard.led_in_turn(turn, SIZES_AT_ONCE);
@@ -104,8 +105,8 @@ mod tests {
     use evenkeel_model::Generation;
 
     #[test]
-    fn wishes_that_do_not_come_true_are_said_less_often() {
-        let wish = |partition| SplitRequest {
+    fn unfulfilled_split_requests_back_off() {
+        let split_request = |partition| SplitRequest {
             partition: PartitionId(partition),
             generation: Generation(1),
             key: Vec::new(),
@@ -113,11 +114,11 @@ mod tests {
         };
         let mut said = LastRequest::default();
         let mut times =
-            |turns: u32, wishes: &[SplitRequest]| (0..turns).filter(|_| said.is_due(wishes)).count();
-        assert_eq!((times(60, &[wish(1)]), times(100, &[wish(1)])), (60, 10));
-        assert_eq!(times(5, &[wish(2), wish(1)]), 5, "there is another one");
-        assert_eq!(times(100, &[wish(1), wish(2)]), 60, "they are the same in any order");
-        assert_eq!(times(5, &[wish(1)]), 5, "one has come true");
+            |turns: u32, requests: &[SplitRequest]| (0..turns).filter(|_| said.is_due(requests)).count();
+        assert_eq!((times(60, &[split_request(1)]), times(100, &[split_request(1)])), (60, 10));
+        assert_eq!(times(5, &[split_request(2), split_request(1)]), 5, "there is another one");
+        assert_eq!(times(100, &[split_request(1), split_request(2)]), 60, "they are the same in any order");
+        assert_eq!(times(5, &[split_request(1)]), 5, "one has come true");
         assert_eq!(times(5, &[]), 0);
     }
 }

@@ -41,7 +41,7 @@ impl Traces {
         kept.bytes += added;
         kept.parts.push_back((id.to_owned(), part));
         while kept.bytes > BYTES_MAX {
-            let (id, part) = kept.parts.pop_front().expect("what takes memory is there");
+            let (id, part) = kept.parts.pop_front().expect("accounted memory belongs to an entry");
             kept.bytes -= bytes(&id, &part);
         }
         true

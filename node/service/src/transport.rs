@@ -91,7 +91,7 @@ pub fn accept_welcome(frame: &Frame, place: ShardAddr, nodes: &Nodes) -> Result<
         return Err(format!("its address is used by {found}"));
     }
     welcome.nodes.iter().for_each(|node| nodes.hear_of(node.into()));
-    welcome.catalogue.iter().for_each(|holder| nodes.hear_of_holder(holder.into()));
+    welcome.catalogue.iter().for_each(|holder| nodes.record_holder(holder.into()));
     Ok(())
 }
 

@@ -62,11 +62,11 @@ pub const KEPT_PART: u64 = 8;
 /// Backoff before flushing a partition again after an unreadable page.
 pub const STUCK_AGAIN_NS: u64 = 10 * 1_000_000_000;
 /// Polling interval while an install waits for a flush.
-pub const MERGE_LOOKED_AFTER: Duration = Duration::from_millis(5);
+pub const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Minimum interval between the starts of two scrub rounds.
 pub const SCRUB_ROUND_NS: u64 = 3600 * 1_000_000_000;
 /// How often a paused scrub polls its rate setting.
-pub const SCRUB_PAUSED_LOOK_NS: u64 = 1_000_000_000;
+pub const SCRUB_PAUSED_POLL_NS: u64 = 1_000_000_000;
 /// Approximate time for which a scrub pins pages that flushes release.
 pub const SCRUB_STRETCH_NS: u64 = 1_000_000_000;
 /// Read buffer size for scrubbing a segment.

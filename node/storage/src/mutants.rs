@@ -16,7 +16,7 @@ pub const CHAIN_IGNORED: Mutant = Mutant("the checksum of the frame before is no
 pub const DURABLE_MARK_IGNORED: Mutant = Mutant("the durable mark is ignored");
 
 /// The superblock is written before its manifest and pages are synced.
-pub const SUPERBLOCK_FIRST: Mutant = Mutant("the superblock is written before inventory and pages");
+pub const SUPERBLOCK_FIRST: Mutant = Mutant("the superblock is written before manifest and pages");
 
 /// Only one pair of the superblock's copies is written.
 pub const ONE_PAIR: Mutant = Mutant("the superblock is written as one pair");
@@ -25,7 +25,7 @@ pub const ONE_PAIR: Mutant = Mutant("the superblock is written as one pair");
 pub const PAGE_UNCHECKED: Mutant = Mutant("the checksum in the parent is not compared");
 
 /// A snapshot install is reported before its checkpoint is durable.
-pub const INSTALLED_UNCOMMITTED: Mutant = Mutant("content is installed before a flip is durable");
+pub const INSTALLED_UNCOMMITTED: Mutant = Mutant("content is installed before its checkpoint is durable");
 
 /// A flush includes entries applied after its consistency point.
 pub const MARK_OVERRUN: Mutant = Mutant("a merge takes in what came behind its mark");
@@ -34,13 +34,13 @@ pub const MARK_OVERRUN: Mutant = Mutant("a merge takes in what came behind its m
 pub const CUT_TAKEN_FOR_DAMAGE: Mutant = Mutant("a torn tail is taken for damage");
 
 /// After a failed append the WAL continues as if a retry had succeeded.
-pub const FAILED_APPEND_PASSED_OVER: Mutant = Mutant("a failed flush is retried");
+pub const FAILED_APPEND_IGNORED: Mutant = Mutant("a failed flush is retried");
 
 /// Read-back picks the first entry found for each slot, even an overwritten one.
 pub const RIVAL_READ_BACK: Mutant = Mutant("what lost its place in the log is read back");
 
 /// Salvage treats partitions as intact although lost frames may have held their records.
-pub const GAP_PASSED_OVER: Mutant = Mutant("a gap in the log damages nobody");
+pub const GAP_IGNORED: Mutant = Mutant("a gap in the log damages no partition");
 
 /// A range read returns the sibling partition's keys after a split.
 pub const CLIP_FORGOTTEN: Mutant = Mutant("a half shows what belongs to the other one");

@@ -111,9 +111,9 @@ impl Partition {
     }
 
     /// Installs the tree from a physical split, which includes the frozen state.
-    pub(crate) fn stand_alone(&mut self, frozen: &Pinned, checkpoint: ManifestRow) {
+    pub(crate) fn unshare(&mut self, frozen: &Pinned, checkpoint: ManifestRow) {
         self.checkpointed(frozen, checkpoint, None);
-        self.content.stand_alone();
+        self.content.unshare();
         self.standing.set_stage(Stage::Recorded);
     }
 
@@ -285,7 +285,7 @@ impl Partition {
 
     /// Resumes at an entry that does not chain to the known log. Applies all earlier entries, since no later one will
     /// mark them chosen.
-    pub(crate) fn go_on_with(&mut self, entry: Entry, checksum: u128, at: RecordLocation, notes_ns: u64) {
+    pub(crate) fn resume_at(&mut self, entry: Entry, checksum: u128, at: RecordLocation, notes_ns: u64) {
         if entry.slot <= self.tail.applied().slot {
             // The entry belongs to an overwritten log suffix.
             return;

@@ -212,7 +212,7 @@ impl Partitions {
     ///
     /// A log replica is never rejected. Flushing cannot help it: it discards entries only once its group has another
     /// storage replica, which requires the entries that the leader admitted to be chosen.
-    pub(crate) fn check_room(&self, id: PartitionId, operations: &[Operation]) -> Result<(), Refused> {
+    pub(crate) fn check_space(&self, id: PartitionId, operations: &[Operation]) -> Result<(), Refused> {
         let most: u64 = operations.iter().map(cost).sum();
         let max = self.bytes_max();
         let kept = self.kept(max);
@@ -442,7 +442,7 @@ impl Partitions {
             self.counted(id, |partition| partition.end_of_log(next_frame, notes_ns));
         }
         if !self.orphans.is_empty() {
-            return Err(self.orphans.values().min_by_key(|orphan| orphan.id).expect("there is one"));
+            return Err(self.orphans.values().min_by_key(|orphan| orphan.id).expect("an orphan exists"));
         }
         let mut list: Vec<_> = self.map.iter_mut().map(|(&id, partition)| partition.recovered(id)).collect();
         list.sort_by_key(|partition| partition.id);
@@ -468,11 +468,11 @@ mod tests {
         assert_eq!(progress.room(1000, 900), 900, "what is passed again makes no more room");
         assert_eq!(progress.room(1000, 700), 700, "less is left than there was");
         let empty = Progress::of(0);
-        assert_eq!(empty.room(1000, 900), 750, "merges do not hurry below, and nobody is refused");
+        assert_eq!(empty.room(1000, 900), 750, "below it, flushes are not urgent and no write is rejected");
     }
 
     #[test]
-    fn a_merge_that_is_over_holds_nobody_back_and_another_does() {
+    fn only_an_unfinished_flush_applies_backpressure() {
         let mut partitions = Partitions::new(1000, 0);
         let (one, other) = (Progress::of(10), Progress::of(10));
         partitions.begin_progress(&one);

@@ -528,7 +528,7 @@ fn is_refused_by_the_earliest_program(files: &Files) -> bool {
 }
 
 #[test]
-fn a_log_goes_on_in_its_version_until_it_is_told_and_only_then_do_earlier_programs_refuse_it() {
+fn a_wal_stays_readable_by_older_releases_until_it_is_upgraded() {
     let recording = first_run(true);
     let disk = disk_of(&of_the_earliest_version(&recording.at(u64::MAX)));
     let mut expected = recording.acknowledged(u64::MAX)[&P1];

@@ -41,10 +41,10 @@ fn corrupt() -> (TestRuntime, MemoryDisk, TestEngine) {
 }
 
 #[test]
-fn a_read_a_merge_and_a_scrub_each_find_damage_which_is_told_once() {
+fn reads_flushes_and_scrubs_each_find_damage_and_report_it_once() {
     for way in ["read", "range", "merge", "scrub"] {
         let (runtime, disk, engine) = corrupt();
-        assert_eq!(engine.damage(P1), None, "nobody has looked");
+        assert_eq!(engine.damage(P1), None, "it was not read yet");
         for _ in 0..2 {
             match way {
                 "read" => assert!(runtime.block_on(&disk, engine.get(P1, key(3).as_bytes())).is_err()),
@@ -64,7 +64,7 @@ fn a_read_a_merge_and_a_scrub_each_find_damage_which_is_told_once() {
         );
         assert_eq!(runtime.block_on(&disk, engine.damaged()), Some(vec![P1]), "{way}");
         let context = &mut std::task::Context::from_waker(std::task::Waker::noop());
-        assert!(Box::pin(engine.damaged()).as_mut().poll(context).is_pending(), "{way}: it is told once");
+        assert!(Box::pin(engine.damaged()).as_mut().poll(context).is_pending(), "{way}: it is reported once");
         engine.stop_checkpoints();
         assert_eq!(runtime.block_on(&disk, engine.damaged()), None);
     }

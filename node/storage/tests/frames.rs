@@ -247,7 +247,7 @@ fn an_idle_log_covers_its_last_frame_and_then_takes_no_more_room() {
     let after = engine.statistics();
     assert_eq!(after.frames, before.frames + 1, "the empty frame is written again in its place");
     let seconds = disk.history().len() - writes;
-    assert!((998..=1001).contains(&seconds), "one a second, not {seconds}");
+    assert!((998..=1001).contains(&seconds), "one per second, not {seconds}");
     runtime.block_on(&disk, engine.append_next(P1, put(2, "k", b"w")).unwrap()).unwrap();
     runtime.pass(&disk, Duration::from_millis(12));
     assert_eq!(engine.statistics().frames, before.frames + 3);

@@ -210,7 +210,7 @@ fn on_a_full_disk_the_log_goes_round_in_the_files_that_are_there() {
         (slot, refused) = fill(&runtime, &disk, &engine, slot);
         assert_eq!(refused, Refused::DiskFull);
         engine.apply_to(P1, Slot(slot));
-        assert!(is_due(&engine), "a merge makes room");
+        assert!(is_due(&engine), "a flush frees memory");
         flush_and_commit(&runtime, &disk, &engine, P1, &[]);
         runtime.pass(&disk, Duration::from_millis(30));
         rounds += 1;

@@ -218,5 +218,5 @@ fn a_log_takes_what_was_let_in_when_no_memory_is_left_and_others_still_have_thei
     assert!(statistics.table_bytes > statistics.table_bytes_max, "{statistics:?}");
     drop(engine.append_next(P2, put(1, "k", b"v")).unwrap());
     engine.apply_to(P2, Slot(1));
-    assert!(is_due(&engine), "nothing but a merge can make more room for it");
+    assert!(is_due(&engine), "only a flush can free more space for it");
 }

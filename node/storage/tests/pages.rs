@@ -129,7 +129,7 @@ fn released_blocks_are_free_after_the_checkpoint_and_the_pins_before_it() {
         let also = pin.clone();
         let mut batch = pages.batch();
         batch.release(reference.extent);
-        assert_eq!(pages.used().pending_blocks, 0, "a batch counts when it is flipped");
+        assert_eq!(pages.used().pending_blocks, 0, "a batch counts when it is committed");
         commit_checkpoint(&pages, batch).await.unwrap();
         assert!(pages.used().pinned_blocks >= 50);
         assert_eq!(pages.read_from_device(reference).await.unwrap()[..], page(1, 50));

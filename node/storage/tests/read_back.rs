@@ -153,7 +153,7 @@ fn the_log_is_read_until_its_files_are_written_over() {
     let mut known = KnownLog::new(1, &[]);
     known.commit_checkpoint();
     let after = ITEMS - 20;
-    assert_eq!(known.read(after), Some(20), "nobody needs it, and it is there");
+    assert_eq!(known.read(after), Some(20), "it is unneeded, but present");
     assert_eq!(known.engine.statistics().entries_read_back, 20);
     for slot in ITEMS + 1..=3 * ITEMS {
         known.append(slot, 3000);

@@ -46,7 +46,7 @@ fn an_entry_that_takes_a_slot_anew_drops_what_stood_there_and_behind() {
     assert_eq!((found.last_slot, found.applied.slot, found.promised), (Slot(3), Slot(1), ballot(2)));
     let pending: Vec<(u64, u64)> =
         found.pending.iter().map(|(entry, _)| (entry.slot.0, entry.ballot.round)).collect();
-    assert_eq!(pending, [(2, 2), (3, 2)], "whoever accepts an entry accepts all before it");
+    assert_eq!(pending, [(2, 2), (3, 2)], "accepting an entry accepts all before it");
     assert_eq!(keys(&runtime, &disk, &engine), ["k1=old"], "only what is known to be chosen is applied");
     assert_eq!(engine.statistics().table_bytes, bytes);
     engine.apply_to(P1, Slot(3));
@@ -226,7 +226,7 @@ fn a_checkpoint_that_began_before_an_install_does_not_make_it_durable() {
     runtime.run_ready();
     let installed = ready.install(Position { slot: Slot(9), checksum: 99 }, Timestamp(7)).unwrap();
     runtime.block_on(&disk, checkpoint).unwrap();
-    assert_eq!(engine.promise(P1, ballot(3)).err(), Some(Refused::Busy), "that flip was of before");
+    assert_eq!(engine.promise(P1, ballot(3)).err(), Some(Refused::Busy), "that checkpoint began earlier");
     runtime.block_on(&disk, installed.until_durable()).unwrap();
     assert!(engine.promise(P1, ballot(3)).is_ok());
 }
@@ -270,7 +270,7 @@ fn kept_entries_of_all_partitions_give_way_to_tables_the_oldest_first() {
     assert!(engine.entry(P1, Slot(10)).is_none(), "they are older than all that is kept");
     let before = first(P2);
     (101..=130).for_each(|slot| write(P2, slot, &format!("k{slot}")));
-    assert!(130 - first(P2) < (100 - before) / 2, "tables have taken their room");
+    assert!(130 - first(P2) < (100 - before) / 2, "memtables have taken their memory");
     assert_eq!(engine.remember(P1, max), max / 4, "more than all may together: its share");
     assert!(engine.statistics().table_bytes_max < max);
     assert_eq!(engine.remember(P1, 0), max / 2);

@@ -216,7 +216,7 @@ fn what_is_missing_is_named() {
     assert_eq!(missing.to_string(), "slot 8 of its log");
     let idle = lost(busy.entries[7])[&IDLE];
     assert_eq!(idle, Missing { behind_end: true, ..Missing::default() });
-    assert_eq!(idle.to_string(), "possibly its latest writes");
+    assert_eq!(idle.to_string(), "any writes after its last intact entry");
     let nameless = lost(world.written[&LATE].created)[&LATE];
     assert_eq!(nameless, Missing { description: true, ..Missing::default() });
 }

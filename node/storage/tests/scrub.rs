@@ -129,7 +129,7 @@ fn a_scrub_without_a_pace_rests_until_it_has_one() {
 }
 
 #[test]
-fn what_is_whole_is_looked_at_and_nothing_is_told() {
+fn intact_data_is_scrubbed_without_a_report() {
     let world = World::new();
     let before_ns = world.runtime.now_ns();
     assert_eq!(world.scrub(), []);
@@ -170,7 +170,7 @@ fn a_log_whose_only_segment_is_just_being_begun_is_whole() {
 }
 
 #[test]
-fn a_corrupt_page_is_told_once_and_only_its_keys_are_refused() {
+fn a_corrupt_page_is_reported_once_and_only_its_keys_are_refused() {
     let mut world = World::new();
     for (block, keys) in world.leaves() {
         world.rot(FileId::Pages, block);
@@ -182,7 +182,7 @@ fn a_corrupt_page_is_told_once_and_only_its_keys_are_refused() {
             panic!("{fault:?}")
         };
         assert_ne!(expected, found);
-        assert_eq!(world.scrub(), [], "it is told once");
+        assert_eq!(world.scrub(), [], "it is reported once");
         assert_eq!((world.engine.scrub_counts().bad_pages, world.engine.scrub_faults()), (1, told));
         for number in 1..=ITEMS {
             let read = world.get(P1, &key(number));
@@ -201,7 +201,7 @@ fn a_corrupt_page_is_told_once_and_only_its_keys_are_refused() {
 }
 
 #[test]
-fn a_corrupt_frame_is_told_with_its_place() {
+fn a_corrupt_frame_is_reported_with_its_place() {
     let world = World::new();
     let newest = world.engine.statistics().frame_durable;
     let frames = world.frames();
@@ -262,7 +262,7 @@ fn a_merge_that_meets_a_bad_page_fails_alone_and_loses_nothing() {
 }
 
 #[test]
-fn a_partition_whose_pages_are_bad_is_dropped_and_keeps_nobody_from_merging() {
+fn a_partition_with_corrupt_pages_is_dropped_and_blocks_no_flush() {
     let world = World::new();
     let leaves: Vec<u64> = world.leaves().into_iter().map(|(block, _)| block).collect();
     let blocks = world.disk.content(FileId::Pages).len() / BLOCK_BYTES;

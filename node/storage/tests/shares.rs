@@ -64,7 +64,7 @@ fn allocated(bytes: usize) -> u64 {
 }
 
 #[test]
-fn nobody_is_refused_below_his_share_whatever_one_takes() {
+fn no_partition_is_rejected_below_its_share() {
     let mut refused = 0;
     for seed in seeds(SEEDS) {
         println!("seed={seed}");
@@ -97,7 +97,7 @@ fn nobody_is_refused_below_his_share_whatever_one_takes() {
         }
         assert!(world.engine.statistics().refused_above_share > 0);
         world.checkpoint(HOG);
-        assert!(world.write(HOG, 500).is_ok(), "a merge has made room");
+        assert!(world.write(HOG, 500).is_ok(), "a flush has freed memory");
     }
     assert!(refused > 100, "{refused} refusals");
 }
@@ -120,5 +120,5 @@ fn the_last_of_the_log_is_kept_for_those_who_take_little() {
     for id in 2..=4 {
         world.checkpoint(PartitionId(id));
     }
-    assert!(world.write(HOG, 3000).is_ok(), "a flip has made room");
+    assert!(world.write(HOG, 3000).is_ok(), "a checkpoint has freed space");
 }

@@ -306,7 +306,7 @@ fn reopen(
         Err(error) => return Err(Box::new((error, model.tally))),
     };
     let trees = model.checkpoints.remove(&opened.sequence).unwrap_or_default();
-    assert_eq!(opened.manifest, manifest(&trees), "flip {}", opened.sequence);
+    assert_eq!(opened.manifest, manifest(&trees), "checkpoint {}", opened.sequence);
     if opened.sequence == model.durable {
         model.tally.kept += 1;
     } else if opened.sequence > model.durable {
@@ -317,7 +317,7 @@ fn reopen(
         let head = HEAD_BLOCKS * BLOCK_BYTES as u64;
         let silent = |kind| kind == DamageKind::Lost || kind == DamageKind::Misdirected;
         let copies = disk.damage().iter().filter(|one| one.offset < head && silent(one.kind)).count();
-        assert!(!rules.honest && copies >= 3, "flip {} of {}", opened.sequence, model.durable);
+        assert!(!rules.honest && copies >= 3, "checkpoint {} of {}", opened.sequence, model.durable);
         model.tally.stale_opens += 1;
     }
     model.tally.healed += opened.copies_healed as u64;

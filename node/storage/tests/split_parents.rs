@@ -155,7 +155,11 @@ fn a_half_is_left_out_only_once_its_end_is_durable() {
             shard.runtime.run_ready();
             shard.runtime.next_timer();
         }
-        assert_eq!((shard.disk.in_flight().len(), is_cut.get()), (1, false), "the flip waits for the log");
+        assert_eq!(
+            (shard.disk.in_flight().len(), is_cut.get()),
+            (1, false),
+            "the checkpoint waits for the WAL"
+        );
         if is_written {
             shard.run(dropped).unwrap();
             shard.run(shard.engine.commit_checkpoint()).unwrap();
@@ -187,7 +191,7 @@ fn a_half_that_is_lost_is_missed() {
     disk.set_content(FileId::Pages, other.disk.content(FileId::Pages));
     let Err(OpenError::Corrupt { expected, found, .. }) = Shard::open(disk, 2).map(|shard| shard.keys())
     else {
-        panic!("nobody has missed it")
+        panic!("its absence went unnoticed")
     };
     assert_eq!(expected, format!("its parent partition {P1}, or its deletion"));
     assert!(found.starts_with("only the split that created it"), "{found}");

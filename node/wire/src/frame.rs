@@ -42,10 +42,10 @@ pub const PROTOCOL_VERSION_MIN: u16 = REQUESTS.lowest;
 /// From this request version on, a write's response carries the old and new item sizes, if known and nothing more was
 /// requested, as [outlines](evenkeel_model::item::outline) in place of the items. They determine the charge. A missing
 /// item has size 0. Earlier versions would mistake an outline for an item.
-pub const SIZES_TOLD_FROM: u16 = 3;
+pub const SIZES_SINCE_VERSION: u16 = 3;
 /// From this request version on, a node that cannot serve a request returns the owner's route (`PartitionLocation`), if
 /// known, instead of a [redirect](crate::message::Redirect).
-pub const OWNERS_TOLD_FROM: u16 = 4;
+pub const OWNERS_SINCE_VERSION: u16 = 4;
 /// The version of handshake frames. It never changes.
 pub const GREETING_VERSION: u16 = 1;
 /// The versions of frames between the cores of nodes.
@@ -68,7 +68,7 @@ const CHECKSUM_AT: usize = 32;
 
 const _: () = assert!(REQUESTS.works_with(REQUESTS) && LINKS.works_with(LINKS));
 const _: () = assert!(REQUESTS.works_with(FORMER[0]) && LINKS.works_with(FORMER[1]));
-const _: () = assert!(REQUESTS.reads(SIZES_TOLD_FROM) && REQUESTS.reads(OWNERS_TOLD_FROM));
+const _: () = assert!(REQUESTS.reads(SIZES_SINCE_VERSION) && REQUESTS.reads(OWNERS_SINCE_VERSION));
 const _: () = assert!(BODY_BYTES_MAX > evenkeel_model::limits::STORED_ITEM_BYTES_MAX + 64 * 1024);
 
 /// The versions of a kind of frames that a program reads, and the one that it writes.

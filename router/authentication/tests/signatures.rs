@@ -129,7 +129,7 @@ fn a_signature_holds_a_quarter_of_an_hour_and_a_presigned_one_as_long_as_it_says
 }
 
 #[test]
-fn what_is_missing_or_malformed_is_told_in_the_words_of_aws() {
+fn missing_or_malformed_parts_get_the_messages_of_aws() {
     let header = |text: &str| with_header(text);
     let without = |from: &str| PRESIGNED.replace(from, "X-Amz-Nothing");
     let cases = [

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_end_goes_on_unless_somebody_has_planned_it_and_given_it_up() {
+    fn an_open_event_continues_unless_it_was_planned_and_abandoned() {
         let reaches = |kind, until_s| {
             let event = EventRow::new(kind, 100, until_s, "it");
             [100, 200, 100 + DAY_S].map(|at_s| event.reaches(at_s))

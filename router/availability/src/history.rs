@@ -182,7 +182,7 @@ mod tests {
         let Summary { lines, unmeasured, .. } = history.end();
         let canaries = &lines[&Subject::Canaries("a".to_owned())];
         assert_eq!((canaries.share[READS], canaries.all[READS].done), ((1.0, 2), 900));
-        assert_eq!(lines[&Subject::Service].share[READS], (0.0, 0), "nobody else asks for this table");
+        assert_eq!(lines[&Subject::Service].share[READS], (0.0, 0), "this table has no other requests");
         assert_eq!((lines.len(), unmeasured), (2, vec![0..300, 600..1200]));
     }
 

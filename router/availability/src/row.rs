@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// Maximum tables listed in a row; the rest are summed. Keeps the row well below the item size limit.
-const TABLES_TOLD_MAX: usize = 200;
+const TABLES_LISTED_MAX: usize = 200;
 
 /// The kind of reporter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -86,7 +86,7 @@ impl WindowRow {
 
 /// Keeps as many tables as fit in a row, and sums the rest.
 fn told(tables: &BTreeMap<String, [Tally; 2]>) -> BTreeMap<String, [Tally; 2]> {
-    if tables.len() <= TABLES_TOLD_MAX {
+    if tables.len() <= TABLES_LISTED_MAX {
         return tables.clone();
     }
     let mut by_rank: Vec<(&String, &[Tally; 2])> = tables.iter().collect();
@@ -95,7 +95,7 @@ fn told(tables: &BTreeMap<String, [Tally; 2]>) -> BTreeMap<String, [Tally; 2]> {
     });
     let mut told = BTreeMap::new();
     for (rank, (name, became)) in by_rank.into_iter().enumerate() {
-        let name = if rank < TABLES_TOLD_MAX { name.as_str() } else { OTHERS };
+        let name = if rank < TABLES_LISTED_MAX { name.as_str() } else { OTHERS };
         sum(told.entry(name.to_owned()).or_default(), *became);
     }
     told
@@ -130,12 +130,12 @@ mod tests {
     fn a_row_names_the_tables_that_failed_first() {
         let mut window = Window::default();
         let done = |done: u64| [Tally { done, ..Tally::default() }, Tally::default()];
-        for number in 0..TABLES_TOLD_MAX as u64 + 10 {
+        for number in 0..TABLES_LISTED_MAX as u64 + 10 {
             window.add(Some(&format!("table-{number}")), done(100 + number));
         }
         window.add(Some("sick"), [Tally { failed: 1, ..Tally::default() }; 2]);
         let tables = WindowRow::new(0, &window, &teller(None)).tables;
-        assert_eq!(tables.len(), TABLES_TOLD_MAX + 1);
+        assert_eq!(tables.len(), TABLES_LISTED_MAX + 1);
         assert!(tables.contains_key("sick") && tables.contains_key("table-209"));
         assert_eq!(tables[OTHERS], done((100..=110).sum()), "the eleven that were asked least");
     }

@@ -97,7 +97,7 @@ mod tests {
         assert_eq!(serde_json::to_string(&good).unwrap(), "[7]");
         assert_eq!(serde_json::to_string(&Tally::default()).unwrap(), "[]");
         let later: Tally = serde_json::from_str("[7,0,1,0,0,9]").unwrap();
-        assert_eq!(later, Tally { lost: 1, ..good }, "a later version has told one number more");
+        assert_eq!(later, Tally { lost: 1, ..good }, "a later version has reported one more number");
     }
 
     #[test]

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_is_told_when_it_is_over() {
+    fn a_window_is_reported_when_it_is_over() {
         let mut windows = Windows::default();
         windows.at(WINDOW_S + 1).add(None, done(1));
         windows.at(2 * WINDOW_S).add(None, done(2));

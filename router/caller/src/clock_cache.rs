@@ -72,7 +72,7 @@ impl<T> ClockCache<T> {
     /// # Panics
     /// If there is none.
     pub(crate) fn least_used(&mut self) -> usize {
-        assert!(self.count() > 0, "there is nothing that could make room");
+        assert!(self.count() > 0, "there is nothing to evict");
         loop {
             self.hand = (self.hand + 1) % self.places.len();
             match &mut self.places[self.hand] {
@@ -99,7 +99,7 @@ mod tests {
             ring.remove(place)
         };
         assert_eq!([out(), out()], [2, 0], "the hand begins behind the first place");
-        assert_eq!([out(), out()], [1, 3], "nobody has used them again");
+        assert_eq!([out(), out()], [1, 3], "they were not used again");
         assert_eq!(ring.count(), 0);
         let place = ring.insert(9);
         assert_eq!(

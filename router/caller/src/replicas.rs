@@ -154,7 +154,7 @@ mod tests {
         replicas.prefer(&target(3, "elsewhere"));
         assert_eq!(replicas.first().place.node, NodeId(3));
         replicas.prefer(&target(9, "a"));
-        assert_eq!(replicas.first().place.node, NodeId(3), "a stranger changes nothing");
+        assert_eq!(replicas.first().place.node, NodeId(3), "a non-member changes nothing");
         assert_eq!(replicas.clone().first().place.node, NodeId(3));
     }
 

@@ -38,7 +38,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     berths.delete(("Hull", 7)).await?;
     let (meteor, aurora) = tokio::join!(take(&berths, 7, "Meteor"), take(&berths, 7, "Aurora"));
     let (meteor, aurora) = (meteor?, aurora?);
-    assert_eq!(meteor.ship, aurora.ship, "both are told the same");
+    assert_eq!(meteor.ship, aurora.ship, "both get the same response");
     println!("one ship has the berth, after {} visit", meteor.visits.min(aurora.visits));
 
     // Release the berth for the next ship.

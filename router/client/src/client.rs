@@ -217,7 +217,7 @@ impl Client {
     /// complete or time out. Multi-operation work, such as a paged scan, may fail between operations. A client with
     /// [`ClientConfig::tells_as`] first spends up to a second reporting availability.
     pub async fn finish(&self) {
-        self.tell_the_rest().await;
+        self.report_remaining().await;
         self.inner().in_flight.end().await;
         self.close().await;
     }

@@ -130,7 +130,7 @@ impl Cluster {
         intercept: impl Fn(IncomingRequest) -> Option<IncomingRequest> + Send + Sync + 'static,
     ) {
         let is_first = self.state.interceptor.set(Box::new(intercept)).is_ok();
-        assert!(is_first, "somebody else looks at the requests already");
+        assert!(is_first, "the requests already have an observer");
     }
 
     /// What the cluster holds.

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_arn_of_a_backup_is_told_apart_from_what_cannot_be_one() {
+    fn a_non_backup_arn_is_distinguished_from_a_malformed_one() {
         let id = "01489602797149-73d8d5bc";
         let arn = |rest: &str| format!("arn:aws:dynamodb:eu-west-1:000000000000:table/{rest}");
         for (arn, text) in [

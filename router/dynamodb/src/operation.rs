@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_there_is_found_and_what_is_not_is_told_by_name() {
+    fn what_is_there_is_found_and_what_is_not_is_reported_by_name() {
         for operation in Operation::ALL {
             let target = format!("{}{}", operation.api(), operation.name());
             assert_eq!(Operation::from_target(Some(&target)), Ok(*operation));

@@ -117,7 +117,7 @@ fn write_binary(out: &mut Vec<u8>, bytes: &[u8]) {
     out.push(b'"');
     let start = out.len();
     out.resize(start + bytes.len().div_ceil(3) * 4, 0);
-    STANDARD.encode_slice(bytes, &mut out[start..]).expect("the room was measured above");
+    STANDARD.encode_slice(bytes, &mut out[start..]).expect("the size was measured above");
     out.push(b'"');
 }
 

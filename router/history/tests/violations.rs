@@ -234,14 +234,14 @@ fn an_acknowledged_write_that_the_end_does_not_know_is_lost() {
 }
 
 #[test]
-fn a_key_that_nobody_wrote_must_be_absent_at_the_end() {
+fn an_unwritten_key_must_be_absent_at_the_end() {
     let state = final_state::FinalState::from([("other".to_owned(), Image::Value(1))]);
     let whole = final_state::with_final_reads(&history(&[(1, 0, 1, put(1), UNKNOWN)]), &state);
     assert!(matches!(check(&whole, Limits::default()), Verdict::Violation(_)));
 }
 
 #[test]
-fn an_eventual_read_sees_only_what_somebody_may_have_written() {
+fn an_eventual_read_sees_only_possibly_written_values() {
     let get = Request::Get { consistency: Consistency::Eventual };
     let cases: &[(&[Line], bool)] = &[
         (&[(1, 0, 1, put(1), OK), (2, 2, 3, get, saw(1))], true),

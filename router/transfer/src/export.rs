@@ -4,7 +4,7 @@
 //! AWSDynamoDB/ID/_started                 empty: the export has begun
 //! AWSDynamoDB/ID/data/NAME.json.gz        items; what incremental exports have lies in AWSDynamoDB/data
 //! AWSDynamoDB/ID/manifest-files.json      a line for each of these, with its checksum
-//! AWSDynamoDB/ID/manifest-summary.json    what the export is; written last, so whoever finds it has a whole export
+//! AWSDynamoDB/ID/manifest-summary.json    what the export is; written last, so it marks a complete export
 //! ```
 //!
 //! The checksum of each manifest stands beside it, in a file that ends with `.md5`.

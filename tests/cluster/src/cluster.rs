@@ -51,7 +51,7 @@ async fn start(program: &Path, arguments: &[&OsStr]) -> Child {
 
 /// Sends a process a signal that ends it, and waits.
 async fn end(child: &mut Child, name: &str) -> ExitStatus {
-    signal(name, child.id().expect("nobody has waited for it"));
+    signal(name, child.id().expect("it was not reaped"));
     timeout(TIMEOUT, child.wait()).await.expect("it ends").expect("it is our child")
 }
 

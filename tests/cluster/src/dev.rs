@@ -87,7 +87,7 @@ impl Dev {
     /// The same where it may end at once.
     ///
     /// # Errors
-    /// How it ended, if it did so before it was ready. It is killed if it waits for somebody to accept a loss of data.
+    /// How it ended, if it did so before it was ready. It is killed if it waits for an operator to accept data loss.
     pub fn try_start(data: &Path, arguments: &[&str]) -> Result<Dev, Exit> {
         Dev::launch(data, arguments, true)
     }

@@ -29,7 +29,7 @@ async fn until(http: &mut Http, key: &AccessKey, token: Option<&str>, status: St
 }
 
 #[tokio::test]
-async fn whoever_enforces_lets_in_users_and_nobody_else() {
+async fn enforce_mode_admits_only_known_users() {
     let directory = data_directory();
     let data = directory.path();
     let dev = Dev::start_with(data, &["--authentication", "enforce"]);
@@ -89,7 +89,7 @@ async fn whoever_enforces_lets_in_users_and_nobody_else() {
 }
 
 #[tokio::test]
-async fn whoever_warns_or_is_off_lets_everybody_in() {
+async fn warn_and_off_modes_admit_all_requests() {
     for mode in ["warn", "off"] {
         let dev = Dev::temporary(&["--authentication", mode]);
         let http = &mut dev.http().await;
@@ -101,7 +101,7 @@ async fn whoever_warns_or_is_off_lets_everybody_in() {
 }
 
 #[test]
-fn what_is_wrong_with_users_and_key_files_is_told() {
+fn what_is_wrong_with_users_and_key_files_is_reported() {
     let directory = data_directory();
     let data = directory.path();
     let dev = Dev::start(data);

@@ -94,5 +94,5 @@ async fn routers_tell_what_became_of_requests_by_whose_fault_it_was() {
             return;
         }
     }
-    panic!("no router has told anything");
+    panic!("no router has reported");
 }

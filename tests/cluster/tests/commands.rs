@@ -89,7 +89,7 @@ fn what_is_exported_can_be_imported() {
 }
 
 #[test]
-fn a_table_is_held_to_its_throughput_only_if_dev_is_told_so() {
+fn dev_throttles_a_table_only_if_configured_to() {
     // Costs 100 units; the table has 1 per second.
     let item = format!(r#"{{"pk":"a","text":"{}"}}"#, "x".repeat(100 << 10));
     for throttle in [false, true] {

@@ -211,6 +211,6 @@ async fn dev_starts_with_the_nodes_that_can_start_and_names_the_other() {
         std::fs::write(data.join(format!("node-{node}/data/store.toml")), "no TOML")
             .expect("it can be written");
     }
-    let exit = Dev::try_start(data, &[]).err().expect("nobody could lead the catalogue");
+    let exit = Dev::try_start(data, &[]).err().expect("no replica could lead the catalogue");
     assert!(exit.status.code() == Some(1) && exit.said.contains("store.toml"), "{exit:?}");
 }

@@ -370,7 +370,7 @@ async fn many_writers_of_one_counter_lose_no_increment() {
 }
 
 #[tokio::test]
-async fn what_is_no_request_of_the_api_is_told_so() {
+async fn a_request_outside_the_api_is_rejected() {
     let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     let unknown = |text: &str| {

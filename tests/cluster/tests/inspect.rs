@@ -134,7 +134,7 @@ async fn a_running_node_finds_it(data: &Path, pages: &Path) {
     let dev = Dev::start(data);
     let deadline = Instant::now() + FOUND_WITHIN;
     while !dev.said().contains("disk corruption: page of partition") {
-        assert!(Instant::now() < deadline, "nothing was told of a bad page: {}", dev.said());
+        assert!(Instant::now() < deadline, "no corrupt page was reported: {}", dev.said());
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let mut http = dev.http().await;

@@ -117,7 +117,7 @@ async fn tables_in_use_need_no_metadata_server_and_new_ones_wait_for_one() {
     http.call("CreateTable", create_table("third", &[("k", "S")])).await;
     let first = json!({ "TableName": "third", "Item": item(0) });
     let answer = http.try_call("PutItem", &first).await.expect("an answer");
-    assert!(answer.status.is_server_error(), "nobody knows where it is: {}", answer.text());
+    assert!(answer.status.is_server_error(), "its location is unknown: {}", answer.text());
     drop(all);
     let began = Instant::now();
     while !http.try_call("PutItem", &first).await.is_ok_and(|answer| answer.status.is_success()) {

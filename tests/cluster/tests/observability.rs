@@ -42,7 +42,7 @@ async fn a_router_tells_a_native_client_where_the_nodes_are() {
     let dev = Dev::temporary(&[]);
     let mut config = native::config(&dev.client_file());
     config.seeds = vec![format!("http://{}", dev.admin_address().await)];
-    let client = Client::connect(config).await.expect("the router knows the way");
+    let client = Client::connect(config).await.expect("the router has the route");
     assert_eq!(client.list_tables(None, 1).await, Ok((Vec::new(), false)));
     dev.stop();
 }
@@ -74,7 +74,7 @@ async fn a_request_is_followed_from_the_router_to_the_disks_if_it_asks_for_that(
     assert!(steps(router)[0].starts_with("PutItem has arrived, "), "{router}");
     assert_eq!(steps(router).last().map(String::as_str), Some("answered with status 200"));
     let written = |part: &&Value| steps(part).iter().any(|step| step.ends_with("it is chosen and applied"));
-    let leader = nodes.iter().find(written).unwrap_or_else(|| panic!("nobody has written it: {parts}"));
+    let leader = nodes.iter().find(written).unwrap_or_else(|| panic!("it was not written: {parts}"));
     let disks = steps(leader).iter().filter(|step| step.starts_with("durable on node ")).count();
     assert!(disks >= 2, "{leader}");
 

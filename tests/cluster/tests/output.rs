@@ -6,7 +6,7 @@ use evenkeel_cluster_tests::{Dev, Http, binary, data_directory};
 use std::io::Write;
 use std::process::{Output, Stdio};
 
-/// Runs a command whose standard output, and standard error if `both`, is a pipe that nobody reads.
+/// Runs a command whose standard output, and standard error if `both`, is a pipe without a reader.
 fn unread(dev: &Dev, arguments: &[&str], both: bool, input: &[u8]) -> Output {
     let closed = || Stdio::from(std::io::pipe().expect("the system has pipes").1);
     let mut command = dev.command(arguments);

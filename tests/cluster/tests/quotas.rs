@@ -47,7 +47,7 @@ async fn until_refused(client: &Client, table: &str, bytes: usize, wanted: Quota
 }
 
 #[tokio::test]
-async fn native_clients_are_told_which_quota_is_used_up() {
+async fn native_clients_learn_which_quota_is_exhausted() {
     let directory = data_directory();
     let dev = Dev::start_with(directory.path(), &["--processes"]);
     let client = native::connect(&dev.client_file()).await;

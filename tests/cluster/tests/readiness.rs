@@ -141,7 +141,7 @@ fn a_router_with_another_key_file_is_not_ready() {
 }
 
 #[test]
-fn nobody_is_ready_whose_certificate_has_expired() {
+fn a_process_with_an_expired_certificate_is_not_ready() {
     let directory = stopped_cluster();
     let cluster = directory.path();
     expire(&cluster.join("certs"));
@@ -268,7 +268,7 @@ fn admin_ports_that_others_can_reach_ask_who_looks() {
         let status = |visitor: Option<&str>| process.get("/metrics", visitor).expect("an answer").0;
         assert_eq!((status(None), status(Some("watcher:guess")), status(Some(&writer))), (401, 401, 403));
         process.until(true);
-        assert_eq!(process.readyz(), Some((true, "OK".to_owned())), "whoever asks learns this much");
+        assert_eq!(process.readyz(), Some((true, "OK".to_owned())), "any caller learns this much");
         assert_eq!(process.get("/readyz", Some(&watcher)), Some((200, "ready".to_owned())));
     }
 }

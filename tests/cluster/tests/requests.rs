@@ -122,7 +122,7 @@ async fn settings_of_tables_outlive_a_crash() {
 }
 
 #[tokio::test]
-async fn what_protects_nothing_is_taken_where_the_router_is_told_so_and_never_shown() {
+async fn ineffective_protections_are_accepted_if_configured_and_never_shown() {
     let dev = Dev::temporary(&["--accept-without-effect"]);
     let http = &mut dev.http().await;
     let encryption = json!({ "Enabled": true, "SSEType": "KMS" });

@@ -28,7 +28,7 @@ impl Service {
         let number = SERVICES.fetch_add(1, Ordering::Relaxed);
         let name = format!("evenkeel-service-{}-{number}", std::process::id());
         let address = SocketAddr::from_abstract_name(&name).expect("the name is short");
-        let socket = UnixDatagram::bind_addr(&address).expect("nobody else has the name");
+        let socket = UnixDatagram::bind_addr(&address).expect("the name is unique");
         socket.set_read_timeout(Some(HEARD_WITHIN)).expect("it is a socket");
         let mut command = binary::command(&[command, "--config"]);
         command.arg(file).env("NOTIFY_SOCKET", format!("@{name}"));
@@ -76,7 +76,7 @@ fn nodes_and_routers_say_that_they_are_ready_alive_and_stopping() {
 }
 
 #[test]
-fn a_router_that_still_waits_for_the_cluster_stops_when_it_is_told_to() {
+fn a_router_waiting_for_the_cluster_stops_on_request() {
     let directory = data_directory();
     let made = Dev::start_with(directory.path(), &["--nodes", "1"]).stop();
     assert!(made.status.success(), "{made:?}");

@@ -119,7 +119,7 @@ async fn a_node_with_an_older_copy_of_its_directory_is_refused_and_nothing_is_lo
 
     three.kill();
     one.kill();
-    fs::rename(&present, &newest).expect("nobody uses it");
+    fs::rename(&present, &newest).expect("it is unused");
     fs::rename(&copy, &present).expect("its place is free");
     let mut three = Node::start(data, 3);
     let status = three.ended().await;

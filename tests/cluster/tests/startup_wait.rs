@@ -34,7 +34,7 @@ fn lose_disk(cluster: &Path, node: u32) {
 }
 
 #[test]
-fn a_node_says_for_whom_it_waits_and_ends_when_it_is_told_to() {
+fn a_node_reports_which_peers_it_awaits_and_stops_on_request() {
     let directory = stopped_cluster();
     for name in ["TERM", "INT"] {
         lose_disk(directory.path(), 1);
@@ -49,7 +49,7 @@ fn a_node_says_for_whom_it_waits_and_ends_when_it_is_told_to() {
 }
 
 #[test]
-fn dev_with_processes_that_wait_ends_them_when_it_is_told_to() {
+fn dev_stops_its_waiting_processes_on_request() {
     let directory = stopped_cluster();
     [2, 3].into_iter().for_each(|node| lose_disk(directory.path(), node));
     let mut dev = spawn(&["dev", "--processes", "--port", "0", "--data"], directory.path());

@@ -81,7 +81,7 @@ impl Upgraded {
         let client = &self.cluster.client;
         for partition in client.partitions().await.expect("the catalogue can be read") {
             let compared = client.compare_replicas(partition.partition, |_| ()).await;
-            let compared = compared.expect("somebody leads it");
+            let compared = compared.expect("it has a leader");
             assert_eq!((compared.differences, compared.failure), (vec![], None), "{}", partition.partition);
         }
     }

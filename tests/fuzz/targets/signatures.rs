@@ -23,7 +23,7 @@ fuzz_target!(|data: &[u8]| {
     if let Ok(signed) = SignedRequest::read(&head) {
         let _ = signed.check(1_795_446_000);
         let key = DayKey::derive("secret", signed.date(), signed.region());
-        assert!(signed.verify(&key, &BodyHash::of(b"")).is_err(), "nobody can guess a signature");
+        assert!(signed.verify(&key, &BodyHash::of(b"")).is_err(), "a signature cannot be guessed");
         let _ = signed.session_token();
     }
 });

@@ -2,7 +2,7 @@
 //! exists, and one partition at a time serves a key.
 
 use crate::cluster::{
-    Catalogue, Command, Core, CoreAddr, HostedReplica, ReplicaLocation, ReplicaState, may_be_founder,
+    Catalogue, Command, Core, CoreAddr, HostedReplica, ReplicaLocation, ReplicaState, may_be_initial,
 };
 use crate::violation::Violation;
 use crate::world::World;
@@ -75,7 +75,7 @@ impl Census {
             let is_there = descriptor.incarnation == world.incarnation(place.node);
             let Some(here) = residents.get(&place).filter(|_| is_there) else { continue };
             match here.get(&(partition, member)) {
-                Some(resident) if resident.end == 0 && !may_be_founder(member) => {
+                Some(resident) if resident.end == 0 && !may_be_initial(member) => {
                     return Err(Violation::TakenInEarly { partition, member, place });
                 }
                 Some(resident) => {
@@ -106,7 +106,7 @@ impl Census {
     /// will recreate it, and records only durable members.
     fn is_awaited(&self, catalogue: &Catalogue, half: usize, member: u32) -> bool {
         let is_made = catalogue.partitions.get(&half).is_some_and(|planned| planned.is_made);
-        self.parents.contains_key(&half) && may_be_founder(member) && !is_made
+        self.parents.contains_key(&half) && may_be_initial(member) && !is_made
     }
 
     /// Whether a member was seen where its group believes it to be, and neither went with its table nor with a damaged

@@ -53,7 +53,7 @@ pub struct ReplicaLocation {
 pub const REPLICAS: usize = 3;
 
 /// Whether a member may be an initial one; those have the lowest ids.
-pub fn may_be_founder(member: u32) -> bool {
+pub fn may_be_initial(member: u32) -> bool {
     usize::try_from(member).is_ok_and(|member| member <= REPLICAS)
 }
 
@@ -350,7 +350,7 @@ pub trait Core: Sized + 'static {
     /// cores that do not hold the partition.
     fn serve(&self, client: u64, request: Frame);
 
-    /// Somebody orders something.
+    /// An operator command.
     fn obey(&self, order: Command);
 
     /// Checks transient state when the core is idle and about to send `sent`. Returns whether that proposes a split.
@@ -373,7 +373,7 @@ pub trait Core: Sized + 'static {
     }
 
     /// The last WAL frame of another core reported to this one since it started.
-    fn was_told_of(&self, place: CoreAddr, incarnation: u32) -> u64 {
+    fn last_reported_frame(&self, place: CoreAddr, incarnation: u32) -> u64 {
         let _ = (place, incarnation);
         0
     }

@@ -65,7 +65,7 @@ impl<C: Core> World<C> {
         let members = groups.flat_map(|replica| replica.members).map(|descriptor| descriptor.place);
         let others: BTreeSet<CoreAddr> = members.filter(|place| place.node != of.node).collect();
         let is_told = |place: &CoreAddr| {
-            self.core(*place).is_some_and(|core| core.was_told_of(of, incarnation) > frame)
+            self.core(*place).is_some_and(|core| core.last_reported_frame(of, incarnation) > frame)
         };
         !others.is_empty() && others.iter().all(is_told)
     }

@@ -75,7 +75,7 @@ pub enum Fault {
     DropCaches,
     /// These metadata servers end, and start with empty maps after a while.
     EndServers(Vec<CoreAddr>, u64),
-    /// Somebody orders something.
+    /// An operator command.
     Order(Command),
 }
 

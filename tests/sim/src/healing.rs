@@ -81,8 +81,8 @@ fn look_for_rot<C: Core>(world: &mut World<C>, node: usize, number: u64) {
         core.is_some_and(|core| core.replicas().iter().all(|replica| !replica.damaged))
     };
     if places.iter().all(is_whole) {
-        world.trace(|| format!("node {node} has no rotten page any more"));
-        world.seen.note("rotten pages mended");
+        world.trace(|| format!("node {node} has no corrupt pages left"));
+        world.seen.note("corrupt pages repaired");
         world.end_harm();
     } else {
         world.order(Command::Scrub { node, number });

@@ -6,8 +6,8 @@
 //! - [`world`] holds true time and the queue of events. [`machine`], [`network`], [`clock`] and [`faults`]
 //!   are what can go wrong in it; each kind of fault is in some seeds only ([`swarm`]).
 //! - [`replicas`] are real cores, with the control plane beside those that hold the catalogue. The [`operator`] asks it
-//!   for tables and splits (`wishes`, `interruptions`); [`healing`] tells when it has replaced what was lost. [`watch`]
-//!   checks that members keep their word, and `census` that they are where their groups believe them to be. [`routes`]
+//!   for tables and splits (`split_requests`, `interruptions`); [`healing`] reports when losses are replaced. [`watch`]
+//!   checks that members keep their promises, and `census` that they are where their groups expect. [`routes`]
 //!   says which partition has a key, and that each key has one. [`maps`] looks at what metadata servers know.
 //! - In some seeds tables do more than keep items ([`mod@items`]): they have indexes, a stream and expiry, and clients make
 //!   transactions (`transactions`). [`tables`] compares all of that in the end.
@@ -15,7 +15,7 @@
 //! - [`client`] runs the real client code and records what it saw; [`mod@run`] runs a whole seed: first faults
 //!   while clients work, then healing and a time limit for everything to work again, then the checkers of
 //!   `evenkeel-history`. [`sweep`] runs many, [`mod@minimise`] makes a failing one small, and [`mutation`]
-//!   holds the mistakes that must be found. In a [`scripted`] nothing is left to chance.
+//!   lists the mutants that must be caught. In a [`scripted`] nothing is left to chance.
 //!
 //! The simulator knows nothing of how a cluster keeps its promises. Nothing in it reads a real clock, and
 //! every random number comes from the seed.

@@ -60,7 +60,7 @@ impl Operator {
         self.see_to_drained(world, &found);
         self.remove_lost_majorities(world);
         split_requests::notice(world, &self.catalogue, &found);
-        split_requests::wish(world, &found, self.splits_max);
+        split_requests::split_request(world, &found, self.splits_max);
         split_requests::request_index_changes(world, &found);
         match Routes::read(&world.shape, &found) {
             Ok(routes) => world.routes = routes,

@@ -284,7 +284,7 @@ impl Core for Replicas {
         self.node.get().map(|node| node.engine.statistics().frame_durable)
     }
 
-    fn was_told_of(&self, other: cluster::CoreAddr, incarnation: u32) -> u64 {
+    fn last_reported_frame(&self, other: cluster::CoreAddr, incarnation: u32) -> u64 {
         self.told.borrow().get(&place(other, incarnation)).copied().unwrap_or_default()
     }
 

@@ -55,11 +55,11 @@ const LIVENESS_NS_MAX: u64 = 60_000_000_000;
 const SETTLED_NS_MAX: u64 = 180_000_000_000;
 /// Timeout for route maps to converge. Lost updates are resent after 0.5 s or found by comparing maps every 5 s, but
 /// some polled cores may have left.
-const TOLD_NS_MAX: u64 = 30_000_000_000;
+const PROPAGATION_NS_MAX: u64 = 30_000_000_000;
 /// Interval of map checks during faults.
 const MAPS_EVERY_NS: u64 = 20 * OPERATOR_EVERY_NS;
 /// One seed in this many waits until nothing provisional is left either.
-const PATIENT_EVERY: u64 = 50;
+const FULL_WAIT_EVERY: u64 = 50;
 /// The timeout for that. Flapping nodes must be healthy for minutes before they get replicas back.
 const GC_NS_MAX: u64 = 1_200_000_000_000;
 /// One seed in this many ends with a message-loss phase, if it has spare nodes.
@@ -154,7 +154,7 @@ pub fn run<C: Core>(plan: &Plan) -> Result<Report, Box<Failure>> {
 /// The message of a panic.
 fn said(panic: &dyn Any) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("without a word").to_owned()
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("silently").to_owned()
 }
 
 fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
@@ -321,7 +321,7 @@ impl<C: Core> Simulation<C> {
     /// tables are deleted.
     fn recover(&mut self) -> Result<(), Violation> {
         let has_steady_clocks = !self.world.swarm.wall_jumps;
-        let is_patient = self.plan.seed % PATIENT_EVERY == 1 && has_steady_clocks;
+        let waits_fully = self.plan.seed % FULL_WAIT_EVERY == 1 && has_steady_clocks;
         let may_move = C::OUTLIVES_A_DISK && self.world.shape.nodes > REPLICAS;
         let is_rainy = self.plan.seed % RAINY_EVERY == 2 && has_steady_clocks && may_move;
         self.world.trace(|| "everything is healed".to_owned());
@@ -348,7 +348,7 @@ impl<C: Core> Simulation<C> {
             |simulation: &Self| convergence::are_gone(&simulation.world, &simulation.census.split());
         self.until("a partition that was split is still on a disk", SETTLED_NS_MAX, are_gone)?;
         let are_true = |simulation: &Self| maps::are_true(&simulation.world, simulation.operator.catalogue());
-        self.until("a metadata server is wrong", TOLD_NS_MAX, are_true)?;
+        self.until("a metadata server is wrong", PROPAGATION_NS_MAX, are_true)?;
         // Nodes alone must be able to tell clients where everything is.
         self.world.serve_metadata(false);
         self.clients.try_old_routes(&self.world);
@@ -357,7 +357,7 @@ impl<C: Core> Simulation<C> {
         self.check_archive()?;
         // Its last transactions are in no history, so clients must not read after that.
         self.compare_tables()?;
-        if is_patient {
+        if waits_fully {
             let is_tidy = |simulation: &Self| convergence::is_tidy(&simulation.world, &simulation.operator);
             self.until("something provisional is left", GC_NS_MAX, is_tidy)?;
         }
@@ -367,14 +367,14 @@ impl<C: Core> Simulation<C> {
 
     /// Drains a node under message loss. Members that missed their removal must be dropped too.
     fn empty_in_rain(&mut self) -> Result<(), Violation> {
-        self.world.trace(|| format!("node {EMPTIED} is emptied in the rain"));
+        self.world.trace(|| format!("node {EMPTIED} is drained during faults"));
         self.world.swarm.drop = if self.plan.calm_network { 0 } else { RAIN };
         self.operator.empty(EMPTIED);
         let is_free = |simulation: &Self| simulation.operator.is_free(EMPTIED);
         self.until("groups count on a drained node", GC_NS_MAX, is_free)?;
         self.world.swarm.drop = 0;
         let is_empty = |simulation: &Self| simulation.operator.is_empty(&simulation.world, EMPTIED);
-        self.until("a drained node holds members that nobody counts", GC_NS_MAX, is_empty)?;
+        self.until("a drained node holds orphaned members", GC_NS_MAX, is_empty)?;
         self.world.seen.note("node emptied in the rain");
         Ok(())
     }
@@ -433,7 +433,7 @@ impl<C: Core> Simulation<C> {
             }
             _ => return Err(Violation::FalseAlarm { place, what }),
         };
-        self.world.trace(|| format!("{place} takes its disk for damaged: {what}"));
+        self.world.trace(|| format!("{place} reports a corrupt disk: {what}"));
         self.world.seen.note(event);
         self.world.replace(place.node, REPLACED_NS, true);
         Ok(())
@@ -467,7 +467,7 @@ impl<C: Core> Simulation<C> {
                 let at_ns = self.world.now_ns();
                 return Err(Violation::TwoServe { partition, one, other, at_ns });
             }
-            self.check_word(other, replica)?;
+            self.check_promise(other, replica)?;
             if replica.damaged && self.world.harm.is_none_or(|harm| harm.node != other.node) {
                 let what = format!("partition {partition} is copied again");
                 return Err(Violation::FalseAlarm { place: other, what });
@@ -501,14 +501,14 @@ impl<C: Core> Simulation<C> {
     }
 
     /// Checks that a member still has what it said it had.
-    fn check_word(&self, place: CoreAddr, replica: &ReplicaState) -> Result<(), Violation> {
+    fn check_promise(&self, place: CoreAddr, replica: &ReplicaState) -> Result<(), Violation> {
         let ReplicaState { partition, member, end, promised: ballot, .. } = *replica;
         let word = self.world.watch.word(partition, member);
         if end >= word.upto && ballot >= word.ballot {
             return Ok(());
         }
         let (acknowledged, promised) = (word.upto, word.ballot);
-        Err(Violation::WordBroken { partition, member, place, acknowledged, promised, end, ballot })
+        Err(Violation::PromiseBroken { partition, member, place, acknowledged, promised, end, ballot })
     }
 
     /// Checks the client history.

@@ -77,7 +77,8 @@ impl Scenario {
             }
             Scenario::Splits => (swarm.splits, shape.keys) = (true, 6),
             Scenario::Metadata => {
-                (swarm.fault_pause_ns, swarm.news, swarm.drop) = (2_000_000_000, RouteUpdates::Told, 50_000);
+                (swarm.fault_pause_ns, swarm.news, swarm.drop) =
+                    (2_000_000_000, RouteUpdates::Reported, 50_000);
                 (swarm.splits, shape.keys) = (true, 6);
             }
             Scenario::PartitionLimit => shape.throttle = Scenario::PARTITION_LIMIT,

@@ -21,7 +21,7 @@ const HOT_KEYS: u64 = 2;
 const DELETED_NS_MAX: u64 = 50_000_000;
 
 /// Occasionally requests a split, up to `splits_max` extra partitions per table.
-pub fn wish<C: Core>(world: &mut World<C>, catalogue: &Catalogue, splits_max: usize) {
+pub fn split_request<C: Core>(world: &mut World<C>, catalogue: &Catalogue, splits_max: usize) {
     let request_once_in = if world.shape.items.is_some() { LATER_REQUEST_ONCE_IN } else { REQUEST_ONCE_IN };
     if !world.swarm.splits || !world.random.once_in(request_once_in) {
         return;

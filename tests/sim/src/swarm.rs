@@ -17,7 +17,7 @@ pub enum RouteUpdates {
     #[default]
     All,
     /// Only those that nodes report.
-    Told,
+    Reported,
     /// Only those that it finds in the maps of others.
     Compared,
 }
@@ -184,7 +184,7 @@ impl Swarm {
         swarm.splits = unseen.once_in(2);
         swarm.metadata = unseen.once_in(2);
         if swarm.metadata {
-            let news = [RouteUpdates::All, RouteUpdates::Told, RouteUpdates::Compared];
+            let news = [RouteUpdates::All, RouteUpdates::Reported, RouteUpdates::Compared];
             swarm.news = news[usize::try_from(unseen.below(3)).expect("it is below three")];
         }
         swarm.duties = unseen.once_in(FEATURES_ONCE_IN);
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn what_metadata_servers_hear_is_limited_in_a_third_of_all_seeds() {
         let seeds: Vec<Swarm> = (0..600).map(|seed| Swarm::draw(&mut Random::new(seed))).collect();
-        for news in [RouteUpdates::Told, RouteUpdates::Compared] {
+        for news in [RouteUpdates::Reported, RouteUpdates::Compared] {
             let limited = seeds.iter().filter(|swarm| swarm.news == news);
             assert!((60..140).contains(&limited.count()), "{news:?}");
         }

@@ -88,7 +88,7 @@ impl Sweep {
         let virtual_s = self.virtual_ns / 1_000_000_000;
         let per_second = *passed as f64 / taken.as_secs_f64().max(1e-9);
         let mut text = format!(
-            "{passed} seeds passed, {per_second:.1} a second: {operations} operations, {crashes} crashes, \
+            "{passed} seeds passed, {per_second:.1} per second: {operations} operations, {crashes} crashes, \
              {steps} steps, {virtual_s} virtual seconds\n{}",
             self.seen
         );

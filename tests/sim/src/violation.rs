@@ -124,10 +124,10 @@ pub enum Violation {
     },
     /// A member lost an acknowledged entry or a promise.
     #[error(
-        "word broken: member {member} of partition {partition} at {place} had acknowledged slot {acknowledged} \
+        "promise broken: member {member} of partition {partition} at {place} had acknowledged slot {acknowledged} \
          and promised ballot {promised:?}, and has slots to {end} and ballot {ballot:?}"
     )]
-    WordBroken {
+    PromiseBroken {
         /// The partition.
         partition: usize,
         /// The member.
@@ -161,7 +161,7 @@ pub enum Violation {
     #[error("wrong: {0}")]
     Wrong(String),
     /// A core takes its disk to be damaged, although it is not.
-    #[error("false alarm: {place} takes its disk for damaged: {what}")]
+    #[error("false alarm: {place} reports a corrupt disk: {what}")]
     FalseAlarm {
         /// The core.
         place: CoreAddr,

@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_holds_as_far_as_the_log_is_chosen_and_never_shrinks() {
+    fn a_promise_covers_the_chosen_log_and_never_shrinks() {
         let watch = PromiseChecker::default();
         watch.acknowledged(3, 1, (1, 1), 9);
         watch.acknowledged(3, 1, (1, 1), 7);
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_leader_may_replace_is_no_word_any_more() {
+    fn entries_that_a_later_leader_may_replace_are_not_promised() {
         let watch = PromiseChecker::default();
         watch.acknowledged(3, 1, (1, 1), 9);
         watch.applied(3, 9);

@@ -68,7 +68,7 @@ enum Event<M> {
         crash: Crash,
         down_ns: u64,
     },
-    Mend {
+    RepairLink {
         from: End,
         to: End,
     },
@@ -261,7 +261,7 @@ impl<C: Core> World<C> {
             Event::Order { to, order } => self.wake(to, Event::Order { to, order }, |core| core.obey(order)),
             Event::Restart { node } => self.restart(node),
             Event::Crash { node, crash, down_ns } => self.crash(node, crash, down_ns),
-            Event::Mend { from, to } => self.network.repair(from, to),
+            Event::RepairLink { from, to } => self.network.repair(from, to),
             Event::Room { of } => self.slot_mut(of).disk.set_full(false),
             Event::PutBack { node } => self.put_back(node),
             Event::Outer(occurrence) => return Some(occurrence),
@@ -287,7 +287,7 @@ impl<C: Core> World<C> {
     /// Cuts one direction of a link for a while.
     pub fn cut(&mut self, from: End, to: End, for_ns: u64) {
         self.network.cut(from, to);
-        self.queue(for_ns, Event::Mend { from, to });
+        self.queue(for_ns, Event::RepairLink { from, to });
     }
 
     /// The catalogue, which is partition 0, and the partitions of the clients' table.

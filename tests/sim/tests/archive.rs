@@ -22,9 +22,9 @@ const ODD: i64 = 987_654_321;
 
 /// Checks that a scenario passes, and fails with this mutant.
 fn ends_well_unless(mutant: &'static [Mutant; 1], story: fn(&'static [Mutant]) -> bool) {
-    assert!(story(&[]), "it ends badly without a mistake");
+    assert!(story(&[]), "it fails without a mutant");
     let [Mutant(name)] = mutant;
-    assert!(!story(mutant), "nobody notices this: {name}");
+    assert!(!story(mutant), "mutant not caught: {name}");
 }
 
 /// A cluster whose archive has all that was written.
@@ -37,7 +37,7 @@ fn archived(mutants: &'static [Mutant]) -> ScriptedCluster {
 }
 
 fn leader(scene: &mut ScriptedCluster) -> CoreAddr {
-    scene.until("that somebody leads", |scene| scene.leader(KEY).is_some());
+    scene.until("that there is a leader", |scene| scene.leader(KEY).is_some());
     scene.leader(KEY).expect("nothing has happened since")
 }
 
@@ -112,12 +112,12 @@ fn the_last_node_archives_what_it_has_learned(mutants: &'static [Mutant]) -> boo
 }
 
 #[test]
-fn an_entry_that_has_lost_its_slot_is_in_nobodys_way() {
+fn an_entry_that_has_lost_its_slot_blocks_nothing() {
     ends_well_unless(&[mutants::RIVAL_KEPT], the_last_node_archives_what_it_has_learned);
 }
 
 /// All nodes crash twice before uploading the writes of a store outage.
-fn what_nobody_has_sent_is_sent_after_a_restart(mutants: &'static [Mutant]) -> bool {
+fn unsent_data_is_sent_after_a_restart(mutants: &'static [Mutant]) -> bool {
     let mut scene = archived(mutants);
     scene.set_away(true);
     (1..=5).for_each(|round| scene.write_all(100 * round));
@@ -134,7 +134,7 @@ fn what_nobody_has_sent_is_sent_after_a_restart(mutants: &'static [Mutant]) -> b
 
 #[test]
 fn the_log_stays_until_the_archive_has_it() {
-    ends_well_unless(&[mutants::LET_GO_EARLY], what_nobody_has_sent_is_sent_after_a_restart);
+    ends_well_unless(&[mutants::WAL_RELEASED_EARLY], unsent_data_is_sent_after_a_restart);
 }
 
 /// A partition's archive is lost and restarts from a divergent leader.

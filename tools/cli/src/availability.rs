@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// All reports of a completed window arrive within this time, if the cluster is reachable.
-const TOLD_AFTER_S: u64 = 60;
+const REPORT_DELAY_S: u64 = 60;
 /// Maximum events kept. Only those during degraded windows are shown.
 const EVENTS_MAX: usize = 10_000;
 
@@ -105,7 +105,7 @@ pub fn run(arguments: &AvailabilityArguments) -> Result<(), AvailabilityError> {
 
 /// The range of fully reported windows within `since` and the retention, in Unix seconds. At least one window.
 fn stretch_of(since: Duration, now_s: u64) -> Range<u64> {
-    let until_s = now_s.saturating_sub(TOLD_AFTER_S);
+    let until_s = now_s.saturating_sub(REPORT_DELAY_S);
     let until_s = until_s - until_s % WINDOW_S;
     let since_s = since.as_secs().clamp(WINDOW_S, DAYS_KEPT * DAY_S);
     until_s.saturating_sub(since_s).next_multiple_of(WINDOW_S)..until_s
@@ -354,19 +354,19 @@ mod tests {
         let Summary { costly, unmeasured, .. } = history.end();
         let costly: Vec<_> = costly.iter().map(|window| (window.began_s, name(&window.subject))).collect();
         assert_eq!(costly, [(BEGAN_S, "orders".to_owned())]);
-        assert!(unmeasured.is_empty(), "canaries have told all of them: {unmeasured:?}");
+        assert!(unmeasured.is_empty(), "canaries have reported all of them: {unmeasured:?}");
     }
 
     #[test]
-    fn nothing_is_shown_of_a_time_that_nobody_keeps() {
-        let now_s = BEGAN_S + TOLD_AFTER_S;
+    fn an_unrecorded_period_shows_nothing() {
+        let now_s = BEGAN_S + REPORT_DELAY_S;
         let from_s = |days: u64| stretch_of(Duration::from_secs(days * DAY_S), now_s).start;
         assert_eq!([7, 36, 40].map(from_s), [7, 36, 36].map(|days| BEGAN_S - days * DAY_S));
     }
 
     #[test]
-    fn a_minute_is_told_by_the_last_window() {
-        let last = stretch_of(Duration::from_secs(60), BEGAN_S + TOLD_AFTER_S + 7);
+    fn a_minute_is_reported_by_the_last_window() {
+        let last = stretch_of(Duration::from_secs(60), BEGAN_S + REPORT_DELAY_S + 7);
         assert_eq!(last, BEGAN_S - WINDOW_S..BEGAN_S);
     }
 
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_are_told_everything() {
+    fn json_output_is_complete() {
         let told = report().as_json();
         let writes = &told["lines"][1]["writes"];
         assert_eq!((&writes["failed"], &writes["windows"]), (&json!(288), &json!(3)));

@@ -163,12 +163,12 @@ fn add(
         "copy {} to the machine and set the paths in section [tls] of its configuration",
         bundle.display()
     ));
-    tell_of_end(bundles, wanted.days);
+    warn_of_expiry(bundles, wanted.days);
     Ok(())
 }
 
 /// Warns if certificates expire earlier than requested.
-fn tell_of_end(bundles: &Bundles, days: u32) {
+fn warn_of_expiry(bundles: &Bundles, days: u32) {
     let ends_s = bundles.ends_s();
     if ends_s < now_s() + i64::from(days) * DAY_S {
         tell(format_args!(
@@ -189,7 +189,7 @@ fn renew(directory: &Path, machines: &[String], days: u32) -> Result<(), CertsEr
         true => "no machine has certificates yet",
         false => "copy these files to their machines; running processes reload them automatically",
     });
-    tell_of_end(&bundles, days);
+    warn_of_expiry(&bundles, days);
     Ok(())
 }
 

@@ -239,7 +239,7 @@ fn keys_of_earlier_versions_are_known() {
 }
 
 #[test]
-fn metrics_of_earlier_versions_are_told() {
+fn metrics_of_earlier_versions_are_reported() {
     for name in METRICS.split_whitespace() {
         assert!(has_metric(name), "{name}");
     }

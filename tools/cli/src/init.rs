@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_servers_come_with_the_cluster_or_later_and_nodes_are_told_of_them() {
+    fn metadata_servers_can_be_added_at_any_time_and_nodes_learn_of_them() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().join("cluster");
         init(&directory, &["db1", "--metadata", "m1"]).unwrap();

@@ -18,7 +18,7 @@ pub struct MachinesArguments {
     #[arg(long, value_name = "FILE", default_value = "./evenkeel-data/client.toml")]
     #[arg(value_parser = client_file())]
     pub cluster: PathBuf,
-    // No variables of the environment: those that applications are told by may lead to another cluster.
+    // Ignore environment variables: those set for applications may point to another cluster.
     /// API URL; may be repeated [default: port 8000 of each router machine].
     #[arg(long = "endpoint", value_name = "URL")]
     endpoints: Vec<String>,
@@ -73,6 +73,6 @@ mod tests {
         let machine =
             |node| Machine { host: "db".to_owned(), zone: "a".to_owned(), node, units: units.clone() };
         let members = [None, Some(1), Some(2), Some(9)].map(|node| is_member(&state, &machine(node)));
-        assert_eq!(members, [true, true, false, false], "node 2 is gone, and nobody knows node 9");
+        assert_eq!(members, [true, true, false, false], "node 2 is gone, and node 9 is unknown");
     }
 }

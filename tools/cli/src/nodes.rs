@@ -12,7 +12,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-const DRAIN_LOOKED_AT: Duration = Duration::from_secs(1);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long polls may keep failing; longer than an election.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
 
@@ -89,7 +89,7 @@ async fn until_empty(client: &Client, node: NodeId) -> Result<ClusterState, Clus
         match client.cluster_state().await {
             Ok(state) => {
                 heard = Instant::now();
-                let Some(leaving) = find(&state, node).filter(|node| gives_away(node)) else {
+                let Some(leaving) = find(&state, node).filter(|node| is_still_draining(node)) else {
                     bar.finish_and_clear();
                     return Ok(state);
                 };
@@ -104,12 +104,12 @@ async fn until_empty(client: &Client, node: NodeId) -> Result<ClusterState, Clus
             Err(_) if heard.elapsed() < ANSWERED_WITHIN => {}
             Err(error) => return Err(error.into()),
         }
-        tokio::time::sleep(DRAIN_LOOKED_AT).await;
+        tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
     }
 }
 
 /// Whether a node is draining and has replicas left. The drain may have been cancelled.
-fn gives_away(node: &NodeState) -> bool {
+fn is_still_draining(node: &NodeState) -> bool {
     node.life == NodeStatus::Draining && node.copies > 0
 }
 
@@ -183,7 +183,7 @@ fn list(state: &ClusterState) -> String {
 
 /// One line per reason that blocks a drain, printed below the list.
 fn held_up(state: &ClusterState) -> String {
-    let leaving = state.nodes.iter().filter(|node| gives_away(node));
+    let leaving = state.nodes.iter().filter(|node| is_still_draining(node));
     let lines: BTreeSet<String> = leaving.flat_map(|node| obstacles(state, node).into_values()).collect();
     let space = if lines.is_empty() { "" } else { "\n" };
     lines.iter().fold(space.to_owned(), |text, line| text + line + "\n")
@@ -265,7 +265,7 @@ pub mod tests {
     }
 
     #[test]
-    fn whoever_drains_a_node_is_told_what_comes_next() {
+    fn draining_a_node_prints_the_next_step() {
         let nodes = vec![
             node(1, "a", NodeStatus::Draining, 7),
             node(2, "a", NodeStatus::Up, 0),
@@ -301,7 +301,7 @@ pub mod tests {
 
     #[test]
     fn a_node_is_waited_for_while_it_is_drained_and_has_copies() {
-        let waits = |life, copies| gives_away(&node(1, "a", life, copies));
+        let waits = |life, copies| is_still_draining(&node(1, "a", life, copies));
         assert!(waits(NodeStatus::Draining, 7) && !waits(NodeStatus::Draining, 0));
         assert!(!waits(NodeStatus::Up, 7), "it keeps them after all");
     }

@@ -32,7 +32,7 @@ impl ReloadSignal {
 }
 
 /// Reports the result of a reload.
-pub fn tell_of_reload(file: &Path, changes: Result<Changes, ConfigError>) {
+pub fn report_reload(file: &Path, changes: Result<Changes, ConfigError>) {
     match changes {
         Ok(changes) => tell(Level::INFO, format_args!("{} reloaded: {changes}", file.display())),
         Err(error) => tell(Level::ERROR, format_args!("{error}\nthe previous configuration stays in effect")),

@@ -55,7 +55,7 @@ pub struct RolloutArguments {
     /// How long to wait for a service to start and for all replicas to be in sync.
     #[arg(long = "timeout", alias = "patience")]
     #[arg(value_name = "TIME", default_value = "5m", value_parser = evenkeel_units::duration::parse)]
-    patience: Duration,
+    timeout: Duration,
     /// Print the commands without running them.
     #[arg(long)]
     dry_run: bool,
@@ -157,7 +157,7 @@ async fn bring(arguments: &RolloutArguments, packages: Packages) -> Result<(), R
         return Ok(print(&commands::of_all(&fleet, steps, &packages)?)?);
     }
     let (interrupted, canary) = (interrupts()?, canary(arguments, &fleet)?);
-    let mut work = Executor::new(fleet, packages, arguments.patience, client, canary, interrupted);
+    let mut work = Executor::new(fleet, packages, arguments.timeout, client, canary, interrupted);
     let done = work.carry_out(steps, from.is_some()).await;
     work.end().await;
     done

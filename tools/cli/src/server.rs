@@ -4,14 +4,15 @@ mod users;
 
 use crate::doctor;
 use crate::output::announce;
-use crate::reload::{ReloadSignal, tell_of_reload};
+use crate::reload::{ReloadSignal, report_reload};
 use crate::service_manager::ServiceManager;
 use crate::signals::{StopSignals, waiting_runtime};
 use crate::telemetry;
 use evenkeel_driver::Requirements;
 use evenkeel_node::NodeError;
 use evenkeel_process::{
-    Admin, AdminEndpoint, Changes, ConfigError, Liveness, LogFormat, Overrides, Readiness, Status, Warning,
+    Admin, AdminEndpoint, AdminSection, Changes, ConfigError, Liveness, LogFormat, Overrides, Readiness,
+    Status, Warning,
 };
 use evenkeel_router::admin_access::{self, UserSource};
 use std::io;
@@ -79,8 +80,8 @@ pub struct ServerInfo {
     pub log: LogFormat,
     /// System requirements.
     pub needs: Requirements,
-    /// The admin endpoint's address, if any.
-    pub admin: Option<SocketAddr>,
+    /// The admin endpoint's settings, if it has one.
+    pub admin: Option<AdminSection>,
     /// What `/status` says of it.
     pub status: Status,
     /// The cluster whose users may access the admin endpoint.
@@ -113,10 +114,13 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
     let ServerInfo { log, needs, admin, status, cluster } = S::outline(&config);
     telemetry::log_as(log);
     let (readiness, status, known) = (Arc::<Readiness>::default(), Arc::new(status), UserSource::default());
+    let legacy_metrics = admin.as_ref().is_some_and(AdminSection::exports_legacy_metrics);
+    let admin = admin.map(|section| section.listen);
     let guard = admin.and_then(|listen| admin_access::guard(listen, known.clone()));
     let following = guard.is_some().then(|| users::follow(file.to_owned(), cluster, known));
     let metrics = telemetry::collect_metrics();
-    let shown = Admin { metrics, readiness: readiness.clone(), status: status.clone(), guard };
+    let shown =
+        Admin { metrics, legacy_metrics, readiness: readiness.clone(), status: status.clone(), guard };
     // Created before the endpoint, so that it outlives the guard's client.
     let runtime = waiting_runtime()?;
     let admin = admin.map(|listen| open_admin(listen, shown)).transpose()?;
@@ -159,7 +163,7 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
                     manager.look(status.moves(), server.health());
                 }
                 is_wanted = reload.received() => match is_wanted {
-                    true => tell_of_reload(file, load().and_then(|new| server.reload(&new))),
+                    true => report_reload(file, load().and_then(|new| server.reload(&new))),
                     false => break,
                 },
             }

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_told_once_and_only_a_process_that_moves_on_is_alive() {
+    fn changes_are_reported_once_and_only_a_process_that_moves_on_is_alive() {
         let (_directory, socket, mut manager) = listening();
         let mut told = |moves: Result<(), &str>, health: Result<(), &str>| {
             manager.look(moves.map_err(str::to_owned), health.map_err(str::to_owned));

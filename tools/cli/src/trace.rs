@@ -43,7 +43,7 @@ pub fn run(arguments: &TraceArguments) -> Result<(), TraceError> {
     let mut parts = Vec::new();
     cluster.ask(async |client| {
         let found = client.find_trace(request).await?;
-        tell_of_silent(client, &found).await;
+        report_unreachable(client, &found).await;
         parts = found.parts;
         Ok(())
     })?;
@@ -58,7 +58,7 @@ pub fn run(arguments: &TraceArguments) -> Result<(), TraceError> {
 }
 
 /// Reports nodes that did not respond, except removed ones.
-async fn tell_of_silent(client: &Client, found: &FoundTrace) {
+async fn report_unreachable(client: &Client, found: &FoundTrace) {
     if found.silent.is_empty() {
         return;
     }

@@ -69,7 +69,7 @@ fn a_cluster_gets_its_certificates_and_renews_them() {
 }
 
 #[test]
-fn who_wants_a_certificate_that_outlives_the_authority_is_told_when_that_ends() {
+fn a_certificate_outliving_the_ca_reports_the_ca_expiry() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
     lines(here, &["init", "--days", "100"]);

@@ -90,7 +90,7 @@ fn a_wrong_call_exits_2_and_a_failure_exits_1_both_with_the_reason_on_standard_e
 }
 
 #[test]
-fn a_filter_for_the_log_that_cannot_be_used_is_told() {
+fn a_filter_for_the_log_that_cannot_be_used_is_reported() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_evenkeel"));
     let output = command.arg("dashboard").env("EVENKEEL_LOG", "warn,evenkeel_node=loud").output();
     let output = output.expect("the binary starts");

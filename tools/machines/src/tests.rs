@@ -116,7 +116,7 @@ async fn a_command_says_how_it_ended() {
 }
 
 #[tokio::test]
-async fn a_fault_ends_when_it_is_told_to_and_may_be_told_twice() {
+async fn stopping_a_fault_ends_it_and_is_idempotent() {
     let (fleet, here) = here();
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("fault");
@@ -132,7 +132,7 @@ async fn a_fault_ends_when_it_is_told_to_and_may_be_told_twice() {
 }
 
 #[tokio::test]
-async fn a_fault_ends_by_itself_if_nobody_comes_back() {
+async fn an_abandoned_fault_ends_by_itself() {
     let (fleet, here) = here();
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("it's a fault");

@@ -83,7 +83,7 @@ fn the_bytes_of_objects_are_frozen() {
 }
 
 #[test]
-fn entries_come_back_whoever_has_written_them() {
+fn entries_are_read_back_regardless_of_their_writer() {
     let (name, object) = encode_log(FOLDER, GENERATION, BEFORE, &records(BEFORE, &[50, 40]));
     let range = (name.first, name.last, name.time, name.before, name.is_end);
     assert_eq!(range, (Slot(5), Slot(6), Timestamp(50), BEFORE.checksum, false));

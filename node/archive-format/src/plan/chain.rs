@@ -61,9 +61,9 @@ impl Names {
 
     /// The positions reachable from the end of a plan. Except for the start, positions that satisfy the target are not
     /// expanded.
-    pub fn chains(&self, way: &Plan, until: RebuildLimit, apart: &BTreeSet<Junction>) -> Chains<'_> {
-        let begin = (way.end.slot, way.end.checksum, false);
-        let step = Step { cost: (0, 0), time: way.time, from: None };
+    pub fn chains(&self, plan: &Plan, until: RebuildLimit, apart: &BTreeSet<Junction>) -> Chains<'_> {
+        let begin = (plan.end.slot, plan.end.checksum, false);
+        let step = Step { cost: (0, 0), time: plan.time, from: None };
         let mut chains = Chains { names: self, until, steps: BTreeMap::from([(begin, step)]) };
         let mut at = begin;
         loop {
@@ -129,7 +129,7 @@ impl Chains<'_> {
     /// The farthest reachable position.
     pub fn farthest(&self) -> ChainPosition {
         let last = self.steps.iter().max_by_key(|(place, step)| (place.0, Reverse(step.cost)));
-        *last.expect("there is where it began").0
+        *last.expect("the starting point is always present").0
     }
 
     /// The missing slots after a position, if later entries exist.
@@ -143,18 +143,18 @@ impl Chains<'_> {
     }
 
     /// Extends the plan to a position.
-    pub fn way(&self, mut way: Plan, folder: Folder, to: ChainPosition) -> Plan {
+    pub fn extend_plan(&self, mut plan: Plan, folder: Folder, to: ChainPosition) -> Plan {
         let (mut at, mut legs) = (to, Vec::new());
         while let Some((before, index)) = self.steps[&at].from {
             let log = &self.names.logs[index];
-            way.leg_bytes += log.bytes;
+            plan.leg_bytes += log.bytes;
             legs.push((folder, log.name));
             at = before;
         }
-        way.legs.extend(legs.into_iter().rev());
-        way.end = Position { slot: to.0, checksum: to.1 };
-        way.time = self.steps[&to].time;
-        way
+        plan.legs.extend(legs.into_iter().rev());
+        plan.end = Position { slot: to.0, checksum: to.1 };
+        plan.time = self.steps[&to].time;
+        plan
     }
 
     fn is_there(&self, place: &ChainPosition, step: &Step) -> bool {

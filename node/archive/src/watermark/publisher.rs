@@ -188,7 +188,7 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
             }
             let is_pending = !samples.is_empty() && self.archiver.led(id, generation).is_some();
             if !is_pending {
-                self.archiver.wishes.cancel(id);
+                self.archiver.waiters.cancel(id);
             }
             is_pending
         });

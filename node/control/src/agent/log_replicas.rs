@@ -7,7 +7,7 @@
 //! ([`orphans`](crate::agent::orphans)).
 
 use crate::agent::reconfiguration::{Change, Reconfigurator};
-use crate::limits::{MEMBER_LOST_AFTER, MEMBERS_LOOKED_AT_EVERY};
+use crate::limits::{MEMBER_CHECK_INTERVAL, MEMBER_LOST_AFTER};
 use crate::placement::stand_in;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{MemberKind, ReplicaDescriptor};
@@ -17,7 +17,7 @@ use std::future::pending;
 use std::rc::Rc;
 
 /// Replaces failed members of locally led groups with log replicas, for as long as it is polled.
-pub async fn stand_in_for_failed<D: Disk, R: Runtime>(reconfigurator: &Rc<Reconfigurator<D, R>>) {
+pub async fn replace_failed_members<D: Disk, R: Runtime>(reconfigurator: &Rc<Reconfigurator<D, R>>) {
     loop {
         // No member can time out sooner, unless a core has already failed.
         let pause = reconfigurator.shard.supported_for(MEMBER_LOST_AFTER);
@@ -28,7 +28,7 @@ pub async fn stand_in_for_failed<D: Disk, R: Runtime>(reconfigurator: &Rc<Reconf
             pending::<()>().await
         };
         // By then the locally led groups may have changed, and members may have returned.
-        reconfigurator.runtime.within(pause.unwrap_or(MEMBERS_LOOKED_AT_EVERY), replacing).await;
+        reconfigurator.runtime.within(pause.unwrap_or(MEMBER_CHECK_INTERVAL), replacing).await;
     }
 }
 

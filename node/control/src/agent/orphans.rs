@@ -73,7 +73,7 @@ pub async fn clean_up_orphans<D: Disk, R: Runtime>(reconfigurator: &Rc<Reconfigu
         next.iter()
             .for_each(|partition| lagging_followers.look_at(partition, reconfigurator.runtime.now_ns()));
         let believers = unsure(&reconfigurator.shard, next);
-        let looks = believers.iter().map(|partition| make_sure(reconfigurator, partition));
+        let looks = believers.iter().map(|partition| refresh_membership(reconfigurator, partition));
         for (partition, is_deserted) in believers.iter().zip(at_most(ORPHANS_AT_ONCE, looks).await) {
             orphan_candidates.note(partition.row(), is_deserted);
         }
@@ -152,23 +152,23 @@ fn unsure<D: Disk, R: Runtime>(
 
 /// Refreshes a replica's membership. If it is no longer a member, it polls as an orphan from now on. Returns whether it
 /// found neither a leader nor a row.
-async fn make_sure<D: Disk, R: Runtime>(
+async fn refresh_membership<D: Disk, R: Runtime>(
     reconfigurator: &Reconfigurator<D, R>,
     partition: &Partition<D, R>,
 ) -> bool {
-    if hear_members(reconfigurator, partition, &known(partition)).await {
+    if learn_membership(reconfigurator, partition, &known(partition)).await {
         return false;
     }
     // All its known peers may be gone.
     let row = reconfigurator.members.partition_row(partition.row().id).await;
     if let Ok(Some(stored)) = &row {
-        hear_members(reconfigurator, partition, &listed(partition, stored)).await;
+        learn_membership(reconfigurator, partition, &listed(partition, stored)).await;
     }
     matches!(row, Ok(None))
 }
 
 /// Queries these replicas in turn for the group's membership. Returns whether one responded authoritatively.
-async fn hear_members<D: Disk, R: Runtime>(
+async fn learn_membership<D: Disk, R: Runtime>(
     reconfigurator: &Reconfigurator<D, R>,
     partition: &Partition<D, R>,
     others: &[ReplicaDescriptor],
@@ -181,7 +181,7 @@ async fn hear_members<D: Disk, R: Runtime>(
         let asking = reconfigurator.members.ask_member(at, &question);
         let found = reconfigurator.runtime.within(MEMBER_ANSWERS_WITHIN, asking).await;
         if let Some(Ok(Some(state))) = found {
-            partition.membership().hear_members(state.members.configuration);
+            partition.membership().learn_membership(state.members.configuration);
             if state.leased || partition.is_removed() {
                 return true;
             }
@@ -239,7 +239,8 @@ async fn see_to<D: Disk, R: Runtime>(
         Answer::NoLeader { is_gone } => match reconfigurator.members.partition_row(id).await {
             Ok(None) if id == PartitionId::CATALOGUE => false,
             Ok(None) => {
-                (doubt == OrphanReason::Orphan || is_gone) && !lives_on(reconfigurator, &partition).await
+                (doubt == OrphanReason::Orphan || is_gone)
+                    && !has_descendants(reconfigurator, &partition).await
             }
             Ok(Some(stored)) => {
                 ask(reconfigurator, &partition, &listed(&partition, &stored)).await == Answer::Needless
@@ -262,7 +263,7 @@ async fn see_to<D: Disk, R: Runtime>(
 
 /// Whether a partition's row is absent because of a split rather than a table deletion. True if that cannot be
 /// determined now.
-async fn lives_on<D: Disk, R: Runtime>(
+async fn has_descendants<D: Disk, R: Runtime>(
     reconfigurator: &Reconfigurator<D, R>,
     partition: &Partition<D, R>,
 ) -> bool {
@@ -314,7 +315,7 @@ async fn ask<D: Disk, R: Runtime>(
                     members.is_settled()
                 } else {
                     // A replica without space for the snapshot has no more data than a log replica.
-                    let kind = if partition.lacks_room() { MemberKind::Log } else { partition.kind() };
+                    let kind = if partition.is_out_of_space() { MemberKind::Log } else { partition.kind() };
                     let asked = TakeBack { partition: id, generation, member, kind, at: own };
                     reconfigurator.members.take_back(at, &asked).await.is_ok()
                 };

@@ -18,8 +18,8 @@ pub(crate) mod readmission;
 use crate::DropGuard;
 use crate::commands::swap_fault;
 use crate::limits::{
-    CHANGE_AGAIN_AFTER, CHANGE_AGAIN_AFTER_MAX, JOIN_ASKED_EVERY, JOIN_LOOK_PAUSE, JOIN_LOOK_PAUSE_MAX,
-    JOIN_SILENCE_MAX, NODE_AVOIDED_FOR, STAND_IN_JOINS_WITHIN, STAND_INS_AT_ONCE,
+    CHANGE_AGAIN_AFTER, CHANGE_AGAIN_AFTER_MAX, JOIN_POLL_INTERVAL, JOIN_POLL_INTERVAL_MAX,
+    JOIN_PROBE_INTERVAL, JOIN_SILENCE_MAX, LOG_REPLICA_JOIN_TIMEOUT, LOG_REPLICAS_AT_ONCE, NODE_AVOIDED_FOR,
 };
 use crate::members::{CallError, Members};
 use crate::nodes::Nodes;
@@ -246,7 +246,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
 
     /// Waits until the concurrency limit allows another log replica.
     pub(super) async fn until_turn(&self) {
-        while stand_ins(&self.in_flight.borrow()) >= STAND_INS_AT_ONCE {
+        while stand_ins(&self.in_flight.borrow()) >= LOG_REPLICAS_AT_ONCE {
             self.ended.notified().await;
         }
     }
@@ -269,7 +269,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             ));
         }
         self.check_zones(&members, &change)?;
-        self.check_room(id, &change).map_err(ReconfigureError::Failed)?;
+        self.check_space(id, &change).map_err(ReconfigureError::Failed)?;
         let away = change.needs(&members).into_iter().find(|node| self.shard.is_silent(*node));
         if let Some(node) = away.filter(|_| change.is_urgent()) {
             // A storage replica may be needed first, and this change must not block it.
@@ -292,7 +292,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
                 None => return Err(ReconfigureError::InProgress(former.stage.to_owned())),
             }
         }
-        if self.closing.get() || change.is_urgent() && stand_ins(&in_flight) >= STAND_INS_AT_ONCE {
+        if self.closing.get() || change.is_urgent() && stand_ins(&in_flight) >= LOG_REPLICAS_AT_ONCE {
             return Err(ReconfigureError::InProgress("queued behind other membership changes".to_owned()));
         }
         let number = self.begun.replace(self.begun.get() + 1);
@@ -329,7 +329,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     }
 
     /// Fails if a replica of this group recently ran out of space on a target shard.
-    fn check_room(&self, id: PartitionId, change: &Change) -> Result<(), String> {
+    fn check_space(&self, id: PartitionId, change: &Change) -> Result<(), String> {
         let full = self.full.borrow().get(&id).copied();
         let full = full.filter(|(_, until_ns)| self.runtime.now_ns() < *until_ns && !change.is_urgent());
         match full.filter(|(at, _)| change.places().contains(at)) {
@@ -415,7 +415,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             match begun {
                 Ok(()) => break,
                 Err(ProposeError::SwapPending | ProposeError::Full) if partition.term() == term => {
-                    self.runtime.sleep(JOIN_LOOK_PAUSE).await;
+                    self.runtime.sleep(JOIN_POLL_INTERVAL).await;
                 }
                 Err(refused) => return Err(swap_fault(&refused).to_owned()),
             }
@@ -461,7 +461,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         loop {
             // The other member must be in sync: writes made while it catches up would be on one disk only.
             let chosen = partition.applied();
-            self.runtime.sleep(JOIN_LOOK_PAUSE_MAX).await;
+            self.runtime.sleep(JOIN_POLL_INTERVAL_MAX).await;
             self.check_current(partition, number)?;
             if partition.membership().held_by_trees().is_some_and(|held| held >= chosen) && !is_needed() {
                 break;
@@ -513,7 +513,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         term: Option<u64>,
         number: u64,
     ) -> Result<(), String> {
-        let (mut pause, mut heard_ns) = (JOIN_LOOK_PAUSE, self.runtime.now_ns());
+        let (mut pause, mut heard_ns) = (JOIN_POLL_INTERVAL, self.runtime.now_ns());
         let (began_ns, mut asked_ns) = (heard_ns, heard_ns);
         let is_log = descriptors.iter().any(|descriptor| descriptor.kind == MemberKind::Log);
         loop {
@@ -533,10 +533,10 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
                 self.avoid(node);
                 return Err(format!("node {node} is unreachable"));
             }
-            if is_log && now_ns - began_ns >= STAND_IN_JOINS_WITHIN.as_nanos() as u64 {
+            if is_log && now_ns - began_ns >= LOG_REPLICA_JOIN_TIMEOUT.as_nanos() as u64 {
                 return Err("cannot add the log replica".to_owned());
             }
-            if now_ns - asked_ns >= JOIN_ASKED_EVERY.as_nanos() as u64 {
+            if now_ns - asked_ns >= JOIN_PROBE_INTERVAL.as_nanos() as u64 {
                 asked_ns = now_ns;
                 self.check_presence(partition, descriptors).await?;
             }
@@ -547,7 +547,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             } else {
                 self.runtime.sleep(pause).await;
             }
-            pause = (pause * 2).min(JOIN_LOOK_PAUSE_MAX);
+            pause = (pause * 2).min(JOIN_POLL_INTERVAL_MAX);
         }
     }
 
@@ -601,7 +601,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         let (id, in_flight) = (partition.row().id, self.in_flight.borrow());
         let present = in_flight.get(&id).filter(|present| present.number == number);
         match present.filter(|_| self.is_here(partition) && !self.closing.get()) {
-            Some(present) => self.check_room(id, &present.change),
+            Some(present) => self.check_space(id, &present.change),
             None => Err("preempted by a more urgent change".to_owned()),
         }
     }

@@ -97,7 +97,7 @@ requests! {
     ///
     /// # Errors
     /// Those of [`Control::hear`].
-    health.hear_health(message: &'a HealthReport) -> HealthReportAck;
+    health.handle_health_report(message: &'a HealthReport) -> HealthReportAck;
 
     /// The state of the cluster and its problems.
     ///
@@ -128,8 +128,8 @@ impl Control {
     ///
     /// # Errors
     /// If this member does not lead the catalogue.
-    pub fn handle_split_requests(self: &Rc<Self>, wishes: &ShardWishes) -> Result<(), ControlError> {
-        self.splits().handle_split_requests(wishes)
+    pub fn handle_split_requests(self: &Rc<Self>, requests: &ShardWishes) -> Result<(), ControlError> {
+        self.splits().handle_split_requests(requests)
     }
 
     /// Summary counts of the cluster. `None` if this member does not lead the catalogue or has no census yet.

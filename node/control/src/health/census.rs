@@ -236,7 +236,7 @@ impl HealthController<'_> {
     pub(super) fn state_of(self, census: &Census) -> ClusterState {
         let (now_ns, now_ms) = (self.runtime.now_ns(), self.control.now_ms());
         let known = self.reports.nodes(now_ns);
-        let full: Vec<String> = known.iter().filter_map(without_room).collect();
+        let full: Vec<String> = known.iter().filter_map(no_capacity_message).collect();
         let nodes = known.into_iter().map(|node| NodeState {
             address: address_of(&node.row),
             life: node.life,
@@ -350,7 +350,7 @@ impl HealthController<'_> {
 }
 
 /// The status message for a node that is up but accepts no more replicas on some or all shards.
-fn without_room(node: &KnownNode) -> Option<String> {
+fn no_capacity_message(node: &KnownNode) -> Option<String> {
     let full = node.shards.iter().filter(|load| is_full(load)).count();
     let (id, all) = (node.row.id, node.shards.len());
     let where_so = if full < all { format!(" on {full} of its {all} shards") } else { String::new() };
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn the_children_of_a_partition_lack_nothing_because_nobody_has_asked_for_their_members_yet() {
+    fn children_with_unqueried_members_are_not_under_replicated() {
         let whole = row(1, &[1, 2, 3], false);
         let unmade = whole.replicas.iter().map(|descriptor| descriptor.member).collect();
         assert_eq!(census(&[PartitionRow { unmade, ..whole }]).partitions, [0, 0, 0, 1]);
@@ -468,7 +468,7 @@ mod tests {
         progress.note(100, 3 * second);
         progress.note(100, 10 * second);
         let state = |left, left_ms| Some(HealingState { left, total: 100, left_ms });
-        assert_eq!(progress.state(10 * second), state(100, None), "nobody has made one yet");
+        assert_eq!(progress.state(10 * second), state(100, None), "none was created yet");
         progress.note(75, 15 * second);
         assert_eq!(progress.state(15 * second), state(75, Some(15_000)));
         progress.note(0, 20 * second);

@@ -1,10 +1,10 @@
 //! The groups that a node's cores lead, as polled by metadata servers.
 //!
-//! A response never exceeds [`LED_TOLD_MAX`] groups. The latest changes come first and other groups fill the rest in
+//! A response never exceeds [`LED_GROUPS_MAX`] groups. The latest changes come first and other groups fill the rest in
 //! rotation, so lost or omitted updates are eventually resent.
 
-use crate::limits::{LED_NEWS_MAX, LED_TOLD_MAX};
-use crate::mutants::TOLD_ONCE;
+use crate::limits::{LED_CHANGES_MAX, LED_GROUPS_MAX};
+use crate::mutants::REPORTED_ONCE;
 use evenkeel_host::{Disk, Mutant, Runtime};
 use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor, ShardAddr, ShardId};
 use evenkeel_partition::{LeadershipWatch, Partition, Shard};
@@ -54,7 +54,7 @@ impl LedGroups {
                 state.forget(own, id);
                 continue;
             };
-            let word = word_of(&group);
+            let word = route_version_of(&group);
             if state.is_news(own, word) {
                 state.put(own, whereabouts_of(&group, word));
             }
@@ -65,11 +65,11 @@ impl LedGroups {
     pub fn answer(&self, question: AskLed, mutant_enabled: impl Fn(Mutant) -> bool) -> LedResponse {
         let state = self.state();
         let changes = state.changes.range((Excluded(question.after), Unbounded));
-        let mut told: Vec<PartitionId> = changes.rev().take(LED_NEWS_MAX).map(|(_, &id)| id).collect();
+        let mut told: Vec<PartitionId> = changes.rev().take(LED_CHANGES_MAX).map(|(_, &id)| id).collect();
         let (behind, before) =
             (state.groups.range((Excluded(question.turn), Unbounded)), state.groups.range(..=question.turn));
         let others = behind.chain(before).map(|(&id, _)| id).filter(|id| !told.contains(id));
-        let left = if mutant_enabled(TOLD_ONCE) { 0 } else { LED_TOLD_MAX - told.len() };
+        let left = if mutant_enabled(REPORTED_ONCE) { 0 } else { LED_GROUPS_MAX - told.len() };
         let in_turn: Vec<PartitionId> = others.take(left).collect();
         let turn = in_turn.last().copied().unwrap_or(question.turn);
         told.extend(in_turn);
@@ -110,7 +110,7 @@ impl State {
     }
 }
 
-fn word_of<D: Disk, R: Runtime>(group: &Partition<D, R>) -> RouteVersion {
+fn route_version_of<D: Disk, R: Runtime>(group: &Partition<D, R>) -> RouteVersion {
     let (partition, generation) = (group.row().id, group.row().generation);
     RouteVersion { partition, generation, version: group.members_version(), ballot: group.ballot() }
 }
@@ -176,11 +176,11 @@ mod tests {
             told.extend(ids(&led));
         }
         assert!((1..=200).all(|id| told.contains(&id)), "each had its turn after 200 / 64 answers");
-        assert!(groups.answer(question, |mutant| mutant == TOLD_ONCE).groups.is_empty());
+        assert!(groups.answer(question, |mutant| mutant == REPORTED_ONCE).groups.is_empty());
     }
 
     #[test]
-    fn a_shard_that_has_lost_a_group_neither_hides_nor_removes_the_word_of_the_next_one() {
+    fn a_shard_that_lost_a_group_does_not_affect_its_successors_route() {
         let (groups, id) = (LedGroups::new(9), PartitionId(7));
         put(&groups, [7, 8], 1);
         let later = |round| RouteVersion {

@@ -2,7 +2,7 @@
 
 use super::MapUpdater;
 use crate::catalogue::{catalogue_name, prefix_end};
-use crate::limits::{COPY_LOOKED_AT_EVERY, COPY_READ_BYTES_MAX, KEYS_NOTED_MAX, RETRY_PAUSE, TURN_PAUSE};
+use crate::limits::{COPY_READ_BYTES_MAX, KEYS_NOTED_MAX, REPLICA_CHECK_INTERVAL, RETRY_PAUSE, TURN_PAUSE};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_metadata::{Comparison, Map};
 use evenkeel_model::catalogue::{nodes_prefix, partitions_prefix, tables_prefix, users_prefix};
@@ -33,13 +33,13 @@ impl<R: Runtime> MapUpdater<R> {
                 // The old map has served lookups until now.
                 Some(mut map) => {
                     take_in(&mut map, &rows);
-                    self.keep_words(&mut map).await;
+                    self.keep_route_updates(&mut map).await;
                     self.map.replace(map);
                 }
             }
             self.hold(MapPart::Rows, slot);
             self.hold(MapPart::Routes, slot);
-            copy.changed(slot, COPY_LOOKED_AT_EVERY).await;
+            copy.changed(slot, REPLICA_CHECK_INTERVAL).await;
         }
         Ok(())
     }
@@ -73,7 +73,7 @@ impl<R: Runtime> MapUpdater<R> {
     }
 
     /// Carries the leaders' route updates over to a new map.
-    async fn keep_words(&self, map: &mut Map) {
+    async fn keep_route_updates(&self, map: &mut Map) {
         let mut comparison = Comparison::new(MapPart::Words);
         while let Some(question) = comparison.question(map, false) {
             let told = self.map.borrow().compare(&question, self.slot());

@@ -3,7 +3,7 @@
 //! One long poll each for rows and for partitions is always open, and returns when something differs.
 
 use super::MapUpdater;
-use crate::limits::{COPY_LOOKED_AT_EVERY, MAP_PAUSE, MAP_PAUSE_MIN, RETRY_PAUSE};
+use crate::limits::{MAP_PAUSE, MAP_PAUSE_MIN, REPLICA_CHECK_INTERVAL, RETRY_PAUSE};
 use crate::members::CallError;
 use crate::mutants::HASH_NOT_COMPARED;
 use crate::registry::reports::address_of;
@@ -18,7 +18,7 @@ impl<R: Runtime> MapUpdater<R> {
     pub(super) async fn follow_holders(&self, has_copy: impl Fn() -> bool) {
         let over = async {
             while !has_copy() {
-                self.runtime.sleep(COPY_LOOKED_AT_EVERY).await;
+                self.runtime.sleep(REPLICA_CHECK_INTERVAL).await;
             }
         };
         unless(over, all([MapPart::Rows, MapPart::Routes].map(|part| self.follow_part(part)))).await;
@@ -28,14 +28,14 @@ impl<R: Runtime> MapUpdater<R> {
         // A caller is waiting for the latest catalogue state, or the map is incomplete.
         let hurries = || self.as_of(part) < self.wanted.get().max(Slot(1));
         loop {
-            let patient = async {
+            let timed = async {
                 // Batch changes that arrive close together.
                 self.runtime.sleep(MAP_PAUSE).await;
                 self.ask_holders(part, true).await
             };
             let is_answered = match hurries() {
                 true => self.ask_holders(part, false).await,
-                false => unless(self.until(hurries), patient).await.unwrap_or(true),
+                false => unless(self.until(hurries), timed).await.unwrap_or(true),
             };
             if !is_answered {
                 self.seek_catalogue(part).await;

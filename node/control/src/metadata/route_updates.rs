@@ -1,7 +1,7 @@
 //! Collects route updates from leaders, and recovers missed ones from other maps.
 
 use super::{MapUpdateCounts, MapUpdater};
-use crate::limits::{LED_ASKED_EVERY, WORDS_COMPARED_EVERY};
+use crate::limits::{LED_POLL_INTERVAL, ROUTE_COMPARE_INTERVAL};
 use evenkeel_host::Runtime;
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId, TableId};
 use evenkeel_wire::message::{AskLed, MapPart, PartitionLocation};
@@ -20,7 +20,7 @@ type PendingRequest<'a> = (NodeId, Pin<Box<dyn Future<Output = ()> + 'a>>);
 
 impl<R: Runtime> MapUpdater<R> {
     /// Polls each node for the groups it leads.
-    pub(super) async fn hear_leaders(&self) {
+    pub(super) async fn poll_leaders(&self) {
         let mut asked: Vec<PendingRequest<'_>> = Vec::new();
         loop {
             for node in self.nodes_to_ask() {
@@ -29,7 +29,7 @@ impl<R: Runtime> MapUpdater<R> {
                     asked.push((node, Box::pin(self.hear_from(node))));
                 }
             }
-            let mut pause = pin!(self.runtime.until_round(LED_ASKED_EVERY));
+            let mut pause = pin!(self.runtime.until_round(LED_POLL_INTERVAL));
             poll_fn(|context| {
                 asked.retain_mut(|(_, answer)| answer.as_mut().poll(context).is_pending());
                 pause.as_mut().poll(context)
@@ -73,7 +73,7 @@ impl<R: Runtime> MapUpdater<R> {
     }
 
     /// Compares route versions with each catalogue host in rotation.
-    pub(super) async fn compare_words(&self) {
+    pub(super) async fn compare_route_versions(&self) {
         for turn in 0.. {
             self.until(|| self.is_whole()).await;
             let (mut holders, map) = (self.holders(), self.nodes.map());
@@ -91,7 +91,7 @@ impl<R: Runtime> MapUpdater<R> {
                     }
                 }
             }
-            self.runtime.sleep(WORDS_COMPARED_EVERY).await;
+            self.runtime.sleep(ROUTE_COMPARE_INTERVAL).await;
         }
     }
 }

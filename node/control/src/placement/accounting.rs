@@ -13,7 +13,7 @@ const KEPT_PART: u64 = 20;
 /// How long the replicas of a returned node may take to rejoin their groups unaided.
 const RETURN_MS: u64 = 60_000;
 /// This long after a node is lost, all its replicas are assumed to be rebuilt.
-const MADE_ANEW_MS: u64 = 86_400_000;
+const REBUILT_AFTER_MS: u64 = 86_400_000;
 
 /// A node's eligibility for placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -178,7 +178,11 @@ impl Account {
     }
 
     /// The least loaded eligible shard with headroom for a replica.
-    pub fn room_for(&self, burden: &ReplicaLoad, may: &dyn Fn(ShardAddr) -> bool) -> Option<ShardAddr> {
+    pub fn shard_with_headroom(
+        &self,
+        burden: &ReplicaLoad,
+        may: &dyn Fn(ShardAddr) -> bool,
+    ) -> Option<ShardAddr> {
         let place = |shard: usize| ShardAddr { node: self.id, shard: ShardId(shard as u16) };
         let has_room = |room: &Headroom| room.free_bytes >= room.kept_bytes.saturating_add(burden.bytes);
         let rooms = self.shards.iter().enumerate();
@@ -190,7 +194,7 @@ impl Account {
 
     /// A better shard for a replica, and the gain from moving it. `None` if they are balanced enough.
     pub fn calmer_shard(&self, from: ShardAddr, burden: &ReplicaLoad) -> Option<(f64, ShardAddr)> {
-        let to = self.room_for(burden, &|place| place != from)?;
+        let to = self.shard_with_headroom(burden, &|place| place != from)?;
         let gain = self.cores.gain(self.index(from)?, self.index(to)?, &burden.shares)?;
         Some((gain, to))
     }
@@ -234,7 +238,7 @@ impl<'a> Accounting<'a> {
             let zone = names.binary_search(&node.zone.as_str()).expect("every zone is among them");
             let account = Account::new(node, zone, core, view.now_ms, limits);
             zones[zone].note(at, &account);
-            let is_recent = view.now_ms.saturating_sub(node.since_ms) < MADE_ANEW_MS;
+            let is_recent = view.now_ms.saturating_sub(node.since_ms) < REBUILT_AFTER_MS;
             zones[zone].has_lost |= account.standing == Eligibility::Lost && is_recent;
             accounts.push(account);
         }
@@ -452,7 +456,7 @@ impl<'a> Accounting<'a> {
                 obstacle = Obstacle::Busy;
                 return None;
             }
-            let Some(place) = account.room_for(burden, may) else {
+            let Some(place) = account.shard_with_headroom(burden, may) else {
                 obstacle = obstacle.max(Obstacle::NoRoom);
                 return None;
             };

@@ -35,7 +35,7 @@ impl Planner<'_> {
                 let near = self.ledger.free_zones(&group, descriptor).flat_map(|zone| &lightest[zone]);
                 let gains = near.filter_map(|&to| {
                     let gain = self.ledger.copies.gain(from, to, &burden.shares)?;
-                    self.ledger.accounts[to].room_for(&burden, &|_| true).map(|_| gain)
+                    self.ledger.accounts[to].shard_with_headroom(&burden, &|_| true).map(|_| gain)
                 });
                 if let Some(gain) = gains.max_by(f64::total_cmp) {
                     offers.add(from, MoveCandidate { gain, group: at, descriptor });

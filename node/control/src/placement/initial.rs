@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn content_goes_to_two_of_three_founders_while_one_of_three_zones_is_away() {
+    fn content_goes_to_two_initial_members_while_one_zone_is_down() {
         let founders = |third: NodeStatus, others: &[(u32, &str, usize, NodeStatus)]| {
             let mut list = vec![(1, "a", 1, UP), (2, "b", 1, UP), (3, "c", 1, third)];
             list.extend(others);

@@ -127,7 +127,7 @@ fn nothing_moves_to_a_node_that_waits_for_its_copies_whatever_others_report() {
 }
 
 #[test]
-fn a_log_replica_of_which_nobody_knows_more_waits_for_its_zone() {
+fn a_log_replica_of_unknown_state_waits_for_its_zone() {
     let mut world = six_nodes();
     world.turn(3, DOWN);
     world.stand_ins();
@@ -139,7 +139,7 @@ fn a_log_replica_of_which_nobody_knows_more_waits_for_its_zone() {
 }
 
 #[test]
-fn a_copy_of_which_nobody_knows_more_is_waited_for_unless_its_zone_has_lost_a_node() {
+fn a_replica_of_unknown_state_is_awaited_unless_its_zone_lost_a_node() {
     let mut world = six_nodes();
     world.turn(3, DOWN);
     world.stand_ins();

@@ -3,7 +3,7 @@
 use super::NodeController;
 use crate::ControlError;
 use crate::catalogue::Term;
-use crate::limits::{NODE_DOWN_AFTER, NODE_SUSPECT_AFTER, NODES_LOOKED_AT_EVERY};
+use crate::limits::{NODE_CHECK_INTERVAL, NODE_DOWN_AFTER, NODE_SUSPECT_AFTER};
 use crate::registry::reports::{KnownNode, lists};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::NodeRow;
@@ -46,7 +46,7 @@ impl NodeController<'_> {
         self.control.health.insert(report.place, health, self.runtime.now_ns());
         self.reports.hear(report, self.runtime.now_ns());
         if known.is_some_and(|known| known.life == NodeStatus::Joining) {
-            self.note_lives(term, &[id]).await?;
+            self.persist_node_states(term, &[id]).await?;
         }
         let map = self.reports.map();
         let is_new = map.version != report.map_version;
@@ -72,17 +72,17 @@ impl NodeController<'_> {
         let control = Rc::clone(self.control);
         self.runtime.spawn(async move {
             let _end = control.begin_work();
-            control.registry().keep_lives(term).await;
+            control.registry().track_node_states(term).await;
         });
     }
 
     /// Persists node state changes until the term ends.
-    async fn keep_lives(self, term: Term) {
+    async fn track_node_states(self, term: Term) {
         let (recording, counting) = (self.control.retry(), self.control.retry());
         while !self.control.is_closing() && self.catalogue.check(term).is_ok() {
             let nodes: Vec<NodeId> =
                 self.reports.nodes(self.runtime.now_ns()).iter().map(|node| node.row.id).collect();
-            let recorded = self.note_lives(term, &nodes).await;
+            let recorded = self.persist_node_states(term, &nodes).await;
             recording.record(&recorded.map_err(|error| format!("recording node states: {error}")));
             self.draw_map();
             counting.record(
@@ -94,7 +94,7 @@ impl NodeController<'_> {
                     .map_err(|error| format!("counting replicas: {error}")),
             );
             let began_ns = self.runtime.now_ns();
-            if self.catalogue.sleep_while_leading(NODES_LOOKED_AT_EVERY).await {
+            if self.catalogue.sleep_while_leading(NODE_CHECK_INTERVAL).await {
                 return;
             }
             let now_ns = self.runtime.now_ns();
@@ -105,8 +105,8 @@ impl NodeController<'_> {
     }
 
     /// Persists the state changes of these nodes.
-    async fn note_lives(self, term: Term, nodes: &[NodeId]) -> Result<(), ControlError> {
-        let next = |id: &NodeId| self.reports.next_life(*id, self.runtime.now_ns());
+    async fn persist_node_states(self, term: Term, nodes: &[NodeId]) -> Result<(), ControlError> {
+        let next = |id: &NodeId| self.reports.next_node_state(*id, self.runtime.now_ns());
         if !nodes.iter().any(|id| next(id).is_some()) {
             return Ok(());
         }

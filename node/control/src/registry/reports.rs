@@ -163,9 +163,9 @@ impl Reports {
     }
 
     /// A node's new state, if its row must be updated.
-    pub(super) fn next_life(&self, id: NodeId, now_ns: u64) -> Option<NodeStatus> {
+    pub(super) fn next_node_state(&self, id: NodeId, now_ns: u64) -> Option<NodeStatus> {
         let state = self.0.borrow();
-        state.nodes.get(&id).and_then(|row| state.next_life(row, now_ns))
+        state.nodes.get(&id).and_then(|row| state.next_node_state(row, now_ns))
     }
 
     /// Whether every shard of a node has reported. The node need not be registered.
@@ -236,7 +236,7 @@ impl State {
         now_ns.saturating_sub(first.unwrap_or(self.since_ns))
     }
 
-    fn next_life(&self, row: &NodeRow, now_ns: u64) -> Option<NodeStatus> {
+    fn next_node_state(&self, row: &NodeRow, now_ns: u64) -> Option<NodeStatus> {
         let silent_ns = self.silent_ns(row, now_ns);
         let speaks = self.is_heard(row.id, row.shards) && silent_ns < NODE_SUSPECT_AFTER.as_nanos() as u64;
         match row.life {
@@ -304,9 +304,12 @@ mod tests {
         let reports = Reports::default();
         reports.begin(TERM, vec![row(1, NodeStatus::Joining)], 0);
         reports.hear(&report(1, 0, Vec::new()), SECOND);
-        assert_eq!((reports.is_heard(NodeId(1), 2), reports.next_life(NodeId(1), SECOND)), (false, None));
+        assert_eq!(
+            (reports.is_heard(NodeId(1), 2), reports.next_node_state(NodeId(1), SECOND)),
+            (false, None)
+        );
         reports.hear(&report(1, 1, Vec::new()), SECOND);
-        assert_eq!(reports.next_life(NodeId(1), SECOND), Some(NodeStatus::Up));
+        assert_eq!(reports.next_node_state(NodeId(1), SECOND), Some(NodeStatus::Up));
         let known = reports.node(NodeId(1), SECOND).unwrap();
         assert_eq!(known.life, NodeStatus::Joining, "until its row says so");
         assert_eq!(known.shards.iter().map(|shard| shard.partitions).collect::<Vec<_>>(), [7, 7]);
@@ -317,11 +320,11 @@ mod tests {
         let reports = Reports::default();
         reports.begin(TERM, vec![row(1, NodeStatus::Up), row(2, NodeStatus::Draining)], 100 * SECOND);
         let life = |at: u64| reports.node(NodeId(1), at * SECOND).unwrap().life;
-        let next = |at: u64| reports.next_life(NodeId(1), at * SECOND);
+        let next = |at: u64| reports.next_node_state(NodeId(1), at * SECOND);
         assert_eq!(
             (life(101), next(101)),
             (NodeStatus::Up, None),
-            "silence from before this reign does not count"
+            "silence from before this term does not count"
         );
         for at in 102..120 {
             reports.hear(&report(1, 1, Vec::new()), at * SECOND);
@@ -338,7 +341,7 @@ mod tests {
         assert_eq!((life(120), next(120)), (NodeStatus::Down, None));
         reports.hear(&report(1, 0, Vec::new()), 120 * SECOND);
         assert_eq!(next(120), Some(NodeStatus::Up));
-        assert_eq!(reports.next_life(NodeId(2), 200 * SECOND), None, "it may be switched off");
+        assert_eq!(reports.next_node_state(NodeId(2), 200 * SECOND), None, "it may be switched off");
     }
 
     #[test]

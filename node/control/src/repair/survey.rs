@@ -282,7 +282,7 @@ mod tests {
             assert_eq!(
                 found,
                 Some(FormerReplica { place: None, lost_ms }),
-                "another reign begins at {begins_ms}"
+                "another term begins at {begins_ms}"
             );
         }
     }

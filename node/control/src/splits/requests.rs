@@ -19,37 +19,37 @@ use std::rc::Rc;
 
 impl SplitController<'_> {
     /// See [`crate::Control::handle_split_requests`].
-    pub(crate) fn handle_split_requests(self, wishes: &ShardWishes) -> Result<(), ControlError> {
+    pub(crate) fn handle_split_requests(self, requests: &ShardWishes) -> Result<(), ControlError> {
         let term = self.catalogue.term()?;
         self.control.registry().is_heard_in(term)?;
         // Handle one shard at a time: a decision may scan the entire catalogue.
         if self.control.is_closing() || self.splits.is_choosing.replace(true) {
             return Ok(());
         }
-        let (control, wishes) = (Rc::clone(self.control), wishes.wishes.clone());
+        let (control, requests) = (Rc::clone(self.control), requests.requests.clone());
         self.runtime.spawn(async move {
             let _end = (control.begin_work(), DropGuard(|| control.splits.is_choosing.set(false)));
-            let planned = control.splits().choose(term, &wishes).await;
+            let planned = control.splits().choose(term, &requests).await;
             control.shard.health().record(Job::Split, None, &planned);
         });
         Ok(())
     }
 
     /// Starts the splits that are possible and useful, in request order.
-    async fn choose(self, term: Term, wishes: &[SplitRequest]) -> Result<(), ControlError> {
+    async fn choose(self, term: Term, requests: &[SplitRequest]) -> Result<(), ControlError> {
         let tables = self.catalogue.tables().await?;
-        for wish in wishes {
+        for split_request in requests {
             if self.control.is_closing() || self.splits.count() >= SPLITS_AT_ONCE {
                 return Ok(());
             }
-            let Some(row) = self.catalogue.partition_row(wish.partition).await? else { continue };
+            let Some(row) = self.catalogue.partition_row(split_request.partition).await? else { continue };
             // The catalogue's own table is not among them.
             let Some(table) = tables.iter().find(|table| table.id == row.table) else { continue };
-            if self.split_at(table, &row, wish).is_none() {
+            if self.split_at(table, &row, split_request).is_none() {
                 continue;
             }
             let Some(hold) = self.control.groups().hold(row.id, None) else { continue };
-            if let Some(split) = self.plan_split(term, &table.name, wish).await? {
+            if let Some(split) = self.plan_split(term, &table.name, split_request).await? {
                 self.split_in_background(term, &table.name, row.id, &split, Some(hold));
             }
         }
@@ -61,19 +61,19 @@ impl SplitController<'_> {
         self,
         term: Term,
         table: &str,
-        wish: &SplitRequest,
+        split_request: &SplitRequest,
     ) -> Result<Option<PlannedSplit>, ControlError> {
-        if wish.reason == SplitReason::Traffic && !self.may_spread(table).await? {
+        if split_request.reason == SplitReason::Traffic && !self.may_spread(table).await? {
             return Ok(None);
         }
         let _turn = self.catalogue.turn_of(table).await?;
         self.catalogue.check(term)?;
         let table = self.catalogue.table(table).await?.filter(|table| table.status == TableStatus::Active);
-        let row = self.catalogue.partition_row(wish.partition).await?;
+        let row = self.catalogue.partition_row(split_request.partition).await?;
         let Some((table, row)) = table.zip(row).filter(|(table, row)| table.id == row.table) else {
             return Ok(None);
         };
-        let Some(key) = self.split_at(&table, &row, wish) else { return Ok(None) };
+        let Some(key) = self.split_at(&table, &row, split_request) else { return Ok(None) };
         if !table.is_split {
             // From now on the table's partition ids are not consecutive.
             self.catalogue.put_table(term, &TableRow { is_split: true, ..table }).await?;
@@ -96,17 +96,17 @@ impl SplitController<'_> {
 
     /// The split key, at or near the requested one, if the split is possible. An under-replicated group would need
     /// repair first, and the key might be stale by then.
-    fn split_at(self, table: &TableRow, row: &PartitionRow, wish: &SplitRequest) -> Option<Vec<u8>> {
+    fn split_at(self, table: &TableRow, row: &PartitionRow, split_request: &SplitRequest) -> Option<Vec<u8>> {
         let is_there = |descriptor: &ReplicaDescriptor| {
             descriptor.kind == MemberKind::Storage && !self.control.is_away(descriptor.place.node)
         };
-        let may_split = row.generation == wish.generation
+        let may_split = row.generation == split_request.generation
             && row.split.is_none()
             && row.unmade.is_empty()
             && row.replicas.iter().all(is_there)
             // A catalogue leader without split support would lose this plan.
             && self.catalogue.partition().reads_splits();
-        let key = split_key(&wish.key, !table.duties.local.is_empty());
+        let key = split_key(&split_request.key, !table.duties.local.is_empty());
         // The right child's system rows have longer keys than its lower bound.
         let is_possible = row.may_part_at(&key) && key.len() <= INDEX_KEY_BYTES_MAX;
         (may_split && is_possible).then_some(key)

@@ -57,7 +57,7 @@ impl CleanupController<'_> {
         let mut removed = all(keys.map(|key| self.catalogue.delete(term, key))).await.into_iter();
         // Once the table's row is gone, its name may be given to another table. So the groups' rows must not make this
         // step fail and run again.
-        removed.next().expect("that of the table")?;
+        removed.next().expect("the table's row has a result")?;
         if is_left || removed.any(|removed| removed.is_err()) {
             self.sweep_in_background(term);
         }

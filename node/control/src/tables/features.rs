@@ -30,7 +30,7 @@ impl TableController<'_> {
         asked: &ArchivedCreateFullTable<'_>,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        let mut table = self.asked_table(&asked.table, (&asked.settings).into())?;
+        let mut table = self.requested_table(&asked.table, (&asked.settings).into())?;
         table.duties =
             first_features(TableFeatures::decode(&asked.duties).map_err(malformed)?, table.created_ms);
         check_features(&table)?;

@@ -35,7 +35,7 @@ use std::time::Duration;
 /// The action required before an index can advance.
 enum Need {
     /// All partitions must acknowledge the table's row.
-    Tell,
+    Propagate,
     /// A hidden table must be created or deleted.
     Finish(String),
     /// Partitions must finish the backfill.
@@ -156,7 +156,7 @@ impl IndexController<'_> {
         let mut filling = BackfillProgress::default();
         while let Some(need) = self.next_need(term, id, name, &mut filling).await? {
             match need {
-                Need::Tell => self.control.tables().tell_settings(term, id, name).await?,
+                Need::Propagate => self.control.tables().propagate_settings(term, id, name).await?,
                 Need::Finish(hidden) => self.finish_index(term, hidden).await?,
                 Need::Fill => self.ask_for_items(&mut filling).await?,
             }
@@ -178,7 +178,7 @@ impl IndexController<'_> {
         let is_open = |table: &TableRow| table.id == id && table.status == TableStatus::Active;
         let Some(mut table) = self.catalogue.table(name).await?.filter(is_open) else { return Ok(None) };
         if table.duties.told < table.duties.version {
-            return Ok(Some(Need::Tell));
+            return Ok(Some(Need::Propagate));
         }
         let at = table.duties.global.iter().position(|index| index.status != IndexStatus::Active);
         let Some(at) = at else { return Ok(None) };
@@ -208,7 +208,7 @@ impl IndexController<'_> {
         }
         table.count_change(before, &were, self.control.now_ms());
         self.catalogue.put_table(term, &table).await?;
-        Ok(Some(Need::Tell))
+        Ok(Some(Need::Propagate))
     }
 
     /// Whether all current partitions have backfilled an index. The caller holds the table lock, so the set cannot

@@ -35,11 +35,11 @@ impl From<&TableRow> for SettingsUpdate {
 
 impl TableController<'_> {
     /// Sends a table's latest row to its partitions. The returned future resolves once all have acknowledged.
-    pub(super) fn tell_settings_in_background(self, term: Term, table: &TableRow) -> Completion {
+    pub(super) fn propagate_settings_in_background(self, term: Term, table: &TableRow) -> Completion {
         let (id, name) = (table.id, Rc::<str>::from(table.name.as_str()));
         self.control.in_background(term, format!("settings of table {name}"), move |control| {
             let name = Rc::clone(&name);
-            async move { control.tables().tell_settings(term, id, &name).await }
+            async move { control.tables().propagate_settings(term, id, &name).await }
         })
     }
 
@@ -47,12 +47,12 @@ impl TableController<'_> {
     pub(crate) fn tell_all_settings_in_background(self, term: Term) {
         let what = "sending table settings to partitions".to_owned();
         self.control.in_background(term, what, move |control| async move {
-            control.tables().tell_all_settings(term).await
+            control.tables().propagate_all_settings(term).await
         });
     }
 
-    async fn tell_all_settings(self, term: Term) -> Result<(), StepError> {
-        let told = self.catalogue.told().await?;
+    async fn propagate_all_settings(self, term: Term) -> Result<(), StepError> {
+        let told = self.catalogue.settings_acks().await?;
         let mut told: BTreeMap<TableId, u64> = told.into_iter().map(|row| (row.table, row.version)).collect();
         // In a single-replica cluster, a partition may have resumed without its last entries.
         let may_forget = self.catalogue.partition().redirect().members.places.len() == 1;
@@ -64,20 +64,25 @@ impl TableController<'_> {
         // What is left belongs to tables that are gone.
         let forgotten = all(told.into_keys().map(|table| self.catalogue.delete(term, told_key(table)))).await;
         forgotten.into_iter().collect::<Result<(), ControlError>>()?;
-        let telling = tables.iter().map(|table| self.tell_settings(term, table.id, &table.name));
+        let telling = tables.iter().map(|table| self.propagate_settings(term, table.id, &table.name));
         let ended = at_most(TABLES_AT_ONCE, telling).await;
         // One blocked table delays no other.
         let waiting = tables.iter().zip(ended).filter(|(_, ended)| ended.is_err());
-        waiting.for_each(|(table, _)| drop(self.tell_settings_in_background(term, table)));
+        waiting.for_each(|(table, _)| drop(self.propagate_settings_in_background(term, table)));
         Ok(())
     }
 
     /// Sends a table's row to its partitions and records the acknowledgement. A concurrent update propagates its own
     /// change.
-    pub(super) async fn tell_settings(self, term: Term, id: TableId, name: &str) -> Result<(), StepError> {
+    pub(super) async fn propagate_settings(
+        self,
+        term: Term,
+        id: TableId,
+        name: &str,
+    ) -> Result<(), StepError> {
         let is_open = |table: &TableRow| table.id == id && table.status == TableStatus::Active;
         let Some(table) = self.catalogue.table(name).await?.filter(is_open) else { return Ok(()) };
-        let told = self.tell_groups(&table).await;
+        let told = self.send_to_groups(&table).await;
         let _turn = self.catalogue.turn_of(name).await?;
         let now = self.catalogue.table(name).await?.filter(is_open);
         let Some(mut now) = now.filter(|now| now.version == table.version) else {
@@ -95,21 +100,21 @@ impl TableController<'_> {
             self.catalogue.put_table(term, &now).await?;
         }
         let row = SettingsAckRow { table: id, version: table.version };
-        if self.catalogue.told_of(id).await? != Some(row) {
-            self.catalogue.put_told(term, row).await?;
+        if self.catalogue.settings_ack(id).await? != Some(row) {
+            self.catalogue.put_settings_ack(term, row).await?;
         }
         Ok(())
     }
 
     /// Sends this table row to all its partitions.
-    pub(super) async fn tell_groups(self, table: &TableRow) -> Result<(), StepError> {
+    pub(super) async fn send_to_groups(self, table: &TableRow) -> Result<(), StepError> {
         let (news, rows) = (SettingsUpdate::from(table), self.catalogue.partitions_of(table).await?);
-        let told = at_most(GROUPS_AT_ONCE, rows.iter().map(|row| self.tell_group(row, &news))).await;
+        let told = at_most(GROUPS_AT_ONCE, rows.iter().map(|row| self.send_to_group(row, &news))).await;
         told.into_iter().collect()
     }
 
     /// Sends the update to one group's leader.
-    async fn tell_group(self, row: &PartitionRow, news: &SettingsUpdate) -> Result<(), StepError> {
+    async fn send_to_group(self, row: &PartitionRow, news: &SettingsUpdate) -> Result<(), StepError> {
         let (partition, generation) = (row.id, row.generation);
         let settings = RenewSettings { partition, generation, settings: news.settings };
         let duties = news.row.as_deref().map(|row| RenewDuties { partition, generation, row });

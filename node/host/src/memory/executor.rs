@@ -83,12 +83,12 @@ impl TestRuntime {
     }
 
     /// Returns a handle to the same executor for a new incarnation, whose tasks are cancelled together, as in a crash.
-    pub fn begin_life(&self) -> Self {
+    pub fn begin_incarnation(&self) -> Self {
         TestRuntime { executor: Rc::clone(&self.executor), is_over: Rc::default() }
     }
 
     /// Ends this incarnation. Each of its tasks is dropped when next scheduled.
-    pub fn end_life(&self) {
+    pub fn end_incarnation(&self) {
         self.is_over.set(true);
     }
 
@@ -272,7 +272,7 @@ mod tests {
     #[test]
     fn tasks_end_with_the_life_that_they_belong_to() {
         let (runtime, disk, count) = (TestRuntime::new(1), MemoryDisk::automatic(), Rc::new(Cell::new(0)));
-        let lives = [runtime.begin_life(), runtime.begin_life()];
+        let lives = [runtime.begin_incarnation(), runtime.begin_incarnation()];
         for life in &lives {
             let (core, count) = (life.clone(), count.clone());
             life.spawn(async move {
@@ -284,7 +284,7 @@ mod tests {
         }
         runtime.pass(&disk, Duration::from_millis(2500));
         assert_eq!(count.get(), 4);
-        lives[0].end_life();
+        lives[0].end_incarnation();
         runtime.pass(&disk, Duration::from_secs(2));
         assert_eq!(
             (count.get(), Rc::strong_count(&count)),

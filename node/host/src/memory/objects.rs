@@ -265,7 +265,7 @@ mod tests {
     fn a_store_that_is_away_does_nothing_and_one_that_is_slow_takes_its_time() {
         let (runtime, disk, store) = made(1);
         store.set_faults(StoreFaults { is_away: true, ..StoreFaults::default() });
-        let other = store.with(runtime.begin_life());
+        let other = store.with(runtime.begin_incarnation());
         assert!(runtime.block_on(&disk, other.put("a", Bytes::new())).is_err());
         store.set_faults(StoreFaults { latency_ns: 7, ..StoreFaults::default() });
         assert_eq!((store.names().len(), runtime.now_ns()), (0, 0));

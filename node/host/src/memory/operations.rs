@@ -118,7 +118,7 @@ impl State {
 
     /// Completes an operation.
     pub(super) fn finish(&mut self, id: u64) {
-        let operation = self.operations.get_mut(&id).expect("operations under way are kept");
+        let operation = self.operations.get_mut(&id).expect("operations in flight are kept");
         assert!(operation.outcome.is_none(), "an operation completes once");
         let work = mem::replace(&mut operation.work, Work::Create { file: FileId::Pages, bytes: 0 });
         let outcome = self.carry_out(work);

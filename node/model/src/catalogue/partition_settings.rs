@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_told_comes_back_from_its_item() {
+    fn a_settings_ack_round_trips_through_its_item() {
         let row = SettingsAckRow { table: TableId(7), version: 1 << 50 };
         assert_eq!(SettingsAckRow::from_attributes(&row.to_attributes()), Ok(row));
         assert!(told_key(row.table).starts_with(&told_prefix()));

@@ -7,7 +7,7 @@ use crate::error::WriteError;
 use crate::mutants;
 use crate::partition::entry_size::{check_item_key, check_row_bytes};
 use crate::partition::write::stamped;
-use crate::partition::{Change as Wish, Image};
+use crate::partition::{Change as ItemChange, Image};
 use crate::ttl::{DUE_SINCE_MS_MAX, due_key, due_ms};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::{GlobalIndex, LocalIndex, TableFeatures};
@@ -287,9 +287,9 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     ///
     /// # Errors
     /// [`WriteError::IndexKey`].
-    pub(crate) fn check_types(self, change: Wish<'_>, old: Option<&Image>) -> Result<(), WriteError> {
+    pub(crate) fn check_types(self, change: ItemChange<'_>, old: Option<&Image>) -> Result<(), WriteError> {
         let task = self.work.newest().filter(|task| task.has_indexes());
-        let (Some(task), Wish::Put(item)) = (task, change) else { return Ok(()) };
+        let (Some(task), ItemChange::Put(item)) = (task, change) else { return Ok(()) };
         // Other errors are reported after the condition.
         let Ok(item) = ItemView::check(item) else { return Ok(()) };
         let old = old.map(Item::stored).transpose()?.map(|old| old.view);

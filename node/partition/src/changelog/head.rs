@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_feed_begins_with_the_first_duty_that_needs_one() {
+    fn a_feed_begins_with_the_first_feature_that_needs_one() {
         let none = TableFeatures::default();
         assert_eq!(renewed(None, &own(), &none, &duties(&[], None, None), made(3)), None);
         let head = renewed(None, &own(), &none, &duties(&[9], Some(5), None), made(3)).unwrap();

@@ -124,7 +124,7 @@ mod tests {
         lag.reach(INDEXES[1], Slot(1), 0);
         assert_eq!(behind(&lag, 0), None);
         lag.reach(INDEXES[1], Slot(2), LACKING_BYTES_MAX);
-        assert_eq!(behind(&lag, 0), Some(INDEXES[1]), "whoever sends it knows of more");
+        assert_eq!(behind(&lag, 0), Some(INDEXES[1]), "the sender knows of more");
         lag.follow(INDEXES[..1].iter().copied());
         assert_eq!((behind(&lag, 0), lag.upto(INDEXES[0])), (None, Slot(64)));
     }

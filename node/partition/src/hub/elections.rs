@@ -36,7 +36,7 @@ pub(crate) struct Elections {
 
 impl Elections {
     /// Whether a group may proceed with its election. If not, [`Elections::begin`] returns it later.
-    pub fn may_go_on(&mut self, seeker: Candidate) -> bool {
+    pub fn may_proceed(&mut self, seeker: Candidate) -> bool {
         let may = seeker.id == PartitionId::CATALOGUE || self.in_flight.contains_key(&seeker.id);
         if !may {
             self.waiting.insert(seeker);
@@ -98,13 +98,13 @@ mod tests {
     #[test]
     fn some_begin_and_the_others_when_those_have_ended_or_take_too_long() {
         let mut elections = Elections::default();
-        assert!(elections.may_go_on(Candidate { is_hopeless: true, place: 2, id: PartitionId::CATALOGUE }));
+        assert!(elections.may_proceed(Candidate { is_hopeless: true, place: 2, id: PartitionId::CATALOGUE }));
         let most = ELECTIONS_AT_ONCE as u64;
-        assert!((1..=most + 3).all(|id| !elections.may_go_on(seeker(id, 0))));
+        assert!((1..=most + 3).all(|id| !elections.may_proceed(seeker(id, 0))));
         assert_eq!(elections.due(), Some(Time(0)));
         assert_eq!(elections.begin(Time(1), 2), [PartitionId(1), PartitionId(2)]);
         assert_eq!(begin(&mut elections, 1), (3..=most).collect::<Vec<_>>());
-        assert!(elections.may_go_on(seeker(5, 0)), "one that is under way goes on");
+        assert!(elections.may_proceed(seeker(5, 0)), "one that is under way goes on");
         assert_eq!(elections.due(), Some(Time(1 + TIMEOUT_NS)));
 
         assert!(!elections.end(PartitionId(most + 1)), "it has not begun");
@@ -118,10 +118,10 @@ mod tests {
     fn those_begin_first_that_come_first_and_last_those_without_hope() {
         let mut elections = Elections::default();
         for id in 1000..1020 {
-            elections.may_go_on(Candidate { is_hopeless: true, ..seeker(id, 0) });
+            elections.may_proceed(Candidate { is_hopeless: true, ..seeker(id, 0) });
         }
         for (id, place) in [(1, 2), (2, 1), (3, 0), (4, 7), (5, 0)] {
-            elections.may_go_on(seeker(id, place));
+            elections.may_proceed(seeker(id, place));
         }
         let begun = begin(&mut elections, 1);
         assert_eq!((&begun[..6], begun.len()), (&[3, 5, 2, 1, 4, 1000][..], HOPELESS_AT_ONCE));

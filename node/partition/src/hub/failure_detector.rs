@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_core_that_has_stood_still_itself_blames_nobody_else() {
+    fn a_stalled_core_suspects_no_peer() {
         let mut now = Time(SECOND);
         let mut detector = FailureDetector::new(now, PERIOD_NS);
         detector.meet(now);
@@ -316,7 +316,7 @@ mod tests {
             (detector.others[0].silent_ns(now) / PERIOD_NS, detector.well_for(2 * SECOND, now))
         };
         assert_eq!(pass(7, PERIOD_NS), (7, Some(3 * PERIOD_NS)));
-        assert_eq!(pass(1, 3 * SECOND), (7, Some(3 * PERIOD_NS)), "nobody was listening");
+        assert_eq!(pass(1, 3 * SECOND), (7, Some(3 * PERIOD_NS)), "this core was not listening");
         assert_eq!(pass(3, PERIOD_NS), (10, None));
     }
 

@@ -172,7 +172,7 @@ impl<R: Runtime> Peers<R> {
     /// Responds to a support request ahead of the next heartbeat. The response contains no request, so it triggers no
     /// reply.
     fn answer_at_once(&self, now: Time, core: usize, to: ShardAddr) {
-        if self.witness.borrow().lets_speak_to(core) {
+        if self.witness.borrow().may_send_to(core) {
             let support = self.supports.borrow_mut().message(now, core, false);
             self.config.outbox.send(to, CoreMessage::Support { support, chosen: Vec::new() });
         }
@@ -209,7 +209,7 @@ impl<R: Runtime> Peers<R> {
         let log_moves = log_moves();
         let places: Vec<ShardAddr> = self.cores.borrow().iter().map(|core| core.place).collect();
         for (core, place) in places.into_iter().enumerate() {
-            if !self.witness.borrow().lets_speak_to(core) {
+            if !self.witness.borrow().may_send_to(core) {
                 continue;
             }
             let support = self.supports.borrow_mut().message(now, core, log_moves);
@@ -221,14 +221,14 @@ impl<R: Runtime> Peers<R> {
     /// Sends a group message to a core that has confirmed the local WAL is not stale. Requests that confirmation if it
     /// has not yet done so.
     pub fn say(&self, core: Option<usize>, to: ShardAddr, message: GroupMessage) {
-        let core = core.filter(|&core| !self.witness.borrow().lets_speak_to(core));
+        let core = core.filter(|&core| !self.witness.borrow().may_send_to(core));
         let Some(core) = core else { return self.config.outbox.send(to, CoreMessage::Group(message)) };
         self.speak_of_logs(core, to, None);
     }
 
     /// Reuses the entries last sent to another core, if they match ([`crate::Outbox::repeat`]).
     pub fn repeat(&self, core: Option<usize>, to: ShardAddr, outline: &GroupMessage) -> bool {
-        let lets_speak = core.is_none_or(|core| self.witness.borrow().lets_speak_to(core));
+        let lets_speak = core.is_none_or(|core| self.witness.borrow().may_send_to(core));
         lets_speak && self.config.outbox.repeat(to, outline)
     }
 
@@ -239,15 +239,17 @@ impl<R: Runtime> Peers<R> {
     }
 
     fn speak_of_logs(&self, core: usize, to: ShardAddr, end: Option<LogEnd>) {
-        let word = self.witness.borrow_mut().word(core, self.now(), end);
-        word.into_iter().for_each(|word| self.config.outbox.send(to, CoreMessage::Log(word)));
+        let wal_report = self.witness.borrow_mut().wal_report(core, self.now(), end);
+        wal_report
+            .into_iter()
+            .for_each(|wal_report| self.config.outbox.send(to, CoreMessage::Log(wal_report)));
     }
 
     /// Handles a stale-disk message. `holds` returns whether the local WAL has reached a position.
-    pub fn hear_of_log(&self, from: ShardAddr, word: WalReport, holds: impl Fn(LogEnd) -> bool) {
+    pub fn handle_wal_report(&self, from: ShardAddr, wal_report: WalReport, holds: impl Fn(LogEnd) -> bool) {
         let Some(core) = self.core(from) else { return };
         let mut witness = self.witness.borrow_mut();
-        let reply = match word {
+        let reply = match wal_report {
             WalReport::Question { run } => Some(witness.answer(core, run)),
             WalReport::Report(end) => witness.note(core, end, self.now()),
             WalReport::Answer { run, known } => {

@@ -92,12 +92,12 @@ impl GroupRegistry {
         }
         if before.led != now.led {
             self.suspects.add(id);
-            self.tell(id);
+            self.notify(id);
         }
     }
 
     /// Notifies subscribers of a change in this group.
-    pub fn tell(&mut self, id: PartitionId) {
+    pub fn notify(&mut self, id: PartitionId) {
         self.listeners.retain(|listener| {
             let news = listener.upgrade();
             news.iter().for_each(|news| news.borrow_mut().extend([id]));
@@ -202,7 +202,7 @@ mod tests {
         registry.leave(PartitionId(1), true, led(0));
         assert_eq!((take(&early), take(&early)), (vec![1, 3], Vec::<u64>::new()));
         drop(late);
-        registry.tell(PartitionId(2));
+        registry.notify(PartitionId(2));
         assert_eq!((take(&early), registry.listeners.len()), (vec![2], 1));
     }
 

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_are_told_in_the_order_of_their_times_and_once() {
+    fn groups_are_notified_once_in_time_order() {
         let mut alarms = TimerQueue::default();
         for (id, at) in [(1, 9), (2, 5), (3, 5), (4, 7)] {
             alarms.set(PartitionId(id), None, Some(Time(at)));

@@ -72,7 +72,7 @@ impl Timers {
 
     /// Whether a group may proceed with an election. If not, [`Timers::electing`] returns it later.
     pub fn may_seek(&self, seeker: Candidate) -> bool {
-        self.elections.borrow_mut().may_go_on(seeker)
+        self.elections.borrow_mut().may_proceed(seeker)
     }
 
     /// A batch of groups that may start elections now.

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 /// Maximum delay before a new position is persisted.
 const WRITTEN_AFTER_NS: u64 = 60_000_000_000;
 /// Minimum interval between queries to one peer.
-const ASKED_AGAIN_AFTER_NS: u64 = 10_000_000;
+const QUERY_INTERVAL_NS: u64 = 10_000_000;
 /// The stored format version. It is followed, for each core, by node u32, shard u16, run u64, frame u64.
 const MEMO_FORMAT: u8 = 1;
 
@@ -63,7 +63,7 @@ struct PeerWal {
     /// When it may be queried again.
     ask_from: Time,
     /// The last local WAL frame reported to it.
-    told: u64,
+    reported: u64,
 }
 
 impl Witness {
@@ -82,25 +82,31 @@ impl Witness {
     /// Adds a core that shares groups with this one.
     pub fn meet(&mut self, place: ShardAddr) {
         let known = self.remembered.remove(&place);
-        self.others.push(PeerWal { place, known, has_answered: false, ask_from: Time::default(), told: 0 });
+        self.others.push(PeerWal {
+            place,
+            known,
+            has_answered: false,
+            ask_from: Time::default(),
+            reported: 0,
+        });
     }
 
     /// Whether this core may send heartbeats and group messages to a peer.
-    pub fn lets_speak_to(&self, core: usize) -> bool {
+    pub fn may_send_to(&self, core: usize) -> bool {
         self.outdone_by.is_none() && (self.is_fresh || self.others[core].has_answered)
     }
 
     /// The next message for a peer. Called once per period, and when another message was held back. `end` is the local
     /// WAL position.
-    pub fn word(&mut self, core: usize, now: Time, end: Option<LogEnd>) -> Option<WalReport> {
+    pub fn wal_report(&mut self, core: usize, now: Time, end: Option<LogEnd>) -> Option<WalReport> {
         let other = &mut self.others[core];
         if !other.has_answered {
             let may_ask = now >= other.ask_from;
-            other.ask_from = if may_ask { now.after(ASKED_AGAIN_AFTER_NS) } else { other.ask_from };
+            other.ask_from = if may_ask { now.after(QUERY_INTERVAL_NS) } else { other.ask_from };
             return may_ask.then_some(WalReport::Question { run: self.run });
         }
-        let end = end.filter(|end| end.frame > other.told && self.outdone_by.is_none())?;
-        other.told = end.frame;
+        let end = end.filter(|end| end.frame > other.reported && self.outdone_by.is_none())?;
+        other.reported = end.frame;
         Some(WalReport::Report(end))
     }
 
@@ -108,7 +114,7 @@ impl Witness {
     pub fn answer(&mut self, core: usize, run: u64) -> WalReport {
         let other = &mut self.others[core];
         // It may have lost our reports.
-        other.told = 0;
+        other.reported = 0;
         WalReport::Answer { run, known: other.known }
     }
 
@@ -197,25 +203,25 @@ mod tests {
     fn a_core_is_spoken_to_once_it_has_answered_this_run() {
         let mut witness = Witness::new(7, false, &[]);
         witness.meet(place(2));
-        assert!(!witness.lets_speak_to(0));
-        assert_eq!(witness.word(0, NOW, None), Some(WalReport::Question { run: 7 }));
-        assert_eq!(witness.word(0, NOW, None), None, "asked a moment ago");
+        assert!(!witness.may_send_to(0));
+        assert_eq!(witness.wal_report(0, NOW, None), Some(WalReport::Question { run: 7 }));
+        assert_eq!(witness.wal_report(0, NOW, None), None, "asked a moment ago");
         assert!(!witness.compare(0, 6, true), "an answer to an earlier run");
-        assert!(witness.compare(0, 7, true) && witness.lets_speak_to(0));
+        assert!(witness.compare(0, 7, true) && witness.may_send_to(0));
         let end = LogEnd { run: 7, frame: 9 };
-        assert_eq!(witness.word(0, NOW, None), None, "the run is not written down");
-        assert_eq!(witness.word(0, NOW, Some(end)), Some(WalReport::Report(end)));
-        assert_eq!(witness.word(0, NOW, Some(end)), None, "nothing new");
+        assert_eq!(witness.wal_report(0, NOW, None), None, "the run is not written down");
+        assert_eq!(witness.wal_report(0, NOW, Some(end)), Some(WalReport::Report(end)));
+        assert_eq!(witness.wal_report(0, NOW, Some(end)), None, "nothing new");
     }
 
     #[test]
-    fn who_is_outdone_says_nothing_to_anybody() {
+    fn a_core_with_a_stale_disk_sends_nothing() {
         let mut witness = Witness::new(7, false, &[]);
         [2, 3].map(place).into_iter().for_each(|place| witness.meet(place));
         assert!(witness.compare(0, 7, true) && !witness.compare(1, 7, false));
         assert_eq!(witness.outdone_by(), Some(place(3)));
-        assert!(!witness.lets_speak_to(0) && !witness.lets_speak_to(1));
-        assert_eq!(witness.word(0, NOW, Some(LogEnd { run: 7, frame: 9 })), None);
+        assert!(!witness.may_send_to(0) && !witness.may_send_to(1));
+        assert_eq!(witness.wal_report(0, NOW, Some(LogEnd { run: 7, frame: 9 })), None);
     }
 
     #[test]

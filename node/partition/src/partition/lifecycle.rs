@@ -28,7 +28,7 @@ pub(crate) struct Lifecycle {
     is_split: Cell<bool>,
     is_parted: Cell<bool>,
     missed_since: Cell<Option<Time>>,
-    lacks_room: Cell<bool>,
+    is_out_of_space: Cell<bool>,
 }
 
 impl Lifecycle {
@@ -200,12 +200,12 @@ impl Lifecycle {
     }
 
     /// Records whether the last snapshot transfer ran out of disk space.
-    pub(crate) fn set_lacks_room(&self, lacks_room: bool) {
-        self.lacks_room.set(lacks_room);
+    pub(crate) fn set_out_of_space(&self, is_out_of_space: bool) {
+        self.is_out_of_space.set(is_out_of_space);
     }
 
-    pub(super) fn lacks_room(&self) -> bool {
-        self.lacks_room.get()
+    pub(super) fn is_out_of_space(&self) -> bool {
+        self.is_out_of_space.get()
     }
 
     /// Records that it has missed a split. Returns when that was first detected.

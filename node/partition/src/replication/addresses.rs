@@ -24,7 +24,7 @@ struct KnownMember {
     /// Until when it is considered damaged.
     damaged_until: Time,
     /// The highest chosen slot sent to it.
-    told: Slot,
+    chosen_sent: Slot,
 }
 
 /// The environment that the consensus replica queries.
@@ -43,7 +43,7 @@ impl MemberAddresses {
             if let Some((core, id)) = core.zip(self.listed) {
                 hub.registry.borrow_mut().share(core, id);
             }
-            self.known.push(KnownMember { member, place, core, damaged_until, told: Slot(0) });
+            self.known.push(KnownMember { member, place, core, damaged_until, chosen_sent: Slot(0) });
         }
     }
 
@@ -104,13 +104,13 @@ impl MemberAddresses {
     }
 
     /// The highest chosen slot sent to a member.
-    pub(crate) fn told(&self, member: MemberId) -> Slot {
-        self.known(member).map(|known| known.told).unwrap_or_default()
+    pub(crate) fn chosen_sent(&self, member: MemberId) -> Slot {
+        self.known(member).map(|known| known.chosen_sent).unwrap_or_default()
     }
 
-    pub(super) fn note_told(&mut self, member: MemberId, chosen: Slot) {
+    pub(super) fn note_chosen_sent(&mut self, member: MemberId, chosen: Slot) {
         let known = self.known.iter_mut().find(|known| known.member == member);
-        known.into_iter().for_each(|known| known.told = known.told.max(chosen));
+        known.into_iter().for_each(|known| known.chosen_sent = known.chosen_sent.max(chosen));
     }
 
     /// The members with their addresses.

@@ -40,7 +40,7 @@ impl CommitNotices {
 }
 
 /// The chosen slot that a message conveys.
-pub(super) fn told_by(message: &Message, entry_count: usize) -> Slot {
+pub(super) fn chosen_in(message: &Message, entry_count: usize) -> Slot {
     match *message {
         // A follower commits only as far as it has verified its log.
         Message::Accept { after, chosen, .. } => chosen.min(Slot(after.slot.0 + entry_count as u64)),
@@ -68,12 +68,12 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let configuration = *group.replica.configuration();
         let mut is_news_left = false;
         for &id in configuration.ids().iter().filter(|&&id| id != own) {
-            let told = group.places.told(id);
-            if told < wanted {
+            let chosen_sent = group.places.chosen_sent(id);
+            if chosen_sent < wanted {
                 self.send_body(group, id, plain(message));
-                group.places.note_told(id, chosen);
+                group.places.note_chosen_sent(id, chosen);
             } else {
-                is_news_left |= told < chosen;
+                is_news_left |= chosen_sent < chosen;
             }
         }
         if is_news_left {
@@ -114,7 +114,7 @@ mod tests {
             (Message::Commit { chosen: after }, 0, 5),
             (Message::Probe { ballot }, 0, 0),
         ] {
-            assert_eq!(told_by(&message, entries), Slot(expected), "{message:?}");
+            assert_eq!(chosen_in(&message, entries), Slot(expected), "{message:?}");
         }
     }
 }

@@ -114,12 +114,12 @@ impl<P: Writes> Journal<P> {
                     }
                 }
                 Err(reason) => {
-                    tell(&mut done);
+                    notify(&mut done);
                     partition.failed(&reason);
                 }
             }
         }
-        tell(&mut done);
+        notify(&mut done);
         *self.done.borrow_mut() = done;
         self.send_proposed();
         if self.closed.get() { Poll::Ready(()) } else { Poll::Pending }
@@ -140,15 +140,15 @@ impl<P: Writes> Journal<P> {
         let mut waiting = self.waiting.borrow_mut();
         let (_, _, durable) = waiting.front_mut()?;
         let Poll::Ready(result) = Pin::new(durable).poll(context) else { return None };
-        let (partition, token, _) = waiting.pop_front().expect("looked at on the line above");
+        let (partition, token, _) = waiting.pop_front().expect("checked on the line above");
         Some((partition, token, result))
     }
 }
 
 /// Notifies partitions of their newest durable writes.
-fn tell<P: Writes>(partitions: &mut Vec<Rc<P>>) {
+fn notify<P: Writes>(partitions: &mut Vec<Rc<P>>) {
     for partition in partitions.drain(..) {
-        let upto = partition.untold().take().expect("that is why it is in the list");
+        let upto = partition.untold().take().expect("a listed partition has unreported writes");
         partition.persisted(upto);
     }
 }

@@ -56,7 +56,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             group.places.learn_all(self.hub(), &membership);
             group.set_installed(end);
         }
-        self.tell(Input::Installed { base, configuration: membership.configuration });
+        self.handle_input(Input::Installed { base, configuration: membership.configuration });
     }
 
     /// Persists a log reset and adopts the new state.

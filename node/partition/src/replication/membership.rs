@@ -57,7 +57,11 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
                 (group.replica.promised(), group.replica.end().slot)
             };
             let message = Message::Accepted { ballot, upto, epoch: 0 };
-            self.partition.replication().tell(Input::Message { from: add.member, message, entries: &[] });
+            self.partition.replication().handle_input(Input::Message {
+                from: add.member,
+                message,
+                entries: &[],
+            });
         }
         Ok(())
     }
@@ -91,12 +95,12 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     }
 
     /// Applies the membership reported by a peer. A replaced member thus learns of its removal, however far it lags.
-    pub fn hear_members(self, configuration: Configuration) {
+    pub fn learn_membership(self, configuration: Configuration) {
         let from = self.partition.member();
         if configuration.has_removed(from) {
             let (ballot, base) = Default::default();
             let message = Message::Begin { ballot, base, configuration };
-            self.partition.replication().tell(Input::Message { from, message, entries: &[] });
+            self.partition.replication().handle_input(Input::Message { from, message, entries: &[] });
         }
     }
 

@@ -156,7 +156,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                     return;
                 }
                 if entries.is_empty() {
-                    self.tell(Input::Message { from, message, entries: &votes });
+                    self.handle_input(Input::Message { from, message, entries: &votes });
                 } else {
                     self.append_or_park(Append { from, message, entries, end });
                 }
@@ -168,15 +168,15 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                 self.begin_with(base, end);
             }
             Body::Piece(piece) => self.partition.receiver().take_piece(from, piece),
-            Body::Damaged => self.partition.repair().hear_of_damage(from),
-            Body::MarkWanted { keep } => self.partition.scrub().tell_mark(from, keep),
-            Body::Marked(marked) => self.partition.scrub().hear_of_mark(from, marked),
+            Body::Damaged => self.partition.repair().handle_damage_report(from),
+            Body::MarkWanted { keep } => self.partition.scrub().send_digest(from, keep),
+            Body::Marked(marked) => self.partition.scrub().handle_digest(from, marked),
             Body::PageWanted { page, kind } => self.partition.scrub().send_page(from, page, kind),
             Body::Page(bytes) => self.partition.scrub().take_page(bytes),
-            Body::Differs => self.partition.scrub().hear_of_difference(from),
-            Body::Held { upto } => self.partition.retention().hear_of_held(upto),
+            Body::Differs => self.partition.scrub().handle_divergence(from),
+            Body::Held { upto } => self.partition.retention().record_held(upto),
             Body::Crowded { behind, bytes, bytes_max } => {
-                self.partition.retention().hear_of_crowd(from, behind, bytes, bytes_max)
+                self.partition.retention().handle_backlog_report(from, behind, bytes, bytes_max)
             }
         }
     }
@@ -231,7 +231,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
 }
 
 /// Whether a message acknowledges all that an earlier one to the same member does.
-pub(super) fn says_all_of(message: &Message, earlier: &Message) -> bool {
+pub(super) fn subsumes(message: &Message, earlier: &Message) -> bool {
     match (*message, *earlier) {
         (
             Message::Accepted { ballot, upto, epoch },
@@ -284,9 +284,9 @@ mod tests {
             (accepted(3, 9, 3), false),
             (Message::Behind { ballot: ballot(2), chosen: Slot(9) }, false),
         ] {
-            assert_eq!(says_all_of(&message, &earlier), expected, "{message:?}");
+            assert_eq!(subsumes(&message, &earlier), expected, "{message:?}");
         }
         let probe = Message::Probe { ballot: ballot(2) };
-        assert!(!says_all_of(&probe, &probe), "everything else is said each time");
+        assert!(!subsumes(&probe, &probe), "everything else is said each time");
     }
 }

@@ -121,7 +121,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     }
 
     /// Records that a slot is durable on two storage replicas. That stays true regardless of the sender.
-    pub(super) fn hear_of_held(self, upto: Slot) {
+    pub(super) fn record_held(self, upto: Slot) {
         let mut group = self.group.borrow_mut();
         if upto > group.retained.upto {
             group.retained.upto = upto;
@@ -137,7 +137,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         assert!(group.is_log_replica(), "a storage replica applies entries before it releases them");
         let (chosen, Group { retained, meta, .. }) = (self.partition.applied(), group);
         let upto =
-            if self.mutant_enabled(mutants::LOG_LET_GO_EARLY) { chosen } else { retained.upto.min(chosen) };
+            if self.mutant_enabled(mutants::LOG_TRIMMED_EARLY) { chosen } else { retained.upto.min(chosen) };
         self.engine().apply(self.id(), upto, |entry| {
             match EntryMetadata::of(entry) {
                 Ok(Some(EntryMetadata::Members(members))) => retained.members = members,
@@ -186,14 +186,14 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     }
 
     /// Handles a log replica's backlog report, and responds if it may trim further.
-    pub(super) fn hear_of_crowd(self, from: MemberId, behind: Slot, bytes: u64, bytes_max: u64) {
+    pub(super) fn handle_backlog_report(self, from: MemberId, behind: Slot, bytes: u64, bytes_max: u64) {
         let mut group = self.group.borrow_mut();
         if group.retained.upto > behind {
             self.partition.replication().send_body(&group, from, Body::Held { upto: group.retained.upto });
         } else if group.replica.leads_log_replica(from) {
             let until = self.hub().now().after(self.hub().config.support.lease_ns);
             group.retained.report = Some(Report { from, behind, bytes, bytes_max, until });
-            self.hub().registry.borrow_mut().tell(self.id());
+            self.hub().registry.borrow_mut().notify(self.id());
         }
     }
 
@@ -211,7 +211,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     ///
     /// # Errors
     /// [`WriteError::CatchingUp`] or [`WriteError::LacksCopy`]; nothing was done.
-    pub(crate) async fn spare_room(self) -> Result<(), WriteError> {
+    pub(crate) async fn apply_backpressure(self) -> Result<(), WriteError> {
         self.partition.catch_up().throttle_write().await?;
         self.wait_for_log_replica().await
     }

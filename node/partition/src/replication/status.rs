@@ -15,7 +15,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         self.hub().timers.set_alarm(id, group.alarm, group.alarm);
         assert!(self.partition.stand.get().is_none(), "a replica is registered once");
         self.partition.stand.set(Some(GroupStatus::default()));
-        self.tell_stand(&mut group);
+        self.publish_status(&mut group);
     }
 
     /// Deregisters it, even if references to it remain.
@@ -28,7 +28,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     }
 
     /// Updates the group's status. Nearly free if nothing has changed.
-    pub(crate) fn tell_stand(self, group: &mut Group) {
+    pub(crate) fn publish_status(self, group: &mut Group) {
         let Some(before) = self.partition.stand.get() else { return };
         self.partition.scrub().plan_mark(group);
         let stand = self.stand_of(group);

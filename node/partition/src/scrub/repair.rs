@@ -33,7 +33,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
             let own = group.replica.member().id;
             let is_known = group.places.is_damaged(own, self.hub().now());
             group.places.note_damage(own, Time(u64::MAX));
-            self.partition.replication().tell_stand(&mut group);
+            self.partition.replication().publish_status(&mut group);
             is_known
         };
         if !is_known {
@@ -43,8 +43,8 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     }
 
     /// One round of the periodic repair loop.
-    fn look_after_damage(self, may_copy: bool) {
-        self.tell_of_damage();
+    fn run_repair_round(self, may_copy: bool) {
+        self.announce_damage();
         self.give_way();
         if may_copy {
             self.partition.receiver().copy_again();
@@ -67,7 +67,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
         is_over
     }
 
-    fn tell_of_damage(self) {
+    fn announce_damage(self) {
         let group = self.group.borrow();
         let own = group.replica.member().id;
         let others = group.replica.configuration().ids().iter().filter(|&&id| id != own);
@@ -75,7 +75,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     }
 
     /// Handles a member's damage report, which is valid until the next one is due.
-    pub(crate) fn hear_of_damage(self, from: MemberId) {
+    pub(crate) fn handle_damage_report(self, from: MemberId) {
         let until = self.hub().now().after(self.hub().config.support.lease_ns);
         self.group.borrow_mut().places.note_damage(from, until);
         if !self.whole_members(&self.group.borrow()).is_empty() {
@@ -179,7 +179,7 @@ async fn repair<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: 
         if !this.is_damaged() || this.life.is_over() {
             return;
         }
-        this.repair().look_after_damage(is_put_away.get());
+        this.repair().run_repair_round(is_put_away.get());
         drop(this);
         runtime.sleep(pause).await;
     }

@@ -11,7 +11,7 @@ use std::rc::Rc;
 /// Maximum size of an outcome, including its index entry.
 pub(super) const OUTCOME_BYTES: usize = 64;
 /// The queue shrinks only if its capacity exceeds this.
-const ROOM_MIN: usize = 256;
+const CAPACITY_MIN: usize = 256;
 
 /// The outcome of a write, without the bytes of items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,13 +43,13 @@ impl ItemSummary {
             None => ItemSummary::NONE,
             Some(item) if item.len() > HEADER_BYTES => ItemSummary::WHOLE,
             Some(outline) => {
-                ItemSummary(u32::try_from(stored_item_bytes(outline)).expect("a header says it in 32 bits"))
+                ItemSummary(u32::try_from(stored_item_bytes(outline)).expect("it fits a 32-bit header field"))
             }
         }
     }
 
     /// The item for a response. `None` if its bytes were requested and `image` no longer has them.
-    pub fn told(self, image: Option<&Rc<[u8]>>) -> Option<Option<Rc<[u8]>>> {
+    pub fn returned(self, image: Option<&Rc<[u8]>>) -> Option<Option<Rc<[u8]>>> {
         match self {
             ItemSummary::NONE => Some(None),
             ItemSummary::WHOLE => image.map(|image| Some(image.clone())),
@@ -112,7 +112,7 @@ impl OutcomeQueue {
         let entry = self.numbers.find_entry(hash(&self.hasher, &oldest), |&found| found == number);
         entry.expect("each has its number there").remove();
         self.first = number.wrapping_add(1);
-        if self.queue.capacity() > ROOM_MIN.max(4 * self.queue.len()) {
+        if self.queue.capacity() > CAPACITY_MIN.max(4 * self.queue.len()) {
             let room = 2 * self.queue.len();
             let OutcomeQueue { queue, first, numbers, hasher } = self;
             queue.shrink_to(room);
@@ -154,6 +154,6 @@ mod tests {
             assert_eq!(aged.pop(), Some(kept(sequence)));
         }
         assert_eq!((find(&aged, 59_989), find(&aged, 59_990), aged.len()), (None, Some(59_990), 10));
-        assert!(aged.queue.capacity() <= ROOM_MIN);
+        assert!(aged.queue.capacity() <= CAPACITY_MIN);
     }
 }

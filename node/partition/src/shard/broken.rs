@@ -93,7 +93,7 @@ impl BrokenState {
     }
 
     /// Whether the given member may replace this replica.
-    pub fn gives_way_to(&self, member: Member, founders: &[ReplicaDescriptor]) -> bool {
+    pub fn is_replaceable_by(&self, member: Member, founders: &[ReplicaDescriptor]) -> bool {
         match &self.bootstrap_record {
             Some(bootstrap_record) => member.id > bootstrap_record.member.id,
             None => founders.iter().all(|founder| member.id > founder.member),

@@ -51,8 +51,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     pub fn left_behind(&self, row: &PartitionRow, by: Member) -> Option<Rc<Partition<D, R>>> {
         let left = self.partitions.borrow().get(&row.id).cloned()?;
         let is_same_life = left.row().generation == row.generation;
-        let may_go_on = by.kind == MemberKind::Storage && left.is_sound_copy();
-        (is_same_life && left.is_passed_over(by) && may_go_on).then_some(left)
+        let may_proceed = by.kind == MemberKind::Storage && left.is_sound_copy();
+        (is_same_life && left.is_passed_over(by) && may_proceed).then_some(left)
     }
 
     /// The generation of a local replica that an empty new member must replace, if any.
@@ -82,7 +82,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         if here > generation {
             return Err(CreateError::Generation { partition: id, here, asked: generation });
         }
-        if here == generation && !broken.gives_way_to(member, founders) {
+        if here == generation && !broken.is_replaceable_by(member, founders) {
             return Err(forgotten);
         }
         Ok(Some(here))

@@ -196,8 +196,8 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     }
 
     /// Records whether a finished transfer had enough space.
-    fn note_room(self, found_room: bool) {
-        self.partition.life.set_lacks_room(!found_room);
+    fn record_space(self, found_room: bool) {
+        self.partition.life.set_out_of_space(!found_room);
         self.hub().pace.note_end(found_room, self.hub().runtime.now_ns());
     }
 
@@ -205,7 +205,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     /// writes that became durable meanwhile.
     fn go_on(self, copied: TransferEnd) {
         let TransferEnd { base, end, membership, meta } = copied;
-        self.note_room(true);
+        self.record_space(true);
         self.record_transfer(Ok(()));
         self.hub().transfers.record_install();
         let (deferred, is_news) = {
@@ -229,12 +229,12 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         if is_news {
             self.partition
                 .replication()
-                .tell(Input::Installed { base, configuration: membership.configuration });
+                .handle_input(Input::Installed { base, configuration: membership.configuration });
         }
         if let Some(token) = deferred {
             self.partition.persisted(token);
         }
-        self.partition.replication().tell(Input::Liveness);
+        self.partition.replication().handle_input(Input::Liveness);
     }
 
     pub(crate) fn is_receiving(self) -> bool {
@@ -342,7 +342,7 @@ fn note_fault<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, fault: &Lo
     let Some(this) = partition.upgrade() else { return };
     this.receiver().record_transfer(Err(fault));
     if let LoadError::Checkpoint(CheckpointError::Space(SpaceError::Full { .. })) = fault {
-        this.receiver().note_room(false);
+        this.receiver().record_space(false);
     }
 }
 

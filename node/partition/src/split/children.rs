@@ -60,7 +60,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     /// so the child may have existed here.
     ///
     /// [`CreateError::Present`]: the other partition has to stay for now. [`CreateError::Forgotten`]: it has lost
-    pub(crate) async fn make_way(
+    pub(crate) async fn evict_conflicting(
         &self,
         row: &PartitionRow,
         founders: &[ReplicaDescriptor],
@@ -70,8 +70,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         else {
             return Ok(());
         };
-        let is_founder = founders.iter().any(|founder| founder.member == member.id);
-        if is_founder && self.core.broken.borrow().contains_key(&parent) {
+        let is_initial_member = founders.iter().any(|founder| founder.member == member.id);
+        if is_initial_member && self.core.broken.borrow().contains_key(&parent) {
             return Err(CreateError::Forgotten { partition: row.id, member: member.id });
         }
         let present = self.core.partitions.borrow().get(&parent).cloned();
@@ -99,7 +99,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     pub fn partition(&self, id: PartitionId, generation: Generation) -> Option<Rc<Partition<D, R>>> {
         match self.present(id, generation) {
             Some(present) if present.is_split() => self.part(&present),
-            None => self.hear_of_half(id, generation),
+            None => self.handle_child_reference(id, generation),
             present => return present,
         }
         self.present(id, generation)
@@ -107,12 +107,12 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// Handles a reference to an unknown partition. If a local log ends with the split that creates it, that split is
     /// chosen, because a child is never referenced earlier.
-    fn hear_of_half(&self, id: PartitionId, generation: Generation) {
+    fn handle_child_reference(&self, id: PartitionId, generation: Generation) {
         let parent = self.hub.families.borrow().parent(id);
         let parent = parent.and_then(|parent| self.partitions.borrow().get(&parent).cloned());
         let Some(parent) = parent.filter(|parent| !parent.is_closed()) else { return };
         if parent.children_in_log().is_some_and(|halves| halves.contains(&(id, generation))) {
-            parent.splitter().hear_of_half();
+            parent.splitter().handle_child_reference();
         }
         if parent.is_split() {
             self.part(&parent);

@@ -158,12 +158,12 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
     }
 
     /// Handles a reference to a child in the local split entry, which proves that entry chosen.
-    pub(super) fn hear_of_half(self) {
+    pub(super) fn handle_child_reference(self) {
         let (from, chosen) = {
             let group = self.group.borrow();
             (group.replica.member().id, group.replica.end())
         };
-        self.partition.replication().tell(Input::Message {
+        self.partition.replication().handle_input(Input::Message {
             from,
             message: Message::Commit { chosen },
             entries: &[],

@@ -147,7 +147,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         beside.standing = Some(standing);
         let proposal = self.partition.propose_many(&writes, beside, term)?;
         self.locks.note_tokens(standing.has_tokens);
-        let is_early = self.mutant_enabled(mutants::LOCK_LET_GO_EARLY);
+        let is_early = self.mutant_enabled(mutants::LOCK_RELEASED_EARLY);
         let until = if is_early { self.partition.applied() } else { proposal.slot };
         self.locks.release(transaction, &keys, until, self.partition.applied());
         Ok(())

@@ -245,7 +245,7 @@ impl Locks {
     }
 
     fn recount(&self, held: &LockTable) {
-        self.count.set(u32::try_from(held.keys.len()).expect("there is a limit"));
+        self.count.set(u32::try_from(held.keys.len()).expect("the key count is bounded"));
     }
 }
 

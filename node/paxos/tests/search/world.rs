@@ -118,7 +118,7 @@ impl World {
         let joiners = joiners.iter().zip(founders + 1..).map(|(&kind, id)| member(id, kind));
         let founders: Vec<Member> = (1..=founders).map(|id| member(id, MemberKind::Storage)).collect();
         let first = Configuration::restore(0, MemberId(id_max), &founders);
-        let first = first.expect("the founders' numbers are among those reserved");
+        let first = first.expect("the initial members' ids are among those reserved");
         let mut nodes: Vec<Node> = founders
             .iter()
             .copied()

@@ -65,7 +65,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     pub(super) fn archive_state(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         decode::<AskArchive>(frame).map_err(malformed)?;
-        Ok(reply(&frame.header, &self.archive.told_state()?))
+        Ok(reply(&frame.header, &self.archive.reported_state()?))
     }
 
     pub(super) fn compare_reference(&self, frame: &Frame) -> Result<Bytes, Rejection> {

@@ -94,7 +94,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) async fn health_report(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let message = HealthReport::from(decode::<HealthReport>(frame).map_err(malformed)?);
         only_from(session, message.report.place.node)?;
-        Ok(reply(&frame.header, &self.control()?.hear_health(&message).await?))
+        Ok(reply(&frame.header, &self.control()?.handle_health_report(&message).await?))
     }
 
     pub(super) async fn describe_health(&self, frame: &Frame) -> Result<Bytes, Rejection> {
@@ -103,9 +103,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 
     pub(super) fn shard_split_requests(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        let wishes = ShardWishes::from(decode::<ShardWishes>(frame).map_err(malformed)?);
-        only_from(session, wishes.place.node)?;
-        self.control()?.handle_split_requests(&wishes)?;
+        let requests = ShardWishes::from(decode::<ShardWishes>(frame).map_err(malformed)?);
+        only_from(session, requests.place.node)?;
+        self.control()?.handle_split_requests(&requests)?;
         Ok(reply(&frame.header, &Done {}))
     }
 

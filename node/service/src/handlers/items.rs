@@ -18,7 +18,7 @@ use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::{read_units, write_units};
 use evenkeel_model::{Generation, PartitionId, Slot};
 use evenkeel_partition::{Change, Partition, RequestToken, WriteOptions};
-use evenkeel_wire::frame::SIZES_TOLD_FROM;
+use evenkeel_wire::frame::SIZES_SINCE_VERSION;
 use evenkeel_wire::message::{
     ArchivedAttempt, ArchivedWriteOptions, Changed, Delete, Get, GetResponse, PartitionCounts,
     PartitionState, PartitionStatistics, Put, ReplicaState, Update, Watch,
@@ -186,7 +186,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         {
             bill.pay(asked.key, units);
         }
-        Ok(write_reply(asked.header, &outcome, &terms, session.version.get() >= SIZES_TOLD_FROM))
+        Ok(write_reply(asked.header, &outcome, &terms, session.version.get() >= SIZES_SINCE_VERSION))
     }
 
     pub(super) async fn put(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {

@@ -3,7 +3,7 @@
 
 use super::items::leader_timeout;
 use crate::forwarding;
-use crate::limits::{PAGE_GOES_ON_BYTES_MAX, PAGE_ITEMS_MAX};
+use crate::limits::{CONTINUED_PAGE_BYTES_MAX, PAGE_ITEMS_MAX};
 use crate::mutants::RANGE_ENDS_AT_SPLIT;
 use crate::response::{Rejection, bad_program, malformed, reply};
 use crate::service::Service;
@@ -112,7 +112,7 @@ impl<'a> Span<'a> {
         let items_max = self.request.items_max.saturating_sub(page.scanned);
         let bytes_max = (self.request.bytes_max as u64).saturating_sub(page.scanned_bytes) as usize;
         let bytes: usize = page.items.iter().map(|(key, item)| key.len() + item.len()).sum();
-        let is_full = page.more || items_max == 0 || bytes_max == 0 || bytes > PAGE_GOES_ON_BYTES_MAX;
+        let is_full = page.more || items_max == 0 || bytes_max == 0 || bytes > CONTINUED_PAGE_BYTES_MAX;
         (!is_full).then(|| RangeRequest { items_max, bytes_max, ..self.request.clone() })
     }
 
@@ -235,7 +235,7 @@ mod tests {
             assert!(full.page.unwrap().more, "others may hold more");
         }
         let mut large = span(9, 100);
-        let item = (Rc::from([7]), Rc::from(vec![0; PAGE_GOES_ON_BYTES_MAX]));
+        let item = (Rc::from([7]), Rc::from(vec![0; CONTINUED_PAGE_BYTES_MAX]));
         large.add(Page { items: vec![item], ..page(1, 7, false) });
         assert_eq!(limits(&large), None, "it might not fit into the answer");
     }

@@ -9,7 +9,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Ballot, MemberKind, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_partition::{Partition, Redirect};
-use evenkeel_wire::frame::OWNERS_TOLD_FROM;
+use evenkeel_wire::frame::OWNERS_SINCE_VERSION;
 use evenkeel_wire::message::{LookupResponse, LookupResult, NodeAddress, PartitionLocation, RouteVersion};
 use std::borrow::Cow;
 
@@ -21,7 +21,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         owner: &Partition<D, R>,
         rejection: Rejection,
     ) -> Rejection {
-        let is_understood = session.version.get() >= OWNERS_TOLD_FROM;
+        let is_understood = session.version.get() >= OWNERS_SINCE_VERSION;
         if !matches!(rejection, Rejection::Elsewhere(_)) || !is_understood {
             return rejection;
         }

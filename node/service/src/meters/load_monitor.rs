@@ -130,7 +130,7 @@ mod tests {
         let watch = LoadMonitor::new(runtime.clone(), rooms.clone(), 0);
         let ask_often = || (0..LOOKS).for_each(|_| watch.wake());
         runtime.pass(&disk, Duration::from_secs(5));
-        assert!(!watch.is_running.get(), "nobody has asked");
+        assert!(!watch.is_running.get(), "no requests");
         assert_eq!(watch.now_us(), 5_000_000, "it has looked at once");
         ask_often();
         runtime.pass(&disk, Duration::from_millis(510));
@@ -139,7 +139,7 @@ mod tests {
         runtime.pass(&disk, Duration::from_secs(1));
         assert!(watch.is_running.get(), "many have asked in the round before");
         runtime.pass(&disk, Duration::from_secs(2));
-        assert!(!watch.is_running.get(), "nobody has asked for more than a second");
+        assert!(!watch.is_running.get(), "no requests for more than a second");
         assert_eq!(watch.now_us(), 8_510_000);
         ask_often();
         rooms.set(1, Headroom::None);

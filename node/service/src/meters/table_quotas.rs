@@ -33,7 +33,7 @@ pub struct TableQuotas {
 pub struct Share<'a> {
     natives: &'a TableQuotas,
     table: TableId,
-    way: AccessKind,
+    access: AccessKind,
     /// `None` if no reservation was needed.
     taken: Option<Units>,
     /// How long the request must wait for its tokens.
@@ -54,9 +54,9 @@ impl Share<'_> {
     /// Settles the request's actual cost.
     #[inline]
     pub fn pay(mut self, units: Units) {
-        self.natives.count(self.table, self.way, units);
+        self.natives.count(self.table, self.access, units);
         if let Some(taken) = self.taken.take() {
-            self.natives.local_buckets.borrow_mut().settle(self.table, self.way, units - taken);
+            self.natives.local_buckets.borrow_mut().settle(self.table, self.access, units - taken);
         }
     }
 }
@@ -65,7 +65,7 @@ impl Drop for Share<'_> {
     #[inline]
     fn drop(&mut self) {
         if let Some(taken) = self.taken {
-            self.natives.local_buckets.borrow_mut().settle(self.table, self.way, -taken);
+            self.natives.local_buckets.borrow_mut().settle(self.table, self.access, -taken);
         }
     }
 }
@@ -82,8 +82,8 @@ impl TableQuotas {
 
     /// Meters a request without limiting it.
     #[inline]
-    pub fn follow(&self, table: TableId, way: AccessKind) -> Share<'_> {
-        Share { natives: self, table, way, taken: None, turn: Duration::ZERO }
+    pub fn follow(&self, table: TableId, access: AccessKind) -> Share<'_> {
+        Share { natives: self, table, access, taken: None, turn: Duration::ZERO }
     }
 
     /// Reserves table quota for a request.
@@ -93,24 +93,24 @@ impl TableQuotas {
     pub fn take<R: Runtime>(
         &self,
         (table, settings): (TableId, &PartitionSettings),
-        way: AccessKind,
+        access: AccessKind,
         units: Units,
         watch: &Rc<LoadMonitor<R>>,
     ) -> Result<Share<'_>, Throttled> {
         let mut local_buckets = self.local_buckets.borrow_mut();
-        let taken = local_buckets.take(table, settings, way, units, watch.now_us());
+        let taken = local_buckets.take(table, settings, access, units, watch.now_us());
         // Tokens may have accrued since the cached time.
-        let taken = taken.or_else(|_| local_buckets.take(table, settings, way, units, watch.look()));
+        let taken = taken.or_else(|_| local_buckets.take(table, settings, access, units, watch.look()));
         let turn = Duration::from_micros(taken.err().unwrap_or(0));
         if turn > TIMEOUT || !turn.is_zero() && self.waiting.get() >= WAITING_MAX {
-            local_buckets.refuse(table, way, units);
+            local_buckets.refuse(table, access, units);
             return Err(if settings.throughput.is_some() { Throttled::Table } else { Throttled::OnDemand });
         }
         if !turn.is_zero() {
             // Reserve in advance, so that the next request queues behind this one.
-            local_buckets.settle(table, way, units);
+            local_buckets.settle(table, access, units);
         }
-        Ok(Share { natives: self, table, way, taken: Some(units), turn })
+        Ok(Share { natives: self, table, access, taken: Some(units), turn })
     }
 
     /// Counts a waiting request until the result is dropped.
@@ -134,11 +134,11 @@ impl TableQuotas {
         self.used.borrow().iter().map(|(table, usage)| (*table, *usage)).collect()
     }
 
-    fn count(&self, table: TableId, way: AccessKind, units: Units) {
+    fn count(&self, table: TableId, access: AccessKind, units: Units) {
         let mut used = self.used.borrow_mut();
         let is_full = used.len() >= TABLES_COUNTED_MAX && !used.contains_key(&table);
         let usage = used.entry(if is_full { OTHER_TABLES } else { table }).or_default();
-        match way {
+        match access {
             AccessKind::Read => usage.reads += units,
             AccessKind::Write => usage.writes += units,
         }
@@ -195,7 +195,7 @@ mod tests {
         let (natives, watch) = (TableQuotas::new(1), watch(&TestRuntime::new(1)));
         let on_demand_max = Rates { read_units: Some(10), write_units: None };
         let settings = PartitionSettings { version: 1, on_demand_max, ..PartitionSettings::default() };
-        let take = |way| natives.take((TABLE, &settings), way, units(10), &watch);
+        let take = |access| natives.take((TABLE, &settings), access, units(10), &watch);
         (0..5).for_each(|_| drop(take(AccessKind::Read).unwrap()));
         take(AccessKind::Read).unwrap().pay(units(30));
         assert_eq!(take(AccessKind::Read).err(), Some(Throttled::OnDemand));

@@ -175,7 +175,7 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
     fn ask_archive(&self, at: ShardAddr) -> Reply<'_, ArchiveState> {
         Box::pin(async move {
             if at == self.own {
-                let archived = self.archive.told_state();
+                let archived = self.archive.reported_state();
                 return archived.map_err(|none| none.at(at));
             }
             let answer = self.transport.call(at, &AskArchive {}, Kind::ArchiveState).await?;

@@ -60,9 +60,9 @@ impl<D: Disk, R: Runtime> Sources for MapClient<D, R> {
             if let Some(slot) = self.ask_holders().await {
                 return Ok(slot);
             }
-            self.look_for_holders().await;
+            self.discover_holders().await;
             let place = self.nodes.holders().first().copied().unwrap_or_default();
-            let reason = "nobody says who leads the catalogue".to_owned();
+            let reason = "the catalogue's leader is unknown".to_owned();
             self.ask_holders().await.ok_or(CallError::Unreachable { place, reason })
         })
     }
@@ -84,12 +84,12 @@ impl<D: Disk, R: Runtime> MapClient<D, R> {
             }
         };
         let (leader, slot) = ask_in_turn(self.nodes.holders(), ask).await?;
-        self.nodes.hear_of_holder(leader);
+        self.nodes.record_holder(leader);
         Some(slot)
     }
 
     /// Asks the next node who holds the catalogue, because it may have moved.
-    async fn look_for_holders(&self) {
+    async fn discover_holders(&self) {
         let mut nodes = self.nodes.all();
         nodes.retain(|node| self.here.as_ref().is_none_or(|here| here.own.node != node.id));
         let turn = self.turn.replace(self.turn.get() + 1);

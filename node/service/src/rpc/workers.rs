@@ -43,7 +43,7 @@ impl<D: Disk, R: Runtime> Transport for WorkerClient<D, R> {
                 }
             };
             let answer = service.runtime.within(PEER_CALL_TIMEOUT, asking).await.flatten();
-            let told = answer.map(|answer| told_by(&answer, &service.identity.nodes));
+            let told = answer.map(|answer| decode_reply(&answer, &service.identity.nodes));
             told.map_or(WorkerReply::Silent, |told| {
                 told.unwrap_or(WorkerReply::Refused(RefusalCode::Invalid))
             })
@@ -89,7 +89,7 @@ fn route_in(found: &ArchivedLookupResponse<'_>, nodes: &Nodes) -> Option<Partiti
 }
 
 /// Decodes a core's response.
-fn told_by(answer: &Frame, nodes: &Nodes) -> Result<WorkerReply, DecodeError> {
+fn decode_reply(answer: &Frame, nodes: &Nodes) -> Result<WorkerReply, DecodeError> {
     let item = |item: Option<&[u8]>| item.map(<[u8]>::to_vec);
     Ok(match Kind::from_number(answer.header.kind) {
         Some(Kind::ChangesAck) => WorkerReply::Taken((&decode::<ChangesAck>(answer)?.upto).into()),
@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn answers_say_what_is_there_or_who_is_to_be_asked() {
         let nodes = Nodes::new(Vec::new(), Vec::new());
-        let told = |frame: Frame| told_by(&frame, &nodes).unwrap();
+        let told = |frame: Frame| decode_reply(&frame, &nodes).unwrap();
         assert!(matches!(told(sent(&ChangesAck { upto: Slot(5) })), WorkerReply::Taken(Slot(5))));
         let old = WorkerReply::Written { old: Some(b"old".to_vec()) };
         let written = told(sent(&Written { slot: Slot(1), old: Some(b"old"), new: None }));

@@ -36,7 +36,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     ) -> Result<(), Refused> {
         let partitions = self.inner.partitions.borrow();
         partitions.get(id).map_or(Ok(()), |partition| self.check_unsealed(partition))?;
-        let admitted = self.check_room(id, &partitions, entries);
+        let admitted = self.check_space(id, &partitions, entries);
         drop(partitions);
         admitted.map_err(|refused| {
             // This may be the only call that wakes the checkpoint task to free space.
@@ -45,7 +45,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         })
     }
 
-    fn check_room<'a>(
+    fn check_space<'a>(
         &self,
         id: PartitionId,
         partitions: &Partitions,
@@ -61,8 +61,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             if let Err(too_large @ Refused::TooLarge { .. }) = logged {
                 return Err(too_large);
             }
-            let fits = partitions.check_room(id, &entry.operations);
-            fits.map_err(|refused| if self.inner.upkeep.lacks_room() { Refused::DiskFull } else { refused })?;
+            let fits = partitions.check_space(id, &entry.operations);
+            fits.map_err(
+                |refused| if self.inner.upkeep.is_out_of_space() { Refused::DiskFull } else { refused },
+            )?;
             if log.ring.is_nearly_full() {
                 partitions.check_log_share(id, bytes as u64, log.config().wal_bytes_max)?;
             }

@@ -2,8 +2,8 @@
 //! the WAL can be trimmed.
 //!
 //! ```text
-//! checkpoint(partition) ── freeze ── merge ── new root in memory ──┐
-//! checkpoint(partition) ── freeze ── merge ── new root in memory ──┼──► flip ── durable ──► segments free
+//! checkpoint(partition) ── freeze ── flush ── new root in memory ──┐
+//! checkpoint(partition) ── freeze ── flush ── new root in memory ──┼──► commit ── durable ──► segments free
 //! drop ──────────────────────────────────────────────────────────-┘
 //! ```
 //!
@@ -80,7 +80,7 @@ pub enum CheckpointError {
 
 impl CheckpointError {
     /// Whether the page file is temporarily out of space.
-    fn is_for_room(&self) -> bool {
+    fn is_space_shortage(&self) -> bool {
         let (CheckpointError::Space(space) | CheckpointError::Tree(TreeError::Space(space))) = self else {
             return false;
         };
@@ -132,7 +132,7 @@ pub(super) struct CheckpointState<D: Disk, R: Runtime> {
     is_checkpoint_wanted: Cell<bool>,
     counts: Cell<FlushCounts>,
     /// The last flush ran out of page file space.
-    lacks_room: Cell<bool>,
+    is_out_of_space: Cell<bool>,
     is_closed: Cell<bool>,
 }
 
@@ -147,7 +147,7 @@ impl<D: Disk, R: Runtime> Default for CheckpointState<D, R> {
             owner: RefCell::default(),
             is_checkpoint_wanted: Cell::new(false),
             counts: Cell::default(),
-            lacks_room: Cell::new(false),
+            is_out_of_space: Cell::new(false),
             is_closed: Cell::new(false),
         }
     }
@@ -220,7 +220,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Follow-up work after a flush or physical split.
     pub(super) async fn after_merge(&self, merged: &Result<(), CheckpointError>) {
         self.count_failure(merged);
-        self.inner.upkeep.lacks_room.set(merged.as_ref().is_err_and(CheckpointError::is_for_room));
+        self.inner.upkeep.is_out_of_space.set(merged.as_ref().is_err_and(CheckpointError::is_space_shortage));
         if merged.is_ok() && self.gives_up_much() {
             // On failure, the caller's own commit reports the error.
             let _ = self.commit_checkpoint().await;
@@ -363,8 +363,8 @@ impl<D: Disk, R: Runtime> CheckpointState<D, R> {
     }
 
     /// Whether the page file is too full to flush.
-    pub(super) fn lacks_room(&self) -> bool {
-        self.lacks_room.get()
+    pub(super) fn is_out_of_space(&self) -> bool {
+        self.is_out_of_space.get()
     }
 
     /// Schedules a WAL trim for after the next checkpoint commit.

@@ -42,7 +42,7 @@ impl<D: Disk, R: Runtime> ConsistencyTree<D, R> {
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Pins the tree of each of a partition's future consistency points until the next one. Ends with
-    /// `let_go_of_marks`.
+    /// `unpin_marks`.
     pub fn keep_marks(&self, id: PartitionId) {
         self.inner.marked.borrow_mut().entry(id).or_default();
     }
@@ -53,7 +53,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     /// Stops pinning a partition's consistency point trees.
-    pub fn let_go_of_marks(&self, id: PartitionId) {
+    pub fn unpin_marks(&self, id: PartitionId) {
         self.inner.marked.borrow_mut().remove(&id);
     }
 

@@ -96,7 +96,7 @@ pub async fn inspect<D: Disk, R: Runtime>(
         log: None,
         faults: Vec::new(),
     };
-    let Some(superblock) = look_at_superblock(&disk, &mut found).await? else { return Ok(found) };
+    let Some(superblock) = scrub_superblock(&disk, &mut found).await? else { return Ok(found) };
     let config = pages_config(&superblock);
     let (pages, opened) = match Pages::open(disk.clone(), runtime.clone(), config).await {
         Ok(opened) => opened,
@@ -172,7 +172,7 @@ pub(super) async fn segment_bytes<D: Disk>(disk: &D) -> Result<u64, OpenError> {
 }
 
 /// Reads the four superblock copies and reports each corrupt one.
-async fn look_at_superblock<D: Disk>(
+async fn scrub_superblock<D: Disk>(
     disk: &D,
     found: &mut Inspection,
 ) -> Result<Option<Superblock>, OpenError> {

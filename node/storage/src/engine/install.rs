@@ -1,8 +1,8 @@
 //! Snapshot installation: replaces a partition's data with another replica's snapshot at a later slot.
 //!
 //! ```text
-//! load_content ── prepare ── install: tree and log in memory, sealed ── flip ── durable ── the owner is told
-//!                (no merges from here on ──────────────────────────────────────────────────────────────►)
+//! load_content ── prepare ── install: tree and log in memory, sealed ── commit ── durable ── owner notified
+//!                (no flushes from here on ────────────────────────────────────────────────────────────►)
 //! ```
 //!
 //! The snapshot is written straight to pages, bypassing memtable and WAL. A checkpoint commit installs it atomically:
@@ -18,7 +18,7 @@ use super::{
     checkpoint::{CheckpointError, FlushGuard, Trim, write_state},
 };
 use crate::{
-    limits::MERGE_LOOKED_AFTER,
+    limits::FLUSH_POLL_INTERVAL,
     mutants,
     space::{FinishedBatch, ManifestRow, RootReference, StateReference},
 };
@@ -84,7 +84,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
                     return Ok((in_flight, partition.content.checkpoint().cloned()));
                 }
             }
-            self.inner.runtime.sleep(MERGE_LOOKED_AFTER).await;
+            self.inner.runtime.sleep(FLUSH_POLL_INTERVAL).await;
         }
     }
 }

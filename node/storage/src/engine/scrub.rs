@@ -11,7 +11,7 @@
 use super::{Engine, damage::ContentVersion};
 use crate::{
     attribution::attributed,
-    limits::{SCRUB_PAUSED_LOOK_NS, SCRUB_READ_BYTES, SCRUB_ROUND_NS, SCRUB_STRETCH_NS},
+    limits::{SCRUB_PAUSED_POLL_NS, SCRUB_READ_BYTES, SCRUB_ROUND_NS, SCRUB_STRETCH_NS},
     partition::Partition,
     tree::verify::{Fault, Walk},
     wal::{
@@ -114,7 +114,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         while !self.inner.scrubbed.borrow().closed {
             if (round.bytes_per_second)() == 0 {
                 // It ends early if scrubs are stopped, which the next turn sees.
-                let _ = round.sleep(SCRUB_PAUSED_LOOK_NS).await;
+                let _ = round.sleep(SCRUB_PAUSED_POLL_NS).await;
                 continue;
             }
             let began_ns = self.inner.runtime.now_ns();

@@ -1,7 +1,7 @@
 //! Logical split: replaces a partition with two children in constant time.
 //!
 //! ```text
-//! split ── record in the log, children in memory ── … ── cut ── flip ── the inventory has the children
+//! split ── record in the log, children in memory ── … ── tree split ── commit ── the manifest has the children
 //! ```
 //!
 //! The children share the parent's memtable and tree, each clipped to its key range, and continue its log after its
@@ -82,7 +82,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         partitions.split(id, end, RecordLocation { segment, frame }, key, &children);
         let durable = log.commits.wait(frame);
         drop((partitions, log));
-        self.let_go_of_marks(id);
+        self.unpin_marks(id);
         if let Some(damage) = damage {
             children.iter().for_each(|child| self.found_damaged(child.id, damage.clone()));
         }

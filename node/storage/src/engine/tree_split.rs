@@ -1,7 +1,7 @@
 //! Physical split (cut): gives each child partition that shares its parent's tree a tree of its own.
 //!
 //! ```text
-//! cut ── freeze all parts ── cut the tree ── merge each table into its piece ── new roots in memory ── flip
+//! freeze all children ── split the tree ── flush each memtable into its piece ── new roots in memory ── commit
 //! ```
 //!
 //! Splitting the tree copies one root-to-leaf path per split, regardless of size. Most of the work is flushing the
@@ -59,7 +59,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// The partitions ready for a physical split ([cut](Self::cut)), oldest split first. While there are any,
     /// [checkpoints are due](Self::checkpoints_due). One with unreadable pages is skipped for a few seconds.
     pub fn uncut(&self) -> Vec<PendingTreeSplit> {
-        self.inner.partitions.borrow_mut().tell_uncut(self.inner.runtime.now_ns())
+        self.inner.partitions.borrow_mut().report_pending_splits(self.inner.runtime.now_ns())
     }
 
     /// Physically splits a partition: gives each child its own tree with everything applied at the time of the call.
@@ -105,7 +105,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let now_ns = self.inner.runtime.now_ns();
         let mut partitions = self.inner.partitions.borrow_mut();
         let mut log = self.inner.log.borrow_mut();
-        let Some((life, ids)) = partitions.take_told(parent, now_ns) else {
+        let Some((life, ids)) = partitions.take_reported(parent, now_ns) else {
             return Err(match partitions.is_uncut(parent) {
                 true => CheckpointError::InProgress { id: parent },
                 false => CheckpointError::Gone { id: parent },
@@ -135,7 +135,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let cut = tree::cut(pages, &mut batch, limits, cutting.tree, &ranges).await;
         let pieces =
             cut.inspect_err(|error| cutting.parts.iter().for_each(|part| self.meet(part.of, error)))?;
-        for piece in pieces.of_nobody {
+        for piece in pieces.unowned {
             self.release_tree(&mut batch, &piece).await;
         }
         let room = ReclaimGuard::begin(self, cutting.items);
@@ -190,7 +190,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             let segment = checkpoint.log.segment;
             upkeep.add_trim(Trim { id, life, segment, moved_frame, logged_bytes });
             if partitions.get(id).is_some_and(|partition| partition.standing.life() == life) {
-                partitions.counted(id, |partition| partition.stand_alone(&memtable, checkpoint));
+                partitions.counted(id, |partition| partition.unshare(&memtable, checkpoint));
             } else {
                 let is_there = partitions.merged_before_split(life, tree, &memtable, checkpoint);
                 assert!(is_there, "a part that was split meanwhile has children");

@@ -105,7 +105,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let pace = self.pace(|| 0.0);
         for (frame, records) in fresh.frames(from) {
             for record in Records(records) {
-                visit(frame, &record.expect("this program has written it, and no disk has had it"));
+                visit(frame, &record.expect("encoded by this process and never stored"));
             }
             pace.yield_if_due().await;
         }

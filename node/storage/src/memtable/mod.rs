@@ -193,7 +193,7 @@ impl Memtable {
     }
 
     /// Records that nothing is shared with another memtable any more.
-    pub(crate) fn stand_alone(&mut self) {
+    pub(crate) fn unshare(&mut self) {
         assert_eq!(self.own_frozen(), self.frozen.len(), "what was shared has been merged");
         (self.tree_splits, self.clip) = (0, KeyBounds::default());
     }
@@ -235,8 +235,8 @@ impl Memtable {
         }
         if self.active.is_empty() {
             below.take_counts(&self.active);
-            let below = self.frozen.pop().expect("there is one");
-            self.active = Rc::into_inner(below.generation).expect("nobody else holds it");
+            let below = self.frozen.pop().expect("a frozen memtable exists");
+            self.active = Rc::into_inner(below.generation).expect("there is no other reference");
         }
     }
 }

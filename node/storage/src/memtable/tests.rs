@@ -115,7 +115,7 @@ fn the_children_of_a_split_share_what_there_was_and_change_apart() {
     assert_eq!(pinned.each_ref().map(pinned_items), [new(0..50), new(50..100)]);
     // Each child is independent once the shared generations are flushed.
     left.merged(&pinned[0]);
-    left.stand_alone();
+    left.unshare();
     assert_eq!((left.len(), left.clip().clone()), (0, KeyBounds::default()));
     assert_eq!(right.get(b"070"), Some(&Some(bytes("new"))));
 }

@@ -197,8 +197,8 @@ impl Content {
     }
 
     /// Records that memtable and tree are no longer shared.
-    pub(super) fn stand_alone(&mut self) {
-        self.memtable.stand_alone();
+    pub(super) fn unshare(&mut self) {
+        self.memtable.unshare();
     }
 
     /// Defers flushes until `until_ns`, after an unreadable page.

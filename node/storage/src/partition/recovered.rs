@@ -30,7 +30,7 @@ impl fmt::Display for Missing {
             true => format!("slot {first} of its log"),
             false => format!("slots {first} to {last} of its log"),
         });
-        let behind_end = self.behind_end.then(|| "possibly its latest writes".to_owned());
+        let behind_end = self.behind_end.then(|| "any writes after its last intact entry".to_owned());
         let description = self.description.then(|| "its metadata".to_owned());
         let parts: Vec<String> = [slots, behind_end, description].into_iter().flatten().collect();
         if parts.is_empty() { f.write_str("a part of its log") } else { f.write_str(&parts.join(", and ")) }

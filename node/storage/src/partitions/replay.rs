@@ -186,7 +186,7 @@ fn replay(
             match replay_entry(partition, at, record) {
                 Err(ReplayFault::Corrupt { .. }) if may_lack => {
                     let entry = read_entry(record)?;
-                    partition.go_on_with(entry, record.checksum, at, notes_ns);
+                    partition.resume_at(entry, record.checksum, at, notes_ns);
                 }
                 other => other?,
             }

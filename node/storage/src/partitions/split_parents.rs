@@ -101,7 +101,7 @@ impl Partitions {
 
     /// Records that a child no longer depends on its parent, as of WAL frame `frame`.
     pub(super) fn leave(&mut self, life: u64, part: PartitionId, frame: u64) {
-        let whole = self.uncut.get_mut(&life).expect("it is there as long as it has parts");
+        let whole = self.uncut.get_mut(&life).expect("a parent exists while it has children");
         whole.put_in_place(part, &[]);
         whole.frame = frame.max(whole.frame);
         self.give_up(life);
@@ -142,7 +142,7 @@ impl Partitions {
     }
 
     /// Reports the parents ready for a physical split, oldest first.
-    pub(crate) fn tell_uncut(&mut self, now_ns: u64) -> Vec<PendingTreeSplit> {
+    pub(crate) fn report_pending_splits(&mut self, now_ns: u64) -> Vec<PendingTreeSplit> {
         let may_be_cut = |(_, whole): &(&u64, &SplitParent)| self.may_be_cut_now(whole, now_ns);
         let lives: Vec<u64> = self.uncut.iter().filter(may_be_cut).map(|(life, _)| *life).collect();
         let tell = |life: u64| {
@@ -155,7 +155,7 @@ impl Partitions {
 
     /// The incarnation and children of a parent ready for a physical split, if they were reported to the caller. Each
     /// attempt needs a new report.
-    pub(crate) fn take_told(&mut self, id: PartitionId, now_ns: u64) -> Option<(u64, Vec<PartitionId>)> {
+    pub(crate) fn take_reported(&mut self, id: PartitionId, now_ns: u64) -> Option<(u64, Vec<PartitionId>)> {
         let is_meant = |(_, whole): &(&u64, &SplitParent)| {
             whole.id == id && whole.is_told && self.may_be_cut_now(whole, now_ns)
         };
@@ -217,7 +217,7 @@ impl Partitions {
     /// Finishes a physical split: every child has its own tree, and the parent's pages are released.
     pub(crate) fn end_cut(&mut self, life: u64) {
         let SplitParent { frame, segments, .. } =
-            self.uncut.remove(&life).expect("it is there until it is cut");
+            self.uncut.remove(&life).expect("a parent exists until its tree is split");
         self.gone.push(DroppedPartition { unreleased: None, frame, segments });
     }
 

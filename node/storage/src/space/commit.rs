@@ -123,7 +123,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let pieces = room.use_up();
         let blocks: Vec<_> = finished.drain(..).map(FinishedBatch::into_blocks).collect();
         let space = &mut *self.space.borrow_mut();
-        assert!(space.committing.is_none(), "one flip at a time");
+        assert!(space.committing.is_none(), "one checkpoint commit at a time");
         for (allocated, released) in blocks {
             space.extents.publish(&allocated);
             space.extents.release(released);
@@ -159,7 +159,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             pieces.push(PageReference { extent, checksum: checksum(&padded) });
             cut(&self.disk, extent, &padded, &mut chunks);
         }
-        assert!(rest.is_empty(), "room was found for the whole inventory");
+        assert!(rest.is_empty(), "space was allocated for the entire manifest");
         (pieces, chunks)
     }
 

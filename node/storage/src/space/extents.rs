@@ -145,7 +145,7 @@ impl Extents {
 
     /// Starts a checkpoint commit and returns its sequence. Blocks released so far are freed once it is durable.
     pub fn begin_checkpoint(&mut self) -> u64 {
-        assert!(self.committing.is_none(), "one flip at a time");
+        assert!(self.committing.is_none(), "one checkpoint commit at a time");
         let sequence = self.durable + 1;
         self.committing = Some((sequence, std::mem::take(&mut self.released)));
         sequence
@@ -153,8 +153,8 @@ impl Extents {
 
     /// Marks the in-progress checkpoint as durable.
     pub fn checkpoint_durable(&mut self, sequence: u64) {
-        let (begun, released) = self.committing.take().expect("a flip was begun");
-        assert_eq!(begun, sequence, "flips become durable in order");
+        let (begun, released) = self.committing.take().expect("a checkpoint commit is in progress");
+        assert_eq!(begun, sequence, "checkpoints become durable in order");
         self.durable = sequence;
         self.waiting.extend(released.into_iter().map(|blocks| (sequence, blocks)));
     }
@@ -244,7 +244,7 @@ impl Extents {
     /// Appends the in-progress checkpoint's free map: all blocks that its manifest does not reference. All that it does
     /// must be published.
     pub fn encode_free(&self, bytes: &mut Vec<u8>) {
-        assert!(self.committing.is_some(), "a free map belongs to a flip");
+        assert!(self.committing.is_some(), "a free map belongs to a checkpoint");
         let mut run = ExtentSet::new();
         if !self.run.is_empty() {
             run.insert(self.run.clone());

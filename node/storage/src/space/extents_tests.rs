@@ -255,7 +255,7 @@ fn a_released_extent_is_free_when_its_checkpoint_is_durable_and_older_pins_are_g
     let at_the_checkpoint = extents.pin();
     assert_eq!((extents.allocate(1), extents.used().pinned_blocks), (None, BLOCKS - HEAD_BLOCKS));
     extents.unpin(pin);
-    assert_eq!(extents.allocate(1), None, "a pin at the flip itself may have come before its roots");
+    assert_eq!(extents.allocate(1), None, "a pin at the commit itself may have come before its roots");
     extents.unpin(at_the_checkpoint);
     assert!(extents.allocate(1).is_some());
     let freed: u64 = extents.take_freed().map(|run| run.end - run.start).sum();

@@ -5,11 +5,11 @@
 //!      0      4  magic                0x45_4B_43_54, "TCKE" on disk
 //!      4      4  format version       2; 3 if there are losses; 4 with runs and memo, which every start adds; 5 if a
 //!                                    partition keeps only its log
-//!      8      8  sequence             of the flip
+//!      8      8  sequence             of the checkpoint
 //!     16      8  blocks total         length of the page file
 //!     24      4  partition count
 //!     28      4  flags                bit 0: there may have been partitions that are not known any more
-//!     32      8  log frame            all frames up to it were durable before the flip
+//!     32      8  log frame            all frames up to it were durable before the checkpoint
 //!     40         partitions, by rising id
 //!                  0   8  id
 //!                  8   4  generation

@@ -1,7 +1,7 @@
 //! A shard's page file: extents of blocks, a manifest of their contents, and the superblock that points to it.
 //!
 //! ```text
-//! superblock (4 copies) ──► inventory (some extents) ──► root references ──► pages (an extent each)
+//! superblock (4 copies) ───► manifest (some extents) ──► root references ──► pages (an extent each)
 //!                                      └──► free extents
 //! ```
 //!

@@ -9,13 +9,13 @@
 //!     12      4  shard
 //!     16     16  cluster
 //!     32      4  node
-//!     36      4  piece count          of the inventory
-//!     40      8  sequence             rises by one with each flip
-//!     48      8  blocks total         length of the page file that the inventory speaks of
-//!     56      8  inventory bytes      the rest of its last piece is zero
+//!     36      4  piece count          of the manifest
+//!     40      8  sequence             rises by one with each checkpoint
+//!     48      8  blocks total         length of the page file that the manifest describes
+//!     56      8  manifest bytes       the rest of its last piece is zero
 //!     64     16  reserved, zero
 //!     80     16  checksum             xxh3-128 of the whole copy with this field zero
-//!     96         pieces               of the inventory, 24 bytes each; the rest is zero
+//!     96         pieces               of the manifest, 24 bytes each; the rest is zero
 //!                  0  8  first block
 //!                  8  4  blocks
 //!                 12  4  reserved, zero

@@ -77,7 +77,7 @@ impl Subtree {
         let Child { page, sums } = self.child;
         RootReference {
             page,
-            height: u32::try_from(self.level).expect("trees are low"),
+            height: u32::try_from(self.level).expect("trees are shallow"),
             item_count: sums.items,
             item_bytes: sums.bytes,
             content_hash: sums.hash,
@@ -327,7 +327,7 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
 
     /// Writes an inner page with the first `count` children gathered at `at`.
     async fn write_inner(&mut self, at: usize, count: usize) -> Result<(Vec<u8>, Child), SpaceError> {
-        let level = u8::try_from(at + 1).expect("trees are low");
+        let level = u8::try_from(at + 1).expect("trees are shallow");
         let header = PageHeader { partition: self.partition, level };
         let children = &mut self.inner[at];
         let list: Vec<(Vec<u8>, Child)> = children.list.drain(..count).collect();

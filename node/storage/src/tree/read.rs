@@ -153,7 +153,7 @@ pub(crate) async fn first_leaf<D: Disk, R: Runtime>(
         }
         wanted.enter(&mut at, &view);
     }
-    look_beyond(ahead, root, &wanted).await;
+    prefetch_next(ahead, root, &wanted).await;
     let page = ahead.leaf(at.child.page).await?;
     let view = page.view()?;
     let mut key = Vec::new();
@@ -193,7 +193,7 @@ pub(crate) async fn leaf_from<D: Disk, R: Runtime>(
 
 /// Announces the next inner page's leaves before the queue drains. Read errors are left to the read that needs those
 /// leaves.
-async fn look_beyond<D: Disk, R: Runtime>(
+async fn prefetch_next<D: Disk, R: Runtime>(
     ahead: &mut ReadAhead<D, R>,
     root: &RootReference,
     wanted: &RangeHint<'_>,

@@ -16,7 +16,7 @@ pub(crate) struct Pieces {
     /// The tree of each partition; `None` for one without items.
     pub(crate) of_parts: Vec<Option<RootReference>>,
     /// The ranges between them, owned by no partition.
-    pub(crate) of_nobody: Vec<RootReference>,
+    pub(crate) unowned: Vec<RootReference>,
 }
 
 /// Splits a tree into the ranges of the given partitions, in key order. Releases the pages on the split paths and syncs
@@ -29,12 +29,12 @@ pub(crate) async fn cut<D: Disk, R: Runtime>(
     parts: &[(PartitionId, KeyBounds)],
 ) -> Result<Pieces, TreeError> {
     let (mut rest, mut begins) = (root, &[][..]);
-    let mut pieces = Pieces { of_parts: Vec::with_capacity(parts.len()), of_nobody: Vec::new() };
+    let mut pieces = Pieces { of_parts: Vec::with_capacity(parts.len()), unowned: Vec::new() };
     for (partition, clip) in parts {
         let place = TreeLayout { partition: *partition, limits };
         if *clip.lower != *begins {
             let [between, behind] = split(pages, batch, place, rest, &clip.lower).await?;
-            pieces.of_nobody.extend(between);
+            pieces.unowned.extend(between);
             rest = behind;
         }
         let [piece, behind] = match &clip.upper {
@@ -44,7 +44,7 @@ pub(crate) async fn cut<D: Disk, R: Runtime>(
         pieces.of_parts.push(piece);
         (rest, begins) = (behind, clip.upper.as_deref().unwrap_or_default());
     }
-    pieces.of_nobody.extend(rest);
+    pieces.unowned.extend(rest);
     Ok(pieces)
 }
 

@@ -232,7 +232,7 @@ fn a_cut_gives_each_part_its_items_and_loses_no_page() {
         let roots = world.runtime.block_on(&world.disk, async {
             let mut batch = pages.batch();
             let pieces = cut(pages, &mut batch, small(), root, &parts).await.unwrap();
-            for piece in &pieces.of_nobody {
+            for piece in &pieces.unowned {
                 assert_eq!(release(pages, &mut batch, piece).await, 0);
             }
             let finished = batch.finish().await.unwrap();

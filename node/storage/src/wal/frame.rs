@@ -3,7 +3,7 @@
 //! ```text
 //! offset  bytes  field
 //!      0      4  magic                0x45_4B_57_46, "FWKE" on disk
-//!      4      2  format version       4; read too: 3, which lacks duties, and 2, which lacks splits as well
+//!      4      2  format version       4; read too: 3, which lacks table features, and 2, which lacks splits as well
 //!      6      2  flags                bit 0: first frame of a run; bit 1: the same in the middle of a segment; others 0
 //!      8      4  key id               0: plain; any other is refused
 //!     12      4  shard
@@ -20,7 +20,7 @@
 //!     92      4  oldest segment       those before it are released
 //!     96      4  node
 //!    100      4  reserved, zero
-//!    104      8  flip                 last flip of the page file known durable
+//!    104      8  checkpoint           last checkpoint of the page file known durable
 //!    112     16  checksum             xxh3-128 of the whole frame with this field zero
 //!    128         records
 //! ```

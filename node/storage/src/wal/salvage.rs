@@ -102,7 +102,7 @@ pub(crate) async fn salvage<D: Disk, R: Runtime>(
 ) -> Result<RecoveredWal, OpenError> {
     let mut recovery = Recovery::new(disk, runtime, identity, segment_bytes).await?;
     let survey = recovery.survey().await?;
-    let mut found = recovery.go_through(&survey, survey.durable.max(durable), replay).await?;
+    let mut found = recovery.replay_segments(&survey, survey.durable.max(durable), replay).await?;
     found.index = recovery.index;
     make_durable(disk, &found).await?;
     Ok(found)
@@ -135,7 +135,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
     }
 
     /// Replays the WAL from its oldest segment to its end.
-    async fn go_through(
+    async fn replay_segments(
         &mut self,
         survey: &Survey,
         durable: u64,
@@ -153,7 +153,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         let newest = survey.strands.last_key_value().map_or(0, |((segment, _), _)| *segment);
         let mut walk = Walk {
             replay,
-            passes_gaps_over: self.runtime.mutant_enabled(mutants::GAP_PASSED_OVER),
+            passes_gaps_over: self.runtime.mutant_enabled(mutants::GAP_IGNORED),
             found: RecoveredWal {
                 last: 0,
                 previous: 0,
@@ -187,7 +187,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         for (index, strand) in log.iter().enumerate() {
             let later = log[index..].iter().filter(|later| later.first.run != strand.first.run);
             let void = later.map(|later| later.first.sequence).min().unwrap_or(u64::MAX);
-            if !self.go_along(strand, void, durable, &mut walk).await? {
+            if !self.replay_frames(strand, void, durable, &mut walk).await? {
                 break;
             }
         }
@@ -213,7 +213,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
     }
 
     /// Replays a segment's frames up to `void`; returns whether the WAL may continue after it.
-    async fn go_along<P: Replay>(
+    async fn replay_frames<P: Replay>(
         &mut self,
         strand: &SegmentFrames,
         void: u64,

@@ -233,7 +233,7 @@ impl SegmentRing {
     /// Releases unneeded segments as of `frame`, and returns the oldest one kept.
     pub(crate) fn release(&mut self, frame: u64) -> u32 {
         while self.can_release() {
-            let gone = self.live.pop_front().expect("there are two");
+            let gone = self.live.pop_front().expect("two segments are live");
             self.leaving.push_back((frame, gone.segment.file));
             self.past.push_back(gone.segment);
         }
@@ -243,7 +243,7 @@ impl SegmentRing {
     /// Marks frames up to `frame` as durable, so the files they released may be overwritten.
     pub(crate) fn durable(&mut self, frame: u64) {
         while self.leaving.front().is_some_and(|&(released_by, _)| released_by <= frame) {
-            let (_, file) = self.leaving.pop_front().expect("there is one");
+            let (_, file) = self.leaving.pop_front().expect("the queue is not empty");
             if !self.released.contains(&file) {
                 self.released.push(file);
             }

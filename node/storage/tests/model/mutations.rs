@@ -3,7 +3,7 @@
 use super::{caught, fault_profile::FaultProfile};
 use evenkeel_host::Mutant;
 use evenkeel_storage::mutants::{
-    ACKNOWLEDGED_UNFLUSHED, CHAIN_IGNORED, CLIP_FORGOTTEN, DURABLE_MARK_IGNORED, GAP_PASSED_OVER,
+    ACKNOWLEDGED_UNFLUSHED, CHAIN_IGNORED, CLIP_FORGOTTEN, DURABLE_MARK_IGNORED, GAP_IGNORED,
     INSTALLED_UNCOMMITTED, MARK_OVERRUN, ONE_PAIR, PAGE_UNCHECKED, RUN_LEFT_OUT, SPLIT_RECORD_IGNORED,
     SUPERBLOCK_FIRST,
 };
@@ -22,12 +22,12 @@ fn every_mutant_is_noticed() {
         ("flush before acknowledging", FaultProfile::Calm, &[ACKNOWLEDGED_UNFLUSHED]),
         ("run in the checksum, and its chain", FaultProfile::Storm, &[RUN_LEFT_OUT, CHAIN_IGNORED]),
         ("`durable` mark", FaultProfile::Calm, &[DURABLE_MARK_IGNORED]),
-        ("inventory after pages, superblock after both", FaultProfile::Calm, &[SUPERBLOCK_FIRST]),
+        ("manifest after pages, superblock after both", FaultProfile::Calm, &[SUPERBLOCK_FIRST]),
         ("superblock pairs", FaultProfile::Calm, &[ONE_PAIR]),
         ("checksum in the parent", FaultProfile::Calm, &[PAGE_UNCHECKED]),
         ("a merge's end at its mark", FaultProfile::Calm, &[MARK_OVERRUN]),
-        ("flip before an install is told", FaultProfile::Calm, &[INSTALLED_UNCOMMITTED]),
-        ("doubt behind a gap in the log", FaultProfile::Calm, &[GAP_PASSED_OVER]),
+        ("checkpoint before an install is reported", FaultProfile::Calm, &[INSTALLED_UNCOMMITTED]),
+        ("doubt behind a gap in the log", FaultProfile::Calm, &[GAP_IGNORED]),
         ("what is whose of a shared tree", FaultProfile::Calm, &[CLIP_FORGOTTEN]),
         ("the record of a split", FaultProfile::Calm, &[SPLIT_RECORD_IGNORED]),
     ];

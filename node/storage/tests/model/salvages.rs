@@ -69,7 +69,7 @@ impl World {
         let mut certain =
             candidates[0].keys().filter(|id| candidates.iter().all(|model| model.contains_key(id)));
         if let Some(id) = certain.find(|id| !is_known(**id)).filter(|_| !recovery.is_forgetful) {
-            return Err(broken(format!("partition {id} is gone, and nobody says so: {:?}", recovery.gaps)));
+            return Err(broken(format!("partition {id} is gone without a report: {:?}", recovery.gaps)));
         }
         runtime.stop();
         Ok(())

@@ -113,7 +113,7 @@ mod tests {
     use crate::{decode, encode, frame};
 
     #[test]
-    fn what_partitions_are_told_comes_back_as_it_was_sent() {
+    fn feature_updates_round_trip() {
         let order = RenewDuties { partition: PartitionId(7), generation: Generation(2), row: b"row" };
         let frame = frame::open(encode(&order, 1, 0)).unwrap();
         assert_eq!(RenewDuties::from(decode::<RenewDuties>(&frame).unwrap()), order);

@@ -88,7 +88,7 @@ pub enum LookupTarget {
 }
 
 /// The response to [`LookUps`]. Nodes also send it, without tables, as a redirect to clients that support this
-/// ([`OWNERS_TOLD_FROM`](crate::frame::OWNERS_TOLD_FROM)).
+/// ([`OWNERS_SINCE_VERSION`](crate::frame::OWNERS_SINCE_VERSION)).
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct LookupResponse<'a> {
     /// The rows of the tables, each once, as stored items. They have no tags.

@@ -10,7 +10,7 @@ pub struct ShardWishes {
     /// The shard.
     pub place: ShardAddr,
     /// The requests, most urgent first.
-    pub wishes: Vec<SplitRequest>,
+    pub requests: Vec<SplitRequest>,
 }
 
 /// A leader's request to split its partition.
@@ -108,16 +108,19 @@ pub struct HotKey {
 
 impl From<&ArchivedShardWishes> for ShardWishes {
     fn from(archived: &ArchivedShardWishes) -> ShardWishes {
-        let wish = |wish: &ArchivedSplitRequest| SplitRequest {
-            partition: (&wish.partition).into(),
-            generation: (&wish.generation).into(),
-            key: wish.key.to_vec(),
-            reason: match wish.reason {
+        let split_request = |split_request: &ArchivedSplitRequest| SplitRequest {
+            partition: (&split_request.partition).into(),
+            generation: (&split_request.generation).into(),
+            key: split_request.key.to_vec(),
+            reason: match split_request.reason {
                 ArchivedSplitReason::Traffic => SplitReason::Traffic,
                 ArchivedSplitReason::Size => SplitReason::Size,
             },
         };
-        ShardWishes { place: (&archived.place).into(), wishes: archived.wishes.iter().map(wish).collect() }
+        ShardWishes {
+            place: (&archived.place).into(),
+            requests: archived.requests.iter().map(split_request).collect(),
+        }
     }
 }
 
@@ -172,10 +175,13 @@ mod tests {
     fn words_about_splits_come_back_as_they_were_sent() {
         let (partition, generation, key) = (PartitionId(7), Generation(2), b"key".to_vec());
         let place = ShardAddr { node: NodeId(3), shard: ShardId(1) };
-        let wish = |reason| SplitRequest { partition, generation, key: key.clone(), reason };
-        let wishes = ShardWishes { place, wishes: vec![wish(SplitReason::Traffic), wish(SplitReason::Size)] };
-        let frame = frame::open(encode(&wishes, 1, 0)).unwrap();
-        assert_eq!(ShardWishes::from(decode::<ShardWishes>(&frame).unwrap()), wishes);
+        let split_request = |reason| SplitRequest { partition, generation, key: key.clone(), reason };
+        let requests = ShardWishes {
+            place,
+            requests: vec![split_request(SplitReason::Traffic), split_request(SplitReason::Size)],
+        };
+        let frame = frame::open(encode(&requests, 1, 0)).unwrap();
+        assert_eq!(ShardWishes::from(decode::<ShardWishes>(&frame).unwrap()), requests);
         let (left, right) = (PartitionId(8), PartitionId(9));
         let order = SplitPartition { partition, generation, key: key.clone(), left, right };
         let frame = frame::open(encode(&order, 1, 0)).unwrap();

@@ -94,7 +94,7 @@ fn what_was_looked_up_is_found_again_and_nothing_else() {
 }
 
 #[test]
-fn the_greatest_word_counts_and_an_equal_one_changes_nothing() {
+fn the_greatest_route_version_wins_and_an_equal_one_changes_nothing() {
     let whole = |round, leader| told(5, 8, ("", None), round, leader);
     let mut cache = cache([whole(2, 1)]);
     let learnt = cache.find(TableId(5), LookupTarget::Owner, b"").unwrap();
@@ -103,7 +103,7 @@ fn the_greatest_word_counts_and_an_equal_one_changes_nothing() {
     for (round, leader, expected) in [(2, 1, 3), (1, 2, 3), (3, 2, 2)] {
         let answered = ask(&mut cache, Some(&row), Some(whole(round, leader)));
         assert_eq!(owner(&mut cache, "k"), Some((8, expected)), "round {round}");
-        assert!(answered.route.is_some(), "whoever asked may have nothing better");
+        assert!(answered.route.is_some(), "the caller may have nothing better");
     }
 }
 
@@ -175,7 +175,7 @@ fn forgotten_tables_are_known_again_once_an_answer_has_a_route() {
 }
 
 #[test]
-fn nobody_is_sent_to_where_a_node_was() {
+fn no_request_goes_to_a_former_node_address() {
     let mut cache = cache([told(5, 8, ("", Some("m")), 1, 1)]);
     let elsewhere = PartitionLocation { copies: vec![place(2)], ..told(5, 9, ("m", None), 1, 2) };
     let row = table(5, TableStatus::Active);

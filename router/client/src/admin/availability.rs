@@ -19,7 +19,7 @@ pub(crate) const AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// Maximum days read concurrently.
 const DAYS_AT_ONCE: usize = 64;
 /// Timeout for writing one row.
-const TOLD_WITHIN: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A row of the availability table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ impl Client {
         teller: &Reporter,
         now_s: u64,
     ) -> Result<(), Error> {
-        let items = self.within(TOLD_WITHIN).items(TABLE);
+        let items = self.within(REPORT_TIMEOUT).items(TABLE);
         loop {
             let row =
                 lock(windows).ended(now_s).map(|(began_s, window)| WindowRow::new(began_s, window, teller));
@@ -204,7 +204,7 @@ mod tests {
         assert!(matches!(refused, Err(Error::TableNotFound { .. })), "{refused:?}");
         client.keep_availability().await.unwrap();
         client.tell_ended(&windows, &teller, DAY_S).await.unwrap();
-        assert!(lock(&windows).ended(u64::MAX).is_none(), "it was told");
+        assert!(lock(&windows).ended(u64::MAX).is_none(), "it was reported");
         let told = told_on_the_first_day(&client).await;
         let [AvailabilityRecord::Window(row)] = &told[..] else { panic!("{told:?}") };
         assert_eq!((row.began_s, row.all, row.tables["orders"], &row.teller), (300, done, done, &teller));
@@ -225,10 +225,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_somebody_has_planned_goes_on_until_its_end_and_for_a_day_at_most() {
+    async fn a_planned_event_lasts_until_its_end_and_at_most_a_day() {
         let cluster = Cluster::start().await;
         let client = cluster.client().await;
-        assert_eq!(client.planned_now(DAY_S).await, Ok(Vec::new()), "nobody keeps it");
+        assert_eq!(client.planned_now(DAY_S).await, Ok(Vec::new()), "it is not recorded");
         client.keep_availability().await.unwrap();
         let now_s = 2 * DAY_S + 1_000;
         for (kind, from_s, until_s) in [
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_told_of_a_day_is_deleted_side_by_side() {
+    async fn the_reports_of_a_day_are_deleted_concurrently() {
         let (cluster, client) = with_events(1).await;
         answer_together(&cluster, |request| request.kind() == Some(Kind::Delete));
         client.forget_day(0).await.unwrap();

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 /// Polling interval during a comparison.
-const COMPARISON_LOOKED_AT: Duration = Duration::from_millis(200);
+const COMPARISON_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A comparison fails after this long without a responsive leader. Longer than an election.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum attempts per comparison.
@@ -283,7 +283,7 @@ impl Client {
                 }
                 Err(_) => number = None,
             }
-            sleep(COMPARISON_LOOKED_AT).await;
+            sleep(COMPARISON_POLL_INTERVAL).await;
         }
     }
 

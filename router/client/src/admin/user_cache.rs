@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_answer_counts_only_if_nobody_has_said_anything_newer_since_the_question() {
+    fn an_older_response_counts_only_if_nothing_newer_arrived_since_the_request() {
         let mirror = UserCache::new();
         let count = || lock(&mirror.kept).map.rows(&users_prefix()).count();
         let (mut one, mut other) = (of_users(), of_users());

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_waits_for_one_node_before_the_next_is_asked_for_its_versions() {
+    async fn node_versions_are_requested_concurrently() {
         let cluster = Cluster::with_nodes(3);
         let (state, asked) = (state(&cluster.data().nodes), Mutex::<Vec<IncomingRequest>>::default());
         cluster.intercept(move |request| {

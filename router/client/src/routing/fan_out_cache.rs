@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_waits_for_others_beyond_the_deadline() {
+    async fn no_caller_waits_for_others_beyond_the_deadline() {
         let (heard, soon) = (FanOutCache::<usize>::default(), Instant::now() + Duration::from_millis(1));
         let of_table = heard.of(TABLE);
         let _asking = of_table.lock().await;

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 impl Inner {
     /// Emulates a metadata server's look-up by reading the catalogue.
-    pub(crate) async fn look_up_formerly(
+    pub(crate) async fn look_up_in_catalogue(
         &self,
         table: &str,
         sought: LookupTarget,

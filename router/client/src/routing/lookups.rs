@@ -198,7 +198,7 @@ impl Batch {
         self.questions.get_or_init(|| {
             let mut gathering = lock(&self.lookups.gathering);
             let at = gathering.iter().position(|(batch, _)| ptr::eq(&**batch, self));
-            gathering.swap_remove(at.expect("it is there until this takes it")).1
+            gathering.swap_remove(at.expect("only this task removes the batch")).1
         })
     }
 
@@ -311,7 +311,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn questions_are_gathered_in_one_piece_and_wait_for_the_most_patient() {
+    fn lookups_are_batched_and_use_the_latest_deadline() {
         let now = Instant::now();
         let asked: [Lookup<'_>; 3] = [
             Lookup { table: "berths", sought: LookupTarget::Owner, key: b"Hull" },

@@ -12,7 +12,7 @@ use crate::transport::links::{Link, Links};
 use arc_swap::ArcSwap;
 use evenkeel_caller::{LookupMode, Target};
 use evenkeel_model::{ShardAddr, ShardId};
-use evenkeel_wire::frame::OWNERS_TOLD_FROM;
+use evenkeel_wire::frame::OWNERS_SINCE_VERSION;
 use evenkeel_wire::message::{AskMetadata, MetadataServer, MetadataState};
 use evenkeel_wire::{Kind, decode};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -172,7 +172,7 @@ impl Inner {
     pub(crate) async fn find_servers(&self, version: Option<u16>) {
         let servers = &self.lookups.servers;
         if let Some(version) = version {
-            servers.are_missing.store(version < OWNERS_TOLD_FROM, Ordering::Relaxed);
+            servers.are_missing.store(version < OWNERS_SINCE_VERSION, Ordering::Relaxed);
         }
         if servers.are_missing() {
             return;

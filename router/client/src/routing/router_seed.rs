@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_answer_is_told_without_the_pass() {
+    async fn an_invalid_response_is_reported_without_the_password() {
         let long = format!("HTTP/1.0 200 OK\r\n\r\n{}", " ".repeat(ROUTER_ANSWER_BYTES_MAX));
         let cases = [
             ("HTTP/1.1 302 Found\r\nLocation: http://other/\r\n\r\n", "with a redirect"),

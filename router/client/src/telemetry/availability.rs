@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// Maximum tables counted individually.
 const TABLES_MAX: usize = 1000;
 /// Timeout of the final report at shutdown.
-const LAST_WORD: Duration = Duration::from_secs(1);
+const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Tables = HashMap<TableId, Arc<TableAvailability>>;
 
@@ -133,11 +133,13 @@ impl Inner {
 
 impl Client {
     /// Reports the remaining counts, with a short timeout.
-    pub(crate) async fn tell_the_rest(&self) {
+    pub(crate) async fn report_remaining(&self) {
         if let Some(observed) = &self.inner().observed {
             observed.gather(now_s());
             // Best effort during shutdown.
-            let _ = timeout(LAST_WORD, self.tell_ended(&observed.windows, &observed.teller, u64::MAX)).await;
+            let _ =
+                timeout(FINAL_REPORT_TIMEOUT, self.tell_ended(&observed.windows, &observed.teller, u64::MAX))
+                    .await;
         }
     }
 }
@@ -224,6 +226,6 @@ mod tests {
         let find = client.weak();
         assert!(find().is_some());
         drop(client);
-        assert!(find().is_none(), "the task that tells does not hold it");
+        assert!(find().is_none(), "the reporting task does not hold it");
     }
 }

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn latencies_are_told_to_three_digits() {
+    fn latencies_are_reported_to_three_digits() {
         let mut latencies_us = Histogram::new(DIGITS).unwrap();
         for took_us in 1..=10_000 {
             latencies_us.record(took_us).unwrap();

@@ -54,7 +54,7 @@ impl Trace {
 }
 
 /// Records an attempt on a shard.
-pub(crate) fn note_asked(trace: &Trace, target: &Target) {
+pub(crate) fn record_attempt(trace: &Trace, target: &Target) {
     let Target { place, address, .. } = target;
     trace.note(format_args!("node {}, shard {} at {address} is asked", place.node, place.shard));
     *lock(&trace.asked) = Some(target.clone());

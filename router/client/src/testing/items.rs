@@ -11,7 +11,7 @@ use evenkeel_model::item::{ReturnContent, outline, stored_item_bytes};
 use evenkeel_model::{
     Generation, ItemView, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId, Slot, encode_item,
 };
-use evenkeel_wire::frame::OWNERS_TOLD_FROM;
+use evenkeel_wire::frame::OWNERS_SINCE_VERSION;
 use evenkeel_wire::message::{
     ArchivedAttempt, ArchivedRange, ArchivedWriteOptions, Changed, ConditionFailed, CreateTable,
     CreateTableWith, Delete, DeleteTable, Get, GetResponse, Hello, LookupResponse, LookupResult, Members,
@@ -133,7 +133,7 @@ impl IncomingRequest {
             if must_lead { nodes.next() == Some(self.node()) } else { nodes.any(|node| node == self.node()) };
         match is_here {
             true => use_it(partition),
-            false if *version < OWNERS_TOLD_FROM || id == PartitionId::CATALOGUE => {
+            false if *version < OWNERS_SINCE_VERSION || id == PartitionId::CATALOGUE => {
                 Ok(self.redirect(partition.row.replicas[0]))
             }
             false => Ok(self.name_owner(partition.whereabouts(), known)),

@@ -2,7 +2,7 @@
 
 use crate::client::{Inner, random};
 use crate::routing::lookups::PendingLookup;
-use crate::telemetry::trace::{Trace, note_answer, note_asked};
+use crate::telemetry::trace::{Trace, note_answer, record_attempt};
 use crate::transport::exchange::connected;
 use crate::transport::links::Link;
 use bytes::Bytes;
@@ -126,7 +126,7 @@ impl Transport for Inner {
         query: Lookup<'_>,
         deadline: Instant,
     ) -> Result<LookupOutcome, Error> {
-        self.look_up_formerly(query.table, query.sought, query.key, deadline).await
+        self.look_up_in_catalogue(query.table, query.sought, query.key, deadline).await
     }
 
     async fn catalogue_route(&self, unreachable: Option<&Arc<Route>>) -> Result<Arc<Route>, Error> {
@@ -145,7 +145,7 @@ impl Transport for Inner {
     }
 
     fn trace_attempt(trace: &Trace, target: &Target) {
-        note_asked(trace, target);
+        record_attempt(trace, target);
     }
 
     fn trace_frame(trace: &Trace, frame: Bytes, request_id: u64, timeout_us: u64) -> Bytes {

@@ -345,6 +345,6 @@ mod tests {
         let addresses = away.chain(here).map(Result::unwrap).collect();
         let began = Instant::now();
         dialer.dial_first(addresses, SERVER_NAME).await.unwrap();
-        assert!(began.elapsed() < 3 * CONNECT_TIMEOUT, "nobody waits for each of them");
+        assert!(began.elapsed() < 3 * CONNECT_TIMEOUT, "they are not awaited one by one");
     }
 }

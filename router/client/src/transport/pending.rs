@@ -129,13 +129,13 @@ impl Pending {
 
     /// Resolves once a request is pending. Only one task may wait at a time.
     pub(crate) async fn until_waiting(&self) {
-        while !self.is_waiting_or_told() {
+        while !self.is_pending_or_arm() {
             self.begun.notified().await;
         }
     }
 
     /// Whether any request is pending. If not, arms `begun`.
-    fn is_waiting_or_told(&self) -> bool {
+    fn is_pending_or_arm(&self) -> bool {
         let mut table = lock(&self.table);
         table.is_awaited = !table.is_waiting();
         !table.is_awaited
@@ -225,7 +225,7 @@ impl Table {
 
     fn end_inline_request(&mut self, index: u32, outcome: Result<Frame, NoResponse>, told: &mut WakeList) {
         let State::Errand(inline_request) = self.release(index) else {
-            unreachable!("looked at under the lock")
+            unreachable!("checked under the lock")
         };
         told.inline_requests.push((inline_request, outcome));
     }
@@ -247,7 +247,7 @@ impl Future for Waiter<'_> {
         let slot = table.slot(self.id).expect("a slot's turn lasts as long as its waiter");
         if matches!(slot.state, State::Answered(_)) {
             let State::Answered(frame) = mem::replace(&mut slot.state, State::Free) else {
-                unreachable!("looked at just now, under the lock")
+                unreachable!("checked under the lock")
             };
             return Poll::Ready(Ok(frame));
         }

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_waits_for_one_that_is_silent_and_a_failure_lets_the_next_one_begin_at_once() {
+    async fn a_silent_peer_does_not_block_and_a_failure_starts_the_next_attempt() {
         let silent = vec![ask(1, None), ask(2, None), ask(3, Some(true))];
         assert_eq!(first(silent, SOON).await, Ok(3));
         let failing = vec![ask(1, Some(false)), ask(2, Some(true)), ask(3, None)];
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_failures_are_told_in_order() {
+    async fn all_failures_are_reported_in_order() {
         let second_fails = Notify::new();
         let fail = async |number: u8| {
             match number {

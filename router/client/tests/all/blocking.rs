@@ -49,7 +49,7 @@ fn requests_are_waited_for_on_any_thread() {
 }
 
 #[test]
-fn time_passes_for_whoever_waits() {
+fn time_passes_for_waiting_tasks() {
     let (config, _end) = cluster();
     let client = Client::connect(config).unwrap();
     let never = async { tokio::time::timeout(Duration::from_millis(5), std::future::pending::<()>()).await };

@@ -101,7 +101,7 @@ async fn tables_are_listed_in_pages_and_described() {
 }
 
 #[tokio::test]
-async fn operators_are_told_of_the_partitions_that_the_catalogue_lists() {
+async fn operators_see_the_partitions_that_the_catalogue_lists() {
     let cluster = Cluster::start(2).with_table("spread", 3);
     cluster.add_table(&table_row(6, "plain", None), 1);
     let client = cluster.client().await;

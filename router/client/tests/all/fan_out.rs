@@ -35,7 +35,7 @@ async fn asked_concurrently<T>(cluster: &Cluster, kind: Kind, question: impl Fut
         }
     };
     let both = async { tokio::join!(question, answer).0 };
-    tokio::time::timeout(Duration::from_secs(30), both).await.expect("nobody waits for one partition alone")
+    tokio::time::timeout(Duration::from_secs(30), both).await.expect("partitions are requested concurrently")
 }
 
 #[tokio::test]
@@ -66,7 +66,7 @@ async fn a_shard_is_asked_for_where_it_is_known_to_be_also_after_a_split() {
     let split = PlannedSplit { key: vec![0x80], left: PartitionId(550), right: PartitionId(551) };
     cluster.change(|data| data.split(PartitionId(503), &split));
     assert_eq!(find(503).await, (Some((503, true)), 1));
-    assert_eq!(find(551).await, (Some((551, false)), 8 + 1), "nobody has heard of it");
+    assert_eq!(find(551).await, (Some((551, false)), 8 + 1), "it is unknown");
     assert_eq!(find(550).await, (Some((550, false)), 1));
     assert_eq!(find(577).await, (None, 8));
 }

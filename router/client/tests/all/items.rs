@@ -24,7 +24,7 @@ async fn items_are_written_read_and_deleted() {
 }
 
 #[tokio::test]
-async fn a_size_that_is_told_is_never_taken_for_an_item() {
+async fn a_reported_size_is_never_mistaken_for_an_item() {
     let (_cluster, client) = plain().await;
     let table = client.table("plain").await.unwrap();
     let encoded = encode_key(&KeyValue::S("a".to_owned()), None);

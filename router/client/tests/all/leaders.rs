@@ -23,7 +23,7 @@ async fn a_partition_that_has_moved_is_found_again() {
 }
 
 #[tokio::test]
-async fn whoever_is_said_to_lead_is_asked_for_items_and_for_the_catalogue() {
+async fn leader_hints_are_followed_for_items_and_for_the_catalogue() {
     let cluster = Cluster::start(2).with_table("plain", 1);
     let client = cluster.client().await;
     cluster.lead(PartitionId(500), NodeId(2));
@@ -55,7 +55,7 @@ async fn a_leader_that_has_moved_is_asked_where_another_member_says_that_it_is()
 }
 
 #[tokio::test]
-async fn shares_of_throughput_come_from_whoever_leads_the_catalogue() {
+async fn throughput_quotas_come_from_the_current_catalogue_leader() {
     let cluster = Cluster::start(2);
     let client = cluster.client().await;
     let limit = Rates { read_units: None, write_units: Some(100) };
@@ -84,7 +84,7 @@ async fn a_get_that_takes_longer_than_usual_is_answered_by_a_second_replica() {
         client.get_encoded(&table, &encoded, Consistency::Eventual).await.unwrap();
     }
     let before = client.statistics();
-    assert_eq!(before.hedges, 0, "nobody knows yet what is usual");
+    assert_eq!(before.hedges, 0, "the usual latency is still unknown");
 
     let _held = cluster.hold(Kind::Get, 1);
     let found = client.get_encoded(&table, &encoded, Consistency::Eventual).await.unwrap().unwrap();
@@ -92,5 +92,9 @@ async fn a_get_that_takes_longer_than_usual_is_answered_by_a_second_replica() {
     let after = client.statistics();
     assert_eq!((after.hedges, after.hedges_won, after.requests - before.requests), (1, 1, 1));
     client.put("plain", item("a", 2)).await.unwrap();
-    assert_eq!(client.statistics().retries, before.retries, "nobody takes the second replica for the leader");
+    assert_eq!(
+        client.statistics().retries,
+        before.retries,
+        "the second replica is not mistaken for the leader"
+    );
 }

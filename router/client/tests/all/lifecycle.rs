@@ -70,7 +70,7 @@ async fn who_gives_up_while_a_node_is_greeted_leaves_no_connection() {
     let cluster = Cluster::start(1);
     let mut held = cluster.hold(Kind::Hello, 1);
     let _held = tokio::select! {
-        _ = Client::connect(cluster.config()) => panic!("nobody has greeted it"),
+        _ = Client::connect(cluster.config()) => panic!("it has had no handshake"),
         held = held.recv() => held.unwrap(),
     };
     until(|| cluster.open_connections() == 0).await;

@@ -5,7 +5,7 @@ use crate::{client_with, fill, full_range, item, key, plain, until};
 use evenkeel_client::{Client, Consistency, Error, KeyHint};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{KeyValue, NodeId, PartitionId, encode_item};
-use evenkeel_wire::frame::OWNERS_TOLD_FROM;
+use evenkeel_wire::frame::OWNERS_SINCE_VERSION;
 use evenkeel_wire::{Kind, RefusalCode};
 use std::time::Duration;
 
@@ -224,7 +224,7 @@ async fn tables_in_use_go_on_without_metadata_servers_and_others_when_one_is_bac
 }
 
 #[tokio::test]
-async fn a_silent_server_holds_up_nobody_who_knows_the_way() {
+async fn an_unresponsive_server_does_not_delay_cached_routes() {
     let cluster = Cluster::start(1).with_table("used", 1);
     cluster.add_table(&table_row(6, "unused", None), 1);
     let client = cluster.client().await;
@@ -242,7 +242,7 @@ async fn a_cluster_of_an_earlier_version_is_looked_up_in_its_catalogue_and_only_
     let cluster = Cluster::start(2).with_table("spread", 4);
     {
         let mut data = cluster.data();
-        data.version = OWNERS_TOLD_FROM - 1;
+        data.version = OWNERS_SINCE_VERSION - 1;
         data.servers.clear();
     }
     let client = cluster.client().await;

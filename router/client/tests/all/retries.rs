@@ -34,7 +34,7 @@ async fn a_node_that_stays_busy_is_not_asked_for_ever() {
 }
 
 #[tokio::test]
-async fn refusals_for_good_are_told_as_what_they_are() {
+async fn permanent_rejections_are_reported_as_such() {
     let (cluster, client) = plain().await;
     type Case = (RefusalCode, fn(&Error) -> bool);
     let cases: [Case; 6] = [

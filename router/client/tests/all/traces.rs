@@ -43,7 +43,7 @@ async fn what_the_node_asked_last_does_not_keep_is_kept_by_another() {
 }
 
 #[tokio::test]
-async fn a_node_that_follows_nobody_is_asked_without_that() {
+async fn a_node_without_tracing_gets_untraced_requests() {
     let (cluster, client) = plain().await;
     cluster.next(Kind::Traced, Action::Refuse(RefusalCode::Unsupported));
     let trace = Arc::new(Trace::new("REQUEST", Instant::now()));

@@ -5,7 +5,7 @@ use evenkeel_client::Client;
 use evenkeel_client::testing::Cluster;
 use evenkeel_model::Slot;
 use evenkeel_model::catalogue::{AccessKeyRow, Permissions, UserRow, user_key};
-use evenkeel_wire::frame::OWNERS_TOLD_FROM;
+use evenkeel_wire::frame::OWNERS_SINCE_VERSION;
 use evenkeel_wire::message::{CompareMaps, MapsCompared};
 use evenkeel_wire::{Kind, Refusal, RefusalCode, decode};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ async fn follower(cluster: &Cluster) -> Client {
 
 #[tokio::test]
 async fn users_are_followed_in_clusters_of_this_version_and_of_the_one_before() {
-    for version in [OWNERS_TOLD_FROM, OWNERS_TOLD_FROM - 1] {
+    for version in [OWNERS_SINCE_VERSION, OWNERS_SINCE_VERSION - 1] {
         let cluster = Cluster::with_nodes(1);
         cluster.data().version = version;
         put(&cluster, "ann", "read");
@@ -72,7 +72,7 @@ async fn all_who_miss_a_user_at_the_same_time_share_a_question() {
 }
 
 #[tokio::test]
-async fn a_client_that_follows_users_waits_until_somebody_knows_all_of_them() {
+async fn a_client_that_follows_users_waits_for_a_complete_list() {
     let (cluster, refused) = (Cluster::with_nodes(1), AtomicUsize::new(0));
     put(&cluster, "ann", "read");
     cluster.intercept(move |request| {

@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn time_to_live_stays_on_while_partitions_are_told_something_and_is_off_once_all_know_it() {
+    fn ttl_stays_on_until_all_partitions_acknowledge_the_change() {
         let mut table = indexed_table();
         for (attribute, told, status) in [
             (Some("until"), 1, "ENABLED"),
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_of_collections_are_told_in_whole_gigabytes() {
+    fn sizes_of_collections_are_reported_in_whole_gigabytes() {
         let collection = CollectionSize { key: attributes(r#"{"pk":{"S":"a"}}"#), bytes: 3 * GB + 1 };
         let mut out = b"{".to_vec();
         write_collections(&mut out, &[("abc", vec![collection])]);

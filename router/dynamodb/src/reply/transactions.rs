@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_used_is_told_by_table_and_kind() {
+    fn what_was_used_is_reported_by_table_and_kind() {
         let used = [("orders".to_owned(), CapacityParts::of_table(8))];
         let key = Attributes::from_iter([("pk", AttributeValue::S("a".into()))]);
         let collections = [("orders", vec![CollectionSize { key, bytes: 3 << 29 }])];

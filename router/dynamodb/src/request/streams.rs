@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn constraints_are_told_as_the_service_tells_them() {
+    fn constraint_violations_match_the_messages_of_dynamodb() {
         let text = "2 validation errors detected: Value at 'exclusiveStartShardId' failed to satisfy constraint: Member must have length greater than or equal to 28; Value at 'limit' failed to satisfy constraint: Member must have value greater than or equal to 1";
         assert_eq!(refused(DescribeStream::parse, r#","ExclusiveStartShardId":"short","Limit":0"#), text);
         let text = "One or more parameter values were invalid: Limit cannot be greater than the maximum allowed size: 100";

@@ -73,7 +73,7 @@ fn typed_values_are_taken_as_they_are_bare_or_under_item() {
 }
 
 #[test]
-fn the_notation_is_told_by_one_line() {
+fn the_notation_is_detected_from_one_line() {
     let cases = [
         (r#"{"pk":"k"}"#, Some(Format::Plain)),
         (r#"{"pk":{"S":"k"},"n":{"N":"1"}}"#, Some(Format::Dynamodb)),

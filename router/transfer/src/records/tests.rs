@@ -143,7 +143,7 @@ fn a_text_that_people_take_for_csv_is_named_with_the_way_out() {
 }
 
 #[test]
-fn json_is_told_from_csv_by_how_it_begins() {
+fn json_is_distinguished_from_csv_by_its_start() {
     let line = r#"{"pk":"a","n":1}"#;
     for text in [line.to_owned(), format!("\n [{line}]"), format!("{{\"Items\":[{line}]}}")] {
         assert_eq!(items(&text, &[]), [item("a", 1, &[])], "{text}");

@@ -1,4 +1,4 @@
-//! What users felt, and whether the faults excuse it.
+//! The impact on clients, and whether the faults explain it.
 //!
 //! While two whole copies of a partition are there, operations on it take no longer than a failover, and none ends in an
 //! error: the usual retries of a client are enough. For everything else [`FaultHistory`](super::quorum::FaultHistory) must know an

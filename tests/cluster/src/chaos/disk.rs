@@ -65,7 +65,7 @@ impl std::fmt::Display for SlowDisk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             SlowDisk::Group { .. } => {
-                write!(f, "a disk is slow by a control group, {WRITES_PER_SECOND} writes a second")
+                write!(f, "a disk is slow by a control group, {WRITES_PER_SECOND} writes per second")
             }
             SlowDisk::Stutter { reason } => {
                 write!(

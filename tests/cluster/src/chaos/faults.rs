@@ -256,7 +256,7 @@ impl Nemesis {
             Kind::KillRouter => self.machines.kill_router(),
             Kind::KillMetadata => self.machines.kill_metadata(),
             Kind::DropCaches => self.machines.cache_routes(0)?,
-            Kind::Stop => self.machines.tell_to_stop(at)?,
+            Kind::Stop => self.machines.request_stop(at)?,
             Kind::Pause => self.machines.hold(at, true)?,
             Kind::SlowDisk => active.stutters = !self.machines.slow(at, true),
             Kind::EmptyDisk => {

@@ -200,7 +200,7 @@ impl Machines {
     ///
     /// # Errors
     /// If the signal cannot be sent.
-    pub fn tell_to_stop(&mut self, at: usize) -> Result<(), ChaosError> {
+    pub fn request_stop(&mut self, at: usize) -> Result<(), ChaosError> {
         match &self.machines[at].process {
             Some(process) => signal("TERM", process.child.id()),
             None => Ok(()),
@@ -266,7 +266,7 @@ impl Machines {
     /// # Errors
     /// As for [`Machines::await_stopped`].
     pub fn switch_off(&mut self, at: usize) -> Result<(), ChaosError> {
-        self.tell_to_stop(at)?;
+        self.request_stop(at)?;
         self.await_stopped(at)?;
         self.machines[at].is_vacant = true;
         Ok(())
@@ -289,8 +289,8 @@ impl Machines {
     ///
     /// # Errors
     /// If they cannot be started.
-    pub fn look(&mut self, told_to_stop: impl Fn(usize) -> bool) -> Result<(), ChaosError> {
-        for at in (0..MACHINES).filter(|&at| !told_to_stop(at)) {
+    pub fn look(&mut self, stop_requested: impl Fn(usize) -> bool) -> Result<(), ChaosError> {
+        for at in (0..MACHINES).filter(|&at| !stop_requested(at)) {
             if let Some(status) = ended(&mut self.machines[at].process) {
                 let node = self.machines[at].node;
                 self.ended
@@ -312,7 +312,7 @@ impl Machines {
     pub fn stop(&mut self) -> Result<(), ChaosError> {
         self.kill_router();
         self.kill_metadata();
-        (0..MACHINES).try_for_each(|at| self.tell_to_stop(at))?;
+        (0..MACHINES).try_for_each(|at| self.request_stop(at))?;
         (0..MACHINES).try_for_each(|at| self.await_stopped(at))
     }
 

@@ -53,7 +53,7 @@ pub struct Members(Arc<Mutex<Listing>>);
 impl Members {
     /// The newest listing; an empty one before the first.
     pub fn listing(&self) -> MutexGuard<'_, Listing> {
-        self.0.lock().expect("nobody panics while it is locked")
+        self.0.lock().expect("no holder of this lock panics")
     }
 
     /// Polls the catalogue and records violations.

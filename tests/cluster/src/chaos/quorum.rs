@@ -28,7 +28,7 @@ pub enum Cause {
     /// No two healthy replicas were connected.
     Copies,
     /// The caller was cut off from a possible leader.
-    Way,
+    Link,
     /// The router did not run, or had not found the cluster yet.
     Router,
     /// The route cache was empty and no metadata server was available.
@@ -38,8 +38,8 @@ pub enum Cause {
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Cause::Copies => "no two whole copies reached each other",
-            Cause::Way => "the router was cut off from a copy that may have led",
+            Cause::Copies => "no two intact replicas reached each other",
+            Cause::Link => "the router was cut off from a possible leader",
             Cause::Router => "the router was away",
             Cause::Places => "the router remembered nothing, and no metadata server was there",
         })
@@ -164,7 +164,7 @@ impl<'a> FaultHistory<'a> {
         if leaders.peek().is_none() {
             return Some(Cause::Copies);
         }
-        leaders.any(|leader| stretch.is_cut(asker, *leader)).then_some(Cause::Way)
+        leaders.any(|leader| stretch.is_cut(asker, *leader)).then_some(Cause::Link)
     }
 
     /// Whether a fault disables a replica at this time.
@@ -327,7 +327,7 @@ mod tests {
             excuses(marks, &listing, End::Router)
         };
         let to_one = cut(End::Router, End::Machine(0), 10.0, 11.0);
-        assert_eq!(both(&[to_one]), [(10.0, 16.0, Cause::Way)]);
+        assert_eq!(both(&[to_one]), [(10.0, 16.0, Cause::Link)]);
         assert_eq!(both(&[cut(End::Router, End::Machine(4), 10.0, 11.0)]), NONE);
         let servers = fault(Kind::KillMetadata, 1, 12.0, 18.0);
         assert_eq!(both(std::slice::from_ref(&servers)), NONE, "it remembers where partitions are");

@@ -57,7 +57,7 @@ impl Report<'_> {
         let panels = [
             Timeline {
                 title: &title,
-                unit: "writes a second",
+                unit: "writes per second",
                 scale: Scale::Linear,
                 series: &rates,
                 marks: &[],

@@ -85,9 +85,9 @@ async fn run_in(options: &Options, data: &Path) -> Result<(), ChaosError> {
     let record = Record::new(ranges, LoadProfile::default(), clock);
     let mut ways = Vec::new();
     for client in &natives {
-        ways.push(native_way(client.clone()).await?);
+        ways.push(native_transport(client.clone()).await?);
     }
-    let clients = workload::start_clients(&record, &ways, http_way, !options.seed);
+    let clients = workload::start_clients(&record, &ways, http_transport, !options.seed);
     let comparing = spawn_local(compare(Rc::clone(&record), natives[0].clone()));
     let (members, native) = (Members::default(), ways[0].clone());
     let following = spawn_local(members.clone().follow(Rc::clone(&record), native, clock));
@@ -95,7 +95,7 @@ async fn run_in(options: &Options, data: &Path) -> Result<(), ChaosError> {
 
     let stop = Arc::new(AtomicBool::new(false));
     let schedule = Schedule::new(options.seed, options.lasts);
-    let torment = {
+    let injector = {
         let stop = Arc::clone(&stop);
         let mut nemesis = Nemesis::new(machines, members.clone(), schedule, clock);
         thread::spawn(move || {
@@ -103,14 +103,14 @@ async fn run_in(options: &Options, data: &Path) -> Result<(), ChaosError> {
             (nemesis, result)
         })
     };
-    while clock.now() < options.lasts && !torment.is_finished() {
+    while clock.now() < options.lasts && !injector.is_finished() {
         sleep(LOOK_PAUSE).await;
     }
     stop.store(true, Ordering::Relaxed);
-    while !torment.is_finished() {
+    while !injector.is_finished() {
         sleep(LOOK_PAUSE).await;
     }
-    let (nemesis, result) = torment.join().expect("the tormentor does not panic");
+    let (nemesis, result) = injector.join().expect("the fault injector does not panic");
     let Nemesis { mut machines, marks, .. } = nemesis;
     comparing.abort();
     result?;
@@ -171,12 +171,12 @@ fn difference(partition: &PartitionDescription, compared: &ReplicaComparison) ->
     (!compared.differences.is_empty()).then(|| format!("replicas of partition {id} differ: {compared:?}"))
 }
 
-async fn native_way(client: Client) -> Result<Native, ChaosError> {
+async fn native_transport(client: Client) -> Result<Native, ChaosError> {
     let way = Native::new(client, TABLE).await;
     way.map_err(|error| ChaosError::NotRun(format!("the table is not found: {error}")))
 }
 
-fn http_way(random: Random) -> HttpTransport {
+fn http_transport(random: Random) -> HttpTransport {
     let address = format!("http://{}", Machines::http_address()).parse().expect("an address");
     let router = Endpoint::with_key(&address, None, None).expect("it needs no certificates");
     HttpTransport::new([router], TABLE, HTTP_TIMEOUT, random)
@@ -195,8 +195,8 @@ async fn recover(
         client.await.expect("clients do not panic");
     }
     let began = clock.now();
-    let mut native = native_way(natives[0].clone()).await?;
-    let mut http = http_way(Random::from_seed(LAST_CLIENT));
+    let mut native = native_transport(natives[0].clone()).await?;
+    let mut http = http_transport(Random::from_seed(LAST_CLIENT));
     for partition in 0..record.ranges.count() {
         let names = (0..).map(|number| format!("end-{number}"));
         let own = names.into_iter().find(|name| record.ranges.of_key(name) == partition);
@@ -316,7 +316,7 @@ fn unevenness(partition: &PartitionDescription) -> Option<String> {
         found.push(format!("there are {} copies", partition.replicas.len()));
     }
     if !partition.replicas.iter().any(leads) {
-        found.push("nobody leads".to_owned());
+        found.push("no leader".to_owned());
     }
     (!found.is_empty()).then(|| format!("partition {id}: {}", found.join(", ")))
 }

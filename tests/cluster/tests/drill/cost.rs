@@ -57,7 +57,7 @@ fn median(mut of: Vec<f64>) -> f64 {
 }
 
 #[tokio::test]
-async fn an_archive_takes_little_processor_time_and_delays_nobody() {
+async fn archiving_takes_little_cpu_time_and_delays_no_request() {
     let memory = tempfile::Builder::new().prefix("evenkeel-").tempdir_in("/dev/shm");
     let memory = memory.expect("the system keeps files in memory there");
     let directories = [data_directory(), data_directory()];
@@ -68,7 +68,7 @@ async fn an_archive_takes_little_processor_time_and_delays_nobody() {
     // Give both clusters the same history.
     load(&with, &["--no-fill", "--rate", "max"]).await;
     let rate = format!("{:.0}", most["per_second"].as_f64().expect("a number") / 3.0);
-    println!("at {rate} puts a second");
+    println!("at {rate} puts per second");
 
     let mut turns: [Vec<Round>; 2] = [Vec::new(), Vec::new()];
     let mut begun = [0, 0];
@@ -93,7 +93,7 @@ async fn an_archive_takes_little_processor_time_and_delays_nobody() {
         median(without.iter().zip(&with).map(|(without, with)| of(with) / of(without)).collect())
     };
     let (processor_time, p99) = (ratio(|turn| turn.ticks as f64), ratio(|turn| turn.p99_us));
-    println!("with an archive: processor time x {processor_time:.3}, p99 x {p99:.3}");
-    assert!(processor_time <= PROCESSOR_TIME_MAX, "processor time x {processor_time:.3}");
+    println!("with an archive: CPU time x {processor_time:.3}, p99 x {p99:.3}");
+    assert!(processor_time <= PROCESSOR_TIME_MAX, "CPU time x {processor_time:.3}");
     assert!(p99 <= P99_MAX, "p99 x {p99:.3}");
 }

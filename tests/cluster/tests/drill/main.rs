@@ -5,8 +5,8 @@
 //! variables. `cargo xtask long archive` starts one. `EVENKEEL_MINUTES` sets how long nodes are killed.
 
 mod cost;
+mod outage;
 mod restore;
-mod torment;
 mod wipe;
 
 use evenkeel_client::{Client, RecoveryChange};

@@ -123,11 +123,11 @@ async fn put(client: &Client, items: &BTreeSet<u64>, value: u64) {
         attributes.map(|(name, number)| (name, AttributeValue::N(Number::from(number)))).collect()
     };
     if let (1, Some(item)) = (items.len(), items.first()) {
-        client.put(TABLE, with_value(item)).await.expect("nobody disturbs the cluster");
+        client.put(TABLE, with_value(item)).await.expect("no faults are injected");
         return;
     }
     let transaction = items.iter().fold(client.transaction(), |all, item| all.put(TABLE, with_value(item)));
-    transaction.send().await.expect("nobody else writes these items");
+    transaction.send().await.expect("these items have one writer");
 }
 
 /// For each write that was in progress at a time: whether each of its items has it in this content.
@@ -173,7 +173,7 @@ async fn content(client: &Client, table: &str) -> Content {
     };
     let (mut found, mut after) = (Content::new(), None);
     loop {
-        let page = client.scan(table, None, after.as_ref()).await.expect("nobody disturbs the cluster");
+        let page = client.scan(table, None, after.as_ref()).await.expect("no faults are injected");
         found.extend(page.items.iter().map(|item| (number(item, "item"), number(item, "value"))));
         after = page.after;
         if after.is_none() {
@@ -241,7 +241,7 @@ async fn a_million_items_come_back_to_a_second_and_again_when_their_cluster_is_l
         cluster.kill(process).await;
     }
     drop(cluster);
-    directory.close().expect("nobody writes there");
+    directory.close().expect("no client writes there");
 
     let directory = data_directory();
     let data = directory.path();

@@ -134,7 +134,7 @@ async fn tables_come_and_go_while_a_node_is_stopped() {
     let stopped = pid(data, &format!("node-{}", follower_of_the_catalogue(&dev).await)).expect("it runs");
     signal("STOP", stopped);
     http.delete_table("before").await;
-    assert_eq!(http.create_table("during", &[("k", "S")]).await, ["ACTIVE"], "nobody waits for that node");
+    assert_eq!(http.create_table("during", &[("k", "S")]).await, ["ACTIVE"], "nothing waits for that node");
     http.call("PutItem", json!({ "TableName": "during", "Item": { "k": { "S": "one" } } })).await;
     signal("CONT", stopped);
     // Its replicas of the new table are created, and those of the old one dropped.

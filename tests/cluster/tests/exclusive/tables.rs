@@ -13,7 +13,7 @@ const DONE_WITHIN: Duration = Duration::from_secs(60);
 /// How long DeleteTable waits until its table is gone.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for table settings to propagate.
-const TOLD_WITHIN: Duration = Duration::from_secs(30);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn named(table: &str) -> Value {
     json!({ "TableName": table })
@@ -125,7 +125,7 @@ async fn partitions_know_the_throughput_of_their_table_also_after_a_restart() {
         listed.as_array().into_iter().flatten().map(|row| row["partition"].to_string()).collect();
     assert!(!ids.is_empty(), "{listed}");
     let wait_until_known = |dev: &Dev| {
-        let deadline = Instant::now() + TOLD_WITHIN;
+        let deadline = Instant::now() + PROPAGATION_TIMEOUT;
         for id in &ids {
             loop {
                 let known = dev.json_of(&["partition", "describe", id])["settings"].clone();

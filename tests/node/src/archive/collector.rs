@@ -68,7 +68,7 @@ impl World {
     fn new(seed: u64, descriptions: &Rc<Vec<Vec<u8>>>) -> World {
         println!("seed={seed}");
         let (runtime, disk) = (TestRuntime::new(seed), MemoryDisk::automatic());
-        let life = runtime.begin_life();
+        let life = runtime.begin_incarnation();
         let (engine, _) = open(&life, &disk);
         let mut world = World {
             runtime,
@@ -186,8 +186,8 @@ impl World {
         let mut random = self.random.clone();
         self.random.bits();
         self.disk = self.disk.cut_power(|_, _, _| keeps > 0 && (keeps == 1 || random.once_in(2)));
-        self.life.end_life();
-        self.life = self.runtime.begin_life();
+        self.life.end_incarnation();
+        self.life = self.runtime.begin_incarnation();
         let (engine, recovery) = open(&self.life, &self.disk);
         self.engine = engine;
         self.here = recovery.partitions.iter().map(|partition| partition.id).collect();

@@ -192,7 +192,7 @@ impl World {
     }
 
     fn start(&mut self, core: usize) {
-        let life = self.runtime.begin_life();
+        let life = self.runtime.begin_incarnation();
         let shard = Rc::new(open_alone(&life, &self.disks[core], small_engine(place(core), 16 << 20)));
         self.network.shards.borrow_mut()[core] = Some(shard.clone());
         let pace = RateLimits {
@@ -207,7 +207,7 @@ impl World {
 
     /// Stops a core at once, and starts it on what is durable.
     pub fn restart(&mut self, core: usize) {
-        self.lives[core].take().unwrap().end_life();
+        self.lives[core].take().unwrap().end_incarnation();
         self.network.shards.borrow_mut()[core] = None;
         self.disks[core] = self.disks[core].cut_power(|_, _, _| false);
         self.start(core);

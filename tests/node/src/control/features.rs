@@ -82,7 +82,7 @@ impl World {
     }
 
     /// Asserts that all partitions of a table have its current row.
-    fn check_told(&self, table: &TableRow) {
+    fn check_propagated(&self, table: &TableRow) {
         assert_eq!(table.duties.told, table.duties.version);
         if table.duties.is_none() {
             // There is nothing to propagate.
@@ -102,7 +102,7 @@ impl World {
     pub fn has_index(&self) -> bool {
         let (table, hidden) = (self.table(TABLE).unwrap(), self.table(HIDDEN));
         assert_eq!(table.status, TableStatus::Active);
-        self.check_told(&table);
+        self.check_propagated(&table);
         // One is that of the catalogue.
         let partitions: usize = self.partition_counts().iter().sum();
         match (&table.duties.global[..], hidden) {
@@ -113,7 +113,7 @@ impl World {
             ([index], Some(hidden)) => {
                 assert_eq!((index.table, index.status), (hidden.id, IndexStatus::Active));
                 assert_eq!((hidden.status, hidden.duties.role), (TableStatus::Active, Role::Index));
-                self.check_told(&hidden);
+                self.check_propagated(&hidden);
                 assert_eq!(partitions, 1 + 2 + 2);
                 true
             }
@@ -237,7 +237,7 @@ fn a_stream_and_expiry_are_switched_and_all_partitions_know_it_when_the_answer_c
             Ok(table) => {
                 assert_eq!(refusal, "");
                 assert!(table.version > before.version);
-                world.check_told(&table);
+                world.check_propagated(&table);
                 let stream = table.duties.stream.filter(|stream| is_stream && stream.is_on);
                 assert!(stream.is_none_or(|stream| stream.since == table.version));
             }
@@ -254,7 +254,7 @@ fn the_ledger_is_made_once_and_no_user_reaches_it() {
     let [ledger, _] = made;
     assert_eq!((ledger.status, ledger.duties.role), (TableStatus::Active, Role::Ledger));
     assert_eq!(ledger.duties.expiry, Some(Expiry { attribute: "gone_at".to_owned() }));
-    world.check_told(&ledger);
+    world.check_propagated(&ledger);
     let deleted = world.run(world.control.delete_table(LEDGER, TIMEOUT));
     assert!(deleted.is_err_and(|error| error.to_string().starts_with("a table name must have")));
 }

@@ -295,7 +295,7 @@ fn a_new_table_waits_no_longer_for_lost_nodes_than_an_old_one() {
 }
 
 #[test]
-fn a_group_that_nobody_writes_to_soon_needs_no_member_that_was_replaced() {
+fn an_idle_group_soon_needs_no_replaced_member() {
     let mut cluster = with_table();
     cluster.kill(6);
     let is_elsewhere = |descriptor: &ReplicaDescriptor| descriptor.place.node != NodeId(6);
@@ -325,7 +325,7 @@ fn a_lost_node_costs_no_group_its_third_voter_for_long_and_is_replaced_later() {
     cluster.start(lost.0);
     let counted = |cluster: &Cluster| member_count(cluster, |descriptor| descriptor.place.node == lost);
     let is_tidy = |cluster: &Cluster| cluster.held(lost.0) == counted(cluster);
-    assert!(cluster.until(TIMEOUT, is_tidy).is_some(), "copies that nobody needs are dropped");
+    assert!(cluster.until(TIMEOUT, is_tidy).is_some(), "unneeded replicas are dropped");
 }
 
 #[test]
@@ -530,7 +530,7 @@ fn a_drained_node_can_be_switched_off() {
     assert!(cluster.until(10 * TIMEOUT, is_empty).is_some(), "{:?}", groups(&cluster));
     cluster.kill(4);
     cluster.pass(5 * SECOND);
-    assert!(all(&cluster, 7, is_copy), "nobody notices");
+    assert!(all(&cluster, 7, is_copy), "it goes unnoticed");
 }
 
 #[test]
@@ -547,7 +547,7 @@ fn copies_that_cannot_be_made_on_one_node_are_made_on_another() {
 }
 
 #[test]
-fn a_lead_that_nobody_can_take_over_is_refused_and_not_waited_for() {
+fn a_leadership_transfer_without_a_candidate_is_rejected_at_once() {
     let cluster = with_table();
     let (partition, [(successor, _), _]) = any_followers(&cluster);
     cluster.network.cut_off.set(Some(successor.place.node.0));
@@ -596,7 +596,7 @@ fn a_log_replica_that_was_replaced_while_it_was_cut_off_is_dropped() {
 
 /// Moves a replica to the other node of its zone. The old replica misses that entry and keeps following its leader.
 /// Returns the partition and both addresses.
-fn moved_without_a_word(cluster: &Cluster) -> (PartitionId, ShardAddr, ShardAddr) {
+fn moved_unreported(cluster: &Cluster) -> (PartitionId, ShardAddr, ShardAddr) {
     let (id, [(moved, to), _]) = any_followers(cluster);
     cluster.network.uninformed.set(Some(moved.place.node.0));
     cluster.replace(id, &moved, to, MemberKind::Storage);
@@ -609,7 +609,7 @@ fn moved_without_a_word(cluster: &Cluster) -> (PartitionId, ShardAddr, ShardAddr
 #[test]
 fn a_copy_that_missed_that_it_was_replaced_makes_room_when_its_place_is_needed() {
     let mut cluster = with_table();
-    let (id, before, lost) = moved_without_a_word(&cluster);
+    let (id, before, lost) = moved_unreported(&cluster);
     // Only its previous node can replace it.
     cluster.kill(lost.node.0);
     let is_back = |cluster: &Cluster| has_member(cluster, id, |descriptor| descriptor.place == before);
@@ -617,9 +617,9 @@ fn a_copy_that_missed_that_it_was_replaced_makes_room_when_its_place_is_needed()
 }
 
 #[test]
-fn a_copy_that_missed_that_it_was_replaced_goes_although_nobody_needs_its_place() {
+fn a_replica_that_missed_its_replacement_is_dropped_even_if_its_shard_is_not_needed() {
     let cluster = with_table();
-    let (_, before, _) = moved_without_a_word(&cluster);
+    let (_, before, _) = moved_unreported(&cluster);
     let counted = |cluster: &Cluster| member_count(cluster, |descriptor| descriptor.place == before);
     let is_tidy = |cluster: &Cluster| cluster.held(before.node.0) == counted(cluster);
     assert!(cluster.until(TIMEOUT, is_tidy).is_some(), "{:?}", groups(&cluster));

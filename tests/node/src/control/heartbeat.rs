@@ -23,7 +23,7 @@ fn shard(runtime: &TestRuntime, disk: &MemoryDisk) -> TestShard {
 fn a_group_that_has_changed_is_reported_until_that_is_heard_and_the_others_in_their_turn() {
     let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
     let shard = shard(&runtime, &disk);
-    let (news, mut reporter, mut now_ns) = (shard.led_news(), Reporter::new(place(0), 1), 0);
+    let (news, mut reporter, mut now_ns) = (shard.led_changes(), Reporter::new(place(0), 1), 0);
     let upto = std::cell::Cell::new(0);
     let mut report = |reporter: &mut Reporter| {
         now_ns += SECOND.as_nanos() as u64;

@@ -92,13 +92,16 @@ fn an_index_that_is_being_filled_can_be_deleted() {
 fn both_children_of_a_partition_that_was_split_have_to_fill_an_index() {
     let world = World::with_slow_index();
     let whole = world.partition_rows().find(|row| row.id == PartitionId(3)).unwrap();
-    let wish = SplitRequest {
+    let split_request = SplitRequest {
         partition: whole.id,
         generation: whole.generation,
         key: [&whole.lower[..], &[1]].concat(),
         reason: SplitReason::Size,
     };
-    world.control.handle_split_requests(&ShardWishes { place: place(0), wishes: vec![wish] }).unwrap();
+    world
+        .control
+        .handle_split_requests(&ShardWishes { place: place(0), requests: vec![split_request] })
+        .unwrap();
     world.wait();
     let halves: Vec<u64> =
         world.partition_rows().filter(|row| row.parent == Some(whole.id)).map(|row| row.id.0).collect();

@@ -31,7 +31,7 @@ struct Maps {
     losses: Cell<u64>,
     /// Only this node receives route updates from leaders.
     hearer: Cell<Option<u32>>,
-    are_words_compared: Cell<bool>,
+    are_versions_compared: Cell<bool>,
     /// The number of queries for the catalogue leader's applied slot.
     latest: Cell<u32>,
 }
@@ -91,7 +91,7 @@ impl Maps {
 impl Sources for Port {
     fn compare<'a>(&'a self, at: ShardAddr, question: &'a CompareMaps) -> Reply<'a, MapsCompared> {
         Box::pin(async move {
-            let is_heard = question.part != MapPart::Words || self.maps.are_words_compared.get();
+            let is_heard = question.part != MapPart::Words || self.maps.are_versions_compared.get();
             let map_updater = self.maps.map_updaters.borrow().get(&at.node.0).and_then(Weak::upgrade);
             let answer = match map_updater.filter(|_| is_heard && at.node.0 != self.own) {
                 Some(map_updater) => Some(map_updater.compare(question, 4 * SECOND).await),
@@ -134,7 +134,7 @@ fn cluster() -> (Cluster, Rc<Maps>) {
         map_updaters: RefCell::default(),
         losses: Cell::default(),
         hearer: Cell::default(),
-        are_words_compared: Cell::new(true),
+        are_versions_compared: Cell::new(true),
         latest: Cell::default(),
     });
     for node in 1..=NODES {
@@ -146,7 +146,7 @@ fn cluster() -> (Cluster, Rc<Maps>) {
         runtime.spawn(async move { map_updater.run(|| catalogue(&shard)).await });
         let (maps, runtime) = (maps.clone(), runtime.clone());
         cluster.runtime.spawn(async move {
-            let news = maps.shards[&node].led_news();
+            let news = maps.shards[&node].led_changes();
             loop {
                 maps.led[&node].note(&maps.shards[&node], &news, ShardId(0));
                 runtime.sleep(SECOND / 2).await;
@@ -192,7 +192,7 @@ fn a_new_leader_is_known_to_all_if_either_way_to_hear_of_it_is_open() {
         let (cluster, maps) = cluster();
         cluster.create_table("berths");
         assert!(cluster.until(10 * SECOND, |_| maps.are_true()).is_some());
-        maps.are_words_compared.set(!is_told);
+        maps.are_versions_compared.set(!is_told);
         maps.hearer.set((!is_told).then_some(1));
         let before = maps.map_updater(ELSEWHERE).counts();
         assert!((1..=NODES).map(|node| cluster.machine(node).shard.hand_over()).sum::<usize>() > 0);
@@ -204,18 +204,18 @@ fn a_new_leader_is_known_to_all_if_either_way_to_hear_of_it_is_open() {
 }
 
 #[test]
-fn whoever_must_be_sure_knows_a_table_at_once_and_shares_the_question() {
+fn consistent_lookups_see_a_table_at_once_and_share_a_request() {
     let (cluster, maps) = cluster();
     assert!(cluster.until(2 * SECOND, |_| maps.map_updater(ELSEWHERE).is_whole()).is_some());
     cluster.create_table("berths");
-    cluster.run(maps.map_updater(ELSEWHERE).until_sure()).unwrap();
+    cluster.run(maps.map_updater(ELSEWHERE).until_current()).unwrap();
     assert!(knows(&maps, ELSEWHERE, "berths"));
 
     let (asked, sure) = (maps.latest.get(), Rc::new(Cell::new(0)));
     for _ in 0..10 {
         let (map_updater, sure) = (maps.map_updater(ELSEWHERE), sure.clone());
         cluster.runtime.spawn(async move {
-            map_updater.until_sure().await.unwrap();
+            map_updater.until_current().await.unwrap();
             sure.set(sure.get() + 1);
         });
     }
@@ -228,14 +228,14 @@ fn whoever_must_be_sure_knows_a_table_at_once_and_shares_the_question() {
 }
 
 #[test]
-fn a_map_that_nobody_keeps_any_more_says_so() {
+fn a_map_that_is_no_longer_updated_reports_it() {
     let (cluster, maps) = cluster();
     let map_updater = maps.map_updater(ELSEWHERE);
     assert!(cluster.until(2 * SECOND, |_| map_updater.is_whole()).is_some());
     map_updater.close();
     cluster.create_table("berths");
     cluster.pass(SECOND);
-    assert!(matches!(cluster.run(map_updater.until_sure()), Err(CallError::Unreachable { .. })));
+    assert!(matches!(cluster.run(map_updater.until_current()), Err(CallError::Unreachable { .. })));
     assert!(!knows(&maps, ELSEWHERE, "berths") && knows(&maps, 1, "berths"));
 }
 

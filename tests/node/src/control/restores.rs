@@ -136,11 +136,11 @@ fn every_partition_is_in_a_cut_once() {
     // One partition that the restore point already covers, and the one that it does not.
     for id in &ids[..2] {
         let key = [cluster.row(*id).unwrap().lower, vec![5]].concat();
-        let wish =
+        let split_request =
             SplitRequest { partition: *id, generation: Generation(1), key, reason: SplitReason::Traffic };
         cluster
             .control()
-            .handle_split_requests(&ShardWishes { place: place(1), wishes: vec![wish] })
+            .handle_split_requests(&ShardWishes { place: place(1), requests: vec![split_request] })
             .unwrap();
         assert!(cluster.until(TIMEOUT, |cluster| cluster.row(*id).is_none()).is_some());
     }
@@ -209,7 +209,7 @@ fn a_restored_table_is_open_once_all_its_copies_are_there() {
 }
 
 #[test]
-fn a_restore_goes_on_whoever_leads_the_catalogue() {
+fn a_restore_survives_catalogue_failover() {
     // From the first rows to the last member.
     for milliseconds in [1, 2, 3, 5, 8, 20, 1500, 4000] {
         let mut cluster = with_table(3);
@@ -308,7 +308,7 @@ fn a_table_is_restored_while_a_zone_is_away_and_gets_its_third_copies_when_that_
 }
 
 #[test]
-fn a_restore_with_two_zones_goes_on_whoever_leads_the_catalogue() {
+fn a_restore_with_two_zones_survives_catalogue_failover() {
     for milliseconds in [1, 5, 20, 1000, 2000] {
         let mut cluster = with_table(3);
         let parts = cut(&cluster).parts;
@@ -353,7 +353,7 @@ fn a_restore_with_two_zones_outlives_a_node_that_was_to_take_content_in() {
 }
 
 #[test]
-fn a_founder_that_is_lost_has_a_successor_elsewhere() {
+fn a_lost_initial_member_is_replaced_elsewhere() {
     let mut cluster = with_table(6);
     let parts = cut(&cluster).parts;
     cluster.network.archive.is_slow.set(true);
@@ -376,7 +376,7 @@ fn a_founder_that_is_lost_has_a_successor_elsewhere() {
 }
 
 #[test]
-fn a_founder_that_its_core_may_have_forgotten_begins_under_another_number() {
+fn a_possibly_forgotten_initial_member_restarts_under_another_id() {
     let cluster = with_table(3);
     let parts = cut(&cluster).parts;
     cluster.network.archive.is_slow.set(true);

@@ -39,7 +39,7 @@ impl Parent {
         [self.lower.as_slice(), &[end]].concat()
     }
 
-    fn wish(&self, end: u8) -> SplitRequest {
+    fn split_request(&self, end: u8) -> SplitRequest {
         let (partition, generation, key) = (self.id, Generation(1), self.key(end));
         SplitRequest { partition, generation, key, reason: SplitReason::Traffic }
     }
@@ -70,7 +70,7 @@ impl Parent {
 
     /// Requests the split and runs just until it reaches this stage.
     fn split_until(&self, cluster: &Cluster, stage: Stage) {
-        hear(cluster, vec![self.wish(MIDDLE)]);
+        hear(cluster, vec![self.split_request(MIDDLE)]);
         let is_reached = (0..100_000).any(|_| {
             cluster.pass(MOMENT);
             self.stage(cluster) == Some(stage)
@@ -106,8 +106,8 @@ fn led(cluster: &Cluster, id: PartitionId) -> Rc<TestPartition> {
 }
 
 /// Delivers a shard's split requests.
-fn hear(cluster: &Cluster, wishes: Vec<SplitRequest>) {
-    let heard = cluster.control().handle_split_requests(&ShardWishes { place: place(1), wishes });
+fn hear(cluster: &Cluster, requests: Vec<SplitRequest>) {
+    let heard = cluster.control().handle_split_requests(&ShardWishes { place: place(1), requests });
     assert!(heard.is_ok(), "{heard:?}");
 }
 
@@ -129,7 +129,7 @@ fn check_children(cluster: &Cluster, whole: &Parent) -> [PartitionRow; 2] {
 #[test]
 fn the_children_take_the_place_of_a_partition_and_are_led_by_two_nodes() {
     let (cluster, whole) = with_table();
-    hear(&cluster, vec![whole.wish(MIDDLE)]);
+    hear(&cluster, vec![whole.split_request(MIDDLE)]);
     let [left, right] = check_children(&cluster, &whole).map(|half| half.id);
     let are_apart = |cluster: &Cluster| {
         cluster.led_by(left).zip(cluster.led_by(right)).is_some_and(|(one, other)| one != other)
@@ -170,31 +170,31 @@ fn nothing_is_left_of_a_table_that_is_deleted_while_a_partition_is_split() {
 }
 
 #[test]
-fn of_two_wishes_for_one_partition_the_first_is_granted() {
+fn the_first_of_two_split_requests_for_a_partition_is_granted() {
     let (cluster, whole) = with_table();
-    hear(&cluster, vec![whole.wish(MIDDLE), whole.wish(MIDDLE + 1)]);
-    hear(&cluster, vec![whole.wish(MIDDLE - 1)]);
+    hear(&cluster, vec![whole.split_request(MIDDLE), whole.split_request(MIDDLE + 1)]);
+    hear(&cluster, vec![whole.split_request(MIDDLE - 1)]);
     check_children(&cluster, &whole);
     cluster.pass(3 * SECOND);
     assert_eq!(cluster.groups().len(), 5);
 }
 
 #[test]
-fn a_wish_that_cannot_be_granted_now_changes_nothing() {
+fn a_split_request_that_cannot_be_granted_now_changes_nothing() {
     let (mut cluster, whole) = with_table();
     let is_untouched = |cluster: &Cluster| {
         cluster.pass(2 * SECOND);
         cluster.row(whole.id).is_some_and(|row| row.split.is_none())
     };
-    let wish = || whole.wish(MIDDLE);
+    let split_request = || whole.split_request(MIDDLE);
     hear(
         &cluster,
         vec![
-            SplitRequest { key: whole.lower.clone(), ..wish() },
-            SplitRequest { key: vec![u8::MAX], ..wish() },
-            SplitRequest { generation: Generation(2), ..wish() },
-            SplitRequest { partition: PartitionId::CATALOGUE, ..wish() },
-            SplitRequest { partition: PartitionId(1000), ..wish() },
+            SplitRequest { key: whole.lower.clone(), ..split_request() },
+            SplitRequest { key: vec![u8::MAX], ..split_request() },
+            SplitRequest { generation: Generation(2), ..split_request() },
+            SplitRequest { partition: PartitionId::CATALOGUE, ..split_request() },
+            SplitRequest { partition: PartitionId(1000), ..split_request() },
         ],
     );
     assert!(is_untouched(&cluster));
@@ -204,11 +204,11 @@ fn a_wish_that_cannot_be_granted_now_changes_nothing() {
     let away = catalogue % 3 + 1;
     cluster.kill(away);
     cluster.pass(5 * SECOND);
-    hear(&cluster, vec![wish()]);
+    hear(&cluster, vec![split_request()]);
     assert!(is_untouched(&cluster), "the group lacks a copy");
     cluster.start(away);
     let is_granted = |cluster: &Cluster| {
-        hear(cluster, vec![wish()]);
+        hear(cluster, vec![split_request()]);
         !is_untouched(cluster)
     };
     assert!(cluster.until(TIMEOUT, is_granted).is_some());

@@ -99,7 +99,7 @@ fn a_table_is_made_as_soon_as_its_shards_can_be_reached_and_is_dropped_from_all(
 }
 
 #[test]
-fn partitions_are_told_the_settings_of_their_table_until_all_know_them() {
+fn table_settings_are_resent_until_all_partitions_have_them() {
     let world = World::new();
     world.create_table();
     world.pass();
@@ -139,8 +139,11 @@ fn a_table_is_split_for_its_traffic_only_as_far_as_shards_can_share_that() {
     let split_last = |reason| {
         let last = partitions().into_iter().find(|row| row.upper.is_none()).unwrap();
         let key = [last.lower.as_slice(), &[1]].concat();
-        let wish = SplitRequest { partition: last.id, generation: last.generation, key, reason };
-        world.control.handle_split_requests(&ShardWishes { place: place(0), wishes: vec![wish] }).unwrap();
+        let split_request = SplitRequest { partition: last.id, generation: last.generation, key, reason };
+        world
+            .control
+            .handle_split_requests(&ShardWishes { place: place(0), requests: vec![split_request] })
+            .unwrap();
         world.pass();
         partitions().len()
     };
@@ -230,7 +233,7 @@ fn a_shard_says_once_a_second_what_it_leads_and_learns_the_map() {
 }
 
 #[test]
-fn a_shard_that_nobody_has_heard_yet_asks_one_node_after_the_other() {
+fn an_unacknowledged_shard_tries_the_nodes_in_turn() {
     let world = World::new();
     let World { runtime, disk, node, .. } = &world;
     let (is_heard, asked) = (Cell::new(false), RefCell::new(Vec::new()));

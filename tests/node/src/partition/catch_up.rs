@@ -47,7 +47,7 @@ async fn write_on(partition: Rc<TestPartition>, over: Rc<Cell<bool>>) {
 }
 
 #[test]
-fn a_member_that_comes_back_under_load_copies_once_at_most_and_disturbs_nobody() {
+fn a_member_returning_under_load_takes_at_most_one_snapshot_without_disruption() {
     for seed in seeds(6) {
         let mut world = World::new(seed, 16 << 10);
         let leader = world.leader();
@@ -70,7 +70,7 @@ fn a_member_that_comes_back_under_load_copies_once_at_most_and_disturbs_nobody()
         };
         assert!(world.until(5 * SECOND, is_level), "{}, {}", world.describe(leader), world.describe(behind));
         assert_eq!(world.network.bases.borrow().len(), 1, "one copy is enough");
-        assert_eq!(world.partition(leader).report().ballot, ballot, "nobody stands for election");
+        assert_eq!(world.partition(leader).report().ballot, ballot, "no member campaigns");
         over.set(true);
         world.settle(&[0, 1, 2]);
         // The snapshot backlog is released, so writes beyond the in-memory tail are read from the WAL.

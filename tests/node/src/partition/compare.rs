@@ -50,7 +50,7 @@ fn members_that_hold_the_same_are_found_to() {
 }
 
 #[test]
-fn whoever_differs_from_most_is_found_with_the_range_and_copies_again() {
+fn a_divergent_replica_is_found_with_its_range_and_rebuilt() {
     for seed in seeds(9) {
         let (mut world, leader) = filled(seed);
         // The leader itself in every third seed.

@@ -46,7 +46,7 @@ fn goes_back(mutants: &'static [Mutant]) -> bool {
 }
 
 #[test]
-fn a_late_batch_changes_nothing_whoever_leads_by_then() {
+fn a_late_batch_changes_nothing_under_any_leader() {
     assert!(!goes_back(&[]));
     assert!(goes_back(&[CURSOR_APART]));
 }

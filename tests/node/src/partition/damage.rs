@@ -67,7 +67,7 @@ fn ask(world: &mut World, first: usize, number: u8) -> (String, u32) {
                     Some(leader) => leader,
                     None => {
                         let led = world.run(5 * SECOND, async move { partition.until_led(SECOND).await });
-                        led.unwrap().leader.expect("somebody comes to lead")
+                        led.unwrap().leader.expect("a leader is elected")
                     }
                 };
                 core = leader.0 as usize - 1;
@@ -163,7 +163,7 @@ fn a_member_that_is_behind_copies_from_one_that_is_whole() {
 }
 
 #[test]
-fn where_nobody_is_whole_what_can_be_read_is_read_and_the_rest_refused_by_name() {
+fn without_an_intact_replica_readable_keys_are_served_and_the_rest_rejected() {
     let mut world = filled(1);
     for core in 0..3 {
         world.crash(core);
@@ -182,7 +182,7 @@ fn where_nobody_is_whole_what_can_be_read_is_read_and_the_rest_refused_by_name()
     let all_know = |world: &World| (0..3).all(|core| !is_whole(world, core));
     assert!(world.until(10 * SECOND, all_know));
     let leads = |world: &World| (0..3).any(|core| world.partition(core).serves());
-    assert!(world.until(10 * SECOND, leads), "somebody leads all the same");
+    assert!(world.until(10 * SECOND, leads), "there is still a leader");
     let leader = (0..3).find(|&core| world.partition(core).standing() == ReplicaRole::Leader).unwrap();
     let partition = world.partition(leader);
     let read = world.run(5 * SECOND, async move { partition.get(&key(3)).await }).unwrap();

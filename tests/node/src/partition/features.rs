@@ -51,7 +51,7 @@ fn write(
 }
 
 #[test]
-fn each_change_of_an_item_is_in_the_feed_once_whoever_leads() {
+fn each_item_change_is_in_the_feed_once_across_failovers() {
     for seed in seeds(10) {
         let (mut world, leader) = World::with_leader(seed);
         put(&mut world, leader, 11, "before").unwrap().unwrap();
@@ -147,7 +147,7 @@ fn an_item_that_cannot_stand_in_an_index_is_refused_and_a_wrong_type_before_the_
 }
 
 #[test]
-fn nobody_but_its_table_writes_to_an_index() {
+fn only_its_table_writes_to_an_index() {
     let (mut world, leader) = World::with_leader(4);
     renew(&mut world, leader, 5, TableFeatures { role: Role::Index, ..TableFeatures::default() }).unwrap();
     let refused = put(&mut world, leader, 11, "a").unwrap();
@@ -155,7 +155,7 @@ fn nobody_but_its_table_writes_to_an_index() {
 }
 
 #[test]
-fn nobody_writes_where_a_partition_keeps_rows_of_its_own() {
+fn clients_cannot_write_system_rows() {
     let (mut world, leader) = World::with_leader(5);
     let head = margin().key(SystemRow::Head, &[]);
     let refused = write(&mut world, leader, &head, item("a"), None);

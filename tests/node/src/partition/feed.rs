@@ -83,7 +83,7 @@ fn a_leader_says_what_indexes_have_once_it_has_read_the_head() {
 }
 
 #[test]
-fn a_table_is_told_once_and_only_if_all_members_can_follow() {
+fn features_are_sent_once_and_only_if_all_members_support_them() {
     let (mut world, leader) = World::with_leader(3);
     renew(&mut world, leader, 5, all(5)).unwrap();
     let end = world.partition(leader).report().end;

@@ -103,7 +103,7 @@ fn unanswered_updates_of_large_items_are_made_once_however_many_there_are() {
     let answers = repeat_updates_of_large_items(&mut world, ReturnContent::Item);
     let is_forgotten = |answer: &Result<_, _>| matches!(answer, Err(WriteError::Forgotten));
     let forgotten = answers.iter().take_while(|answer| is_forgotten(answer)).count();
-    assert!((1..64).contains(&forgotten), "{forgotten} are answered that nobody knows");
+    assert!((1..64).contains(&forgotten), "{forgotten} get an unknown outcome");
     let (old, new) = (|answer: &Written| answer.old.clone(), |answer: &Written| answer.new.clone());
     for answer in &answers[forgotten..] {
         let told = [old, new].map(|of| count_of(&of(answer.as_ref().unwrap()).unwrap()));

@@ -15,7 +15,7 @@ fn a_follower_names_the_keys_that_were_changed_unless_there_are_too_many() {
     world.settle(&[0, 1, 2]);
     let follower = world.partition((leader + 1) % 3);
     assert!(follower.shows_content());
-    assert_eq!(follower.take_noted(), (follower.applied(), None), "nobody has asked for them");
+    assert_eq!(follower.take_noted(), (follower.applied(), None), "they were not requested");
 
     follower.note_keys(2);
     [13, 12].iter().for_each(|&key| put(&mut world, leader, &[key], "a"));

@@ -74,7 +74,7 @@ fn an_orderly_stop_hands_leadership_over_within_milliseconds() {
 }
 
 #[test]
-fn nobody_waits_for_a_leader_that_was_dropped_from_its_shard() {
+fn no_member_waits_for_a_leader_that_was_dropped_from_its_shard() {
     let mut world = World::new(14, 1 << 20);
     let dropped = world.leader();
     let shard = world.shard(dropped);

@@ -81,7 +81,7 @@ fn after_a_pause_that_the_clock_has_not_counted_a_leader_asks_the_others_before_
         world.cut_off(leader, true);
         assert_eq!(get_within(&mut world, leader, SOON), Some(true), "the lease goes on");
         world.runtime.lose_time(3_000_000_000);
-        assert_eq!(get_within(&mut world, leader, SOON), None, "nobody has said that it still leads");
+        assert_eq!(get_within(&mut world, leader, SOON), None, "its leadership is unconfirmed");
         world.cut_off(leader, false);
         world.settle(&[0, 1, 2]);
     }

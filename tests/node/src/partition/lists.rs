@@ -14,7 +14,7 @@ fn heard(world: &World, news: &[LeadershipWatch], core: usize) -> (bool, bool) {
 #[test]
 fn a_core_says_what_it_leads_once_and_again_when_that_changes() {
     let (mut world, leader) = World::with_leader(41);
-    let news: Vec<LeadershipWatch> = (0..3).map(|core| world.shard(core).led_news()).collect();
+    let news: Vec<LeadershipWatch> = (0..3).map(|core| world.shard(core).led_changes()).collect();
     for core in 0..3 {
         assert_eq!(heard(&world, &news, core), (core == leader, core == leader));
     }

@@ -37,7 +37,7 @@ fn leader(world: &mut World) -> usize {
         let mut up = (0..3).filter(|&core| world.is_up(core));
         up.find(|&core| single(world, core).is_some_and(|member| member.serves()))
     };
-    assert!(world.until(20 * SECOND, |world| find(world).is_some()), "nobody leads");
+    assert!(world.until(20 * SECOND, |world| find(world).is_some()), "no leader");
     find(world).unwrap()
 }
 
@@ -72,7 +72,7 @@ fn grow(world: &mut World, add: [ReplicaDescriptor; 2]) -> bool {
 }
 
 #[test]
-fn a_number_is_given_once_whoever_leads() {
+fn a_number_is_assigned_once_across_failovers() {
     for seed in seeds(4) {
         let mut world = World::new(seed, 1 << 20);
         let given = [(); 4].map(|()| {
@@ -100,7 +100,7 @@ fn a_follower_gives_no_number_and_none_comes_in_that_was_not_given() {
 }
 
 #[test]
-fn a_write_behind_a_change_that_is_not_chosen_yet_is_told_so() {
+fn a_write_behind_an_unchosen_change_reports_it() {
     let (mut world, leader) = World::with_leader(4);
     let (partition, item) = (world.partition(leader), item("x"));
     let written = async move {

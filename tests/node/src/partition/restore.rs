@@ -169,14 +169,14 @@ fn of_three() -> Vec<u8> {
 }
 
 /// An ordinary create command for one of three initial members.
-fn create_founder(world: &mut World, core: usize) -> Result<(), CreateError> {
+fn create_initial_member(world: &mut World, core: usize) -> Result<(), CreateError> {
     let (shard, founders) = (world.shard(core), [descriptor(0), descriptor(1), descriptor(2)]);
     let made = async move { shard.create_member(ID, &of_three(), &founders, descriptor(core).into()).await };
     world.run(5 * SECOND, made).unwrap()
 }
 
 #[test]
-fn two_of_three_founders_begin_with_content_and_the_third_copies_it_when_it_is_back() {
+fn two_initial_members_begin_with_content_and_the_third_copies_it_on_return() {
     for seed in seeds(8) {
         let mut world = World::new(seed, 1 << 20);
         world.crash(2);
@@ -185,7 +185,7 @@ fn two_of_three_founders_begin_with_content_and_the_third_copies_it_when_it_is_b
         let contents = [(BASE, items()), if seed % 2 == 0 { (BASE, items()) } else { later }];
         let newest = contents[1].1.clone();
         for (core, content) in contents.into_iter().enumerate() {
-            let refused = create_founder(&mut world, core);
+            let refused = create_initial_member(&mut world, core);
             assert!(matches!(refused, Err(CreateError::NeedsContent { .. })), "{refused:?}");
             let beginning = begin_as(world.shard(core), of_three(), content, true);
             world.run(10 * SECOND, beginning).unwrap().unwrap();
@@ -194,7 +194,7 @@ fn two_of_three_founders_begin_with_content_and_the_third_copies_it_when_it_is_b
         assert!(world.until(30 * SECOND, leads), "two are enough");
 
         world.start(2);
-        create_founder(&mut world, 2).unwrap();
+        create_initial_member(&mut world, 2).unwrap();
         let has_content = |world: &World| member(world, 2).unwrap().shows_content();
         assert!(world.until(30 * SECOND, has_content));
         for core in 0..3 {

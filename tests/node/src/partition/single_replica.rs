@@ -223,7 +223,7 @@ fn everything_acknowledged_is_there_after_a_restart_and_slots_go_on() {
     runtime.block_on(&crashed, async {
         assert_eq!(text(&partition.get(&[11]).await.unwrap().unwrap()), "a");
         let slot = put(&partition, &[12], &item("b"), false).await.unwrap().slot;
-        assert_eq!(slot, Slot(FIRST.0 + 2), "the new reign began with an entry too");
+        assert_eq!(slot, Slot(FIRST.0 + 2), "the new term began with an entry too");
     });
 }
 
@@ -247,7 +247,7 @@ fn a_partition_is_created_once_and_dropped_once_and_repeating_either_is_fine() {
 }
 
 #[test]
-fn a_watcher_is_told_of_a_change_or_of_the_end_of_its_timeout() {
+fn a_watcher_is_woken_by_a_change_or_its_timeout() {
     let (runtime, disk, _shard, partition) = with_partition(1 << 20);
     let seen: Rc<RefCell<Option<Slot>>> = Rc::default();
     let watcher = (partition.clone(), seen.clone());
@@ -271,7 +271,7 @@ fn a_write_tells_the_sizes_that_it_is_charged_by() {
         let written = runtime.block_on(&disk, write(&partition, &[11], change, return_old)).unwrap();
         (written.sizes.old, written.sizes.new)
     };
-    assert_eq!(sizes(Change::Put(&short), false), (None, Some(5)), "nobody has looked at the item before");
+    assert_eq!(sizes(Change::Put(&short), false), (None, Some(5)), "the item was not read before");
     assert_eq!(sizes(Change::Put(&long), true), (Some(5), Some(7)));
     assert_eq!(sizes(Change::Delete, true), (Some(7), Some(0)));
 }

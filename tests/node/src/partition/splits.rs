@@ -48,7 +48,10 @@ fn owner(world: &World, key: u8) -> Option<Rc<TestPartition>> {
 /// Writes a key, retrying until acknowledged. Returns its slot.
 fn write(world: &mut World, key: u8, value: &str, sequence: u64) -> Slot {
     for attempt in 0..100 {
-        assert!(world.until(20 * SECOND, |world| owner(world, key).is_some()), "nobody answers for {key}");
+        assert!(
+            world.until(20 * SECOND, |world| owner(world, key).is_some()),
+            "no replica responds for {key}"
+        );
         let (partition, item) = (owner(world, key).unwrap(), item(value));
         let written = world.run(5 * SECOND, async move {
             let token = Some(RequestToken { session: 7, sequence, lowest: 0 });
@@ -83,7 +86,7 @@ fn content(world: &mut World, core: usize) -> Items {
         }
         items
     };
-    world.run(5 * SECOND, read).expect("an eventual read waits for nobody")
+    world.run(5 * SECOND, read).expect("an eventual read does not wait")
 }
 
 /// Waits until all cores have applied the same slots in both children. Returns their values.
@@ -194,7 +197,7 @@ fn all_are(value: &str) -> Vec<(u8, String)> {
 }
 
 #[test]
-fn a_split_loses_nothing_whoever_dies_and_whenever() {
+fn a_split_loses_nothing_under_any_crash() {
     for seed in seeds(40) {
         let (mut world, leader) = World::with_leader(seed);
         write_each(&mut world, "first", 0);
@@ -300,14 +303,14 @@ fn a_split_holds_up_clients_for_less_than_50_ms() {
         let from_ns = world.runtime.now_ns();
         order(&mut world, leader).unwrap();
         let serve = |world: &World| [11, 18].iter().all(|&key| owner(world, key).is_some());
-        assert!(world.until(SECOND, serve), "nobody answers");
+        assert!(world.until(SECOND, serve), "no replica responds");
         let gap = Duration::from_nanos(world.runtime.now_ns() - from_ns);
         assert!(gap < Duration::from_millis(50), "{gap:?}");
     }
 }
 
 #[test]
-fn whoever_deletes_a_partition_finds_its_children_without_their_generation() {
+fn deleting_a_partition_finds_its_children_without_their_generation() {
     let (mut world, leader) = World::with_leader(4);
     split(&mut world, leader);
     for (id, generation, left) in [

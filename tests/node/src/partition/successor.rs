@@ -108,7 +108,7 @@ fn a_member_that_may_still_count_is_not_replaced_and_a_late_drop_harms_no_newer_
 }
 
 #[test]
-fn a_late_order_brings_no_founder_back_that_was_dropped() {
+fn a_late_command_does_not_recreate_a_dropped_initial_member() {
     let mut world = World::new(4, 1 << 20);
     let core = world.leader();
     let shard = world.shard(core);

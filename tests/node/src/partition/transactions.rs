@@ -32,14 +32,14 @@ struct Message {
     request: (u128, u64),
     is_alone: bool,
     has_first: bool,
-    wishes: Vec<Intent>,
+    intents: Vec<Intent>,
 }
 
 impl Message {
     /// The only one of a transaction, or one of several.
-    fn new(world: &World, number: u128, is_alone: bool, wishes: impl Into<Vec<Intent>>) -> Message {
-        let (time, wishes) = (world.runtime.wall_ns(), wishes.into());
-        Message { number, time, request: (number, 1), is_alone, has_first: is_alone, wishes }
+    fn new(world: &World, number: u128, is_alone: bool, intents: impl Into<Vec<Intent>>) -> Message {
+        let (time, intents) = (world.runtime.wall_ns(), intents.into());
+        Message { number, time, request: (number, 1), is_alone, has_first: is_alone, intents }
     }
 }
 
@@ -53,8 +53,8 @@ async fn send(partition: &TestPartition, message: &Message) -> Result<PrepareOut
         Delete(key) => ([*key], Vec::new()),
         Check(key, text) => ([*key], Condition::equals("text", AttributeValue::S((*text).into())).encode()),
     };
-    let parts: Vec<([u8; 1], Vec<u8>)> = message.wishes.iter().map(part).collect();
-    let actions = message.wishes.iter().zip(&parts).map(|(wish, (key, bytes))| Action {
+    let parts: Vec<([u8; 1], Vec<u8>)> = message.intents.iter().map(part).collect();
+    let actions = message.intents.iter().zip(&parts).map(|(wish, (key, bytes))| Action {
         key,
         change: match wish {
             Put(..) => Some(Change::Put(bytes)),
@@ -175,7 +175,7 @@ fn a_transaction_in_one_partition_is_one_entry_and_is_made_once() {
 }
 
 #[test]
-fn a_prepared_item_stays_as_it_is_until_the_decision_and_nobody_else_writes_it() {
+fn a_prepared_item_is_locked_and_unchanged_until_the_decision() {
     for (commits, expected) in [(true, [Some("new"), None]), (false, [Some("old"), Some("old")])] {
         let (mut world, leader) = World::with_leader(5);
         for key in [11, 12] {
@@ -184,7 +184,7 @@ fn a_prepared_item_stays_as_it_is_until_the_decision_and_nobody_else_writes_it()
         let message = Message::new(&world, 1, false, [Put(11, "new".into()), Delete(12), Check(13, "none")]);
         let refused = prepare(&mut world, leader, &message);
         assert_eq!(faults(refused)[2].0, FaultKind::ConditionFailed);
-        let message = Message { wishes: vec![Put(11, "new".into()), Delete(12)], ..message };
+        let message = Message { intents: vec![Put(11, "new".into()), Delete(12)], ..message };
         for _ in 0..2 {
             let ready = prepare(&mut world, leader, &message);
             assert!(matches!(ready, Ok(PrepareOutcome::Ready(_))), "{ready:?}");
@@ -211,7 +211,7 @@ fn a_prepared_item_stays_as_it_is_until_the_decision_and_nobody_else_writes_it()
 }
 
 #[test]
-fn whoever_leads_next_knows_what_is_prepared() {
+fn the_next_leader_knows_what_is_prepared() {
     for seed in seeds(6) {
         let mut world = World::new(seed, 1 << 20);
         let first = world.leader();
@@ -274,7 +274,7 @@ fn a_late_copy_of_a_message_prepares_nothing() {
     let again = Message { number: 4, time: above.0 + 1, ..committed };
     assert!(matches!(prepare(&mut world, leader, &again), Ok(PrepareOutcome::Ready(_))));
     let ahead = Message { number: 5, time: again.time + 3_600_000_000_000, ..again };
-    let ahead = Message { wishes: put_all(14..15, "new"), request: (5, 1), ..ahead };
+    let ahead = Message { intents: put_all(14..15, "new"), request: (5, 1), ..ahead };
     assert!(
         matches!(prepare(&mut world, leader, &ahead), Ok(PrepareOutcome::OtherTime(_))),
         "by a wrong clock"
@@ -411,7 +411,7 @@ fn an_item_is_not_read_together_with_others_before_its_commit_is_applied() {
     let refused = read_during_commit(&[]);
     assert!(matches!(refused, Err(ReadError::Conflict)), "{refused:?}");
     // Another partition may show the new item of the same transaction by then.
-    let shown = read_during_commit(&[mutants::LOCK_LET_GO_EARLY]).unwrap();
+    let shown = read_during_commit(&[mutants::LOCK_RELEASED_EARLY]).unwrap();
     assert_eq!(shown.items[0].1.as_deref().map(text).as_deref(), Some("old"));
 }
 

@@ -70,7 +70,7 @@ fn one_right_copy_against_two() {
 }
 
 #[test]
-fn copies_that_agree_at_a_mark_are_told_once() {
+fn replicas_that_agree_at_a_consistency_point_are_reported_once() {
     let (mut world, _, leader) = filled(1);
     begin_comparison(&mut world, leader);
     assert!(world.until(60 * SECOND, |world| world.partition(leader).scrub().comparison().is_over));
@@ -83,5 +83,5 @@ fn copies_that_agree_at_a_mark_are_told_once() {
     let (mut world, leader) = World::with_leader(1);
     begin_comparison(&mut world, leader);
     assert!(world.until(60 * SECOND, |world| world.partition(leader).scrub().comparison().is_over));
-    assert_eq!(world.shard(leader).take_agreed(), [], "nobody wants to know");
+    assert_eq!(world.shard(leader).take_agreed(), [], "it was not requested");
 }

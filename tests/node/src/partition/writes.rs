@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 #[test]
-fn whoever_follows_a_write_sees_it_reach_each_disk_and_then_be_applied() {
+fn a_traced_write_reaches_each_disk_and_is_then_applied() {
     let (mut world, leader) = World::with_leader(3);
     let (followed, writing) = (world.partition(leader), world.partition(leader));
     let seen = Rc::new(RefCell::new(vec![followed.progress()]));
@@ -111,7 +111,7 @@ fn a_failed_condition_waits_for_the_pending_write_it_was_held_against() {
         } else {
             assert!(world.until(5 * SECOND, |_| answers.borrow().len() == 2));
             let told = answers.borrow().iter().any(|answer| answer == "c failed" || answer == "b written");
-            assert!(!told, "what may be lost is not told: {:?}", answers.borrow());
+            assert!(!told, "what may be lost is not reported: {:?}", answers.borrow());
         }
     }
 }

@@ -146,7 +146,7 @@ impl Operation {
         }
         let events = [
             (after.lookup_misses > before.lookup_misses, "look-up missed"),
-            (after.routes_mended > before.routes_mended, "route mended by a node"),
+            (after.routes_mended > before.routes_mended, "route repaired by a node"),
             (after.hedges_won > before.hedges_won, "hedged read won"),
         ];
         events.iter().filter(|(happened, _)| *happened).for_each(|(_, event)| client.env.seen.note(event));

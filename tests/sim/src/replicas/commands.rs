@@ -15,7 +15,7 @@ use evenkeel_wire::message::{
 use evenkeel_wire::{Frame, decode};
 
 /// A table, as the control plane is asked for it.
-fn asked_table(table: u32) -> CreateTable {
+fn requested_table(table: u32) -> CreateTable {
     let key = KeyAttribute { name: "id".to_owned(), key_type: KeyType::S };
     CreateTable {
         name: table_name(table),
@@ -50,13 +50,17 @@ impl Node {
             }
             Command::Split { partition, generation, key } => {
                 let (partition, generation) = (partition_id(partition), Generation(generation));
-                let wish = SplitRequest {
+                let split_request = SplitRequest {
                     partition,
                     generation,
                     key: shape.encoded(key),
                     reason: SplitReason::Traffic,
                 };
-                self.request(&ShardWishes { place: self.service.identity.place, wishes: vec![wish] }).await
+                self.request(&ShardWishes {
+                    place: self.service.identity.place,
+                    requests: vec![split_request],
+                })
+                .await
             }
             Command::ChangeNode { node, incarnation, change } => {
                 let node = place(crate::CoreAddr { node, core: 0 }, incarnation).node;
@@ -71,7 +75,7 @@ impl Node {
             Command::RestoreTable => {
                 let TableRestorePoint { time, parts, .. } = self.start.archive.as_ref()?.cut()?;
                 let restored = Restored { source: parts[0].source.table, at_ms: time.0 / 1_000_000 };
-                let (table, settings) = (asked_table(RESTORED_TABLE), SettingsChange::default());
+                let (table, settings) = (requested_table(RESTORED_TABLE), SettingsChange::default());
                 self.request(&RestoreTable { table, settings, duties: Vec::new(), restored, parts }).await
             }
             Command::Transfer { .. }
@@ -85,7 +89,7 @@ impl Node {
 
     /// The clients' table gets the throughput and the features that the run calls for.
     async fn create_table(&self, number: u32) -> Frame {
-        let (mut table, shape) = (asked_table(number), &self.start.shape);
+        let (mut table, shape) = (requested_table(number), &self.start.shape);
         if let (CLIENTS_TABLE, Throttle::Table(units)) = (number, shape.throttle) {
             table.billing = Billing::Provisioned(units.into(), units.into());
         }

@@ -72,7 +72,7 @@ impl Replicas {
                 std::mem::replace(&mut noticed.compared, compared),
             ),
             ("mark passed over", marks_passed, std::mem::replace(&mut noticed.marks_passed, marks_passed)),
-            ("map mended by its hash", repaired, std::mem::replace(&mut noticed.repaired, repaired)),
+            ("map repaired by its hash", repaired, std::mem::replace(&mut noticed.repaired, repaired)),
         ] {
             (before..now).for_each(|_| self.outbox.note(event));
         }

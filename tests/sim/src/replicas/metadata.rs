@@ -28,7 +28,7 @@ pub struct DedicatedServer {
 
 impl Drop for DedicatedServer {
     fn drop(&mut self) {
-        self.runtime.end_life();
+        self.runtime.end_incarnation();
     }
 }
 
@@ -51,7 +51,7 @@ impl Node {
     fn start_dedicated(self: &Rc<Self>) -> DedicatedServer {
         let nodes = Rc::new(Nodes::new(self.service.identity.nodes.all(), Vec::new()));
         let transport = ShardTransport::new(Rc::downgrade(self), nodes.clone(), true);
-        let runtime = self.runtime.begin_life();
+        let runtime = self.runtime.begin_incarnation();
         let service = MetadataService::start::<MemoryDisk>(
             CLUSTER,
             runtime.random(),

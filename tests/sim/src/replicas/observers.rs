@@ -3,7 +3,7 @@
 use super::LocalShard;
 use super::message_tap::check_read;
 use super::node::Node;
-use crate::cluster::may_be_founder;
+use crate::cluster::may_be_initial;
 use crate::names::partition_number;
 use evenkeel_changes::handlers::first_key;
 use evenkeel_model::{MemberId, PartitionId, Slot};
@@ -45,7 +45,7 @@ impl Node {
             Kind::CreatePartition => {
                 let create = decode::<CreatePartition>(request).ok()?;
                 let (partition, member) = ((&create.partition).into(), (&create.member).into());
-                Some(Box::new(move |_| node.note_founder(partition, member)))
+                Some(Box::new(move |_| node.note_initial_member(partition, member)))
             }
             Kind::SplitPartition => {
                 let parent = self.local((&decode::<SplitPartition>(request).ok()?.partition).into())?;
@@ -85,7 +85,7 @@ impl Node {
         if let Ok(create) = decode::<CreatePartition>(request) {
             // Initial members have their ids from the catalogue, and may be requested repeatedly.
             let MemberId(member) = (&create.member).into();
-            if !may_be_founder(member) {
+            if !may_be_initial(member) {
                 self.outbox.watch().ordered(partition_number((&create.partition).into()), member);
             }
         } else if let Ok(batch) = decode::<TakeChanges>(request) {
@@ -130,7 +130,7 @@ impl Node {
                 // Nothing has changed on that node, so the first report of this route was lost.
                 let is_repeat = AskLed::from(decode::<AskLed>(request).ok()?).after == led.upto;
                 (is_repeat && led.groups.iter().any(|route| self.is_newer(route)))
-                    .then_some("word told again")
+                    .then_some("route update resent")
             }
             _ => None,
         };

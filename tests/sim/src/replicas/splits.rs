@@ -4,7 +4,7 @@ use super::Local;
 use super::message_tap::{Envelope, Payload};
 use super::node::Node;
 use super::replica_reader::ReplicaReads;
-use crate::cluster::{Outgoing, may_be_founder};
+use crate::cluster::{Outgoing, may_be_initial};
 use crate::names::partition_number;
 use evenkeel_model::{MemberId, PartitionId, Slot};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage};
@@ -85,7 +85,7 @@ fn changed_for_long(sent: &Outgoing<Envelope>) -> Option<PartitionId> {
 }
 
 impl Node {
-    /// Counts the partitions that an earlier life has split, as soon as this one cuts them.
+    /// Counts the partitions that an earlier incarnation has split, as soon as this one cuts them.
     pub fn note_cuts(&self) {
         let mut left = self.uncut.borrow_mut();
         if left.is_empty() {
@@ -111,11 +111,11 @@ impl Node {
     }
 
     /// Counts a child's initial member that starts empty because its core missed the split.
-    pub fn note_founder(&self, partition: PartitionId, member: MemberId) {
+    pub fn note_initial_member(&self, partition: PartitionId, member: MemberId) {
         let half = self.local(partition).filter(|half| half.row().parent.is_some());
         let is_empty = half.is_some_and(|half| half.member() == member && half.applied() == Slot(0));
-        if is_empty && may_be_founder(member.0) {
-            self.outbox.note("founder of a half made late");
+        if is_empty && may_be_initial(member.0) {
+            self.outbox.note("initial member of a child created late");
         }
     }
 }

@@ -27,7 +27,7 @@ impl Replicas {
             let mut items = items.into_iter();
             let content = engine.load_content(id, async || items.next()).await.expect("there is room");
             let prepared = engine.prepare(id, content, &[]).await.expect("there is room");
-            let installed = prepared.install(engine.applied(id), Timestamp(0)).expect("nobody drops it");
+            let installed = prepared.install(engine.applied(id), Timestamp(0)).expect("it is not dropped");
             installed.until_durable().await.expect("the disk is whole");
         });
     }

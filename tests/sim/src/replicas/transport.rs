@@ -104,7 +104,7 @@ impl ShardTransport {
     fn is_blocked(&self, request: &Frame) -> bool {
         match self.node().start.news {
             RouteUpdates::All => false,
-            RouteUpdates::Told => decode::<CompareMaps>(request)
+            RouteUpdates::Reported => decode::<CompareMaps>(request)
                 .is_ok_and(|asked| CompareMaps::from(asked).part == MapPart::Words),
             RouteUpdates::Compared => self.is_dedicated && request.header.kind == Kind::AskLed as u16,
         }

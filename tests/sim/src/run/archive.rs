@@ -263,7 +263,7 @@ impl<C: Core> Simulation<C> {
 
     /// All items of a table.
     fn read_table(&mut self, table: u32) -> Result<Images, Violation> {
-        let id = self.table(table).expect("nobody deletes it any more").id;
+        let id = self.table(table).expect("it is no longer being deleted").id;
         let listed = self.operator.catalogue().partitions.iter();
         let own = listed.filter(|(_, listed)| listed.part.table == id);
         let own: Vec<usize> = own.map(|(partition, _)| *partition).collect();

@@ -199,7 +199,7 @@ impl<C: Core> Simulation<C> {
         let transactions = self.world.watch.transactions().clone();
         tables.check(&items, &transactions).map_err(Violation::TablesDiffer)?;
         if !items.has_stream() {
-            self.tables_when("changes stay that nobody needs", Tables::are_trimmed)?;
+            self.tables_when("unneeded changes are retained", Tables::are_trimmed)?;
             return Ok(());
         }
         for txn in transactions.all().iter().filter(|txn| !tables.has(&items, txn)) {

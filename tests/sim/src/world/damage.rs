@@ -57,7 +57,7 @@ impl<C: Core> World<C> {
     }
 
     /// Changes one bit of a disk, anywhere in the page file or in the log. In the log it must have been
-    /// written in this life and be known to be durable. Returns whether there was such a bit.
+    /// written in this incarnation and be known to be durable. Returns whether there was such a bit.
     pub fn rot(&mut self, place: CoreAddr, log: bool) -> bool {
         let (random, at) = (self.fault_random.bits(), self.fault_random.bits());
         let slot = self.slot_mut(place);

@@ -73,7 +73,7 @@ impl<C: Core> World<C> {
     /// Destroys a node and its disks. Its later replacement may announce itself as such.
     pub fn replace(&mut self, node: usize, down_ns: u64, announces: bool) {
         self.trace(|| {
-            let silently = if announces { "" } else { " without a word" };
+            let silently = if announces { "" } else { " silently" };
             format!(
                 "node {node} is replaced{silently}, its disks are gone; back in {} ms",
                 down_ns / 1_000_000

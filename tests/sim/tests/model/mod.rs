@@ -36,7 +36,7 @@ pub mod mutants {
     pub const NO_TOKENS: Mutant = Mutant("model: a repeated write is applied again");
     pub const STRONG_READ_FROM_COPY: Mutant = Mutant("model: a copy answers strong reads");
     pub const COPY_DIFFERS: Mutant = Mutant("model: a copy has something else");
-    pub const NO_RECOVERY: Mutant = Mutant("model: the fourth life does nothing");
+    pub const NO_RECOVERY: Mutant = Mutant("model: the fourth incarnation does nothing");
     pub const ALL_SERVE: Mutant = Mutant("model: all copies serve");
     pub const NO_SYNC_AT_START: Mutant = Mutant("model: the log is believed before it is synced");
     pub const PANIC: Mutant = Mutant("model: an assertion fails");

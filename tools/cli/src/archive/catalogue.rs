@@ -74,7 +74,7 @@ mod tests {
     use evenkeel_model::encode_item;
 
     #[test]
-    fn rows_are_told_by_their_keys_and_partitions_come_in_the_order_of_theirs() {
+    fn rows_are_identified_by_key_and_partitions_come_in_key_order() {
         let mut catalogue = Catalogue::default();
         let item = |key: Vec<u8>, row: Attributes| Item { key: key.into(), image: encode_item(&row).into() };
         for (id, lower) in [(7, vec![9]), (8, Vec::new())] {

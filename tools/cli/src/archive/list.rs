@@ -94,13 +94,15 @@ impl Summary {
 }
 
 fn text<'a>(rows: impl Iterator<Item = (TableId, Option<String>, &'a Summary)>) -> String {
+    // A deleted table may have no entries left, and so no times.
+    let moment = |time| if time == Timestamp(0) { "-".to_owned() } else { shown_moment(time) };
     let row = |(table, name, summary): (TableId, Option<String>, &Summary)| {
         [
             name.unwrap_or_else(|| "-".to_owned()),
             table.to_string(),
             summary.partitions.to_string(),
-            summary.from().map_or_else(|| "-".to_owned(), shown_moment),
-            shown_moment(summary.to),
+            moment(summary.from().unwrap_or_default()),
+            moment(summary.to),
             size(summary.bytes),
             summary.gaps.to_string(),
         ]
@@ -165,5 +167,12 @@ mod tests {
         let (from, to) = ("1970-01-01T00:00:45Z", "1970-01-01T00:01:10Z");
         assert_eq!(cells, ["ships", "3", "2", from, to, "0.0", "MiB", "1"]);
         assert_eq!(as_json((TableId(3), None, &summary))["objects"], 8);
+    }
+
+    #[test]
+    fn a_table_without_entries_shows_no_times() {
+        let shown = text([(TableId(3), None, &Summary::default())].into_iter());
+        let cells: Vec<&str> = shown.lines().nth(1).unwrap().split_whitespace().collect();
+        assert_eq!(cells[..5], ["-", "3", "0", "-", "-"]);
     }
 }

@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_configuration_says_where_the_archive_is_whoever_it_is_for() {
+    fn any_kind_of_configuration_locates_the_archive() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("node.toml");
         let file = "[archive]\nurl = \"s3://ships/log\"\nevery_seconds = 5\n[http]\nregion = \"sea\"\n";

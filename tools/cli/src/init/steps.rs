@@ -56,7 +56,7 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
         with_metadata.iter().for_each(|machine| list.say(&start(&machine.host, "metadata")));
     }
     if !is_new && added.iter().any(|machine| machine.has_metadata) {
-        tell_nodes(&mut list, cluster, &at);
+        reconfigure_nodes(&mut list, cluster, &at);
     }
     let with_router: Vec<&Machine> =
         added.iter().filter(|machine| cluster.has_router(&machine.host)).collect();
@@ -83,7 +83,7 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
     list.step("Check the cluster's status");
     list.say(&format!("evenkeel status --cluster {at}/{OPERATOR}"));
     if is_new {
-        tell_of_applications(&mut list, cluster, &at);
+        describe_applications(&mut list, cluster, &at);
     }
     list.text
 }
@@ -138,7 +138,7 @@ fn prepare(list: &mut List, added: &[Machine], at: &str) {
 }
 
 /// Routers and clients ask nodes where metadata servers are. A node that has left the cluster need not know.
-fn tell_nodes(list: &mut List, cluster: &Cluster, at: &str) {
+fn reconfigure_nodes(list: &mut List, cluster: &Cluster, at: &str) {
     list.step("List the metadata servers in the local and remote node configurations");
     let servers = cluster.metadata_servers().join(r#"\", \""#);
     let tell = format!(r#"sed -i "/^#*metadata = /d; /^\[cluster\]/a metadata = [\"{servers}\"]""#);
@@ -160,7 +160,7 @@ fn start_nodes(list: &mut List, hosts: &[&str], data: &str) {
 }
 
 /// Printed as comments, because users and names are the operator's choice.
-fn tell_of_applications(list: &mut List, cluster: &Cluster, at: &str) {
+fn describe_applications(list: &mut List, cluster: &Cluster, at: &str) {
     list.say("\n# Applications need the access key of a user, and these settings:");
     list.say(&format!("#   evenkeel user create app --cluster {at}/{OPERATOR}"));
     if let Some(endpoint) = cluster.endpoints().first() {
@@ -198,7 +198,7 @@ mod tests {
         );
         assert_eq!(count("form = false"), 6, "{text}");
         assert_eq!((count("doctor --config /etc/evenkeel/node.toml"), count("doctor")), (3, 4), "{text}");
-        assert_eq!(count("user create"), 0, "a user is made by whoever needs one: {text}");
+        assert_eq!(count("user create"), 0, "the operator creates users: {text}");
         assert!(text.contains("https://app:8000") && !text.contains("ONE REPLICA"), "{text}");
     }
 
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_servers_are_started_before_nodes_send_anybody_there() {
+    fn metadata_servers_start_before_nodes_refer_clients_to_them() {
         let mut cluster = cluster(&["a", "b"]);
         cluster.add_metadata("db1", "b").unwrap();
         cluster.add_metadata("m", "a").unwrap();

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 /// Polling interval while a comparison is under way.
-const LOOKED_AT: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a comparison waits for a reachable leader; longer than an election.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -70,7 +70,7 @@ pub async fn compare(
         if let Some(compared) = followed.hear(said, Instant::now()) {
             return compared;
         }
-        tokio::time::sleep(LOOKED_AT).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -126,9 +126,9 @@ mod tests {
     fn a_comparison_goes_on_while_another_leader_is_elected() {
         let began = Instant::now();
         let mut followed = TrackedComparison { number: None, heard: began };
-        let away = || Err(Error::Unavailable { message: "nobody leads".to_owned() });
+        let away = || Err(Error::Unavailable { message: "no leader".to_owned() });
         let compared = |number, is_over| ReferenceCompared { number, is_over, ..Default::default() };
-        assert_eq!(followed.hear(away(), began + TIMEOUT), None, "nobody has led from the beginning");
+        assert_eq!(followed.hear(away(), began + TIMEOUT), None, "there never was a leader");
         let begun = began + TIMEOUT;
         assert_eq!(followed.hear(Ok(compared(4, false)), begun), None);
         assert_eq!(followed.number, Some(4));
@@ -138,12 +138,12 @@ mod tests {
         assert_eq!(followed.hear(away(), begun + TIMEOUT), None);
         assert_eq!(followed.number, None, "the next one begins anew");
         assert_eq!(followed.hear(Ok(compared(1, true)), begun), Some(compared(1, true)));
-        let late = followed.hear(away(), begun + TIMEOUT + LOOKED_AT).expect("it is given up");
-        assert_eq!(late.failure.as_deref(), Some("the cluster cannot be reached: nobody leads"));
+        let late = followed.hear(away(), begun + TIMEOUT + POLL_INTERVAL).expect("it is given up");
+        assert_eq!(late.failure.as_deref(), Some("the cluster cannot be reached: no leader"));
     }
 
     #[test]
-    fn what_differs_from_the_archive_is_told_with_table_copies_and_keys() {
+    fn what_differs_from_the_archive_is_reported_with_table_copies_and_keys() {
         let scrubbed = |number, reference| {
             let copies = ReplicaComparison {
                 is_over: true,

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_are_told_in_a_line_and_as_json() {
+    fn settings_are_reported_in_a_line_and_as_json() {
         let none = PartitionSettings::default();
         let throughput = Some(Throughput { read_units: 5, write_units: 6 });
         let on_demand_max = Rates { read_units: None, write_units: Some(7) };
@@ -71,8 +71,8 @@ mod tests {
             let told = as_json(&Ok(known));
             assert_eq!((&told["version"], &told["billing_mode"]), (&json!(known.version), &json!(mode)));
         }
-        let away = Err(Error::Unavailable { message: "nobody leads".to_owned() });
-        assert!(as_text(&away).contains("nobody leads"));
-        assert!(as_json(&away)["unknown"].as_str().is_some_and(|reason| reason.contains("nobody leads")));
+        let away = Err(Error::Unavailable { message: "no leader".to_owned() });
+        assert!(as_text(&away).contains("no leader"));
+        assert!(as_json(&away)["unknown"].as_str().is_some_and(|reason| reason.contains("no leader")));
     }
 }

@@ -206,7 +206,10 @@ impl ClusterRestore {
             match self.restore(client, (&archive, &target), &snapshot, table, *is_begun).await {
                 Ok(()) => tell(format_args!("table {} is restored", table.name)),
                 Err(error) => {
-                    tell(format_args!("table {}: {error}", table.name));
+                    match error {
+                        RestoreError::Failed { .. } => tell(error),
+                        _ => tell(format_args!("table {}: {error}", table.name)),
+                    }
                     failed.push(&table.name);
                 }
             }

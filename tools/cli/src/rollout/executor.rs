@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 /// Timeout of read-only commands.
-const LOOKED_WITHIN: Duration = Duration::from_secs(60);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 const INSTALLED_WITHIN: Duration = Duration::from_secs(600);
 /// How long the canary may take to get its key and its first answers.
 const CANARY_WITHIN: Duration = Duration::from_secs(60);
@@ -25,7 +25,7 @@ const CANARY_WITHIN: Duration = Duration::from_secs(60);
 const WATCHED_BEFORE: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Consecutive healthy polls required, since nodes report once per second.
-const WHOLE_LOOKS: u32 = 3;
+const HEALTHY_POLLS: u32 = 3;
 /// Why a small cluster has no rollouts.
 const ONE_COPY: &str = "partitions have only one replica, so each restart causes downtime; add nodes in other zones, or \
      install the package by hand";
@@ -70,7 +70,7 @@ impl Executor {
     /// # Errors
     /// If the rollout is rejected, interrupted or rolled back.
     pub async fn carry_out(&mut self, steps: Steps, is_continued: bool) -> Result<(), RolloutError> {
-        self.look_before().await.map_err(RolloutError::Refused)?;
+        self.preflight().await.map_err(RolloutError::Refused)?;
         let text = format!("rollout of {}", self.packages.next.file_name().unwrap_or_default().display());
         let event = events::begin(&self.client, &text, is_continued).await.map_err(RolloutError::Refused)?;
         let done = self.take(steps).await;
@@ -117,13 +117,13 @@ impl Executor {
     }
 
     /// Runs the preflight checks.
-    async fn look_before(&mut self) -> Result<(), String> {
+    async fn preflight(&mut self) -> Result<(), String> {
         let state = self.health().await?.state;
         health_check::of_cluster(&state).map_err(|reason| format!("{reason}; see `evenkeel status`"))?;
         if state.copies_wanted < 2 {
             return Err(ONE_COPY.to_owned());
         }
-        self.on_all(self.fleet.machines(), Action::Ready, None, LOOKED_WITHIN).await?;
+        self.on_all(self.fleet.machines(), Action::Ready, None, QUERY_TIMEOUT).await?;
         until(CANARY_WITHIN, async || self.canary.health())
             .await
             .map_err(|reason| format!("the rollout's canary gets no responses: {reason}"))?;
@@ -194,7 +194,7 @@ impl Executor {
                 started = until(self.max_wait, async || self.ready(&some).await).await;
             }
             if let Err(reason) = started {
-                let shown = self.on_all(&some, Action::Status, None, LOOKED_WITHIN).await.unwrap_or_default();
+                let shown = self.on_all(&some, Action::Status, None, QUERY_TIMEOUT).await.unwrap_or_default();
                 let shown: String =
                     shown.into_iter().map(|(_, text)| format!("\n{}", text.trim_end())).collect();
                 return Err(reason + &shown);
@@ -204,7 +204,7 @@ impl Executor {
     }
 
     async fn ready(&self, machines: &[Machine]) -> Result<(), String> {
-        self.on_all(machines, Action::Ready, None, LOOKED_WITHIN).await.map(drop)
+        self.on_all(machines, Action::Ready, None, QUERY_TIMEOUT).await.map(drop)
     }
 
     async fn health(&self) -> Result<ClusterHealth, String> {
@@ -212,7 +212,7 @@ impl Executor {
     }
 
     async fn whole(&self) -> Result<(), String> {
-        for _ in 0..WHOLE_LOOKS {
+        for _ in 0..HEALTHY_POLLS {
             sleep(LOOK_EVERY).await;
             health_check::of_cluster(&self.health().await?.state)?;
         }
@@ -266,7 +266,7 @@ impl Executor {
     async fn count(&self) -> Result<HashMap<String, Option<RouterCounts>>, String> {
         let with_router = self.fleet.machines().iter().filter(|machine| machine.has_router());
         let with_router: Vec<Machine> = with_router.cloned().collect();
-        let shown = self.on_all(&with_router, Action::RouterMetrics, None, LOOKED_WITHIN).await?;
+        let shown = self.on_all(&with_router, Action::RouterMetrics, None, QUERY_TIMEOUT).await?;
         Ok(shown.into_iter().map(|(machine, text)| (machine.host, RouterCounts::of(&text))).collect())
     }
 
@@ -336,10 +336,6 @@ mod tests {
         assert_eq!(seen(Err("it fails".to_owned()), &interrupted), StepOutcome::Ill("it fails".to_owned()));
         assert_eq!(seen(Ok(()), &interrupted), StepOutcome::Well, "the first machine is gone back to, too");
         interrupted.send_replace(true);
-        assert_eq!(
-            seen(Ok(()), &interrupted),
-            StepOutcome::Interrupted,
-            "somebody wants it to stop after all"
-        );
+        assert_eq!(seen(Ok(()), &interrupted), StepOutcome::Interrupted, "the operator interrupts it");
     }
 }

@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_interrupts_it_is_told_where_it_can_go_on() {
+    fn an_interruption_prints_where_to_resume() {
         let stopped = all(steps(None, 1).unwrap(), &[(2, StepOutcome::Interrupted)]);
         assert_eq!(stopped, ["next db1", "watch 10", "next db4", "stopped before db2"]);
         let on = all(steps(Some("db2"), 1).unwrap(), &[(0, ill("it fails"))]);

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn indexes_and_expiry_that_nobody_could_carry_out_are_refused() {
+    fn unsupported_indexes_and_ttl_are_rejected() {
         let item = || vec![key("item", KeyType::S)];
         let with_local = |local: Vec<LocalIndex>| TableFeatures { local, ..TableFeatures::default() };
         let with = |global: Vec<GlobalIndex>| TableFeatures { global, ..TableFeatures::default() };

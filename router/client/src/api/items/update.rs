@@ -13,7 +13,7 @@ use evenkeel_model::{AttributeValue, KeySchema};
 /// Maximum changes per update: as many as fit in DynamoDB's longest expression.
 const CHANGES_MAX: usize = 2048;
 /// Maximum changes listed in an error.
-const CHANGES_TOLD_MAX: usize = 5;
+const CHANGES_LISTED_MAX: usize = 5;
 /// Maximum operands in externally built programs.
 const OPERANDS_MAX: usize = 4 * CHANGES_MAX;
 
@@ -180,7 +180,7 @@ impl Changes {
     /// Lists the changes, for an error message.
     pub(super) fn told(&self) -> String {
         let mut targets = self.program.targets().map(shown);
-        let told: Vec<String> = targets.by_ref().take(CHANGES_TOLD_MAX).collect();
+        let told: Vec<String> = targets.by_ref().take(CHANGES_LISTED_MAX).collect();
         match (told.is_empty(), targets.count()) {
             (true, _) => String::new(),
             (false, 0) => format!("; the update changes {}", told.join(", ")),

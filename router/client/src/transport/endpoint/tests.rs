@@ -207,7 +207,7 @@ async fn a_closed_endpoint_tells_the_other_side_and_makes_no_more_connections() 
 }
 
 #[test]
-fn nobody_waits_for_a_runtime_that_has_ended() {
+fn no_caller_waits_for_a_stopped_runtime() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (_endpoint, lines) = runtime.block_on(async {
         let (server, endpoint) = (Server::start(), endpoint());

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_told_from_others_by_what_it_asks_for() {
+    fn requests_are_distinguished_by_their_content() {
         let asked =
             parse(r#","ClientToken":"t","S3Prefix":"2026/","ExportFormat":"ION","Colour":1"#).unwrap();
         assert_eq!((&*asked.table, asked.format, asked.period), ("orders", ExportFormat::Ion, None));

@@ -113,7 +113,7 @@ fn a_file_that_ends_too_early_says_so() {
 }
 
 #[test]
-fn what_is_lost_with_a_broken_value_is_told() {
+fn what_is_lost_with_a_broken_value_is_reported() {
     let lost = |text: &str| {
         let mut values = Values::new(Text::new(Box::new(io::Cursor::new(text.to_owned()))), "pk");
         std::iter::from_fn(|| values.next_value().unwrap().map(|value| value.line_lost)).collect::<Vec<_>>()

@@ -141,7 +141,7 @@ async fn pages_of_a_query_make_the_whole(client: &Client) -> Tested {
     wanted(keys == expected, "the pages are not the whole, in order")
 }
 
-async fn a_table_that_is_not_there_is_told(client: &Client) -> Tested {
+async fn a_missing_table_is_reported(client: &Client) -> Tested {
     let refused = client.describe_table().table_name("nowhere").send().await;
     let error = refused.err().ok_or("a table that is not there was described")?.into_service_error();
     wanted(error.is_resource_not_found_exception(), "another error than expected")
@@ -170,7 +170,7 @@ async fn main() -> ExitCode {
     tell("items of every type come back", items_of_every_type_come_back(&client).await);
     tell("updates and conditions hold", updates_and_conditions_hold(&client).await);
     tell("pages of a query make the whole", pages_of_a_query_make_the_whole(&client).await);
-    tell("a table that is not there is told", a_table_that_is_not_there_is_told(&client).await);
+    tell("a missing table is reported", a_missing_table_is_reported(&client).await);
     println!("{passed} passed, {failed} failed");
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

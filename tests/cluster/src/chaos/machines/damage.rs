@@ -28,7 +28,7 @@ impl Machines {
     /// Kills the node of a machine whose log has lost these frames, and starts it again; returns when it is ready.
     ///
     /// # Errors
-    /// [`ChaosError::Stuck`] if it does not start, or passes over a frame that it needs without a word.
+    /// [`ChaosError::Stuck`] if it does not start, or passes over a frame that it needs without reporting it.
     pub fn restart_without(&mut self, at: usize, lost: &[CorruptFrame]) -> Result<(), ChaosError> {
         self.kill_node(at);
         let (node, directory) = (self.node(at), self.data_of(at));
@@ -48,7 +48,7 @@ impl Machines {
         let reason = if !is_ready {
             format!("is not ready after {READY_WITHIN:?}, or has ended: {}", self.last_words(&name))
         } else if let Some(frame) = needed.iter().find(|frame| !frame.is_told(&said[before..])) {
-            format!("has started without a word about frame {}, which is lost", frame.sequence)
+            format!("has started without reporting frame {}, which is lost", frame.sequence)
         } else {
             return Ok(());
         };

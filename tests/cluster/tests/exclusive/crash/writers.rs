@@ -197,6 +197,6 @@ impl Writers {
                 *possible = vec![version];
             }
         }
-        assert!(scanned.is_empty(), "nobody wrote {:?}", scanned.keys());
+        assert!(scanned.is_empty(), "no client wrote {:?}", scanned.keys());
     }
 }

@@ -135,7 +135,7 @@ fn what_a_member_knew_that_was_replaced_is_not_lost() {
 }
 
 #[test]
-fn every_partition_can_be_had_as_of_a_second_even_if_nobody_writes_to_it() {
+fn every_partition_is_restorable_to_a_given_second_even_if_idle() {
     let world = World::new(2);
     world.write(11, "left");
     world.split(20, [11, 12]);
@@ -218,7 +218,7 @@ fn an_archive_that_has_lost_an_object_begins_anew_and_names_the_gap() {
     // Verifying the replicas against the archive detects it.
     world.write_all("late");
     world.until("that it is noticed", |world| {
-        world.write(11, "a mark is made only if somebody writes");
+        world.write(11, "a consistency point needs a write");
         let named = world.store.names().into_iter().filter(|name| name.starts_with(&gaps(CLUSTER, TABLE)));
         named.filter_map(|name| GapName::parse(&name)).any(|gap| gap.partition == ID)
     });
@@ -297,7 +297,7 @@ fn closing_while_the_store_hangs_takes_less_than_a_second() {
     world.write_all("unsent");
     world.pass(20 * SECOND);
     let calls = world.store.calls();
-    assert!(calls.lists + calls.puts > 0, "nobody waits for the store");
+    assert!(calls.lists + calls.puts > 0, "nothing waits for the store");
     (0..3).for_each(|core| world.core(core).archiver.close());
     world.pass(SECOND);
     let archivers = (0..3).map(|core| &world.core(core).archiver);

@@ -134,7 +134,7 @@ impl World {
 
     /// Starts a core on what its disk holds.
     pub fn start(&mut self, core: usize) {
-        let life = self.runtime.begin_life();
+        let life = self.runtime.begin_incarnation();
         let wal = WalConfig::new(8 << 20, 128 << 20);
         let small = small_engine(place(core), 16 << 20);
         let config = EngineConfig { held_log_bytes: wal.wal_bytes_max / 4, wal, notes_ns: 0, ..small };
@@ -164,7 +164,7 @@ impl World {
 
     /// Stops a core at once; what was being written is lost.
     pub fn crash(&mut self, core: usize) {
-        self.cores[core].take().unwrap().life.end_life();
+        self.cores[core].take().unwrap().life.end_incarnation();
         self.network.shards.borrow_mut()[core] = None;
         self.disks[core] = self.disks[core].cut_power(|_, _, _| false);
     }
@@ -206,7 +206,7 @@ impl World {
     pub fn owner(&self, key: u8) -> (usize, Rc<TestPartition>) {
         let find =
             |world: &World| world.leaders().into_iter().find(|(_, partition)| partition.row().owns(&[key]));
-        self.until("that somebody leads", |world| find(world).is_some());
+        self.until("that there is a leader", |world| find(world).is_some());
         find(self).unwrap()
     }
 
@@ -275,7 +275,7 @@ impl World {
     /// Waits until all leaders' data can be rebuilt from the archive.
     #[track_caller]
     pub fn until_archived(&self) {
-        self.until("that somebody owns each key", |world| {
+        self.until("that each key has an owner", |world| {
             (11..=30).all(|key| world.leaders().iter().any(|(_, one)| one.row().owns(&[key])))
         });
         let mut last = String::new();

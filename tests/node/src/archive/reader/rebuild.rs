@@ -306,7 +306,7 @@ fn what_is_missing_is_named() {
 }
 
 #[test]
-fn a_source_stands_for_its_range_and_whoever_has_enough_gets_no_more() {
+fn a_source_covers_its_range_and_stops_when_the_reader_has_enough() {
     let fixture = Fixture::new(1);
     let mut history = History::new(whole(5));
     for key in 1..=24u8 {

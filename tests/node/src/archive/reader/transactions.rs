@@ -31,7 +31,7 @@ fn what_was_decided_in_time_is_there_though_it_was_written_later() {
             assert_eq!(
                 rebuilt(&fixture, &wanted, 0),
                 Err(RebuildError::Lacking(open)),
-                "nobody can know yet"
+                "it cannot be known yet"
             );
             fixture.put([history.log_of(4, 5)]);
             let (done, items) = rebuilt(&fixture, &wanted, 0).unwrap();

@@ -9,7 +9,7 @@ use archive::Archive;
 use evenkeel_control::heartbeat::{HeartbeatOutcome, Reporter, report};
 use evenkeel_control::{
     CallError, Control, ControlParts, MemberState, Members, Monitor, Nodes, Reconfigurator, ReconfigureError,
-    Reply, clean_up_orphans, commands, stand_in_for_failed,
+    Reply, clean_up_orphans, commands, replace_failed_members,
 };
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
@@ -372,7 +372,7 @@ impl Cluster {
     /// Starts a node on what its disk holds.
     pub fn start(&mut self, node: u32) {
         let (own, disk) = (place(node), self.disks.entry(node).or_insert_with(MemoryDisk::automatic).clone());
-        let runtime = self.runtime.begin_life();
+        let runtime = self.runtime.begin_incarnation();
         let (engine, recovery) = open_engine(&runtime, &disk, small_engine(own, 8 << 20));
         let port = Rc::new(Port { network: self.network.clone(), own });
         let core = CoreConfig::new(own, port.clone());
@@ -392,7 +392,7 @@ impl Cluster {
     /// Starts a node's background tasks.
     fn set_to_work(&self, machine: &Rc<Machine>, own: ShardAddr) {
         let reconfigurator = machine.reconfigurator.clone();
-        machine.runtime.spawn(async move { stand_in_for_failed(&reconfigurator).await });
+        machine.runtime.spawn(async move { replace_failed_members(&reconfigurator).await });
         let reconfigurator = machine.reconfigurator.clone();
         machine.runtime.spawn(async move { clean_up_orphans(&reconfigurator).await });
         let (this, network) = (machine.clone(), self.network.clone());
@@ -404,7 +404,11 @@ impl Cluster {
                     (HealthReport { report: (*report).clone(), health: this.health() }, &this.monitor);
                 async move {
                     let Some(control) = control else { return HeartbeatOutcome::Elsewhere(None) };
-                    control.hear_health(&message).await.map(|answer| monitor.borrow_mut().hear(answer)).into()
+                    control
+                        .handle_health_report(&message)
+                        .await
+                        .map(|answer| monitor.borrow_mut().hear(answer))
+                        .into()
                 }
             };
             let (reporter, is_heard) = (Reporter::new(own, 1), Cell::new(false));
@@ -420,7 +424,7 @@ impl Cluster {
     /// Kills a node.
     pub fn kill(&mut self, node: u32) {
         let machine = self.network.machines.borrow_mut().remove(&node).unwrap();
-        machine.runtime.end_life();
+        machine.runtime.end_incarnation();
         let disk = self.disks.get_mut(&node).unwrap();
         *disk = disk.cut_power(|_, _, _| true);
         disk.set_automatic(true);
@@ -431,7 +435,7 @@ impl Cluster {
     /// The catalogue leader's control plane.
     pub fn control(&self) -> Rc<Control> {
         let leads = |cluster: &Cluster| cluster.leading().is_some();
-        assert!(self.until(10 * SECOND, leads).is_some(), "nobody leads the catalogue");
+        assert!(self.until(10 * SECOND, leads).is_some(), "the catalogue has no leader");
         self.leading().unwrap()
     }
 

@@ -238,7 +238,7 @@ impl World {
             Node { runtime: runtime.clone(), shards, is_away: Cell::new(false), groups: Groups::default() };
         let node = Rc::new(node);
         let nodes = Rc::new(Nodes::new(vec![address.clone()], vec![place(0)]));
-        let life = runtime.begin_life();
+        let life = runtime.begin_incarnation();
         let control = start(&life, &node, &nodes, own, &catalogue);
         let register = RegisterNode { node: address, store: 7, replaces: None };
         let register = frame::open(encode(&register, 0, 0)).unwrap();
@@ -277,10 +277,10 @@ impl World {
     /// Kills the control plane mid-operation and starts another. Like a new leader, that waits until all earlier
     /// proposals are applied.
     pub fn lose_control(&mut self) {
-        self.life.end_life();
+        self.life.end_incarnation();
         let end = self.catalogue.report().end;
         self.run(self.catalogue.until_changed(Slot(end.0 - 1)));
-        self.life = self.runtime.begin_life();
+        self.life = self.runtime.begin_incarnation();
         self.control = start(&self.life, &self.node, &self.nodes, self.own, &self.catalogue);
         self.pass();
     }

@@ -274,7 +274,7 @@ impl World {
 
     /// Starts a core on what its disk holds.
     pub fn start(&mut self, core: usize) {
-        let runtime = self.runtime.begin_life();
+        let runtime = self.runtime.begin_incarnation();
         self.lives[core] = Some(runtime.clone());
         let outbox = Rc::new(Link { network: self.network.clone(), from: core });
         let mut core_config = CoreConfig::new(place(core), outbox);
@@ -301,7 +301,7 @@ impl World {
 
     /// Crashes a core. Only some sectors of its in-flight writes persist.
     pub fn crash(&mut self, core: usize) {
-        self.lives[core].take().into_iter().for_each(|life| life.end_life());
+        self.lives[core].take().into_iter().for_each(|life| life.end_incarnation());
         self.network.shards.borrow_mut()[core] = None;
         self.engines[core] = None;
         let keeps = self.random.below(3);
@@ -469,13 +469,13 @@ impl World {
         }
         let here = (0..4).filter(|&core| self.network.serving(core).is_some());
         let states: Vec<String> = here.map(|core| self.describe(core)).collect();
-        panic!("nobody leads: {states:#?}");
+        panic!("no leader: {states:#?}");
     }
 
     /// Everything applied on a core, and up to which slot.
     pub fn content(&mut self, core: usize) -> (u64, Items) {
         let reading = read_all(self.partition(core));
-        self.run(Duration::from_secs(5), reading).expect("an eventual read waits for nobody")
+        self.run(Duration::from_secs(5), reading).expect("an eventual read does not wait")
     }
 
     /// A description of a member's state.

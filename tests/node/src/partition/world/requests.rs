@@ -78,6 +78,6 @@ pub fn half(world: &mut World, at: usize) -> Rc<TestPartition> {
         let here = |core| world.shard(core).children(ID).get(at).filter(|half| half.serves()).cloned();
         (0..3).find_map(here)
     };
-    assert!(world.until(20 * SECOND, |world| find(world).is_some()), "nobody leads half {at}");
+    assert!(world.until(20 * SECOND, |world| find(world).is_some()), "child {at} has no leader");
     find(world).unwrap()
 }

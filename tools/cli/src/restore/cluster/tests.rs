@@ -26,7 +26,7 @@ fn found(lower: &[u8], upper: Option<&[u8]>, partition: Option<u64>) -> LostPart
 }
 
 #[test]
-fn a_table_gets_back_what_acts_on_items_unless_somebody_has_switched_it_off() {
+fn a_table_regains_its_features_unless_they_were_disabled() {
     let (then, none) = (table().duties, TableFeatures::default());
     let change = lacks(&none, &then).unwrap();
     assert_eq!(change.stream, Some(StreamChange::On(StreamView::KeysOnly)));

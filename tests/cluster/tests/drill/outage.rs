@@ -39,7 +39,7 @@ async fn an_archive_names_what_it_misses_when_nodes_are_killed_and_the_store_fai
     let mut random = Random::from_environment();
     let (store, directory) = (FlakyProxy::start(server, random.clone()), data_directory());
     let change = |node: &mut toml::Table| {
-        archive_at(node, store.address(), "torment");
+        archive_at(node, store.address(), "outage");
         let archive = node["archive"].as_table_mut().expect("it was just put there");
         archive.insert("backlog_bytes".to_owned(), BACKLOG_BYTES.into());
     };
