@@ -1,5 +1,6 @@
 //! Arguments of `evenkeel bench`. Has no logic, to keep help text and defaults in one place.
 
+use crate::harness::DataDirectory;
 use clap::{Args, Command, Subcommand};
 use std::path::PathBuf;
 
@@ -92,10 +93,8 @@ pub struct StepArguments {
 /// Arguments of `evenkeel bench engine`.
 #[derive(Args, Clone, Debug)]
 pub struct EngineArguments {
-    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
-    /// directory, or the current one if that is in memory].
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) data: DataDirectory,
     /// Engines to measure: evenkeel, rocksdb, lmdb, redb and fjall [default: all; with --quick evenkeel].
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub(crate) engines: Option<Vec<String>>,
@@ -137,10 +136,8 @@ pub struct EngineArguments {
 /// Arguments of `evenkeel bench leaf`.
 #[derive(Args, Clone, Debug)]
 pub struct LeafArguments {
-    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
-    /// directory, or the current one if that is in memory].
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) data: DataDirectory,
     /// Engine memory, half of it for the page cache. The data set is four times this size.
     #[arg(long, value_name = "MIB", default_value_t = 32)]
     pub(crate) memory_mib: u64,
@@ -161,10 +158,8 @@ pub struct LeafArguments {
 /// Arguments of `evenkeel bench replicated`.
 #[derive(Args, Clone, Debug)]
 pub struct ReplicatedArguments {
-    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
-    /// directory, or the current one if that is in memory].
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) data: DataDirectory,
     /// Duration of each phase.
     #[arg(long, value_name = "SECONDS", default_value_t = 2.0)]
     pub(crate) seconds: f64,
@@ -187,10 +182,8 @@ pub struct ReplicatedArguments {
 /// Arguments of `evenkeel bench idle`.
 #[derive(Args, Clone, Debug)]
 pub struct IdleArguments {
-    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
-    /// directory, or the current one if that is in memory].
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) data: DataDirectory,
     /// Number of replication groups, each with a replica on three single-core nodes.
     #[arg(long, value_name = "GROUPS", default_value_t = 10_000)]
     pub(crate) groups: u32,
@@ -202,10 +195,8 @@ pub struct IdleArguments {
 /// Arguments of `evenkeel bench front`.
 #[derive(Args, Clone, Debug)]
 pub struct FrontArguments {
-    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
-    /// directory, or the current one if that is in memory].
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) data: DataDirectory,
     /// Duration of each phase.
     #[arg(long, value_name = "SECONDS", default_value_t = 3.0)]
     pub(crate) seconds: f64,
@@ -217,10 +208,8 @@ pub struct FrontArguments {
 /// Arguments of `evenkeel bench quick`.
 #[derive(Args, Clone, Debug)]
 pub struct QuickArguments {
-    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
-    /// directory, or the current one if that is in memory].
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) data: DataDirectory,
     /// Duration of each phase.
     #[arg(long, value_name = "SECONDS", default_value_t = 1.0)]
     pub(crate) seconds: f64,
@@ -238,10 +227,8 @@ pub struct QuickArguments {
 /// Arguments of `evenkeel bench failover`.
 #[derive(Args, Clone, Debug)]
 pub struct FailoverArguments {
-    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
-    /// directory, or the current one if that is in memory].
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) data: DataDirectory,
     /// Also plot the results as SVG.
     #[arg(long, value_name = "FILE")]
     pub(crate) plot: Option<PathBuf>,
@@ -269,7 +256,7 @@ impl Signal {
     }
 
     /// A description for reports.
-    pub(crate) fn words(self) -> &'static str {
+    pub(crate) fn describe(self) -> &'static str {
         match self {
             Signal::Kill => "SIGKILL",
             Signal::Term => "graceful shutdown",
@@ -280,10 +267,8 @@ impl Signal {
 /// Arguments of `evenkeel bench heal`.
 #[derive(Args, Clone, Debug)]
 pub struct HealArguments {
-    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
-    /// directory, or the current one if that is in memory].
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) data: DataDirectory,
     /// Minimum number of partitions.
     #[arg(long, value_name = "PARTITIONS", default_value_t = 1_000)]
     pub(crate) partitions: u32,

@@ -3,47 +3,35 @@
 //! Like a WAL segment, the file is zero-filled first and uses the sync strategy that the disk self-test chooses. The
 //! WAL format is not involved.
 
-use crate::error::BenchError;
+use crate::error::{BenchError, InPhase};
+use crate::harness::on_core;
 use crate::machine;
 use crate::tally::{PhaseResult, Tally};
-use evenkeel_driver::{Core, CoreConfig, DiskConfig, Placement, SyncStrategy, UringDisk, run_core};
+use evenkeel_driver::{Core, DiskConfig, SyncStrategy, UringDisk};
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+/// The rate of back-to-back operations.
+pub const UNPACED: f64 = f64::INFINITY;
 const PHASE: &str = "log floor";
 const SEGMENT: FileId = FileId::Segment(1);
 /// The segment size of the cluster being compared.
 const SEGMENT_BYTES: u64 = 8 << 20;
 
-/// Measures appends of frames of one size, one at a time. Without a strategy, the self-test chooses.
+/// Measures sequential appends, at most `per_second`. Without a strategy, the self-test chooses.
 ///
 /// # Errors
 /// If the core could not be started or the disk not be opened.
 pub fn measure(
     directory: PathBuf,
     frame_bytes: usize,
+    per_second: f64,
     lasts: Duration,
     strategy: Option<SyncStrategy>,
 ) -> Result<(PhaseResult, SyncStrategy), BenchError> {
     with_disk(directory, strategy, move |core, disk| async move {
-        (append(&core, &disk, frame_bytes, f64::INFINITY, lasts).await, disk.strategy())
-    })
-}
-
-/// Measures paced appends, so that a fast enough disk is idle before each. Without a strategy, the self-test chooses.
-///
-/// # Errors
-/// As [`measure`].
-pub fn measure_at(
-    directory: PathBuf,
-    frame_bytes: usize,
-    per_second: f64,
-    lasts: Duration,
-    strategy: Option<SyncStrategy>,
-) -> Result<PhaseResult, BenchError> {
-    with_disk(directory, strategy, move |core, disk| async move {
-        append(&core, &disk, frame_bytes, per_second, lasts).await
+        (append(&core, &disk, frame_bytes, per_second, lasts).await, disk.strategy())
     })
 }
 
@@ -67,18 +55,14 @@ where
     T: Send + 'static,
     Work: Future<Output = T> + 'static,
 {
-    let fault = BenchError::in_phase(PHASE);
-    let config = CoreConfig { name: "bench-floor".to_owned(), placement: Placement::Unbound };
-    let run = move |core: Core| async move {
+    on_core("bench-floor", move |core: Core| async move {
         let opened = core.open_disk(&directory, DiskConfig { strategy }).await;
-        let disk = opened.map_err(|error| error.to_string())?;
-        if disk.files().await.map_err(|error| error.to_string())?.is_empty() {
-            disk.create(SEGMENT, SEGMENT_BYTES).await.map_err(|error| error.to_string())?;
+        let disk = opened.phase(PHASE)?;
+        if disk.files().await.phase(PHASE)?.is_empty() {
+            disk.create(SEGMENT, SEGMENT_BYTES).await.phase(PHASE)?;
         }
         Ok(work(core, disk).await)
-    };
-    let core = run_core(config, run).map_err(BenchError::in_phase(PHASE))?;
-    core.join().map_err(BenchError::in_phase(PHASE))?.map_err(|reason: String| fault(reason))
+    })
 }
 
 async fn append(

@@ -17,16 +17,15 @@
 mod layers;
 
 use crate::error::BenchError;
-use crate::quick::temporary_directory;
+use crate::harness::{DataDirectory, multi_process, temporary_directory, with_cluster};
 use crate::report::Aim;
 use crate::target::{AccessArguments, Address};
 use clap::Args;
 use evenkeel_load::Kind;
-use evenkeel_local::{LocalCluster, LocalConfig};
 use evenkeel_units::duration;
-use layers::{Cost, Goal, Layers};
+use layers::{ClientLayer, Cost, Layers};
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 const RATE_MAX: f64 = 100_000.0;
@@ -49,10 +48,8 @@ pub struct BudgetArguments {
     target: Vec<Address>,
     #[command(flatten)]
     access: AccessArguments,
-    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
-    /// directory, or the current one if that is in memory].
-    #[arg(long, value_name = "DIR")]
-    data: Option<PathBuf>,
+    #[command(flatten)]
+    data: DataDirectory,
 }
 
 /// Runs it and prints the report.
@@ -61,7 +58,7 @@ pub fn run(arguments: &BudgetArguments) -> Result<(), BenchError> {
         let reason = format!("{} is not between 1 and {RATE_MAX}", arguments.rate);
         return Err(BenchError::Argument { flag: "--rate", reason });
     }
-    let directory = temporary_directory(arguments.data.as_deref())?;
+    let directory = temporary_directory(arguments.data.parent.as_deref())?;
     println!(
         "measuring in {}, {} operations per second at each layer",
         directory.path().display(),
@@ -69,25 +66,17 @@ pub fn run(arguments: &BudgetArguments) -> Result<(), BenchError> {
     );
     let (puts, gets) = match arguments.target.is_empty() {
         false => {
-            let goal = |address: &Address| Goal {
+            let client_layer = |address: &Address| ClientLayer {
                 name: address.to_string(),
                 address: address.clone(),
                 access: arguments.access.clone(),
                 servers: Vec::new(),
             };
-            measure(directory.path(), arguments.target.iter().map(goal).collect(), arguments)?
+            measure(directory.path(), arguments.target.iter().map(client_layer).collect(), arguments)?
         }
-        true => {
-            let config = LocalConfig::measured(directory.path().join("cluster"));
-            let cluster = LocalCluster::start(LocalConfig { processes: true, ..config })?;
-            let goals = Goal::of_cluster(&cluster, &arguments.access).into();
-            let measured = measure(directory.path(), goals, arguments);
-            // Report the first error, not its consequences.
-            let stopped = cluster.stop();
-            let measured = measured?;
-            stopped?;
-            measured
-        }
+        true => with_cluster(multi_process(&directory.path().join("cluster")), |cluster| {
+            measure(directory.path(), ClientLayer::of_cluster(cluster, &arguments.access).into(), arguments)
+        })?,
     };
     print!("\n{puts}\n{gets}\n");
     println!("double echo: the two requests of a get whose core serves no metadata: item and route lookup");
@@ -100,15 +89,15 @@ pub fn run(arguments: &BudgetArguments) -> Result<(), BenchError> {
 /// The budgets of puts and of gets.
 fn measure(
     directory: &Path,
-    goals: Vec<Goal>,
+    client_layers: Vec<ClientLayer>,
     arguments: &BudgetArguments,
 ) -> Result<(Budget, Budget), BenchError> {
-    let mut depths = Layers::prepare(directory, goals, arguments.rate, arguments.duration)?;
+    let mut layers = Layers::prepare(directory, client_layers, arguments.rate, arguments.duration)?;
     let mut measure = |kind: Kind| {
-        let disk = if kind == Kind::Put { depths.append()? } else { depths.read()? };
-        let log = depths.engine(kind)?;
-        let (cores, goals) = depths.asked(kind)?;
-        Ok::<Budget, BenchError>(Budget { kind, disk, log, cores, goals })
+        let disk = if kind == Kind::Put { layers.append()? } else { layers.read()? };
+        let log = layers.engine(kind)?;
+        let (cores, client_layers) = layers.remote(kind)?;
+        Ok::<Budget, BenchError>(Budget { kind, disk, log, cores, client_layers })
     };
     Ok((measure(Kind::Put)?, measure(Kind::Get)?))
 }
@@ -121,7 +110,7 @@ struct Budget {
     /// The single echo, plus the double echo for gets.
     cores: Vec<Cost>,
     /// Client-facing layers. Each builds on the previous one, the first on the WAL and the single echo.
-    goals: Vec<Cost>,
+    client_layers: Vec<Cost>,
 }
 
 impl Budget {
@@ -136,9 +125,9 @@ impl Budget {
             below = core.p99_us;
         }
         let mut below = self.log.p99_us + self.cores.first().map_or(0.0, |core| core.p99_us);
-        for goal in &self.goals {
-            rows.push((goal, goal.p99_us - below));
-            below = goal.p99_us;
+        for client_layer in &self.client_layers {
+            rows.push((client_layer, client_layer.p99_us - below));
+            below = client_layer.p99_us;
         }
         rows
     }
@@ -178,13 +167,13 @@ impl fmt::Display for Budget {
 /// The native client's performance goals, where measured.
 fn aims(puts: &Budget, gets: &Budget) -> Vec<Aim> {
     let mut aims = Vec::new();
-    if let Some(put) = puts.goals.first()
+    if let Some(put) = puts.client_layers.first()
         && let Some((client, servers)) = put.client_us.zip(put.servers_us)
     {
         let name = format!("{}, put: CPU time / that of the servers, at most", put.name);
         aims.push(Aim::at_most(name, client / servers, CLIENT_TO_SERVERS_MAX));
     }
-    let Some(get) = gets.goals.first() else { return aims };
+    let Some(get) = gets.client_layers.first() else { return aims };
     for (core, echo) in gets.cores.iter().zip(["echo", "double echo"]) {
         let name = format!("{}, get: p99.9 / that of the {echo}, at most", get.name);
         aims.push(Aim::at_most(name, get.p999_us / core.p999_us, GETS_TO_ECHO_MAX));
@@ -207,13 +196,13 @@ mod tests {
     }
 
     fn budget(kind: Kind) -> Budget {
-        let goals = vec![cost("native client", 500.0, Some(200.0)), cost("HTTP", 650.0, None)];
+        let client_layers = vec![cost("native client", 500.0, Some(200.0)), cost("HTTP", 650.0, None)];
         let (disk, log) = (cost("disk", 100.0, None), cost("log", 120.0, None));
         let mut cores = vec![cost("core", 80.0, None)];
         if kind == Kind::Get {
             cores.push(cost("two cores", 100.0, None));
         }
-        Budget { kind, disk, log, cores, goals }
+        Budget { kind, disk, log, cores, client_layers }
     }
 
     #[test]

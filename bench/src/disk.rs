@@ -3,9 +3,10 @@
 //! Appends work as in a node's WAL. Reads use plain direct I/O.
 
 use crate::baseline;
+use crate::baseline::UNPACED;
 use crate::engine::{Blocks, Latencies};
-use crate::error::BenchError;
-use crate::quick::{check_span, temporary_directory};
+use crate::error::{BenchError, InPhase};
+use crate::harness::{DataDirectory, check_span};
 use crate::report::figure;
 use crate::results;
 use crate::tally::PhaseResult;
@@ -27,10 +28,8 @@ const PUTS_PER_LARGE_FRAME: f64 = 60.0;
 /// Arguments of `evenkeel bench disk`.
 #[derive(Args, Clone, Debug)]
 pub struct DiskArguments {
-    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
-    /// directory, or the current one if that is in memory].
-    #[arg(long, value_name = "DIR")]
-    data: Option<PathBuf>,
+    #[command(flatten)]
+    data: DataDirectory,
     /// Measurement duration per access pattern.
     #[arg(long, value_name = "SECONDS", default_value_t = 3.0)]
     seconds: f64,
@@ -43,8 +42,7 @@ pub struct DiskArguments {
 pub fn run(arguments: &DiskArguments) -> Result<(), BenchError> {
     check_span(arguments.seconds, 1)?;
     arguments.json.iter().try_for_each(|file| results::check(file))?;
-    let directory = temporary_directory(arguments.data.as_deref())?;
-    println!("measuring in {}", directory.path().display());
+    let directory = arguments.data.create()?;
     let lasts = Duration::from_secs_f64(arguments.seconds);
     let report = Report::measure(directory.path(), lasts, READ_FROM_BYTES)?;
     print!("{report}");
@@ -68,11 +66,9 @@ struct Row {
 
 impl Row {
     /// A row for queue depth 1. Any failed operation invalidates the measurement and is an error.
-    fn of(name: &'static str, bytes: Option<usize>, measured: &PhaseResult) -> Result<Row, BenchError> {
-        if let Some(reason) = measured.faults().into_iter().next() {
-            return Err(BenchError::Phase { phase: name, reason });
-        }
-        let PhaseResult { p50_us, p99_us, p999_us, max_us, per_second, .. } = *measured;
+    fn of(name: &'static str, bytes: Option<usize>, measured: PhaseResult) -> Result<Row, BenchError> {
+        let PhaseResult { p50_us, p99_us, p999_us, max_us, per_second, .. } =
+            measured.checked().phase(name)?;
         Ok(Row { name, bytes, in_flight: 1, p50_us, p99_us, p999_us, max_us, per_second: Some(per_second) })
     }
 
@@ -99,18 +95,18 @@ struct Report {
 impl Report {
     fn measure(directory: &Path, lasts: Duration, read_from_bytes: u64) -> Result<Report, BenchError> {
         let log = || directory.join("log");
-        let (small, strategy) = baseline::measure(log(), SMALL_BYTES, lasts, None)?;
-        let (large, _) = baseline::measure(log(), LARGE_BYTES, lasts, Some(strategy))?;
+        let (small, strategy) = baseline::measure(log(), SMALL_BYTES, UNPACED, lasts, None)?;
+        let (large, _) = baseline::measure(log(), LARGE_BYTES, UNPACED, lasts, Some(strategy))?;
         let (write, flush) = baseline::measure_parts(log(), lasts)?;
         let blocks = Blocks::make(&directory.join("blocks"), read_from_bytes)?;
         Ok(Report {
             sync_strategy: format!("{strategy:?}"),
-            small_append: Row::of("durable append", Some(SMALL_BYTES), &small)?,
-            large_append: Row::of("durable append", Some(LARGE_BYTES), &large)?,
-            write: Row { per_second: None, ..Row::of("write, not flushed", Some(SMALL_BYTES), &write)? },
-            flush: Row { per_second: None, ..Row::of("flush after it", None, &flush)? },
-            read: Row::of_reads(1, &blocks.read(1, u64::MAX, lasts)?),
-            reads: Row::of_reads(READERS, &blocks.read(READERS, u64::MAX, lasts)?),
+            small_append: Row::of("durable append", Some(SMALL_BYTES), small)?,
+            large_append: Row::of("durable append", Some(LARGE_BYTES), large)?,
+            write: Row { per_second: None, ..Row::of("write, not flushed", Some(SMALL_BYTES), write)? },
+            flush: Row { per_second: None, ..Row::of("flush after it", None, flush)? },
+            read: Row::of_reads(1, &blocks.read(UNPACED, 1, u64::MAX, lasts)?),
+            reads: Row::of_reads(READERS, &blocks.read(UNPACED, READERS, u64::MAX, lasts)?),
         })
     }
 
@@ -164,6 +160,7 @@ impl fmt::Display for Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::harness::temporary_directory;
 
     #[test]
     fn a_disk_is_measured_and_the_report_says_what_follows() {

@@ -2,18 +2,16 @@
 //!
 //! The client is single-threaded, like the native client, and runs a closed loop. Both sides validate frames as usual.
 
-use crate::error::BenchError;
-use crate::load;
+use crate::error::{BenchError, InPhase};
+use crate::harness::block_on;
 use crate::machine;
 use crate::tally::{PhaseResult, Tally};
-use crate::target::echo::Echoes;
+use crate::target::echo::{Echoes, client_endpoint};
 use bytes::Bytes;
 use evenkeel_client::tls;
-use evenkeel_driver::{Core, CoreConfig, CoreHandle, Placement, run_core};
+use evenkeel_driver::{Core, CoreConfig, CoreHandle, run_core};
 use evenkeel_local::certificates::{self, IdentityFiles};
-use evenkeel_quic::{
-    EchoHandler, Endpoint, EndpointConfig, EndpointLimits, SERVER_NAME, client_tls, server_tls,
-};
+use evenkeel_quic::{EchoHandler, Endpoint, EndpointConfig, EndpointLimits, client_tls, server_tls};
 use evenkeel_wire::{FrameDecoder, HEADER_BYTES, Kind, frame};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{MtuDiscoveryConfig, RecvStream, SendStream, TransportConfig, VarInt};
@@ -21,32 +19,31 @@ use std::collections::VecDeque;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 const PHASE: &str = "echo";
 /// Bytes of a request's body, about the size of a get.
-pub const ASKED_BYTES: usize = 128;
+pub const REQUEST_BYTES: usize = 128;
 /// Response body size, about that of an item.
 pub const ANSWER_BYTES: usize = 1024;
 /// Size of a lookup response: a table row, a partition and three node addresses.
-pub const LOOKED_UP_BYTES: usize = 640;
+pub const LOOKUP_RESPONSE_BYTES: usize = 640;
 /// The same as in the native client.
 const DATAGRAM_BYTES_MAX: u16 = 1452;
 /// Stream chunks per read.
 pub const CHUNKS_PER_READ: usize = 32;
 
-struct Pem {
+/// The contents of an identity's files.
+pub struct Pem {
     ca: Vec<u8>,
     certificate: Vec<u8>,
     key: Vec<u8>,
 }
 
 impl Pem {
-    fn load(directory: &Path, role: &str) -> Result<Pem, BenchError> {
-        let IdentityFiles { ca, certificate, key } = certificates::files(directory, role);
+    pub fn load(IdentityFiles { ca, certificate, key }: IdentityFiles) -> Result<Pem, BenchError> {
         let read =
             |path: &Path| fs::read(path).map_err(|source| BenchError::File { path: path.to_owned(), source });
         Ok(Pem { ca: read(&ca)?, certificate: read(&certificate)?, key: read(&key)? })
@@ -69,19 +66,19 @@ impl Echo {
     /// The core could not be started.
     pub fn start(directory: &Path, answer_bytes: usize) -> Result<Echo, BenchError> {
         certificates::make(directory, 1)?;
-        let server = endpoint_config(&Pem::load(directory, &certificates::node(1))?)?;
-        let client = client_config(&Pem::load(directory, "client")?)?;
+        let server = endpoint_config(&Pem::load(certificates::files(directory, &certificates::node(1)))?)?;
+        let client = client_config(&Pem::load(certificates::files(directory, "client"))?)?;
         let (stop, stopped) = oneshot::channel();
         let (bound, address) = mpsc::channel();
-        let config = CoreConfig { name: "bench-echo".to_owned(), placement: Placement::Unbound };
+        let config = CoreConfig::new("bench-echo");
         let handler = EchoHandler { body_bytes: answer_bytes };
         let run = move |core: Core| serve(core, server, handler, bound, stopped);
-        let core = run_core(config, run).map_err(BenchError::in_phase(PHASE))?;
+        let core = run_core(config, run).phase(PHASE)?;
         match address.recv() {
             Ok(address) => Ok(Echo { address, answer_bytes, stop, core, client }),
             // The sender is gone because the core ended; its result says why.
             Err(_) => {
-                let ended = core.join().map_err(BenchError::in_phase(PHASE))?;
+                let ended = core.join().phase(PHASE)?;
                 let reason = ended.err().unwrap_or_else(|| "the core ended early".to_owned());
                 Err(BenchError::Phase { phase: PHASE, reason })
             }
@@ -98,23 +95,14 @@ impl Echo {
     /// # Errors
     /// The connection failed.
     pub fn measure(&self, in_flight: u64, lasts: Duration) -> Result<PhaseResult, BenchError> {
-        let fault = BenchError::in_phase(PHASE);
-        let asked = async {
-            let endpoint = quinn::Endpoint::client((Ipv4Addr::UNSPECIFIED, 0).into())
-                .map_err(|error| error.to_string())?;
-            let connecting = endpoint.connect_with(self.client.clone(), self.address, SERVER_NAME);
-            let connecting = connecting.map_err(|error| error.to_string())?;
-            let connection = connecting.await.map_err(|error| error.to_string())?;
-            let (send, receive) = connection.open_bi().await.map_err(|error| error.to_string())?;
+        block_on(async {
+            let endpoint = client_endpoint().phase(PHASE)?;
+            let (connection, send, receive) = self.target().open_stream(&endpoint).await.phase(PHASE)?;
             let measured = Requester::new(send, receive, self.answer_bytes).run(in_flight, lasts).await;
             connection.close(VarInt::from_u32(0), b"");
             endpoint.wait_idle().await;
             Ok(measured)
-        };
-        load::runtime()
-            .map_err(BenchError::in_phase(PHASE))?
-            .block_on(asked)
-            .map_err(|reason: String| fault(reason))
+        })
     }
 
     /// Stops the core.
@@ -124,17 +112,17 @@ impl Echo {
     pub fn stop(self) -> Result<(), BenchError> {
         // Fails if the core has exited; the join reports why.
         let _ = self.stop.send(());
-        let ended = self.core.join().map_err(BenchError::in_phase(PHASE))?;
-        ended.map_err(BenchError::in_phase(PHASE))
+        let ended = self.core.join().phase(PHASE)?;
+        ended.phase(PHASE)
     }
 }
 
-fn endpoint_config(pem: &Pem) -> Result<EndpointConfig, BenchError> {
-    let fault = BenchError::in_phase(PHASE);
+/// An endpoint on a free loopback port.
+pub fn endpoint_config(pem: &Pem) -> Result<EndpointConfig, BenchError> {
     Ok(EndpointConfig {
         addr: (Ipv4Addr::LOCALHOST, 0).into(),
-        server_tls: Some(server_tls(&pem.ca, &pem.certificate, &pem.key).map_err(&fault)?),
-        client_tls: client_tls(&pem.ca, &pem.certificate, &pem.key).map_err(&fault)?,
+        server_tls: Some(server_tls(&pem.ca, &pem.certificate, &pem.key).phase(PHASE)?),
+        client_tls: client_tls(&pem.ca, &pem.certificate, &pem.key).phase(PHASE)?,
         reset_key: None,
         spin: Duration::ZERO,
         limits: EndpointLimits::default(),
@@ -142,8 +130,8 @@ fn endpoint_config(pem: &Pem) -> Result<EndpointConfig, BenchError> {
 }
 
 fn client_config(pem: &Pem) -> Result<quinn::ClientConfig, BenchError> {
-    let tls = tls::client_config(&pem.ca, &pem.certificate, &pem.key).map_err(BenchError::in_phase(PHASE))?;
-    let crypto = QuicClientConfig::try_from(tls).map_err(BenchError::in_phase(PHASE))?;
+    let tls = tls::client_config(&pem.ca, &pem.certificate, &pem.key).phase(PHASE)?;
+    let crypto = QuicClientConfig::try_from(tls).phase(PHASE)?;
     let mut discovery = MtuDiscoveryConfig::default();
     discovery.upper_bound(DATAGRAM_BYTES_MAX);
     let mut transport = TransportConfig::default();
@@ -226,7 +214,7 @@ impl Requester {
         let mut requests = Vec::new();
         let now = Instant::now();
         for _ in 0..count {
-            let mut request = [0; HEADER_BYTES + ASKED_BYTES];
+            let mut request = [0; HEADER_BYTES + REQUEST_BYTES];
             frame::seal(&mut request, Kind::Get as u16, self.next_id, 0);
             requests.extend_from_slice(&request);
             self.tally.attempt();

@@ -13,9 +13,9 @@ mod evenkeel_engine;
 mod figures;
 
 use crate::arguments::{EngineArguments, StepArguments};
-use crate::error::BenchError;
+use crate::error::{BenchError, InPhase};
+use crate::harness::{check_span, write_report};
 use crate::plot::{self, Scale, Series, Timeline};
-use crate::quick::{check_span, temporary_directory};
 use baselines::Baselines;
 pub(crate) use baselines::Blocks;
 use children::{Child, Settings};
@@ -65,36 +65,29 @@ struct Round {
 
 /// Performs one step in this process and prints the outcome.
 pub(crate) fn step(arguments: &StepArguments) -> Result<(), BenchError> {
-    let fault = BenchError::in_phase("step");
-    let request: steps::Request = serde_json::from_str(&arguments.request).map_err(fault)?;
-    steps::enter_group(&request).map_err(BenchError::in_phase("control group"))?;
+    let request: steps::Request = serde_json::from_str(&arguments.request).phase("step")?;
+    steps::enter_group(&request).phase("control group")?;
     let outcome = evenkeel_engine::perform(request)?;
-    println!("{}", serde_json::to_string(&outcome).map_err(BenchError::in_phase("step"))?);
+    println!("{}", serde_json::to_string(&outcome).phase("step")?);
     Ok(())
 }
 
 /// Runs it and prints the report.
 pub(crate) fn run(arguments: &EngineArguments) -> Result<(), BenchError> {
     let plan = Plan::new(arguments)?;
-    let directory = temporary_directory(arguments.data.as_deref())?;
-    println!("measuring in {}", directory.path().display());
+    let directory = arguments.data.create()?;
     let (mut children, missing) =
         children::start(&plan.engines, &arguments.peers, directory.path(), plan.settings)?;
-    let mut floors = Baselines::new(directory.path().join("floors"), plan.settings)?;
-    let measured = measure(&plan, &mut children, &mut floors)?;
-    let report = Report::new(&plan, &children, &floors, &measured);
+    let mut disk = Baselines::new(directory.path().join("floors"), plan.settings)?;
+    let measured = measure(&plan, &mut children, &mut disk)?;
+    let report = Report::new(&plan, &children, &disk, &measured);
     print!("{report}");
-    if let Some(file) = &arguments.json {
-        let json = serde_json::to_string_pretty(&report).map_err(BenchError::in_phase("report"))?;
-        std::fs::write(file, json).map_err(|source| BenchError::File { path: file.clone(), source })?;
-    }
+    write_report(arguments.json.as_deref(), &report)?;
     if let Some(file) = &arguments.plot {
         draw(file, &report, &children, &measured)?;
     }
     let faults = report.faults(arguments.check);
-    if !faults.is_empty() {
-        return Err(BenchError::Check { faults });
-    }
+    BenchError::check(faults)?;
     match missing.is_empty() {
         true => Ok(()),
         false => Err(BenchError::PeersMissing { engines: missing, file: arguments.peers.clone() }),
@@ -155,7 +148,7 @@ impl Plan {
 fn measure(
     plan: &Plan,
     children: &mut [Child],
-    floors: &mut Baselines,
+    disk: &mut Baselines,
 ) -> Result<Vec<EngineResults>, BenchError> {
     let mut measured: Vec<EngineResults> = children.iter().map(|_| EngineResults::default()).collect();
     let mut all =
@@ -170,7 +163,7 @@ fn measure(
     all("load", &|_| Step::Load, &|measured, outcome| measured.load = outcome)?;
     for _ in 0..plan.rounds {
         eprintln!("floors");
-        floors.measure(plan.seconds, plan.items() / ITEMS_PER_COLD_GET)?;
+        disk.measure(plan.seconds, plan.items() / ITEMS_PER_COLD_GET)?;
         all("put", &|_| plan.put(1), &|measured, put| {
             measured.rounds.push(Round { put, ..Round::default() })
         })?;

@@ -89,13 +89,25 @@ impl BenchError {
         format!("{file} not found; build it with `cargo build --release --manifest-path {manifest}`")
     }
 
-    /// Returns a function that tags an error with its phase.
-    pub(crate) fn in_phase<E: std::fmt::Display>(phase: &'static str) -> impl Fn(E) -> BenchError {
-        move |error| BenchError::Phase { phase, reason: error.to_string() }
+    /// Fails if any check has.
+    pub(crate) fn check(faults: Vec<String>) -> Result<(), BenchError> {
+        if faults.is_empty() { Ok(()) } else { Err(BenchError::Check { faults }) }
     }
 
-    /// Like `in_phase`, for errors that contain untrusted text from a target.
+    /// Like [`InPhase::phase`], for errors that contain untrusted text from a target.
     pub(crate) fn of_target<E: std::fmt::Display>(phase: &'static str) -> impl Fn(E) -> BenchError {
         move |error| BenchError::Phase { phase, reason: printable(&error.to_string()) }
+    }
+}
+
+/// Context for errors.
+pub(crate) trait InPhase<T> {
+    /// Tags the error with the phase in which it occurred.
+    fn phase(self, phase: &'static str) -> Result<T, BenchError>;
+}
+
+impl<T, E: std::fmt::Display> InPhase<T> for Result<T, E> {
+    fn phase(self, phase: &'static str) -> Result<T, BenchError> {
+        self.map_err(|error| BenchError::Phase { phase, reason: error.to_string() })
     }
 }

@@ -5,23 +5,26 @@
 //! successful write.
 
 use crate::arguments::{FailoverArguments, Signal};
-use crate::error::BenchError;
-use crate::items::{self, Versions};
+use crate::error::{BenchError, InPhase};
+use crate::harness::{leader, multi_process, send, with_client, with_cluster, write_plot};
+use crate::items;
 use crate::load::{self, Outcome, RunLength};
-use crate::native;
+use crate::native::Preloaded;
 use crate::pace::{self, Gap, Success};
-use crate::plot::{self, Marker, Scale, Series, Span, Timeline};
-use crate::quick::temporary_directory;
-use crate::replicated::{Leads, send, until_whole};
-use evenkeel_client::Client;
-use evenkeel_local::{LocalCluster, LocalConfig};
+use crate::plot::{Marker, Scale, Series, Span, Timeline};
+use evenkeel_client::{Client, PartitionDescription};
+use evenkeel_local::LocalCluster;
 use std::cell::RefCell;
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const PHASE: &str = "failover";
+/// Timeout for all replicas to be in sync.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Under writes, a replica within this many slots is in sync.
+const LAG_MAX: u64 = 200;
 const WRITERS: usize = 8;
 /// How long writes go on before the node is stopped, and after.
 const BEFORE: Duration = Duration::from_secs(3);
@@ -31,20 +34,17 @@ const TURN: Duration = Duration::from_millis(100);
 
 /// Runs the benchmark, prints the gap, and writes the plot if requested.
 pub fn run(arguments: &FailoverArguments) -> Result<(), BenchError> {
-    let directory = temporary_directory(arguments.data.as_deref())?;
-    println!("measuring in {}", directory.path().display());
-    let config = LocalConfig { processes: true, ..LocalConfig::measured(directory.path().to_owned()) };
-    let cluster = LocalCluster::start(config)?;
-    let seen = look(&cluster, arguments.signal);
-    // Report the first error, not its consequences.
-    let stopped = cluster.stop();
-    let successes = seen?;
-    stopped?;
+    let directory = arguments.data.create()?;
+    let successes = with_cluster(multi_process(directory.path()), |cluster| {
+        with_client(&Preloaded::create(&cluster.client_file())?.config, async |client| {
+            write_through_failover(client, cluster, arguments.signal.name(), BEFORE, AFTER).await
+        })
+    })?;
     let Gap { from, lasted } = pace::longest_gap(successes.iter().map(|success| success.at), BEFORE + AFTER);
     println!(
         "{} writes; {} of the leader after {:.1} s; the longest gap: {:.0} ms, from {:.2} s on",
         successes.len(),
-        arguments.signal.words(),
+        arguments.signal.describe(),
         BEFORE.as_secs_f64(),
         lasted.as_secs_f64() * 1000.0,
         from.as_secs_f64()
@@ -55,18 +55,6 @@ pub fn run(arguments: &FailoverArguments) -> Result<(), BenchError> {
     }
 }
 
-/// Kills or stops a partition's leader under write load. Returns the successful writes in time order.
-fn look(cluster: &LocalCluster, signal: Signal) -> Result<Vec<Success>, BenchError> {
-    let config = native::config(&cluster.client_file())?;
-    native::prepare(&config, &Arc::new(Versions::new()))?;
-    load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
-        let client = Client::connect(config).await.map_err(BenchError::in_phase(PHASE))?;
-        let successes = write_through_failover(&client, cluster, signal.name(), BEFORE, AFTER).await;
-        client.close().await;
-        successes
-    })
-}
-
 /// Writes to one partition for `before`, signals its leader, and writes on for `after`.
 pub(crate) async fn write_through_failover(
     client: &Client,
@@ -75,10 +63,9 @@ pub(crate) async fn write_through_failover(
     before: Duration,
     after: Duration,
 ) -> Result<Vec<Success>, BenchError> {
-    let partition = until_whole(client).await?;
-    let leader = partition.replicas.iter().find(|replica| replica.state.is_ok_and_leads());
-    let node = leader.expect("looked at by until_whole").node;
-    let table = client.table(items::TABLE).await.map_err(BenchError::in_phase(PHASE))?;
+    let partition = until_healthy(client).await?;
+    let node = leader(&partition).expect("a healthy partition has a leader");
+    let table = client.table(items::TABLE).await.phase(PHASE)?;
     let is_owned =
         |key: &Vec<u8>| *key >= partition.lower && partition.upper.as_ref().is_none_or(|upper| key < upper);
     let numbers: Rc<[u32]> =
@@ -107,12 +94,35 @@ pub(crate) async fn write_through_failover(
     Ok(successes.take())
 }
 
+/// Waits until every partition has a leader and three in-sync replicas. Returns the table's first partition.
+pub(crate) async fn until_healthy(client: &Client) -> Result<PartitionDescription, BenchError> {
+    let began = Instant::now();
+    loop {
+        let partitions = client.partitions().await.unwrap_or_default();
+        let is_whole = |partition: &PartitionDescription| {
+            let is_in_sync = |report| partition.lag(report) <= LAG_MAX;
+            leader(partition).is_some()
+                && partition.replicas.iter().all(|replica| replica.state.as_ref().is_ok_and(is_in_sync))
+        };
+        if partitions.len() > 1 && partitions.iter().all(is_whole) {
+            let of_table = partitions.into_iter().find(|partition| partition.table == items::TABLE);
+            return of_table
+                .ok_or(BenchError::Phase { phase: PHASE, reason: "the table is gone".to_owned() });
+        }
+        if began.elapsed() > RECOVERY_TIMEOUT {
+            let reason = format!("not all replicas are in sync after {RECOVERY_TIMEOUT:?}");
+            return Err(BenchError::Phase { phase: PHASE, reason });
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 fn draw(file: &Path, signal: Signal, successes: &[Success], gap: Gap) -> Result<(), BenchError> {
     let steps = pace::steps(successes, TURN, BEFORE + AFTER);
     let series = |name: &str, points| [Series { name: name.to_owned(), points }];
     let (rates, slowest) = (series("writes", steps.rates), series("slowest", steps.slowest));
     let marks =
-        [Marker { at_seconds: BEFORE.as_secs_f64(), label: format!("{} of the leader", signal.words()) }];
+        [Marker { at_seconds: BEFORE.as_secs_f64(), label: format!("{} of the leader", signal.describe()) }];
     let spans = [Span {
         from_seconds: gap.from.as_secs_f64(),
         until_seconds: (gap.from + gap.lasted).as_secs_f64(),
@@ -123,7 +133,5 @@ fn draw(file: &Path, signal: Signal, successes: &[Success], gap: Gap) -> Result<
         Timeline { title, unit: "writes per second", scale: Scale::Linear, series: &rates, marks: &marks },
         Timeline { title: "maximum latency", unit: "ms", scale: Scale::Linear, series: &slowest, marks: &[] },
     ];
-    plot::timelines(file, &panels, &spans)?;
-    println!("plot: {}", file.display());
-    Ok(())
+    write_plot(file, &panels, &spans)
 }

@@ -5,18 +5,17 @@
 //! contention.
 
 use crate::arguments::FrontArguments;
-use crate::error::BenchError;
-use crate::items::{self, Versions};
+use crate::error::{BenchError, InPhase};
+use crate::harness::{Background, check_span, with_cluster};
+use crate::http;
+use crate::items;
 use crate::load::{self, RunLength};
-use crate::native::Access;
-use crate::quick::{check_span, temporary_directory};
+use crate::native::{Access, Preloaded};
 use crate::tally::PhaseResult;
-use crate::{http, native};
 use bytes::Bytes;
 use evenkeel_http::{Connections, Endpoint};
 use evenkeel_local::{LocalCluster, LocalConfig};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -44,13 +43,9 @@ const PHASES: [(&str, BackgroundLoad); 3] = [
 /// Runs it and prints the report.
 pub fn run(arguments: &FrontArguments) -> Result<(), BenchError> {
     check_span(arguments.seconds, arguments.rounds)?;
-    let directory = temporary_directory(arguments.data.as_deref())?;
-    println!("measuring in {}", directory.path().display());
-    let cluster = LocalCluster::start(LocalConfig::measured(directory.path().join("cluster")))?;
-    let measured = measure(&cluster, arguments);
-    let stopped = cluster.stop();
-    let measured = measured?;
-    stopped?;
+    let directory = arguments.data.create()?;
+    let config = LocalConfig::measured(directory.path().join("cluster"));
+    let measured = with_cluster(config, |cluster| measure(cluster, arguments))?;
     println!("{:<38} {:>9} {:>9} {:>9} {:>9}", "", "p50 us", "p99 us", "max us", "large");
     for ((name, _), rounds) in PHASES.iter().zip(&measured) {
         let median = |figure: fn(&Round) -> f64| {
@@ -73,24 +68,14 @@ struct Round {
 }
 
 fn measure(cluster: &LocalCluster, arguments: &FrontArguments) -> Result<Vec<Vec<Round>>, BenchError> {
-    let versions = Arc::new(Versions::new());
-    native::prepare(&native::config(&cluster.client_file())?, &versions)?;
+    let (table, router) = (Preloaded::create(&cluster.client_file())?, cluster.endpoint());
     let lasting = RunLength::Time(Duration::from_secs_f64(arguments.seconds));
     let mut measured: Vec<Vec<Round>> = PHASES.iter().map(|_| Vec::new()).collect();
     for _ in 0..arguments.rounds {
-        for ((_, beside), rounds) in PHASES.iter().zip(&mut measured) {
-            let over = AtomicBool::new(false);
-            let round = std::thread::scope(|scope| {
-                let large = scope.spawn(|| keep_busy(cluster.endpoint(), *beside, &over));
-                let gets = http::measure(cluster.endpoint(), Access::Get, CONNECTIONS, lasting, &versions);
-                over.store(true, Ordering::Relaxed);
-                let large = large.join().expect("sending requests does not panic")?;
-                Ok::<Round, BenchError>(Round { gets: gets?, large })
-            })?;
-            if let Some(reason) = round.gets.faults().into_iter().next() {
-                return Err(BenchError::Phase { phase: PHASE, reason });
-            }
-            rounds.push(round);
+        for (&(_, beside), rounds) in PHASES.iter().zip(&mut measured) {
+            let large = Background::start("bench-large", move |stop| keep_busy(router, beside, &stop))?;
+            let gets = http::measure(router, Access::Get, CONNECTIONS, lasting, &table.versions)?;
+            rounds.push(Round { large: large.end()?, gets: gets.checked().phase(PHASE)? });
         }
     }
     Ok(measured)
@@ -106,11 +91,11 @@ fn keep_busy(address: SocketAddr, beside: BackgroundLoad, over: &AtomicBool) -> 
         BackgroundLoad::Batches => ("BatchWriteItem", batch(), Duration::from_secs(1)),
     };
     let (body, router) = (Bytes::from(body), Connections::lazy(Endpoint::plain(address), 1));
-    let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;
+    let runtime = load::runtime().phase(PHASE)?;
     let mut answered = 0;
     while !over.load(Ordering::Relaxed) {
         let next = Instant::now() + every;
-        runtime.block_on(router.ask(target, body.clone())).map_err(BenchError::in_phase(PHASE))?;
+        runtime.block_on(router.ask(target, body.clone())).phase(PHASE)?;
         answered += 1;
         while Instant::now() < next && !over.load(Ordering::Relaxed) {
             std::thread::sleep(Duration::from_millis(5));

@@ -9,25 +9,18 @@ mod traffic;
 mod watch;
 
 use crate::arguments::HealArguments;
-use crate::error::BenchError;
-use crate::generator::{self, Recording, Workload};
-use crate::load;
+use crate::error::{BenchError, InPhase};
+use crate::harness::{block_on, multi_process, send, with_cluster, write_report};
 use crate::native;
-use crate::quick::temporary_directory;
-use crate::replicated::send;
 use evenkeel_client::NodeId;
-use evenkeel_load::{ArrivalTimes, Arrivals};
+use evenkeel_load::Session;
 use evenkeel_local::{LocalCluster, LocalConfig};
 use recovery::{NodeLoss, Recovery};
 use report::Report;
 use serde::Serialize;
-use std::cell::RefCell;
 use std::ops::RangeInclusive;
-use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use tokio::task::{LocalSet, spawn_blocking};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout_at;
 use traffic::{ITEM_BYTES, Traffic};
 use watch::{Groups, Sample, Sampler};
@@ -39,11 +32,8 @@ const ZONES: u16 = 3;
 const LOST: [u32; 2] = [1, 2];
 /// Downtime after which a node is replaced; the minimum allowed.
 const REPLACE_AFTER_SECONDS: u32 = 10;
-/// Bucket width of the client statistics.
-const TURN: Duration = Duration::from_secs(1);
-const SEED: u64 = 26;
 /// Default load, as a fraction of peak throughput.
-const SHARE_OF_MOST: f64 = 1.0 / 3.0;
+const SHARE_OF_PEAK: f64 = 1.0 / 3.0;
 /// Operations per second that one thread can generate.
 const RATES: RangeInclusive<f64> = 1.0..=100_000.0;
 /// Ensures that no partition is empty: an empty replica looks like a missing one.
@@ -89,9 +79,9 @@ struct Loss {
 struct Observations {
     per_second: f64,
     /// When the cluster was first fully healthy.
-    whole_seconds: f64,
+    healthy_seconds: f64,
     losses: Vec<Loss>,
-    looks: Vec<Sample>,
+    samples: Vec<Sample>,
 }
 
 /// Runs the benchmark, prints the report, and writes the plot if requested.
@@ -100,32 +90,20 @@ struct Observations {
 /// See [`BenchError`]; [`BenchError::Check`] if the cluster did not heal or returned an incorrect response.
 pub fn run(arguments: &HealArguments) -> Result<(), BenchError> {
     let plan = Plan::new(arguments)?;
-    let directory = temporary_directory(arguments.data.as_deref())?;
-    println!("measuring in {}", directory.path().display());
-    let cluster = LocalCluster::start(LocalConfig {
+    let directory = arguments.data.create()?;
+    let config = LocalConfig {
         nodes: Some(NODES),
         zones: Some(ZONES),
-        processes: true,
         replace_after_seconds: Some(REPLACE_AFTER_SECONDS),
-        ..LocalConfig::measured(directory.path().to_owned())
-    })?;
-    let measured = measure(&cluster, &plan);
-    // Report the first error, not its consequences.
-    let stopped = cluster.stop();
-    let report = measured?;
-    stopped?;
+        ..multi_process(directory.path())
+    };
+    let report = with_cluster(config, |cluster| block_on(measure(cluster, &plan)))?;
     print!("{report}");
-    if let Some(file) = &arguments.json {
-        let json = serde_json::to_string_pretty(&report).map_err(BenchError::in_phase(PHASE))?;
-        std::fs::write(file, json).map_err(|source| BenchError::File { path: file.clone(), source })?;
-    }
+    write_report(arguments.json.as_deref(), &report)?;
     if let Some(file) = &arguments.plot {
         report.draw(file)?;
     }
-    match report.failures() {
-        faults if faults.is_empty() => Ok(()),
-        faults => Err(BenchError::Check { faults }),
-    }
+    BenchError::check(report.failures())
 }
 
 impl Plan {
@@ -162,42 +140,45 @@ impl Plan {
 }
 
 /// Preloads the cluster, then kills nodes under load.
-fn measure(cluster: &LocalCluster, plan: &Plan) -> Result<Report, BenchError> {
+async fn measure(cluster: &LocalCluster, plan: &Plan) -> Result<Report, BenchError> {
     let config = native::config(&cluster.client_file())?;
-    let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;
     let began = Instant::now();
     let ends = began + LASTS_MAX;
     let prepared = Traffic::prepare(config.clone(), plan.partitions, plan.items);
-    let prepared = async { timeout_at(ends.into(), prepared).await };
-    let prepared = runtime.block_on(LocalSet::new().run_until(prepared));
-    let traffic = prepared.map_err(BenchError::in_phase("putting all items"))??;
+    let traffic = timeout_at(ends.into(), prepared).await.phase("putting all items")??;
     println!("{} items put in {:.0} s", plan.items, began.elapsed().as_secs_f64());
     let watched = |began| {
-        let looks = Sampler::start(config.clone(), began).map_err(BenchError::in_phase(PHASE))?;
-        Ok::<_, BenchError>(Run { cluster, plan, began, ends, looks })
+        let samples = Sampler::start(config.clone(), began).phase(PHASE)?;
+        Ok::<_, BenchError>(Run { cluster, plan, began, ends, samples })
     };
     // A put needs only two replicas, so the third may lag. Its catch-up reduces throughput.
     let mut filled = watched(Instant::now())?;
-    let whole = runtime.block_on(filled.until_whole())?;
-    println!("all replicas are in sync {:.0} s later", whole.as_secs_f64());
+    let healthy = filled.until_healthy().await?;
+    println!("all replicas are in sync {:.0} s later", healthy.as_secs_f64());
     // Keep polling during calibration, because polling will also use capacity later.
     let per_second = match plan.per_second {
         Some(per_second) => per_second,
         None => {
             // Puts first only fill the memtables. Sustained throughput shows once flushes must keep up.
-            runtime.block_on(traffic.saturate(plan.settling))?;
-            runtime.block_on(traffic.saturate(plan.settling))? * SHARE_OF_MOST
+            traffic.saturate(plan.settling).await?;
+            traffic.saturate(plan.settling).await? * SHARE_OF_PEAK
         }
     };
     drop(filled);
     println!("{per_second:.0} operations per second from now on");
     let began = Instant::now();
-    let recording = Rc::new(RefCell::new(Recording::new(began, Traffic::KINDS, TURN)));
-    let run = watched(began)?;
-    let seen = runtime.block_on(LocalSet::new().run_until(run.under_load(&traffic, &recording, per_second)));
-    runtime.block_on(traffic.close());
-    let report = Report::new(plan, &seen?, &recording.borrow());
-    Ok(report)
+    let mut run = watched(began)?;
+    let (losses, recording) =
+        traffic.experiment().at_rate(per_second, began, run.lose_nodes()).await.phase(PHASE)?;
+    traffic.close().await;
+    let (healthy, losses) = losses?;
+    let seen = Observations {
+        per_second,
+        healthy_seconds: healthy.as_secs_f64(),
+        losses,
+        samples: run.samples.taken,
+    };
+    Ok(Report::new(plan, &seen, &recording))
 }
 
 /// A healthy cluster and its monitor.
@@ -206,40 +187,16 @@ struct Run<'a> {
     plan: &'a Plan,
     began: Instant,
     ends: Instant,
-    looks: Sampler,
+    samples: Sampler,
 }
 
 impl Run<'_> {
-    /// Kills the nodes while clients run at this rate.
-    async fn under_load(
-        mut self,
-        traffic: &Rc<Traffic>,
-        recording: &Rc<RefCell<Recording>>,
-        per_second: f64,
-    ) -> Result<Observations, BenchError> {
-        let is_over = Arc::new(AtomicBool::new(false));
-        let told = Arc::clone(&is_over);
-        let starts = ArrivalTimes::new(Arrivals::Poisson, SEED, per_second)
-            .take_while(move |_| !told.load(Ordering::Relaxed));
-        let load = async {
-            let ended = generator::run(starts, Rc::clone(traffic), Rc::clone(recording)).await;
-            ended.map_err(BenchError::in_phase(PHASE))
-        };
-        let losses = async {
-            let losses = self.lose_nodes().await?;
-            is_over.store(true, Ordering::Relaxed);
-            Ok::<_, BenchError>(losses)
-        };
-        let ((whole, losses), ()) = tokio::try_join!(losses, load)?;
-        Ok(Observations { per_second, whole_seconds: whole.as_secs_f64(), losses, looks: self.looks.taken })
-    }
-
     /// Returns when the cluster was first healthy, and the losses that followed.
     async fn lose_nodes(&mut self) -> Result<(Duration, Vec<Loss>), BenchError> {
-        self.until_whole().await?;
-        self.look_on(self.plan.settling).await?;
-        let whole = self.began.elapsed();
-        self.look_on(self.plan.before).await?;
+        self.until_healthy().await?;
+        self.keep_polling(self.plan.settling).await?;
+        let healthy = self.began.elapsed();
+        self.keep_polling(self.plan.before).await?;
         let mut losses = Vec::new();
         for &node in self.plan.lost {
             let loss = self.lose(node).await?;
@@ -248,23 +205,23 @@ impl Run<'_> {
                 // Another loss would leave some partitions with one replica and no quorum.
                 break;
             }
-            self.look_on(AFTER).await?;
+            self.keep_polling(AFTER).await?;
         }
-        Ok((whole, losses))
+        Ok((healthy, losses))
     }
 
     /// Waits until every partition has three in-sync replicas. Returns the time of that observation.
-    async fn until_whole(&mut self) -> Result<Duration, BenchError> {
+    async fn until_healthy(&mut self) -> Result<Duration, BenchError> {
         let max_wait = self.plan.max_wait;
-        let Some(whole) = self.until(Duration::ZERO, max_wait, Groups::are_whole).await? else {
+        let Some(healthy) = self.until(Duration::ZERO, max_wait, Groups::are_healthy).await? else {
             let Groups { all, with_three_copies, .. } =
-                self.looks.taken.last().map(|look| look.groups).unwrap_or_default();
+                self.samples.taken.last().map(|sample| sample.groups).unwrap_or_default();
             let reason = format!(
                 "only {with_three_copies} of {all} partitions have three in-sync replicas after {max_wait:?}"
             );
             return Err(BenchError::Phase { phase: PHASE, reason });
         };
-        Ok(whole)
+        Ok(healthy)
     }
 
     /// Kills a node permanently and waits for the cluster to heal.
@@ -273,11 +230,10 @@ impl Run<'_> {
         self.cluster.keep_away(node);
         let pid_file = self.cluster.pid_file(node);
         // On another thread, to avoid stalling the load.
-        let killed = spawn_blocking(move || send("KILL", &pid_file).map_err(|error| error.to_string())).await;
-        killed.map_err(BenchError::in_phase(PHASE))?.map_err(BenchError::in_phase(PHASE))?;
+        spawn_blocking(move || send("KILL", &pid_file)).await.phase(PHASE)??;
         let (killed_at, until) = (self.began + at, self.moment(at + max_wait));
-        let recovery = self.looks.follow(NodeLoss { node: NodeId(node), at: killed_at, until }).await?;
-        let copies = self.until(at, max_wait, Groups::are_whole).await?;
+        let recovery = self.samples.follow(NodeLoss { node: NodeId(node), at: killed_at, until }).await?;
+        let copies = self.until(at, max_wait, Groups::are_healthy).await?;
         Ok(Loss {
             node,
             at_seconds: at.as_secs_f64(),
@@ -299,16 +255,16 @@ impl Run<'_> {
         max_wait: Duration,
         is_wanted: impl Fn(&Groups) -> bool,
     ) -> Result<Option<Duration>, BenchError> {
-        while let Some(look) = self.looks.next(self.moment(since + max_wait)).await? {
-            if look.begun >= since && is_wanted(&look.groups) {
-                return Ok(Some(look.ended));
+        while let Some(sample) = self.samples.next(self.moment(since + max_wait)).await? {
+            if sample.begun >= since && is_wanted(&sample.groups) {
+                return Ok(Some(sample.ended));
             }
         }
         Ok(None)
     }
 
     /// Keeps polling for this duration.
-    async fn look_on(&mut self, lasts: Duration) -> Result<(), BenchError> {
+    async fn keep_polling(&mut self, lasts: Duration) -> Result<(), BenchError> {
         self.until(self.began.elapsed(), lasts, |_| false).await.map(drop)
     }
 }
@@ -320,7 +276,7 @@ mod tests {
     #[test]
     fn sizes_and_rates_that_measure_nothing_are_refused() {
         let plan = |partitions, gigabytes, rate| {
-            let (data, json, plot, quick, one_loss) = (None, None, None, false, false);
+            let (data, json, plot, quick, one_loss) = Default::default();
             Plan::new(&HealArguments { data, partitions, gigabytes, rate, one_loss, json, plot, quick })
         };
         let plain = plan(1_000, 4.0, None).unwrap();

@@ -3,7 +3,8 @@
 //! The generator shares CPUs with the router, so it does minimal work: it patches digits into prebuilt requests, and
 //! checks only a response's status, length and body.
 
-use crate::error::BenchError;
+use crate::error::{BenchError, InPhase};
+use crate::harness::block_on;
 use crate::items::{self, Numbers, Template, Versions};
 use crate::load::{self, Outcome, RunLength, Slot};
 use crate::native::Access;
@@ -32,13 +33,11 @@ pub fn measure(
     lasting: RunLength,
     versions: &Arc<Versions>,
 ) -> Result<PhaseResult, BenchError> {
-    load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
+    block_on(async {
         let mut slots = Vec::new();
         for slot in 0..connections {
-            let stream = TcpStream::connect(address).await.map_err(BenchError::in_phase(PHASE))?;
-            stream.set_nodelay(true).map_err(BenchError::in_phase(PHASE))?;
             slots.push(HttpSlot {
-                stream,
+                stream: connect(address).await.phase(PHASE)?,
                 operation,
                 numbers: Numbers::of(slot, connections),
                 request: request(address, operation),
@@ -54,7 +53,7 @@ pub fn measure(
 fn request(address: SocketAddr, operation: Access) -> Template {
     let (target, body) = match operation {
         Access::Put => ("PutItem", items::put_body()),
-        Access::Get | Access::GetAny => ("GetItem", items::get_body()),
+        Access::Get | Access::GetAny => ("GetItem", items::get_body(items::TABLE)),
     };
     post(address, target, &body)
 }
@@ -87,24 +86,17 @@ impl Slot for HttpSlot {
             Access::Put => self.versions.next(number),
             Access::Get | Access::GetAny => 0,
         };
-        let sent = self.stream.write_all(self.request.fill(number, version)).await;
-        let answer = match sent {
-            Ok(()) => read_answer(&mut self.stream, &mut self.answer).await,
-            Err(error) => Err(error),
-        };
+        let answer = exchange(&mut self.stream, self.request.fill(number, version), &mut self.answer).await;
         let is_put = self.operation == Access::Put;
+        if is_put && !matches!(answer, Ok(Answer { is_ok: true, .. })) {
+            self.versions.mark_unknown(number);
+        }
         let body = match answer {
             Ok(Answer { is_ok: true, body_at }) => &self.answer[body_at..],
             Ok(Answer { is_ok: false, .. }) => {
-                if is_put {
-                    self.versions.doubtful(number);
-                }
                 return Outcome::Failed(String::from_utf8_lossy(&self.answer).into_owned());
             }
             Err(error) => {
-                if is_put {
-                    self.versions.doubtful(number);
-                }
                 return Outcome::Broken(format!("connection: {error}"));
             }
         };
@@ -135,11 +127,19 @@ pub struct Answer {
     pub body_at: usize,
 }
 
-/// Reads one response.
+/// Opens a connection.
+pub async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+/// Sends a request, and reads its response into `buffer`.
 ///
 /// # Errors
 /// If the connection is lost or the response is malformed.
-pub async fn read_answer(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Result<Answer> {
+pub async fn exchange(stream: &mut TcpStream, request: &[u8], buffer: &mut Vec<u8>) -> io::Result<Answer> {
+    stream.write_all(request).await?;
     buffer.clear();
     loop {
         if stream.read_buf(buffer).await? == 0 {
@@ -154,16 +154,8 @@ pub async fn read_answer(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Re
     }
 }
 
-/// Once the headers are complete, returns whether the response is a success, and its total size.
-///
-/// # Errors
-/// If the response has no content length.
-pub fn answer_bytes(bytes: &[u8]) -> io::Result<Option<(bool, usize)>> {
-    Ok(parse(bytes)?.map(|(answer, all)| (answer.is_ok, all)))
-}
-
 /// Once the headers are complete, returns the response and its total size.
-fn parse(bytes: &[u8]) -> io::Result<Option<(Answer, usize)>> {
+pub fn parse(bytes: &[u8]) -> io::Result<Option<(Answer, usize)>> {
     let Some(head) = bytes.windows(HEAD_END.len()).position(|window| window == HEAD_END) else {
         return Ok(None);
     };

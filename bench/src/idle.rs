@@ -6,11 +6,10 @@
 //! Traffic is counted for the entire loopback device, so nothing else should use it during the run.
 
 use crate::arguments::IdleArguments;
-use crate::error::BenchError;
-use crate::load;
-use crate::machine;
+use crate::error::{BenchError, InPhase};
+use crate::harness::{block_on, check_span, multi_process, with_cluster};
 use crate::native;
-use crate::quick::{check_span, temporary_directory};
+use crate::program::processor_time;
 use crate::report::Aim;
 use crate::tables;
 use evenkeel_client::Client;
@@ -18,7 +17,6 @@ use evenkeel_local::{LocalCluster, LocalConfig};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use tokio::task::LocalSet;
 
 const PHASE: &str = "idle";
 const NODES: u16 = 3;
@@ -52,15 +50,9 @@ pub fn run(arguments: &IdleArguments) -> Result<(), BenchError> {
         let reason = "at least one is needed".to_owned();
         return Err(BenchError::Argument { flag: "--groups", reason });
     }
-    let directory = temporary_directory(arguments.data.as_deref())?;
-    println!("measuring in {}", directory.path().display());
-    let config = LocalConfig::measured(directory.path().to_owned());
-    let cluster = LocalCluster::start(LocalConfig { nodes: Some(NODES), processes: true, ..config })?;
-    let seen = measure(&cluster, arguments);
-    // Report the first error, not its consequences.
-    let stopped = cluster.stop();
-    let (groups, before, after) = seen?;
-    stopped?;
+    let directory = arguments.data.create()?;
+    let config = LocalConfig { nodes: Some(NODES), ..multi_process(directory.path()) };
+    let (groups, before, after) = with_cluster(config, |cluster| measure(cluster, arguments))?;
     print(groups, before, after);
     Ok(())
 }
@@ -72,9 +64,9 @@ fn measure(
 ) -> Result<(u32, IdleCounters, IdleCounters), BenchError> {
     let config = native::config(&cluster.client_file())?;
     let pids: Vec<PathBuf> = (1..=NODES).map(|node| cluster.pid_file(u32::from(node))).collect();
-    load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(LocalSet::new().run_until(async {
-        let client = Client::connect(config).await.map_err(BenchError::in_phase(PHASE))?;
-        let each = tables::make_first(&client, TABLES).await?;
+    block_on(async {
+        let client = Client::connect(config).await.phase(PHASE)?;
+        let each = tables::create_first(&client, TABLES).await?;
         let before = watch(&pids, arguments.seconds).await?;
         let count = arguments.groups.div_ceil(each);
         let began = Instant::now();
@@ -82,15 +74,15 @@ fn measure(
         println!("{} groups created in {:.1} s", count * each, began.elapsed().as_secs_f64());
         client.close().await;
         Ok((count * each, before, watch(&pids, arguments.seconds).await?))
-    }))
+    })
 }
 
 /// Samples the cluster over `seconds` and returns per-second rates.
 async fn watch(pids: &[PathBuf], seconds: f64) -> Result<IdleCounters, BenchError> {
     tokio::time::sleep(CALM).await;
-    let (began, before) = (Instant::now(), look(pids)?);
+    let (began, before) = (Instant::now(), sample(pids)?);
     tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
-    let (lasted, after) = (began.elapsed().as_secs_f64(), look(pids)?);
+    let (lasted, after) = (began.elapsed().as_secs_f64(), sample(pids)?);
     Ok(IdleCounters {
         processor_s: (after.processor_s - before.processor_s) / lasted,
         memory_mib: after.memory_mib,
@@ -99,12 +91,10 @@ async fn watch(pids: &[PathBuf], seconds: f64) -> Result<IdleCounters, BenchErro
     })
 }
 
-fn look(pids: &[PathBuf]) -> Result<IdleCounters, BenchError> {
-    let (mut processor_s, mut memory_mib) = (0.0, 0.0);
+fn sample(pids: &[PathBuf]) -> Result<IdleCounters, BenchError> {
+    let (processor_s, mut memory_mib) = (processor_time(pids).ok_or_else(unknown)?.as_secs_f64(), 0.0);
     for pid_file in pids {
         let process = Path::new("/proc").join(read(pid_file)?.trim());
-        let ticks = machine::process_ticks(&read(&process.join("stat"))?).ok_or_else(unknown)?;
-        processor_s += ticks as f64 / machine::TICKS_PER_SECOND;
         memory_mib += anonymous_mib(&read(&process.join("status"))?).ok_or_else(unknown)?;
     }
     let nodes = pids.len() as f64;
@@ -121,7 +111,7 @@ fn read(path: &Path) -> Result<String, BenchError> {
 }
 
 fn unknown() -> BenchError {
-    BenchError::Phase { phase: PHASE, reason: "unsupported format of kernel counters".to_owned() }
+    BenchError::Phase { phase: PHASE, reason: "cannot read the kernel's counters".to_owned() }
 }
 
 /// A process's anonymous memory, from its `status`.
@@ -181,7 +171,7 @@ mod tests {
     fn this_kernel_shows_its_counters() {
         let own = tempfile::NamedTempFile::new().unwrap();
         fs::write(own.path(), std::process::id().to_string()).unwrap();
-        let seen = look(&[own.path().to_owned()]).unwrap();
+        let seen = sample(&[own.path().to_owned()]).unwrap();
         assert!(seen.memory_mib > 0.0, "{seen:?}");
     }
 }

@@ -7,8 +7,9 @@ pub use crate::templates::{ITEMS, Numbers, Template};
 use crate::templates::{ITEM_BYTES, KEY_NAME, NUMBER_MARK, VALUE_NAME, value, value_of};
 use evenkeel_client::StoredItem;
 use evenkeel_model::item::HEADER_BYTES;
-use evenkeel_model::{AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, encode_item};
-use evenkeel_model::{KeyValue, key::encode_key};
+use evenkeel_model::{
+    AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, KeyValue, encode_item, key::encode_key,
+};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The benchmark's table.
@@ -45,9 +46,9 @@ pub fn put_body() -> String {
 }
 
 /// A GetItem body with placeholders.
-pub fn get_body() -> String {
+pub fn get_body(table: &str) -> String {
     format!(
-        r#"{{"TableName":"{TABLE}","Key":{{"{KEY_NAME}":{{"S":"{NUMBER_MARK}"}}}},"ConsistentRead":true}}"#
+        r#"{{"TableName":"{table}","Key":{{"{KEY_NAME}":{{"S":"{NUMBER_MARK}"}}}},"ConsistentRead":true}}"#
     )
 }
 
@@ -75,11 +76,6 @@ pub struct Versions(Vec<AtomicU32>);
 
 impl Versions {
     /// All items at version 0, which must be put first.
-    pub fn new() -> Versions {
-        Versions::of(ITEMS)
-    }
-
-    /// The same for another number of items.
     pub fn of(items: u32) -> Versions {
         Versions((0..items).map(|_| AtomicU32::new(0)).collect())
     }
@@ -99,7 +95,7 @@ impl Versions {
     }
 
     /// Records an unknown outcome: the item may have either version.
-    pub fn doubtful(&self, number: u32) {
+    pub fn mark_unknown(&self, number: u32) {
         self.0[number as usize].store(UNKNOWN, Ordering::Relaxed);
     }
 
@@ -128,7 +124,7 @@ mod tests {
         assert_eq!(view.header().item_bytes as usize, ITEM_BYTES);
         let larger = encoded_item_of(4_000).fill(42, 7).to_vec();
         assert_eq!(ItemView::check(&larger).unwrap().header().item_bytes, 4_000);
-        for body in [put_body(), got_body(), get_body()] {
+        for body in [put_body(), got_body(), get_body(TABLE)] {
             let mut template = Template::new(body.into_bytes());
             let text = String::from_utf8(template.fill(1, 2).to_vec()).unwrap();
             assert!(text.contains("0000000001") && !text.contains(NUMBER_MARK), "{text}");

@@ -6,7 +6,7 @@
 use crate::arguments::LeafArguments;
 use crate::engine::{Data, EngineChild, EngineSettings, Outcome, Step};
 use crate::error::BenchError;
-use crate::quick::{check_span, temporary_directory};
+use crate::harness::{check_span, write_report};
 use crate::report::{figure, median};
 use std::path::Path;
 
@@ -31,8 +31,7 @@ struct Row {
 /// Runs it and prints a table.
 pub(crate) fn run(arguments: &LeafArguments) -> Result<(), BenchError> {
     check_span(arguments.seconds, arguments.rounds)?;
-    let directory = temporary_directory(arguments.data.as_deref())?;
-    println!("measuring in {}", directory.path().display());
+    let directory = arguments.data.create()?;
     print_head();
     let mut rows = Vec::new();
     for value_bytes in VALUES_BYTES {
@@ -40,12 +39,9 @@ pub(crate) fn run(arguments: &LeafArguments) -> Result<(), BenchError> {
         measured.iter().for_each(Row::print);
         rows.extend(measured);
     }
-    if let Some(file) = &arguments.json {
-        let json = serde_json::to_string_pretty(&rows).map_err(BenchError::in_phase("report"))?;
-        std::fs::write(file, json).map_err(|source| BenchError::File { path: file.clone(), source })?;
-    }
+    write_report(arguments.json.as_deref(), &rows)?;
     let faults: Vec<String> = rows.iter().flat_map(Row::faults).collect();
-    if faults.is_empty() { Ok(()) } else { Err(BenchError::Check { faults }) }
+    BenchError::check(faults)
 }
 
 /// Measures all leaf sizes for one item size.
@@ -87,7 +83,7 @@ fn get(data: Data, seconds: f64) -> Step {
 
 fn print_head() {
     let head = ["get p50", "get p99", "reads", "scan", "overwrites", "p99.9", "written", "in use"];
-    let units = ["us", "us", "a get", "MB/s", "a second", "us", "a byte", "a byte"];
+    let units = ["us", "us", "per get", "MB/s", "per second", "us", "per byte", "per byte"];
     for line in [head, units] {
         print!("{:>8} {:>6}", "", "");
         line.iter().for_each(|name| print!(" {name:>10}"));

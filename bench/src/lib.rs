@@ -25,6 +25,7 @@ mod engine;
 mod error;
 mod failover;
 mod front;
+mod harness;
 mod heal;
 mod http;
 mod idle;
@@ -52,7 +53,7 @@ pub use arguments::{
 };
 pub use error::BenchError;
 
-use evenkeel_load::{closed_loop as load, generator, machine, random, tally, templates};
+use evenkeel_load::{closed_loop as load, machine, random, recording, tally, templates};
 use evenkeel_report::{pace, plot};
 use std::fmt;
 use std::io::{self, Write};

@@ -15,9 +15,9 @@ mod report;
 mod world;
 
 use crate::error::BenchError;
-use crate::quick::temporary_directory;
+use crate::harness::{DataDirectory, multi_process, with_cluster, write_report};
 use clap::Args;
-use evenkeel_local::{LocalCluster, LocalConfig};
+use evenkeel_local::LocalConfig;
 use report::{Measurements, Report};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -28,15 +28,13 @@ const PHASE: &str = "metadata";
 const SERVERS: u16 = 2;
 /// Write units per second and partition in the split measurement.
 const PARTITION_UNITS: u32 = 1_000;
-const LOOK_PAUSE: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Arguments of `evenkeel bench metadata`.
 #[derive(Args, Clone, Debug)]
 pub struct MetadataArguments {
-    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
-    /// directory, or the current one if that is in memory].
-    #[arg(long, value_name = "DIR")]
-    data: Option<PathBuf>,
+    #[command(flatten)]
+    data: DataDirectory,
     /// Also write the results as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -57,27 +55,19 @@ pub struct MetadataArguments {
 /// See [`BenchError`]; [`BenchError::Check`] if requests fail or do not cause one lookup each.
 pub fn run(arguments: &MetadataArguments) -> Result<(), BenchError> {
     let MetadataArguments { data, quick, .. } = arguments;
-    let directory = temporary_directory(data.as_deref())?;
-    println!("measuring in {}", directory.path().display());
+    let directory = data.create()?;
     let maps = map::measure(*quick);
     let (quic, news) = beside_servers(&directory.path().join("servers"), *quick)?;
     let flush = flush::measure(&directory.path().join("flush"), *quick)?;
     let against = arguments.against.as_deref();
-    let price = against.map(|against| overhead::measure(against, data.as_deref())).transpose()?;
+    let price = against.map(|against| overhead::measure(against, data)).transpose()?;
     let report = Report::new(Measurements { maps, quic, news, flush, price });
     report.aims().iter().for_each(|aim| println!("{aim}"));
-    if let Some(file) = &arguments.json {
-        let json = serde_json::to_string_pretty(&report).map_err(BenchError::in_phase(PHASE))?;
-        std::fs::write(file, json).map_err(|source| BenchError::File { path: file.clone(), source })?;
-    }
+    write_report(arguments.json.as_deref(), &report)?;
     if let Some(file) = &arguments.plot {
         report.draw(file)?;
-        println!("plot: {}", file.display());
     }
-    match report.failures() {
-        faults if faults.is_empty() => Ok(()),
-        faults => Err(BenchError::Check { faults }),
-    }
+    BenchError::check(report.failures())
 }
 
 /// Measurements on a cluster with dedicated metadata server processes.
@@ -85,30 +75,23 @@ fn beside_servers(
     data: &Path,
     is_quick: bool,
 ) -> Result<(quic::Figures, propagation::PropagationTimes), BenchError> {
-    let cluster = LocalCluster::start(LocalConfig {
+    let config = LocalConfig {
         metadata_servers: SERVERS,
-        processes: true,
         throttle: true,
         partition_units: Some(PARTITION_UNITS),
-        ..LocalConfig::measured(data.to_owned())
-    })?;
-    let measured =
-        quic::measure(&cluster).and_then(|quic| Ok((quic, propagation::measure(&cluster, is_quick)?)));
-    // Report the first error, not its consequences.
-    let stopped = cluster.stop();
-    let figures = measured?;
-    stopped?;
-    Ok(figures)
+        ..multi_process(data)
+    };
+    with_cluster(config, |cluster| Ok((quic::measure(cluster)?, propagation::measure(cluster, is_quick)?)))
 }
 
 /// Waits for a condition. Returns the elapsed time, or `None` after `max_wait`.
-async fn until(max_wait: Duration, is_so: impl AsyncFn() -> bool) -> Option<Duration> {
+async fn until(max_wait: Duration, condition: impl AsyncFn() -> bool) -> Option<Duration> {
     let began = Instant::now();
-    while !is_so().await {
+    while !condition().await {
         if began.elapsed() > max_wait {
             return None;
         }
-        sleep(LOOK_PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
     Some(began.elapsed())
 }

@@ -1,25 +1,24 @@
 //! Put and get through the native client, on encoded keys and items.
 
-use crate::error::BenchError;
+use crate::error::{BenchError, InPhase};
+use crate::harness::with_client;
 use crate::items::{self, Numbers, Template, Versions};
 use crate::load::{self, Outcome, RunLength, Slot};
+use crate::tables;
 use crate::tally::PhaseResult;
 use evenkeel_client::{
     Client, ClientConfig, Consistency, CreateTable, FeaturesChange, IndexChange, TableChange,
 };
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus};
-use evenkeel_model::catalogue::{SettingsChange, TableRow, TableStatus};
+use evenkeel_model::catalogue::{SettingsChange, TableRow};
 use evenkeel_model::index::{IndexKey, Projection};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const PHASE: &str = "native client";
-/// How long the table may take to become active, and the polling interval.
-const ACTIVE_WITHIN: Duration = Duration::from_secs(10);
-const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(5);
 /// Timeout of the index backfill.
 const INDEXED_WITHIN: Duration = Duration::from_secs(120);
 
@@ -39,25 +38,54 @@ pub enum Access {
 /// # Errors
 /// If a file cannot be read or used.
 pub fn config(file: &Path) -> Result<ClientConfig, BenchError> {
-    ClientConfig::from_file(file).map_err(BenchError::in_phase(PHASE))
+    ClientConfig::from_file(file).phase(PHASE)
 }
 
-/// Creates the table, waits until it is active, and preloads it.
-pub fn prepare(config: &ClientConfig, versions: &Arc<Versions>) -> Result<(), BenchError> {
-    load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
-        let client = connect(config).await?;
+/// The benchmark's table, with all items.
+#[derive(Clone)]
+pub struct Preloaded {
+    pub config: ClientConfig,
+    pub versions: Arc<Versions>,
+    /// Idle time before each operation.
+    pub pause: Duration,
+}
+
+impl Preloaded {
+    /// Creates and fills the table in the cluster of this client configuration.
+    pub fn create(client_file: &Path) -> Result<Preloaded, BenchError> {
+        const SLOTS: u32 = 64;
+        let config = config(client_file)?;
         let table = CreateTable::new(items::TABLE, items::schema());
-        client.create_table(table).await.map_err(BenchError::in_phase(PHASE))?;
-        wait_until(&client, ACTIVE_WITHIN, |row| row.status == TableStatus::Active).await?;
-        client.close().await;
-        Ok::<(), BenchError>(())
-    })?;
-    const SLOTS: u32 = 64;
-    let each = RunLength::Operations(items::ITEMS / SLOTS);
-    let filled = measure(config, Access::Put, SLOTS, each, versions)?;
-    match filled.faults().into_iter().next() {
-        None => Ok(()),
-        Some(reason) => Err(BenchError::Phase { phase: "filling the table", reason }),
+        with_client(&config, async |client| tables::create_one(client, table).await)?;
+        let table =
+            Preloaded { config, versions: Arc::new(Versions::of(items::ITEMS)), pause: Duration::ZERO };
+        let each = RunLength::Operations(items::ITEMS / SLOTS);
+        table.measure(Access::Put, SLOTS, each)?.checked().phase("filling the table")?;
+        Ok(table)
+    }
+
+    /// Measures one operation, this many in flight.
+    pub fn measure(
+        &self,
+        operation: Access,
+        in_flight: u32,
+        lasting: RunLength,
+    ) -> Result<PhaseResult, BenchError> {
+        with_client(&self.config, async |client| {
+            let table = client.table(items::TABLE).await.phase(PHASE)?;
+            let keys: Rc<[Vec<u8>]> = (0..items::ITEMS).map(items::encoded_key).collect();
+            let slots = (0..in_flight).map(|slot| NativeSlot {
+                client: client.clone(),
+                table: Arc::clone(&table),
+                keys: Rc::clone(&keys),
+                operation,
+                pause: self.pause,
+                numbers: Numbers::of(slot, in_flight),
+                item: items::encoded_item(),
+                versions: Arc::clone(&self.versions),
+            });
+            Ok(load::run(slots.collect(), lasting).await)
+        })
     }
 }
 
@@ -74,97 +102,14 @@ pub fn add_index(config: &ClientConfig) -> Result<(), BenchError> {
     let index = Some(IndexChange::Create(index.encode()));
     let duties = FeaturesChange { index, ..FeaturesChange::default() };
     let (table, settings) = (TableChange::default(), SettingsChange::default());
-    load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
-        let client = connect(config).await?;
+    with_client(config, async |client| {
         let changed = client.update_full_table(items::TABLE, table, settings, duties).await;
-        changed.map_err(BenchError::in_phase(PHASE))?;
+        changed.phase(PHASE)?;
         let is_whole = |row: &TableRow| {
             let mut indexes = row.duties.global.iter();
             indexes.next().is_some_and(|index| index.status == IndexStatus::Active)
         };
-        wait_until(&client, INDEXED_WITHIN, is_whole).await?;
-        client.close().await;
-        Ok(())
-    })
-}
-
-async fn connect(config: &ClientConfig) -> Result<Client, BenchError> {
-    Client::connect(config.clone()).await.map_err(BenchError::in_phase(PHASE))
-}
-
-/// Waits until the table's row satisfies a predicate.
-async fn wait_until(
-    client: &Client,
-    max_wait: Duration,
-    is_ready: impl Fn(&TableRow) -> bool,
-) -> Result<(), BenchError> {
-    let start = Instant::now();
-    loop {
-        let row = client.describe_table(items::TABLE).await.map_err(BenchError::in_phase(PHASE))?;
-        if is_ready(&row) {
-            return Ok(());
-        }
-        if start.elapsed() > max_wait {
-            let reason = format!("table {} is not ready after {max_wait:?}", items::TABLE);
-            return Err(BenchError::Phase { phase: PHASE, reason });
-        }
-        tokio::time::sleep(LOOK_AGAIN_AFTER).await;
-    }
-}
-
-/// Measures one operation, this many in flight.
-///
-/// # Errors
-/// The cluster cannot be reached.
-pub fn measure(
-    config: &ClientConfig,
-    operation: Access,
-    in_flight: u32,
-    lasting: RunLength,
-    versions: &Arc<Versions>,
-) -> Result<PhaseResult, BenchError> {
-    operate(config, operation, in_flight, Duration::ZERO, lasting, versions)
-}
-
-/// Measures puts one at a time, each after a pause in which the cluster has nothing to do.
-///
-/// # Errors
-/// As [`measure`].
-pub fn measure_lone_puts(
-    config: &ClientConfig,
-    pause: Duration,
-    lasting: RunLength,
-    versions: &Arc<Versions>,
-) -> Result<PhaseResult, BenchError> {
-    operate(config, Access::Put, 1, pause, lasting, versions)
-}
-
-fn operate(
-    config: &ClientConfig,
-    operation: Access,
-    in_flight: u32,
-    pause: Duration,
-    lasting: RunLength,
-    versions: &Arc<Versions>,
-) -> Result<PhaseResult, BenchError> {
-    load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
-        let client = connect(config).await?;
-        let table = client.table(items::TABLE).await.map_err(BenchError::in_phase(PHASE))?;
-        let keys: Rc<[Vec<u8>]> = (0..items::ITEMS).map(items::encoded_key).collect();
-        let slots = (0..in_flight).map(|slot| NativeSlot {
-            client: client.clone(),
-            table: Arc::clone(&table),
-            keys: Rc::clone(&keys),
-            operation,
-            pause,
-            numbers: Numbers::of(slot, in_flight),
-            item: items::encoded_item(),
-            versions: Arc::clone(versions),
-        });
-        let slots: Vec<NativeSlot> = slots.collect();
-        let measured = load::run(slots, lasting).await;
-        client.close().await;
-        Ok(measured)
+        tables::wait_until(client, items::TABLE, INDEXED_WITHIN, is_whole).await
     })
 }
 
@@ -204,7 +149,7 @@ impl Slot for NativeSlot {
                         Outcome::Right
                     }
                     Err(error) => {
-                        self.versions.doubtful(number);
+                        self.versions.mark_unknown(number);
                         Outcome::Failed(format!("put: {error}"))
                     }
                 }

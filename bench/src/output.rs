@@ -92,13 +92,13 @@ impl Output {
     pub fn take(&mut self, interval: Interval) -> Result<(), BenchError> {
         self.summary.take(&interval);
         if let Some(log) = &mut self.log
-            && self.setup.is_measured(interval.stretch)
+            && self.setup.is_measured(interval.stage)
         {
             log.add(self.summary.began(), &interval)?;
         }
-        match (&mut self.live, self.summary.so_far(interval.stretch)) {
+        match (&mut self.live, self.summary.so_far(interval.stage)) {
             (Some(live), Some(so_far)) => {
-                let title = self.setup.title(interval.stretch);
+                let title = self.setup.title(interval.stage);
                 live.draw(&live::lines(&title, &interval, so_far, self.summary.in_flight()));
             }
             _ => self.lines.next(&self.setup, &interval).iter().for_each(|line| eprintln!("{line}")),
@@ -135,8 +135,8 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     fn setup() -> Setup {
-        let stretch = |is_measured| Stage { lasts: SECOND, pace: Pace::Closed, is_measured };
-        Setup { stretches: vec![stretch(false), stretch(true)], ..Setup::default() }
+        let stage = |is_measured| Stage { lasts: SECOND, pace: Pace::Closed, is_measured };
+        Setup { stages: vec![stage(false), stage(true)], ..Setup::default() }
     }
 
     #[test]
@@ -151,8 +151,8 @@ mod tests {
             plain: true,
         };
         let mut output = Output::begin(&arguments, setup()).unwrap();
-        for stretch in 0..2 {
-            let mut interval = Interval::new(stretch, SECOND * stretch as u32);
+        for stage in 0..2 {
+            let mut interval = Interval::new(stage, SECOND * stage as u32);
             interval.until = interval.from + SECOND;
             interval.end(Kind::Get, SECOND, SECOND, Ok(()));
             output.take(interval).unwrap();

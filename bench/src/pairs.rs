@@ -2,17 +2,14 @@
 //! machine drift affects both alike and each pair gives one ratio. Shared machines drift within a second, so a pair
 //! consists of many short turns.
 
-use crate::error::BenchError;
+use crate::error::{BenchError, InPhase};
+use crate::harness::DataDirectory;
 use crate::http;
-use crate::items::Versions;
 use crate::load::RunLength;
-use crate::native::{self, Access};
+use crate::native::{self, Access, Preloaded};
 use crate::program::Cluster;
-use crate::quick::temporary_directory;
 use crate::report::median;
-use evenkeel_client::ClientConfig;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -29,8 +26,7 @@ const TURN: Duration = Duration::from_millis(150);
 /// A preloaded cluster.
 struct Side {
     cluster: Cluster,
-    config: ClientConfig,
-    versions: Arc<Versions>,
+    table: Preloaded,
 }
 
 /// The clusters of both builds.
@@ -68,19 +64,15 @@ pub struct Comparison {
 impl Side {
     fn start(program: &Path, data: &Path, arguments: &[&str]) -> Result<Side, BenchError> {
         let cluster = Cluster::start(program, data, arguments)?;
-        let versions = Arc::new(Versions::new());
-        let config = native::config(&data.join("client.toml"))?;
-        native::prepare(&config, &versions)?;
-        Ok(Side { cluster, config, versions })
+        Ok(Side { cluster, table: Preloaded::create(&data.join("client.toml"))? })
     }
 
     /// Runs one turn of closed-loop HTTP load.
     fn take_turn(&self, access: Access, connections: u32, done: &mut SideResult) -> Result<(), BenchError> {
         let (address, lasting) = (self.cluster.address, RunLength::Time(TURN));
-        let measured = http::measure(address, access, connections, lasting, &self.versions)?;
-        if let Some(reason) = measured.faults().into_iter().next() {
-            return Err(BenchError::Phase { phase: PHASE, reason });
-        }
+        let measured = http::measure(address, access, connections, lasting, &self.table.versions)?
+            .checked()
+            .phase(PHASE)?;
         done.successes += measured.successes;
         done.seconds += measured.successes as f64 / measured.per_second;
         Ok(())
@@ -103,13 +95,12 @@ impl Sides {
     /// Starts both multi-process clusters, each with its own extra arguments.
     pub fn start(
         against: &Path,
-        data: Option<&Path>,
+        data: &DataDirectory,
         before: &[&str],
         now: &[&str],
     ) -> Result<Sides, BenchError> {
-        let directory = temporary_directory(data)?;
-        println!("measuring in {}", directory.path().display());
-        let own = std::env::current_exe().map_err(BenchError::in_phase(PHASE))?;
+        let directory = data.create()?;
+        let own = std::env::current_exe().phase(PHASE)?;
         let start = |program: &Path, name: &str, more: &[&str]| {
             Side::start(program, &directory.path().join(name), &[&["--processes"], more].concat())
         };
@@ -119,7 +110,7 @@ impl Sides {
 
     /// Adds a global index that projects all attributes to this build's table.
     pub fn add_index(&self) -> Result<(), BenchError> {
-        native::add_index(&self.now.config)
+        native::add_index(&self.now.table.config)
     }
 
     /// Alternates the same load between both builds and compares a metric.

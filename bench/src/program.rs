@@ -16,7 +16,7 @@ const PHASE: &str = "program";
 const READY: &str = "ready: http://";
 /// Graceful shutdown timeout, and its poll interval.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running cluster, stopped on drop.
 pub struct Cluster {
@@ -99,7 +99,7 @@ impl Drop for RunningProcess {
             if began.elapsed() > STOPPED_WITHIN {
                 let _ = self.0.kill();
             }
-            sleep(LOOK_EVERY);
+            sleep(POLL_INTERVAL);
         }
     }
 }

@@ -4,26 +4,22 @@
 //! baselines are measured.
 
 use crate::arguments::QuickArguments;
+use crate::baseline::UNPACED;
 use crate::echo::{ANSWER_BYTES, Echo};
-use crate::error::BenchError;
-use crate::items::Versions;
+use crate::error::{BenchError, InPhase};
+use crate::harness::{check_span, temporary_directory, with_cluster};
 use crate::load::RunLength;
-use crate::native::Access;
-use crate::report::{Report, Row, RowIndexes, aims};
+use crate::native::{Access, Preloaded};
+use crate::report::{Report, Row, aims};
 use crate::tally::PhaseResult;
-use crate::{baseline, http, native, wake};
-use evenkeel_client::ClientConfig;
+use crate::{baseline, http, wake};
 use evenkeel_driver::SyncStrategy;
 use evenkeel_local::{LocalCluster, LocalConfig};
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 use std::time::Duration;
-use tempfile::TempDir;
 
 /// Length of a phase of the check.
 const CHECK_SECONDS: f64 = 0.2;
-const SECONDS_MAX: f64 = 3600.0;
 const MANY: u32 = 64;
 /// Size of a WAL frame with one put.
 const FRAME_BYTES: usize = 4 << 10;
@@ -69,18 +65,6 @@ const PHASES: [Phase; 15] = [
     phase("4 KiB frame after a pause", 1, Work::LoneFloor),
     phase("native put after a pause", 1, Work::LonePut),
 ];
-const PLACES: RowIndexes = RowIndexes {
-    floor_small: 0,
-    floor_large: 1,
-    floor_lone: 13,
-    echo: 2,
-    echoes: 3,
-    put: 4,
-    put_lone: 14,
-    puts: 5,
-    gets: 7,
-    http_gets: 11,
-};
 
 /// Runs it and prints the report.
 pub fn run(arguments: &QuickArguments) -> Result<(), BenchError> {
@@ -89,12 +73,14 @@ pub fn run(arguments: &QuickArguments) -> Result<(), BenchError> {
         false => (arguments.seconds, arguments.rounds),
     };
     check_span(seconds, rounds)?;
-    let directory = temporary_directory(arguments.data.as_deref())?;
+    let directory = temporary_directory(arguments.data.parent.as_deref())?;
     let lasts = Duration::from_secs_f64(seconds);
     if !arguments.json {
         println!("measuring in {}", directory.path().display());
     }
-    let (measured, strategy) = measure(directory.path(), lasts, rounds)?;
+    let config = LocalConfig::measured(directory.path().join("cluster"));
+    let (measured, strategy) =
+        with_cluster(config, |cluster| measure(cluster, directory.path(), lasts, rounds))?;
     let rows: Vec<Row> = PHASES
         .iter()
         .zip(&measured)
@@ -105,122 +91,56 @@ pub fn run(arguments: &QuickArguments) -> Result<(), BenchError> {
         sync_strategy: format!("{strategy:?}"),
         rounds,
         seconds,
-        aims: aims(&rows, PLACES),
+        aims: aims(&rows),
         rows,
     };
     match arguments.json {
         true => {
-            println!("{}", serde_json::to_string_pretty(&report).map_err(BenchError::in_phase("report"))?)
+            println!("{}", serde_json::to_string_pretty(&report).phase("report")?)
         }
         false => print!("{report}"),
     }
     if arguments.check { check(&measured, arguments.json) } else { Ok(()) }
 }
 
-/// Rejects invalid durations and round counts.
-pub(crate) fn check_span(seconds: f64, rounds: u32) -> Result<(), BenchError> {
-    if !(seconds > 0.0 && seconds <= SECONDS_MAX) {
-        let reason = format!("{seconds} is not between 0 and {SECONDS_MAX}");
-        return Err(BenchError::Argument { flag: "--seconds", reason });
-    }
-    if rounds == 0 {
-        return Err(BenchError::Argument { flag: "--rounds", reason: "at least one is needed".to_owned() });
-    }
-    Ok(())
-}
-
-/// A temporary directory that supports direct I/O: the system default, unless that is in memory.
-pub(crate) fn temporary_directory(parent: Option<&Path>) -> Result<TempDir, BenchError> {
-    let parent = match parent {
-        Some(parent) => parent.to_owned(),
-        None => Some(std::env::temp_dir())
-            .filter(|system| !evenkeel_node::is_memory_backed(system))
-            .unwrap_or_else(|| PathBuf::from(".")),
-    };
-    let made = std::fs::create_dir_all(&parent)
-        .and_then(|()| tempfile::Builder::new().prefix("evenkeel-bench-").tempdir_in(&parent));
-    made.map_err(|source| BenchError::Directory { path: parent, source })
-}
-
 /// All rounds of each phase, in the order of [`PHASES`].
 fn measure(
-    directory: &Path,
-    lasts: Duration,
-    rounds: u32,
-) -> Result<(Vec<Vec<PhaseResult>>, SyncStrategy), BenchError> {
-    let cluster = LocalCluster::start(LocalConfig::measured(directory.join("cluster")))?;
-    let measured = measure_with(&cluster, directory, lasts, rounds);
-    // Report the first error, not its consequences.
-    let stopped = cluster.stop();
-    let measured = measured?;
-    stopped?;
-    Ok(measured)
-}
-
-fn measure_with(
     cluster: &LocalCluster,
     directory: &Path,
     lasts: Duration,
     rounds: u32,
 ) -> Result<(Vec<Vec<PhaseResult>>, SyncStrategy), BenchError> {
-    let versions = Arc::new(Versions::new());
-    let client = native::config(&cluster.client_file())?;
-    native::prepare(&client, &versions)?;
+    let table = Preloaded::create(&cluster.client_file())?;
+    let after_pause = Preloaded { pause: PAUSE, ..table.clone() };
     let echo = Echo::start(&directory.join("echo"), ANSWER_BYTES)?;
-    let mut bench = Bench {
-        floor: directory.join("floor"),
-        strategy: None,
-        echo,
-        client,
-        http: cluster.endpoint(),
-        versions,
-        lasts,
+    // The self-test of the first phase chooses the strategy for all others.
+    let mut strategy = None;
+    let mut append = |frame_bytes, per_second| {
+        let (result, chosen) =
+            baseline::measure(directory.join("floor"), frame_bytes, per_second, lasts, strategy)?;
+        strategy = Some(chosen);
+        Ok::<_, BenchError>(result)
     };
+    let lasting = RunLength::Time(lasts);
     let mut measured: Vec<Vec<PhaseResult>> = PHASES.iter().map(|_| Vec::new()).collect();
     for _ in 0..rounds {
-        for (phase, rounds) in PHASES.iter().zip(&mut measured) {
-            rounds.push(bench.measure(phase)?);
+        for (&Phase { in_flight, work, .. }, rounds) in PHASES.iter().zip(&mut measured) {
+            rounds.push(match work {
+                Work::WakeUp => wake::measure(lasts)?,
+                Work::Floor { frame_bytes } => append(frame_bytes, UNPACED)?,
+                Work::LoneFloor => append(FRAME_BYTES, 1.0 / PAUSE.as_secs_f64())?,
+                Work::LonePut => after_pause.measure(Access::Put, in_flight, lasting)?,
+                Work::Echo => echo.measure(in_flight.into(), lasts)?,
+                Work::Native(access) => table.measure(access, in_flight, lasting)?,
+                Work::Http(access) => {
+                    http::measure(cluster.endpoint(), access, in_flight, lasting, &table.versions)?
+                }
+            });
         }
     }
-    bench.echo.stop()?;
+    echo.stop()?;
     // The first round's disk baseline has set the strategy.
-    Ok((measured, bench.strategy.unwrap_or(SyncStrategy::Linked)))
-}
-
-/// The fixtures shared by all phases.
-struct Bench {
-    floor: PathBuf,
-    /// The strategy that the self-test of the first phase chose.
-    strategy: Option<SyncStrategy>,
-    echo: Echo,
-    client: ClientConfig,
-    http: SocketAddr,
-    versions: Arc<Versions>,
-    lasts: Duration,
-}
-
-impl Bench {
-    fn measure(&mut self, phase: &Phase) -> Result<PhaseResult, BenchError> {
-        let (lasts, in_flight, versions) = (RunLength::Time(self.lasts), phase.in_flight, &self.versions);
-        match phase.work {
-            Work::WakeUp => wake::measure(self.lasts),
-            Work::Floor { frame_bytes } => {
-                let measured = baseline::measure(self.floor.clone(), frame_bytes, self.lasts, self.strategy);
-                measured.map(|(measured, strategy)| {
-                    self.strategy = Some(strategy);
-                    measured
-                })
-            }
-            Work::LoneFloor => {
-                let per_second = 1.0 / PAUSE.as_secs_f64();
-                baseline::measure_at(self.floor.clone(), FRAME_BYTES, per_second, self.lasts, self.strategy)
-            }
-            Work::LonePut => native::measure_lone_puts(&self.client, PAUSE, lasts, versions),
-            Work::Echo => self.echo.measure(u64::from(in_flight), self.lasts),
-            Work::Native(operation) => native::measure(&self.client, operation, in_flight, lasts, versions),
-            Work::Http(operation) => http::measure(self.http, operation, in_flight, lasts, versions),
-        }
-    }
+    Ok((measured, strategy.unwrap_or(SyncStrategy::Linked)))
 }
 
 /// Checks every phase's counts. Latencies are checked only for their order.
@@ -237,9 +157,7 @@ fn check(measured: &[Vec<PhaseResult>], is_quiet: bool) -> Result<(), BenchError
             faults.extend(round.faults().into_iter().map(named));
         }
     }
-    if !faults.is_empty() {
-        return Err(BenchError::Check { faults });
-    }
+    BenchError::check(faults)?;
     if !is_quiet {
         println!("check: {} phases, {operations} operations, all correct", PHASES.len());
     }
@@ -252,16 +170,7 @@ mod tests {
 
     #[test]
     fn aims_are_about_the_rows_they_name() {
-        let at = |place: usize| (PHASES[place].name, PHASES[place].in_flight);
-        assert_eq!(at(PLACES.floor_small), ("log floor, 4 KiB frames", 1));
-        assert_eq!(at(PLACES.floor_large), ("log floor, 64 KiB frames", 1));
-        assert_eq!(at(PLACES.floor_lone), ("4 KiB frame after a pause", 1));
-        assert_eq!(at(PLACES.echo), ("echo, 128 B -> 1 KiB", 1));
-        assert_eq!(at(PLACES.echoes), ("echo, 128 B -> 1 KiB", 64));
-        assert_eq!(at(PLACES.put), ("native put, 1 KiB", 1));
-        assert_eq!(at(PLACES.put_lone), ("native put after a pause", 1));
-        assert_eq!(at(PLACES.puts), ("native put, 1 KiB", 64));
-        assert_eq!(at(PLACES.gets), ("native get, 1 KiB", 64));
-        assert_eq!(at(PLACES.http_gets), ("HTTP GetItem, 1 KiB", 64));
+        let rows = PHASES.map(|phase| Row::new(phase.name, phase.in_flight, &[]));
+        assert_eq!(aims(&rows).len(), 6);
     }
 }

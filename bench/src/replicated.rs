@@ -8,35 +8,26 @@ mod peers;
 pub(crate) mod process;
 
 use crate::arguments::ReplicatedArguments;
-use crate::error::BenchError;
-use crate::failover::write_through_failover;
-use crate::items::{self, Versions};
-use crate::load::{self, RunLength};
-use crate::native::{self, Access};
+use crate::error::{BenchError, InPhase};
+use crate::failover::{until_healthy, write_through_failover};
+use crate::harness::{check_span, multi_process, with_client, with_cluster};
+use crate::load::RunLength;
+use crate::native::{Access, Preloaded};
 use crate::pace;
-use crate::quick::{check_span, temporary_directory};
 use crate::report::{Aim, Row, median};
 use crate::tally::PhaseResult;
-use evenkeel_client::{Client, ClientConfig, PartitionDescription};
+use evenkeel_client::ClientConfig;
 use evenkeel_load::exchange::{self, Load, System};
 use evenkeel_local::{LocalCluster, LocalConfig};
 use peers::Peers;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Command;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-const PHASE: &str = "replicated";
 /// How long writes go on before a node is stopped, and after.
 const BEFORE: Duration = Duration::from_secs(1);
 const AFTER: Duration = Duration::from_secs(5);
-/// Timeout for all replicas to be in sync.
-const WHOLE_WITHIN: Duration = Duration::from_secs(60);
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
-/// Under writes, a replica within this many slots is in sync.
-const LAG_MAX: u64 = 200;
 /// The zone whose replicas answer eventually consistent reads. The first node, which leads most partitions, is in
 /// another.
 const ZONE: &str = "b";
@@ -71,25 +62,25 @@ const fn phase(name: &'static str, in_flight: u32, work: Work) -> Phase {
 
 /// Phases that are compared are next to each other, so that a machine that slows down affects all of them.
 const PHASES: [Phase; 19] = [
-    phase("one copy: put, 1 KiB", 1, ONE_PUT),
-    phase("three copies: put, 1 KiB", 1, THREE_PUT),
+    phase("one replica: put, 1 KiB", 1, ONE_PUT),
+    phase("three replicas: put, 1 KiB", 1, THREE_PUT),
     phase("etcd: put, 1 KiB", 1, ETCD),
     phase("Redis: put, 1 KiB", 1, REDIS),
     phase("PostgreSQL: put, 1 KiB", 1, POSTGRESQL),
-    phase("one copy: put, 1 KiB", 32, ONE_PUT),
-    phase("three copies: put, 1 KiB", 32, THREE_PUT),
+    phase("one replica: put, 1 KiB", 32, ONE_PUT),
+    phase("three replicas: put, 1 KiB", 32, THREE_PUT),
     phase("etcd: put, 1 KiB", 32, ETCD),
     phase("Redis: put, 1 KiB", 32, REDIS),
     phase("PostgreSQL: put, 1 KiB", 32, POSTGRESQL),
-    phase("one copy: put, 1 KiB", 256, ONE_PUT),
-    phase("three copies: put, 1 KiB", 256, THREE_PUT),
+    phase("one replica: put, 1 KiB", 256, ONE_PUT),
+    phase("three replicas: put, 1 KiB", 256, THREE_PUT),
     phase("etcd: put, 1 KiB", 256, ETCD),
     phase("Redis: put, 1 KiB", 256, REDIS),
     phase("PostgreSQL: put, 1 KiB", 256, POSTGRESQL),
-    phase("three copies: get", 1, THREE_GET),
-    phase("three copies: get", 32, THREE_GET),
-    phase("three copies: get of any moment", 1, THREE_GET_ANY),
-    phase("three copies: get of any moment", 32, THREE_GET_ANY),
+    phase("three replicas: get", 1, THREE_GET),
+    phase("three replicas: get", 32, THREE_GET),
+    phase("three replicas: eventual get", 1, THREE_GET_ANY),
+    phase("three replicas: eventual get", 32, THREE_GET_ANY),
 ];
 
 /// A put metric with three replicas, relative to another configuration.
@@ -116,7 +107,7 @@ const fn throughput_ratio(name: &'static str, in_flight: u32, other: Work, bound
 }
 
 const RATIOS: [Ratio; 8] = [
-    p50_ratio("put p50 at 1 in flight, three copies to one, at most", 1, ONE_PUT, 2.0),
+    p50_ratio("put p50 at 1 in flight, three replicas to one, at most", 1, ONE_PUT, 2.0),
     p50_ratio("put p50 at 1 in flight, ours to etcd's, at most", 1, ETCD, 0.5),
     p50_ratio("put p50 at 1 in flight, ours to Redis', at most", 1, REDIS, 1.0),
     throughput_ratio("puts per second at 32 in flight, ours to etcd's, at least", 32, ETCD, 4.5),
@@ -143,34 +134,19 @@ fn place(work: Work, in_flight: u32) -> usize {
 /// Runs it and prints the report.
 pub fn run(arguments: &ReplicatedArguments) -> Result<(), BenchError> {
     check_span(arguments.seconds, arguments.rounds)?;
-    let directory = temporary_directory(arguments.data.as_deref())?;
-    println!("measuring in {}", directory.path().display());
-    let_others_through(directory.path())?;
-    let one = cluster(&directory.path().join("one"), 1)?;
-    let three = match cluster(&directory.path().join("three"), 3) {
-        Ok(three) => three,
-        Err(error) => {
-            one.stop()?;
-            return Err(error);
-        }
-    };
-    let measured = measure(&one, &three, directory.path(), arguments);
-    // Report the first error, not its consequences.
-    let (stopped_one, stopped_three) = (one.stop(), three.stop());
-    let figures = measured?;
-    stopped_one?;
-    stopped_three?;
+    let directory = arguments.data.create()?;
+    allow_traversal(directory.path())?;
+    let config =
+        |name, nodes| LocalConfig { nodes: Some(nodes), ..multi_process(&directory.path().join(name)) };
+    let figures = with_cluster(config("one", 1), |one| {
+        with_cluster(config("three", 3), |three| measure(one, three, directory.path(), arguments))
+    })?;
     print(&figures);
     Ok(())
 }
 
-fn cluster(data: &Path, nodes: u16) -> Result<LocalCluster, BenchError> {
-    let config = LocalConfig::measured(data.to_owned());
-    Ok(LocalCluster::start(LocalConfig { nodes: Some(nodes), processes: true, ..config })?)
-}
-
 /// Lets other users reach their files in a directory, because PostgreSQL does not run as root.
-fn let_others_through(directory: &Path) -> Result<(), BenchError> {
+fn allow_traversal(directory: &Path) -> Result<(), BenchError> {
     let set = fs::set_permissions(directory, Permissions::from_mode(0o711));
     set.map_err(|source| BenchError::Directory { path: directory.to_owned(), source })
 }
@@ -197,7 +173,7 @@ fn measure(
     directory: &Path,
     arguments: &ReplicatedArguments,
 ) -> Result<Figures, BenchError> {
-    let clusters = [Cluster::prepare(one)?, Cluster::prepare(three)?];
+    let clusters = [Preloaded::create(&one.client_file())?, Preloaded::create(&three.client_file())?];
     let mut peers = Peers::start(&arguments.peers, directory);
     let seconds = arguments.seconds;
     let mut measured: Vec<Vec<PhaseResult>> = PHASES.iter().map(|_| Vec::new()).collect();
@@ -205,8 +181,12 @@ fn measure(
         for (phase, rounds) in PHASES.iter().zip(&mut measured) {
             match phase.work {
                 Work::Own { copies, operation } => {
-                    let cluster = &clusters[usize::from(copies > 1)];
-                    rounds.push(cluster.measure(phase, operation, Duration::from_secs_f64(seconds))?);
+                    let mut table = clusters[usize::from(copies > 1)].clone();
+                    table.config.zone = (operation == Access::GetAny).then(|| ZONE.to_owned());
+                    let lasting = RunLength::Time(Duration::from_secs_f64(seconds));
+                    rounds.push(
+                        table.measure(operation, phase.in_flight, lasting)?.checked().phase(phase.name)?,
+                    );
                 }
                 Work::Other(system) => {
                     rounds.extend(peers.measure(system, Load { in_flight: phase.in_flight, seconds }));
@@ -228,52 +208,13 @@ fn measure(
     Ok(Figures { measured, others, gaps })
 }
 
-/// A preloaded Evenkeel cluster.
-struct Cluster {
-    config: ClientConfig,
-    versions: Arc<Versions>,
-}
-
-impl Cluster {
-    fn prepare(cluster: &LocalCluster) -> Result<Cluster, BenchError> {
-        let config = native::config(&cluster.client_file())?;
-        let versions = Arc::new(Versions::new());
-        native::prepare(&config, &versions)?;
-        Ok(Cluster { config, versions })
-    }
-
-    fn measure(&self, phase: &Phase, operation: Access, lasts: Duration) -> Result<PhaseResult, BenchError> {
-        let zone = (operation == Access::GetAny).then(|| ZONE.to_owned());
-        let config = ClientConfig { zone, ..self.config.clone() };
-        let lasting = RunLength::Time(lasts);
-        let round = native::measure(&config, operation, phase.in_flight, lasting, &self.versions)?;
-        match round.faults().into_iter().next() {
-            None => Ok(round),
-            Some(reason) => Err(BenchError::Phase { phase: phase.name, reason }),
-        }
-    }
-}
-
 /// Kills or stops a leader under write load. Returns the longest write gap in milliseconds.
 fn gap(config: &ClientConfig, cluster: &LocalCluster, signal: &str) -> Result<f64, BenchError> {
-    load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
-        let client = Client::connect(config.clone()).await.map_err(BenchError::in_phase(PHASE))?;
-        let successes = write_through_failover(&client, cluster, signal, BEFORE, AFTER).await?;
-        until_whole(&client).await?;
-        client.close().await;
+    with_client(config, async |client| {
+        let successes = write_through_failover(client, cluster, signal, BEFORE, AFTER).await?;
+        until_healthy(client).await?;
         Ok(longest(successes.iter().map(|success| success.at)))
     })
-}
-
-/// Helpers for replica reports.
-pub(crate) trait Leads {
-    fn is_ok_and_leads(&self) -> bool;
-}
-
-impl Leads for Result<evenkeel_client::ReplicaReport, String> {
-    fn is_ok_and_leads(&self) -> bool {
-        self.as_ref().is_ok_and(|report| report.leads)
-    }
 }
 
 /// The longest time without a success after the signal, in milliseconds.
@@ -283,43 +224,6 @@ fn longest(successes: impl IntoIterator<Item = Duration>) -> f64 {
     let times: Vec<Duration> = since_signal.collect();
     let end = times.last().map_or(AFTER, |last| AFTER.max(*last));
     pace::longest_gap(times.into_iter(), end).lasted.as_secs_f64() * 1000.0
-}
-
-pub(crate) fn send(signal: &str, pid_file: &Path) -> Result<(), BenchError> {
-    let read = fs::read_to_string(pid_file);
-    let pid = read.map_err(|source| BenchError::File { path: pid_file.to_owned(), source })?;
-    let sent = Command::new("kill").args([&format!("-{signal}"), pid.trim()]).status();
-    let sent = sent.map_err(BenchError::in_phase(PHASE))?;
-    if sent.success() {
-        return Ok(());
-    }
-    Err(BenchError::Phase { phase: PHASE, reason: format!("kill -{signal} {}: {sent}", pid.trim()) })
-}
-
-/// Waits until every partition has a leader and three in-sync replicas. Returns the table's first partition.
-pub(crate) async fn until_whole(client: &Client) -> Result<PartitionDescription, BenchError> {
-    let began = Instant::now();
-    loop {
-        let partitions = client.partitions().await.unwrap_or_default();
-        let is_whole = |partition: &PartitionDescription| {
-            let says = |lag: u64| lag <= LAG_MAX;
-            partition.replicas.iter().any(|replica| replica.state.is_ok_and_leads())
-                && partition
-                    .replicas
-                    .iter()
-                    .all(|replica| replica.state.as_ref().is_ok_and(|report| says(partition.lag(report))))
-        };
-        if partitions.len() > 1 && partitions.iter().all(is_whole) {
-            let of_table = partitions.into_iter().find(|partition| partition.table == items::TABLE);
-            return of_table
-                .ok_or(BenchError::Phase { phase: PHASE, reason: "the table is gone".to_owned() });
-        }
-        if began.elapsed() > WHOLE_WITHIN {
-            let reason = format!("not all replicas are in sync after {WHOLE_WITHIN:?}");
-            return Err(BenchError::Phase { phase: PHASE, reason });
-        }
-        tokio::time::sleep(LOOK_PAUSE).await;
-    }
 }
 
 fn print(Figures { measured, others, gaps }: &Figures) {
@@ -334,8 +238,8 @@ fn print(Figures { measured, others, gaps }: &Figures) {
     }
     for (system, about) in others {
         match about {
-            Ok(about) => println!("beside it, {about}"),
-            Err(reason) => println!("beside it, {system}: NOT RUN, {reason}"),
+            Ok(about) => println!("compared with {about}"),
+            Err(reason) => println!("compared with {system}: NOT RUN, {reason}"),
         }
     }
     print_gaps(gaps);

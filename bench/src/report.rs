@@ -84,13 +84,13 @@ pub struct Aim {
 
 impl Aim {
     /// A goal with an inclusive upper bound.
-    pub fn at_most(name: String, measured: f64, aim: f64) -> Aim {
-        Aim { name, measured, aim, met: measured <= aim }
+    pub fn at_most(name: impl Into<String>, measured: f64, aim: f64) -> Aim {
+        Aim { name: name.into(), measured, aim, met: measured <= aim }
     }
 
     /// A goal with an inclusive lower bound.
-    pub fn at_least(name: String, measured: f64, aim: f64) -> Aim {
-        Aim { name, measured, aim, met: measured >= aim }
+    pub fn at_least(name: impl Into<String>, measured: f64, aim: f64) -> Aim {
+        Aim { name: name.into(), measured, aim, met: measured >= aim }
     }
 }
 
@@ -118,49 +118,28 @@ pub struct Report {
     pub aims: Vec<Aim>,
 }
 
-/// Indexes of the rows that goals refer to.
-#[derive(Clone, Copy, Debug)]
-pub struct RowIndexes {
-    /// WAL baseline, 4 KiB frames.
-    pub floor_small: usize,
-    /// WAL baseline, 64 KiB frames.
-    pub floor_large: usize,
-    /// WAL baseline, 4 KiB frames, each after a pause.
-    pub floor_lone: usize,
-    /// Echoes one at a time.
-    pub echo: usize,
-    /// Echoes, 64 in flight.
-    pub echoes: usize,
-    /// Native puts one at a time.
-    pub put: usize,
-    /// Native puts one at a time, each after a pause.
-    pub put_lone: usize,
-    /// Native puts, 64 in flight.
-    pub puts: usize,
-    /// Native gets, 64 in flight.
-    pub gets: usize,
-    /// GetItem over HTTP, 64 in flight.
-    pub http_gets: usize,
-}
-
 /// Evaluates the goals.
-pub fn aims(rows: &[Row], places: RowIndexes) -> Vec<Aim> {
-    let floors = |log: usize| rows[places.echo].p50_us + rows[log].p50_us;
-    let (small, lone) = (floors(places.floor_small), floors(places.floor_lone));
-    let to_echoes = |gets: usize| rows[gets].per_second / rows[places.echoes].per_second;
-    let frames = rows[places.floor_large].per_second;
+pub fn aims(rows: &[Row]) -> Vec<Aim> {
+    let row = |name: &str, in_flight| {
+        let found = rows.iter().find(|row| row.name == name && row.in_flight == in_flight);
+        found.expect("goals refer to measured phases")
+    };
+    let (p50_us, per_second) = (|name| row(name, 1).p50_us, |name| row(name, 64).per_second);
+    let (echo_us, echoes) = (p50_us("echo, 128 B -> 1 KiB"), per_second("echo, 128 B -> 1 KiB"));
+    let small = echo_us + p50_us("log floor, 4 KiB frames");
+    let lone = echo_us + p50_us("4 KiB frame after a pause");
+    let frames = row("log floor, 64 KiB frames", 1).per_second;
     let scale = (frames / SCALE_FRAMES).min(1.0);
-    let puts = rows[places.puts].per_second;
-    let gets = rows[places.http_gets].per_second;
+    let (puts, gets) = (per_second("native put, 1 KiB"), per_second("HTTP GetItem, 1 KiB"));
     vec![
         Aim::at_most(
             format!("put p50 at 1 in flight / (echo p50 + 4 KiB floor p50 = {small:.0} us), at most"),
-            rows[places.put].p50_us / small,
+            p50_us("native put, 1 KiB") / small,
             PUT_TO_FLOORS_MAX,
         ),
         Aim::at_most(
             format!("the same after a pause / (echo p50 + 4 KiB p50 after a pause = {lone:.0} us), at most"),
-            rows[places.put_lone].p50_us / lone,
+            p50_us("native put after a pause") / lone,
             PUT_TO_FLOORS_MAX,
         ),
         Aim::at_least(
@@ -171,15 +150,15 @@ pub fn aims(rows: &[Row], places: RowIndexes) -> Vec<Aim> {
             puts,
             PUTS_PER_SECOND * scale,
         ),
-        Aim::at_least("GetItem over HTTP/s at 64 in flight, at least".to_owned(), gets, HTTP_GETS_PER_SECOND),
+        Aim::at_least("GetItem over HTTP/s at 64 in flight, at least", gets, HTTP_GETS_PER_SECOND),
         Aim::at_least(
-            "native gets / echoes at 64 in flight, at least".to_owned(),
-            to_echoes(places.gets),
+            "native gets / echoes at 64 in flight, at least",
+            per_second("native get, 1 KiB") / echoes,
             GETS_TO_ECHOES_MIN,
         ),
         Aim::at_least(
-            "GetItem over HTTP / echoes at 64 in flight, at least".to_owned(),
-            to_echoes(places.http_gets),
+            "GetItem over HTTP / echoes at 64 in flight, at least",
+            gets / echoes,
             HTTP_GETS_TO_ECHOES_MIN,
         ),
     ]
@@ -225,8 +204,8 @@ impl fmt::Display for Report {
 mod tests {
     use super::*;
 
-    fn row(p50_us: f64, per_second: f64) -> Row {
-        Row { p50_us, per_second, ..Row::new("row", 1, &[]) }
+    fn row(name: &'static str, in_flight: u32, p50_us: f64, per_second: f64) -> Row {
+        Row { p50_us, per_second, ..Row::new(name, in_flight, &[]) }
     }
 
     #[test]
@@ -236,46 +215,33 @@ mod tests {
         assert_eq!(median(Vec::new()), None);
     }
 
-    const PLACES: RowIndexes = RowIndexes {
-        floor_small: 0,
-        floor_large: 1,
-        floor_lone: 2,
-        echo: 3,
-        echoes: 4,
-        put: 5,
-        put_lone: 6,
-        puts: 7,
-        gets: 8,
-        http_gets: 9,
-    };
-
-    /// Rows in the order of [`PLACES`], for a disk that writes `frames` 64 KiB frames per second.
+    /// Rows for a disk that writes `frames` 64 KiB frames per second.
     fn rows(frames: f64) -> [Row; 10] {
         [
-            row(100.0, 0.0),
-            row(0.0, frames),
-            row(300.0, 0.0),
-            row(50.0, 0.0),
-            row(0.0, 100_000.0),
-            row(240.0, 0.0),
-            row(700.0, 0.0),
-            row(0.0, 20_000.0),
-            row(0.0, 70_000.0),
-            row(0.0, 19_999.0),
+            row("log floor, 4 KiB frames", 1, 100.0, 0.0),
+            row("log floor, 64 KiB frames", 1, 0.0, frames),
+            row("4 KiB frame after a pause", 1, 300.0, 0.0),
+            row("echo, 128 B -> 1 KiB", 1, 50.0, 0.0),
+            row("echo, 128 B -> 1 KiB", 64, 0.0, 100_000.0),
+            row("native put, 1 KiB", 1, 240.0, 0.0),
+            row("native put after a pause", 1, 700.0, 0.0),
+            row("native put, 1 KiB", 64, 0.0, 20_000.0),
+            row("native get, 1 KiB", 64, 0.0, 70_000.0),
+            row("HTTP GetItem, 1 KiB", 64, 0.0, 19_999.0),
         ]
     }
 
     #[test]
     fn the_aim_for_puts_follows_a_slower_disk_but_not_a_faster_one() {
         for (frames, aim) in [(3_500.0, 20_000.0), (7_000.0, 40_000.0), (70_000.0, 40_000.0)] {
-            let puts = &aims(&rows(frames), PLACES)[2];
+            let puts = &aims(&rows(frames))[2];
             assert_eq!((puts.aim, puts.met), (aim, frames == 3_500.0));
         }
     }
 
     #[test]
     fn figures_are_compared_with_the_floors_that_belong_to_them() {
-        let judged = aims(&rows(3_500.0), PLACES);
+        let judged = aims(&rows(3_500.0));
         let judged: Vec<(f64, bool)> = judged.iter().map(|aim| (aim.measured, aim.met)).collect();
         let expected =
             [(1.6, true), (2.0, false), (20_000.0, true), (19_999.0, false), (0.7, true), (0.19999, false)];

@@ -167,21 +167,21 @@ pub struct TimeSlice {
 
 impl Step {
     /// Summarizes a stage's merged intervals.
-    pub fn new(asked_per_second: Option<f64>, whole: &Interval) -> Step {
-        let seconds = seconds(whole.from, whole.until);
-        let processor_us = whole.processor_time.as_secs_f64() * 1e6 / whole.ended().max(1) as f64;
+    pub fn new(asked_per_second: Option<f64>, total: &Interval) -> Step {
+        let seconds = seconds(total.from, total.until);
+        let processor_us = total.processor_time.as_secs_f64() * 1e6 / total.ended().max(1) as f64;
         Step {
             asked_per_second,
             seconds,
-            left_out: whole.left_out,
-            is_overloaded: whole.is_overloaded,
-            was_gone: whole.was_gone,
-            lateness: Percentiles::of(&whole.lateness_ns),
+            left_out: total.left_out,
+            is_overloaded: total.is_overloaded,
+            was_gone: total.was_gone,
+            lateness: Percentiles::of(&total.lateness_ns),
             processor_us,
             others_processor_us: None,
-            operations: figures(whole),
-            faults: whole.faults.clone(),
-            curves: whole.latencies.iter().map(|(kind, latencies)| (*kind, Curves::of(latencies))).collect(),
+            operations: figures(total),
+            faults: total.faults.clone(),
+            curves: total.latencies.iter().map(|(kind, latencies)| (*kind, Curves::of(latencies))).collect(),
         }
     }
 }
@@ -253,15 +253,15 @@ mod tests {
 
     #[test]
     fn a_step_has_rates_percentiles_and_the_price_of_the_load() {
-        let mut whole = Interval::new(1, Duration::from_secs(2));
-        whole.until = Duration::from_secs(4);
-        whole.processor_time = Duration::from_millis(10);
+        let mut total = Interval::new(1, Duration::from_secs(2));
+        total.until = Duration::from_secs(4);
+        total.processor_time = Duration::from_millis(10);
         for ms in 1..=1_000 {
             let service = Duration::from_millis(ms);
-            whole.begin(Duration::ZERO);
-            whole.end(Kind::Get, service + Duration::from_millis(1_000), service, Ok(()));
+            total.begin(Duration::ZERO);
+            total.end(Kind::Get, service + Duration::from_millis(1_000), service, Ok(()));
         }
-        let step = Step::new(Some(500.0), &whole);
+        let step = Step::new(Some(500.0), &total);
         let gets = &step.operations[&Kind::Get];
         assert_eq!((step.seconds, step.processor_us, gets.per_second), (2.0, 10.0, 500.0));
         for (found, wanted_ms) in [
@@ -280,10 +280,10 @@ mod tests {
 
     #[test]
     fn results_are_the_same_after_a_way_through_json() {
-        let mut whole = Interval::new(0, Duration::ZERO);
-        whole.until = Duration::from_secs(1);
-        whole.end(Kind::Put, Duration::from_micros(90), Duration::from_micros(80), Ok(()));
-        let turn = TimeSlice { at_seconds: 0.0, seconds: 1.0, step: Some(0), operations: figures(&whole) };
+        let mut total = Interval::new(0, Duration::ZERO);
+        total.until = Duration::from_secs(1);
+        total.end(Kind::Put, Duration::from_micros(90), Duration::from_micros(80), Ok(()));
+        let turn = TimeSlice { at_seconds: 0.0, seconds: 1.0, step: Some(0), operations: figures(&total) };
         let results = Results {
             version: VERSION,
             target: "quic://127.0.0.1:7101".to_owned(),
@@ -292,7 +292,7 @@ mod tests {
             began_unix_ms: 1,
             environment: Environment::default(),
             is_interrupted: false,
-            steps: vec![Step::new(None, &whole)],
+            steps: vec![Step::new(None, &total)],
             turns: vec![turn],
         };
         let json = serde_json::to_string(&results).unwrap();

@@ -62,19 +62,19 @@ fn has_success(results: &Results) -> bool {
 
 fn no_success(results: &Results) -> BenchError {
     let why = match results.steps.iter().flat_map(|step| &step.faults).next() {
-        Some(first) => format!("no operation succeeded, first: {}", words(first)),
+        Some(first) => format!("no operation succeeded, first: {}", describe(first)),
         None => "no operation was scheduled; give a higher --rate or a longer --duration".to_owned(),
     };
     BenchError::Check { faults: vec![format!("{}: {why}", results.target)] }
 }
 
-fn words((code, faults): (&String, &Faults)) -> String {
+fn describe((code, faults): (&String, &Faults)) -> String {
     printable(&format!("{code}: {}", faults.first))
 }
 
 /// The preload error, with advice if it is retryable.
 fn not_put(first: (&String, &Faults)) -> String {
-    let reason = format!("cannot load the items: {}", words(first));
+    let reason = format!("cannot load the items: {}", describe(first));
     if first.1.kind == FaultKind::Final { reason } else { format!("{reason}; {ADVICE}") }
 }
 
@@ -108,7 +108,7 @@ impl Subject {
             target: self.address.to_string(),
             about: about(&self.address, &self.access),
             settings: load.settings(plan).into_iter().chain(access).collect(),
-            stretches: plan.stretches.clone(),
+            stages: plan.stages.clone(),
             program: program.to_owned(),
         }
     }

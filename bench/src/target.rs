@@ -9,7 +9,7 @@ mod smoke_tests;
 
 use self::http::Http;
 use self::native::Native;
-use crate::error::BenchError;
+use crate::error::{BenchError, InPhase};
 use crate::load;
 use clap::Args;
 pub use evenkeel_http::{Address, Protocol};
@@ -24,9 +24,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout;
 
 /// Timeout for a target's self-description.
-const TOLD_WITHIN: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Table creation timeout: long enough for a freshly started target, and below the load's one-minute limit.
-const TABLE_MADE_WITHIN: Duration = Duration::from_secs(50);
+const CREATE_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// Arguments that say what is measured.
 #[derive(Args, Clone, Debug)]
@@ -102,15 +102,15 @@ pub fn measure(
 /// The target's self-description, one fact per line; may be empty.
 pub fn about(address: &Address, access: &AccessArguments) -> Vec<String> {
     let Ok(runtime) = load::runtime() else { return Vec::new() };
-    let told = async {
+    let description = async {
         match address.protocol {
-            Protocol::Quic => Native::new(address, access, TOLD_WITHIN).ok()?.about().await.ok(),
+            Protocol::Quic => Native::new(address, access, RESPONSE_TIMEOUT).ok()?.about().await.ok(),
             Protocol::Http | Protocol::Https => Http::new(address, access).ok()?.about().await.ok(),
             Protocol::Redis | Protocol::Etcd => Some(peer::about(address, access)),
         }
     };
-    let told = runtime.block_on(async { timeout(TOLD_WITHIN, told).await });
-    told.ok().flatten().unwrap_or_default()
+    let description = runtime.block_on(async { timeout(RESPONSE_TIMEOUT, description).await });
+    description.ok().flatten().unwrap_or_default()
 }
 
 /// Returns a flag that a background thread sets on SIGINT or SIGTERM. A second signal exits the process.
@@ -120,16 +120,16 @@ pub fn about(address: &Address, access: &AccessArguments) -> Vec<String> {
 pub fn stop_on_signal() -> Result<Arc<AtomicBool>, BenchError> {
     const PHASE: &str = "waiting for signals";
     let stop = Arc::new(AtomicBool::new(false));
-    let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;
+    let runtime = load::runtime().phase(PHASE)?;
     let (interrupt, terminate) = {
         let _inside = runtime.enter();
-        let wait_for = |kind| signal(kind).map_err(BenchError::in_phase(PHASE));
+        let wait_for = |kind| signal(kind).phase(PHASE);
         (wait_for(SignalKind::interrupt())?, wait_for(SignalKind::terminate())?)
     };
     let waiting = listen(Arc::clone(&stop), interrupt, terminate);
     // It ends with the process.
     let thread = thread::Builder::new().name("bench-signals".to_owned());
-    thread.spawn(move || runtime.block_on(waiting)).map_err(BenchError::in_phase(PHASE))?;
+    thread.spawn(move || runtime.block_on(waiting)).phase(PHASE)?;
     Ok(stop)
 }
 

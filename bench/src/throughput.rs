@@ -15,17 +15,18 @@ mod splits;
 mod tenants;
 mod watch;
 
-use crate::error::BenchError;
-use crate::items::{self};
-use crate::load;
-use crate::native;
-use crate::plot::{self, Marker, Scale, Series, Timeline};
-use crate::quick::temporary_directory;
+use crate::error::{BenchError, InPhase};
+use crate::harness::{DataDirectory, multi_process, with_client, with_cluster, write_plot};
+use crate::items;
+use crate::native::{self, Access};
+use crate::plot::{Marker, Scale, Series, Timeline};
 use crate::tables;
 use clap::Args;
+use clients::{ClientPlan, Pace};
 use evenkeel_client::{Client, CreateTable};
 use evenkeel_local::{LocalCluster, LocalConfig};
 use evenkeel_model::catalogue::Throughput;
+use keys::Keys;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -43,10 +44,8 @@ const SCENARIOS: &str = "abcde";
 /// Arguments of `evenkeel bench throughput`.
 #[derive(Args, Clone, Debug)]
 pub struct ThroughputArguments {
-    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
-    /// directory, or the current one if that is in memory].
-    #[arg(long, value_name = "DIR")]
-    data: Option<PathBuf>,
+    #[command(flatten)]
+    data: DataDirectory,
     /// Also plot all scenarios over time as SVG.
     #[arg(long, value_name = "FILE")]
     plot: Option<PathBuf>,
@@ -76,7 +75,7 @@ fn letters(text: &str) -> Result<String, String> {
     match text.chars().find(|letter| !SCENARIOS.contains(*letter)) {
         None if text.is_empty() => Err(format!("name some of {SCENARIOS}")),
         None => Ok(text.to_owned()),
-        Some(stranger) => Err(format!("there is no scenario {stranger}, only {SCENARIOS}")),
+        Some(unknown) => Err(format!("there is no scenario {unknown}, only {SCENARIOS}")),
     }
 }
 
@@ -86,7 +85,7 @@ struct ScenarioResult {
     found: String,
     /// The required bound.
     bound: String,
-    is_kept: bool,
+    passed: bool,
     panel: Panel,
 }
 
@@ -105,66 +104,57 @@ struct Panel {
 /// See [`BenchError`]; [`BenchError::Check`] if a bound is not kept.
 pub fn run(arguments: &ThroughputArguments) -> Result<(), BenchError> {
     if let Some(against) = arguments.against.as_deref().filter(|_| arguments.price) {
-        return overhead::run(against, arguments.data.as_deref(), arguments.index);
+        return overhead::run(against, &arguments.data, arguments.index);
     }
-    let directory = temporary_directory(arguments.data.as_deref())?;
-    println!("measuring in {}", directory.path().display());
-    let cluster = LocalCluster::start(LocalConfig {
-        processes: true,
+    let directory = arguments.data.create()?;
+    let config = LocalConfig {
         throttle: true,
         partition_units: Some(PARTITION_UNITS),
         routers: ROUTERS,
-        ..LocalConfig::measured(directory.path().to_owned())
-    })?;
-    let played = play(&cluster, arguments);
-    // Report the first error, not its consequences.
-    let stopped = cluster.stop();
-    let shown = played?;
-    stopped?;
+        ..multi_process(directory.path())
+    };
+    let result = with_cluster(config, |cluster| run_scenarios(cluster, arguments))?;
     if let Some(file) = &arguments.plot {
-        draw(file, &shown)?;
+        draw(file, &result)?;
     }
-    let broken = shown.into_iter().filter(|(_, shown)| !shown.is_kept);
-    let faults: Vec<String> = broken.map(|(letter, shown)| told(letter, &shown)).collect();
-    if faults.is_empty() { Ok(()) } else { Err(BenchError::Check { faults }) }
+    let broken = result.into_iter().filter(|(_, result)| !result.passed);
+    let faults: Vec<String> = broken.map(|(letter, result)| summary(letter, &result)).collect();
+    BenchError::check(faults)
 }
 
 /// Runs the selected scenarios in order.
-fn play(
+fn run_scenarios(
     cluster: &LocalCluster,
     arguments: &ThroughputArguments,
 ) -> Result<Vec<(char, ScenarioResult)>, BenchError> {
     let config = native::config(&cluster.client_file())?;
-    load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(async {
-        let client = Client::connect(config).await.map_err(BenchError::in_phase(PHASE))?;
-        let stage = Stage { client, routers: cluster.endpoints(), is_quick: arguments.quick };
+    with_client(&config, async |client| {
+        let testbed =
+            Testbed { client: client.clone(), routers: cluster.endpoints(), is_quick: arguments.quick };
         let mut all = Vec::new();
         for letter in SCENARIOS.chars().filter(|letter| arguments.only.contains(*letter)) {
-            let shown = match letter {
-                'a' => skewed::play(&stage).await?,
-                'b' => burst::play(&stage).await?,
-                'c' => tenants::play(&stage, arguments.flooded_units).await?,
-                'd' => splits::play_range(&stage).await?,
-                _ => splits::play_key(&stage).await?,
+            let result = match letter {
+                'a' => skewed::run_scenario(&testbed).await?,
+                'b' => burst::run_scenario(&testbed).await?,
+                'c' => tenants::run_scenario(&testbed, arguments.flooded_units).await?,
+                'd' => splits::run_hot_range(&testbed).await?,
+                _ => splits::run_hot_key(&testbed).await?,
             };
-            println!("{}", told(letter, &shown));
-            all.push((letter, shown));
+            println!("{}", summary(letter, &result));
+            all.push((letter, result));
         }
-        stage.client.close().await;
         Ok(all)
     })
 }
 
-fn told(letter: char, shown: &ScenarioResult) -> String {
-    let verdict = if shown.is_kept { "kept" } else { "BROKEN" };
-    format!("{letter}: {}. Bound: {} ({verdict})", shown.found, shown.bound)
+fn summary(letter: char, result: &ScenarioResult) -> String {
+    let verdict = if result.passed { "kept" } else { "BROKEN" };
+    format!("{letter}: {}. Bound: {} ({verdict})", result.found, result.bound)
 }
 
-fn draw(file: &Path, shown: &[(char, ScenarioResult)]) -> Result<(), BenchError> {
-    let panels: Vec<Timeline<'_>> = shown.iter().map(|(_, shown)| shown.panel.timeline()).collect();
-    plot::timelines(file, &panels, &[])?;
-    println!("plot: {}", file.display());
-    Ok(())
+fn draw(file: &Path, result: &[(char, ScenarioResult)]) -> Result<(), BenchError> {
+    let panels: Vec<Timeline<'_>> = result.iter().map(|(_, result)| result.panel.timeline()).collect();
+    write_plot(file, &panels, &[])
 }
 
 impl Panel {
@@ -186,40 +176,45 @@ fn marks(label: &str, moments: &[Duration]) -> Vec<Marker> {
 }
 
 /// The cluster that scenarios run on.
-struct Stage {
+struct Testbed {
     client: Client,
     routers: Vec<SocketAddr>,
     is_quick: bool,
 }
 
-impl Stage {
+impl Testbed {
     /// The first one, or the second one in a quick run.
     fn either<T>(&self, whole: T, quick: T) -> T {
         if self.is_quick { quick } else { whole }
+    }
+
+    /// Clients that write through all routers.
+    fn writers(&self, table: &'static str, keys: Keys, pace: Pace, clients: u32) -> ClientPlan {
+        ClientPlan { routers: self.routers.clone(), table, access: Access::Put, keys, pace, clients }
     }
 
     /// Creates a provisioned table, or an on-demand one for `None`.
     async fn make(&self, table: &str, write_units: Option<u64>) -> Result<(), BenchError> {
         let throughput = write_units.map(|write_units| Throughput { read_units: 1, write_units });
         let table = CreateTable { throughput, ..CreateTable::new(table, items::schema()) };
-        tables::make_one(&self.client, table).await
+        tables::create_one(&self.client, table).await
     }
 
     /// Preloads the first `items` items.
     async fn fill(&self, table: &str, items: u32) -> Result<(), BenchError> {
-        let row = self.client.table(table).await.map_err(BenchError::in_phase(PHASE))?;
+        let row = self.client.table(table).await.phase(PHASE)?;
         let mut item = items::encoded_item();
         for number in 0..items {
             let key = items::encoded_key(number);
             let put = self.client.put_encoded(&row, &key, item.fill(number, 0), false).await;
-            put.map_err(BenchError::in_phase(PHASE))?;
+            put.phase(PHASE)?;
         }
         Ok(())
     }
 
     /// Returns the table's partition count, and `items` item numbers that all map to its first partition.
     async fn neighbours(&self, table: &str, items: usize) -> Result<(usize, Vec<u32>), BenchError> {
-        let partitions = self.client.heat(table).await.map_err(BenchError::in_phase(PHASE))?;
+        let partitions = self.client.heat(table).await.phase(PHASE)?;
         let end = partitions.first().and_then(|partition| partition.upper.clone());
         let is_owned = |number: &u32| end.as_ref().is_none_or(|end| items::encoded_key(*number) < *end);
         Ok((partitions.len(), (0..).filter(is_owned).take(items).collect()))
@@ -241,10 +236,10 @@ mod tests {
     fn the_picture_has_a_panel_for_each_scenario() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("throughput.svg");
-        let shown = |title: &str| ScenarioResult {
+        let result = |title: &str| ScenarioResult {
             found: String::new(),
             bound: String::new(),
-            is_kept: true,
+            passed: true,
             panel: Panel {
                 title: title.to_owned(),
                 unit: "writes a second",
@@ -252,7 +247,7 @@ mod tests {
                 marks: marks("split", &[Duration::from_secs(3)]),
             },
         };
-        draw(&file, &[('a', shown("skewed")), ('d', shown("a hot range"))]).unwrap();
+        draw(&file, &[('a', result("skewed")), ('d', result("a hot range"))]).unwrap();
         let svg = std::fs::read_to_string(&file).unwrap();
         for (text, count) in [("skewed", 1), ("a hot range", 1), ("\nsplit\n", 2)] {
             assert_eq!(svg.matches(text).count(), count, "{text:?} in {svg}");

@@ -7,7 +7,7 @@ mod clients;
 mod transport;
 
 use crate::error::BenchError;
-use crate::load;
+use crate::harness::block_on;
 use crate::results::report::printable;
 use crate::target::http::Http;
 use crate::target::native::Native;
@@ -22,7 +22,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
-use tokio::task::LocalSet;
 use transport::{HttpTransport, QuicTransport};
 
 const PHASE: &str = "verify";
@@ -57,7 +56,7 @@ pub struct VerifyArguments {
 /// See [`BenchError`]; [`BenchError::Check`] if the answers are wrong, or if that is not known.
 pub fn run(arguments: &VerifyArguments) -> Result<(), BenchError> {
     if let Some(file) = &arguments.check {
-        return judge(&read(file)?);
+        return check_history(&read(file)?);
     }
     let file = arguments.history.as_deref().map(create).transpose()?;
     let stop = stop_on_signal()?;
@@ -69,7 +68,7 @@ pub fn run(arguments: &VerifyArguments) -> Result<(), BenchError> {
         written.map_err(|source| BenchError::File { path: path.clone(), source })?;
     }
     match seen.wrong.is_empty() {
-        true => judge(&seen.history),
+        true => check_history(&seen.history),
         false => Err(BenchError::Check { faults: seen.wrong.iter().map(|wrong| printable(wrong)).collect() }),
     }
 }
@@ -90,23 +89,22 @@ fn read(path: &Path) -> Result<History, BenchError> {
 /// Runs the clients against the target.
 fn watch(arguments: &TargetArguments, plan: Plan, stop: Arc<AtomicBool>) -> Result<Observations, BenchError> {
     let TargetArguments { target, access } = arguments;
-    let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;
-    runtime.block_on(LocalSet::new().run_until(async {
+    block_on(async {
         match target.protocol {
             Protocol::Quic => {
-                let way = QuicTransport::connect(&Native::new(target, access, TIMEOUT)?).await;
-                Ok(clients::run(way.map_err(BenchError::of_target(PHASE))?, plan, stop).await)
+                let transport = QuicTransport::connect(&Native::new(target, access, TIMEOUT)?).await;
+                Ok(clients::run(transport.map_err(BenchError::of_target(PHASE))?, plan, stop).await)
             }
             Protocol::Http | Protocol::Https => {
-                let way = HttpTransport::connect(&Http::new(target, access)?, plan.clients).await;
-                Ok(clients::run(way.map_err(BenchError::of_target(PHASE))?, plan, stop).await)
+                let transport = HttpTransport::connect(&Http::new(target, access)?, plan.clients).await;
+                Ok(clients::run(transport.map_err(BenchError::of_target(PHASE))?, plan, stop).await)
             }
             Protocol::Redis | Protocol::Etcd => Err(BenchError::Argument {
                 flag: "--target",
                 reason: format!("{target} does not support conditional writes; use quic:// or http://"),
             }),
         }
-    }))
+    })
 }
 
 fn summary(seen: &Observations) -> String {
@@ -122,7 +120,7 @@ fn summary(seen: &Observations) -> String {
     )
 }
 
-fn judge(history: &History) -> Result<(), BenchError> {
+fn check_history(history: &History) -> Result<(), BenchError> {
     let refuse = |fault: &str| Err(BenchError::Check { faults: vec![fault.to_owned()] });
     let has_succeeded = |outcome| matches!(outcome, Outcome::Ok { .. } | Outcome::ConditionFailed { .. });
     if !history.operations().iter().any(|operation| has_succeeded(operation.outcome())) {
@@ -155,7 +153,8 @@ fn judge(history: &History) -> Result<(), BenchError> {
 mod tests {
     use super::transport::Transport;
     use super::*;
-    use crate::quick::temporary_directory;
+    use crate::harness::temporary_directory;
+    use crate::load;
     use clap::Parser;
     use evenkeel_history::{Image, Request};
     use evenkeel_local::{LocalCluster, LocalConfig};
@@ -209,21 +208,21 @@ mod tests {
     /// Writes of a test without a cluster.
     const WRITES: u32 = 300;
 
-    fn judge_store(forgets_every: Option<u32>) -> Result<(), BenchError> {
+    fn check_store(forgets_every: Option<u32>) -> Result<(), BenchError> {
         let stop: Arc<AtomicBool> = Arc::default();
         let (images, writes) = Default::default();
         let store = Store { images, forgets_every, writes, stop: Arc::clone(&stop) };
         let plan = Plan { clients: 4, keys: 2, lasts: Duration::from_secs(3600) };
         let clients = clients::run(store, plan, stop);
-        let seen = load::runtime().unwrap().block_on(LocalSet::new().run_until(clients));
+        let seen = load::runtime().unwrap().block_on(clients);
         assert!(seen.wrong.is_empty(), "{:?}", seen.wrong);
-        judge(&seen.history)
+        check_history(&seen.history)
     }
 
     #[test]
     fn a_store_that_forgets_writes_is_found_out() {
-        judge_store(None).unwrap();
-        let refused = judge_store(Some(5)).unwrap_err();
+        check_store(None).unwrap();
+        let refused = check_store(Some(5)).unwrap_err();
         assert!(matches!(refused, BenchError::Check { .. }), "{refused}");
     }
 
@@ -249,7 +248,7 @@ mod tests {
             assert!(seen.wrong.is_empty(), "{target}: {:?}", seen.wrong);
             let file = directory.path().join("history.jsonl");
             lines::write(&seen.history, create(&file).unwrap()).unwrap();
-            judge(&read(&file).unwrap())
+            check_history(&read(&file).unwrap())
                 .unwrap_or_else(|fault| panic!("{target}: {fault}; {}", summary(&seen)));
         }
         cluster.stop().unwrap();
@@ -260,7 +259,7 @@ mod tests {
         let arguments = arguments(&["--target", "redis://localhost"]);
         let refused = watch(&arguments.target, PLAN, Arc::default()).unwrap_err().to_string();
         assert!(refused.contains("redis://localhost:6379 does not support conditional"), "{refused}");
-        let nothing = judge(&History::new()).unwrap_err().to_string();
+        let nothing = check_history(&History::new()).unwrap_err().to_string();
         assert!(nothing.contains("no operation succeeded"), "{nothing}");
     }
 }

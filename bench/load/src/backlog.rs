@@ -29,20 +29,27 @@ pub struct Backlog {
 }
 
 impl Backlog {
-    /// Starts tracking at `from` with `unended` operations in flight. Short loads get shorter windows, because
+    /// Starts tracking at `from` with `outstanding` operations in flight. Short loads get shorter windows, because
     /// detection needs two.
-    pub fn new(from: Duration, unended: usize, lasts: Duration) -> Backlog {
+    pub fn new(from: Duration, outstanding: usize, lasts: Duration) -> Backlog {
         let window = WINDOW.min(lasts / 2);
-        Backlog { window, from, due: 0, least: unended, least_before: unended, overloaded_since: None }
+        Backlog {
+            window,
+            from,
+            due: 0,
+            least: outstanding,
+            least_before: outstanding,
+            overloaded_since: None,
+        }
     }
 
     /// Records a scheduled operation and the backlog at that time.
-    pub fn note(&mut self, due: Duration, unended: usize) {
+    pub fn note(&mut self, due: Duration, outstanding: usize) {
         if due >= self.from + self.window {
-            self.judge(due);
+            self.end_window(due);
         }
         self.due += 1;
-        self.least = self.least.min(unended);
+        self.least = self.least.min(outstanding);
     }
 
     /// Records an operation dropped at the in-flight limit.
@@ -53,7 +60,7 @@ impl Backlog {
     /// Records the end of the schedule.
     pub fn end(&mut self, at: Duration) {
         if at >= self.from + self.window.mul_f64(LAST_WINDOW_PART) {
-            self.judge(at);
+            self.end_window(at);
         }
     }
 
@@ -63,7 +70,7 @@ impl Backlog {
     }
 
     /// Evaluates the current window and starts the next.
-    fn judge(&mut self, at: Duration) {
+    fn end_window(&mut self, at: Duration) {
         let left_over = self.least.saturating_sub(self.least_before) as f64;
         let per_second = self.due as f64 / (at - self.from).as_secs_f64();
         if left_over > (per_second * LEFT_OVER.as_secs_f64()).ceil() {
@@ -80,10 +87,10 @@ mod tests {
 
     /// Offers 1,000 operations per second to a target that completes `done_per_ms`.
     fn overloaded_since(seconds: u64, done_per_ms: impl Fn(u64) -> f64) -> Option<u64> {
-        let (mut backlog, mut unended) = (Backlog::new(Duration::ZERO, 0, Duration::MAX), 0.0f64);
+        let (mut backlog, mut outstanding) = (Backlog::new(Duration::ZERO, 0, Duration::MAX), 0.0f64);
         for ms in 0..seconds * 1_000 {
-            backlog.note(Duration::from_millis(ms), unended as usize);
-            unended = (unended + 1.0 - done_per_ms(ms)).max(0.0);
+            backlog.note(Duration::from_millis(ms), outstanding as usize);
+            outstanding = (outstanding + 1.0 - done_per_ms(ms)).max(0.0);
         }
         backlog.end(Duration::from_millis(seconds * 1_000 - 1));
         backlog.overloaded_since().map(|since| since.as_secs())
@@ -117,11 +124,11 @@ mod tests {
     fn a_short_load_is_judged_by_its_second_half() {
         // The initial backlog, and completions per millisecond.
         let is_overloaded = |(before, done_per_ms): (usize, f64)| {
-            let (from, mut unended) = (Duration::from_secs(7), before as f64);
+            let (from, mut outstanding) = (Duration::from_secs(7), before as f64);
             let mut backlog = Backlog::new(from, before, Duration::from_secs(1));
             for ms in 0..1_000 {
-                backlog.note(from + Duration::from_millis(ms), unended as usize);
-                unended = (unended + 1.0 - done_per_ms).max(0.0);
+                backlog.note(from + Duration::from_millis(ms), outstanding as usize);
+                outstanding = (outstanding + 1.0 - done_per_ms).max(0.0);
             }
             backlog.end(from + Duration::from_secs(1));
             backlog.overloaded_since().is_some()

@@ -2,7 +2,6 @@
 //!
 //! All run as tasks on the calling thread, with no think time unless the workload adds it.
 
-use crate::generator::Workload;
 use crate::machine;
 use crate::tally::{PhaseResult, Tally};
 use std::cell::RefCell;
@@ -48,12 +47,6 @@ pub struct FromFn<F>(pub F);
 impl<F: AsyncFnMut() -> Outcome> Slot for FromFn<F> {
     async fn operate(&mut self) -> Outcome {
         self.0().await
-    }
-}
-
-impl<W: Workload> Slot for Rc<W> {
-    async fn operate(&mut self) -> Outcome {
-        W::operate(self).await.result.map_or_else(|fault| Outcome::Failed(fault.message), |()| Outcome::Right)
     }
 }
 

@@ -4,6 +4,7 @@
 
 use crate::interval::Interval;
 use crate::operation::{Fault, FaultKind, Kind, Operation, Session};
+use crate::recording::Recording;
 use crate::stall_detector::StallDetector;
 use crate::workload::Operations;
 use std::cell::{Cell, RefCell};
@@ -25,14 +26,15 @@ pub struct InFlightOperations<S> {
     began: Instant,
     operations: RefCell<Operations>,
     /// How long retryable failures are retried.
-    persistence: Duration,
+    retry_for: Duration,
     /// Keyed by sequence number, and so ordered by start time.
     in_flight: RefCell<BTreeMap<u64, InFlightOperation>>,
     /// The number of the next operation.
     next: Cell<u64>,
-    heard: StallDetector,
+    stalls: StallDetector,
     /// Results since the last `take`.
     interval: RefCell<Interval>,
+    recording: Option<Rc<RefCell<Recording>>>,
     /// The number of running closed loops, and whether they should continue.
     loops: Cell<u32>,
     is_closed: Cell<bool>,
@@ -55,17 +57,19 @@ impl<S: Session> InFlightOperations<S> {
         session: S,
         operations: Operations,
         began: Instant,
-        persistence: Duration,
+        retry_for: Duration,
+        recording: Option<Rc<RefCell<Recording>>>,
     ) -> Rc<InFlightOperations<S>> {
         Rc::new(InFlightOperations {
             session,
             began,
             operations: RefCell::new(operations),
-            persistence,
+            retry_for,
             in_flight: RefCell::default(),
             next: Cell::new(0),
-            heard: StallDetector::default(),
+            stalls: StallDetector::default(),
             interval: RefCell::new(Interval::new(0, Duration::ZERO)),
+            recording,
             loops: Cell::new(0),
             is_closed: Cell::new(false),
         })
@@ -85,7 +89,7 @@ impl<S: Session> InFlightOperations<S> {
     pub fn was_gone(&self, at: Duration) -> Option<bool> {
         // With nothing in flight, no further response can arrive.
         let now = if self.count() == 0 { Duration::MAX } else { self.began.elapsed() };
-        self.heard.was_gone(at, now)
+        self.stalls.was_gone(at, now)
     }
 
     /// Starts the next operation, if any. `due` is its scheduled time in an open loop.
@@ -93,8 +97,8 @@ impl<S: Session> InFlightOperations<S> {
         let Some(operation) = self.operations.borrow_mut().next() else { return false };
         let (number, kind, began) = (self.next.get(), operation.kind(), self.began.elapsed());
         self.next.set(number + 1);
-        self.heard.ask(began);
-        let task = spawn_local(Rc::clone(self).carry_out(number, operation, due)).abort_handle();
+        self.stalls.on_request(began);
+        let task = spawn_local(Rc::clone(self).execute(number, operation, due)).abort_handle();
         let flight =
             InFlightOperation { kind, due: due.unwrap_or(began), began, is_in_loop: due.is_none(), task };
         self.in_flight.borrow_mut().insert(number, flight);
@@ -122,6 +126,14 @@ impl<S: Session> InFlightOperations<S> {
     /// Records a scheduled operation as dropped.
     pub fn leave_out(&self) {
         self.interval.borrow_mut().left_out += 1;
+        self.record(Recording::leave_out);
+    }
+
+    /// Updates the recording, if this load is an experiment's.
+    pub fn record(&self, update: impl FnOnce(&mut Recording)) {
+        if let Some(recording) = &self.recording {
+            update(&mut recording.borrow_mut());
+        }
     }
 
     /// Returns the current interval and replaces it with `next`.
@@ -149,19 +161,21 @@ impl<S: Session> InFlightOperations<S> {
         Some(first.remove())
     }
 
-    async fn carry_out(self: Rc<Self>, number: u64, operation: Operation, due: Option<Duration>) {
+    async fn execute(self: Rc<Self>, number: u64, operation: Operation, due: Option<Duration>) {
         let began = self.began.elapsed();
         let due_at = due.unwrap_or(began);
+        self.record(|recording| recording.begin(began.saturating_sub(due_at)));
         self.interval.borrow_mut().begin(began.saturating_sub(due_at));
         // Boxed: spawning copies the task several times, and a session's futures can be kilobytes large.
-        let result = Box::pin(self.persist(&operation, began)).await;
+        let result = Box::pin(self.execute_with_retries(&operation, began)).await;
         let ended = self.began.elapsed();
         let has_failed = result.is_err();
         self.in_flight.borrow_mut().remove(&number);
         if result.as_ref().err().is_none_or(|fault| fault.kind != FaultKind::Unanswered) {
-            self.heard.answer(ended, self.count() > 0);
+            self.stalls.on_response(ended, self.count() > 0);
         }
         let (intended, service) = (ended.saturating_sub(due_at), ended.saturating_sub(began));
+        self.record(|recording| recording.end(operation.kind(), due_at, intended, &result));
         self.interval.borrow_mut().end(operation.kind(), intended, service, result);
         if due.is_none() {
             if has_failed {
@@ -172,11 +186,11 @@ impl<S: Session> InFlightOperations<S> {
     }
 
     /// Executes an operation, retrying retryable failures if retries are enabled.
-    async fn persist(&self, operation: &Operation, began: Duration) -> Result<(), Fault> {
-        let has_time = || self.began.elapsed().saturating_sub(began) < self.persistence;
+    async fn execute_with_retries(&self, operation: &Operation, began: Duration) -> Result<(), Fault> {
+        let has_time = || self.began.elapsed().saturating_sub(began) < self.retry_for;
         let mut pause = PAUSE;
         loop {
-            match self.session.carry_out(operation).await {
+            match self.session.execute(operation).await {
                 Err(fault) if fault.kind != FaultKind::Final && has_time() => sleep(pause).await,
                 settled => return settled,
             }

@@ -20,7 +20,8 @@ const OTHER_CODES: &str = "others";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Interval {
     /// Index of the plan's stage.
-    pub stretch: usize,
+    #[serde(rename = "stretch")]
+    pub stage: usize,
     /// Start time, relative to the start of the load.
     pub from: Duration,
     /// End time.
@@ -73,9 +74,9 @@ pub struct Faults {
 
 impl Interval {
     /// Creates an empty interval.
-    pub fn new(stretch: usize, from: Duration) -> Interval {
+    pub fn new(stage: usize, from: Duration) -> Interval {
         Interval {
-            stretch,
+            stage,
             from,
             until: from,
             begun: 0,
@@ -137,8 +138,8 @@ impl Interval {
     }
 
     fn fault(&mut self, code: String, faults: Faults) {
-        let has_room = self.faults.len() < CODES_MAX || self.faults.contains_key(&code);
-        let code = if has_room { code } else { OTHER_CODES.to_owned() };
+        let has_capacity = self.faults.len() < CODES_MAX || self.faults.contains_key(&code);
+        let code = if has_capacity { code } else { OTHER_CODES.to_owned() };
         match self.faults.get_mut(&code) {
             Some(known) => known.count += faults.count,
             None => drop(self.faults.insert(code, faults)),
@@ -234,17 +235,17 @@ mod tests {
 
     #[test]
     fn intervals_add_up_also_after_a_way_through_json() {
-        let mut whole = Interval::new(0, ms(1_000));
-        whole.end(Kind::Get, ms(1), ms(1), Ok(()));
+        let mut total = Interval::new(0, ms(1_000));
+        total.end(Kind::Get, ms(1), ms(1), Ok(()));
         let mut other = Interval::new(0, ms(0));
         other.until = ms(2_000);
         other.end(Kind::Get, ms(70_000), ms(3), Ok(()));
         other.end(Kind::Scan, ms(1), ms(1), fault("no", FaultKind::Refused));
-        let sent = serde_json::to_string(&whole).unwrap();
-        let mut whole: Interval = serde_json::from_str(&sent).unwrap();
-        whole.add(&other);
-        assert_eq!((whole.from, whole.until, whole.ended()), (ms(0), ms(2_000), 3));
-        let longest = whole.latencies[&Kind::Get].intended_ns.max();
+        let sent = serde_json::to_string(&total).unwrap();
+        let mut total: Interval = serde_json::from_str(&sent).unwrap();
+        total.add(&other);
+        assert_eq!((total.from, total.until, total.ended()), (ms(0), ms(2_000), 3));
+        let longest = total.latencies[&Kind::Get].intended_ns.max();
         assert!((70_000_000_000..70_100_000_000).contains(&longest), "{longest}");
     }
 

@@ -31,7 +31,7 @@ pub const SORT_MARK: &str = "######sort";
 /// See [`PARTITION_MARK`].
 pub const VERSION_MARK: &str = "###version";
 
-const DIGITS: usize = 10;
+pub(crate) const DIGITS: usize = 10;
 const _: () =
     assert!(PARTITION_MARK.len() == DIGITS && SORT_MARK.len() == DIGITS && VERSION_MARK.len() == DIGITS);
 /// Size of an item without padding, by DynamoDB's rules.
@@ -88,12 +88,22 @@ impl Template {
     /// Returns a copy with the partition key, sort key and version filled in.
     pub fn filled(&self, (partition, place): (u64, u64), version: u32) -> Vec<u8> {
         let mut bytes = self.bytes.clone();
-        for (at, number) in self.places.into_iter().zip([partition, place, u64::from(version)]) {
-            if let Some(at) = at {
-                write_digits(&mut bytes[at..at + DIGITS], number);
-            }
-        }
+        patch(&mut bytes, self.places, [partition, place, version.into()]);
         bytes
+    }
+
+    /// Fills in the partition key and the version in place.
+    pub fn fill(&mut self, number: u32, version: u32) -> &[u8] {
+        patch(&mut self.bytes, self.places, [number.into(), 0, version.into()]);
+        &self.bytes
+    }
+}
+
+fn patch(bytes: &mut [u8], places: [Option<usize>; 3], numbers: [u64; 3]) {
+    for (at, number) in places.into_iter().zip(numbers) {
+        if let Some(at) = at {
+            write_digits(&mut bytes[at..at + DIGITS], number);
+        }
     }
 }
 
@@ -109,13 +119,13 @@ pub struct Templates {
     make: Box<dyn Fn(u32) -> Vec<u8>>,
     made: RefCell<BTreeMap<u32, Rc<Template>>>,
     /// Remaining cache capacity in bytes.
-    room: Cell<usize>,
+    capacity: Cell<usize>,
 }
 
 impl Templates {
     /// `make` builds the template for an item size.
     pub fn new(make: impl Fn(u32) -> Vec<u8> + 'static) -> Templates {
-        Templates { make: Box::new(make), made: RefCell::default(), room: Cell::new(KEPT_BYTES_MAX) }
+        Templates { make: Box::new(make), made: RefCell::default(), capacity: Cell::new(KEPT_BYTES_MAX) }
     }
 
     /// The template for items of this size.
@@ -125,8 +135,8 @@ impl Templates {
             return Rc::clone(known);
         }
         let template = Rc::new(Template::new((self.make)(item_bytes)));
-        if let Some(left) = self.room.get().checked_sub(template.bytes.len()) {
-            self.room.set(left);
+        if let Some(left) = self.capacity.get().checked_sub(template.bytes.len()) {
+            self.capacity.set(left);
             made.insert(item_bytes, Rc::clone(&template));
         }
         template

@@ -6,7 +6,9 @@
 //! - [`ArrivalTimes`], [`Pacer`], [`Backlog`]: scheduling and overload detection.
 //! - [`run()`]: executes a plan. [`serve()`] does so for another process.
 //! - [`interval`]: the results of a time interval.
-//! - [`closed_loop`], [`generator`]: drive the custom operations of experiments, which have no plan.
+//! - [`experiment`], [`recording`]: the same generator on the calling thread, beside a scenario.
+//! - [`closed_loop`]: workers that own a connection or a share of the keys, and verify their responses.
+//! - [`history`]: the workload of linearizability checks.
 //! - [`items`], [`templates`], [`steps`], [`exchange`]: the data and requests that all compared systems share.
 //!
 //! It depends on no system under test: `bench/peers` and `bench/replicated-peers` use it too.
@@ -16,7 +18,8 @@ mod backlog;
 pub mod closed_loop;
 mod distributions;
 pub mod exchange;
-pub mod generator;
+pub mod experiment;
+pub mod history;
 mod in_flight;
 pub mod interval;
 pub mod items;
@@ -28,6 +31,7 @@ pub mod operation;
 mod pacer;
 pub mod plan;
 pub mod random;
+pub mod recording;
 pub mod run;
 mod serve;
 mod stall_detector;

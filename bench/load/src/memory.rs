@@ -13,7 +13,7 @@ pub fn plan(pace: Pace, lasts: Duration) -> Plan {
     Plan {
         dataset: Dataset { table: "t".to_owned(), items: 1_000, group: 1, bytes: Sizes::Fixed(100) },
         workload: "get=1".parse().expect("a workload"),
-        stretches: vec![Stage { lasts, pace, is_measured: true }],
+        stages: vec![Stage { lasts, pace, is_measured: true }],
         arrivals: Arrivals::Even,
         in_flight_max: 2_000,
         threads: 1,
@@ -49,18 +49,18 @@ pub struct Memory {
     /// Chooses the response to the n-th operation.
     answer: Arc<Responder>,
     /// Maximum number of connected threads.
-    room: usize,
+    capacity: usize,
     seen: Arc<Mutex<Observed>>,
 }
 
 impl Memory {
     pub fn new(answer: impl Fn(usize) -> Answer + Send + Sync + 'static) -> Memory {
-        Memory { answer: Arc::new(answer), room: usize::MAX, seen: Arc::default() }
+        Memory { answer: Arc::new(answer), capacity: usize::MAX, seen: Arc::default() }
     }
 
-    /// A target that accepts at most `room` threads.
-    pub fn with_room_for(room: usize) -> Memory {
-        Memory { room, ..Memory::new(|_| Answer::Soon) }
+    /// A target that accepts at most `capacity` threads.
+    pub fn with_thread_limit(capacity: usize) -> Memory {
+        Memory { capacity, ..Memory::new(|_| Answer::Soon) }
     }
 
     pub fn seen(&self) -> MutexGuard<'_, Observed> {
@@ -82,7 +82,7 @@ impl Target for Memory {
 
     async fn connect(&self, _: &Dataset, share: ThreadIndex) -> Result<Memory, Fault> {
         let mut seen = self.seen();
-        if seen.connected.len() >= self.room {
+        if seen.connected.len() >= self.capacity {
             return Err(refusal(FaultKind::Refused, "full"));
         }
         seen.connected.push(share);
@@ -91,7 +91,7 @@ impl Target for Memory {
 }
 
 impl Session for Memory {
-    async fn carry_out(&self, operation: &Operation) -> Result<(), Fault> {
+    async fn execute(&self, operation: &Operation) -> Result<(), Fault> {
         let number = {
             let mut seen = self.seen();
             seen.operations.push(operation.clone());

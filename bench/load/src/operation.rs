@@ -228,7 +228,9 @@ pub trait Target: Clone + Send + 'static {
     type Session: Session;
 
     /// Creates the table, if the target has tables and it does not exist.
-    fn prepare(&self, dataset: &Dataset) -> impl Future<Output = Result<(), Fault>>;
+    fn prepare(&self, _dataset: &Dataset) -> impl Future<Output = Result<(), Fault>> {
+        async { Ok(()) }
+    }
 
     /// Connects. Each thread of a load does so on its own runtime.
     fn connect(
@@ -241,10 +243,12 @@ pub trait Target: Clone + Send + 'static {
 /// One thread's connections. Operations run concurrently as tasks of that thread.
 pub trait Session: 'static {
     /// Executes an operation. Dropping the future discards the response.
-    fn carry_out(&self, operation: &Operation) -> impl Future<Output = Result<(), Fault>>;
+    fn execute(&self, operation: &Operation) -> impl Future<Output = Result<(), Fault>>;
 
     /// Closes the connections gracefully.
-    fn close(&self) -> impl Future<Output = ()>;
+    fn close(&self) -> impl Future<Output = ()> {
+        async {}
+    }
 }
 
 #[cfg(test)]

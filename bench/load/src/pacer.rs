@@ -101,85 +101,64 @@ impl Timer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::cell::Cell;
     use std::os::fd::AsRawFd;
     use std::pin::pin;
-    use std::rc::Rc;
     use std::task::{Context, Waker};
-    use tokio::runtime::Builder;
-    use tokio::task::{LocalSet, spawn_local};
 
-    fn wait(test: impl Future<Output = ()>) {
-        let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(LocalSet::new().run_until(test));
+    #[tokio::test]
+    async fn no_wait_ends_before_its_moment() {
+        let (began, mut pacer) = (Instant::now(), Pacer::new().unwrap());
+        let at = |us| began + Duration::from_micros(us);
+        // The next deadline is at, before or after the hinted one.
+        let waits =
+            [(0, 0), (0, 300), (300, 2_000), (2_000, 9_000), (2_001, 3_000), (9_000, 9_500), (9_500, 0)];
+        for (due, next) in waits {
+            pacer.until(at(due), Some(at(next))).await.unwrap();
+            assert!(Instant::now() >= at(due), "{due} us came after {:?}", began.elapsed());
+        }
     }
 
-    #[test]
-    fn no_wait_ends_before_its_moment() {
-        wait(async {
-            let (began, mut pacer) = (Instant::now(), Pacer::new().unwrap());
-            let at = |us| began + Duration::from_micros(us);
-            // The next deadline is at, before or after the hinted one.
-            let waits =
-                [(0, 0), (0, 300), (300, 2_000), (2_000, 9_000), (2_001, 3_000), (9_000, 9_500), (9_500, 0)];
-            for (due, next) in waits {
-                pacer.until(at(due), Some(at(next))).await.unwrap();
-                assert!(Instant::now() >= at(due), "{due} us came after {:?}", began.elapsed());
-            }
-        });
+    #[tokio::test]
+    async fn the_timer_of_the_next_moment_is_set_beforehand_and_then_waited_for() {
+        let (began, mut pacer) = (Instant::now(), Pacer::new().unwrap());
+        let at = |hours: u64| Some(began + Duration::from_secs(3_600 * hours));
+        let mut begin = |due, next| {
+            let context = &mut Context::from_waker(Waker::noop());
+            assert!(pin!(pacer.until(at(due).unwrap(), at(next))).poll(context).is_pending());
+            (pacer.ahead.watched.as_raw_fd(), [pacer.present.set_for, pacer.ahead.set_for])
+        };
+        let (first, second) = (begin(1, 2), begin(2, 3));
+        assert_eq!([first.1, second.1], [[at(1), at(2)], [at(2), at(3)]]);
+        assert_ne!(first.0, second.0, "the timers take turns");
     }
 
-    #[test]
-    fn the_timer_of_the_next_moment_is_set_beforehand_and_then_waited_for() {
-        wait(async {
-            let (began, mut pacer) = (Instant::now(), Pacer::new().unwrap());
-            let at = |hours: u64| Some(began + Duration::from_secs(3_600 * hours));
-            let mut begin = |due, next| {
-                let context = &mut Context::from_waker(Waker::noop());
-                assert!(pin!(pacer.until(at(due).unwrap(), at(next))).poll(context).is_pending());
-                (pacer.ahead.watched.as_raw_fd(), [pacer.present.set_for, pacer.ahead.set_for])
-            };
-            let (first, second) = (begin(1, 2), begin(2, 3));
-            assert_eq!([first.1, second.1], [[at(1), at(2)], [at(2), at(3)]]);
-            assert_ne!(first.0, second.0, "the timers take turns");
-        });
+    #[tokio::test]
+    async fn a_timer_that_is_set_for_a_past_moment_runs_out() {
+        let mut timer = Timer::new().unwrap();
+        timer.set(Instant::now()).unwrap();
+        tokio::time::timeout(Duration::from_secs(60), timer.run_out()).await.unwrap().unwrap();
     }
 
-    #[test]
-    fn a_timer_that_is_set_for_a_past_moment_runs_out() {
-        wait(async {
-            let mut timer = Timer::new().unwrap();
-            timer.set(Instant::now()).unwrap();
-            tokio::time::timeout(Duration::from_secs(60), timer.run_out()).await.unwrap().unwrap();
-        });
+    #[tokio::test]
+    async fn a_wait_that_was_given_up_does_not_end_the_next_one() {
+        let began = Instant::now();
+        let (mut pacer, mut other) = (Pacer::new().unwrap(), Pacer::new().unwrap());
+        let at = |ms| began + Duration::from_millis(ms);
+        drop(tokio::time::timeout(Duration::ZERO, pacer.until(at(1), None)).await);
+        // The first timer has expired by now.
+        other.until(at(5), None).await.unwrap();
+        pacer.until(at(20), None).await.unwrap();
+        assert!(Instant::now() >= at(20));
     }
 
-    #[test]
-    fn a_wait_that_was_given_up_does_not_end_the_next_one() {
-        wait(async {
-            let began = Instant::now();
-            let (mut pacer, mut other) = (Pacer::new().unwrap(), Pacer::new().unwrap());
-            let at = |ms| began + Duration::from_millis(ms);
-            drop(tokio::time::timeout(Duration::ZERO, pacer.until(at(1), None)).await);
-            // The first timer has expired by now.
-            other.until(at(5), None).await.unwrap();
-            pacer.until(at(20), None).await.unwrap();
-            assert!(Instant::now() >= at(20));
-        });
-    }
-
-    #[test]
-    fn others_get_their_turn_although_each_moment_has_come_already() {
-        wait(async {
-            let (began, mut pacer) = (Instant::now(), Pacer::new().unwrap());
-            let has_run = Rc::new(Cell::new(false));
-            let told = Rc::clone(&has_run);
-            spawn_local(async move { told.set(true) });
-            for _ in 0..IN_A_ROW_MAX {
-                assert!(!has_run.get());
-                pacer.until(began, None).await.unwrap();
-            }
-            assert!(has_run.get());
-        });
+    #[tokio::test]
+    async fn others_get_their_turn_although_each_moment_has_come_already() {
+        let (began, mut pacer) = (Instant::now(), Pacer::new().unwrap());
+        let other = tokio::spawn(async {});
+        for _ in 0..IN_A_ROW_MAX {
+            assert!(!other.is_finished());
+            pacer.until(began, None).await.unwrap();
+        }
+        assert!(other.is_finished());
     }
 }

@@ -30,7 +30,8 @@ pub struct Plan {
     /// The operations.
     pub workload: Workload,
     /// Stages, run in order on the same connections.
-    pub stretches: Vec<Stage>,
+    #[serde(rename = "stretches")]
+    pub stages: Vec<Stage>,
     /// The arrival process of open-loop stages.
     pub arrivals: Arrivals,
     /// In-flight limit across all threads.
@@ -49,7 +50,7 @@ impl Plan {
         let once = Stage { lasts: FILLED_WITHIN, pace: Pace::Closed, is_measured: false };
         Plan {
             workload: Workload::Fill,
-            stretches: vec![once],
+            stages: vec![once],
             in_flight_max: self.threads.max(FILLERS),
             timeout: self.timeout.max(FILL_TIMEOUT_MIN),
             ..self.clone()
@@ -61,7 +62,7 @@ impl Plan {
     /// # Errors
     /// A description of the invalid setting.
     pub fn check(&self) -> Result<(), String> {
-        let Plan { dataset, stretches, in_flight_max, threads, timeout, .. } = self;
+        let Plan { dataset, stages, in_flight_max, threads, timeout, .. } = self;
         if !(1..=THREADS_MAX).contains(threads) {
             return Err(format!("{threads} threads; expected 1 to {THREADS_MAX}"));
         }
@@ -82,10 +83,10 @@ impl Plan {
         if !(Duration::from_nanos(1)..=TIME_MAX).contains(timeout) {
             return Err(format!("invalid timeout {timeout:?}"));
         }
-        if stretches.is_empty() {
+        if stages.is_empty() {
             return Err("the plan has no steps".to_owned());
         }
-        stretches.iter().try_for_each(Stage::check)?;
+        stages.iter().try_for_each(Stage::check)?;
         self.workload.check()
     }
 }
@@ -137,6 +138,13 @@ pub enum Pace {
     },
 }
 
+impl Pace {
+    /// An open loop at a constant rate.
+    pub fn fixed(per_second: f64) -> Pace {
+        Pace::Open { from_per_second: per_second, to_per_second: per_second }
+    }
+}
+
 /// The arrival process of an open loop.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -169,6 +177,12 @@ pub enum Workload {
 }
 
 impl Workload {
+    /// Equally frequent single-item operations on uniformly chosen items.
+    pub fn uniform(kinds: &[Kind]) -> Workload {
+        let kinds = kinds.iter().map(|kind| (*kind, 1)).collect();
+        Workload::Mix { kinds, keys: Keys::Uniform, inserts_percent: 0, range_items_max: 1, batch_items: 1 }
+    }
+
     fn check(&self) -> Result<(), String> {
         let Workload::Mix { kinds, keys, range_items_max, batch_items, .. } = self else { return Ok(()) };
         if kinds.iter().all(|(_, weight)| *weight == 0) {
@@ -242,9 +256,9 @@ mod tests {
             (|plan| plan.dataset.items = 0, "0 items"),
             (|plan| plan.dataset.bytes = Sizes::Between(2, 1), "invalid item size"),
             (|plan| plan.timeout = Duration::ZERO, "invalid timeout"),
-            (|plan| plan.stretches.clear(), "no steps"),
-            (|plan| plan.stretches[0].lasts = Duration::MAX, "invalid step duration"),
-            (|plan| plan.workload = "get=1".parse().map(without_weights).unwrap(), "has a weight"),
+            (|plan| plan.stages.clear(), "no steps"),
+            (|plan| plan.stages[0].lasts = Duration::MAX, "invalid step duration"),
+            (|plan| plan.workload = Workload::uniform(&[]), "has a weight"),
             (|plan| plan.workload = "get=1".parse().map(without_keys).unwrap(), "invalid key distribution"),
         ];
         for (corrupt, reason) in cases {
@@ -255,16 +269,9 @@ mod tests {
         }
         for wrong in [0.0, -1.0, f64::NAN, f64::INFINITY] {
             let mut plan = plan();
-            plan.stretches[0].pace = rate(wrong);
+            plan.stages[0].pace = rate(wrong);
             assert!(plan.check().unwrap_err().contains("operations per second"));
         }
-    }
-
-    fn without_weights(mut workload: Workload) -> Workload {
-        if let Workload::Mix { kinds, .. } = &mut workload {
-            kinds.clear();
-        }
-        workload
     }
 
     fn without_keys(mut workload: Workload) -> Workload {

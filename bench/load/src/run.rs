@@ -56,22 +56,22 @@ pub fn run<T: Target>(
     }
     scope(|scope| {
         let (connected, are_connected) = mpsc::channel();
-        let (mut asking, mut starts, mut told) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut handles, mut starts, mut receivers) = (Vec::new(), Vec::new(), Vec::new());
         for (thread, operations) in (0..).zip(Operations::of_threads(plan)) {
             let share = ThreadIndex {
                 thread,
                 threads: plan.threads,
                 in_flight_max: plan.in_flight_max / plan.threads,
             };
-            let (tell, hear) = mpsc::channel();
+            let (intervals, receiver) = mpsc::channel();
             let (start, started) = oneshot::channel();
-            let part = ThreadContext { plan, share, operations, stop, tell };
+            let part = ThreadContext { plan, share, operations, stop, intervals };
             let (target, connected) = (target.clone(), connected.clone());
-            let body = move || ask(&target, part, connected, started);
+            let body = move || run_thread(&target, part, connected, started);
             let spawned = Builder::new().name(format!("load-{thread}")).spawn_scoped(scope, body);
-            asking.push(spawned.map_err(LoadError::Thread)?);
+            handles.push(spawned.map_err(LoadError::Thread)?);
             starts.push(start);
-            told.push(hear);
+            receivers.push(receiver);
         }
         drop(connected);
         // All threads start together or not at all: a thread that gets no start time exits.
@@ -83,8 +83,8 @@ pub fn run<T: Target>(
         } else {
             drop(starts);
         }
-        gather(&told, watch);
-        asking.into_iter().try_for_each(|thread| match thread.join() {
+        gather(&receivers, watch);
+        handles.into_iter().try_for_each(|thread| match thread.join() {
             Ok(ended) => ended,
             Err(panic) => resume_unwind(panic),
         })
@@ -92,17 +92,17 @@ pub fn run<T: Target>(
 }
 
 /// Merges the threads' intervals until all threads have exited.
-fn gather(told: &[Receiver<Interval>], mut watch: impl FnMut(Interval)) {
+fn gather(receivers: &[Receiver<Interval>], mut watch: impl FnMut(Interval)) {
     loop {
-        let mut parts = told.iter().filter_map(|told| told.recv().ok());
-        let Some(mut whole) = parts.next() else { return };
-        parts.for_each(|part| whole.add(&part));
-        watch(whole);
+        let mut parts = receivers.iter().filter_map(|receivers| receivers.recv().ok());
+        let Some(mut total) = parts.next() else { return };
+        parts.for_each(|part| total.add(&part));
+        watch(total);
     }
 }
 
 /// The body of a load thread. Reports when it is connected, then waits for the start time.
-fn ask<T: Target>(
+fn run_thread<T: Target>(
     target: &T,
     part: ThreadContext<'_>,
     connected: Sender<()>,
@@ -115,7 +115,7 @@ fn ask<T: Target>(
         let _ = connected.send(());
         drop(connected);
         match started.await {
-            Ok(began) => thread::carry_out(part, session, began).await.map_err(LoadError::Thread),
+            Ok(began) => thread::execute(part, session, began, None).await.map_err(LoadError::Thread),
             Err(_) => {
                 let _ = timeout(CONNECTED_WITHIN, Session::close(&session)).await;
                 Ok(())

@@ -23,23 +23,23 @@ fn serve_on<T: Target>(
     let plan =
         read(&mut input).map_err(|error| LoadError::Protocol(format!("no plan was given: {error}")))?;
     let stop = Arc::new(AtomicBool::new(false));
-    let told = Arc::clone(&stop);
+    let stop_flag = Arc::clone(&stop);
     // If the load ends first, this thread ends with the process.
-    let hear_the_end = move || {
+    let wait_for_eof = move || {
         let _ = io::copy(&mut input, &mut io::sink());
-        told.store(true, Ordering::Relaxed);
+        stop_flag.store(true, Ordering::Relaxed);
     };
-    Builder::new().name("load-input".to_owned()).spawn(hear_the_end).map_err(LoadError::Thread)?;
-    let mut heard = Ok(());
+    Builder::new().name("load-input".to_owned()).spawn(wait_for_eof).map_err(LoadError::Thread)?;
+    let mut written = Ok(());
     run(target, &plan, &stop, |interval| {
-        if heard.is_ok() {
-            heard = write(&mut output, &interval);
+        if written.is_ok() {
+            written = write(&mut output, &interval);
         }
-        if heard.is_err() {
+        if written.is_err() {
             stop.store(true, Ordering::Relaxed);
         }
     })?;
-    heard.map_err(|error| LoadError::Protocol(format!("cannot report results: {error}")))
+    written.map_err(|error| LoadError::Protocol(format!("cannot report results: {error}")))
 }
 
 fn read(input: &mut impl BufRead) -> io::Result<Plan> {
@@ -86,8 +86,8 @@ mod tests {
 
         let (input, mut stays_open) = pipe().unwrap();
         stays_open.write_all(hour.as_bytes()).unwrap();
-        let (nobody, output) = pipe().unwrap();
-        drop(nobody);
+        let (reader, output) = pipe().unwrap();
+        drop(reader);
         let refused = serve_on(&target, BufReader::new(input), output).unwrap_err();
         assert!(refused.to_string().contains("cannot report results"), "{refused}");
     }

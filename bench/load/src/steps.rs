@@ -13,6 +13,8 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// Bytes of a key.
@@ -143,7 +145,7 @@ pub struct Outcome {
 }
 
 /// Latencies of one kind of operation.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Latencies {
     /// Operations.
     pub count: u64,
@@ -193,7 +195,7 @@ fn field(text: &str, name: &str) -> u64 {
 
 impl Outcome {
     /// Records memory and disk usage at the end of a step.
-    pub fn take_stock(&mut self, directory: &Path) {
+    pub fn record_usage(&mut self, directory: &Path) {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         self.memory_max_bytes = field(&status, "VmHWM:") * 1024;
         self.memory_anonymous_bytes = field(&status, "RssAnon:") * 1024;
@@ -211,22 +213,21 @@ impl Outcome {
         self.scanned += 1;
         let number = read_u64_be(key, 8);
         if !number.is_some_and(|number| is_value_of(value, number)) {
-            self.fault(format!("key {key:02x?}: found {}", told(Some(value))));
+            self.fault(format!("key {key:02x?}: found {}", describe(Some(value))));
         }
     }
 
     /// Compares a value with the expected version.
     pub fn found(&mut self, number: u64, version: u64, value: Option<&[u8]>, value_bytes: usize) {
         if value.is_none_or(|value| value != self::value(number, version, value_bytes)) {
-            self.fault(format!("item {number}, version {version}: found {}", told(value)));
+            self.fault(format!("item {number}, version {version}: found {}", describe(value)));
         }
     }
 
     /// Adds the counts of several writers or readers.
     pub fn take(&mut self, tallies: Vec<Tally>, took: Duration) {
         self.seconds = took.as_secs_f64();
-        let mut all = Tally::new();
-        tallies.into_iter().for_each(|tally| all.add(tally));
+        let all = Tally::sum(tallies);
         self.puts = all.puts.summary(took);
         self.gets = all.gets.summary(took);
         self.refused += all.refused;
@@ -255,12 +256,14 @@ pub fn bytes_on_disk(directory: &Path) -> io::Result<u64> {
 /// The latency histogram of one operation kind.
 struct LatencyRecorder(Histogram<u64>);
 
-impl LatencyRecorder {
-    fn new() -> LatencyRecorder {
+impl Default for LatencyRecorder {
+    fn default() -> LatencyRecorder {
         let made = Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3);
         LatencyRecorder(made.expect("the bounds are in order and three digits are supported"))
     }
+}
 
+impl LatencyRecorder {
     fn record(&mut self, began: Instant) {
         self.0.saturating_record(u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX));
     }
@@ -279,34 +282,23 @@ impl LatencyRecorder {
 }
 
 /// Statistics of one writer or reader.
+#[derive(Default)]
 pub struct Tally {
     puts: LatencyRecorder,
     gets: LatencyRecorder,
     timeline: Vec<u64>,
     witnesses: Vec<(u64, u64)>,
-    refused: u64,
+    /// Writes rejected and retried.
+    pub refused: u64,
     wrong: u64,
     first_fault: Option<String>,
 }
 
-impl Default for Tally {
-    fn default() -> Self {
-        Tally::new()
-    }
-}
-
 impl Tally {
-    /// Creates empty statistics.
-    pub fn new() -> Tally {
-        Tally {
-            puts: LatencyRecorder::new(),
-            gets: LatencyRecorder::new(),
-            timeline: Vec::new(),
-            witnesses: Vec::new(),
-            refused: 0,
-            wrong: 0,
-            first_fault: None,
-        }
+    fn sum(tallies: Vec<Tally>) -> Tally {
+        let mut all = Tally::default();
+        tallies.into_iter().for_each(|tally| all.add(tally));
+        all
     }
 
     /// Records a durable put. `start` is the step's start time and `began` the put's.
@@ -318,7 +310,7 @@ impl Tally {
         }
         self.timeline[second] += 1;
         if self.witnesses.len() >= 2 * WITNESSES_MAX {
-            self.forget_old();
+            self.witnesses.drain(..WITNESSES_MAX);
         }
         self.witnesses.push((pick.number, pick.version));
     }
@@ -327,7 +319,7 @@ impl Tally {
     pub fn get(&mut self, began: Instant, number: u64, value: Option<&[u8]>) {
         self.gets.record(began);
         if !value.is_some_and(|value| is_value_of(value, number)) {
-            self.fault(format!("item {number}: found {}", told(value)));
+            self.fault(format!("item {number}: found {}", describe(value)));
         }
     }
 
@@ -336,21 +328,10 @@ impl Tally {
         self.gets.record(began);
     }
 
-    /// Records a rejected write that will be retried.
-    pub fn refuse(&mut self) {
-        self.refused += 1;
-    }
-
     /// Records a failure.
     pub fn fault(&mut self, reason: String) {
         self.wrong += 1;
         self.first_fault.get_or_insert(reason);
-    }
-
-    /// Keeps only the newest writes, and of each item only the last one.
-    fn forget_old(&mut self) {
-        let newest = self.witnesses.split_off(self.witnesses.len().saturating_sub(WITNESSES_MAX));
-        self.witnesses = newest;
     }
 
     fn add(&mut self, other: Tally) {
@@ -378,8 +359,7 @@ impl Tally {
 
     /// The summary of all gets of a period.
     pub fn summary_of_gets(tallies: Vec<Tally>, took: Duration) -> Result<Latencies, String> {
-        let mut all = Tally::new();
-        tallies.into_iter().for_each(|tally| all.add(tally));
+        let all = Tally::sum(tallies);
         match all.first_fault {
             Some(fault) => Err(fault),
             None => all.gets.summary(took).ok_or_else(|| "no get completed".to_owned()),
@@ -388,8 +368,7 @@ impl Tally {
 
     /// The summaries of all puts and all gets of a period.
     pub fn summaries(tallies: Vec<Tally>, took: Duration) -> Result<(Latencies, Latencies), String> {
-        let mut all = Tally::new();
-        tallies.into_iter().for_each(|tally| all.add(tally));
+        let all = Tally::sum(tallies);
         if let Some(fault) = all.first_fault {
             return Err(fault);
         }
@@ -401,12 +380,43 @@ impl Tally {
 }
 
 /// Describes an unexpected value.
-pub fn told(value: Option<&[u8]>) -> String {
+pub fn describe(value: Option<&[u8]>) -> String {
     match value.map(|value| (value.len(), read_u64(value, 16), read_u64(value, 8))) {
         None => "nothing".to_owned(),
         Some((bytes, number, version)) => {
             format!("{bytes} bytes of item {number:?}, version {version:?}")
         }
+    }
+}
+
+/// A measurement period. Its clones stop together.
+#[derive(Clone)]
+pub struct Span {
+    /// When it began.
+    pub start: Instant,
+    lasts: Duration,
+    is_stopped: Arc<AtomicBool>,
+}
+
+impl Span {
+    /// A period that starts now.
+    pub fn of(seconds: f64) -> Span {
+        Span { start: Instant::now(), lasts: Duration::from_secs_f64(seconds), is_stopped: Arc::default() }
+    }
+
+    /// A period that lasts until it is stopped.
+    pub fn endless() -> Span {
+        Span::of(f64::from(u32::MAX))
+    }
+
+    /// Ends it early.
+    pub fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether it has ended.
+    pub fn is_over(&self) -> bool {
+        self.is_stopped.load(Ordering::Relaxed) || self.start.elapsed() >= self.lasts
     }
 }
 

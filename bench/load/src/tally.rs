@@ -131,6 +131,11 @@ impl PhaseResult {
         faults
     }
 
+    /// Returns the results, or the first of their [faults](PhaseResult::faults).
+    pub fn checked(self) -> Result<PhaseResult, String> {
+        self.faults().into_iter().next().map_or(Ok(self), Err)
+    }
+
     fn ended(&self) -> u64 {
         self.successes + self.errors + self.wrong
     }

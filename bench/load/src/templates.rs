@@ -3,20 +3,16 @@
 //! Number and version determine an item. Each worker owns one residue class of numbers, so no item has concurrent
 //! writes.
 
+use crate::items::DIGITS;
+pub use crate::items::{PARTITION as KEY_NAME, PARTITION_MARK as NUMBER_MARK, Template, VERSION_MARK};
+
 /// Number of items.
 pub const ITEMS: u32 = 16_384;
 /// Size of every item by DynamoDB's rules.
 pub const ITEM_BYTES: usize = 1024;
 
-/// Name of the attribute that holds the number.
-pub const KEY_NAME: &str = "pk";
 /// The attribute that holds the version and padding.
 pub const VALUE_NAME: &str = "value";
-const DIGITS: usize = 10;
-/// Placeholder for the item number; occurs nowhere else in a template.
-pub const NUMBER_MARK: &str = "NNNNNNNNNN";
-/// Placeholder for the version.
-pub const VERSION_MARK: &str = "VVVVVVVVVV";
 
 /// The value attribute, with a version placeholder.
 pub fn value() -> String {
@@ -28,44 +24,6 @@ pub fn value_of(item_bytes: usize) -> String {
     let filler = item_bytes - KEY_NAME.len() - VALUE_NAME.len() - 2 * DIGITS;
     let letters = (0..filler).map(|at| char::from(b'a' + (at % 26) as u8));
     VERSION_MARK.chars().chain(letters).collect()
-}
-
-/// Bytes in which number and version are replaced in place.
-#[derive(Clone, Debug)]
-pub struct Template {
-    bytes: Vec<u8>,
-    number_at: Option<usize>,
-    version_at: Option<usize>,
-}
-
-impl Template {
-    /// Wraps bytes that contain the placeholders.
-    pub fn new(bytes: Vec<u8>) -> Template {
-        let number_at = find(&bytes, NUMBER_MARK.as_bytes());
-        let version_at = find(&bytes, VERSION_MARK.as_bytes());
-        Template { bytes, number_at, version_at }
-    }
-
-    /// The bytes for one item.
-    pub fn fill(&mut self, number: u32, version: u32) -> &[u8] {
-        for (at, value) in [(self.number_at, number), (self.version_at, version)] {
-            if let Some(at) = at {
-                write_digits(&mut self.bytes[at..at + DIGITS], value);
-            }
-        }
-        &self.bytes
-    }
-}
-
-fn find(bytes: &[u8], mark: &[u8]) -> Option<usize> {
-    bytes.windows(mark.len()).position(|window| window == mark)
-}
-
-fn write_digits(place: &mut [u8], mut value: u32) {
-    for digit in place.iter_mut().rev() {
-        *digit = b'0' + (value % 10) as u8;
-        value /= 10;
-    }
 }
 
 /// Cycles through one worker's item numbers.

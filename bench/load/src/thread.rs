@@ -1,5 +1,8 @@
 //! A load thread: starts operations on schedule and reports results every second.
 //!
+//! Real clients do not wait for each other, so an open loop measures latency from the scheduled start. A closed loop
+//! records a stall as just one slow operation (coordinated omission).
+//!
 //! All threads use the same interval boundaries, so their intervals can be merged one to one.
 
 use crate::arrivals::ArrivalTimes;
@@ -9,8 +12,10 @@ use crate::interval::Interval;
 use crate::operation::{Fault, FaultKind, Session, ThreadIndex};
 use crate::pacer::Pacer;
 use crate::plan::{Pace, Plan, Workload};
+use crate::recording::Recording;
 use crate::workload::Operations;
 use rustix::time::{ClockId, clock_gettime};
+use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,13 +23,13 @@ use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 /// Interval between timeout checks.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SECOND: Duration = Duration::from_secs(1);
 /// How long after the end of a stage its operations may still start. A generator that lags further drops the rest.
 const LATE_MAX: Duration = Duration::from_millis(100);
 /// Drain timeout of a stopped load, and its poll interval.
 const STOPPED_WITHIN: Duration = Duration::from_secs(1);
-const LAST_LOOKS_EVERY: Duration = Duration::from_millis(1);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// What a thread needs besides its connections.
 pub struct ThreadContext<'a> {
     pub plan: &'a Plan,
@@ -32,7 +37,7 @@ pub struct ThreadContext<'a> {
     pub operations: Operations,
     /// Set to stop the load early.
     pub stop: &'a AtomicBool,
-    pub tell: Sender<Interval>,
+    pub intervals: Sender<Interval>,
 }
 
 /// A running load thread. Times are relative to the start of the load.
@@ -40,17 +45,19 @@ struct Thread<'a, S> {
     plan: &'a Plan,
     share: ThreadIndex,
     stop: &'a AtomicBool,
-    tell: Sender<Interval>,
+    intervals: Sender<Interval>,
     flights: Rc<InFlightOperations<S>>,
+    /// How long operations in flight may take once the load is stopped.
+    drain_max: Duration,
     pacer: Pacer,
     began: Instant,
     /// The last clock reading.
     now: Duration,
-    next_look: Duration,
+    next_poll: Duration,
     /// The next one-second boundary.
     second: Duration,
     /// Index and end time of the current stage.
-    stretch: usize,
+    stage: usize,
     end: Duration,
     backlog: Backlog,
     processor_time: Duration,
@@ -60,9 +67,14 @@ struct Thread<'a, S> {
 ///
 /// # Errors
 /// If the OS timer fails.
-pub async fn carry_out<S: Session>(part: ThreadContext<'_>, session: S, began: Instant) -> io::Result<()> {
-    let ThreadContext { plan, share, operations, stop, tell } = part;
-    let persistence = match plan.workload {
+pub async fn execute<S: Session>(
+    part: ThreadContext<'_>,
+    session: S,
+    began: Instant,
+    recording: Option<Rc<RefCell<Recording>>>,
+) -> io::Result<()> {
+    let ThreadContext { plan, share, operations, stop, intervals } = part;
+    let retry_for = match plan.workload {
         // A starting or growing target may reject writes for a while. The rest of the timeout is left for the last
         // attempt.
         Workload::Fill => plan.timeout * 5 / 6,
@@ -72,46 +84,49 @@ pub async fn carry_out<S: Session>(part: ThreadContext<'_>, session: S, began: I
         plan,
         share,
         stop,
-        tell,
-        flights: InFlightOperations::new(session, operations, began, persistence),
+        intervals,
+        // The end of an experiment is not an interrupt, and must not fail operations.
+        drain_max: if recording.is_some() { plan.timeout } else { STOPPED_WITHIN },
+        flights: InFlightOperations::new(session, operations, began, retry_for, recording),
         pacer: Pacer::new()?,
         began,
         now: Duration::ZERO,
-        next_look: LOOK_EVERY,
+        next_poll: POLL_INTERVAL,
         second: SECOND,
-        stretch: 0,
+        stage: 0,
         end: Duration::ZERO,
         backlog: Backlog::new(Duration::ZERO, 0, Duration::ZERO),
         processor_time: processor_time(),
     };
-    thread.carry_out().await?;
+    thread.execute().await?;
+    thread.flights.record(|recording| recording.overloaded_since = thread.backlog.overloaded_since());
     // An unreachable target never acknowledges the close.
     let _ = tokio::time::timeout(STOPPED_WITHIN, thread.flights.session().close()).await;
     Ok(())
 }
 
 impl<S: Session> Thread<'_, S> {
-    async fn carry_out(&mut self) -> io::Result<()> {
+    async fn execute(&mut self) -> io::Result<()> {
         let plan = self.plan;
-        for (place, stretch) in plan.stretches.iter().enumerate() {
+        for (place, stage) in plan.stages.iter().enumerate() {
             if place > 0 {
-                self.hand_over(self.end, place);
+                self.report_interval(self.end, place);
             }
             let from = self.end;
-            (self.stretch, self.end) = (place, from + stretch.lasts);
-            self.backlog = Backlog::new(from, self.flights.count(), stretch.lasts);
-            let goes_on = match stretch.pace {
+            (self.stage, self.end) = (place, from + stage.lasts);
+            self.backlog = Backlog::new(from, self.flights.count(), stage.lasts);
+            let continues = match stage.pace {
                 Pace::Closed => self.closed_loop().await?,
                 Pace::Open { from_per_second, to_per_second } => {
                     let seed = plan.seed.wrapping_add(place as u64);
                     let starts = ArrivalTimes::new(plan.arrivals, seed, from_per_second)
-                        .to(to_per_second, stretch.lasts)
+                        .to(to_per_second, stage.lasts)
                         .of_thread(self.share.thread, self.share.threads);
                     self.open_loop(starts.map(|due| from + due)).await?
                 }
             };
             self.backlog.end(self.now.min(self.end));
-            if !goes_on {
+            if !continues {
                 break;
             }
         }
@@ -121,10 +136,10 @@ impl<S: Session> Thread<'_, S> {
     /// Keeps operations in flight until the stage ends. Returns whether the load continues.
     async fn closed_loop(&mut self) -> io::Result<bool> {
         self.flights.begin_loops(self.share.in_flight_max);
-        let goes_on = self.wait_until(self.end, None).await?;
+        let continues = self.wait_until(self.end, None).await?;
         // If the next stage is also a closed loop, the loops keep running.
         self.flights.end_loops();
-        Ok(goes_on)
+        Ok(continues)
     }
 
     /// Starts an operation at each scheduled time in the stage. Returns whether the load continues.
@@ -135,9 +150,9 @@ impl<S: Session> Thread<'_, S> {
             if !self.wait_until(due, starts.peek().copied()).await? {
                 return Ok(false);
             }
-            let unended = self.flights.count();
-            self.backlog.note(due, unended);
-            if unended >= self.share.in_flight_max as usize || self.now > end + LATE_MAX {
+            let outstanding = self.flights.count();
+            self.backlog.note(due, outstanding);
+            if outstanding >= self.share.in_flight_max as usize || self.now > end + LATE_MAX {
                 self.backlog.overflow(due);
                 self.flights.leave_out();
             } else if !self.flights.begin(Some(due)) {
@@ -151,11 +166,11 @@ impl<S: Session> Thread<'_, S> {
     async fn wait_until(&mut self, moment: Duration, next: Option<Duration>) -> io::Result<bool> {
         loop {
             let (until, next) =
-                if self.next_look < moment { (self.next_look, Some(moment)) } else { (moment, next) };
+                if self.next_poll < moment { (self.next_poll, Some(moment)) } else { (moment, next) };
             self.pacer.until(self.began + until, next.map(|next| self.began + next)).await?;
             self.now = self.began.elapsed();
-            if self.now >= self.next_look {
-                self.look();
+            if self.now >= self.next_poll {
+                self.poll();
             }
             if self.stop.load(Ordering::Relaxed) || self.flights.have_run_out() {
                 return Ok(false);
@@ -167,18 +182,18 @@ impl<S: Session> Thread<'_, S> {
     }
 
     /// Cancels timed-out operations and reports completed seconds.
-    fn look(&mut self) {
+    fn poll(&mut self) {
         // The check times include every one-second boundary, so none is missed.
-        while self.next_look <= self.now {
-            self.next_look += LOOK_EVERY;
+        while self.next_poll <= self.now {
+            self.next_poll += POLL_INTERVAL;
         }
-        self.give_up_late_ones();
+        self.cancel_timed_out();
         while self.second <= self.now && self.second < self.end {
-            self.hand_over(self.second, self.stretch);
+            self.report_interval(self.second, self.stage);
         }
     }
 
-    fn give_up_late_ones(&self) {
+    fn cancel_timed_out(&self) {
         let timeout = self.plan.timeout;
         if let Some(until) = self.now.checked_sub(timeout) {
             self.flights.give_up(until, &unanswered("timeout", format!("no answer within {timeout:?}")));
@@ -186,7 +201,7 @@ impl<S: Session> Thread<'_, S> {
     }
 
     /// Reports the interval ending at `until`. Later completions belong to stage `next`.
-    fn hand_over(&mut self, until: Duration, next: usize) {
+    fn report_interval(&mut self, until: Duration, next: usize) {
         let processor_time = processor_time();
         let mut interval = self.flights.take(Interval::new(next, until));
         interval.until = until;
@@ -198,7 +213,7 @@ impl<S: Session> Thread<'_, S> {
             self.second += SECOND;
         }
         // The receiver is gone if another thread has failed.
-        let _ = self.tell.send(interval);
+        let _ = self.intervals.send(interval);
     }
 
     /// If there is a backlog, whether an unresponsive target caused it; `None` if not yet known.
@@ -212,20 +227,20 @@ impl<S: Session> Thread<'_, S> {
         let (from, ended) = (self.now, self.now.min(self.end));
         while self.flights.count() > 0 {
             let is_stopped = self.stop.load(Ordering::Relaxed);
-            let max_wait = if is_stopped { STOPPED_WITHIN } else { self.plan.timeout };
+            let max_wait = if is_stopped { self.drain_max } else { self.plan.timeout };
             if self.now >= from + max_wait {
                 break;
             }
-            self.pacer.until(self.began + self.now + LAST_LOOKS_EVERY, None).await?;
+            self.pacer.until(self.began + self.now + DRAIN_POLL_INTERVAL, None).await?;
             self.now = self.began.elapsed();
-            self.give_up_late_ones();
+            self.cancel_timed_out();
         }
         let left = unanswered("interrupted", "no answer before the load was ended".to_owned());
         self.flights.give_up(Duration::MAX, &left);
         // An overloaded target kept working during the drain, so that time counts towards its rate. Otherwise, a few
         // late responses must not lower the rate.
         let is_overloaded = self.was_gone() == Some(false);
-        self.hand_over(if is_overloaded { self.now } else { ended }, self.stretch);
+        self.report_interval(if is_overloaded { self.now } else { ended }, self.stage);
         Ok(())
     }
 }

@@ -72,36 +72,36 @@ impl Iterator for Operations {
         };
         // Random versions make writes distinct enough.
         let (kind, version) = (distributions::weighted(random, &mix.kinds), random.draw() as u32);
-        let there = next_item.load(Ordering::Relaxed);
+        let existing = next_item.load(Ordering::Relaxed);
         Some(match kind {
             Kind::Get | Kind::GetAny => {
-                Operation::Get { item: mix.keys.choose(random, there), is_consistent: kind == Kind::Get }
+                Operation::Get { item: mix.keys.choose(random, existing), is_consistent: kind == Kind::Get }
             }
             Kind::Put => {
                 let is_new = random.below(100) < u64::from(mix.inserts_percent);
-                let item = if is_new { new_item() } else { mix.keys.choose(random, there) };
+                let item = if is_new { new_item() } else { mix.keys.choose(random, existing) };
                 Operation::Put { item, version, bytes: size(bytes, random) }
             }
-            Kind::Update => Operation::Update { item: mix.keys.choose(random, there), version },
+            Kind::Update => Operation::Update { item: mix.keys.choose(random, existing), version },
             Kind::ReadModifyWrite => {
-                let item = mix.keys.choose(random, there);
+                let item = mix.keys.choose(random, existing);
                 Operation::ReadModifyWrite { item, version, bytes: size(bytes, random) }
             }
             Kind::Query | Kind::Scan => {
-                let item = mix.keys.choose(random, there);
+                let item = mix.keys.choose(random, existing);
                 let items_max = 1 + random.below(u64::from(mix.range_items_max)) as u32;
                 match kind {
                     Kind::Query => Operation::Query { item, items_max },
                     _ => Operation::Scan { item, items_max },
                 }
             }
-            Kind::BatchGet => Operation::BatchGet { items: mix.several(mix.batch_items, random, there) },
+            Kind::BatchGet => Operation::BatchGet { items: mix.several(mix.batch_items, random, existing) },
             Kind::BatchPut => {
-                let items = mix.several(mix.batch_items, random, there);
+                let items = mix.several(mix.batch_items, random, existing);
                 Operation::BatchPut { items, version, bytes: size(bytes, random) }
             }
             Kind::Transaction => {
-                let items = mix.several(TRANSACTION_ITEMS, random, there);
+                let items = mix.several(TRANSACTION_ITEMS, random, existing);
                 Operation::Transaction { items, version, bytes: size(bytes, random) }
             }
         })
@@ -110,12 +110,12 @@ impl Iterator for Operations {
 
 impl Mix {
     /// Chooses `count` distinct items. A duplicate is replaced by the next unused item.
-    fn several(&mut self, count: u32, random: &mut Random, there: u64) -> Vec<u64> {
+    fn several(&mut self, count: u32, random: &mut Random, existing: u64) -> Vec<u64> {
         let mut items = Vec::with_capacity(count as usize);
-        for _ in 0..u64::from(count).min(there) {
-            let mut item = self.keys.choose(random, there);
+        for _ in 0..u64::from(count).min(existing) {
+            let mut item = self.keys.choose(random, existing);
             while items.contains(&item) {
-                item = (item + 1) % there;
+                item = (item + 1) % existing;
             }
             items.push(item);
         }
@@ -167,22 +167,26 @@ impl KeyChooser {
         }
     }
 
-    /// An item below `there`.
-    fn choose(&mut self, random: &mut Random, there: u64) -> u64 {
+    /// An item below `existing`.
+    fn choose(&mut self, random: &mut Random, existing: u64) -> u64 {
         match self {
-            KeyChooser::Uniform => random.below(there),
+            KeyChooser::Uniform => random.below(existing),
             // Ignores new items, or every insert would change which items are popular.
             KeyChooser::Zipfian { ranks, items } => Random(ranks.draw(random)).below(*items),
             KeyChooser::Latest(ranks) => {
-                ranks.grow(there);
-                there - 1 - ranks.draw(random)
+                ranks.grow(existing);
+                existing - 1 - ranks.draw(random)
             }
             KeyChooser::HotSpot { hot_items, operations_share } => {
-                let is_hot = distributions::share(random) < *operations_share || *hot_items == there;
-                if is_hot { random.below(*hot_items) } else { *hot_items + random.below(there - *hot_items) }
+                let is_hot = distributions::share(random) < *operations_share || *hot_items == existing;
+                if is_hot {
+                    random.below(*hot_items)
+                } else {
+                    *hot_items + random.below(existing - *hot_items)
+                }
             }
             KeyChooser::Sequential { next, step } => {
-                let item = *next % there;
+                let item = *next % existing;
                 *next = next.wrapping_add(*step);
                 item
             }

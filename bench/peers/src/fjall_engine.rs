@@ -9,9 +9,9 @@ use std::time::Duration;
 const JOURNAL_BYTES_MIN: u64 = 64 << 20;
 /// Memtables that a keyspace may have: the one written to, and one being flushed.
 const MEMTABLES: u64 = 2;
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Background work is considered done after this many consecutive idle polls.
-const QUIET_LOOKS: u32 = 10;
+const IDLE_POLLS: u32 = 10;
 
 pub struct Fjall {
     database: Database,
@@ -63,8 +63,8 @@ impl Peer for Fjall {
         self.database.persist(PersistMode::SyncAll)?;
         self.items.rotate_memtable_and_wait()?;
         let mut quiet = 0;
-        while quiet < QUIET_LOOKS {
-            std::thread::sleep(LOOK_PAUSE);
+        while quiet < IDLE_POLLS {
+            std::thread::sleep(POLL_INTERVAL);
             let works = self.database.active_compactions() > 0 || self.database.outstanding_flushes() > 0;
             quiet = if works { 0 } else { quiet + 1 };
         }

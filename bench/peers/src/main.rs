@@ -80,7 +80,7 @@ fn perform(request: String) -> Result<String, Fault> {
     let mut outcome = Outcome { open_ms: began.elapsed().as_secs_f64() * 1000.0, ..Outcome::default() };
     work::perform(&*peer, &request, &mut outcome)?;
     outcome.notes = peer.notes();
-    outcome.take_stock(&request.directory);
+    outcome.record_usage(&request.directory);
     Ok(serde_json::to_string(&outcome)?)
 }
 

@@ -17,7 +17,7 @@ const BACKGROUND_JOBS: i32 = 2;
 const BLOOM_BITS: f64 = 10.0;
 const NO_COMPRESSION: i32 = 0;
 const SCAN_READ_AHEAD_BYTES: usize = 2 << 20;
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Properties that are all zero when background work has ended.
 const WORK: [&CStr; 4] = [
     c"rocksdb.num-running-compactions",
@@ -149,7 +149,7 @@ impl Peer for RocksDb {
             if !works {
                 return Ok(());
             }
-            std::thread::sleep(LOOK_PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 

@@ -1,8 +1,7 @@
 //! Benchmark steps for blocking engines, with one thread per writer and reader.
 
-use crate::steps::{self, Data, Io, Outcome, Picker, Random, Request, Step, Tally};
+use crate::steps::{self, Data, Io, Outcome, Picker, Random, Request, Span, Step, Tally};
 use crate::{Fault, Peer};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -79,7 +78,7 @@ fn merge(peer: &dyn Peer, request: &Request, seconds: f64, outcome: &mut Outcome
     let (idle, took) = mixed(peer, request, &Span::of(seconds));
     let (puts, gets) = Tally::summaries(idle, took)?;
     (outcome.puts, outcome.gets) = (Some(puts), Some(gets));
-    let span = Span::of(f64::from(u32::MAX));
+    let span = Span::endless();
     let (merged, (tallies, took)) = thread::scope(|scope| {
         let merging = scope.spawn(|| {
             let least = Span::of(seconds);
@@ -87,7 +86,7 @@ fn merge(peer: &dyn Peer, request: &Request, seconds: f64, outcome: &mut Outcome
             while matches!(merged, Ok(true)) && !least.is_over() {
                 merged = peer.merge();
             }
-            span.is_stopped.store(true, Ordering::Relaxed);
+            span.stop();
             merged
         });
         let mixed = mixed(peer, request, &span);
@@ -109,25 +108,6 @@ fn mixed(peer: &dyn Peer, request: &Request, span: &Span) -> (Vec<Tally>, Durati
     together(writers.chain(readers))
 }
 
-/// A measurement period.
-struct Span {
-    start: Instant,
-    lasts: Duration,
-    is_stopped: AtomicBool,
-}
-
-impl Span {
-    /// A period that starts now.
-    fn of(seconds: f64) -> Span {
-        let lasts = Duration::from_secs_f64(seconds);
-        Span { start: Instant::now(), lasts, is_stopped: AtomicBool::new(false) }
-    }
-
-    fn is_over(&self) -> bool {
-        self.is_stopped.load(Ordering::Relaxed) || self.start.elapsed() >= self.lasts
-    }
-}
-
 fn writer<'a>(
     peer: &'a dyn Peer,
     request: &'a Request,
@@ -136,7 +116,7 @@ fn writer<'a>(
     span: &'a Span,
 ) -> impl FnOnce() -> Tally + Send + 'a {
     move || {
-        let mut tally = Tally::new();
+        let mut tally = Tally::default();
         let mut picker = Picker::new(request, at, of);
         while !span.is_over() {
             let pick = picker.pick();
@@ -163,7 +143,7 @@ fn reader<'a>(
     span: &'a Span,
 ) -> impl FnOnce() -> Tally + Send + 'a {
     move || {
-        let mut tally = Tally::new();
+        let mut tally = Tally::default();
         let mut random = Random::of(request, at);
         for _ in 0..gets_max {
             if span.is_over() {
@@ -188,7 +168,7 @@ fn together<W: FnOnce() -> Tally + Send>(work: impl Iterator<Item = W>) -> (Vec<
         let threads: Vec<_> = work.map(|work| scope.spawn(work)).collect();
         let ended = threads.into_iter().map(|thread| {
             thread.join().unwrap_or_else(|_| {
-                let mut tally = Tally::new();
+                let mut tally = Tally::default();
                 tally.fault("a thread panicked".to_owned());
                 tally
             })

@@ -26,10 +26,6 @@ impl Etcd {
 impl Target for Etcd {
     type Session = EtcdSession;
 
-    async fn prepare(&self, _: &Dataset) -> Result<(), Fault> {
-        Ok(())
-    }
-
     async fn connect(&self, dataset: &Dataset, _: ThreadIndex) -> Result<EtcdSession, Fault> {
         let mut client = Client::connect([&self.endpoint], None).await.map_err(|error| fault(&error))?;
         // Only a request shows whether the server is reachable.
@@ -44,8 +40,8 @@ pub struct EtcdSession {
 }
 
 impl Session for EtcdSession {
-    async fn carry_out(&self, operation: &Operation) -> Result<(), Fault> {
-        let carried_out = match *operation {
+    async fn execute(&self, operation: &Operation) -> Result<(), Fault> {
+        let executed = match *operation {
             Operation::Get { item, is_consistent } => self.get(item, is_consistent).await,
             Operation::Put { item, version, bytes } => self.put(item, version, bytes).await,
             Operation::Update { item, version } => self.update(item, version).await,
@@ -54,14 +50,13 @@ impl Session for EtcdSession {
                 missing => missing,
             },
             Operation::Query { item, items_max } => {
-                let found =
-                    self.range(self.records.key(item), self.records.behind_partition(item), items_max);
+                let found = self.range(self.records.key(item), self.records.partition_end(item), items_max);
                 found.await.map(|found| if found == 0 { self.records.missing(item) } else { Ok(()) })
             }
             Operation::Scan { item, items_max } => {
                 // The next key in order.
                 let from = [&self.records.key(item)[..], &[0]].concat();
-                self.range(from, self.records.behind_all(), items_max).await.map(|_| Ok(()))
+                self.range(from, self.records.table_end(), items_max).await.map(|_| Ok(()))
             }
             Operation::BatchGet { ref items } => self.get_all(items).await,
             Operation::BatchPut { ref items, version, bytes }
@@ -73,11 +68,8 @@ impl Session for EtcdSession {
                 self.client.clone().txn(Txn::new().and_then(puts)).await.map(|_| Ok(()))
             }
         };
-        carried_out.map_err(|error| fault(&error))?
+        executed.map_err(|error| fault(&error))?
     }
-
-    /// The connection closes when its last client is dropped.
-    async fn close(&self) {}
 }
 
 /// A response, and the result of checking it for missing items.

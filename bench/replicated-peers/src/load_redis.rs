@@ -32,9 +32,10 @@ impl Redis {
         for setting in ["appendonly", "appendfsync"] {
             let mut ask = cmd("CONFIG");
             // Managed servers may hide their configuration.
-            let told = ask.arg("GET").arg(setting).query_async::<HashMap<String, String>>(&mut connection);
-            let told = told.await.unwrap_or_default();
-            about.extend(told.iter().map(|(name, value)| format!("{name} {value}")));
+            let description =
+                ask.arg("GET").arg(setting).query_async::<HashMap<String, String>>(&mut connection);
+            let description = description.await.unwrap_or_default();
+            about.extend(description.iter().map(|(name, value)| format!("{name} {value}")));
         }
         Ok(about)
     }
@@ -48,10 +49,6 @@ impl Redis {
 
 impl Target for Redis {
     type Session = RedisSession;
-
-    async fn prepare(&self, _: &Dataset) -> Result<(), Fault> {
-        Ok(())
-    }
 
     async fn connect(&self, dataset: &Dataset, _: ThreadIndex) -> Result<RedisSession, Fault> {
         let connection = self.connection().await.map_err(|error| fault(&error))?;
@@ -71,7 +68,7 @@ pub struct RedisSession {
 }
 
 impl Session for RedisSession {
-    async fn carry_out(&self, operation: &Operation) -> Result<(), Fault> {
+    async fn execute(&self, operation: &Operation) -> Result<(), Fault> {
         match *operation {
             Operation::Get { item, .. } => self.get(item).await,
             Operation::Put { item, version, bytes } => self.put(item, version, bytes).await,

@@ -38,7 +38,7 @@ const FILLERS: u32 = 64;
 /// How long a phase may overrun. Without a quorum or a standby, some puts never complete.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 /// Timeout of `about`.
-const TOLD_WITHIN: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A system under test. Dropping it stops its processes.
 trait Peer: Sized {
@@ -92,17 +92,18 @@ fn ask(task: &str, scheme: &str, address: &str) -> Result<(), Fault> {
     match (task, scheme) {
         ("load", "redis") => evenkeel_load::serve(&Redis::new(address)?)?,
         ("load", "etcd") => evenkeel_load::serve(&Etcd::new(address))?,
-        ("about", "redis") => tell(Redis::new(address)?.about())?,
-        ("about", "etcd") => tell(Etcd::new(address).about())?,
+        ("about", "redis") => print_description(Redis::new(address)?.about())?,
+        ("about", "etcd") => print_description(Etcd::new(address).about())?,
         _ => return Err(format!("unknown command `{task} {scheme}`").into()),
     }
     Ok(())
 }
 
 /// Prints a server's description.
-fn tell(about: impl Future<Output = Result<Vec<String>, Fault>>) -> Result<(), Fault> {
-    let told = load::runtime()?.block_on(async { tokio::time::timeout(TOLD_WITHIN, about).await });
-    told??.iter().for_each(|fact| println!("{fact}"));
+fn print_description(about: impl Future<Output = Result<Vec<String>, Fault>>) -> Result<(), Fault> {
+    let description =
+        load::runtime()?.block_on(async { tokio::time::timeout(RESPONSE_TIMEOUT, about).await });
+    description??.iter().for_each(|fact| println!("{fact}"));
     Ok(())
 }
 
@@ -110,13 +111,11 @@ fn tell(about: impl Future<Output = Result<Vec<String>, Fault>>) -> Result<(), F
 fn serve<P: Peer>(directory: &Path) -> Result<(), Fault> {
     let peer: P = load::runtime()?.block_on(P::start(directory))?;
     let filled = measure(&peer, FILLERS, RunLength::Operations(templates::ITEMS / FILLERS))?;
-    if let Some(fault) = filled.faults().into_iter().next() {
-        return Err(format!("putting all items: {fault}").into());
-    }
-    say(&Ready { about: peer.about() })?;
+    filled.checked().map_err(|fault| format!("putting all items: {fault}"))?;
+    print_json(&Ready { about: peer.about() })?;
     for line in std::io::stdin().lines() {
         let Load { in_flight, seconds } = serde_json::from_str(&line?)?;
-        say(&measure(&peer, in_flight, RunLength::Time(Duration::from_secs_f64(seconds)))?)?;
+        print_json(&measure(&peer, in_flight, RunLength::Time(Duration::from_secs_f64(seconds)))?)?;
     }
     Ok(())
 }
@@ -125,7 +124,7 @@ fn serve<P: Peer>(directory: &Path) -> Result<(), Fault> {
 fn measure<P: Peer>(peer: &P, in_flight: u32, lasting: RunLength) -> Result<PhaseResult, Fault> {
     let within = match lasting {
         RunLength::Time(lasts) => lasts + STUCK_AFTER,
-        RunLength::Operations(_) => STUCK_AFTER,
+        RunLength::Operations(_) | RunLength::UntilFinished => STUCK_AFTER,
     };
     load::runtime()?.block_on(async {
         let measured = tokio::time::timeout(within, async {
@@ -136,7 +135,7 @@ fn measure<P: Peer>(peer: &P, in_flight: u32, lasting: RunLength) -> Result<Phas
     })
 }
 
-fn say(what: &impl Serialize) -> Result<(), Fault> {
+fn print_json(what: &impl Serialize) -> Result<(), Fault> {
     let mut output = std::io::stdout().lock();
     writeln!(output, "{}", serde_json::to_string(what)?)?;
     Ok(output.flush()?)

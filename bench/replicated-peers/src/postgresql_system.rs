@@ -166,7 +166,7 @@ impl Account {
             return Ok(None);
         }
         let accounts = fs::read_to_string("/etc/passwd")?;
-        let found = ["postgres", "not detected"].iter().find_map(|name| Account::named(name, &accounts));
+        let found = ["postgres", "nobody"].iter().find_map(|name| Account::named(name, &accounts));
         found.map(Some).ok_or_else(|| "it refuses to run as root, and there is no user nobody".into())
     }
 

@@ -17,7 +17,7 @@ pub const HOST: &str = "127.0.0.1";
 const READY_WITHIN: Duration = Duration::from_secs(60);
 /// Shutdown grace period before a process is killed.
 const END_WITHIN: Duration = Duration::from_secs(10);
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A child process that stops on drop or when its parent exits.
 pub struct Process {
@@ -64,7 +64,7 @@ impl Drop for Process {
         let began = Instant::now();
         while began.elapsed() < END_WITHIN {
             match self.child.try_wait() {
-                Ok(None) => thread::sleep(LOOK_PAUSE),
+                Ok(None) => thread::sleep(POLL_INTERVAL),
                 _ => return,
             }
         }
@@ -93,7 +93,7 @@ pub async fn until_ready<T>(
             Err(fault) if began.elapsed() > READY_WITHIN => {
                 return Err(format!("not ready after {READY_WITHIN:?}: {fault}").into());
             }
-            Err(_) => tokio::time::sleep(LOOK_PAUSE).await,
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }

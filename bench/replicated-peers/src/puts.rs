@@ -20,8 +20,8 @@ pub fn of<C: Put>(connections: Vec<C>) -> Vec<Puts<C>> {
         connection,
         numbers: Numbers::of(slot, slots),
         version: 0,
-        key: Template::new(templates::NUMBER_MARK.into()),
-        value: Template::new(templates::value().into()),
+        key: Template::new(templates::NUMBER_MARK),
+        value: Template::new(templates::value()),
     };
     (0..slots).zip(connections).map(with).collect()
 }

@@ -26,14 +26,14 @@ impl Records {
     }
 
     /// The exclusive upper bound of this item's partition key.
-    pub fn behind_partition(&self, item: u64) -> Vec<u8> {
+    pub fn partition_end(&self, item: u64) -> Vec<u8> {
         let (partition, _) = self.dataset.place(item);
         // The character that follows the colon.
         format!("{}:{};", self.dataset.table, items::digits(partition)).into_bytes()
     }
 
     /// The exclusive upper bound of all keys.
-    pub fn behind_all(&self) -> Vec<u8> {
+    pub fn table_end(&self) -> Vec<u8> {
         format!("{};", self.dataset.table).into_bytes()
     }
 
@@ -75,8 +75,8 @@ mod tests {
         let records = Records::new(&dataset);
         assert_eq!(records.key(27), b"t:0000000002:0000000007");
         let keys: Vec<Vec<u8>> = (0..100).map(|item| records.key(item)).collect();
-        assert!(keys.is_sorted() && keys[99] < records.behind_all());
-        let behind = records.behind_partition(27);
+        assert!(keys.is_sorted() && keys[99] < records.table_end());
+        let behind = records.partition_end(27);
         assert!(keys[29] < behind && behind < keys[30]);
     }
 

@@ -148,13 +148,6 @@ enum XAxis {
     Nines,
 }
 
-/// Draws a timeline into a file.
-///
-/// # Errors
-/// The file could not be written.
-pub fn timeline(file: &Path, timeline: &Timeline<'_>) -> Result<(), PlotError> {
-    write(file, &svg(TIMELINE_PIXELS, |area| draw_timeline(area, timeline, &[], XAxis::Seconds))?)
-}
 
 /// Draws stacked timelines that share a period and spans into a file.
 ///
@@ -378,7 +371,7 @@ mod tests {
     fn a_timeline_shows_its_lines_marks_and_names() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("timeline.svg");
-        timeline(&file, &writes(&example())).unwrap();
+        timelines(&file, &[writes(&example())], &[]).unwrap();
         let svg = std::fs::read_to_string(&file).unwrap();
         for text in ["writes", "puts a second", "leader &lt;gone&gt;", "<polyline", "</svg>"] {
             assert!(svg.contains(text), "{text} is not in {svg}");
@@ -415,7 +408,7 @@ mod tests {
         let series = [Series { name: "puts".to_owned(), points }];
         let drawn =
             Timeline { title: "", unit: "ms", scale: Scale::Logarithmic, series: &series, marks: &[] };
-        timeline(&file, &drawn).unwrap();
+        timelines(&file, &[drawn], &[]).unwrap();
         let svg = std::fs::read_to_string(&file).unwrap();
         for label in ["0.1", "1", "10", "100", "1000", "10000"] {
             assert_eq!(svg.matches(&format!("\n{label}\n")).count(), 1, "{label} in {svg}");
@@ -454,7 +447,7 @@ mod tests {
     fn nothing_to_draw_is_no_error_and_a_directory_that_is_not_there_is_one() {
         let directory = tempfile::tempdir().unwrap();
         let empty = Timeline { title: "", unit: "", scale: Scale::Linear, series: &[], marks: &[] };
-        timeline(&directory.path().join("empty.svg"), &empty).unwrap();
-        assert!(timeline(&directory.path().join("none/empty.svg"), &empty).is_err());
+        timelines(&directory.path().join("empty.svg"), std::slice::from_ref(&empty), &[]).unwrap();
+        assert!(timelines(&directory.path().join("none/empty.svg"), &[empty], &[]).is_err());
     }
 }

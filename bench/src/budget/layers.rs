@@ -1,15 +1,15 @@
 //! The measured layers, and the cost of an operation at each.
 
 use crate::baseline;
-use crate::echo::{ANSWER_BYTES, Echo, LOOKED_UP_BYTES};
+use crate::echo::{ANSWER_BYTES, Echo, LOOKUP_RESPONSE_BYTES};
 use crate::engine::{Blocks, Data, EngineChild, EngineSettings, Latencies, Outcome, Step};
-use crate::error::BenchError;
+use crate::error::{BenchError, InPhase};
 use crate::program::processor_time;
 use crate::results;
 use crate::run::Subject;
 use crate::target::echo::EchoPairs;
 use crate::target::{AccessArguments, Address, Protocol, measure};
-use evenkeel_load::{Arrivals, Dataset, Interval, Keys, Kind, Pace, Plan, Sizes, Stage, Target, Workload};
+use evenkeel_load::{Arrivals, Dataset, Interval, Kind, Pace, Plan, Sizes, Stage, Target, Workload};
 use evenkeel_local::LocalCluster;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -53,7 +53,7 @@ pub struct Cost {
 }
 
 /// A client-facing target.
-pub struct Goal {
+pub struct ClientLayer {
     pub name: String,
     pub address: Address,
     pub access: AccessArguments,
@@ -61,9 +61,9 @@ pub struct Goal {
     pub servers: Vec<PathBuf>,
 }
 
-impl Goal {
+impl ClientLayer {
     /// The native and HTTP targets of a local cluster.
-    pub fn of_cluster(cluster: &LocalCluster, access: &AccessArguments) -> [Goal; 2] {
+    pub fn of_cluster(cluster: &LocalCluster, access: &AccessArguments) -> [ClientLayer; 2] {
         let access = AccessArguments { cluster: cluster.client_file(), ..access.clone() };
         let nodes: Vec<PathBuf> =
             (1..=cluster.node_count() as u32).map(|node| cluster.pid_file(node)).collect();
@@ -73,8 +73,8 @@ impl Goal {
         let all = [&nodes[..], &[router]].concat();
         let (client, api) = ("native client".to_owned(), "HTTP".to_owned());
         [
-            Goal { name: client, address: quic, access: access.clone(), servers: nodes },
-            Goal { name: api, address: http, access, servers: all },
+            ClientLayer { name: client, address: quic, access: access.clone(), servers: nodes },
+            ClientLayer { name: api, address: http, access, servers: all },
         ]
     }
 }
@@ -89,7 +89,7 @@ pub struct Layers {
     echo: Echo,
     /// Models the route lookup that accompanies a get, when another core serves it.
     look_ups: Echo,
-    goals: Vec<Goal>,
+    client_layers: Vec<ClientLayer>,
 }
 
 impl Layers {
@@ -99,12 +99,12 @@ impl Layers {
     /// If a layer cannot be measured.
     pub fn prepare(
         directory: &Path,
-        goals: Vec<Goal>,
+        client_layers: Vec<ClientLayer>,
         per_second: f64,
         lasts: Duration,
     ) -> Result<Layers, BenchError> {
-        let filling = plan(Workload::Fill, Vec::new(), IN_FLIGHT_MAX).filling();
-        for Goal { address, access, .. } in &goals {
+        let filling = plan(Workload::Fill, Vec::new()).filling();
+        for ClientLayer { address, access, .. } in &client_layers {
             Subject::new(address.clone(), access.clone(), Arc::default()).put_all(&filling)?;
         }
         let settings = EngineSettings {
@@ -122,8 +122,8 @@ impl Layers {
             blocks: Blocks::make(&directory.join("blocks"), READ_FROM_BYTES)?,
             engine,
             echo: Echo::start(&directory.join("echo"), ANSWER_BYTES)?,
-            look_ups: Echo::start(&directory.join("look-ups"), LOOKED_UP_BYTES)?,
-            goals,
+            look_ups: Echo::start(&directory.join("look-ups"), LOOKUP_RESPONSE_BYTES)?,
+            client_layers,
         })
     }
 
@@ -133,18 +133,14 @@ impl Layers {
     /// See [`BenchError`], as for all layers.
     pub fn append(&self) -> Result<Cost, BenchError> {
         let log = self.directory.join("log");
-        let appends = baseline::measure_at(log, FRAME_BYTES, self.per_second, self.lasts, None)?;
-        match appends.faults().into_iter().next() {
-            Some(reason) => Err(BenchError::Phase { phase: PHASE, reason }),
-            None => {
-                Ok(Cost::below("disk: a durable append", appends.p50_us, appends.p99_us, appends.p999_us))
-            }
-        }
+        let (appends, _) = baseline::measure(log, FRAME_BYTES, self.per_second, self.lasts, None)?;
+        let appends = appends.checked().phase(PHASE)?;
+        Ok(Cost::below("disk: a durable append", appends.p50_us, appends.p99_us, appends.p999_us))
     }
 
     /// A read of one block.
     pub fn read(&self) -> Result<Cost, BenchError> {
-        let reads = self.blocks.read_at(self.per_second, 1, GETS_MAX, self.lasts)?;
+        let reads = self.blocks.read(self.per_second, 1, GETS_MAX, self.lasts)?;
         Ok(Cost::of_latencies("disk: a read, if it is not in memory", &reads))
     }
 
@@ -166,7 +162,7 @@ impl Layers {
     }
 
     /// Measures the echoes and client-facing targets, interleaved so that machine noise affects all alike.
-    pub fn asked(&self, kind: Kind) -> Result<(Vec<Cost>, Vec<Cost>), BenchError> {
+    pub fn remote(&self, kind: Kind) -> Result<(Vec<Cost>, Vec<Cost>), BenchError> {
         let echo = self.echo.target();
         // As for a get of the native client whose core serves no metadata.
         let pairs = EchoPairs { gets: self.echo.target(), look_ups: self.look_ups.target() };
@@ -175,36 +171,29 @@ impl Layers {
             all.push(RemoteLayer::new("core: a double echo, get and look-up", &[], echoes(&pairs)));
         }
         let cores = all.len();
-        for goal in &self.goals {
+        for client_layer in &self.client_layers {
             all.push(RemoteLayer::new(
-                &goal.name,
-                &goal.servers,
-                Box::new(|plan, watch| ask(goal, plan, watch)),
+                &client_layer.name,
+                &client_layer.servers,
+                Box::new(|plan, watch| run_plan(client_layer, plan, watch)),
             ));
         }
         let turns = self.lasts.div_duration_f64(TURN_MAX).ceil().max(1.0);
         let plan = self.turn(kind, self.lasts.div_f64(turns));
         for _ in 0..turns as u64 {
-            all.iter_mut().try_for_each(|asked| asked.take_turn(&plan))?;
+            all.iter_mut().try_for_each(|remote| remote.take_turn(&plan))?;
         }
-        let mut costs: Vec<Cost> = all.iter().map(|asked| asked.cost(kind)).collect::<Result<_, _>>()?;
-        let goals = costs.split_off(cores);
-        Ok((costs, goals))
+        let mut costs: Vec<Cost> = all.iter().map(|remote| remote.cost(kind)).collect::<Result<_, _>>()?;
+        let client_layers = costs.split_off(cores);
+        Ok((costs, client_layers))
     }
 
     /// The load of one turn.
     fn turn(&self, kind: Kind, lasts: Duration) -> Plan {
-        let (from_per_second, to_per_second) = (self.per_second, self.per_second);
-        let pace = Pace::Open { from_per_second, to_per_second };
-        let stretch = |lasts, is_measured| Stage { lasts, pace, is_measured };
-        let workload = Workload::Mix {
-            kinds: vec![(kind, 1)],
-            keys: Keys::Uniform,
-            inserts_percent: 0,
-            range_items_max: 1,
-            batch_items: 1,
-        };
-        plan(workload, vec![stretch(lasts.min(WARM_UP_MAX), false), stretch(lasts, true)], IN_FLIGHT_MAX)
+        let pace = Pace::fixed(self.per_second);
+        let stage = |lasts, is_measured| Stage { lasts, pace, is_measured };
+        let workload = Workload::uniform(&[kind]);
+        plan(workload, vec![stage(lasts.min(WARM_UP_MAX), false), stage(lasts, true)])
     }
 }
 
@@ -212,9 +201,7 @@ impl Layers {
 type Load<'a> = Box<dyn Fn(&Plan, &mut dyn FnMut(Interval)) -> Result<(), BenchError> + 'a>;
 
 fn echoes(target: &impl Target) -> Load<'_> {
-    Box::new(|plan, watch| {
-        evenkeel_load::run(target, plan, &AtomicBool::new(false), watch).map_err(BenchError::in_phase(PHASE))
-    })
+    Box::new(|plan, watch| evenkeel_load::run(target, plan, &AtomicBool::new(false), watch).phase(PHASE))
 }
 
 /// A network layer and its accumulated results.
@@ -238,7 +225,7 @@ impl<'a> RemoteLayer<'a> {
         let before = processor_time(self.servers);
         (self.load)(plan, &mut |interval| {
             self.ended += interval.ended();
-            if interval.stretch > 0 {
+            if interval.stage > 0 {
                 self.measured.add(&interval);
             }
         })?;
@@ -272,15 +259,19 @@ impl Cost {
     }
 }
 
-fn plan(workload: Workload, stretches: Vec<Stage>, in_flight_max: u32) -> Plan {
+fn plan(workload: Workload, stages: Vec<Stage>) -> Plan {
     let dataset =
         Dataset { table: TABLE.to_owned(), items: ITEMS, group: 1, bytes: Sizes::Fixed(ITEM_BYTES) };
-    let (arrivals, threads, seed) = (Arrivals::Even, 1, 1);
-    Plan { dataset, workload, stretches, arrivals, in_flight_max, threads, timeout: TIMEOUT, seed }
+    let (arrivals, in_flight_max, threads, seed) = (Arrivals::Even, IN_FLIGHT_MAX, 1, 1);
+    Plan { dataset, workload, stages, arrivals, in_flight_max, threads, timeout: TIMEOUT, seed }
 }
 
-fn ask(goal: &Goal, plan: &Plan, watch: &mut dyn FnMut(Interval)) -> Result<(), BenchError> {
-    measure(&goal.address, &goal.access, plan, &AtomicBool::new(false), watch)
+fn run_plan(
+    client_layer: &ClientLayer,
+    plan: &Plan,
+    watch: &mut dyn FnMut(Interval),
+) -> Result<(), BenchError> {
+    measure(&client_layer.address, &client_layer.access, plan, &AtomicBool::new(false), watch)
 }
 
 /// Failed operations would invalidate the breakdown.

@@ -5,7 +5,8 @@
 use super::children::Settings;
 use super::steps::{Latencies, Random, Tally};
 use crate::baseline;
-use crate::error::BenchError;
+use crate::baseline::UNPACED;
+use crate::error::{BenchError, InPhase};
 use crate::tally::PhaseResult;
 use std::cell::Cell;
 use std::fs::{File, OpenOptions};
@@ -43,12 +44,13 @@ impl Baselines {
 
     pub(super) fn measure(&mut self, seconds: f64, reads_max: u64) -> Result<(), BenchError> {
         let lasts = Duration::from_secs_f64(seconds);
-        let (append, strategy) = baseline::measure(self.directory.join("log"), FRAME_BYTES, lasts, None)?;
+        let (append, strategy) =
+            baseline::measure(self.directory.join("log"), FRAME_BYTES, UNPACED, lasts, None)?;
         self.strategy = format!("{strategy:?}");
         self.appends.push(append);
         // As many reads as the engines' cold gets, with no time limit.
-        self.reads.push(self.blocks.read(1, reads_max, Duration::MAX)?);
-        self.many_reads.push(self.blocks.read(super::MANY, reads_max, Duration::MAX)?);
+        self.reads.push(self.blocks.read(UNPACED, 1, reads_max, Duration::MAX)?);
+        self.many_reads.push(self.blocks.read(UNPACED, super::MANY, reads_max, Duration::MAX)?);
         Ok(())
     }
 }
@@ -80,24 +82,11 @@ impl Blocks {
         Ok(Blocks { file, count: bytes / BLOCK_BYTES as u64, rounds: Cell::new(0) })
     }
 
-    /// Reads blocks from several threads, up to a count or time limit.
+    /// Reads blocks from several threads, each at most `per_second`, up to a count or time limit.
     ///
     /// # Errors
     /// The first read that failed.
     pub(crate) fn read(
-        &self,
-        readers: u64,
-        reads_max: u64,
-        lasts: Duration,
-    ) -> Result<Latencies, BenchError> {
-        self.read_at(f64::INFINITY, readers, reads_max, lasts)
-    }
-
-    /// Like `read`, with a per-thread rate limit.
-    ///
-    /// # Errors
-    /// The first read that failed.
-    pub(crate) fn read_at(
         &self,
         per_second: f64,
         readers: u64,
@@ -115,7 +104,7 @@ impl Blocks {
             let threads: Vec<_> = (0..readers).map(read).collect();
             threads.into_iter().map(|thread| thread.join().expect("a reader does not panic")).collect()
         });
-        Tally::summary_of_gets(tallies, start.elapsed()).map_err(BenchError::in_phase(PHASE))
+        Tally::summary_of_gets(tallies, start.elapsed()).phase(PHASE)
     }
 }
 
@@ -128,7 +117,7 @@ fn read_some(
     lasts: Duration,
 ) -> Tally {
     let start = Instant::now();
-    let mut tally = Tally::new();
+    let mut tally = Tally::default();
     // Direct I/O needs a block-aligned buffer.
     let mut memory = vec![0; 2 * BLOCK_BYTES];
     let at = memory.as_ptr().align_offset(BLOCK_BYTES);

@@ -2,7 +2,7 @@
 
 use super::OWN;
 use super::steps::{Data, Outcome, Request, Step, VALUE_BYTES_MIN};
-use crate::error::{BenchError, PEERS_MANIFEST};
+use crate::error::{BenchError, InPhase, PEERS_MANIFEST};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -89,24 +89,18 @@ pub(super) fn start(
 impl Child {
     /// Our own engine. It does not use the page cache, so it needs no control group.
     pub(crate) fn own(directory: PathBuf, settings: Settings) -> Result<Child, BenchError> {
-        let program = std::env::current_exe().map_err(BenchError::in_phase(PHASE))?;
-        let engine = OWN.to_owned();
-        Ok(Child {
-            engine,
-            program,
-            arguments: &["bench", "step"],
-            directory,
-            settings,
-            epoch: 0,
-            group: None,
-            per_second: None,
-        })
+        let program = std::env::current_exe().phase(PHASE)?;
+        Ok(Child { arguments: &["bench", "step"], ..Child::new(OWN, program, directory, settings) })
     }
 
     fn peer(engine: &str, program: PathBuf, directory: PathBuf, settings: Settings) -> Child {
         let group = Group::make(engine, GROUP_TO_MEMORY * settings.memory_bytes + GROUP_BASE_BYTES);
-        let (engine, epoch, per_second) = (engine.to_owned(), 0, None);
-        Child { engine, program, arguments: &[], directory, settings, epoch, group, per_second }
+        Child { group, ..Child::new(engine, program, directory, settings) }
+    }
+
+    fn new(engine: &str, program: PathBuf, directory: PathBuf, settings: Settings) -> Child {
+        let (engine, group, per_second) = (engine.to_owned(), None, None);
+        Child { engine, program, arguments: &[], directory, settings, epoch: 0, group, per_second }
     }
 
     /// Whether its memory is bounded, page cache included.
@@ -130,7 +124,7 @@ impl Child {
             group,
             per_second: self.per_second,
         };
-        let request = serde_json::to_string(&request).map_err(BenchError::in_phase(PHASE))?;
+        let request = serde_json::to_string(&request).phase(PHASE)?;
         let output = Command::new(&self.program).args(self.arguments).arg(request).output();
         let output = output.map_err(|source| BenchError::File { path: self.program.clone(), source })?;
         let fault =

@@ -2,9 +2,9 @@
 //!
 //! As in a single-member group, a write is appended to the WAL and applied once durable.
 
-use super::steps::{self, Data, Io, Outcome, Pick, Picker, Random, Request, Step, Tally};
-use crate::error::BenchError;
-use evenkeel_driver::{Core, CoreConfig, DiskConfig, GlommioRuntime, Placement, UringDisk, run_core};
+use super::steps::{self, Data, Io, Outcome, Pick, Picker, Random, Request, Span, Step, Tally};
+use crate::error::{BenchError, InPhase};
+use evenkeel_driver::{Core, CoreConfig, DiskConfig, GlommioRuntime, UringDisk, run_core};
 use evenkeel_host::{BLOCK_BYTES, Runtime};
 use evenkeel_model::{Ballot, ClusterId, Generation, NodeId, PartitionId, ShardId, Timestamp};
 use evenkeel_storage::{
@@ -14,7 +14,6 @@ use evenkeel_storage::{
 use std::cell::Cell;
 use std::future::Future;
 use std::ops::ControlFlow;
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -30,7 +29,7 @@ const BALLOT: Ballot = Ballot { round: 1, replica: 1 };
 const SEGMENT_BYTES: u64 = 8 << 20;
 const SEGMENTS_MIN: u64 = 4;
 /// WAL size relative to the memtable budget; the node default.
-const LOG_TO_TABLES: u64 = 4;
+const WAL_TO_MEMTABLES: u64 = 4;
 /// Memory reserved for code, frames and other overhead; reduced for small budgets.
 const OTHER_BYTES: u64 = 16 << 20;
 const PAGE_FILE_STEP_BYTES: u64 = 16 << 20;
@@ -38,7 +37,7 @@ const PAGE_FILE_BYTES_MAX: u64 = 4 << 40;
 /// How long recovery would retain entry metadata; there is none here.
 const NOTES_NS: u64 = 30_000_000_000;
 /// Backoff after a rejected write.
-const REFUSED_PAUSE: Duration = Duration::from_millis(1);
+const REJECTION_BACKOFF: Duration = Duration::from_millis(1);
 /// Backoff after a failed checkpoint, as in a shard.
 const CHECKPOINT_AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// Value bytes per entry during the initial load, and entries in flight. Few, because each retry of a rejected entry
@@ -57,7 +56,7 @@ const FILL_WRITERS: u64 = 32;
 /// Fraction of the memtable budget that is prefilled, and the maximum when flushing starts. Neither triggers a flush.
 const FILLED_SHARE: f64 = 0.2;
 const IDLE_SHARE_MAX: f64 = 0.5;
-const LOOK_PAUSE: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Performs a step in this process. The engine is left open: it ends with the process.
 ///
@@ -65,7 +64,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(2);
 /// The step could not be performed.
 pub fn perform(request: Request) -> Result<Outcome, BenchError> {
     let (done, outcome) = std::sync::mpsc::channel();
-    let config = CoreConfig { name: "bench-engine".to_owned(), placement: Placement::Unbound };
+    let config = CoreConfig::new("bench-engine");
     let run = move |core: Core| async move {
         let began = Instant::now();
         match EvenkeelEngine::open(&core, request).await {
@@ -78,11 +77,11 @@ pub fn perform(request: Request) -> Result<Outcome, BenchError> {
             Err(reason) => drop(done.send(Err(reason))),
         }
     };
-    let core = run_core(config, run).map_err(BenchError::in_phase(PHASE))?;
+    let core = run_core(config, run).phase(PHASE)?;
     match outcome.recv() {
-        Ok(performed) => performed.map_err(BenchError::in_phase(PHASE)),
+        Ok(performed) => performed.phase(PHASE),
         Err(_) => {
-            core.join().map_err(BenchError::in_phase(PHASE))?;
+            core.join().phase(PHASE)?;
             Err(BenchError::Phase { phase: PHASE, reason: "the core ended early".to_owned() })
         }
     }
@@ -92,7 +91,6 @@ struct EvenkeelEngine {
     core: Core,
     engine: Engine<UringDisk, GlommioRuntime>,
     request: Request,
-    directory: PathBuf,
     /// The applied position of each partition.
     applied: Vec<Cell<Position>>,
 }
@@ -104,7 +102,7 @@ fn text(error: impl std::fmt::Display) -> String {
 fn config(request: &Request) -> EngineConfig {
     let rest = OTHER_BYTES.min(request.memory_bytes / 8);
     let tables = (request.memory_bytes - rest) / 2;
-    let wal_bytes_max = (LOG_TO_TABLES * tables).max(SEGMENTS_MIN * SEGMENT_BYTES);
+    let wal_bytes_max = (WAL_TO_MEMTABLES * tables).max(SEGMENTS_MIN * SEGMENT_BYTES);
     EngineConfig {
         cluster: ClusterId(1),
         node: NodeId(1),
@@ -140,8 +138,7 @@ impl EvenkeelEngine {
             }
         }
         let applied = (0..PARTITIONS).map(|id| Cell::new(engine.end(PartitionId(id)))).collect();
-        let directory = request.directory.clone();
-        Ok(EvenkeelEngine { core: core.clone(), engine, request, directory, applied })
+        Ok(EvenkeelEngine { core: core.clone(), engine, request, applied })
     }
 
     async fn perform(self: &Rc<Self>, began: Instant) -> Result<Outcome, String> {
@@ -160,7 +157,7 @@ impl EvenkeelEngine {
         match self.request.step.clone() {
             Step::Load => self.load(&mut outcome).await?,
             Step::Put { writers, seconds } => {
-                self.core.spawn(keep_room(self.engine.clone(), self.core.runtime()));
+                self.core.spawn(run_checkpoints(self.engine.clone(), self.core.runtime()));
                 let span = Span::of(seconds);
                 let work = (0..writers).map(|at| self.writer(at, writers, &span));
                 let (tallies, took) = together(&self.core, work.collect()).await;
@@ -179,7 +176,7 @@ impl EvenkeelEngine {
         outcome.io = before.0.since();
         outcome.page_reads = Some(self.page_reads() - before.1);
         outcome.engine_written = Some(self.written() - before.2);
-        outcome.take_stock(&self.directory);
+        outcome.record_usage(&self.request.directory);
         outcome.used_bytes = Some(self.engine.pages().used().used_blocks * BLOCK_BYTES as u64);
         Ok(outcome)
     }
@@ -220,7 +217,7 @@ impl EvenkeelEngine {
                 Err(Refused::TooLarge { .. }) => return Err("an entry is too large".to_owned()),
                 Err(_) => {
                     *refused += 1;
-                    self.core.sleep(REFUSED_PAUSE).await;
+                    self.core.sleep(REJECTION_BACKOFF).await;
                 }
             }
         }
@@ -235,10 +232,7 @@ impl EvenkeelEngine {
         let key = steps::key(pick.number);
         let image = steps::value(pick.number, pick.version, value_bytes);
         let operations = vec![Operation::Put { key: key[..].into(), image: image.into() }];
-        let mut refused = 0;
-        let written = self.write(partition(&key), operations, &mut refused).await;
-        (0..refused).for_each(|_| tally.refuse());
-        written
+        self.write(partition(&key), operations, &mut tally.refused).await
     }
 
     fn writer(self: &Rc<Self>, at: u64, of: u64, span: &Span) -> Work {
@@ -258,7 +252,7 @@ impl EvenkeelEngine {
 
     /// Overwrites items until the span is over.
     async fn overwrite(self: Rc<Self>, at: u64, of: u64, span: Span) -> Tally {
-        let mut tally = Tally::new();
+        let mut tally = Tally::default();
         let mut picker = Picker::new(&self.request, at, of);
         for put in 0.. {
             self.wait_for_turn(&span, put).await;
@@ -280,7 +274,7 @@ impl EvenkeelEngine {
 
     /// Gets some of the first items until the span is over, at most `gets_max` times.
     async fn read(self: Rc<Self>, at: u64, among: u64, gets_max: u64, span: Span) -> Tally {
-        let mut tally = Tally::new();
+        let mut tally = Tally::default();
         let mut random = Random::of(&self.request, at);
         for get in 0..gets_max {
             self.wait_for_turn(&span, get).await;
@@ -315,7 +309,7 @@ impl EvenkeelEngine {
 
     /// Puts every item, many at a time, and ends when all of them are in trees.
     async fn load(self: &Rc<Self>, outcome: &mut Outcome) -> Result<(), String> {
-        self.core.spawn(keep_room(self.engine.clone(), self.core.runtime()));
+        self.core.spawn(run_checkpoints(self.engine.clone(), self.core.runtime()));
         let work = (0..LOAD_WRITERS).map(|at| Box::pin(Rc::clone(self).loader(at)) as Work);
         let (tallies, took) = together(&self.core, work.collect()).await;
         outcome.take(tallies, took);
@@ -327,7 +321,7 @@ impl EvenkeelEngine {
 
     /// Puts the items of one residue class.
     async fn loader(self: Rc<Self>, at: u64) -> Tally {
-        let mut tally = Tally::new();
+        let mut tally = Tally::default();
         let Data { items, value_bytes } = self.request.data;
         let entry_items = (LOAD_ENTRY_BYTES / value_bytes).clamp(1, LOAD_ENTRY_ITEMS_MAX);
         let mut waiting: Vec<Vec<Operation>> = (0..PARTITIONS).map(|_| Vec::new()).collect();
@@ -435,7 +429,7 @@ impl EvenkeelEngine {
             if statistics.table_bytes as f64 >= share * statistics.table_bytes_max as f64 {
                 span.stop();
             }
-            self.core.sleep(LOOK_PAUSE).await;
+            self.core.sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -449,35 +443,8 @@ impl EvenkeelEngine {
     }
 }
 
-/// A measurement period.
-#[derive(Clone)]
-struct Span {
-    start: Instant,
-    lasts: Duration,
-    is_stopped: Rc<Cell<bool>>,
-}
-
-impl Span {
-    fn of(seconds: f64) -> Span {
-        let (start, lasts) = (Instant::now(), Duration::from_secs_f64(seconds));
-        Span { start, lasts, is_stopped: Rc::default() }
-    }
-
-    fn endless() -> Span {
-        Span::of(f64::from(u32::MAX))
-    }
-
-    fn stop(&self) {
-        self.is_stopped.set(true);
-    }
-
-    fn is_over(&self) -> bool {
-        self.is_stopped.get() || self.start.elapsed() >= self.lasts
-    }
-}
-
 /// Runs checkpoints as needed until the engine stops, as a shard does.
-async fn keep_room(engine: Engine<UringDisk, GlommioRuntime>, runtime: GlommioRuntime) {
+async fn run_checkpoints(engine: Engine<UringDisk, GlommioRuntime>, runtime: GlommioRuntime) {
     while let Some(due) = engine.checkpoints_due().await {
         let mut failed = false;
         for id in due {

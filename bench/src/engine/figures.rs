@@ -2,7 +2,7 @@
 
 use super::baselines::Baselines;
 use super::children::{Child, Settings};
-use super::steps::{KEY_BYTES, Latencies, Outcome};
+use super::steps::{KEY_BYTES, Outcome};
 use super::{EngineResults, MANY, OWN, Plan, Round};
 use crate::plot::Bars;
 use crate::report::{Aim, figure, median};
@@ -61,26 +61,11 @@ pub(super) struct Report<'a> {
 /// Extracts a metric from an engine's results.
 type Extractor = fn(&EngineResults, &Settings) -> Option<f64>;
 
-/// Extracts a metric from the baselines.
-type BaselineExtractor = fn(&Baselines) -> Option<f64>;
-
-/// A row's name, unit and extractors.
-type Metric = (&'static str, &'static str, Extractor, BaselineExtractor);
+/// A row's name, unit and extractor.
+type Metric = (&'static str, &'static str, Extractor);
 
 fn rounds(measured: &EngineResults, take: impl Fn(&Round) -> Option<f64>) -> Option<f64> {
     median(measured.rounds.iter().filter_map(take).collect())
-}
-
-fn puts(outcome: &Outcome, take: fn(&Latencies) -> f64) -> Option<f64> {
-    outcome.puts.as_ref().map(take)
-}
-
-fn gets(outcome: &Outcome, take: fn(&Latencies) -> f64) -> Option<f64> {
-    outcome.gets.as_ref().map(take)
-}
-
-fn none(_: &Baselines) -> Option<f64> {
-    None
 }
 
 /// Logical size of this many puts or items.
@@ -89,176 +74,103 @@ fn user_bytes(items: u64, settings: &Settings) -> f64 {
 }
 
 fn per_get(round: &Round, bytes_or_reads: f64) -> Option<f64> {
-    gets(&round.cold_get, |gets| gets.count as f64).map(|count| bytes_or_reads / count)
+    Some(bytes_or_reads / round.cold_get.gets?.count as f64)
+}
+
+fn per_byte(bytes: u64, items: u64, settings: &Settings) -> Option<f64> {
+    Some(bytes as f64 / user_bytes(items, settings))
+}
+
+/// A row's value for the raw disk, if it has one.
+fn baseline(row: &str, disk: &Baselines) -> Option<f64> {
+    median(match row {
+        "durable put, 1 writer: p50" => disk.appends.iter().map(|append| append.p50_us).collect(),
+        "durable put, 1 writer: p99" => disk.appends.iter().map(|append| append.p99_us).collect(),
+        "cold get: p50" => disk.reads.iter().map(|reads| reads.p50_us).collect(),
+        "cold get: p99" => disk.reads.iter().map(|reads| reads.p99_us).collect(),
+        "cold gets, 32 readers" => disk.many_reads.iter().map(|reads| reads.per_second).collect(),
+        _ => return None,
+    })
 }
 
 const ROWS: [Metric; 29] = [
-    (
-        "durable put, 1 writer: p50",
-        "us",
-        |m, _| rounds(m, |round| puts(&round.put, |puts| puts.p50_us)),
-        |floors| median(floors.appends.iter().map(|append| append.p50_us).collect()),
-    ),
-    (
-        "durable put, 1 writer: p99",
-        "us",
-        |m, _| rounds(m, |round| puts(&round.put, |puts| puts.p99_us)),
-        |floors| median(floors.appends.iter().map(|append| append.p99_us).collect()),
-    ),
-    (
-        "durable put, 1 writer: p99.9",
-        "us",
-        |m, _| rounds(m, |round| puts(&round.put, |puts| puts.p999_us)),
-        none,
-    ),
-    (
-        "durable puts, 32 writers",
-        "a second",
-        |m, _| rounds(m, |round| puts(&round.puts, |puts| puts.per_second)),
-        none,
-    ),
-    (
-        "durable puts, 32 writers: p99",
-        "us",
-        |m, _| rounds(m, |round| puts(&round.puts, |puts| puts.p99_us)),
-        none,
-    ),
-    (
-        "cold get: p50",
-        "us",
-        |m, _| rounds(m, |round| gets(&round.cold_get, |gets| gets.p50_us)),
-        |floors| median(floors.reads.iter().map(|reads| reads.p50_us).collect()),
-    ),
-    (
-        "cold get: p99",
-        "us",
-        |m, _| rounds(m, |round| gets(&round.cold_get, |gets| gets.p99_us)),
-        |floors| median(floors.reads.iter().map(|reads| reads.p99_us).collect()),
-    ),
-    (
-        "cold get: pages read",
-        "a get",
-        |m, _| rounds(m, |round| per_get(round, round.cold_get.page_reads? as f64)),
-        none,
-    ),
-    (
-        "cold get: bytes read",
-        "KiB a get",
-        |m, _| rounds(m, |round| per_get(round, round.cold_get.io.read_bytes as f64 / 1024.0)),
-        none,
-    ),
-    (
-        "cold gets, 32 readers",
-        "a second",
-        |m, _| rounds(m, |round| gets(&round.cold_gets, |gets| gets.per_second)),
-        |floors| median(floors.many_reads.iter().map(|reads| reads.per_second).collect()),
-    ),
-    ("warm get: p50", "us", |m, _| rounds(m, |round| gets(&round.warm_get, |gets| gets.p50_us)), none),
-    ("warm get: p99", "us", |m, _| rounds(m, |round| gets(&round.warm_get, |gets| gets.p99_us)), none),
-    (
-        "scan",
-        "MB/s",
-        |m, settings| {
-            rounds(m, |round| Some(user_bytes(round.scan.scanned, settings) / 1e6 / round.scan.seconds))
-        },
-        none,
-    ),
-    ("overwrites, 32 writers", "a second", |m, _| puts(&m.overwrite, |puts| puts.per_second), none),
-    ("overwrites: p50", "us", |m, _| puts(&m.overwrite, |puts| puts.p50_us), none),
-    ("overwrites: p99.9", "us", |m, _| puts(&m.overwrite, |puts| puts.p999_us), none),
-    ("overwrites: longest", "us", |m, _| puts(&m.overwrite, |puts| puts.max_us), none),
-    (
-        "overwrites: slowest second",
-        "puts",
-        |m, _| {
-            let whole = m.overwrite.timeline.split_last().map(|(_, whole)| whole)?;
-            whole.iter().min().map(|puts| *puts as f64)
-        },
-        none,
-    ),
-    (
-        "overwrites: refused",
-        "times",
-        |m, _| m.overwrite.puts.as_ref().map(|_| m.overwrite.refused as f64),
-        none,
-    ),
-    (
-        "overwrites: bytes written",
-        "a byte",
-        |m, settings| {
-            let count = m.overwrite.puts.as_ref()?.count;
-            Some(m.overwrite.io.write_bytes as f64 / user_bytes(count, settings))
-        },
-        none,
-    ),
-    (
-        "overwrites: by the engine's count",
-        "a byte",
-        |m, settings| {
-            let count = m.overwrite.puts.as_ref()?.count;
-            Some(m.overwrite.engine_written? as f64 / user_bytes(count, settings))
-        },
-        none,
-    ),
-    (
-        "on disk after load",
-        "a byte",
-        |m, settings| Some(m.load.disk_bytes as f64 / user_bytes(settings.data.items, settings)),
-        none,
-    ),
-    (
-        "on disk after load, pages in use",
-        "a byte",
-        |m, settings| Some(m.load.used_bytes? as f64 / user_bytes(settings.data.items, settings)),
-        none,
-    ),
-    (
-        "on disk after overwrites",
-        "a byte",
-        |m, settings| Some(m.overwrite.disk_bytes as f64 / user_bytes(settings.data.items, settings)),
-        none,
-    ),
-    ("restart after a kill", "ms", |m, _| Some(m.restart.open_ms), none),
-    ("memory, greatest", "MiB", |m, _| Some(m.overwrite.memory_max_bytes as f64 / MIB), none),
-    ("load", "s", |m, _| Some(m.load.seconds), none),
-    (
-        "put beside merges, p99.9 to idle",
-        "times",
-        |m, _| Some(m.merge.merging.as_ref()?.0.p999_us / m.merge.puts.as_ref()?.p999_us),
-        none,
-    ),
-    (
-        "get beside merges, p99.9 to idle",
-        "times",
-        |m, _| Some(m.merge.merging.as_ref()?.1.p999_us / m.merge.gets.as_ref()?.p999_us),
-        none,
-    ),
+    ("durable put, 1 writer: p50", "us", |m, _| rounds(m, |round| Some(round.put.puts?.p50_us))),
+    ("durable put, 1 writer: p99", "us", |m, _| rounds(m, |round| Some(round.put.puts?.p99_us))),
+    ("durable put, 1 writer: p99.9", "us", |m, _| rounds(m, |round| Some(round.put.puts?.p999_us))),
+    ("durable puts, 32 writers", "a second", |m, _| rounds(m, |round| Some(round.puts.puts?.per_second))),
+    ("durable puts, 32 writers: p99", "us", |m, _| rounds(m, |round| Some(round.puts.puts?.p99_us))),
+    ("cold get: p50", "us", |m, _| rounds(m, |round| Some(round.cold_get.gets?.p50_us))),
+    ("cold get: p99", "us", |m, _| rounds(m, |round| Some(round.cold_get.gets?.p99_us))),
+    ("cold get: pages read", "a get", |m, _| {
+        rounds(m, |round| per_get(round, round.cold_get.page_reads? as f64))
+    }),
+    ("cold get: bytes read", "KiB a get", |m, _| {
+        rounds(m, |round| per_get(round, round.cold_get.io.read_bytes as f64 / 1024.0))
+    }),
+    ("cold gets, 32 readers", "a second", |m, _| rounds(m, |round| Some(round.cold_gets.gets?.per_second))),
+    ("warm get: p50", "us", |m, _| rounds(m, |round| Some(round.warm_get.gets?.p50_us))),
+    ("warm get: p99", "us", |m, _| rounds(m, |round| Some(round.warm_get.gets?.p99_us))),
+    ("scan", "MB/s", |m, settings| {
+        rounds(m, |round| Some(user_bytes(round.scan.scanned, settings) / 1e6 / round.scan.seconds))
+    }),
+    ("overwrites, 32 writers", "a second", |m, _| Some(m.overwrite.puts?.per_second)),
+    ("overwrites: p50", "us", |m, _| Some(m.overwrite.puts?.p50_us)),
+    ("overwrites: p99.9", "us", |m, _| Some(m.overwrite.puts?.p999_us)),
+    ("overwrites: longest", "us", |m, _| Some(m.overwrite.puts?.max_us)),
+    ("overwrites: slowest second", "puts", |m, _| {
+        let whole = m.overwrite.timeline.split_last().map(|(_, whole)| whole)?;
+        whole.iter().min().map(|puts| *puts as f64)
+    }),
+    ("overwrites: refused", "times", |m, _| m.overwrite.puts.as_ref().map(|_| m.overwrite.refused as f64)),
+    ("overwrites: bytes written", "a byte", |m, settings| {
+        per_byte(m.overwrite.io.write_bytes, m.overwrite.puts?.count, settings)
+    }),
+    ("overwrites: by the engine's count", "a byte", |m, settings| {
+        per_byte(m.overwrite.engine_written?, m.overwrite.puts?.count, settings)
+    }),
+    ("on disk after load", "a byte", |m, settings| {
+        per_byte(m.load.disk_bytes, settings.data.items, settings)
+    }),
+    ("on disk after load, pages in use", "a byte", |m, settings| {
+        per_byte(m.load.used_bytes?, settings.data.items, settings)
+    }),
+    ("on disk after overwrites", "a byte", |m, settings| {
+        per_byte(m.overwrite.disk_bytes, settings.data.items, settings)
+    }),
+    ("restart after a kill", "ms", |m, _| Some(m.restart.open_ms)),
+    ("memory, greatest", "MiB", |m, _| Some(m.overwrite.memory_max_bytes as f64 / MIB)),
+    ("load", "s", |m, _| Some(m.load.seconds)),
+    ("put beside merges, p99.9 to idle", "times", |m, _| {
+        Some(m.merge.merging?.0.p999_us / m.merge.puts?.p999_us)
+    }),
+    ("get beside merges, p99.9 to idle", "times", |m, _| {
+        Some(m.merge.merging?.1.p999_us / m.merge.gets?.p999_us)
+    }),
 ];
 
 impl<'a> Report<'a> {
     pub(super) fn new(
         plan: &Plan,
         children: &'a [Child],
-        floors: &'a Baselines,
+        disk: &'a Baselines,
         measured: &'a [EngineResults],
     ) -> Report<'a> {
         let engines = children.iter().map(|child| child.engine.as_str());
-        let row = |(name, unit, take, take_floor): &Metric| Row {
+        let row = |(name, unit, take): &Metric| Row {
             name,
             unit,
-            values: std::iter::once(take_floor(floors))
+            values: std::iter::once(baseline(name, disk))
                 .chain(measured.iter().map(|measured| take(measured, &plan.settings)))
                 .collect(),
         };
-        let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         let mut report = Report {
             processors: std::thread::available_parallelism().map_or(1, usize::from),
-            kernel: kernel.trim().to_owned(),
+            kernel: evenkeel_driver::kernel_release(),
             settings: plan.settings,
             seconds: plan.seconds,
             rounds: plan.rounds,
             overwrite_seconds: plan.overwrite_seconds,
-            sync_strategy: &floors.strategy,
+            sync_strategy: &disk.strategy,
             columns: std::iter::once(FLOOR).chain(engines.clone()).collect(),
             rows: ROWS.iter().map(row).collect(),
             aims: Vec::new(),
@@ -335,8 +247,8 @@ impl<'a> Report<'a> {
         aims
     }
 
-    /// Problems that invalidate the results; with `sane`, also impossible values.
-    pub(super) fn faults(&self, sane: bool) -> Vec<String> {
+    /// Problems that invalidate the results; with `checks_plausibility`, also impossible values.
+    pub(super) fn faults(&self, checks_plausibility: bool) -> Vec<String> {
         let mut faults = Vec::new();
         for (engine, measured) in &self.measured {
             for (step, outcome) in measured.outcomes() {
@@ -357,14 +269,14 @@ impl<'a> Report<'a> {
                 faults.push(format!("{engine}: no overwrite to look for after the restart"));
             }
         }
-        if sane {
-            self.insane(&mut faults);
+        if checks_plausibility {
+            self.check_plausibility(&mut faults);
         }
         faults
     }
 
     /// Rows of our engine that were not measured, or are impossible.
-    fn insane(&self, faults: &mut Vec<String>) {
+    fn check_plausibility(&self, faults: &mut Vec<String>) {
         for row in &self.rows {
             let value = self.value(row.name, OWN);
             let bounds = match row.name {

@@ -22,7 +22,7 @@ fn request(items: u64) -> Request {
 
 fn arguments() -> EngineArguments {
     EngineArguments {
-        data: None,
+        data: Default::default(),
         engines: None,
         peers: PathBuf::from("not-built"),
         memory_mib: 16,
@@ -64,7 +64,7 @@ fn writers_share_no_item_and_their_newest_writes_are_witnesses() {
     let (start, mut newest, mut tallies) = (Instant::now(), HashMap::new(), Vec::new());
     for writer in 0..4 {
         let mut picker = Picker::new(&request, writer, 4);
-        let mut tally = Tally::new();
+        let mut tally = Tally::default();
         for _ in 0..5_000 {
             let pick = picker.pick();
             assert!(pick.number < 64 && pick.number % 4 == writer);
@@ -120,11 +120,11 @@ fn rows_that_were_not_measured_are_faults_of_a_check() {
     let (children, _) =
         children::start(&plan.engines, &arguments().peers, directory.path(), plan.settings).unwrap();
     let settings = Settings::new(8 << 20, 1, 1024, 4096).unwrap();
-    let floors = Baselines::new(directory.path().join("floors"), settings).unwrap();
+    let disk = Baselines::new(directory.path().join("floors"), settings).unwrap();
     let mut measured = EngineResults::default();
     measured.overwrite.witnesses.push((1, 1));
     let measured = [measured];
-    let report = Report::new(&plan, &children, &floors, &measured);
+    let report = Report::new(&plan, &children, &disk, &measured);
     assert_eq!(report.faults(false), Vec::<String>::new());
     let faults = report.faults(true);
     assert!(faults.len() > 20, "{faults:?}");

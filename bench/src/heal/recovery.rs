@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 /// Poll interval per group. For a few seconds this is about twice the regular polling load.
-const ASKED_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const VOTERS: usize = 3;
 
 /// The loss of a node.
@@ -87,12 +87,12 @@ pub async fn follow(
         let client = client.clone();
         following.spawn_local(async move {
             // Stagger the polls.
-            sleep(ASKED_EVERY * turn / count).await;
+            sleep(POLL_INTERVAL * turn / count).await;
             group.follow(&client, lost).await
         });
     }
     let passed = following.join_all().await;
-    (Recovery::of(&passed), looks(&passed, known.len(), lost.at.duration_since(began)))
+    (Recovery::of(&passed), samples(&passed, known.len(), lost.at.duration_since(began)))
 }
 
 impl Group {
@@ -111,9 +111,9 @@ impl Group {
         let mut turns = self.others.iter().copied().cycle();
         let mut next = turns.next();
         while let Some(at) = next.filter(|_| Instant::now() < lost.until) {
-            let said = client.replica(self.partition, self.generation, at).await;
+            let reported = client.replica(self.partition, self.generation, at).await;
             let now = lost.at.elapsed();
-            next = match said {
+            next = match reported {
                 // Only a confirmed leader lists the members.
                 Ok((_, members)) if !members.is_empty() => {
                     passed.led.get_or_insert(now);
@@ -134,7 +134,7 @@ impl Group {
                 }
                 Err(_) => turns.next(),
             };
-            sleep(ASKED_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         passed
     }
@@ -146,10 +146,10 @@ fn vote_without(members: &[ReplicaDescriptor], lost: NodeId) -> bool {
 }
 
 /// Synthesizes polls of `all` partitions, from the loss until the last group had three voters.
-fn looks(passed: &[StepTimes], all: usize, lost_at: Duration) -> Vec<Sample> {
+fn samples(passed: &[StepTimes], all: usize, lost_at: Duration) -> Vec<Sample> {
     let last = passed.iter().filter_map(|group| group.voted).max().unwrap_or_default();
-    let turns = last.as_millis().div_ceil(ASKED_EVERY.as_millis()) as u32;
-    let look = |after: Duration| {
+    let turns = last.as_millis().div_ceil(POLL_INTERVAL.as_millis()) as u32;
+    let sample = |after: Duration| {
         let lacking = passed.iter().filter(|group| group.voted.is_none_or(|voted| voted > after)).count();
         let groups = Groups {
             all,
@@ -159,7 +159,7 @@ fn looks(passed: &[StepTimes], all: usize, lost_at: Duration) -> Vec<Sample> {
         };
         Sample { begun: lost_at + after, ended: lost_at + after, groups }
     };
-    (0..=turns).map(|turn| look(ASKED_EVERY * turn)).collect()
+    (0..=turns).map(|turn| sample(POLL_INTERVAL * turn)).collect()
 }
 
 impl Recovery {
@@ -236,11 +236,13 @@ mod tests {
     #[test]
     fn voters_come_back_in_the_looks_as_groups_get_theirs() {
         let voted = |voted| StepTimes { voted, ..StepTimes::default() };
-        let looks = looks(&[voted(ms(250)), voted(ms(500)), voted(None)], 9, Duration::from_secs(60));
-        let found: Vec<(u128, usize)> =
-            looks.iter().map(|look| (look.begun.as_millis(), look.groups.with_three_voters)).collect();
+        let samples = samples(&[voted(ms(250)), voted(ms(500)), voted(None)], 9, Duration::from_secs(60));
+        let found: Vec<(u128, usize)> = samples
+            .iter()
+            .map(|sample| (sample.begun.as_millis(), sample.groups.with_three_voters))
+            .collect();
         assert_eq!(found, [(60_000, 6), (60_200, 6), (60_400, 7), (60_600, 8)]);
-        assert!(looks.iter().all(|look| look.groups.with_three_copies == 6));
+        assert!(samples.iter().all(|sample| sample.groups.with_three_copies == 6));
     }
 
     #[test]

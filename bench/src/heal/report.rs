@@ -1,11 +1,13 @@
 //! A run's results as text, JSON and a plot.
 
-use super::traffic::{GET, ITEM_BYTES, PUT, Traffic, WRONG};
+use super::traffic::{ITEM_BYTES, WRONG};
 use super::{Groups, Loss, Observations, Plan};
 use crate::error::BenchError;
-use crate::generator::{Faults, Figures, Recording, Workload};
-use crate::plot::{self, Marker, Scale, Series, Span, Timeline};
+use crate::harness::write_plot;
+use crate::plot::{Marker, Scale, Series, Span, Timeline};
+use crate::recording::{Faults, Figures, Recording};
 use crate::report::Aim;
+use evenkeel_load::Kind;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -36,7 +38,7 @@ pub struct Report {
     overloaded_since_seconds: Option<f64>,
     losses: Vec<Loss>,
     rows: Vec<Row>,
-    faults: BTreeMap<&'static str, Faults>,
+    faults: BTreeMap<String, Faults>,
     aims: Vec<Aim>,
     clients: Vec<TimeSlice>,
     groups: Vec<GroupsAt>,
@@ -69,19 +71,20 @@ struct GroupsAt {
 
 impl Report {
     pub(super) fn new(plan: &Plan, seen: &Observations, recording: &Recording) -> Report {
-        let clients = recording.over_time(GET).zip(recording.over_time(PUT));
-        let mut looks = seen.looks.clone();
-        looks.sort_by_key(|look| look.begun);
-        let groups =
-            looks.iter().map(|look| GroupsAt { at_seconds: look.begun.as_secs_f64(), groups: look.groups });
+        let clients = recording.over_time(Kind::Get).zip(recording.over_time(Kind::Put));
+        let mut samples = seen.samples.clone();
+        samples.sort_by_key(|sample| sample.begun);
+        let groups = samples
+            .iter()
+            .map(|sample| GroupsAt { at_seconds: sample.begun.as_secs_f64(), groups: sample.groups });
         Report {
             processors: std::thread::available_parallelism().map_or(1, usize::from),
-            partitions: looks.last().map_or(0, |look| look.groups.all),
+            partitions: samples.last().map_or(0, |sample| sample.groups.all),
             items: plan.items,
             item_bytes: ITEM_BYTES,
             per_second: seen.per_second,
             lateness: recording.lateness(),
-            overloaded_since_seconds: recording.overloaded_since().map(|since| since.as_secs_f64()),
+            overloaded_since_seconds: recording.overloaded_since.map(|since| since.as_secs_f64()),
             losses: seen.losses.clone(),
             rows: rows(seen, recording),
             faults: recording.faults().clone(),
@@ -123,8 +126,8 @@ impl Report {
     pub fn draw(&self, file: &Path) -> Result<(), BenchError> {
         let end = self.clients.last().map_or(0.0, |turn| turn.at_seconds);
         let groups = |name: &str, count: fn(&Groups) -> usize| {
-            let looks = self.groups.iter().filter(|at| at.at_seconds <= end);
-            let mut points: Vec<_> = looks.map(|at| (at.at_seconds, count(&at.groups) as f64)).collect();
+            let samples = self.groups.iter().filter(|at| at.at_seconds <= end);
+            let mut points: Vec<_> = samples.map(|at| (at.at_seconds, count(&at.groups) as f64)).collect();
             // The stacked plots must cover the same period.
             points.extend(points.last().map(|last| (end, last.1)));
             Series { name: name.to_owned(), points }
@@ -164,9 +167,7 @@ impl Report {
             Timeline { title: "clients: median", unit: "ms", scale: logarithmic, series: &p50, marks: &[] },
             Timeline { title: "clients: p99.9", unit: "ms", scale: logarithmic, series: &p999, marks: &[] },
         ];
-        plot::timelines(file, &panels, &spans)?;
-        println!("plot: {}", file.display());
-        Ok(())
+        write_plot(file, &panels, &spans)
     }
 }
 
@@ -174,7 +175,7 @@ impl Report {
 fn periods(seen: &Observations, turn: f64) -> Vec<(String, Range<f64>)> {
     let begins = |loss: &Loss| loss.at_seconds - turn;
     let first = seen.losses.first().map_or(f64::INFINITY, begins);
-    let mut periods = vec![("before".to_owned(), seen.whole_seconds..first)];
+    let mut periods = vec![("before".to_owned(), seen.healthy_seconds..first)];
     for loss in &seen.losses {
         let end = |after: Option<f64>| after.map_or(f64::INFINITY, |after| loss.at_seconds + after);
         let (voters, copies) = (end(loss.voters_after_seconds), end(loss.copies_after_seconds));
@@ -188,29 +189,29 @@ fn periods(seen: &Observations, turn: f64) -> Vec<(String, Range<f64>)> {
 
 /// The start of re-replication in this period: the last poll with the fewest replicas.
 fn copying_begins(seen: &Observations, period: Range<f64>) -> f64 {
-    let looks = seen.looks.iter().filter(|look| period.contains(&look.begun.as_secs_f64()));
-    let fewest = looks.min_by_key(|look| (look.groups.with_three_copies, Reverse(look.begun)));
-    fewest.map_or(period.start, |look| look.begun.as_secs_f64())
+    let samples = seen.samples.iter().filter(|sample| period.contains(&sample.begun.as_secs_f64()));
+    let fewest = samples.min_by_key(|sample| (sample.groups.with_three_copies, Reverse(sample.begun)));
+    fewest.map_or(period.start, |sample| sample.begun.as_secs_f64())
 }
 
-fn figures(recording: &Recording, kind: usize, period: &Range<f64>) -> Figures {
+fn figures(recording: &Recording, kind: Kind, period: &Range<f64>) -> Figures {
     let moment = |seconds: f64| Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX);
     recording.figures(kind, moment(period.start)..moment(period.end))
 }
 
 fn rows(seen: &Observations, recording: &Recording) -> Vec<Row> {
     let mut rows = Vec::new();
-    for (name, period) in periods(seen, recording.turn().as_secs_f64()) {
-        for kind in [GET, PUT] {
+    for (name, period) in periods(seen, recording.width().as_secs_f64()) {
+        for kind in [Kind::Get, Kind::Put] {
             let figures = figures(recording, kind, &period);
-            rows.push(Row { period: name.clone(), kind: Traffic::KINDS[kind], figures });
+            rows.push(Row { period: name.clone(), kind: kind.name(), figures });
         }
     }
     rows
 }
 
 fn aims(seen: &Observations, recording: &Recording) -> Vec<Aim> {
-    let turn = recording.turn().as_secs_f64();
+    let turn = recording.width().as_secs_f64();
     let mut aims = Vec::new();
     let mut aim = |name: String, measured: f64, bound: f64| aims.push(Aim::at_most(name, measured, bound));
     if let Some(first) = seen.losses.first() {
@@ -224,16 +225,16 @@ fn aims(seen: &Observations, recording: &Recording) -> Vec<Aim> {
         }
     }
     if let [(_, before), _, _, (_, copying), ..] = &periods(seen, turn)[..] {
-        for kind in [GET, PUT] {
+        for kind in [Kind::Get, Kind::Put] {
             let (before, copying) = (figures(recording, kind, before), figures(recording, kind, copying));
             if before.successes > 0 && copying.successes > 0 {
-                let name = format!("{} p99 while copies are made, to before, at most", Traffic::KINDS[kind]);
+                let name = format!("{} p99 while copies are made, to before, at most", kind.name());
                 aim(name, copying.p99_ms / before.p99_ms, P99_RATIO_MAX);
             }
         }
     }
     if let Some(second) = seen.losses.get(1) {
-        let puts = figures(recording, PUT, &(second.at_seconds - turn..f64::INFINITY));
+        let puts = figures(recording, Kind::Put, &(second.at_seconds - turn..f64::INFINITY));
         aim("longest put after the second loss, ms, at most".to_owned(), puts.longest_ms, PUT_MS_MAX);
     }
     aims
@@ -279,16 +280,15 @@ impl fmt::Display for Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generator::{Completion, Fault};
     use crate::heal::Sample;
     use crate::heal::recovery::{Recovery, Step};
-    use std::time::Instant;
+    use evenkeel_load::{Fault, FaultKind};
 
     const SECOND: Duration = Duration::from_secs(1);
 
     /// Losses at 30 and 80 seconds. Puts stall during both, and take twice as long during re-replication.
     fn example() -> (Observations, Recording) {
-        let mut recording = Recording::new(Instant::now(), Traffic::KINDS, SECOND);
+        let mut recording = Recording::default();
         for second in 0..120 {
             let put_ms = match second {
                 30 => 1_500,
@@ -296,9 +296,8 @@ mod tests {
                 80 => 2_600,
                 _ => 20,
             };
-            for (kind, ms) in [(GET, 10), (PUT, put_ms)] {
-                let ended = Completion { kind, result: Ok(()) };
-                recording.end(SECOND * second, Duration::from_millis(ms), ended);
+            for (kind, ms) in [(Kind::Get, 10), (Kind::Put, put_ms)] {
+                recording.end(kind, SECOND * second, Duration::from_millis(ms), &Ok(()));
             }
         }
         let voted = Step { groups: 5, first_seconds: 2.0, half_seconds: 2.5, last_seconds: 3.2 };
@@ -311,10 +310,10 @@ mod tests {
             copies_after_seconds: Some(39.0),
         };
         let groups = Groups { all: 7, with_three_voters: 7, with_three_copies: 5, with_crowded_zone: 0 };
-        let look = |second: u32| Sample { begun: SECOND * second, ended: SECOND * second, groups };
-        let looks = [3, 2, 90].map(look).to_vec();
+        let sample = |second: u32| Sample { begun: SECOND * second, ended: SECOND * second, groups };
+        let samples = [3, 2, 90].map(sample).to_vec();
         let losses = vec![loss(1, 30.4), loss(2, 80.2)];
-        (Observations { per_second: 2.0, whole_seconds: 2.0, losses, looks }, recording)
+        (Observations { per_second: 2.0, healthy_seconds: 2.0, losses, samples }, recording)
     }
 
     fn plan() -> Plan {
@@ -332,20 +331,20 @@ mod tests {
         assert_eq!((gets, puts), ((1.0, true), (2.0, false)));
         assert_eq!(longest, (2_600.0, false));
         assert_eq!(report.failures(), Vec::<String>::new());
-        let said = report.to_string();
+        let reported = report.to_string();
         let told = ["node 1 lost at 30.4 s", "the last after 3.20 s", "node 2 lost, copies are made: put"];
         for text in told.into_iter().chain(["7 partitions"]) {
-            assert!(said.contains(text), "{text} is not in {said}");
+            assert!(reported.contains(text), "{text} is not in {reported}");
         }
     }
 
     #[test]
     fn the_wait_for_a_lost_node_is_not_counted_as_copying() {
         let (mut seen, _) = example();
-        let groups = seen.looks[0].groups;
+        let groups = seen.samples[0].groups;
         for (second, with_three_copies) in [(36, 3), (52, 4), (50, 3), (48, 3), (60, 6)] {
             let groups = Groups { with_three_copies, ..groups };
-            seen.looks.push(Sample { begun: SECOND * second, ended: SECOND * second, groups });
+            seen.samples.push(Sample { begun: SECOND * second, ended: SECOND * second, groups });
         }
         let periods = periods(&seen, 1.0);
         assert_eq!((periods[2].1.end, periods[3].1.start), (50.0, 50.0));
@@ -356,9 +355,10 @@ mod tests {
     fn a_cluster_that_does_not_heal_or_answers_wrongly_has_failed() {
         let (mut seen, mut recording) = example();
         seen.losses[1].copies_after_seconds = None;
-        seen.looks[0].groups.with_crowded_zone = 1;
-        let fault = Fault { code: WRONG, message: "item 5 is gone".to_owned() };
-        recording.end(SECOND, SECOND, Completion { kind: GET, result: Err(fault) });
+        seen.samples[0].groups.with_crowded_zone = 1;
+        let fault =
+            Fault { kind: FaultKind::Final, code: WRONG.into(), message: "item 5 is gone".to_owned() };
+        recording.end(Kind::Get, SECOND, SECOND, &Err(fault));
         let failures = Report::new(&plan(), &seen, &recording).failures();
         let told = ["node 2 was lost", "1 wrong answers, first: item 5 is gone", "1 partitions had two"];
         assert_eq!(failures.len(), told.len(), "{failures:?}");

@@ -3,39 +3,33 @@
 //! Every get must return the last acknowledged version, despite node losses, unless a write is in flight. After a put
 //! with an unknown outcome, the item becomes read-only and either version is accepted.
 
-use crate::error::BenchError;
-use crate::generator::{Completion, Fault, Workload};
+use crate::error::{BenchError, InPhase};
 use crate::items::{self, Template, Versions};
-use crate::load::{self, RunLength};
-use crate::random::Random;
 use crate::tables;
 use evenkeel_client::{Client, ClientConfig, Consistency, Error};
+use evenkeel_load::experiment::Experiment;
+use evenkeel_load::{Fault, FaultKind, Kind, Operation, Session};
 use evenkeel_model::catalogue::TableRow;
+use futures_util::{TryStreamExt, stream};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 /// Size of an item by DynamoDB's rules.
 pub const ITEM_BYTES: usize = 4_000;
-/// The kind of gets among [`Traffic::KINDS`].
-pub const GET: usize = 0;
-/// The kind of puts.
-pub const PUT: usize = 1;
 /// Error code for incorrect responses.
 pub const WRONG: &str = "wrong answer";
 
 const PHASE: &str = "items";
 const TABLES: &str = "heal";
-const SEED: u64 = 26;
 const FILLERS: usize = 128;
 /// Retry timeout and backoff for preload puts that overloaded nodes reject.
-const ROOM_WITHIN: Duration = Duration::from_secs(60);
-const ROOM_PAUSE: Duration = Duration::from_millis(20);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 /// Concurrency for measuring peak throughput.
-const SATURATING: usize = 128;
+const SATURATING: u32 = 128;
 
 /// A client, and the items that it reads and writes.
 pub struct Traffic {
@@ -44,23 +38,21 @@ pub struct Traffic {
     template: RefCell<Template>,
     versions: Versions,
     items: u32,
-    random: RefCell<Random>,
 }
 
 impl Traffic {
-    /// Creates tables with at least the given number of partitions and preloads them. Must run in a `LocalSet`.
+    /// Creates tables with at least the given number of partitions and preloads them.
     pub async fn prepare(
         config: ClientConfig,
         partitions: u32,
         items: u32,
     ) -> Result<Rc<Traffic>, BenchError> {
-        let client = Client::connect(config).await.map_err(BenchError::in_phase(PHASE))?;
-        let count = partitions.div_ceil(tables::make_first(&client, TABLES).await?);
-        tables::make(&client, TABLES, 1..count).await?;
+        let client = Client::connect(config).await.phase(PHASE)?;
+        let count = tables::create_partitions(&client, TABLES, partitions).await?;
         let mut rows = Vec::new();
         for number in 0..count {
             let row = client.table(&tables::name(TABLES, number)).await;
-            rows.push(row.map_err(BenchError::in_phase(PHASE))?);
+            rows.push(row.phase(PHASE)?);
         }
         let traffic = Rc::new(Traffic {
             client,
@@ -68,7 +60,6 @@ impl Traffic {
             template: RefCell::new(items::encoded_item_of(ITEM_BYTES)),
             versions: Versions::of(items),
             items,
-            random: RefCell::new(Random(SEED)),
         });
         traffic.fill().await?;
         Ok(traffic)
@@ -79,22 +70,21 @@ impl Traffic {
     /// # Errors
     /// If no operation succeeds.
     pub async fn saturate(self: &Rc<Traffic>, lasts: Duration) -> Result<f64, BenchError> {
-        let slots = vec![Rc::clone(self); SATURATING];
-        let measured = load::run(slots, RunLength::Time(lasts)).await;
-        match measured.successes {
-            0 => Err(BenchError::Phase { phase: PHASE, reason: measured.first_fault.unwrap_or_default() }),
-            _ => Ok(measured.per_second),
+        let (per_second, recording) = self.experiment().saturate(SATURATING, lasts).await.phase(PHASE)?;
+        match recording.faults().values().next() {
+            Some(faults) if per_second == 0.0 => Err(&faults.first).phase(PHASE),
+            _ => Ok(per_second),
         }
     }
 
-    /// Closes the client.
-    pub async fn close(&self) {
-        self.client.close().await;
+    /// Gets and puts of all items.
+    pub fn experiment(self: &Rc<Traffic>) -> Experiment<Traffic> {
+        Experiment { session: Rc::clone(self), kinds: &[Kind::Get, Kind::Put], items: self.items.into() }
     }
 
     /// Preloads concurrently in key order, so that no flush rewrites a leaf. Each table starts at a different key, to
     /// spread the load over all nodes.
-    async fn fill(self: &Rc<Traffic>) -> Result<(), BenchError> {
+    async fn fill(&self) -> Result<(), BenchError> {
         let tables = self.tables.len() as u64;
         let turn = |&number: &u32| {
             let hash = *items::encoded_key(number).first_chunk().expect("a key begins with its hash");
@@ -102,35 +92,21 @@ impl Traffic {
         };
         let mut numbers: Vec<u32> = (0..self.items).collect();
         numbers.sort_by_cached_key(turn);
-        let numbers = Rc::new(RefCell::new(numbers.into_iter()));
-        let mut fillers = JoinSet::new();
-        for _ in 0..FILLERS {
-            let (traffic, numbers) = (Rc::clone(self), Rc::clone(&numbers));
-            fillers.spawn_local(async move {
-                let next = || numbers.borrow_mut().next();
-                while let Some(number) = next() {
-                    traffic.put_when_there_is_room(number).await?;
-                }
-                Ok::<(), Error>(())
-            });
-        }
-        while let Some(filled) = fillers.join_next().await {
-            filled.map_err(BenchError::in_phase(PHASE))?.map_err(BenchError::in_phase(PHASE))?;
-        }
-        Ok(())
+        let put = |number| self.put_with_retries(number);
+        stream::iter(numbers.into_iter().map(Ok)).try_for_each_concurrent(FILLERS, put).await.phase(PHASE)
     }
 
     /// Preloads one item. The put is idempotent, so a lost response is harmless.
-    async fn put_when_there_is_room(&self, number: u32) -> Result<(), Error> {
+    async fn put_with_retries(&self, number: u32) -> Result<(), Error> {
         let began = Instant::now();
         loop {
             let put = self.put(number, 0).await;
             let may_repeat =
                 |error: &Error| error.is_retry_safe() || matches!(error, Error::OutcomeUnknown { .. });
-            if !put.as_ref().is_err_and(may_repeat) || began.elapsed() > ROOM_WITHIN {
+            if !put.as_ref().is_err_and(may_repeat) || began.elapsed() > RETRY_TIMEOUT {
                 return put;
             }
-            sleep(ROOM_PAUSE).await;
+            sleep(RETRY_BACKOFF).await;
         }
     }
 
@@ -141,7 +117,7 @@ impl Traffic {
     /// Writes the version of an item that follows this one.
     async fn put(&self, number: u32, version: u32) -> Result<(), Error> {
         // Either version is valid until the put completes.
-        self.versions.doubtful(number);
+        self.versions.mark_unknown(number);
         let item = self.template.borrow_mut().fill(number, version + 1).to_vec();
         let key = items::encoded_key(number);
         let put = self.client.put_encoded(self.table(number), &key, &item, false).await;
@@ -170,24 +146,29 @@ impl Traffic {
     }
 }
 
-impl Workload for Traffic {
-    const KINDS: &'static [&'static str] = &["get", "put"];
-
-    async fn operate(&self) -> Completion {
-        let (number, writes) = {
-            let mut random = self.random.borrow_mut();
-            (random.below(u64::from(self.items)) as u32, random.below(2) == 1)
+impl Session for Traffic {
+    async fn execute(&self, operation: &Operation) -> Result<(), Fault> {
+        let chosen = match *operation {
+            Operation::Get { item, .. } => return self.get(item as u32).await,
+            Operation::Put { item, .. } => item as u32,
+            _ => unreachable!("the experiment has only gets and puts"),
         };
-        // A put requires a known version and no concurrent write.
-        match self.versions.current(number).filter(|_| writes) {
-            Some(version) => Completion { kind: PUT, result: self.put(number, version).await.map_err(fault) },
-            None => Completion { kind: GET, result: self.get(number).await },
-        }
+        // A put requires a known version and no concurrent write, so it takes the next such item.
+        let writable = |number| Some((number, self.versions.current(number)?));
+        let Some((number, version)) = (chosen..self.items).chain(0..chosen).find_map(writable) else {
+            let message = "every item has an unresolved put".to_owned();
+            return Err(Fault { kind: FaultKind::Refused, code: "not begun".to_owned(), message });
+        };
+        self.put(number, version).await.map_err(fault)
+    }
+
+    async fn close(&self) {
+        self.client.close().await;
     }
 }
 
 fn wrong(message: String) -> Fault {
-    Fault { code: WRONG, message }
+    Fault { kind: FaultKind::Final, code: WRONG.to_owned(), message }
 }
 
 fn fault(error: Error) -> Fault {
@@ -198,14 +179,15 @@ fn fault(error: Error) -> Fault {
         Error::Unavailable { .. } => "unavailable",
         _ => "refused",
     };
-    Fault { code, message: error.to_string() }
+    Fault { code: code.to_owned(), ..crate::target::native::fault(error) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::harness::temporary_directory;
+    use crate::load;
     use crate::native;
-    use crate::quick::temporary_directory;
     use evenkeel_local::{LocalCluster, LocalConfig};
     use tokio::task::LocalSet;
 
@@ -220,7 +202,8 @@ mod tests {
             let traffic = Traffic::prepare(config, 4, ITEMS).await.unwrap();
             assert!(traffic.tables.len() > 1);
             for number in 0..ITEMS {
-                assert_eq!(traffic.operate().await.result, Ok(()));
+                let put = Operation::Put { item: (number / 2).into(), version: 0, bytes: 0 };
+                assert_eq!(traffic.execute(&put).await, Ok(()));
                 assert_eq!(traffic.get(number).await, Ok(()));
             }
             let (key, table) = (items::encoded_key(7), traffic.table(7));

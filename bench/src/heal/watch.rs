@@ -7,8 +7,8 @@
 //! an unreachable replica delays them. They run on a separate thread to avoid stalling the load.
 
 use super::recovery::{NodeLoss, Recovery, follow};
-use crate::error::BenchError;
-use crate::load;
+use crate::error::{BenchError, InPhase};
+use crate::harness::with_client;
 use evenkeel_client::{
     Client, ClientConfig, NodeId, PartitionDescription, ReplicaDescription, ReplicaReport,
 };
@@ -21,16 +21,16 @@ use std::rc::Rc;
 use std::thread;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::{JoinSet, LocalSet};
+use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout_at};
 
 const PHASE: &str = "polling partitions";
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-const LOOKS_AT_ONCE: usize = 4;
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const CONCURRENT_POLLS_MAX: usize = 4;
 /// Maximum number of queued poll results.
-const LOOKS_WAITING_MAX: usize = 1024;
+const QUEUED_SAMPLES_MAX: usize = 1024;
 /// The replication factor.
-const COPIES: usize = 3;
+const REPLICAS: usize = 3;
 /// Under writes, a replica within this many slots is in sync, provided it has what the others had at the previous poll.
 const LAG_MAX: u64 = 200;
 
@@ -66,7 +66,7 @@ type TrackedLoss = (NodeLoss, oneshot::Sender<(Recovery, Vec<Sample>)>);
 
 /// The poller and its results. Dropping it stops polling.
 pub struct Sampler {
-    coming: mpsc::Receiver<Result<Sample, String>>,
+    receiver: mpsc::Receiver<Result<Sample, BenchError>>,
     losses: mpsc::Sender<TrackedLoss>,
     /// Results received, in completion order.
     pub taken: Vec<Sample>,
@@ -78,16 +78,16 @@ impl Sampler {
     /// # Errors
     /// If the thread cannot be spawned.
     pub fn start(config: ClientConfig, began: Instant) -> io::Result<Sampler> {
-        let (tell, coming) = mpsc::channel(LOOKS_WAITING_MAX);
+        let (results, receiver) = mpsc::channel(QUEUED_SAMPLES_MAX);
         let (losses, lost) = mpsc::channel(1);
         let run = move || {
-            if let Err(reason) = watch(config, began, &tell, lost) {
+            if let Err(reason) = watch(config, began, &results, lost) {
                 // The error is not needed if the receiver is gone.
-                let _ = tell.blocking_send(Err(reason));
+                let _ = results.blocking_send(Err(reason));
             }
         };
         thread::Builder::new().name("bench-watch".to_owned()).spawn(run)?;
-        Ok(Sampler { coming, losses, taken: Vec::new() })
+        Ok(Sampler { receiver, losses, taken: Vec::new() })
     }
 
     /// Tracks a lost node's groups until each has three voters or the deadline passes.
@@ -98,8 +98,8 @@ impl Sampler {
         let (answer, answered) = oneshot::channel();
         // If the poller has exited, awaiting the reply fails too.
         let _ = self.losses.send((lost, answer)).await;
-        let (recovery, looks) = answered.await.map_err(BenchError::in_phase(PHASE))?;
-        self.taken.extend(looks);
+        let (recovery, samples) = answered.await.phase(PHASE)?;
+        self.taken.extend(samples);
         Ok(recovery)
     }
 
@@ -108,59 +108,48 @@ impl Sampler {
     /// # Errors
     /// If the poller has failed.
     pub async fn next(&mut self, until: Instant) -> Result<Option<Sample>, BenchError> {
-        match timeout_at(until.into(), self.coming.recv()).await {
-            Err(_) => Ok(None),
-            Ok(Some(Ok(look))) => {
-                self.taken.push(look);
-                Ok(Some(look))
-            }
-            Ok(Some(Err(reason))) => Err(BenchError::Phase { phase: PHASE, reason }),
-            Ok(None) => Err(BenchError::Phase {
-                phase: PHASE,
-                reason: "the partition monitor has stopped".to_owned(),
-            }),
-        }
+        let Ok(received) = timeout_at(until.into(), self.receiver.recv()).await else { return Ok(None) };
+        let sample = received.ok_or("the partition monitor has stopped").phase(PHASE)??;
+        self.taken.push(sample);
+        Ok(Some(sample))
     }
 }
 
 fn watch(
     config: ClientConfig,
     began: Instant,
-    tell: &mpsc::Sender<Result<Sample, String>>,
+    results: &mpsc::Sender<Result<Sample, BenchError>>,
     mut losses: mpsc::Receiver<TrackedLoss>,
-) -> Result<(), String> {
-    let runtime = load::runtime().map_err(|error| error.to_string())?;
-    runtime.block_on(LocalSet::new().run_until(async {
-        let client = Client::connect(config).await.map_err(|error| error.to_string())?;
-        let mut turns = interval(LOOK_EVERY);
+) -> Result<(), BenchError> {
+    with_client(&config, async |client| {
+        let mut turns = interval(POLL_INTERVAL);
         turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut looks = JoinSet::new();
+        let mut samples = JoinSet::new();
         let mut known: Vec<PartitionDescription> = Vec::new();
         loop {
             tokio::select! {
-                () = tell.closed() => break,
+                () = results.closed() => break,
                 Some((lost, answer)) = losses.recv() => {
                     // A dropped receiver is detected above.
-                    let _ = answer.send(follow(&client, &known, lost, began).await);
+                    let _ = answer.send(follow(client, &known, lost, began).await);
                 }
-                _ = turns.tick(), if looks.len() < LOOKS_AT_ONCE => {
-                    looks.spawn_local(look(client.clone(), began, known.clone()));
+                _ = turns.tick(), if samples.len() < CONCURRENT_POLLS_MAX => {
+                    samples.spawn_local(sample(client.clone(), began, known.clone()));
                 }
-                Some(look) = looks.join_next() => {
-                    if let Some((look, partitions)) = look.map_err(|error| error.to_string())? {
+                Some(sample) = samples.join_next() => {
+                    if let Some((sample, partitions)) = sample.phase(PHASE)? {
                         known = partitions;
-                        let _ = tell.send(Ok(look)).await;
+                        let _ = results.send(Ok(sample)).await;
                     }
                 }
             }
         }
-        client.close().await;
         Ok(())
-    }))
+    })
 }
 
 /// Polls the known partitions once. The first poll discovers them, and finds none if the catalogue is unavailable.
-async fn look(
+async fn sample(
     client: Client,
     began: Instant,
     known: Vec<PartitionDescription>,
@@ -169,7 +158,7 @@ async fn look(
     let earlier = newest(&known);
     let partitions = match known.is_empty() {
         true => client.partitions().await.ok()?,
-        false => ask_in_turns(&client, known).await,
+        false => poll_staggered(&client, known).await,
     };
     Some((Sample { begun, ended: began.elapsed(), groups: Groups::of(&partitions, &earlier) }, partitions))
 }
@@ -184,16 +173,16 @@ fn newest(partitions: &[PartitionDescription]) -> HashMap<PartitionId, Slot> {
 }
 
 /// Polls all partitions, staggered over the poll interval.
-async fn ask_in_turns(client: &Client, known: Vec<PartitionDescription>) -> Vec<PartitionDescription> {
+async fn poll_staggered(client: &Client, known: Vec<PartitionDescription>) -> Vec<PartitionDescription> {
     let replicas = known.iter().flat_map(|partition| &partition.replicas);
     let zones: Zones = replicas.map(|replica| (replica.node, replica.zone.clone())).collect();
     let (zones, count, mut asking) = (Rc::new(zones), known.len() as u32, JoinSet::new());
     for (partition, turn) in known.into_iter().zip(0..) {
         let (client, zones) = (client.clone(), Rc::clone(&zones));
         asking.spawn_local(async move {
-            sleep(LOOK_EVERY * turn / count).await;
+            sleep(POLL_INTERVAL * turn / count).await;
             let (id, generation) = (partition.partition, partition.generation);
-            ask(partition, &zones, async |at| client.replica(id, generation, at).await).await
+            poll_partition(partition, &zones, async |at| client.replica(id, generation, at).await).await
         });
     }
     let mut partitions = asking.join_all().await;
@@ -203,7 +192,7 @@ async fn ask_in_turns(client: &Client, known: Vec<PartitionDescription>) -> Vec<
 
 /// Polls a partition's replicas and any members they list. The latest list from a leader wins, since both leaders
 /// report one during a transfer. Without a list, membership is unchanged.
-async fn ask(
+async fn poll_partition(
     mut partition: PartitionDescription,
     zones: &Zones,
     replica: impl AsyncFn(ShardAddr) -> Result<(ReplicaReport, Vec<ReplicaDescriptor>), String>,
@@ -212,9 +201,9 @@ async fn ask(
         |known: &ReplicaDescription| (ShardAddr { node: known.node, shard: known.shard }, known.kind);
     let mut members: Vec<(ShardAddr, MemberKind)> = partition.replicas.iter().map(descriptor).collect();
     let mut wanted: VecDeque<ShardAddr> = members.iter().map(|(at, _)| *at).collect();
-    let mut said = HashMap::new();
+    let mut reported = HashMap::new();
     while let Some(at) = wanted.pop_front() {
-        let Entry::Vacant(unasked) = said.entry(at) else { continue };
+        let Entry::Vacant(unasked) = reported.entry(at) else { continue };
         unasked.insert(replica(at).await.map(|(report, named)| {
             wanted.extend(named.iter().map(|descriptor| descriptor.place).chain(report.leader));
             if !named.is_empty() {
@@ -225,7 +214,7 @@ async fn ask(
     }
     let describe = |(at, kind): (ShardAddr, MemberKind)| {
         let zone = zones.get(&at.node).cloned().unwrap_or_default();
-        ReplicaDescription { node: at.node, shard: at.shard, zone, kind, state: said[&at].clone() }
+        ReplicaDescription { node: at.node, shard: at.shard, zone, kind, state: reported[&at].clone() }
     };
     partition.replicas = members.into_iter().map(describe).collect();
     partition
@@ -243,8 +232,8 @@ impl Groups {
                 // A log replica has no items.
                 copies += usize::from(report.items > 0 && keeps_up && partition.lag(report) <= LAG_MAX);
             }
-            groups.with_three_voters += usize::from(voters >= COPIES);
-            groups.with_three_copies += usize::from(copies >= COPIES);
+            groups.with_three_voters += usize::from(voters >= REPLICAS);
+            groups.with_three_copies += usize::from(copies >= REPLICAS);
             let zones: BTreeSet<&str> = partition.replicas.iter().map(|replica| &*replica.zone).collect();
             groups.with_crowded_zone += usize::from(zones.len() < partition.replicas.len());
         }
@@ -252,7 +241,7 @@ impl Groups {
     }
 
     /// Whether every partition has three in-sync replicas.
-    pub fn are_whole(&self) -> bool {
+    pub fn are_healthy(&self) -> bool {
         self.with_three_copies == self.all
     }
 }
@@ -295,17 +284,17 @@ mod tests {
 
     #[test]
     fn a_replica_votes_if_it_answers_and_is_a_copy_if_it_holds_all_items() {
-        let whole = partition(&[("a", 900, 5), ("b", 800, 5), ("c", 900, 5)]);
+        let healthy = partition(&[("a", 900, 5), ("b", 800, 5), ("c", 900, 5)]);
         let stand_in = partition(&[("a", 900, 0), ("b", 900, 5), ("c", 900, 5)]);
         let behind = partition(&[("a", 900, 5), ("b", 100, 5), ("c", 900, 5)]);
         let gone = partition(&[("a", 0, 0), ("b", 900, 5), ("c", 900, 5)]);
-        let groups = Groups::of(&[whole.clone(), stand_in, behind, gone], &HashMap::new());
+        let groups = Groups::of(&[healthy.clone(), stand_in, behind, gone], &HashMap::new());
         let counts = (groups.all, groups.with_three_voters, groups.with_three_copies);
         assert_eq!(counts, (4, 3, 1));
-        let whole = [whole];
-        assert!(!groups.are_whole() && Groups::of(&whole, &HashMap::new()).are_whole());
+        let healthy = [healthy];
+        assert!(!groups.are_healthy() && Groups::of(&healthy, &HashMap::new()).are_healthy());
         assert!(
-            !Groups::of(&whole, &newest(&whole)).are_whole(),
+            !Groups::of(&healthy, &newest(&healthy)).are_healthy(),
             "one has not caught up until the next look"
         );
     }
@@ -332,26 +321,27 @@ mod tests {
                 named.iter().map(descriptor).collect(),
             ))
         };
-        let found = ask(known, &zones, replica).await;
+        let found = poll_partition(known, &zones, replica).await;
         (found.replicas.iter().map(|replica| replica.node.0).collect(), Groups::of(&[found], &HashMap::new()))
     }
 
-    const WHOLE: Groups = Groups { all: 1, with_three_voters: 1, with_three_copies: 1, with_crowded_zone: 0 };
+    const HEALTHY: Groups =
+        Groups { all: 1, with_three_voters: 1, with_three_copies: 1, with_crowded_zone: 0 };
 
     #[tokio::test]
     async fn a_new_member_is_asked_in_the_look_that_hears_of_it() {
         let named = found(&[(2, 2, &[4, 2, 3]), (3, 2, &[]), (4, 2, &[])]).await;
-        assert_eq!(named, (vec![4, 2, 3], WHOLE));
+        assert_eq!(named, (vec![4, 2, 3], HEALTHY));
         let leads = found(&[(2, 4, &[]), (3, 4, &[]), (4, 4, &[4, 2, 3])]).await;
-        assert_eq!(leads, (vec![4, 2, 3], WHOLE));
+        assert_eq!(leads, (vec![4, 2, 3], HEALTHY));
     }
 
     #[tokio::test]
     async fn members_of_two_moments_are_never_taken_for_one_group() {
         let handed_over = found(&[(1, 1, &[1, 2, 3]), (2, 3, &[]), (3, 3, &[4, 2, 3]), (4, 3, &[])]).await;
-        assert_eq!(handed_over, (vec![4, 2, 3], WHOLE));
+        assert_eq!(handed_over, (vec![4, 2, 3], HEALTHY));
         let unsure = found(&[(1, 4, &[]), (2, 4, &[]), (3, 4, &[]), (4, 4, &[])]).await;
-        assert_eq!(unsure, (vec![1, 2, 3], WHOLE));
+        assert_eq!(unsure, (vec![1, 2, 3], HEALTHY));
     }
 
     #[tokio::test]

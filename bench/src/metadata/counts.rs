@@ -2,18 +2,15 @@
 //!
 //! All cores are polled once per second, on a separate thread to avoid stalling the load.
 
-use super::PHASE;
 use crate::error::BenchError;
-use crate::load;
+use crate::harness::with_client;
 use evenkeel_client::{Client, ClientConfig};
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use tokio::time::{MissedTickBehavior, interval};
 
-const ASKED_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A sample of the counters, cumulative since process start.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -26,63 +23,22 @@ pub struct Count {
     pub lookups: u64,
 }
 
-/// The poller and its samples. Dropping it stops polling.
-pub struct Counts {
-    told: SharedCounts,
-    thread: JoinHandle<Result<Vec<Count>, String>>,
-}
-
-struct SharedCounts(Arc<AtomicBool>);
-
-impl Drop for SharedCounts {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
-impl Counts {
-    /// Starts polling. Times are relative to `began`.
-    ///
-    /// # Errors
-    /// If the thread cannot be spawned.
-    pub fn start(config: ClientConfig, began: Instant) -> Result<Counts, BenchError> {
-        let is_over = Arc::new(AtomicBool::new(false));
-        let heard = Arc::clone(&is_over);
-        let thread = thread::Builder::new().name("bench-counts".to_owned());
-        let thread = thread.spawn(move || ask_until(&heard, config, began));
-        Ok(Counts { told: SharedCounts(is_over), thread: thread.map_err(BenchError::in_phase(PHASE))? })
-    }
-
-    /// Stops polling and returns the samples in time order.
-    ///
-    /// # Errors
-    /// If the cluster was unreachable.
-    pub fn end(self) -> Result<Vec<Count>, BenchError> {
-        let Counts { told, thread } = self;
-        drop(told);
-        let counted = thread.join().expect("it says what went wrong and does not panic");
-        counted.map_err(BenchError::in_phase(PHASE))
-    }
-}
-
-fn ask_until(is_over: &AtomicBool, config: ClientConfig, began: Instant) -> Result<Vec<Count>, String> {
-    let runtime = load::runtime().map_err(|error| error.to_string())?;
-    runtime.block_on(async {
-        let client = Client::connect(config).await.map_err(|error| error.to_string())?;
-        let mut turns = interval(ASKED_EVERY);
+/// Samples the counters until `is_over` is set. Times are relative to `began`.
+pub fn poll(is_over: &AtomicBool, config: &ClientConfig, began: Instant) -> Result<Vec<Count>, BenchError> {
+    with_client(config, async |client| {
+        let mut turns = interval(POLL_INTERVAL);
         turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut counts = Vec::new();
         loop {
             // Take a final sample after the run.
             let is_last = is_over.load(Ordering::Relaxed);
             // If a core does not respond, the next sample covers its counts.
-            counts.extend(count(&client, began).await);
+            counts.extend(count(client, began).await);
             if is_last {
                 break;
             }
             turns.tick().await;
         }
-        client.close().await;
         Ok(counts)
     })
 }

@@ -3,26 +3,23 @@
 //! Runs three nodes and a router as processes, at a fixed request rate over many partitions. The cache state should
 //! affect neither metadata servers nor applications.
 
-use super::counts::{self, Count, Counts};
+use super::counts::{self, Count};
 use super::gets::Gets;
 use super::{PHASE, until};
-use crate::error::BenchError;
-use crate::generator::{self, Figures, Recording, Workload};
-use crate::load;
+use crate::error::{BenchError, InPhase};
+use crate::harness::{Background, block_on, multi_process, send, with_client, with_cluster};
 use crate::native;
-use crate::replicated::send;
+use crate::recording::{Faults, Figures, Recording};
 use crate::tables;
-use evenkeel_client::{Client, ClientConfig};
-use evenkeel_load::{ArrivalTimes, Arrivals};
-use evenkeel_local::{LocalCluster, LocalConfig};
+use evenkeel_load::Kind;
+use evenkeel_local::LocalCluster;
 use serde::Serialize;
-use std::cell::{Cell, RefCell};
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
-use tokio::task::{LocalSet, spawn_blocking};
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, sleep_until};
 
 /// Table name prefix.
@@ -31,12 +28,10 @@ const PARTITIONS: u32 = 10_000;
 const QUICK_PARTITIONS: u32 = 1_000;
 const PHASE_LASTS: Duration = Duration::from_secs(30);
 const QUICK_PHASE_LASTS: Duration = Duration::from_secs(5);
-const SEED: u64 = 28;
 /// Offered load, as a fraction of peak throughput.
-const SHARE_OF_MOST: f64 = 0.5;
-const TURN: Duration = Duration::from_secs(1);
+const SHARE_OF_PEAK: f64 = 0.5;
 /// How long the cache is disabled in order to flush it.
-const FORGETTING: Duration = Duration::from_millis(300);
+const FLUSH_TIME: Duration = Duration::from_millis(300);
 /// Router restart timeout.
 const BACK_WITHIN: Duration = Duration::from_secs(30);
 /// The configuration key of the route cache size.
@@ -86,13 +81,7 @@ pub struct ScenarioResult {
 
 /// Runs it in a directory.
 pub fn measure(data: &Path, is_quick: bool) -> Result<ScenarioResult, BenchError> {
-    let config = LocalConfig::measured(data.to_owned());
-    let cluster = LocalCluster::start(LocalConfig { processes: true, ..config })?;
-    let measured = measure_with(&cluster, data, is_quick);
-    // Report the first error, not its consequences.
-    let stopped = cluster.stop();
-    let shown = measured?;
-    stopped?;
+    let shown = with_cluster(multi_process(data), |cluster| measure_with(cluster, data, is_quick))?;
     for Observations { phase, lookups_per_request, figures, .. } in &shown.phases {
         let Figures { p50_ms, p99_ms, p999_ms, successes, .. } = figures;
         println!(
@@ -111,60 +100,36 @@ fn measure_with(cluster: &LocalCluster, data: &Path, is_quick: bool) -> Result<S
     // Each request in flight has a connection of its own.
     evenkeel_driver::raise_limits();
     let config = native::config(&cluster.client_file())?;
-    let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;
     let began = Instant::now();
-    let count = runtime.block_on(LocalSet::new().run_until(make_tables(config.clone(), partitions)))?;
+    let count =
+        with_client(&config, async |client| tables::create_partitions(client, TABLES, partitions).await)?;
     println!("{count} tables of {partitions} partitions created in {:.0} s", began.elapsed().as_secs_f64());
     let gets = Rc::new(Gets::new(cluster.endpoint(), TABLES, count));
     let router = Router { file: data.join("router.toml"), pid_file: data.join("router.pid") };
-    let per_second = runtime.block_on(gets.saturate())? * SHARE_OF_MOST;
-    println!("{per_second:.0} requests per second from now on");
-    runtime.block_on(router.start_anew(&gets))?;
-    let began = Instant::now();
-    let recording = Rc::new(RefCell::new(Recording::new(began, Gets::KINDS, TURN)));
-    let counting = Counts::start(config, began)?;
-    let load = under_load(&router, lasts, &gets, &recording, per_second);
-    runtime.block_on(LocalSet::new().run_until(load))?;
-    Ok(shown(&recording.borrow(), &counting.end()?, lasts, per_second))
+    block_on(async {
+        let per_second = gets.saturate().await? * SHARE_OF_PEAK;
+        println!("{per_second:.0} requests per second from now on");
+        router.restart(&gets).await?;
+        let began = Instant::now();
+        let counting = Background::start("bench-counts", move |stop| counts::poll(&stop, &config, began))?;
+        let phases = change_cache(&router, began, lasts);
+        let (changed, recording) = gets.experiment().at_rate(per_second, began, phases).await.phase(PHASE)?;
+        changed?;
+        Ok(shown(&recording, &counting.end()?, lasts, per_second))
+    })
 }
 
-/// Creates enough tables for `partitions` partitions. Returns the table count.
-async fn make_tables(config: ClientConfig, partitions: u32) -> Result<u32, BenchError> {
-    let client = Client::connect(config).await.map_err(BenchError::in_phase(PHASE))?;
-    let count = partitions.div_ceil(tables::make_first(&client, TABLES).await?);
-    tables::make(&client, TABLES, 1..count).await?;
-    client.close().await;
-    Ok(count)
-}
-
-/// Sends requests at a rate, through all phases.
-async fn under_load(
-    router: &Router,
-    lasts: Duration,
-    gets: &Rc<Gets>,
-    recording: &Rc<RefCell<Recording>>,
-    per_second: f64,
-) -> Result<(), BenchError> {
-    let (began, is_over) = (recording.borrow().began(), Rc::new(Cell::new(false)));
-    let told = Rc::clone(&is_over);
-    let starts = ArrivalTimes::new(Arrivals::Poisson, SEED, per_second).take_while(move |_| !told.get());
-    let load = async {
-        let ended = generator::run(starts, Rc::clone(gets), Rc::clone(recording)).await;
-        ended.map_err(BenchError::in_phase(PHASE))
-    };
-    let phases = async {
-        // The router has just started, and its cache is warming up.
-        sleep_until((began + lasts * 2).into()).await;
-        let before = router.remember("0").await?;
-        sleep(FORGETTING).await;
-        router.remember(&before).await?;
-        sleep_until((began + lasts * 3).into()).await;
-        router.remember("0").await?;
-        sleep_until((began + lasts * 4).into()).await;
-        is_over.set(true);
-        Ok::<(), BenchError>(())
-    };
-    tokio::try_join!(phases, load).map(drop)
+/// Takes the route cache through all phases.
+async fn change_cache(router: &Router, began: Instant, lasts: Duration) -> Result<(), BenchError> {
+    // The router has just started, and its cache is warming up.
+    sleep_until((began + lasts * 2).into()).await;
+    let before = router.set_cache_size("0").await?;
+    sleep(FLUSH_TIME).await;
+    router.set_cache_size(&before).await?;
+    sleep_until((began + lasts * 3).into()).await;
+    router.set_cache_size("0").await?;
+    sleep_until((began + lasts * 4).into()).await;
+    Ok(())
 }
 
 /// The router's process.
@@ -175,41 +140,36 @@ struct Router {
 
 impl Router {
     /// Restarts the router and waits until it responds.
-    async fn start_anew(&self, gets: &Gets) -> Result<(), BenchError> {
+    async fn restart(&self, gets: &Gets) -> Result<(), BenchError> {
         let pid = || fs::read_to_string(&self.pid_file).unwrap_or_default();
         let former = pid();
         send("TERM", &self.pid_file)?;
         gets.forget_connections();
-        let is_back = async || ![former.as_str(), ""].contains(&pid().as_str()) && gets.get().await.is_ok();
-        match until(BACK_WITHIN, is_back).await {
-            Some(_) => Ok(()),
-            None => {
-                let reason = format!("the router did not restart within {BACK_WITHIN:?}");
-                Err(BenchError::Phase { phase: PHASE, reason })
-            }
-        }
+        let is_back = async || ![former.as_str(), ""].contains(&pid().as_str()) && gets.get(0).await.is_ok();
+        let late = || format!("the router did not restart within {BACK_WITHIN:?}");
+        until(BACK_WITHIN, is_back).await.map(drop).ok_or_else(late).phase(PHASE)
     }
 
     /// Sets the route cache size and returns the previous one.
-    async fn remember(&self, ways: &str) -> Result<String, BenchError> {
-        let (file, pid_file, ways) = (self.file.clone(), self.pid_file.clone(), ways.to_owned());
+    async fn set_cache_size(&self, size: &str) -> Result<String, BenchError> {
+        let (file, pid_file, size) = (self.file.clone(), self.pid_file.clone(), size.to_owned());
         // On another thread, to avoid stalling the load.
-        let told = spawn_blocking(move || {
+        let changed = spawn_blocking(move || {
             let text = fs::read_to_string(&file).map_err(|error| error.to_string())?;
             let (text, before) =
-                with_ways(&text, &ways).ok_or("the router's configuration has no cached_routes")?;
+                with_cache_size(&text, &size).ok_or("the router's configuration has no cached_routes")?;
             fs::write(&file, text).map_err(|error| error.to_string())?;
             send("HUP", &pid_file).map_err(|error| error.to_string())?;
             Ok::<String, String>(before)
         });
-        told.await.map_err(BenchError::in_phase(PHASE))?.map_err(BenchError::in_phase("router"))
+        changed.await.phase(PHASE)?.phase("router")
     }
 }
 
 /// Returns the router configuration with a new cache size, and the previous size.
-fn with_ways(text: &str, ways: &str) -> Option<(String, String)> {
+fn with_cache_size(text: &str, size: &str) -> Option<(String, String)> {
     let line = text.lines().find(|line| line.starts_with(CACHED))?;
-    Some((text.replace(line, &format!("{CACHED}{ways}")), line[CACHED.len()..].to_owned()))
+    Some((text.replace(line, &format!("{CACHED}{size}")), line[CACHED.len()..].to_owned()))
 }
 
 fn shown(recording: &Recording, counts: &[Count], lasts: Duration, per_second: f64) -> ScenarioResult {
@@ -219,17 +179,17 @@ fn shown(recording: &Recording, counts: &[Count], lasts: Duration, per_second: f
             phase,
             from_seconds: period.start.as_secs_f64(),
             lookups_per_request: counts::ratio(counts, &period).unwrap_or(f64::NAN),
-            figures: recording.figures(0, period),
+            figures: recording.figures(Kind::Get, period),
         }
     };
     let second = |(at, figures): (Duration, Figures)| Second { at_seconds: at.as_secs_f64(), figures };
-    let fault = |(code, faults): (&&str, &generator::Faults)| {
+    let fault = |(code, faults): (&String, &Faults)| {
         format!("{} requests failed ({code}), the first one: {}", faults.count, faults.first)
     };
     ScenarioResult {
         per_second,
         phases: PHASES.into_iter().zip(0..).map(seen).collect(),
-        requests: recording.over_time(0).map(second).collect(),
+        requests: recording.over_time(Kind::Get).map(second).collect(),
         lookups: counts::over_time(counts),
         faults: recording.faults().iter().map(fault).collect(),
     }
@@ -242,19 +202,18 @@ mod tests {
     #[test]
     fn only_what_a_router_remembers_is_changed_in_its_file() {
         let text = "[http]\nworkers = 2\n[cluster]\n# Most ways.\ncached_routes = 100000\nzone = \"a\"\n";
-        let (none, before) = with_ways(text, "0").unwrap();
+        let (none, before) = with_cache_size(text, "0").unwrap();
         assert_eq!((before.as_str(), none.contains("\ncached_routes = 0\n")), ("100000", true));
-        assert_eq!(with_ways(&none, &before), Some((text.to_owned(), "0".to_owned())));
-        assert_eq!(with_ways("[http]", "0"), None);
+        assert_eq!(with_cache_size(&none, &before), Some((text.to_owned(), "0".to_owned())));
+        assert_eq!(with_cache_size("[http]", "0"), None);
     }
 
     #[test]
     fn each_phase_has_the_lookups_and_the_latencies_of_its_time() {
         let second = |at: u64| Duration::from_secs(at);
-        let mut recording = Recording::new(Instant::now(), Gets::KINDS, TURN);
+        let mut recording = Recording::default();
         for at in 0..8 {
-            let ended = generator::Completion { kind: 0, result: Ok(()) };
-            recording.end(second(at), Duration::from_millis(1 + at), ended);
+            recording.end(Kind::Get, second(at), Duration::from_millis(1 + at), &Ok(()));
         }
         // In the third phase each request causes two lookups.
         let lookups = [0, 10, 20, 30, 40, 60, 70, 80];

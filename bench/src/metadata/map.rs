@@ -164,17 +164,17 @@ fn change_ns(map: &mut Map, world: World) -> f64 {
     let (all, changes) = (world.partitions(), CHANGES.min(world.partitions()));
     let changed = |at: u64| -> PartitionLocation {
         let (table, lower) = world.partition(at * (all / changes));
-        let mut told = map.owner(table, &lower).expect("each key has a partition");
-        told.word.version += 1;
-        told.copies.rotate_left(1);
-        told
+        let mut location = map.owner(table, &lower).expect("each key has a partition");
+        location.word.version += 1;
+        location.copies.rotate_left(1);
+        location
     };
-    let told: Vec<PartitionLocation> = (0..changes).map(changed).collect();
+    let location: Vec<PartitionLocation> = (0..changes).map(changed).collect();
     let began = Instant::now();
-    let news = told.iter().filter(|told| map.hear(told)).count();
+    let news = location.iter().filter(|location| map.hear(location)).count();
     let took = began.elapsed();
-    assert_eq!(news, told.len(), "each of them is news");
-    took.as_nanos() as f64 / told.len() as f64
+    assert_eq!(news, location.len(), "each of them is news");
+    took.as_nanos() as f64 / location.len() as f64
 }
 
 /// Times synchronizing a second map, as at server startup.

@@ -2,6 +2,7 @@
 //! whose routers preloaded all routes. Clients, router and nodes share this machine's CPUs.
 
 use crate::error::BenchError;
+use crate::harness::DataDirectory;
 use crate::native::Access;
 use crate::pairs::{Comparison, SideResult, Sides};
 use crate::report::Aim;
@@ -12,7 +13,7 @@ const CONNECTIONS: u32 = 64;
 const LEFT_MIN: f64 = 0.90;
 
 /// Measures both builds alternately.
-pub fn measure(against: &Path, data: Option<&Path>) -> Result<Comparison, BenchError> {
+pub fn measure(against: &Path, data: &DataDirectory) -> Result<Comparison, BenchError> {
     let sides = Sides::start(against, data, &[], &[])?;
     sides.compare(Access::Get, CONNECTIONS, SideResult::per_second)
 }

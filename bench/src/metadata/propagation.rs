@@ -4,11 +4,11 @@
 //! does.
 
 use super::{PHASE, until};
-use crate::error::BenchError;
-use crate::items::{self};
-use crate::load;
+use crate::error::{BenchError, InPhase};
+use crate::harness::{leader, send, with_client};
+use crate::items;
+use crate::load::{self, Outcome, RunLength};
 use crate::native;
-use crate::replicated::{Leads, send};
 use crate::tables;
 use evenkeel_client::{Client, CreateTable, MetadataServer, PartitionDescription, PartitionLocation};
 use evenkeel_local::LocalCluster;
@@ -17,7 +17,7 @@ use serde::Serialize;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::{JoinHandle, LocalSet, spawn_local};
+use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 const NEW_TABLE: &str = "news";
@@ -26,7 +26,7 @@ const LED_TABLE: &str = "led";
 /// Writers that make a partition hot, and the keys that they write in turn.
 const WRITERS: usize = 16;
 const KEYS: usize = 1_000;
-const REFUSED_PAUSE: Duration = Duration::from_millis(5);
+const REJECTION_BACKOFF: Duration = Duration::from_millis(5);
 /// An otherwise idle cluster splits a partition that has been hot for 30 seconds.
 const SPLIT_WITHIN: Duration = Duration::from_secs(120);
 /// Timeout for the election, and for each write during it.
@@ -48,18 +48,15 @@ pub struct PropagationTimes {
 /// Measures the delays. The cluster needs a low partition throughput limit, so that it splits soon.
 pub fn measure(cluster: &LocalCluster, is_quick: bool) -> Result<PropagationTimes, BenchError> {
     let config = native::config(&cluster.client_file())?;
-    let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;
-    let news = runtime.block_on(LocalSet::new().run_until(async {
-        let client = Client::connect(config).await.map_err(BenchError::in_phase(PHASE))?;
-        let servers = client.metadata_servers().await.map_err(BenchError::in_phase(PHASE))?;
+    let news = with_client(&config, async |client| {
+        let servers = client.metadata_servers().await.phase(PHASE)?;
         let servers = servers.into_iter().map(|report| report.server).collect();
-        let watched = WatchedCluster { client, servers };
+        let watched = WatchedCluster { client: client.clone(), servers };
         let table = watched.of_table().await?;
         let split = if is_quick { None } else { Some(watched.of_split().await?) };
         let leader = watched.of_leader(cluster).await?;
-        watched.client.close().await;
-        Ok::<PropagationTimes, BenchError>(PropagationTimes { table, split, leader })
-    }))?;
+        Ok(PropagationTimes { table, split, leader })
+    })?;
     let split = news.split.map_or_else(|| "not measured".to_owned(), |ms| format!("{ms:.0} ms"));
     println!(
         "propagated to all servers: a table after {:.0} ms, a split: {split}, a leader after {:.0} ms",
@@ -80,12 +77,12 @@ impl WatchedCluster {
         &self,
         table: &str,
         key: &[u8],
-        is_news: impl Fn(&PartitionLocation) -> bool,
+        is_updated: impl Fn(&PartitionLocation) -> bool,
     ) -> Result<f64, BenchError> {
         let all_know = async || {
             for server in &self.servers {
-                let told = self.client.whereabouts(server, table, key).await;
-                if !told.ok().flatten().is_some_and(|told| is_news(&told)) {
+                let location = self.client.whereabouts(server, table, key).await;
+                if !location.ok().flatten().is_some_and(|location| is_updated(&location)) {
                     return false;
                 }
             }
@@ -99,29 +96,46 @@ impl WatchedCluster {
 
     async fn of_table(&self) -> Result<f64, BenchError> {
         let table = CreateTable::new(NEW_TABLE, items::schema());
-        self.client.create_table(table).await.map_err(BenchError::in_phase(PHASE))?;
+        self.client.create_table(table).await.phase(PHASE)?;
         self.until_known(NEW_TABLE, &items::encoded_key(0), |_| true).await
     }
 
     /// Writes to one partition until it is split.
     async fn of_split(&self) -> Result<f64, BenchError> {
         let table = self.make(HOT_TABLE).await?;
-        let whole = self.owner(HOT_TABLE, &items::encoded_key(0)).await?;
+        let parent = self.owner(HOT_TABLE, &items::encoded_key(0)).await?;
         let is_owned = |number: &u32| {
             let key = items::encoded_key(*number);
-            key >= whole.lower && whole.upper.as_ref().is_none_or(|upper| key < *upper)
+            key >= parent.lower && parent.upper.as_ref().is_none_or(|upper| key < *upper)
         };
         let numbers: Rc<[u32]> = (0..).filter(is_owned).take(KEYS).collect();
-        let _writers = Writers::start(&self.client, &table, &numbers);
+        let writer = |writer: usize| {
+            let (client, table, numbers) = (self.client.clone(), Arc::clone(&table), Rc::clone(&numbers));
+            let (mut item, mut next) = (items::encoded_item(), writer * KEYS / WRITERS);
+            load::FromFn(async move || {
+                let number = numbers[next % KEYS];
+                next += 1;
+                // Some puts are throttled, because the partition is at its limit.
+                if client
+                    .put_encoded(&table, &items::encoded_key(number), item.fill(number, 0), false)
+                    .await
+                    .is_err()
+                {
+                    sleep(REJECTION_BACKOFF).await;
+                }
+                Outcome::Right
+            })
+        };
+        let writers = spawn_local(load::run((0..WRITERS).map(writer).collect(), RunLength::UntilFinished));
         let is_split = async || match self.partitions(HOT_TABLE).await {
-            Ok(partitions) => partitions.iter().all(|partition| partition.partition != whole.partition),
+            Ok(partitions) => partitions.iter().all(|partition| partition.partition != parent.partition),
             Err(_) => false,
         };
-        if until(SPLIT_WITHIN, is_split).await.is_none() {
-            return Err(late("no partition was split", SPLIT_WITHIN));
-        }
-        let is_half = |told: &PartitionLocation| told.word.partition != whole.partition;
-        self.until_known(HOT_TABLE, &items::encoded_key(numbers[0]), is_half).await
+        until(SPLIT_WITHIN, is_split).await.ok_or_else(|| late("no partition was split", SPLIT_WITHIN))?;
+        let is_child = |location: &PartitionLocation| location.word.partition != parent.partition;
+        let took_ms = self.until_known(HOT_TABLE, &items::encoded_key(numbers[0]), is_child).await;
+        writers.abort();
+        took_ms
     }
 
     /// Stops the node that leads a partition, and waits until another one takes writes.
@@ -130,29 +144,26 @@ impl WatchedCluster {
         let (key, item) = (items::encoded_key(0), items::encoded_item().fill(0, 0).to_vec());
         let client = self.client.within(TRIED_FOR);
         let is_written = async || client.put_encoded(&table, &key, &item, false).await.is_ok();
-        if until(LED_WITHIN, &is_written).await.is_none() {
-            return Err(late("a new table takes no writes", LED_WITHIN));
-        }
-        let replicas = self.owner(LED_TABLE, &key).await?.replicas;
-        let leader = replicas.iter().find(|replica| replica.state.is_ok_and_leads());
-        let former = leader.ok_or_else(|| late("a partition has no leader", LED_WITHIN))?.node;
+        until(LED_WITHIN, &is_written)
+            .await
+            .ok_or_else(|| late("a new table takes no writes", LED_WITHIN))?;
+        let partition = self.owner(LED_TABLE, &key).await?;
+        let former = leader(&partition).ok_or_else(|| late("a partition has no leader", LED_WITHIN))?;
         // The node transfers leadership immediately and redirects its clients.
         send("TERM", &cluster.pid_file(former.0))?;
-        if until(LED_WITHIN, &is_written).await.is_none() {
-            return Err(late("no other node takes writes", LED_WITHIN));
-        }
+        until(LED_WITHIN, &is_written).await.ok_or_else(|| late("no other node takes writes", LED_WITHIN))?;
         let is_elsewhere =
-            |told: &PartitionLocation| told.copies.first().is_some_and(|first| first.node != former);
+            |location: &PartitionLocation| location.copies.first().is_some_and(|first| first.node != former);
         self.until_known(LED_TABLE, &key, is_elsewhere).await
     }
 
     async fn make(&self, name: &str) -> Result<Arc<TableRow>, BenchError> {
-        tables::make_one(&self.client, CreateTable::new(name, items::schema())).await?;
-        self.client.table(name).await.map_err(BenchError::in_phase(PHASE))
+        tables::create_one(&self.client, CreateTable::new(name, items::schema())).await?;
+        self.client.table(name).await.phase(PHASE)
     }
 
     async fn partitions(&self, table: &str) -> Result<Vec<PartitionDescription>, BenchError> {
-        let mut all = self.client.partitions().await.map_err(BenchError::in_phase(PHASE))?;
+        let mut all = self.client.partitions().await.phase(PHASE)?;
         all.retain(|partition| partition.table == table);
         Ok(all)
     }
@@ -170,33 +181,4 @@ impl WatchedCluster {
 
 fn late(what: &str, max_wait: Duration) -> BenchError {
     BenchError::Phase { phase: PHASE, reason: format!("{what} after {max_wait:?}") }
-}
-
-/// Writer tasks, cancelled on drop.
-struct Writers(Vec<JoinHandle<()>>);
-
-impl Writers {
-    /// Must run in a `LocalSet`.
-    fn start(client: &Client, table: &Arc<TableRow>, numbers: &Rc<[u32]>) -> Writers {
-        let start = |writer: usize| {
-            let (client, table, numbers) = (client.clone(), Arc::clone(table), Rc::clone(numbers));
-            spawn_local(async move {
-                let mut item = items::encoded_item();
-                for number in numbers.iter().cycle().skip(writer * KEYS / WRITERS) {
-                    let key = items::encoded_key(*number);
-                    // Some puts are throttled, because the partition is at its limit.
-                    if client.put_encoded(&table, &key, item.fill(*number, 0), false).await.is_err() {
-                        sleep(REFUSED_PAUSE).await;
-                    }
-                }
-            })
-        };
-        Writers((0..WRITERS).map(start).collect())
-    }
-}
-
-impl Drop for Writers {
-    fn drop(&mut self) {
-        self.0.iter().for_each(JoinHandle::abort);
-    }
 }

@@ -4,30 +4,27 @@
 
 use super::PHASE;
 use super::map::{BATCH, request};
-use crate::error::BenchError;
+use crate::echo::{Pem, endpoint_config};
+use crate::error::{BenchError, InPhase};
+use crate::harness::{on_core, with_client};
 use crate::items;
-use crate::load;
 use crate::native;
 use crate::random::Random;
 use crate::report::Aim;
 use crate::tables;
 use bytes::Bytes;
-use evenkeel_client::{Client, ClientFile};
-use evenkeel_driver::{Core, CoreConfig, Placement, run_core};
+use evenkeel_client::ClientFile;
+use evenkeel_driver::Core;
 use evenkeel_local::LocalCluster;
-use evenkeel_quic::{
-    Connection, ConnectionId, Endpoint, EndpointConfig, EndpointLimits, Handler, Lane, Role, client_tls,
-};
+use evenkeel_local::certificates::IdentityFiles;
+use evenkeel_quic::{Connection, ConnectionId, Endpoint, EndpointConfig, Handler, Lane, Role};
 use evenkeel_wire::message::Hello;
 use evenkeel_wire::{Frame, Kind, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, decode, encode};
 use serde::Serialize;
 use std::cell::{Cell, RefCell};
-use std::fs;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
-use tokio::task::LocalSet;
 
 /// Table name prefix.
 const TABLES: &str = "looked-up";
@@ -77,25 +74,12 @@ pub fn aim(figures: Figures) -> Aim {
 
 fn ask_both(cluster: &LocalCluster) -> Result<Figures, BenchError> {
     let server = prepare(cluster)?;
-    let tls = ClientFile::read(&cluster.client_file()).map_err(BenchError::in_phase(PHASE))?.tls;
-    let read =
-        |path: &Path| fs::read(path).map_err(|source| BenchError::File { path: path.to_owned(), source });
-    let client_tls = client_tls(&read(&tls.ca)?, &read(&tls.certificate)?, &read(&tls.key)?);
-    let config = EndpointConfig {
-        addr: (Ipv4Addr::LOCALHOST, 0).into(),
-        server_tls: None,
-        client_tls: client_tls.map_err(BenchError::in_phase(PHASE))?,
-        reset_key: None,
-        spin: Duration::ZERO,
-        limits: EndpointLimits::default(),
-    };
+    let tls = ClientFile::read(&cluster.client_file()).phase(PHASE)?.tls;
+    let pem = Pem::load(IdentityFiles { ca: tls.ca, certificate: tls.certificate, key: tls.key })?;
+    let config = EndpointConfig { server_tls: None, ..endpoint_config(&pem)? };
     let of_tables = |tables: usize| -> Result<ServerResult, BenchError> {
         let (config, frames) = (config.clone(), frames(tables));
-        let core = CoreConfig { name: "bench-lookups".to_owned(), placement: Placement::Unbound };
-        let core = run_core(core, move |core| ask(core, config, server, frames));
-        let answered =
-            core.map_err(BenchError::in_phase(PHASE))?.join().map_err(BenchError::in_phase(PHASE))?;
-        answered.map_err(BenchError::in_phase(PHASE))
+        on_core("bench-lookups", move |core| ask(core, config, server, frames))
     };
     Ok(Figures { of_one_table: of_tables(1)?, of_many_tables: of_tables(BATCH)? })
 }
@@ -103,16 +87,13 @@ fn ask_both(cluster: &LocalCluster) -> Result<Figures, BenchError> {
 /// Creates the tables and returns the server's address.
 fn prepare(cluster: &LocalCluster) -> Result<SocketAddr, BenchError> {
     let config = native::config(&cluster.client_file())?;
-    load::runtime().map_err(BenchError::in_phase(PHASE))?.block_on(LocalSet::new().run_until(async {
-        let client = Client::connect(config).await.map_err(BenchError::in_phase(PHASE))?;
-        tables::make(&client, TABLES, 0..BATCH as u32).await?;
-        let servers = client.metadata_servers().await.map_err(BenchError::in_phase(PHASE))?;
-        client.close().await;
+    with_client(&config, async |client| {
+        tables::make(client, TABLES, 0..BATCH as u32).await?;
+        let servers = client.metadata_servers().await.phase(PHASE)?;
         let own = servers.iter().find(|report| report.server.place.is_none());
         let address = own.and_then(|report| report.server.address.parse().ok());
-        let reason = "no node names the metadata server".to_owned();
-        address.ok_or(BenchError::Phase { phase: PHASE, reason })
-    }))
+        address.ok_or("no node lists the metadata server").phase(PHASE)
+    })
 }
 
 /// Frames whose lookups are spread over `tables` tables.
@@ -139,18 +120,18 @@ struct Responses {
 
 /// Sends the next frame on each response.
 struct Requester {
-    heard: Rc<Responses>,
+    responses: Rc<Responses>,
     frames: Vec<Bytes>,
 }
 
 impl Handler for Requester {
     fn frame(&self, lane: &Lane, frame: Frame) {
-        let count = self.heard.frames.get();
+        let count = self.responses.frames.get();
         let first = match Kind::from_number(frame.header.kind) {
             Some(Kind::Welcome) => 0..IN_FLIGHT,
             Some(Kind::LookupResponse) => {
-                self.heard.frames.set(count + 1);
-                self.heard.bytes.set(self.heard.bytes.get() + frame.body.len() as u64);
+                self.responses.frames.set(count + 1);
+                self.responses.bytes.set(self.responses.bytes.get() + frame.body.len() as u64);
                 0..1
             }
             _ => {
@@ -158,7 +139,7 @@ impl Handler for Requester {
                     Ok(refusal) => refusal.message.as_str().to_owned(),
                     Err(error) => error.to_string(),
                 };
-                self.heard.fault.replace(Some(said));
+                self.responses.fault.replace(Some(said));
                 return;
             }
         };
@@ -178,25 +159,24 @@ async fn ask(
     config: EndpointConfig,
     server: SocketAddr,
     frames: Vec<Bytes>,
-) -> Result<ServerResult, String> {
-    let endpoint = Endpoint::bind(&core, config).map_err(|error| error.to_string())?;
-    let heard = Rc::new(Responses::default());
-    core.spawn(endpoint.run(Requester { heard: heard.clone(), frames }));
+) -> Result<ServerResult, BenchError> {
+    let endpoint = Endpoint::bind(&core, config).phase(PHASE)?;
+    let responses = Rc::new(Responses::default());
+    core.spawn(endpoint.run(Requester { responses: responses.clone(), frames }));
     let connection = endpoint.connect(server, Role::Metadata.name()).await;
-    let lane =
-        connection.map_err(|error| error.to_string())?.open_lane().map_err(|error| error.to_string())?;
+    let lane = connection.phase(PHASE)?.open_lane().phase(PHASE)?;
     let (version_min, version_max) = (PROTOCOL_VERSION_MIN, PROTOCOL_VERSION);
     let hello = Hello { cluster: None, version_min, version_max, incarnation: SEED };
-    lane.send(encode(&hello, 1, 0)).map_err(|error| error.to_string())?;
+    lane.send(encode(&hello, 1, 0)).phase(PHASE)?;
     core.sleep(WARM_UP).await;
-    let (began, before, bytes_before) = (Instant::now(), heard.frames.get(), heard.bytes.get());
+    let (began, before, bytes_before) = (Instant::now(), responses.frames.get(), responses.bytes.get());
     core.sleep(LASTS).await;
-    let (took, answered) = (began.elapsed(), heard.frames.get() - before);
-    let bytes = heard.bytes.get() - bytes_before;
+    let (took, answered) = (began.elapsed(), responses.frames.get() - before);
+    let bytes = responses.bytes.get() - bytes_before;
     endpoint.shutdown().await;
-    match heard.fault.take() {
-        Some(fault) => Err(fault),
-        None if answered == 0 => Err(format!("{server} answers no look-ups")),
+    match responses.fault.take() {
+        Some(fault) => Err(fault).phase(PHASE),
+        None if answered == 0 => Err(format!("{server} answers no lookups")).phase(PHASE),
         None => {
             let lookups = (answered * BATCH as u64) as f64;
             Ok(ServerResult { per_second: lookups / took.as_secs_f64(), bytes_each: bytes as f64 / lookups })

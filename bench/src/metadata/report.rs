@@ -5,8 +5,9 @@ use super::map::{self, Figures};
 use super::propagation::PropagationTimes;
 use super::{overhead, quic};
 use crate::error::BenchError;
+use crate::harness::write_plot;
 use crate::pairs::Comparison;
-use crate::plot::{self, Marker, Scale, Series, Timeline};
+use crate::plot::{Marker, Scale, Series, Timeline};
 use crate::report::Aim;
 use serde::Serialize;
 use std::path::Path;
@@ -144,7 +145,7 @@ impl Report {
                 marks: &marks,
             },
         ];
-        Ok(plot::timelines(file, &panels, &[])?)
+        write_plot(file, &panels, &[])
     }
 }
 
@@ -165,11 +166,11 @@ fn near_one(phase: &str, measured: f64) -> Aim {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generator;
+    use crate::recording;
 
     fn report(flushed: f64) -> Report {
         let answered = quic::ServerResult { per_second: 700_000.0, bytes_each: 100.0 };
-        let figures = |p99_ms: f64| generator::Figures {
+        let figures = |p99_ms: f64| recording::Figures {
             successes: 1,
             failures: 0,
             p50_ms: 1.0,

@@ -107,7 +107,7 @@ fn over_time(results: &Results) -> Result<String, BenchError> {
         kinds.iter().map(of_kind).collect()
     };
     let panels = [
-        ("successes per second", "a second", Scale::Linear, of_all(|figures| figures.per_second)),
+        ("successes per second", "per second", Scale::Linear, of_all(|figures| figures.per_second)),
         ("p50", "us", Scale::Logarithmic, of_all(|figures| figures.intended.p50_us)),
         ("p99", "us", Scale::Logarithmic, of_all(|figures| figures.intended.p99_us)),
         ("p99.9", "us", Scale::Logarithmic, of_all(|figures| figures.intended.p999_us)),
@@ -148,21 +148,21 @@ mod tests {
     /// A warm-up and `steps` steps of one second each. All text from the target is `said`.
     fn example(steps: usize, said: &str) -> Results {
         let second = Duration::from_secs(1);
-        let stretch = |number: usize| {
+        let stage = |number: usize| {
             let per_second = 100.0 * number as f64;
-            let pace = Pace::Open { from_per_second: per_second, to_per_second: per_second };
+            let pace = Pace::fixed(per_second);
             Stage { lasts: second, pace, is_measured: number > 0 }
         };
         let setup = Setup {
             target: said.to_owned(),
             about: vec![said.to_owned()],
             settings: [("workload".to_owned(), said.to_owned())].into(),
-            stretches: (0..=steps).map(stretch).collect(),
+            stages: (0..=steps).map(stage).collect(),
             program: "evenkeel 1".to_owned(),
         };
         let mut summary = Summary::new(setup);
-        for stretch in 0..=steps {
-            let mut interval = Interval::new(stretch, second * stretch as u32);
+        for stage in 0..=steps {
+            let mut interval = Interval::new(stage, second * stage as u32);
             interval.until = interval.from + second;
             for us in 50..150 {
                 let took = Duration::from_micros(us);

@@ -19,19 +19,19 @@ impl Lines {
     pub(super) fn next(&mut self, setup: &Setup, interval: &Interval) -> Vec<String> {
         let mut lines = Vec::new();
         let mut gathered = match self.gathered.take() {
-            Some(gathered) if gathered.stretch == interval.stretch => gathered,
+            Some(gathered) if gathered.stage == interval.stage => gathered,
             earlier => {
                 lines.extend(
                     earlier.filter(|earlier| earlier.until > earlier.from).map(|earlier| line(&earlier)),
                 );
-                lines.push(setup.title(interval.stretch));
-                Interval::new(interval.stretch, interval.from)
+                lines.push(setup.title(interval.stage));
+                Interval::new(interval.stage, interval.from)
             }
         };
         gathered.add(interval);
         if gathered.until <= MINUTE || gathered.until.saturating_sub(gathered.from) >= MINUTE {
             lines.push(line(&gathered));
-            gathered = Interval::new(interval.stretch, interval.until);
+            gathered = Interval::new(interval.stage, interval.until);
         }
         self.gathered = Some(gathered);
         lines
@@ -65,8 +65,8 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     /// A get that succeeds and one that fails.
-    fn second(stretch: usize, at: u32) -> Interval {
-        let mut interval = Interval::new(stretch, SECOND * at);
+    fn second(stage: usize, at: u32) -> Interval {
+        let mut interval = Interval::new(stage, SECOND * at);
         interval.until = SECOND * (at + 1);
         interval.end(Kind::Get, SECOND, SECOND, Ok(()));
         let fault = Fault { kind: FaultKind::Refused, code: "no".to_owned(), message: String::new() };
@@ -76,10 +76,10 @@ mod tests {
 
     #[test]
     fn there_is_a_line_a_second_and_later_one_a_minute() {
-        let stretch = |is_measured| Stage { lasts: SECOND * 100, pace: Pace::Closed, is_measured };
-        let setup = Setup { stretches: vec![stretch(false), stretch(true)], ..Setup::default() };
+        let stage = |is_measured| Stage { lasts: SECOND * 100, pace: Pace::Closed, is_measured };
+        let setup = Setup { stages: vec![stage(false), stage(true)], ..Setup::default() };
         let mut lines = Lines::default();
-        let mut next = |stretch, at| lines.next(&setup, &second(stretch, at));
+        let mut next = |stage, at| lines.next(&setup, &second(stage, at));
         let first = next(0, 0);
         assert_eq!(first.len(), 2, "{first:?}");
         assert!(

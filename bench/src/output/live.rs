@@ -45,7 +45,7 @@ impl Live {
 pub(super) fn lines(title: &str, last: &Interval, so_far: &Interval, in_flight: u64) -> Vec<String> {
     let seconds = so_far.until.saturating_sub(so_far.from).as_secs_f64();
     let mut lines = vec![format!("{title}, after {seconds:.0} s")];
-    let head = ["a second", "p50 us", "p99 us", "p99.9 us", "max us", "throttled", "failed"];
+    let head = ["ops/s", "p50 us", "p99 us", "p99.9 us", "max us", "throttled", "failed"];
     for (name, interval) in [("last second", last), ("so far", so_far)] {
         lines.push(row(name, head.map(str::to_owned)));
         lines.extend(figures(interval).iter().map(|(kind, figures)| row(kind.name(), cells(figures))));

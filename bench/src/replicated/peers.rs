@@ -16,7 +16,9 @@ impl Peers {
     /// Starts all systems that can be started, in directories of their names.
     pub(super) fn start(program: &Path, directory: &Path) -> Peers {
         Peers::of(|system| match program.is_file() {
-            true => Peer::start(program, system, &directory.join(system.to_string())),
+            true => Peer::start(
+                Command::new(program).arg(system.to_string()).arg(directory.join(system.to_string())),
+            ),
             false => Err(BenchError::build(program, MANIFEST)),
         })
     }
@@ -52,20 +54,15 @@ struct Peer {
 }
 
 impl Peer {
-    fn start(program: &Path, system: System, directory: &Path) -> Result<Peer, String> {
-        let mut command = Command::new(program);
-        let mut process = Process::start(command.arg(system.to_string()).arg(directory))?;
-        let Ready { about } = process.hear()?;
+    fn start(command: &mut Command) -> Result<Peer, String> {
+        let mut process = Process::start(command)?;
+        let Ready { about } = process.receive()?;
         Ok(Peer { about, process })
     }
 
     fn measure(&mut self, load: Load) -> Result<PhaseResult, String> {
-        self.process.say(&load)?;
-        let measured: PhaseResult = self.process.hear()?;
-        match measured.faults().into_iter().next() {
-            None => Ok(measured),
-            Some(fault) => Err(fault),
-        }
+        self.process.send(&load)?;
+        self.process.receive::<PhaseResult>()?.checked()
     }
 }
 
@@ -76,9 +73,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     fn shell(script: &str) -> Result<Peer, String> {
-        let mut process = Process::start(Command::new("sh").args(["-c", script]))?;
-        let Ready { about } = process.hear()?;
-        Ok(Peer { about, process })
+        Peer::start(Command::new("sh").args(["-c", script]))
     }
 
     fn measured() -> String {

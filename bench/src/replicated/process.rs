@@ -41,31 +41,31 @@ impl Process {
     ///
     /// # Errors
     /// If the write fails.
-    pub(crate) fn say(&mut self, what: &impl Serialize) -> Result<(), String> {
+    pub(crate) fn send(&mut self, what: &impl Serialize) -> Result<(), String> {
         let line = serde_json::to_string(what).map_err(|error| error.to_string())?;
         let input = self.input.as_mut().ok_or("interrupted")?;
-        writeln!(input, "{line}").map_err(|error| self.last_words(&error.to_string()))
+        writeln!(input, "{line}").map_err(|error| self.error_output(&error.to_string()))
     }
 
     /// Receives the next message.
     ///
     /// # Errors
     /// On EOF or a malformed message.
-    pub(crate) fn hear<T: DeserializeOwned>(&mut self) -> Result<T, String> {
-        self.line()?.ok_or_else(|| self.last_words("the process exited"))
+    pub(crate) fn receive<T: DeserializeOwned>(&mut self) -> Result<T, String> {
+        self.line()?.ok_or_else(|| self.error_output("the process exited"))
     }
 
-    /// Like `hear`, but returns `None` on a clean exit.
+    /// Like `receive`, but returns `None` on a clean exit.
     ///
     /// # Errors
-    /// As [`Process::hear`].
-    pub(crate) fn hear_more<T: DeserializeOwned>(&mut self) -> Result<Option<T>, String> {
+    /// As [`Process::receive`].
+    pub(crate) fn receive_optional<T: DeserializeOwned>(&mut self) -> Result<Option<T>, String> {
         if let Some(said) = self.line()? {
             return Ok(Some(said));
         }
-        let words = self.last_words("the process failed without output");
+        let errors = self.error_output("the process failed without output");
         let status = self.child.wait().map_err(|error| error.to_string())?;
-        if status.success() { Ok(None) } else { Err(words) }
+        if status.success() { Ok(None) } else { Err(errors) }
     }
 
     fn line<T: DeserializeOwned>(&mut self) -> Result<Option<T>, String> {
@@ -86,7 +86,7 @@ impl Process {
     }
 
     /// The process's error output, or else `seen`.
-    fn last_words(&mut self, seen: &str) -> String {
+    fn error_output(&mut self, seen: &str) -> String {
         self.input = None;
         let mut said = String::new();
         if let Some(mut errors) = self.child.stderr.take() {

@@ -65,7 +65,7 @@ pub fn run(arguments: &CompareArguments) -> Result<(), BenchError> {
     }
     print!("{comparison}");
     let faults: Vec<String> = comparison.worse().map(|row| format!("{} {}", row.name, row.ratio)).collect();
-    if faults.is_empty() { Ok(()) } else { Err(BenchError::Check { faults }) }
+    BenchError::check(faults)
 }
 
 /// A comparison of two runs.
@@ -113,15 +113,15 @@ impl Comparison {
 }
 
 impl Measure {
-    /// The metric for each bucket of a step. Buckets without successes have a rate but no latency.
+    /// Without successes there is a rate, but no latency.
+    pub(crate) fn value(&self, figures: Option<&Figures>) -> Option<f64> {
+        figures.filter(|figures| figures.successes > 0).map(self.of).or(self.is_more_better.then_some(0.0))
+    }
+
+    /// The metric for each bucket of a step.
     fn of_turns(&self, run: &Results, step: usize, kind: Kind) -> Vec<f64> {
         let turns = run.turns.iter().filter(|turn| turn.step == Some(step));
-        let figures = turns.map(|turn| turn.operations.get(&kind).filter(|figures| figures.successes > 0));
-        if self.is_more_better {
-            figures.map(|figures| figures.map_or(0.0, self.of)).collect()
-        } else {
-            figures.flatten().map(self.of).collect()
-        }
+        turns.filter_map(|turn| self.value(turn.operations.get(&kind))).collect()
     }
 }
 
@@ -223,10 +223,10 @@ mod tests {
             TimeSlice { at_seconds: f64::from(second), seconds: 1.0, step: Some(0), operations }
         };
         let turns = (0..60).map(turn).collect();
-        let mut whole = Interval::new(0, Duration::ZERO);
-        whole.end(Kind::Get, Duration::ZERO, Duration::ZERO, Ok(()));
+        let mut total = Interval::new(0, Duration::ZERO);
+        total.end(Kind::Get, Duration::ZERO, Duration::ZERO, Ok(()));
         Results {
-            steps: vec![Step::new(Some(500.0), &whole)],
+            steps: vec![Step::new(Some(500.0), &total)],
             turns,
             ..Summary::new(Setup::default()).end(false)
         }

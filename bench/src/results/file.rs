@@ -1,7 +1,7 @@
 //! Atomically written result files.
 
 use super::{Results, VERSION};
-use crate::error::BenchError;
+use crate::error::{BenchError, InPhase};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
@@ -50,7 +50,7 @@ impl Results {
 /// # Errors
 /// The file cannot be written.
 pub(crate) fn write_json(file: &Path, figures: &impl Serialize) -> Result<(), BenchError> {
-    let json = serde_json::to_string(figures).map_err(BenchError::in_phase("results"))?;
+    let json = serde_json::to_string(figures).phase("results")?;
     write(file, &(json + "\n"))
 }
 

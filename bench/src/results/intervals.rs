@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Maximum number of buckets. Buckets of different stages are never merged.
-const TURNS_MAX: usize = 1024;
+const BUCKETS_MAX: usize = 1024;
 /// Shorter intervals join the previous bucket, because their rate would be noise.
 const LENGTH_MIN: Duration = Duration::from_millis(500);
 /// Significant digits of bucket histograms.
@@ -28,7 +28,7 @@ pub(super) struct TimeSlices {
 /// A bucket that may still grow.
 #[derive(Debug)]
 struct OpenSlice {
-    stretch: usize,
+    stage: usize,
     from: Duration,
     until: Duration,
     operations: BTreeMap<Kind, Operations>,
@@ -49,9 +49,9 @@ impl TimeSlices {
 
     /// Records the next interval of up to a second.
     pub(super) fn take(&mut self, interval: &Interval) {
-        let Interval { stretch, from, until, latencies, .. } = interval;
-        self.place(OpenSlice::new(*stretch, *from, *until, latencies));
-        if self.parts.len() > TURNS_MAX {
+        let Interval { stage, from, until, latencies, .. } = interval;
+        self.place(OpenSlice::new(*stage, *from, *until, latencies));
+        if self.parts.len() > BUCKETS_MAX {
             self.length = self.length.saturating_mul(2);
             let parts = std::mem::take(&mut self.parts);
             parts.into_iter().for_each(|part| self.place(part));
@@ -63,7 +63,7 @@ impl TimeSlices {
         let turn = |part: OpenSlice| TimeSlice {
             at_seconds: part.from.as_secs_f64(),
             seconds: seconds(part.from, part.until),
-            step: step_of(part.stretch),
+            step: step_of(part.stage),
             operations: part.operations.into_iter().map(|(kind, all)| (kind, all.figures)).collect(),
         };
         self.parts.into_iter().map(turn).collect()
@@ -73,7 +73,7 @@ impl TimeSlices {
     fn place(&mut self, part: OpenSlice) {
         let is_short = part.until.saturating_sub(part.from) < LENGTH_MIN;
         let middle = (part.from + part.until) / 2;
-        match self.parts.last_mut().filter(|last| last.stretch == part.stretch) {
+        match self.parts.last_mut().filter(|last| last.stage == part.stage) {
             Some(last) if is_short || middle.saturating_sub(last.from) < self.length => last.add(&part),
             _ => self.parts.push(part),
         }
@@ -82,7 +82,7 @@ impl TimeSlices {
 
 impl OpenSlice {
     fn new(
-        stretch: usize,
+        stage: usize,
         from: Duration,
         until: Duration,
         latencies: &BTreeMap<Kind, Latencies>,
@@ -93,7 +93,7 @@ impl OpenSlice {
             let (intended_ns, service_ns) = (pack(&latencies.intended_ns), pack(&latencies.service_ns));
             (*kind, Operations { figures, intended_ns, service_ns })
         });
-        OpenSlice { stretch, from, until, operations: packed.collect() }
+        OpenSlice { stage, from, until, operations: packed.collect() }
     }
 
     fn add(&mut self, next: &OpenSlice) {
@@ -101,7 +101,7 @@ impl OpenSlice {
         for (kind, latencies) in next.latencies() {
             both.entry(kind).or_default().add(&latencies);
         }
-        *self = OpenSlice::new(self.stretch, self.from, next.until, &both);
+        *self = OpenSlice::new(self.stage, self.from, next.until, &both);
     }
 
     fn latencies(&self) -> BTreeMap<Kind, Latencies> {
@@ -141,8 +141,8 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     /// One get with a latency of `ms`.
-    fn interval(stretch: usize, from: Duration, until: Duration, ms: u64) -> Interval {
-        let mut interval = Interval::new(stretch, from);
+    fn interval(stage: usize, from: Duration, until: Duration, ms: u64) -> Interval {
+        let mut interval = Interval::new(stage, from);
         interval.until = until;
         let took = Duration::from_millis(ms);
         interval.end(Kind::Get, took, took, Ok(()));
@@ -156,11 +156,11 @@ mod tests {
     #[test]
     fn a_long_load_has_longer_turns_and_loses_no_operation() {
         let mut turns = TimeSlices::new();
-        let seconds = 3 * TURNS_MAX as u32;
+        let seconds = 3 * BUCKETS_MAX as u32;
         (0..seconds)
             .for_each(|at| turns.take(&interval(0, SECOND * at, SECOND * (at + 1), 1 + u64::from(at % 4))));
         let turns = turns.end(Some);
-        assert_eq!(turns.len(), 3 * TURNS_MAX / 4);
+        assert_eq!(turns.len(), 3 * BUCKETS_MAX / 4);
         for (place, turn) in turns.iter().enumerate() {
             assert_eq!((turn.at_seconds, turn.seconds, turn.step), (place as f64 * 4.0, 4.0, Some(0)));
             assert_eq!((gets(turn).successes, gets(turn).per_second), (4, 1.0));
@@ -178,17 +178,17 @@ mod tests {
     fn turns_of_different_stretches_stay_apart() {
         let mut turns = TimeSlices::new();
         // The last interval is the remainder of an interrupted run.
-        for (stretch, from_ms, until_ms) in
+        for (stage, from_ms, until_ms) in
             [(0, 0, 1_000), (0, 1_000, 1_500), (1, 1_500, 2_000), (1, 2_000, 3_000), (1, 3_000, 3_250)]
         {
             let [from, until] = [from_ms, until_ms].map(Duration::from_millis);
-            turns.take(&interval(stretch, from, until, 1));
+            turns.take(&interval(stage, from, until, 1));
         }
         assert_eq!(turns.parts.len(), 4);
         turns.length *= 1_000;
         let parts = std::mem::take(&mut turns.parts);
         parts.into_iter().for_each(|part| turns.place(part));
-        let turns = turns.end(|stretch| stretch.checked_sub(1));
+        let turns = turns.end(|stage| stage.checked_sub(1));
         let found: Vec<_> = turns.iter().map(|turn| (turn.at_seconds, turn.seconds, turn.step)).collect();
         assert_eq!(found, [(0.0, 1.5, None), (1.5, 1.75, Some(0))]);
     }

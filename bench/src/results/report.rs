@@ -164,9 +164,9 @@ mod tests {
     /// A second with gets that succeed and puts that fail.
     fn example(pace: Pace, is_overloaded: bool) -> Results {
         let ms = Duration::from_millis;
-        let stretches = vec![Stage { lasts: ms(1_000), pace, is_measured: true }];
+        let stages = vec![Stage { lasts: ms(1_000), pace, is_measured: true }];
         let settings = [("rate".to_owned(), "200".to_owned())].into();
-        let setup = Setup { target: "http://h:80".to_owned(), stretches, settings, ..Setup::default() };
+        let setup = Setup { target: "http://h:80".to_owned(), stages, settings, ..Setup::default() };
         let mut interval = Interval::new(0, ms(0));
         (interval.until, interval.is_overloaded, interval.left_out) = (ms(1_000), is_overloaded, 7);
         for _ in 0..100 {
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn service_times_stand_below_the_intended_ones_and_failures_have_none() {
-        let said = example(Pace::Open { from_per_second: 200.0, to_per_second: 200.0 }, true).to_string();
+        let said = example(Pace::fixed(200.0), true).to_string();
         assert!(said.contains("settings: rate 200\n") && said.contains("\n200 per second for 1 s"), "{said}");
         let gets = columns(&said, "get ");
         assert_eq!((gets[0], gets[1], gets.len()), ("100", "100.0", 9));

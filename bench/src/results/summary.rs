@@ -20,24 +20,24 @@ pub struct Setup {
     /// Every flag that determines the load, with its value.
     pub settings: BTreeMap<String, String>,
     /// The plan's stages, which intervals refer to by index.
-    pub stretches: Vec<Stage>,
+    pub stages: Vec<Stage>,
     /// The version of this program, with its commit.
     pub program: String,
 }
 
 impl Setup {
     pub(crate) fn is_measured(&self, place: usize) -> bool {
-        self.stretches.get(place).is_some_and(|stretch| stretch.is_measured)
+        self.stages.get(place).is_some_and(|stage| stage.is_measured)
     }
 
     /// Indexes of the measured stages, in order.
     fn measured(&self) -> Vec<usize> {
-        (0..self.stretches.len()).filter(|place| self.is_measured(*place)).collect()
+        (0..self.stages.len()).filter(|place| self.is_measured(*place)).collect()
     }
 
     pub(crate) fn title(&self, place: usize) -> String {
-        let Some(stretch) = self.stretches.get(place) else { return String::new() };
-        let what = format!("{} for {} s", pace(asked(stretch.pace)), short(stretch.lasts.as_secs_f64()));
+        let Some(stage) = self.stages.get(place) else { return String::new() };
+        let what = format!("{} for {} s", pace(asked(stage.pace)), short(stage.lasts.as_secs_f64()));
         let measured = self.measured();
         match measured.iter().position(|measured| *measured == place) {
             None => format!("warm-up: {what}"),
@@ -54,7 +54,7 @@ pub struct Summary {
     /// The load's start time, set by the first interval.
     began: Option<SystemTime>,
     /// Totals by stage.
-    wholes: BTreeMap<usize, StageTotals>,
+    totals: BTreeMap<usize, StageTotals>,
     turns: TimeSlices,
     environment: Environment,
     watch: Watch,
@@ -75,7 +75,7 @@ impl Summary {
             environment: Environment::here(setup.program.clone()),
             setup,
             began: None,
-            wholes: BTreeMap::new(),
+            totals: BTreeMap::new(),
             turns: TimeSlices::new(),
             watch: Watch::new(),
         }
@@ -86,12 +86,12 @@ impl Summary {
         let now = SystemTime::now();
         self.began.get_or_insert_with(|| now.checked_sub(interval.until).unwrap_or(UNIX_EPOCH));
         let taken = self.watch.taken(interval.until.saturating_sub(interval.from));
-        let whole = self.wholes.entry(interval.stretch).or_insert_with(|| StageTotals {
-            seen: Interval::new(interval.stretch, interval.from),
+        let total = self.totals.entry(interval.stage).or_insert_with(|| StageTotals {
+            seen: Interval::new(interval.stage, interval.from),
             taken: Some(Duration::ZERO),
         });
-        whole.seen.add(interval);
-        whole.taken = whole.taken.zip(taken).map(|(sum, more)| sum + more);
+        total.seen.add(interval);
+        total.taken = total.taken.zip(taken).map(|(sum, more)| sum + more);
         self.turns.take(interval);
     }
 
@@ -105,13 +105,13 @@ impl Summary {
     }
 
     /// A stage's results so far.
-    pub(crate) fn so_far(&self, stretch: usize) -> Option<&Interval> {
-        self.wholes.get(&stretch).map(|whole| &whole.seen)
+    pub(crate) fn so_far(&self, stage: usize) -> Option<&Interval> {
+        self.totals.get(&stage).map(|total| &total.seen)
     }
 
     pub(crate) fn in_flight(&self) -> u64 {
         let sum = |count: fn(&Interval) -> u64| -> u64 {
-            self.wholes.values().map(|whole| count(&whole.seen)).sum()
+            self.totals.values().map(|total| count(&total.seen)).sum()
         };
         sum(|seen| seen.begun).saturating_sub(sum(Interval::ended))
     }
@@ -119,14 +119,14 @@ impl Summary {
     /// Returns the results, omitting stages that never started.
     pub fn end(self, is_interrupted: bool) -> Results {
         let began = self.began().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let Summary { setup, wholes, turns, environment, watch, .. } = self;
+        let Summary { setup, totals, turns, environment, watch, .. } = self;
         let measured: Vec<usize> =
-            setup.measured().into_iter().filter(|stretch| wholes.contains_key(stretch)).collect();
-        let step = |stretch: &usize| wholes[stretch].step(setup.stretches[*stretch].pace);
+            setup.measured().into_iter().filter(|stage| totals.contains_key(stage)).collect();
+        let step = |stage: &usize| totals[stage].step(setup.stages[*stage].pace);
         Results {
             version: VERSION,
             steps: measured.iter().map(step).collect(),
-            turns: turns.end(|stretch| measured.iter().position(|place| *place == stretch)),
+            turns: turns.end(|stage| measured.iter().position(|place| *place == stage)),
             target: setup.target,
             about: setup.about,
             settings: setup.settings,
@@ -163,13 +163,13 @@ mod tests {
 
     /// A warm-up and two steps, of two seconds each.
     fn setup() -> Setup {
-        let stretch = |to_per_second, is_measured| Stage {
+        let stage = |to_per_second, is_measured| Stage {
             lasts: SECOND * 2,
             pace: Pace::Open { from_per_second: 10.0, to_per_second },
             is_measured,
         };
-        let stretches = vec![stretch(10.0, false), stretch(10.0, true), stretch(30.0, true)];
-        Setup { target: "quic://".to_owned(), stretches, ..Setup::default() }
+        let stages = vec![stage(10.0, false), stage(10.0, true), stage(30.0, true)];
+        Setup { target: "quic://".to_owned(), stages, ..Setup::default() }
     }
 
     /// Records `seconds` intervals. Each completes one more get than the last, and leaves one in flight.
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn stretches_have_titles() {
-        let titles = [0, 1, 2, 3].map(|stretch| setup().title(stretch));
+        let titles = [0, 1, 2, 3].map(|stage| setup().title(stage));
         let first = ["warm-up: 10 per second for 2 s", "step 1 of 2: 10 per second for 2 s"];
         assert_eq!(titles, [first[0], first[1], "step 2 of 2: 20 per second for 2 s", ""]);
     }

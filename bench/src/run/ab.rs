@@ -6,8 +6,8 @@
 use super::plan::LoadArguments;
 use super::{Subject, has_success, no_success};
 use crate::error::BenchError;
+use crate::harness::temporary_directory;
 use crate::program::Cluster;
-use crate::quick::temporary_directory;
 use crate::report::median;
 use crate::results::compare::{MEASURES, Measure, Ratio, Verdict, paired};
 use crate::results::{self, Results, Setup, Step, Summary};
@@ -88,14 +88,14 @@ pub fn run(arguments: &AbArguments, program: &str) -> Result<(), BenchError> {
     if let Some(silent) = both.iter().find(|results| complete > 0 && !has_success(results)) {
         return Err(no_success(silent));
     }
-    let each = plan.stretches.iter().filter(|stretch| stretch.is_measured).count();
+    let each = plan.stages.iter().filter(|stage| stage.is_measured).count();
     let rows = compare(before, after, complete as usize * each);
     println!("A: {}\nB: {}\n{complete} rounds\n", before.target, after.target);
     println!("{:<28} {:>10} {:>10}  change (95 % confidence)", "", "A", "B");
     rows.iter().for_each(|row| println!("{row}"));
     let worse = rows.iter().filter(|row| row.verdict == Verdict::Worse);
     let faults: Vec<String> = worse.map(|row| format!("{} {}", row.name, row.ratio)).collect();
-    if faults.is_empty() { Ok(()) } else { Err(BenchError::Check { faults }) }
+    BenchError::check(faults)
 }
 
 /// Measures both sides in each round. Returns the number of complete rounds.
@@ -105,14 +105,14 @@ fn measure(
     plan: &Plan,
     rounds: u32,
 ) -> Result<u32, BenchError> {
-    let lasts: Duration = plan.stretches.iter().map(|stretch| stretch.lasts).sum();
+    let lasts: Duration = plan.stages.iter().map(|stage| stage.lasts).sum();
     for round in 0..rounds {
         for turn in 0..2 {
             let place = (round + turn) as usize % 2;
             let (subject, summary) = (&sides[place].subject, &mut summaries[place]);
             let measured = subject.measure(plan, |mut interval| {
                 // The rounds follow each other as if they were one run.
-                interval.stretch += plan.stretches.len() * round as usize;
+                interval.stage += plan.stages.len() * round as usize;
                 interval.from += lasts * round;
                 interval.until += lasts * round;
                 summary.take(&interval);
@@ -164,7 +164,7 @@ impl RunningTarget {
         let mut setup = self.subject.setup(load, plan, program);
         setup.target.clone_from(&self.name);
         setup.settings.insert("rounds".to_owned(), rounds.to_string());
-        setup.stretches = (0..rounds).flat_map(|_| plan.stretches.clone()).collect();
+        setup.stages = (0..rounds).flat_map(|_| plan.stages.clone()).collect();
         setup
     }
 }
@@ -191,20 +191,10 @@ fn compare(before: &Results, after: &Results, steps: usize) -> Vec<Row> {
     rows
 }
 
-impl Measure {
-    /// The figure of one step. Without successes there is a rate, but no latency.
-    fn of_step(&self, step: &Step, kind: Kind) -> Option<f64> {
-        match step.operations.get(&kind).filter(|figures| figures.successes > 0) {
-            Some(figures) => Some((self.of)(figures)),
-            None => self.is_more_better.then_some(0.0),
-        }
-    }
-}
-
 impl Row {
     /// Returns `None` if no pair has the metric.
     fn new(kind: Kind, measure: &Measure, pairs: &[(&Step, &Step)]) -> Option<Row> {
-        let of = |step: &Step| measure.of_step(step, kind);
+        let of = |step: &Step| measure.value(step.operations.get(&kind));
         let figures: Vec<(f64, f64)> =
             pairs.iter().filter_map(|(before, after)| of(before).zip(of(after))).collect();
         let (before, after): (Vec<f64>, Vec<f64>) = figures.iter().copied().unzip();
@@ -234,18 +224,19 @@ impl fmt::Display for Row {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use Verdict::{Better, Same, Unclear, Worse};
     use evenkeel_load::Interval;
 
     /// Rounds of gets with about these latencies.
     fn rounds(rounds_us: impl IntoIterator<Item = u64>) -> Results {
         let step = |us: u64| {
-            let mut whole = Interval::new(0, Duration::ZERO);
-            whole.until = Duration::from_secs(1);
+            let mut total = Interval::new(0, Duration::ZERO);
+            total.until = Duration::from_secs(1);
             for part in 90..=110 {
                 let took = Duration::from_micros(us * part / 100);
-                whole.end(Kind::Get, took, took, Ok(()));
+                total.end(Kind::Get, took, took, Ok(()));
             }
-            Step::new(Some(21.0), &whole)
+            Step::new(Some(21.0), &total)
         };
         let steps = rounds_us.into_iter().map(step).collect();
         Results { steps, ..Summary::new(Setup::default()).end(false) }
@@ -257,7 +248,6 @@ mod tests {
 
     #[test]
     fn a_difference_is_seen_although_the_machine_drifts() {
-        use Verdict::{Better, Same, Unclear, Worse};
         let drift = [100, 150, 90, 300, 400, 120, 100, 210, 130, 500];
         let (before, slower) = (rounds(drift), rounds(drift.map(|us| us * 12 / 10)));
         assert_eq!(verdicts(&before, &slower), [Same, Worse, Worse, Worse]);
@@ -272,7 +262,7 @@ mod tests {
     fn one_that_answers_nothing_is_worse_and_not_faster() {
         let (before, mut after) = (rounds([100; 10]), rounds([100; 10]));
         after.steps.iter_mut().for_each(|step| step.operations.clear());
-        assert_eq!(verdicts(&before, &after), [Verdict::Worse]);
+        assert_eq!(verdicts(&before, &after), [Worse]);
     }
 
     #[test]

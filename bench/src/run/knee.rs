@@ -1,7 +1,7 @@
 //! `evenkeel bench knee`: the highest rate at which a percentile of latencies stays under a limit.
 
 use super::plan::LoadArguments;
-use super::{Subject, words};
+use super::{Subject, describe};
 use crate::error::BenchError;
 use crate::target::{TargetArguments, stop_on_signal};
 use clap::Args;
@@ -55,7 +55,7 @@ pub fn run(arguments: &KneeArguments) -> Result<(), BenchError> {
         let mut tried = Trial::default();
         let plan = at_rate(&plan, search.rate);
         subject.measure(&plan, |interval| {
-            if plan.stretches[interval.stretch].is_measured {
+            if plan.stages[interval.stage].is_measured {
                 tried.take(&interval);
             }
             Ok(())
@@ -82,8 +82,8 @@ pub fn run(arguments: &KneeArguments) -> Result<(), BenchError> {
 
 /// The rate to begin with.
 fn only_rate(plan: &Plan) -> Result<f64, BenchError> {
-    let mut measured = plan.stretches.iter().filter(|stretch| stretch.is_measured);
-    match (measured.next().map(|stretch| stretch.pace), measured.next()) {
+    let mut measured = plan.stages.iter().filter(|stage| stage.is_measured);
+    match (measured.next().map(|stage| stage.pace), measured.next()) {
         (Some(Pace::Open { from_per_second, to_per_second }), None) if from_per_second == to_per_second => {
             Ok(from_per_second.clamp(RATE_MIN, RATE_MAX))
         }
@@ -96,8 +96,8 @@ fn only_rate(plan: &Plan) -> Result<f64, BenchError> {
 
 fn at_rate(plan: &Plan, rate: f64) -> Plan {
     let mut plan = plan.clone();
-    for stretch in &mut plan.stretches {
-        stretch.pace = Pace::Open { from_per_second: rate, to_per_second: rate };
+    for stage in &mut plan.stages {
+        stage.pace = Pace::fixed(rate);
     }
     plan
 }
@@ -118,13 +118,13 @@ struct Verdict {
 impl Trial {
     fn take(&mut self, interval: &Interval) {
         match &mut self.0 {
-            Some(whole) => whole.add(interval),
+            Some(total) => total.add(interval),
             None => self.0 = Some(interval.clone()),
         }
     }
 
     fn verdict(&self, percentile: f64, limit: Duration) -> Verdict {
-        let Some(whole) = &self.0 else {
+        let Some(total) = &self.0 else {
             return Verdict {
                 slowest: Duration::ZERO,
                 failed_part: 1.0,
@@ -132,16 +132,16 @@ impl Trial {
             };
         };
         let of = |times_ns: &hdrhistogram::Histogram<u64>| times_ns.value_at_percentile(percentile);
-        let slowest = whole.latencies.iter().map(|(kind, all)| (of(&all.intended_ns), kind)).max();
+        let slowest = total.latencies.iter().map(|(kind, all)| (of(&all.intended_ns), kind)).max();
         let (slowest_ns, kind) = slowest.map_or((0, String::new()), |(ns, kind)| (ns, kind.to_string()));
         let slowest = Duration::from_nanos(slowest_ns);
-        let successes: u64 = whole.latencies.values().map(|all| all.service_ns.len()).sum();
-        let all = whole.ended() + whole.left_out;
+        let successes: u64 = total.latencies.values().map(|all| all.service_ns.len()).sum();
+        let all = total.ended() + total.left_out;
         let failed_part = 1.0 - successes as f64 / all.max(1) as f64;
-        let fault = if whole.is_overloaded {
+        let fault = if total.is_overloaded {
             Some("OVERLOADED".to_owned())
         } else if failed_part > FAILED_PART_MAX.min(1.0 - percentile / 100.0) {
-            Some(whole.faults.iter().next().map_or("too few succeeded".to_owned(), words))
+            Some(total.faults.iter().next().map_or("too few succeeded".to_owned(), describe))
         } else if slowest > limit {
             Some(format!("{kind} takes too long"))
         } else {
@@ -248,21 +248,21 @@ mod tests {
     #[test]
     fn a_rate_holds_if_every_kind_of_operation_is_fast_and_hardly_any_fails() {
         let tried = |kind: Kind, slow_ms: u64, failures: u64| {
-            let mut whole = Interval::new(0, Duration::ZERO);
+            let mut total = Interval::new(0, Duration::ZERO);
             let ms = Duration::from_millis;
-            (0..1_000).for_each(|_| whole.end(Kind::Get, ms(1), ms(1), Ok(())));
-            (0..100).for_each(|_| whole.end(kind, ms(slow_ms), ms(1), Ok(())));
+            (0..1_000).for_each(|_| total.end(Kind::Get, ms(1), ms(1), Ok(())));
+            (0..100).for_each(|_| total.end(kind, ms(slow_ms), ms(1), Ok(())));
             for _ in 0..failures {
                 let (code, message) = ("busy".to_owned(), "come again".to_owned());
                 let fault = Fault { kind: FaultKind::Refused, code, message };
-                whole.end(Kind::Get, ms(1), ms(1), Err(fault));
+                total.end(Kind::Get, ms(1), ms(1), Err(fault));
             }
-            whole
+            total
         };
-        let at = |percentile: f64, whole: Interval| {
-            Trial(Some(whole)).verdict(percentile, Duration::from_millis(5)).fault
+        let at = |percentile: f64, total: Interval| {
+            Trial(Some(total)).verdict(percentile, Duration::from_millis(5)).fault
         };
-        let fault = |whole: Interval| at(99.0, whole);
+        let fault = |total: Interval| at(99.0, total);
         assert_eq!(fault(tried(Kind::Put, 4, 10)), None);
         assert_eq!(fault(tried(Kind::Put, 6, 0)), Some("put takes too long".to_owned()));
         assert_eq!(fault(tried(Kind::Put, 4, 100)), Some("busy: come again".to_owned()));

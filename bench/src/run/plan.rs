@@ -140,7 +140,7 @@ impl LoadArguments {
                 bytes: self.item_bytes.value.clone(),
             },
             workload: self.workload(),
-            stretches: [warm_up]
+            stages: [warm_up]
                 .into_iter()
                 .filter(|warm_up| !warm_up.lasts.is_zero())
                 .chain(measured)
@@ -256,16 +256,16 @@ mod tests {
 
     #[test]
     fn steps_share_the_time_and_follow_a_warm_up() {
-        let stretches = |arguments: &[&str]| -> Vec<(u128, Pace)> {
-            let stretches = load(arguments).plan(1).unwrap().stretches;
-            assert!(stretches.iter().skip(1).all(|stretch| stretch.is_measured));
-            stretches.iter().map(|stretch| (stretch.lasts.as_millis(), stretch.pace)).collect()
+        let stages = |arguments: &[&str]| -> Vec<(u128, Pace)> {
+            let stages = load(arguments).plan(1).unwrap().stages;
+            assert!(stages.iter().skip(1).all(|stage| stage.is_measured));
+            stages.iter().map(|stage| (stage.lasts.as_millis(), stage.pace)).collect()
         };
-        assert_eq!(stretches(&[]), [(2_000, open(1_000.0, 1_000.0)), (10_000, open(1_000.0, 1_000.0))]);
-        let ramp = stretches(&["--rate", "10..50,max", "--duration", "4s", "--warm-up", "100ms"]);
+        assert_eq!(stages(&[]), [(2_000, open(1_000.0, 1_000.0)), (10_000, open(1_000.0, 1_000.0))]);
+        let ramp = stages(&["--rate", "10..50,max", "--duration", "4s", "--warm-up", "100ms"]);
         assert_eq!(ramp, [(100, open(10.0, 10.0)), (2_000, open(10.0, 50.0)), (2_000, Pace::Closed)]);
-        assert_eq!(stretches(&["--rate", "max", "--warm-up", "0"]), [(10_000, Pace::Closed)]);
-        assert_eq!(load(&["--warm-up", "0"]).plan(5).unwrap().stretches[0].lasts, Duration::from_secs(2));
+        assert_eq!(stages(&["--rate", "max", "--warm-up", "0"]), [(10_000, Pace::Closed)]);
+        assert_eq!(load(&["--warm-up", "0"]).plan(5).unwrap().stages[0].lasts, Duration::from_secs(2));
     }
 
     #[test]

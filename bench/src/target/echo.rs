@@ -1,6 +1,6 @@
 //! An echo server as a load target, to measure the overhead of the generator and the transport.
 
-use crate::echo::{ASKED_BYTES, CHUNKS_PER_READ};
+use crate::echo::{CHUNKS_PER_READ, REQUEST_BYTES};
 use bytes::Bytes;
 use evenkeel_client::tls::SERVER_NAME;
 use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Target, ThreadIndex};
@@ -25,24 +25,30 @@ pub struct Echoes {
 impl Target for Echoes {
     type Session = EchoSession;
 
-    async fn prepare(&self, _: &Dataset) -> Result<(), Fault> {
-        Ok(())
-    }
-
     async fn connect(&self, _: &Dataset, _: ThreadIndex) -> Result<EchoSession, Fault> {
-        self.open(&endpoint()?).await
+        self.open(&client_endpoint()?).await
     }
 }
 
-fn endpoint() -> Result<Endpoint, Fault> {
+/// Binds a client socket.
+pub fn client_endpoint() -> Result<Endpoint, Fault> {
     Endpoint::client((Ipv4Addr::UNSPECIFIED, 0).into()).map_err(lost)
 }
 
 impl Echoes {
-    async fn open(&self, endpoint: &Endpoint) -> Result<EchoSession, Fault> {
+    /// Connects, and opens a stream.
+    pub async fn open_stream(
+        &self,
+        endpoint: &Endpoint,
+    ) -> Result<(Connection, SendStream, RecvStream), Fault> {
         let connecting = endpoint.connect_with(self.client.clone(), self.address, SERVER_NAME);
         let connection = connecting.map_err(lost)?.await.map_err(lost)?;
         let (send, receive) = connection.open_bi().await.map_err(lost)?;
+        Ok((connection, send, receive))
+    }
+
+    async fn open(&self, endpoint: &Endpoint) -> Result<EchoSession, Fault> {
+        let (connection, send, receive) = self.open_stream(endpoint).await?;
         let (requests, asked) = unbounded_channel();
         let (sent, unanswered) = unbounded_channel();
         // Both tasks end with the connection, which fails pending requests.
@@ -64,13 +70,9 @@ pub struct EchoPairs {
 impl Target for EchoPairs {
     type Session = PairSession;
 
-    async fn prepare(&self, _: &Dataset) -> Result<(), Fault> {
-        Ok(())
-    }
-
     async fn connect(&self, _: &Dataset, _: ThreadIndex) -> Result<PairSession, Fault> {
         // The client has one socket for all connections, too.
-        let endpoint = endpoint()?;
+        let endpoint = client_endpoint()?;
         let (get, look_up) = (self.gets.open(&endpoint).await?, self.look_ups.open(&endpoint).await?);
         Ok(PairSession { get, look_up })
     }
@@ -106,10 +108,10 @@ impl EchoSession {
 
 impl Session for EchoSession {
     /// The request is sized like the operation's; the response always like an item.
-    async fn carry_out(&self, operation: &Operation) -> Result<(), Fault> {
+    async fn execute(&self, operation: &Operation) -> Result<(), Fault> {
         let body_bytes = match *operation {
-            Operation::Put { bytes, .. } => ASKED_BYTES + bytes as usize,
-            _ => ASKED_BYTES,
+            Operation::Put { bytes, .. } => REQUEST_BYTES + bytes as usize,
+            _ => REQUEST_BYTES,
         };
         self.ask(body_bytes)?.await.map_err(lost)
     }
@@ -128,9 +130,9 @@ pub struct PairSession {
 
 impl Session for PairSession {
     /// Sends both requests together. Like the client, it does not wait for the lookup.
-    async fn carry_out(&self, operation: &Operation) -> Result<(), Fault> {
-        let _unheard = self.look_up.ask(ASKED_BYTES)?;
-        self.get.carry_out(operation).await
+    async fn execute(&self, operation: &Operation) -> Result<(), Fault> {
+        let _unheard = self.look_up.ask(REQUEST_BYTES)?;
+        self.get.execute(operation).await
     }
 
     async fn close(&self) {
@@ -195,7 +197,7 @@ async fn read(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::echo::{ANSWER_BYTES, Echo, LOOKED_UP_BYTES};
+    use crate::echo::{ANSWER_BYTES, Echo, LOOKUP_RESPONSE_BYTES};
     use crate::load;
     use evenkeel_load::Sizes;
 
@@ -214,10 +216,10 @@ mod tests {
         load::runtime().unwrap().block_on(async {
             let session = connect(&echo.target()).await;
             let put = Operation::Put { item: 0, version: 1, bytes: 10_000 };
-            let (got, was_put) = tokio::join!(session.carry_out(&GET), session.carry_out(&put));
+            let (got, was_put) = tokio::join!(session.execute(&GET), session.execute(&put));
             assert_eq!((got, was_put), (Ok(()), Ok(())));
             echo.stop().unwrap();
-            assert_eq!(session.carry_out(&GET).await.unwrap_err().kind, FaultKind::Unanswered);
+            assert_eq!(session.execute(&GET).await.unwrap_err().kind, FaultKind::Unanswered);
         });
     }
 
@@ -225,12 +227,12 @@ mod tests {
     fn a_get_and_its_look_up_are_answered_by_two_cores() {
         let directory = tempfile::tempdir().unwrap();
         let start = |name: &str, bytes| Echo::start(&directory.path().join(name), bytes).unwrap();
-        let (gets, look_ups) = (start("gets", ANSWER_BYTES), start("look-ups", LOOKED_UP_BYTES));
+        let (gets, look_ups) = (start("gets", ANSWER_BYTES), start("look-ups", LOOKUP_RESPONSE_BYTES));
         load::runtime().unwrap().block_on(async {
             let pairs = EchoPairs { gets: gets.target(), look_ups: look_ups.target() };
             let session = connect(&pairs).await;
-            assert_eq!(session.carry_out(&GET).await, Ok(()));
-            session.look_up.ask(ASKED_BYTES).unwrap().await.expect("it is answered, too");
+            assert_eq!(session.execute(&GET).await, Ok(()));
+            session.look_up.ask(REQUEST_BYTES).unwrap().await.expect("it is answered, too");
             session.close().await;
         });
         gets.stop().unwrap();

@@ -1,7 +1,7 @@
 //! DynamoDB's API over HTTP/1.1: a router, or any other implementation.
 
 use super::items::{self, Template, Templates};
-use super::{AccessArguments, Address, TABLE_MADE_WITHIN, part_of};
+use super::{AccessArguments, Address, CREATE_TIMEOUT, part_of};
 use crate::error::BenchError;
 use evenkeel_http::{Connections, Endpoint};
 use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Target, ThreadIndex};
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An endpoint of the API.
 #[derive(Clone)]
@@ -77,11 +77,11 @@ impl Target for Http {
                 }
                 Err(fault) => return Err(fault),
             }
-            if began.elapsed() > TABLE_MADE_WITHIN {
-                let message = format!("table {} is not active after {TABLE_MADE_WITHIN:?}", dataset.table);
+            if began.elapsed() > CREATE_TIMEOUT {
+                let message = format!("table {} is not active after {CREATE_TIMEOUT:?}", dataset.table);
                 return Err(Fault { kind: FaultKind::Refused, code: "table in use".to_owned(), message });
             }
-            sleep(LOOK_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -234,7 +234,7 @@ impl Requests {
 }
 
 impl Session for HttpSession {
-    async fn carry_out(&self, operation: &Operation) -> Result<(), Fault> {
+    async fn execute(&self, operation: &Operation) -> Result<(), Fault> {
         let place = |item: u64| self.dataset.place(item);
         match *operation {
             Operation::Get { item, is_consistent: true } => self.get(&self.requests.get, item).await,

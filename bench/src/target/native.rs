@@ -1,7 +1,7 @@
 //! The native client as a load target, with pre-encoded keys and items.
 
 use super::items::{self, Template, Templates};
-use super::{AccessArguments, Address, TABLE_MADE_WITHIN, part_of};
+use super::{AccessArguments, Address, CREATE_TIMEOUT, part_of};
 use crate::error::BenchError;
 use evenkeel_client::{
     Blame, Change, Client, ClientConfig, Consistency, CreateTable, Error, Quota, RangeRequest, ReasonCode,
@@ -13,12 +13,10 @@ use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::key::{collection_prefix, encode_key, successor};
 use evenkeel_model::limits::PAGE_BYTES_MAX;
 use evenkeel_model::{AttributeValue, Attributes, KeyType, KeyValue, NodeStatus, encode_item};
+use futures_util::future::join_all;
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::future::poll_fn;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 /// Timeout of the table lookup, independent of the operation timeout.
@@ -85,7 +83,7 @@ impl Target for Native {
         let client = self.client().await?;
         let keys = ((items::PARTITION, KeyType::S), Some((items::SORT, KeyType::S)));
         let table = CreateTable::with_keys(&dataset.table, keys.0, keys.1);
-        let made = client.within(TABLE_MADE_WITHIN).create_table_if_missing(table).await.map_err(fault);
+        let made = client.within(CREATE_TIMEOUT).create_table_if_missing(table).await.map_err(fault);
         client.close().await;
         made
     }
@@ -155,7 +153,7 @@ fn key_value(number: u64) -> KeyValue {
 }
 
 impl Session for NativeSession {
-    async fn carry_out(&self, operation: &Operation) -> Result<(), Fault> {
+    async fn execute(&self, operation: &Operation) -> Result<(), Fault> {
         match *operation {
             Operation::Get { item, is_consistent: true } => self.get(item, Consistency::Strong).await,
             Operation::Get { item, is_consistent: false } => self.get(item, Consistency::Eventual).await,
@@ -179,13 +177,13 @@ impl Session for NativeSession {
                 self.range(lower, None, items_max).await.map(drop)
             }
             Operation::BatchGet { ref items } => {
-                side_by_side(items.iter().map(|item| self.get(*item, Consistency::Strong))).await
+                concurrently(items.iter().map(|item| self.get(*item, Consistency::Strong))).await
             }
             Operation::BatchPut { ref items, version, bytes } => {
-                side_by_side(items.iter().map(|item| self.put(*item, version, bytes))).await
+                concurrently(items.iter().map(|item| self.put(*item, version, bytes))).await
             }
             Operation::Transaction { ref items, version, bytes } => {
-                self.put_together(items, version, bytes).await
+                self.put_atomically(items, version, bytes).await
             }
         }
     }
@@ -225,7 +223,7 @@ impl NativeSession {
     }
 
     /// Puts all items in one transaction.
-    async fn put_together(&self, items: &[u64], version: u32, bytes: u32) -> Result<(), Fault> {
+    async fn put_atomically(&self, items: &[u64], version: u32, bytes: u32) -> Result<(), Fault> {
         let image = |item: u64| self.put.of(bytes).filled(self.dataset.place(item), version);
         let put = |&item: &u64| Transact {
             table: self.table.clone(),
@@ -274,25 +272,10 @@ impl NativeSession {
 }
 
 /// Awaits all futures concurrently and returns the first error.
-async fn side_by_side<F: Future<Output = Result<(), Fault>>>(
+async fn concurrently<F: Future<Output = Result<(), Fault>>>(
     operations: impl Iterator<Item = F>,
 ) -> Result<(), Fault> {
-    let mut in_flight: Vec<Pin<Box<F>>> = operations.map(Box::pin).collect();
-    let mut result = Ok(());
-    poll_fn(|context| {
-        in_flight.retain_mut(|operation| match operation.as_mut().poll(context) {
-            Poll::Pending => true,
-            Poll::Ready(ended) => {
-                if result.is_ok() {
-                    result = ended;
-                }
-                false
-            }
-        });
-        if in_flight.is_empty() { Poll::Ready(()) } else { Poll::Pending }
-    })
-    .await;
-    result
+    join_all(operations).await.into_iter().collect()
 }
 
 /// Classifies a client error. Overload rejections hit all tenants, so they do not count as throttling.

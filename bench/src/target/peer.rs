@@ -42,8 +42,8 @@ fn follow(
     stop: &AtomicBool,
     mut watch: impl FnMut(Interval),
 ) -> Result<(), String> {
-    process.say(plan)?;
-    while let Some(interval) = process.hear_more()? {
+    process.send(plan)?;
+    while let Some(interval) = process.receive_optional()? {
         watch(interval);
         if stop.load(Ordering::Relaxed) {
             process.end();
@@ -71,7 +71,7 @@ mod tests {
         Plan {
             dataset: Dataset { table: "t".to_owned(), items: 1, group: 1, bytes: Sizes::Fixed(100) },
             workload: Workload::Fill,
-            stretches: Vec::new(),
+            stages: Vec::new(),
             arrivals: Arrivals::Even,
             in_flight_max: 1,
             threads: 1,
@@ -100,14 +100,7 @@ mod tests {
 
     #[test]
     fn without_the_program_it_is_said_how_to_build_it() {
-        let access = AccessArguments {
-            cluster: "nowhere".into(),
-            zone: None,
-            connections: None,
-            unsigned: false,
-            ca: None,
-            peers: "not-built".into(),
-        };
+        let access = crate::target::smoke_tests::access("nowhere".into());
         let address = "redis://localhost".parse().unwrap();
         let refused = measure(&address, &access, &plan(), &AtomicBool::new(false), |_| {}).unwrap_err();
         assert!(refused.to_string().contains(MANIFEST), "{refused}");

@@ -4,8 +4,8 @@ use super::http::Http;
 use super::items::{self, MISSING};
 use super::native::Native;
 use super::{AccessArguments, Address};
+use crate::harness::temporary_directory;
 use crate::load;
-use crate::quick::temporary_directory;
 use evenkeel_client::{Client, Consistency};
 use evenkeel_load::{Dataset, Kind, Operation, Session, Sizes, Target, ThreadIndex};
 use evenkeel_local::{LocalCluster, LocalConfig};
@@ -52,21 +52,21 @@ fn operations(dataset: &Dataset) -> Vec<Operation> {
     ]
 }
 
-async fn carry_out_each(target: &impl Target, dataset: &Dataset) {
+async fn execute_each(target: &impl Target, dataset: &Dataset) {
     target.prepare(dataset).await.unwrap();
     target.prepare(dataset).await.expect("a table that is there is left as it is");
     let session = target.connect(dataset, SHARE).await.unwrap();
     let operations = operations(dataset);
     for early in [&operations[1], &operations[3], &operations[5], &operations[7]] {
-        let missing = session.carry_out(early).await.expect_err("nothing is there yet");
+        let missing = session.execute(early).await.expect_err("nothing is there yet");
         assert_eq!(missing.code, MISSING, "{early:?}: {missing}");
     }
     for operation in &operations {
-        let carried_out = session.carry_out(operation).await;
-        assert_eq!(carried_out, Ok(()), "{operation:?}");
+        let executed = session.execute(operation).await;
+        assert_eq!(executed, Ok(()), "{operation:?}");
     }
     // An item inserted by the load may still be in flight.
-    assert_eq!(session.carry_out(&Operation::Get { item: 12, is_consistent: true }).await, Ok(()));
+    assert_eq!(session.execute(&Operation::Get { item: 12, is_consistent: true }).await, Ok(()));
     session.close().await;
 }
 
@@ -97,9 +97,9 @@ fn every_operation_is_carried_out_by_every_protocol() {
         let native = Native::new(&address("quic://"), &access, TIMEOUT).unwrap();
         let http = Http::new(&address(&format!("http://{}", cluster.endpoint())), &access).unwrap();
         let client = native.client().await.unwrap();
-        carry_out_each(&native, &dataset("by-quic")).await;
+        execute_each(&native, &dataset("by-quic")).await;
         check_items(&client, &dataset("by-quic")).await;
-        carry_out_each(&http, &dataset("by-http")).await;
+        execute_each(&http, &dataset("by-http")).await;
         check_items(&client, &dataset("by-http")).await;
         let about = native.about().await.unwrap();
         assert_eq!(about[0], "Evenkeel, 3 nodes in 3 zones");

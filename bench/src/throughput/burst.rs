@@ -1,9 +1,9 @@
 //! Scenario b: capacity left unused in quiet minutes is available as burst capacity.
 
 use super::answers::Answers;
-use super::clients::{Access, ClientPlan, Clients, Pace};
+use super::clients::{Clients, Pace};
 use super::keys::Keys;
-use super::{Panel, ScenarioResult, Stage, level, marks};
+use super::{Panel, ScenarioResult, Testbed, level, marks};
 use crate::error::BenchError;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
@@ -25,35 +25,30 @@ const BOUND: RangeInclusive<f64> = 0.97..=1.03;
 ///
 /// # Errors
 /// If a request to the cluster fails.
-pub(super) async fn play(stage: &Stage) -> Result<ScenarioResult, BenchError> {
+pub(super) async fn run_scenario(testbed: &Testbed) -> Result<ScenarioResult, BenchError> {
     sleep(LISTENS_FOR).await;
     // Burst capacity accrues from table creation.
     let began = Instant::now();
-    stage.make(TABLE, Some(UNITS as u64)).await?;
-    let order = |rate, clients| ClientPlan {
-        routers: stage.routers.clone(),
-        table: TABLE,
-        access: Access::Write,
-        keys: Keys::even((0..KEYS).collect()),
-        pace: Pace::PerSecond(rate),
-        clients,
+    testbed.make(TABLE, Some(UNITS as u64)).await?;
+    let plan = |rate, clients| {
+        testbed.writers(TABLE, Keys::even((0..KEYS).collect()), Pace::PerSecond(rate), clients)
     };
     // A table can spend half its burst capacity in 1.4 s, so even the short burst uses it all.
-    let (quiet_lasts, loud_lasts) = stage.either((300, 60), (20, 12));
-    let clients = Clients::start(order(QUIET, 4), began)?;
+    let (quiet_lasts, loud_lasts) = testbed.either((300, 60), (20, 12));
+    let clients = Clients::start(plan(QUIET, 4), began)?;
     sleep(Duration::from_secs(quiet_lasts)).await;
     let quiet = clients.end();
     let change = began.elapsed();
-    let clients = Clients::start(order(LOUD, 64), began)?;
+    let clients = Clients::start(plan(LOUD, 64), began)?;
     sleep(Duration::from_secs(loud_lasts)).await;
     let end = began.elapsed();
-    Ok(judge(quiet.followed_by(clients.end()), change, end))
+    Ok(evaluate(quiet.followed_by(clients.end()), change, end))
 }
 
-fn judge(answers: Answers, change: Duration, end: Duration) -> ScenarioResult {
-    let promised = |time: Duration| UNITS * time.as_secs_f64();
-    let saved = promised(change) - answers.count(&(Duration::ZERO..change));
-    let (used, loud) = (answers.count(&(change..end)), promised(end - change));
+fn evaluate(answers: Answers, change: Duration, end: Duration) -> ScenarioResult {
+    let provisioned = |time: Duration| UNITS * time.as_secs_f64();
+    let saved = provisioned(change) - answers.count(&(Duration::ZERO..change));
+    let (used, loud) = (answers.count(&(change..end)), provisioned(end - change));
     let got = used / (loud + saved);
     ScenarioResult {
         found: format!(
@@ -65,7 +60,7 @@ fn judge(answers: Answers, change: Duration, end: Duration) -> ScenarioResult {
             answers.failures()
         ),
         bound: "97 to 103 %".to_owned(),
-        is_kept: BOUND.contains(&got),
+        passed: BOUND.contains(&got),
         panel: Panel {
             title: format!("b: {QUIET} and then {LOUD} writes per second on a table of {UNITS} write units"),
             unit: "writes per second",
@@ -83,14 +78,14 @@ mod tests {
     #[test]
     fn what_was_saved_comes_on_top_of_what_was_promised() {
         // 10 s at 20 per second accrue 1,800 units; the next 10 s provide 2,000.
-        let shown = |every_us| {
+        let result = |every_us| {
             let answers = steady(0, 10_000, 50_000).followed_by(steady(10_000, 20_000, every_us));
-            judge(answers, Duration::from_secs(10), Duration::from_secs(20))
+            evaluate(answers, Duration::from_secs(10), Duration::from_secs(20))
         };
-        let exact = shown(2_631);
-        assert!(exact.is_kept, "{}", exact.found);
+        let exact = result(2_631);
+        assert!(exact.passed, "{}", exact.found);
         assert!(exact.found.contains("100.0 % of 2000 provisioned and 1800 burst"), "{}", exact.found);
-        assert!(!shown(5_000).is_kept, "nothing was saved");
-        assert!(!shown(2_500).is_kept, "too much was given");
+        assert!(!result(5_000).passed, "nothing was saved");
+        assert!(!result(2_500).passed, "too much was given");
     }
 }

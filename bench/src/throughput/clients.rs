@@ -4,42 +4,31 @@
 
 use super::answers::Answers;
 use super::keys::Keys;
-use crate::error::BenchError;
+use crate::error::{BenchError, InPhase};
+use crate::harness::Background;
 use crate::http;
-use crate::items::Template;
+use crate::items::{self, Template};
 use crate::load::{self, Outcome, RunLength, Slot};
+use crate::native::Access;
 use crate::pace::Success;
 use crate::random::Random;
 use crate::templates::{KEY_NAME, NUMBER_MARK};
 use std::cell::RefCell;
-use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
-use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, sleep_until, timeout};
 
 const PHASE: &str = "clients";
-const NO_PANIC: &str = "clients say what went wrong and do not panic";
 const SEED: u64 = 27;
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// Backoff of an unpaced client after a rejection, similar to an SDK's first.
-const REFUSED_PAUSE: Duration = Duration::from_millis(20);
+const REJECTION_BACKOFF: Duration = Duration::from_millis(20);
 /// Stands for all routers.
 const ALL: usize = usize::MAX;
-
-/// The clients' operation.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Access {
-    /// PutItem of an item that costs a unit.
-    Write,
-    /// GetItem, strongly consistent.
-    Read,
-}
 
 /// When clients send.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -69,24 +58,15 @@ pub struct ClientPlan {
 
 /// Running clients, stopped on drop.
 pub struct Clients {
-    told: SharedControl,
-    thread: JoinHandle<Answers>,
+    control: Arc<ControlState>,
+    thread: Background<Answers>,
 }
 
-/// Control flags and counters shared with the clients.
-struct SharedControl(Arc<ControlState>);
-
+/// What is shared with the clients.
 struct ControlState {
-    is_over: AtomicBool,
     /// The only router to use, or [`ALL`].
     router: AtomicUsize,
     done: AtomicU64,
-}
-
-impl Drop for SharedControl {
-    fn drop(&mut self) {
-        self.0.is_over.store(true, Ordering::Relaxed);
-    }
 }
 
 impl Clients {
@@ -94,66 +74,66 @@ impl Clients {
     ///
     /// # Errors
     /// If the thread cannot be spawned.
-    pub fn start(order: ClientPlan, began: Instant) -> Result<Clients, BenchError> {
-        let runtime = load::runtime().map_err(BenchError::in_phase(PHASE))?;
-        let (is_over, done) = Default::default();
-        let words = Arc::new(ControlState { is_over, router: AtomicUsize::new(ALL), done });
-        let heard = Arc::clone(&words);
-        let run = move || runtime.block_on(work(order, heard, began));
-        let thread = thread::Builder::new().name("bench-clients".to_owned()).spawn(run);
-        Ok(Clients { told: SharedControl(words), thread: thread.map_err(BenchError::in_phase(PHASE))? })
+    pub fn start(plan: ClientPlan, began: Instant) -> Result<Clients, BenchError> {
+        let runtime = load::runtime().phase(PHASE)?;
+        let control = Arc::new(ControlState { router: AtomicUsize::new(ALL), done: AtomicU64::new(0) });
+        let shared = Arc::clone(&control);
+        let run = move |stop| runtime.block_on(work(plan, shared, stop, began));
+        Ok(Clients { control, thread: Background::start("bench-clients", run)? })
     }
 
     /// Directs all clients to one router.
-    pub fn ask_only(&self, router: usize) {
-        self.told.0.router.store(router, Ordering::Relaxed);
+    pub fn use_router(&self, router: usize) {
+        self.control.router.store(router, Ordering::Relaxed);
     }
 
     /// Successful requests so far.
     pub fn done(&self) -> u64 {
-        self.told.0.done.load(Ordering::Relaxed)
+        self.control.done.load(Ordering::Relaxed)
     }
 
     /// Drains outstanding requests and returns all responses. Every client has sent at least one.
     pub fn end(self) -> Answers {
-        let Clients { told, thread } = self;
-        drop(told);
-        thread.join().expect(NO_PANIC)
+        self.thread.end()
     }
 }
 
-async fn work(order: ClientPlan, words: Arc<ControlState>, began: Instant) -> Answers {
-    let (order, answers) = (Rc::new(order), Rc::new(RefCell::new(Answers::default())));
+async fn work(
+    plan: ClientPlan,
+    control: Arc<ControlState>,
+    stop: Arc<AtomicBool>,
+    began: Instant,
+) -> Answers {
+    let (plan, answers) = (Rc::new(plan), Rc::new(RefCell::new(Answers::default())));
     let start = Instant::now();
     let client = |number| Client {
         began,
         // Staggered, so that requests arrive evenly.
-        due: start + order.interval().unwrap_or_default() * number / order.clients,
+        due: start + plan.interval().unwrap_or_default() * number / plan.clients,
         number,
-        connections: order.routers.iter().map(|_| None).collect(),
-        request: order.request(),
+        connections: plan.routers.iter().map(|_| None).collect(),
+        request: plan.request(),
         answer: Vec::new(),
         random: Random(SEED + u64::from(number)),
-        order: Rc::clone(&order),
-        words: Arc::clone(&words),
+        plan: Rc::clone(&plan),
+        control: Arc::clone(&control),
+        stop: Arc::clone(&stop),
         answers: Rc::clone(&answers),
     };
-    load::run((0..order.clients).map(client).collect(), RunLength::UntilFinished).await;
+    load::run((0..plan.clients).map(client).collect(), RunLength::UntilFinished).await;
     answers.take()
 }
 
 impl ClientPlan {
     /// The request, with a placeholder for the item number.
     fn request(&self) -> Template {
-        let (operation, item) = match self.access {
-            Access::Write => ("PutItem", "Item"),
-            Access::Read => ("GetItem", "Key"),
-        };
-        let more = if self.access == Access::Read { r#","ConsistentRead":true"# } else { "" };
-        let table = self.table;
-        let body =
-            format!(r#"{{"TableName":"{table}","{item}":{{"{KEY_NAME}":{{"S":"{NUMBER_MARK}"}}}}{more}}}"#);
-        http::post(self.routers[0], operation, &body)
+        let (table, router) = (self.table, self.routers[0]);
+        if self.access != Access::Put {
+            return http::post(router, "GetItem", &items::get_body(table));
+        }
+        // An item that costs one unit.
+        let body = format!(r#"{{"TableName":"{table}","Item":{{"{KEY_NAME}":{{"S":"{NUMBER_MARK}"}}}}}}"#);
+        http::post(router, "PutItem", &body)
     }
 
     /// The time between two requests of one client, if they have a rate.
@@ -175,45 +155,48 @@ struct Client {
     request: Template,
     answer: Vec<u8>,
     random: Random,
-    order: Rc<ClientPlan>,
-    words: Arc<ControlState>,
+    plan: Rc<ClientPlan>,
+    control: Arc<ControlState>,
+    stop: Arc<AtomicBool>,
     answers: Rc<RefCell<Answers>>,
 }
 
 impl Slot for Client {
     async fn operate(&mut self) -> Outcome {
-        let interval = self.order.interval();
+        let interval = self.plan.interval();
         let since = if interval.is_some() { when_due(self.due).await } else { Instant::now() };
         self.due += interval.unwrap_or_default();
         if self.ask().await {
             self.answers.borrow_mut().add(Success { at: self.began.elapsed(), took: since.elapsed() });
-            self.words.done.fetch_add(1, Ordering::Relaxed);
+            self.control.done.fetch_add(1, Ordering::Relaxed);
             return Outcome::Right;
         }
         if interval.is_none() {
-            sleep(REFUSED_PAUSE).await;
+            sleep(REJECTION_BACKOFF).await;
         }
         // The reason is in `answers`.
         Outcome::Failed(String::new())
     }
 
     fn is_finished(&self) -> bool {
-        self.words.is_over.load(Ordering::Relaxed)
+        self.stop.load(Ordering::Relaxed)
     }
 }
 
 impl Client {
     /// Sends a request and returns whether it succeeded.
     async fn ask(&mut self) -> bool {
-        let router = match self.words.router.load(Ordering::Relaxed) {
+        let router = match self.control.router.load(Ordering::Relaxed) {
             ALL => self.number as usize % self.connections.len(),
             only => only,
         };
-        let number = self.order.keys.draw(&mut self.random);
+        let number = self.plan.keys.draw(&mut self.random);
         let exchange = async {
-            let connection = connected(&mut self.connections[router], self.order.routers[router]).await?;
-            connection.write_all(self.request.fill(number, 0)).await?;
-            http::read_answer(connection, &mut self.answer).await
+            let connection = match &mut self.connections[router] {
+                Some(connection) => connection,
+                closed => closed.insert(http::connect(self.plan.routers[router]).await?),
+            };
+            http::exchange(connection, self.request.fill(number, 0), &mut self.answer).await
         };
         let answered = timeout(ANSWER_WITHIN, exchange).await;
         let mut answers = self.answers.borrow_mut();
@@ -250,15 +233,6 @@ async fn when_due(due: Instant) -> Instant {
     Instant::now()
 }
 
-async fn connected(place: &mut Option<TcpStream>, router: SocketAddr) -> io::Result<&mut TcpStream> {
-    if place.is_none() {
-        let stream = TcpStream::connect(router).await?;
-        stream.set_nodelay(true)?;
-        *place = Some(stream);
-    }
-    Ok(place.as_mut().expect("it is connected by now"))
-}
-
 /// Whether an error body indicates throttling.
 fn is_throttle(body: &[u8]) -> bool {
     let says = |word: &[u8]| body.windows(word.len()).any(|window| window == word);
@@ -270,11 +244,12 @@ mod tests {
     use super::super::rejecting_port::RejectingPort;
     use super::*;
     use std::net::{Ipv4Addr, TcpListener};
+    use std::thread;
 
     const CLIENTS: u32 = 4;
 
-    fn order(router: SocketAddr, pace: Pace) -> ClientPlan {
-        let (access, keys) = (Access::Write, Keys::even(vec![7]));
+    fn plan(router: SocketAddr, pace: Pace) -> ClientPlan {
+        let (access, keys) = (Access::Put, Keys::even(vec![7]));
         ClientPlan { routers: vec![router], table: "t", access, keys, pace, clients: CLIENTS }
     }
 
@@ -282,7 +257,7 @@ mod tests {
     fn refusals_because_of_a_quota_are_no_failures() {
         let port = RejectingPort::open().unwrap();
         for pace in [Pace::AtOnce, Pace::PerSecond(100.0)] {
-            let answers = Clients::start(order(port.address(), pace), Instant::now()).unwrap().end();
+            let answers = Clients::start(plan(port.address(), pace), Instant::now()).unwrap().end();
             assert_eq!(answers.failures(), "");
             assert!(answers.throttled() >= u64::from(CLIENTS), "{answers:?}");
         }
@@ -293,7 +268,7 @@ mod tests {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let router = listener.local_addr().unwrap();
         thread::spawn(move || listener.incoming().for_each(drop));
-        let answers = Clients::start(order(router, Pace::AtOnce), Instant::now()).unwrap().end();
+        let answers = Clients::start(plan(router, Pace::AtOnce), Instant::now()).unwrap().end();
         assert!(answers.failures().contains("first: connection: "), "{answers:?}");
         assert_eq!(answers.throttled(), 0);
     }
@@ -312,10 +287,10 @@ mod tests {
     fn requests_name_their_table_and_item() {
         let router = SocketAddr::from(([127, 0, 0, 1], 8000));
         for (access, expected) in [
-            (Access::Write, r#"{"TableName":"t","Item":{"pk":{"S":"0000000042"}}}"#),
-            (Access::Read, r#"{"TableName":"t","Key":{"pk":{"S":"0000000042"}},"ConsistentRead":true}"#),
+            (Access::Put, r#"{"TableName":"t","Item":{"pk":{"S":"0000000042"}}}"#),
+            (Access::Get, r#"{"TableName":"t","Key":{"pk":{"S":"0000000042"}},"ConsistentRead":true}"#),
         ] {
-            let mut request = ClientPlan { access, ..order(router, Pace::AtOnce) }.request();
+            let mut request = ClientPlan { access, ..plan(router, Pace::AtOnce) }.request();
             let request = String::from_utf8(request.fill(42, 0).to_vec()).unwrap();
             assert!(request.ends_with(expected), "{request}");
         }

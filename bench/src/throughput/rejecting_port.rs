@@ -63,7 +63,7 @@ async fn refuse(mut stream: TcpStream) -> io::Result<()> {
     let mut received = Vec::new();
     loop {
         // Requests declare their length the same way as responses.
-        match http::answer_bytes(&received)?.filter(|(_, bytes)| received.len() >= *bytes) {
+        match http::parse(&received)?.filter(|(_, bytes)| received.len() >= *bytes) {
             Some((_, bytes)) => {
                 received.drain(..bytes);
                 stream.write_all(refusal.as_bytes()).await?;

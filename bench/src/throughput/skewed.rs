@@ -5,10 +5,10 @@
 //! capacity.
 
 use super::answers::Answers;
-use super::clients::{Access, ClientPlan, Clients, Pace};
+use super::clients::{Clients, Pace};
 use super::keys::Keys;
 use super::watch::Watch;
-use super::{Panel, ScenarioResult, Stage, level, marks};
+use super::{Panel, ScenarioResult, Testbed, level, marks};
 use crate::error::BenchError;
 use crate::plot::Marker;
 use std::ops::{Range, RangeInclusive};
@@ -34,41 +34,33 @@ type Part = (&'static str, Range<Duration>);
 ///
 /// # Errors
 /// If a request to the cluster fails.
-pub(super) async fn play(stage: &Stage) -> Result<ScenarioResult, BenchError> {
-    stage.make(TABLE, Some(UNITS as u64)).await?;
-    let (partitions, numbers) = stage.neighbours(TABLE, KEYS).await?;
+pub(super) async fn run_scenario(testbed: &Testbed) -> Result<ScenarioResult, BenchError> {
+    testbed.make(TABLE, Some(UNITS as u64)).await?;
+    let (partitions, numbers) = testbed.neighbours(TABLE, KEYS).await?;
     let began = Instant::now();
-    let clients = Clients::start(
-        ClientPlan {
-            routers: stage.routers.clone(),
-            table: TABLE,
-            access: Access::Write,
-            keys: Keys::zipfian(numbers),
-            pace: Pace::PerSecond(ASKED),
-            clients: CLIENTS,
-        },
-        began,
-    )?;
-    let mut watch = Watch::start(&stage.client, TABLE, began).await?;
+    let plan = testbed.writers(TABLE, Keys::zipfian(numbers), Pace::PerSecond(ASKED), CLIENTS);
+    let clients = Clients::start(plan, began)?;
+    let mut watch = Watch::start(&testbed.client, TABLE, began).await?;
     watch.until(SPLIT_WITHIN, |watch| !watch.splits().is_empty()).await;
-    let promised = || BOUND.start() * UNITS * began.elapsed().as_secs_f64();
-    watch.until(SPENT_WITHIN, |_| clients.done() as f64 >= promised()).await;
-    watch.look(SETTLED_AFTER).await;
+    let provisioned = || BOUND.start() * UNITS * began.elapsed().as_secs_f64();
+    watch.until(SPENT_WITHIN, |_| clients.done() as f64 >= provisioned()).await;
+    watch.poll_for(SETTLED_AFTER).await;
     let mut parts: Vec<Part> = Vec::new();
     for (name, only) in [("both routers", None), ("the first one", Some(0)), ("the second one", Some(1))] {
         if let Some(router) = only {
-            clients.ask_only(router);
+            clients.use_router(router);
         }
         let from = began.elapsed();
-        watch.look(stage.either(Duration::from_secs(20), Duration::from_secs(10))).await;
+        watch.poll_for(testbed.either(Duration::from_secs(20), Duration::from_secs(10))).await;
         parts.push((name, from..began.elapsed()));
     }
-    Ok(judge(&clients.end(), &parts, watch.splits(), partitions))
+    Ok(evaluate(&clients.end(), &parts, watch.splits(), partitions))
 }
 
-fn judge(answers: &Answers, parts: &[Part], splits: &[Duration], partitions: usize) -> ScenarioResult {
+fn evaluate(answers: &Answers, parts: &[Part], splits: &[Duration], partitions: usize) -> ScenarioResult {
     let got: Vec<f64> = parts.iter().map(|(_, period)| answers.per_second(period) / UNITS).collect();
-    let told = parts.iter().zip(&got).map(|((name, _), got)| format!("{:.1} % through {name}", got * 100.0));
+    let summary =
+        parts.iter().zip(&got).map(|((name, _), got)| format!("{:.1} % through {name}", got * 100.0));
     let end = parts.last().map_or(Duration::ZERO, |(_, period)| period.end);
     let through = parts
         .iter()
@@ -78,12 +70,12 @@ fn judge(answers: &Answers, parts: &[Part], splits: &[Duration], partitions: usi
     ScenarioResult {
         found: format!(
             "a table of {UNITS} write units gets {}; {fixed} would give it {:.0} %{}",
-            told.collect::<Vec<_>>().join(", "),
+            summary.collect::<Vec<_>>().join(", "),
             fixed_units / UNITS * 100.0,
             answers.failures()
         ),
         bound: "97 to 103 %".to_owned(),
-        is_kept: got.iter().all(|got| BOUND.contains(got)),
+        passed: got.iter().all(|got| BOUND.contains(got)),
         panel: Panel {
             title: format!("a: {ASKED} writes per second on one partition of a table of {UNITS} write units"),
             unit: "writes per second",
@@ -106,15 +98,15 @@ mod tests {
     fn each_part_is_held_to_the_promise() {
         let seconds = |from, until| Duration::from_secs(from)..Duration::from_secs(until);
         let parts = [("both routers", seconds(0, 2)), ("the first one", seconds(2, 4))];
-        let shown = |later_us| {
+        let result = |later_us| {
             let answers = steady(0, 2_000, 1_000).followed_by(steady(2_000, 4_000, later_us));
-            judge(&answers, &parts, &[Duration::from_secs(1)], 3)
+            evaluate(&answers, &parts, &[Duration::from_secs(1)], 3)
         };
-        let (good, bad) = (shown(1_000), shown(1_250));
-        assert!(good.is_kept && !bad.is_kept);
-        let told = "100.0 % through both routers, 80.0 % through the first one; a fixed share for each of 3 \
+        let (good, bad) = (result(1_000), result(1_250));
+        assert!(good.passed && !bad.passed);
+        let summary = "100.0 % through both routers, 80.0 % through the first one; a fixed share for each of 3 \
                     partitions would give it 33 %";
-        assert!(bad.found.ends_with(told), "{}", bad.found);
+        assert!(bad.found.ends_with(summary), "{}", bad.found);
         let lines = &good.panel.series;
         assert_eq!((lines[1].points[0].1, lines[2].points[0].1.round()), (1_000.0, 333.0));
         assert_eq!(good.panel.marks.len(), 3);

@@ -1,11 +1,11 @@
 //! Scenarios d and e: a hot range is split and spread until the machine is the limit; one hot key is not.
 
 use super::answers::Answers;
-use super::clients::{Access, ClientPlan, Clients, Pace};
+use super::clients::{Clients, Pace};
 use super::keys::Keys;
 use super::watch::Watch;
-use super::{PARTITION_UNITS, Panel, ScenarioResult, Stage, level, marks};
-use crate::error::BenchError;
+use super::{PARTITION_UNITS, Panel, ScenarioResult, Testbed, level, marks};
+use crate::error::{BenchError, InPhase};
 use evenkeel_client::{Heat, Remedy};
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -36,25 +36,20 @@ struct Level {
     busy_percent: f64,
 }
 
-fn order(stage: &Stage, table: &'static str, numbers: Vec<u32>) -> ClientPlan {
-    let (access, keys, pace) = (Access::Write, Keys::even(numbers), Pace::AtOnce);
-    ClientPlan { routers: stage.routers.clone(), table, access, keys, pace, clients: CLIENTS }
-}
-
 /// Runs scenario d.
 ///
 /// # Errors
 /// If a request to the cluster fails.
-pub(super) async fn play_range(stage: &Stage) -> Result<ScenarioResult, BenchError> {
-    stage.make(RANGE, None).await?;
-    let (_, numbers) = stage.neighbours(RANGE, KEYS).await?;
+pub(super) async fn run_hot_range(testbed: &Testbed) -> Result<ScenarioResult, BenchError> {
+    testbed.make(RANGE, None).await?;
+    let (_, numbers) = testbed.neighbours(RANGE, KEYS).await?;
     let began = Instant::now();
-    let clients = Clients::start(order(stage, RANGE, numbers), began)?;
-    let mut watch = Watch::start(&stage.client, RANGE, began).await?;
-    let max_wait = stage.either(Duration::from_secs(240), Duration::from_secs(75));
+    let clients = Clients::start(testbed.writers(RANGE, Keys::even(numbers), Pace::AtOnce, CLIENTS), began)?;
+    let mut watch = Watch::start(&testbed.client, RANGE, began).await?;
+    let max_wait = testbed.either(Duration::from_secs(240), Duration::from_secs(75));
     watch.until(max_wait, |watch| !watch.splits().is_empty() && is_full(watch.busy())).await;
     let end = began.elapsed();
-    Ok(judge_range(&clients.end(), watch.splits(), watch.busy(), end))
+    Ok(evaluate_range(&clients.end(), watch.splits(), watch.busy(), end))
 }
 
 /// Whether the machine has been saturated for long enough.
@@ -77,7 +72,7 @@ fn levels(answers: &Answers, splits: &[Duration], busy: &[(Duration, f64)], end:
     long.map(level).collect()
 }
 
-fn judge_range(
+fn evaluate_range(
     answers: &Answers,
     splits: &[Duration],
     busy: &[(Duration, f64)],
@@ -89,14 +84,14 @@ fn judge_range(
     let around = |split: &Duration| split.saturating_sub(AROUND)..(*split + AROUND).min(end);
     let gap = splits.iter().map(|split| answers.longest_gap(&around(split))).max().unwrap_or_default();
     let longest = answers.longest_gap(&(Duration::ZERO..end));
-    let told: Vec<String> =
+    let summary: Vec<String> =
         levels.iter().map(|level| format!("{:.0} ({:.0} %)", level.per_second, level.busy_percent)).collect();
     ScenarioResult {
         found: format!(
             "a hot range is split {} times; writes per second between splits, and CPU utilization: {}; the \
              longest time without a write is {:.0} ms around a split and {:.0} ms in all{}",
             splits.len(),
-            told.join(", "),
+            summary.join(", "),
             gap.as_secs_f64() * 1000.0,
             longest.as_secs_f64() * 1000.0,
             answers.failures()
@@ -104,7 +99,7 @@ fn judge_range(
         bound:
             "each split raises throughput until the CPU is saturated; no gap over 50 ms around one, and none of 1 s"
                 .to_owned(),
-        is_kept: levels.len() > 1
+        passed: levels.len() > 1
             && levels.windows(2).all(rises)
             && gap <= GAP_MAX
             && longest < Duration::from_secs(1),
@@ -124,19 +119,19 @@ fn judge_range(
 ///
 /// # Errors
 /// If a request to the cluster fails.
-pub(super) async fn play_key(stage: &Stage) -> Result<ScenarioResult, BenchError> {
-    stage.make(KEY, None).await?;
+pub(super) async fn run_hot_key(testbed: &Testbed) -> Result<ScenarioResult, BenchError> {
+    testbed.make(KEY, None).await?;
     let began = Instant::now();
-    let clients = Clients::start(order(stage, KEY, vec![0]), began)?;
-    let mut watch = Watch::start(&stage.client, KEY, began).await?;
-    watch.look(stage.either(Duration::from_secs(90), Duration::from_secs(45))).await;
-    let partitions = stage.client.heat(KEY).await.map_err(BenchError::in_phase(PHASE))?;
+    let clients = Clients::start(testbed.writers(KEY, Keys::even(vec![0]), Pace::AtOnce, CLIENTS), began)?;
+    let mut watch = Watch::start(&testbed.client, KEY, began).await?;
+    watch.poll_for(testbed.either(Duration::from_secs(90), Duration::from_secs(45))).await;
+    let partitions = testbed.client.heat(KEY).await.phase(PHASE)?;
     let hottest = partitions.into_iter().filter_map(|partition| partition.heat.ok());
     let hottest = hottest.max_by_key(|heat| heat.used.writes);
-    Ok(judge_key(&clients.end(), watch.splits(), hottest.as_ref(), began.elapsed()))
+    Ok(evaluate_key(&clients.end(), watch.splits(), hottest.as_ref(), began.elapsed()))
 }
 
-fn judge_key(
+fn evaluate_key(
     answers: &Answers,
     splits: &[Duration],
     hottest: Option<&Heat>,
@@ -157,7 +152,7 @@ fn judge_key(
             answers.failures()
         ),
         bound: "none, and `evenkeel table hot` says why".to_owned(),
-        is_kept: splits.is_empty() && one_key.is_some(),
+        passed: splits.is_empty() && one_key.is_some(),
         panel: Panel {
             title: "e: one key of a table on demand".to_owned(),
             unit: "writes per second",
@@ -181,25 +176,25 @@ mod tests {
         let answers = steady(0, 10_000, 1_000).followed_by(steady(10_000, 20_000, 500));
         let answers = answers.followed_by(steady(20_000, 30_000, last_every_us));
         let busy: Vec<_> = (1..30).map(|second| (SECOND * second, busy_percent)).collect();
-        judge_range(&answers, &[SECOND * 10, SECOND * 20, SECOND * 21], &busy, SECOND * 30)
+        evaluate_range(&answers, &[SECOND * 10, SECOND * 20, SECOND * 21], &busy, SECOND * 30)
     }
 
     #[test]
     fn each_split_must_bring_more_until_the_machine_is_busy() {
         let rising = range(250, 40.0);
-        assert!(rising.is_kept, "{}", rising.found);
+        assert!(rising.passed, "{}", rising.found);
         assert!(rising.found.contains("1000 (40 %), 2000 (40 %), 4000 (40 %)"), "{}", rising.found);
-        assert!(!range(500, 40.0).is_kept, "the second split brought nothing");
-        assert!(range(500, 95.0).is_kept, "there was nothing to bring");
+        assert!(!range(500, 40.0).passed, "the second split brought nothing");
+        assert!(range(500, 95.0).passed, "there was nothing to bring");
     }
 
     #[test]
     fn a_pause_around_a_split_is_noticed() {
         let paused = steady(0, 10_000, 1_000).followed_by(steady(10_060, 20_000, 500));
-        let shown = judge_range(&paused, &[SECOND * 10], &[], SECOND * 20);
-        assert!(!shown.is_kept && shown.found.contains("61 ms around a split"), "{}", shown.found);
-        let never = judge_range(&steady(0, 20_000, 1_000), &[], &[], SECOND * 20);
-        assert!(!never.is_kept, "it was not split");
+        let result = evaluate_range(&paused, &[SECOND * 10], &[], SECOND * 20);
+        assert!(!result.passed && result.found.contains("61 ms around a split"), "{}", result.found);
+        let never = evaluate_range(&steady(0, 20_000, 1_000), &[], &[], SECOND * 20);
+        assert!(!never.passed, "it was not split");
     }
 
     #[test]
@@ -208,10 +203,10 @@ mod tests {
         let heat =
             |remedy| Heat { used: Usage::default(), refused_permille: 0, remedy, keys: vec![key.clone()] };
         let judged = |splits: &[Duration], remedy| {
-            judge_key(&steady(0, 2_000, 1_000), splits, Some(&heat(remedy)), SECOND * 2)
+            evaluate_key(&steady(0, 2_000, 1_000), splits, Some(&heat(remedy)), SECOND * 2)
         };
         let known = judged(&[], Remedy::OneKey);
-        assert!(known.is_kept && known.found.contains("one key takes 100 % of"), "{}", known.found);
-        assert!(!judged(&[], Remedy::Split).is_kept && !judged(&[SECOND], Remedy::OneKey).is_kept);
+        assert!(known.passed && known.found.contains("one key takes 100 % of"), "{}", known.found);
+        assert!(!judged(&[], Remedy::Split).passed && !judged(&[SECOND], Remedy::OneKey).passed);
     }
 }

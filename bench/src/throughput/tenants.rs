@@ -7,11 +7,12 @@
 //! sends only those to the cluster, to isolate their effect.
 
 use super::answers::Answers;
-use super::clients::{Access, ClientPlan, Clients, Pace};
+use super::clients::{ClientPlan, Clients, Pace};
 use super::keys::Keys;
 use super::rejecting_port::RejectingPort;
-use super::{Panel, ScenarioResult, Stage};
-use crate::error::BenchError;
+use super::{Panel, ScenarioResult, Testbed};
+use crate::error::{BenchError, InPhase};
+use crate::native::Access;
 use crate::plot::Series;
 use crate::report::median;
 use std::ops::Range;
@@ -43,28 +44,19 @@ type Periods = [Vec<Range<Duration>>; PLACES.len()];
 ///
 /// # Errors
 /// If a request to the cluster fails, or the flood is not throttled.
-pub(super) async fn play(stage: &Stage, units: u32) -> Result<ScenarioResult, BenchError> {
-    stage.make(FLOODED, Some(units.into())).await?;
-    stage.make(CALM, None).await?;
-    stage.fill(CALM, KEYS).await?;
-    let elsewhere = RejectingPort::open().map_err(BenchError::in_phase(PHASE))?;
+pub(super) async fn run_scenario(testbed: &Testbed, units: u32) -> Result<ScenarioResult, BenchError> {
+    testbed.make(FLOODED, Some(units.into())).await?;
+    testbed.make(CALM, None).await?;
+    testbed.fill(CALM, KEYS).await?;
+    let elsewhere = RejectingPort::open().phase(PHASE)?;
     let keys = Keys::even((0..KEYS).collect());
     let began = Instant::now();
-    let reads = Clients::start(
-        ClientPlan {
-            routers: stage.routers.clone(),
-            table: CALM,
-            access: Access::Read,
-            keys: keys.clone(),
-            pace: Pace::PerSecond(READS),
-            clients: 16,
-        },
-        began,
-    )?;
+    let plan = testbed.writers(CALM, keys.clone(), Pace::PerSecond(READS), 16);
+    let reads = Clients::start(ClientPlan { access: Access::Get, ..plan }, began)?;
     // Drain the flooded table's burst capacity before measuring.
-    let (turns, before, lasts) = stage.either((5, 6, 10), (3, 4, 4));
+    let (turns, before, lasts) = testbed.either((5, 6, 10), (3, 4, 4));
     let flood = |routers, limits: f64| {
-        let (table, access, pace) = (FLOODED, Access::Write, Pace::PerSecond(limits * f64::from(units)));
+        let (table, access, pace) = (FLOODED, Access::Put, Pace::PerSecond(limits * f64::from(units)));
         let clients = (FLOODERS * limits / FLOOD).round() as u32;
         Clients::start(ClientPlan { routers, table, access, keys: keys.clone(), pace, clients }, began)
     };
@@ -74,7 +66,7 @@ pub(super) async fn play(stage: &Stage, units: u32) -> Result<ScenarioResult, Be
         for place in (turn..turn + PLACES.len()).map(|place| place % PLACES.len()) {
             let (name, to_cluster) = PLACES[place];
             let parts =
-                [(stage.routers.clone(), to_cluster), (vec![elsewhere.address()], FLOOD - to_cluster)];
+                [(testbed.routers.clone(), to_cluster), (vec![elsewhere.address()], FLOOD - to_cluster)];
             let floods = parts.map(|(routers, limits)| flood(routers, limits));
             let floods: Vec<Clients> = floods.into_iter().collect::<Result<_, _>>()?;
             sleep(Duration::from_secs(before)).await;
@@ -87,10 +79,10 @@ pub(super) async fn play(stage: &Stage, units: u32) -> Result<ScenarioResult, Be
             }
         }
     }
-    judge(&reads.end(), &periods)
+    evaluate(&reads.end(), &periods)
 }
 
-fn judge(reads: &Answers, periods: &Periods) -> Result<ScenarioResult, BenchError> {
+fn evaluate(reads: &Answers, periods: &Periods) -> Result<ScenarioResult, BenchError> {
     let series = |place: usize| {
         let turn = |period: &Range<Duration>| Some((period.end.as_secs_f64(), reads.p99_ms(period)?));
         Series { name: PLACES[place].0.to_owned(), points: periods[place].iter().filter_map(turn).collect() }
@@ -112,7 +104,7 @@ fn judge(reads: &Answers, periods: &Periods) -> Result<ScenarioResult, BenchErro
             reads.failures()
         ),
         bound: format!("{RATIO_MAX} times"),
-        is_kept: ratio <= RATIO_MAX,
+        passed: ratio <= RATIO_MAX,
         panel: Panel {
             title: format!("c: p99 of {READS} reads per second during another tenant's flood"),
             unit: "p99, ms",
@@ -133,15 +125,15 @@ mod tests {
         let reads = steady(0, 60_000, 1_000);
         let turn = |second| Duration::from_secs(second)..Duration::from_secs(second + 1);
         let judged = |flooded: [u64; 3], elsewhere: [u64; 3]| {
-            judge(&reads, &[flooded, elsewhere, [14, 15, 16]].map(|seconds| seconds.map(turn).to_vec()))
+            evaluate(&reads, &[flooded, elsewhere, [14, 15, 16]].map(|seconds| seconds.map(turn).to_vec()))
                 .unwrap()
         };
         let slower = judged([20, 22, 50], [9, 10, 11]);
-        assert!(!slower.is_kept && slower.found.ends_with("2.09 times"), "{}", slower.found);
+        assert!(!slower.passed && slower.found.ends_with("2.09 times"), "{}", slower.found);
         let entitled = "15.99 ms if only its limit goes to the cluster, which makes 1.44 times";
         assert!(slower.found.contains(entitled), "{}", slower.found);
-        assert!(judged([1, 11, 50], [9, 10, 59]).is_kept);
-        let none = judge(&reads, &[vec![turn(1)], Vec::new(), vec![turn(2)]]).err().unwrap().to_string();
+        assert!(judged([1, 11, 50], [9, 10, 59]).passed);
+        let none = evaluate(&reads, &[vec![turn(1)], Vec::new(), vec![turn(2)]]).err().unwrap().to_string();
         assert!(none.contains("no read was answered while it is refused elsewhere"), "{none}");
     }
 }

@@ -1,13 +1,13 @@
 //! Monitors a table's splits and the machine's CPU utilization under load.
 
-use crate::error::BenchError;
+use crate::error::{BenchError, InPhase};
 use crate::machine::{self, CpuSample};
 use evenkeel_client::Client;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 const PHASE: &str = "polling partitions";
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Poll interval of the partition count. Each poll queries the catalogue and the leaders.
 const COUNT_EVERY: Duration = Duration::from_millis(100);
 const SECOND: Duration = Duration::from_secs(1);
@@ -39,22 +39,22 @@ impl<'a> Watch<'a> {
         began: Instant,
     ) -> Result<Watch<'a>, BenchError> {
         let asked = Instant::now();
-        let partitions = client.heat(table).await.map_err(BenchError::in_phase(PHASE))?.len();
+        let partitions = client.heat(table).await.phase(PHASE)?.len();
         let counted = (Instant::now(), machine::now());
         let (splits, busy) = (Vec::new(), Vec::new());
         Ok(Watch { client, table, began, partitions, asked, splits, counted, busy })
     }
 
     /// Polls for this duration.
-    pub async fn look(&mut self, lasts: Duration) {
+    pub async fn poll_for(&mut self, lasts: Duration) {
         self.until(lasts, |_| false).await;
     }
 
     /// Polls until a condition holds or `max_wait` elapses.
-    pub async fn until(&mut self, max_wait: Duration, is_so: impl Fn(&Watch<'a>) -> bool) {
+    pub async fn until(&mut self, max_wait: Duration, condition: impl Fn(&Watch<'a>) -> bool) {
         let since = Instant::now();
-        while since.elapsed() < max_wait && !is_so(self) {
-            sleep(LOOK_EVERY).await;
+        while since.elapsed() < max_wait && !condition(self) {
+            sleep(POLL_INTERVAL).await;
             self.count_partitions().await;
             self.count_time();
         }

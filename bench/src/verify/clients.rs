@@ -3,16 +3,16 @@
 //! Keys rotate every second, so that each key's history stays short enough for an exhaustive search on any target. Runs
 //! never share keys, because a history must start from an absent item.
 
-use super::transport::{Transport, unheard};
+use super::transport::Transport;
 use crate::random::Random;
-use evenkeel_history::{Consistency, History, Image, Outcome, Request, final_state::FINAL_CLIENT};
-use std::cell::{Cell, RefCell};
+use evenkeel_history::final_state::FINAL_CLIENT;
+use evenkeel_history::{Consistency, History, Outcome, Request};
+use evenkeel_load::history::{Chooser, Clock, Failure, Mix, Recorder};
+use futures_util::future::join_all;
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use tokio::task::JoinSet;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::sleep;
 
 /// How long the same keys are used.
@@ -21,8 +21,7 @@ const KEYS_LAST: Duration = Duration::from_secs(1);
 const OPERATIONS_MAX: usize = 1_000_000;
 /// Backoff after a failed operation.
 const FAILED_PAUSE: Duration = Duration::from_millis(100);
-/// Distance between the numbers of successive puts; all increments together add less.
-const PUT_STEP: i64 = 10_000_000;
+const MIX: Mix = Mix { strong_reads: 5, increments: 3, conditional_puts: 3 };
 /// Maximum number of invalid responses kept for the report.
 const WRONG_MAX: usize = 10;
 
@@ -48,128 +47,43 @@ pub struct Observations {
     pub took: Duration,
 }
 
-struct Run<W> {
-    way: W,
-    plan: Plan,
-    stop: Arc<AtomicBool>,
-    /// This run's key prefix.
-    name: String,
-    began: Instant,
-    history: RefCell<History>,
-    wrong: RefCell<BTreeSet<String>>,
-    put_last: Cell<i64>,
-}
-
 /// Runs the clients until the time is up, `stop` is set or the history is full. Then reads every key to detect lost
-/// writes, and deletes the items. Must run in a [`LocalSet`](tokio::task::LocalSet).
-pub async fn run<W: Transport>(way: W, plan: Plan, stop: Arc<AtomicBool>) -> Observations {
+/// writes, and deletes the items.
+pub async fn run<W: Transport>(transport: W, plan: Plan, stop: Arc<AtomicBool>) -> Observations {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let run = Rc::new(Run {
-        way,
-        plan,
-        stop,
-        name: format!("{:x}", since_1970.as_micros()),
-        began: Instant::now(),
-        history: RefCell::default(),
-        wrong: RefCell::default(),
-        put_last: Cell::new(0),
-    });
-    let mut clients = JoinSet::new();
-    for client in 0..u64::from(plan.clients) {
-        clients.spawn_local(Rc::clone(&run).client(client));
-    }
-    while let Some(ended) = clients.join_next().await {
-        ended.expect("a client writes down what goes wrong and does not panic");
-    }
-    let took = run.began.elapsed();
-    run.end().await;
-    Observations { history: run.history.take(), wrong: run.wrong.take(), took }
-}
-
-impl<W: Transport> Run<W> {
-    async fn client(self: Rc<Self>, number: u64) {
-        let mut random = Random(number);
-        // The last observed value, so that conditions sometimes succeed.
-        let mut seen: Option<(String, Image)> = None;
+    let (prefix, recorder) = (since_1970.as_micros(), Recorder::new(Clock::start()));
+    let execute = async |client: u64, key: &str, request: Request| {
+        let response = async { transport.ask(key, request).await.map_err(Failure::Wrong) };
+        let (_, _, outcome, _) = recorder.record(client, key, request, response).await;
+        outcome
+    };
+    let client = async |number: u64| {
+        let (mut random, mut chooser) = (Random(number), Chooser::default());
         loop {
-            let key = self.key(random.below(u64::from(self.plan.keys)));
-            let known = seen.as_ref().filter(|(of, _)| *of == key).map_or(Image::Absent, |(_, image)| *image);
-            let request = self.draw(&mut random, known);
-            let outcome = self.ask(number, &key, request).await;
-            match (request, outcome) {
-                (Request::Put { value } | Request::PutIf { value, .. }, Outcome::Ok { .. }) => {
-                    seen = Some((key, Image::Value(value)));
-                }
-                (_, Outcome::Ok { returned: Some(image) }) => seen = Some((key, image)),
-                (_, Outcome::Failed | Outcome::Unknown) => sleep(FAILED_PAUSE).await,
-                _ => {}
+            let era = recorder.clock.now().as_secs() / KEYS_LAST.as_secs();
+            let key = format!("{prefix:x}-{era}-{}", random.below(plan.keys.into()));
+            let request = chooser.request(&recorder, MIX, &key, random.below(16));
+            let outcome = execute(number, &key, request).await;
+            chooser.observe(&key, request, outcome);
+            if matches!(outcome, Outcome::Failed | Outcome::Unknown) {
+                sleep(FAILED_PAUSE).await;
             }
-            if self.is_over() {
+            let is_full = recorder.history.borrow().operations().len() >= OPERATIONS_MAX;
+            if is_full || recorder.clock.now() >= plan.lasts || stop.load(Ordering::Relaxed) {
                 return;
             }
         }
-    }
-
-    fn is_over(&self) -> bool {
-        self.began.elapsed() >= self.plan.lasts
-            || self.stop.load(Ordering::Relaxed)
-            || self.history.borrow().operations().len() >= OPERATIONS_MAX
-    }
-
-    fn key(&self, number: u64) -> String {
-        let era = self.began.elapsed().as_secs() / KEYS_LAST.as_secs();
-        format!("{}-{era}-{number}", self.name)
-    }
-
-    /// A number not written before.
-    fn fresh(&self) -> i64 {
-        self.put_last.set(self.put_last.get() + PUT_STEP);
-        self.put_last.get()
-    }
-
-    fn draw(&self, random: &mut Random, known: Image) -> Request {
-        match random.below(16) {
-            0..5 => Request::Get { consistency: Consistency::Strong },
-            5 => Request::Get { consistency: Consistency::Eventual },
-            6 => Request::Delete,
-            7..10 => Request::Increment { by: 1 },
-            10..13 => Request::PutIf { expected: known, value: self.fresh() },
-            _ => Request::Put { value: self.fresh() },
+    };
+    join_all((0..u64::from(plan.clients)).map(|number| client(number))).await;
+    let (took, keys) = (recorder.clock.now(), recorder.history.borrow().keys());
+    for key in &keys {
+        let read = execute(FINAL_CLIENT, key, Request::Get { consistency: Consistency::Strong }).await;
+        // An unreachable target would time out on each key. The deletion is not part of the history.
+        if read == Outcome::Failed || transport.ask(key, Request::Delete).await.is_err() {
+            break;
         }
     }
-
-    /// Executes and records an operation.
-    async fn ask(&self, client: u64, key: &str, request: Request) -> Outcome {
-        let now = || u64::try_from(self.began.elapsed().as_micros()).expect("a run is shorter than an age");
-        let id = self.history.borrow_mut().invoke(now(), client, key, request);
-        let asked = self.way.ask(key, request).await;
-        let outcome = asked.unwrap_or_else(|reason| {
-            self.note_wrong(format!("{request}: {reason}"));
-            // An invalid response leaves the outcome unknown.
-            unheard(request)
-        });
-        let recorded = self.history.borrow_mut().respond(now(), id, outcome);
-        recorded.expect("it began just now, and each way answers as such an operation can end");
-        outcome
-    }
-
-    fn note_wrong(&self, reason: String) {
-        let mut wrong = self.wrong.borrow_mut();
-        if wrong.len() < WRONG_MAX {
-            wrong.insert(reason);
-        }
-    }
-
-    /// Reads and deletes every key. Stops at the first failure, since an unreachable target would time out on each.
-    async fn end(&self) {
-        let keys = self.history.borrow().keys();
-        for key in &keys {
-            let read = self.ask(FINAL_CLIENT, key, Request::Get { consistency: Consistency::Strong }).await;
-            // The deletion is not part of the history, and a failure leaves an item of a few bytes.
-            if read == Outcome::Failed || self.way.ask(key, Request::Delete).await.is_err() {
-                break;
-            }
-        }
-        self.way.close().await;
-    }
+    transport.close().await;
+    let wrong = recorder.wrong.take().into_iter().take(WRONG_MAX).collect();
+    Observations { history: recorder.history.take(), wrong, took }
 }

@@ -9,6 +9,7 @@ use crate::target::native::{Native, fault};
 use evenkeel_client::{Client, Error, Items, StoredItem, Written, attribute};
 use evenkeel_history::{Consistency, Image, Outcome, Request};
 use evenkeel_http::{Answer, Connections};
+use evenkeel_load::history::{NUMBER, dynamodb_outcome, dynamodb_request, unanswered};
 use evenkeel_load::{Dataset, Fault, FaultKind, Sizes, Target};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -19,7 +20,6 @@ use tokio::time::timeout;
 const TABLE: &str = "evenkeel-verify";
 /// The sort key of all items.
 const PLACE: &str = "0";
-const NUMBER: &str = "n";
 /// HTTP request timeout; the native client has its own.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -30,11 +30,6 @@ pub trait Transport: 'static {
 
     /// Closes the connections.
     fn close(&self) -> impl Future<Output = ()>;
-}
-
-/// The outcome of an operation that got no response.
-pub fn unheard(request: Request) -> Outcome {
-    if request.writes() { Outcome::Unknown } else { Outcome::Failed }
 }
 
 async fn prepare(target: &impl Target) -> Result<(), Fault> {
@@ -151,10 +146,11 @@ impl HttpTransport {
 
 impl Transport for HttpTransport {
     async fn ask(&self, key: &str, request: Request) -> Result<Outcome, String> {
-        let (operation, body) = over_http(key, request);
+        let key = json!({ PARTITION: { "S": key }, SORT: { "S": PLACE } });
+        let (operation, body) = dynamodb_request(TABLE, PARTITION, key, request);
         match timeout(TIMEOUT, self.0.send(operation, body.to_string())).await {
-            Ok(Ok(answer)) => meaning(request, answer),
-            Ok(Err(_)) | Err(_) => Ok(unheard(request)),
+            Ok(Ok(answer)) => classify(request, answer),
+            Ok(Err(_)) | Err(_) => Ok(unanswered(request)),
         }
     }
 
@@ -163,48 +159,7 @@ impl Transport for HttpTransport {
     }
 }
 
-fn over_http(key: &str, request: Request) -> (&'static str, Value) {
-    let key = json!({ PARTITION: { "S": key }, SORT: { "S": PLACE } });
-    let number = |value: i64| json!({ "N": value.to_string() });
-    let put = |value: i64| {
-        let mut item = key.clone();
-        item[NUMBER] = number(value);
-        json!({ "TableName": TABLE, "Item": item })
-    };
-    match request {
-        Request::Get { consistency } => {
-            let is_consistent = consistency == Consistency::Strong;
-            ("GetItem", json!({ "TableName": TABLE, "Key": key, "ConsistentRead": is_consistent }))
-        }
-        Request::Put { value } => ("PutItem", put(value)),
-        Request::Delete => ("DeleteItem", json!({ "TableName": TABLE, "Key": key })),
-        Request::PutIf { expected, value } => {
-            let mut put = put(value);
-            match expected {
-                Image::Absent => {
-                    put["ConditionExpression"] = format!("attribute_not_exists({PARTITION})").into()
-                }
-                Image::Value(expected) => {
-                    put["ConditionExpression"] = format!("{NUMBER} = :expected").into();
-                    put["ExpressionAttributeValues"] = json!({ ":expected": number(expected) });
-                }
-            }
-            ("PutItem", put)
-        }
-        Request::Increment { by } => {
-            let update = json!({
-                "TableName": TABLE,
-                "Key": key,
-                "UpdateExpression": format!("ADD {NUMBER} :by"),
-                "ExpressionAttributeValues": { ":by": number(by) },
-                "ReturnValues": "UPDATED_NEW",
-            });
-            ("UpdateItem", update)
-        }
-    }
-}
-
-fn meaning(request: Request, answer: Answer) -> Result<Outcome, String> {
+fn classify(request: Request, answer: Answer) -> Result<Outcome, String> {
     let is_servers_fault = answer.status >= 500;
     let body = match answer.success() {
         Ok(body) => body,
@@ -213,22 +168,12 @@ fn meaning(request: Request, answer: Answer) -> Result<Outcome, String> {
                 matches!(request, Request::PutIf { .. }).then_some(Outcome::ConditionFailed { found: None });
             return found.ok_or_else(|| format!("there was no condition: {fault}"));
         }
-        Err(_) if is_servers_fault => return Ok(unheard(request)),
+        Err(_) if is_servers_fault => return Ok(unanswered(request)),
         Err(fault) if fault.kind == FaultKind::Throttled => return Ok(Outcome::Failed),
         Err(fault) => return Err(fault.to_string()),
     };
     let json: Value = serde_json::from_slice(&body).map_err(|error| format!("invalid JSON: {error}"))?;
-    let value = |item: &Value| {
-        let number = item[NUMBER]["N"].as_str().and_then(|number| number.parse().ok());
-        number.map(Image::Value).ok_or_else(|| format!("such an item was never written: {item}"))
-    };
-    let returned = match request {
-        Request::Get { .. } if json["Item"].is_null() => Some(Image::Absent),
-        Request::Get { .. } => Some(value(&json["Item"])?),
-        Request::Increment { .. } => Some(value(&json["Attributes"])?),
-        Request::Put { .. } | Request::Delete | Request::PutIf { .. } => None,
-    };
-    Ok(Outcome::Ok { returned })
+    dynamodb_outcome(request, &json)
 }
 
 #[cfg(test)]
@@ -245,7 +190,7 @@ mod tests {
     #[test]
     fn an_answer_over_http_means_what_it_says() {
         let of = |request, status, body: &'static str| {
-            meaning(request, Answer { status, headers: HeaderMap::new(), body: body.into() })
+            classify(request, Answer { status, headers: HeaderMap::new(), body: body.into() })
         };
         let saw = |image| Ok(Outcome::Ok { returned: Some(image) });
         assert_eq!(of(GET, 200, "{}"), saw(Image::Absent));

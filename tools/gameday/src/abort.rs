@@ -39,7 +39,7 @@ impl AbortCondition {
     }
 
     /// The reason to abort now, if any. `observed` is in completion order.
-    pub fn pulled_by(&self, observed: &[ObservedOperation], now: Duration) -> Option<String> {
+    pub fn triggered_by(&self, observed: &[ObservedOperation], now: Duration) -> Option<String> {
         let since = now.saturating_sub(Duration::from_secs(self.seconds.into()));
         let (mut all, mut lost) = (0u32, 0u32);
         for one in observed.iter().rev().take_while(|one| one.ended >= since) {
@@ -68,8 +68,9 @@ mod tests {
 
     #[test]
     fn the_brake_is_pulled_by_what_was_lost_of_late() {
-        let brake = AbortCondition { lost: 10.0, seconds: 10 };
-        let pulled = |observed: &[ObservedOperation]| brake.pulled_by(observed, Duration::from_secs(100));
+        let abort_condition = AbortCondition { lost: 10.0, seconds: 10 };
+        let pulled =
+            |observed: &[ObservedOperation]| abort_condition.triggered_by(observed, Duration::from_secs(100));
         let mut all: Vec<ObservedOperation> = (80..100).map(|at| observed(at, at < 90)).collect();
         assert_eq!(pulled(&all), None, "that was before");
         all.push(observed(100, true));
@@ -79,7 +80,7 @@ mod tests {
         assert_eq!(pulled(&all).as_deref(), Some(reason));
         assert_eq!(pulled(&[]), None);
         let none = AbortCondition { lost: 0.0, seconds: 10 };
-        assert!(none.pulled_by(&[observed(99, true)], Duration::from_secs(100)).is_some());
-        assert!(none.pulled_by(&[observed(99, false)], Duration::from_secs(100)).is_none());
+        assert!(none.triggered_by(&[observed(99, true)], Duration::from_secs(100)).is_some());
+        assert!(none.triggered_by(&[observed(99, false)], Duration::from_secs(100)).is_none());
     }
 }

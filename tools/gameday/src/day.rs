@@ -71,26 +71,26 @@ pub async fn run(
         Ok::<_, String>((ReadyCluster::survey(day, &addresses, began_s).await?, steps))
     };
     say("checking cluster health (up to one minute)");
-    let (ground, steps) = tokio::select! {
+    let (cluster, steps) = tokio::select! {
         prepared = prepare => prepared.map_err(GamedayError::Refused)?,
         () = interrupted() => return Err(GamedayError::Refused("interrupted".to_owned())),
     };
-    let mut course = Execution::begin(day, ground, steps, say).await;
-    if let Some(reason) = course.go_on(&mut interrupted).await {
-        course.trouble(format!("aborted: {reason}"));
+    let mut execution = Execution::begin(day, cluster, steps, say).await;
+    if let Some(reason) = execution.run_plan(&mut interrupted).await {
+        execution.record_problem(format!("aborted: {reason}"));
     }
     tokio::select! {
-        () = course.undo_all() => {}
-        () = interrupted() => return Err(GamedayError::Abandoned(course.faults.still())),
+        () = execution.undo_all() => {}
+        () = interrupted() => return Err(GamedayError::Abandoned(execution.faults.still())),
     }
     let is_left = tokio::select! {
-        () = course.recover() => false,
+        () = execution.recover() => false,
         () = interrupted() => true,
     };
     if is_left {
-        course.trouble("interrupted before recovery and verification finished".to_owned());
+        execution.record_problem("interrupted before recovery and verification finished".to_owned());
     }
-    let seen = course.end().await;
+    let seen = execution.end().await;
     let report = Report::new(&seen, ALARMS).map_err(|error| unwritten(error.to_string()))?;
     report.write(&day.out).map_err(|error| unwritten(error.to_string()))?;
     say(&report.text());

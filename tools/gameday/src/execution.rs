@@ -25,7 +25,7 @@ const TICK: Duration = Duration::from_secs(1);
 const GRACE: Duration = Duration::from_secs(60);
 /// Timeout per HTTP attempt; longer than a failover.
 const HTTP_TIMEOUT: Duration = Duration::from_secs(3);
-const EVENT_TOLD_WITHIN: Duration = Duration::from_secs(2);
+const EVENT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Operations per second and key that the checker can still search.
 const OF_KEY_PER_SECOND: u32 = 30;
 
@@ -41,7 +41,7 @@ pub struct Execution<'a> {
     canary: Rc<CanaryHandle>,
     clients: Vec<JoinHandle<()>>,
     /// Monitoring tasks, stopped at the end.
-    looking: Vec<JoinHandle<()>>,
+    monitors: Vec<JoinHandle<()>>,
     /// The commands of each fault.
     steps: Vec<Vec<Step>>,
     /// Active faults.
@@ -67,24 +67,24 @@ impl<'a> Execution<'a> {
     /// Starts the clients and the monitors.
     pub async fn begin(
         day: &'a GameDay,
-        ground: ReadyCluster,
+        cluster: ReadyCluster,
         steps: Vec<Vec<Step>>,
         say: &'a dyn Fn(&str),
     ) -> Execution<'a> {
-        let ReadyCluster { natives, routers, ranges, canary } = ground;
+        let ReadyCluster { natives, routers, ranges, canary } = cluster;
         let (clock, began_s) = (Clock::start(), now_s());
         let clients = ranges.count() * CLIENTS;
-        let record = Record::new(ranges, habits(&day.plan, day.plan.load, clients), clock);
+        let record = Record::new(ranges, load_profile(&day.plan, day.plan.load, clients), clock);
         let watch = Watch::new(clock);
         let over_http =
             |random| HttpTransport::new(routers.iter().cloned(), GAMEDAY_TABLE, HTTP_TIMEOUT, random);
         let clients = workload::start_clients(&record, &natives, over_http, began_s);
-        let looking = vec![
-            spawn_local(Rc::clone(&watch).follow_copies(natives[0].client.clone())),
+        let monitors = vec![
+            spawn_local(Rc::clone(&watch).follow_replication(natives[0].client.clone())),
             spawn_local(Rc::clone(&watch).follow_canary(Rc::clone(&canary))),
             spawn_local(Rc::clone(&watch).follow_routers(Rc::clone(&day.fleet))),
         ];
-        let course = Execution {
+        let execution = Execution {
             day,
             say,
             began_s,
@@ -94,16 +94,16 @@ impl<'a> Execution<'a> {
             natives,
             canary,
             clients,
-            looking,
+            monitors,
             steps,
             faults: Faults::new(Rc::clone(&day.fleet)),
             waiting: (0..day.plan.faults.len()).collect(),
             begun: Vec::new(),
             seen: Observations { began_s, ..Observations::default() },
         };
-        course.say("game day started");
-        course.tell(began_s, None, None).await;
-        course
+        execution.say("game day started");
+        execution.record_event(began_s, None, None).await;
+        execution
     }
 
     fn say(&self, text: &str) {
@@ -111,9 +111,9 @@ impl<'a> Execution<'a> {
     }
 
     /// Records a deviation from the plan.
-    pub fn trouble(&mut self, text: String) {
+    pub fn record_problem(&mut self, text: String) {
         self.say(&text);
-        self.seen.troubles.push(text);
+        self.seen.problems.push(text);
     }
 
     fn client(&self) -> &Client {
@@ -121,24 +121,24 @@ impl<'a> Execution<'a> {
     }
 
     /// Records a fault or the game day as a cluster event, to explain alarms. Best effort.
-    async fn tell(&self, from_s: u64, until_s: Option<u64>, fault: Option<&Fault>) {
+    async fn record_event(&self, from_s: u64, until_s: Option<u64>, fault: Option<&Fault>) {
         let text = fault.map_or("game day".to_owned(), |fault| format!("game day: {}", fault.text));
         let event = EventRow::new(EventKind::Gameday, from_s, until_s, &text);
-        let told = self.client().within(EVENT_TOLD_WITHIN).tell_event(&event).await;
+        let told = self.client().within(EVENT_TIMEOUT).tell_event(&event).await;
         if let Err(error) = told {
             self.say(&format!("cannot record event {text:?}: {error}"));
         }
     }
 
     /// Closes a fault's event, so that later alarms are not attributed to it.
-    async fn tell_end(&self, one: &StartedFault) {
+    async fn record_event_end(&self, one: &StartedFault) {
         let ended = one.ended.unwrap_or(one.due);
         let [from_s, until_s] = [one.from, ended].map(|at| self.began_s + at.as_secs());
-        self.tell(from_s, Some(until_s), Some(&self.day.plan.faults[one.number])).await;
+        self.record_event(from_s, Some(until_s), Some(&self.day.plan.faults[one.number])).await;
     }
 
     /// Runs to the end. Returns the abort reason, if any.
-    pub async fn go_on(&mut self, interrupted: &mut impl AsyncFnMut()) -> Option<String> {
+    pub async fn run_plan(&mut self, interrupted: &mut impl AsyncFnMut()) -> Option<String> {
         loop {
             tokio::select! {
                 () = sleep(TICK) => {}
@@ -158,14 +158,14 @@ impl<'a> Execution<'a> {
 
     /// The client-visible impact, if any.
     fn wrong(&self) -> Option<String> {
-        let noticed = self.canary.noticed(Duration::from_secs(self.day.plan.brake.seconds.into()));
+        let noticed = self.canary.noticed(Duration::from_secs(self.day.plan.abort_condition.seconds.into()));
         if noticed.wrong > 0 {
             return Some("the canary got an incorrect response".to_owned());
         }
         if let Some(answer) = self.record.wrong.borrow().first() {
             return Some(format!("a client got an invalid response: {answer}"));
         }
-        self.day.plan.brake.pulled_by(&self.record.observed.borrow(), self.clock.now())
+        self.day.plan.abort_condition.triggered_by(&self.record.observed.borrow(), self.clock.now())
     }
 
     /// Plan entries of the active faults.
@@ -186,7 +186,7 @@ impl<'a> Execution<'a> {
             self.set_load();
             undone.map_err(|error| format!("{} cannot be undone: {error}", fault.text))?;
             self.say(&format!("ended: {}", fault.text));
-            self.tell_end(&self.begun[at]).await;
+            self.record_event_end(&self.begun[at]).await;
         }
         let due = self.waiting.iter().position(|number| {
             let fault = &self.day.plan.faults[*number];
@@ -203,7 +203,7 @@ impl<'a> Execution<'a> {
     fn can_begin(&self, fault: &Fault) -> bool {
         let Some(zone) = fault.zone() else { return true };
         let mut hit = self.lasting().filter_map(Fault::zone).peekable();
-        if hit.peek().is_none() { self.watch.is_whole() } else { hit.all(|other| other == zone) }
+        if hit.peek().is_none() { self.watch.is_replicated() } else { hit.all(|other| other == zone) }
     }
 
     async fn begin_fault(&mut self, number: usize) -> Result<(), String> {
@@ -212,11 +212,14 @@ impl<'a> Execution<'a> {
         let due = (from + fault.lasts).min(self.day.plan.lasts);
         let lasts = due.saturating_sub(from);
         if lasts < fault.lasts / 2 {
-            self.trouble(format!("{}: skipped, because the cluster did not recover in time", fault.text));
+            self.record_problem(format!(
+                "{}: skipped, because the cluster did not recover in time",
+                fault.text
+            ));
             return Ok(());
         }
         self.say(&fault.text);
-        self.tell(self.began_s + from.as_secs(), None, Some(fault)).await;
+        self.record_event(self.began_s + from.as_secs(), None, Some(fault)).await;
         self.begun.push(StartedFault { number, from, due, ended: None });
         self.set_load();
         let begun = self.faults.begin(number, &self.steps[number], lasts + GRACE).await;
@@ -226,15 +229,15 @@ impl<'a> Execution<'a> {
     /// Sets the client load that the plan specifies for now.
     fn set_load(&self) {
         let load = self.lasting().fold(self.day.plan.load, |sum, fault| sum + fault.per_second);
-        self.record.habits.set(habits(&self.day.plan, load, self.clients.len()));
+        self.record.load_profile.set(load_profile(&self.day.plan, load, self.clients.len()));
     }
 }
 
 /// Client settings for a total of `load` requests per second.
-fn habits(plan: &Plan, load: u32, clients: usize) -> LoadProfile {
+fn load_profile(plan: &Plan, load: u32, clients: usize) -> LoadProfile {
     let partitions = (clients / CLIENTS).max(1) as u32;
     let keys = plan.load_max().div_ceil(partitions * OF_KEY_PER_SECOND) as usize;
     // The mean think time is half the maximum.
-    let thinks_ms_max = 2 * 1000 * clients as u64 / u64::from(load);
-    LoadProfile { keys: keys.max(LoadProfile::default().keys), thinks_ms_max: thinks_ms_max.max(1) }
+    let think_time_ms_max = 2 * 1000 * clients as u64 / u64::from(load);
+    LoadProfile { keys: keys.max(LoadProfile::default().keys), think_time_ms_max: think_time_ms_max.max(1) }
 }

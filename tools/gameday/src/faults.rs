@@ -29,7 +29,7 @@ pub struct Faults {
 struct ActiveFault {
     /// The number of its fault.
     fault: usize,
-    way: Rc<UndoMethod>,
+    method: Rc<UndoMethod>,
     /// When the machine undoes it by itself, in milliseconds since 1970.
     until_unix_ms: u64,
 }
@@ -62,8 +62,8 @@ impl Faults {
             let running: Vec<_> = some.iter().map(start).collect();
             let mut failed = None;
             for one in running {
-                let (way, result) = one.await.expect("it does not panic");
-                self.lasting.push(ActiveFault { fault, way: Rc::new(way), until_unix_ms });
+                let (method, result) = one.await.expect("it does not panic");
+                self.lasting.push(ActiveFault { fault, method: Rc::new(method), until_unix_ms });
                 failed = failed.or(result.err());
             }
             if let Some(error) = failed {
@@ -79,14 +79,15 @@ impl Faults {
     /// If part of it remains active.
     pub async fn end(&mut self, fault: usize) -> Result<(), FleetError> {
         let own = self.lasting.iter().filter(|lasting| lasting.fault == fault);
-        let ways: Vec<Rc<UndoMethod>> = own.map(|lasting| Rc::clone(&lasting.way)).collect();
+        let methods: Vec<Rc<UndoMethod>> = own.map(|lasting| Rc::clone(&lasting.method)).collect();
         let mut failed = None;
-        for some in ways.chunks(AT_ONCE) {
-            let start = |way: &Rc<UndoMethod>| spawn_local(undo(Rc::clone(&self.fleet), Rc::clone(way)));
+        for some in methods.chunks(AT_ONCE) {
+            let start =
+                |method: &Rc<UndoMethod>| spawn_local(undo(Rc::clone(&self.fleet), Rc::clone(method)));
             let running: Vec<_> = some.iter().map(start).collect();
-            for (way, one) in some.iter().zip(running) {
+            for (method, one) in some.iter().zip(running) {
                 match one.await.expect("it does not panic") {
-                    Ok(()) => self.lasting.retain(|lasting| !Rc::ptr_eq(&lasting.way, way)),
+                    Ok(()) => self.lasting.retain(|lasting| !Rc::ptr_eq(&lasting.method, method)),
                     Err(error) => failed = Some(error),
                 }
             }
@@ -106,7 +107,7 @@ impl Faults {
 
     /// One line per affected machine: the fault's expiry and its undo command.
     pub fn still(&self) -> Vec<String> {
-        let line = |ActiveFault { way, until_unix_ms, .. }: &ActiveFault| match &**way {
+        let line = |ActiveFault { method, until_unix_ms, .. }: &ActiveFault| match &**method {
             UndoMethod::Marked(RunningFault { machine, undo, .. }) | UndoMethod::There(machine, undo) => {
                 // Round up, because dates omit seconds.
                 let until = date(until_unix_ms + 59_999);
@@ -131,8 +132,8 @@ async fn begin(fleet: Rc<Fleet>, step: Step, at_most: Duration) -> (UndoMethod, 
     }
 }
 
-async fn undo(fleet: Rc<Fleet>, way: Rc<UndoMethod>) -> Result<(), FleetError> {
-    let once = async || match &*way {
+async fn undo(fleet: Rc<Fleet>, method: Rc<UndoMethod>) -> Result<(), FleetError> {
+    let once = async || match &*method {
         UndoMethod::Marked(begun) => fleet.end(begun).await,
         UndoMethod::There(machine, undo) => fleet.run(machine, undo, None, DONE_WITHIN).await.map(drop),
         UndoMethod::Here(machine, undo) => fleet.run_here(machine, undo, DONE_WITHIN).await.map(drop),
@@ -214,8 +215,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut faults = Faults::new(fleet(directory.path()));
         let begun = RunningFault { machine: machine(), undo: "heal".to_owned(), mark: String::new() };
-        for way in [UndoMethod::Marked(begun), UndoMethod::Here(machine(), "wake db1".to_owned())] {
-            faults.lasting.push(ActiveFault { fault: 0, way: Rc::new(way), until_unix_ms: 60_001 });
+        for method in [UndoMethod::Marked(begun), UndoMethod::Here(machine(), "wake db1".to_owned())] {
+            faults.lasting.push(ActiveFault { fault: 0, method: Rc::new(method), until_unix_ms: 60_001 });
         }
         let still = [
             "db1 until 1970-01-01 00:02 UTC; to undo it now: sh -c heal",

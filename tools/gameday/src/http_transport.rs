@@ -1,9 +1,10 @@
 //! HTTP requests through routers, with AWS SDK retry behaviour.
 
 use crate::Random;
-use crate::workload::{ClientKind, FILLING, Failure, KEY, NUMBER, Transport, filling};
-use evenkeel_history::{Consistency, Image, Outcome, Request};
+use crate::workload::{ClientKind, KEY, PADDING, Transport, padding};
+use evenkeel_history::{Outcome, Request};
 use evenkeel_http::{Answer, Connections, Endpoint, attempt_headers, is_throttled};
+use evenkeel_load::history::{Failure, Mix, dynamodb_outcome, dynamodb_request, unanswered};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -51,11 +52,14 @@ impl HttpTransport {
 }
 
 impl Transport for HttpTransport {
-    const ASKER: ClientKind = ClientKind::Router;
-    const CHANGES: bool = true;
+    const KIND: ClientKind = ClientKind::Router;
+    const MIX: Mix = Mix { strong_reads: 3, increments: 2, conditional_puts: 3 };
 
     async fn ask(&mut self, key: &str, request: Request) -> Result<Outcome, Failure> {
-        let (operation, body) = over_http(&self.table, key, request);
+        let (operation, mut body) = dynamodb_request(&self.table, KEY, json!({ KEY: { "S": key } }), request);
+        if let Request::Put { value } | Request::PutIf { value, .. } = request {
+            body["Item"][PADDING] = json!({ "S": padding(value) });
+        }
         let id = format!("{:016x}{:016x}", self.random.draw(), self.random.draw());
         let (mut number, mut pause_max) = (1, PAUSE_MAX);
         loop {
@@ -72,56 +76,13 @@ impl Transport for HttpTransport {
     }
 }
 
-fn over_http(table: &str, key: &str, request: Request) -> (&'static str, Value) {
-    let key = json!({ KEY: { "S": key } });
-    let item = |value: i64| {
-        let mut item = key.clone();
-        item[NUMBER] = json!({ "N": value.to_string() });
-        item[FILLING] = json!({ "S": filling(value) });
-        item
-    };
-    match request {
-        Request::Get { consistency } => {
-            let consistent = consistency == Consistency::Strong;
-            ("GetItem", json!({ "TableName": table, "Key": key, "ConsistentRead": consistent }))
-        }
-        Request::Put { value } => ("PutItem", json!({ "TableName": table, "Item": item(value) })),
-        Request::Delete => ("DeleteItem", json!({ "TableName": table, "Key": key })),
-        Request::PutIf { expected: Image::Absent, value } => (
-            "PutItem",
-            json!({ "TableName": table, "Item": item(value), "ConditionExpression": format!("attribute_not_exists({KEY})") }),
-        ),
-        Request::PutIf { expected: Image::Value(expected), value } => (
-            "PutItem",
-            json!({
-                "TableName": table, "Item": item(value), "ConditionExpression": format!("{NUMBER} = :expected"),
-                "ExpressionAttributeValues": { ":expected": { "N": expected.to_string() } },
-            }),
-        ),
-        Request::Increment { by } => (
-            "UpdateItem",
-            json!({
-                "TableName": table, "Key": key, "UpdateExpression": format!("ADD {NUMBER} :by"),
-                "ExpressionAttributeValues": { ":by": { "N": by.to_string() } }, "ReturnValues": "UPDATED_NEW",
-            }),
-        ),
-    }
-}
-
 /// Classifies a response. Anything but a success, a failed condition or a retryable error is invalid.
 fn http_outcome(request: Request, status: u16, text: &str) -> Result<Outcome, Failure> {
     let said = || format!("status {status}: {text}");
     let wrong = || Failure::Wrong(said());
     let json: Value = serde_json::from_str(text).map_err(|_| wrong())?;
     match (status, request) {
-        (200, Request::Get { .. }) => match &json["Item"] {
-            Value::Null => Ok(Outcome::Ok { returned: Some(Image::Absent) }),
-            item => http_number(item).map(|image| Outcome::Ok { returned: Some(image) }).ok_or_else(wrong),
-        },
-        (200, Request::Increment { .. }) => http_number(&json["Attributes"])
-            .map(|image| Outcome::Ok { returned: Some(image) })
-            .ok_or_else(wrong),
-        (200, _) => Ok(Outcome::Ok { returned: None }),
+        (200, _) => dynamodb_outcome(request, &json).map_err(|_| wrong()),
         (400, Request::PutIf { .. }) if text.contains("ConditionalCheckFailedException") => {
             Ok(Outcome::ConditionFailed { found: None })
         }
@@ -135,17 +96,13 @@ fn http_outcome(request: Request, status: u16, text: &str) -> Result<Outcome, Fa
 
 /// An attempt failed, but an earlier attempt of the write may have taken effect.
 fn unsettled(request: Request, error: String) -> Failure {
-    let outcome = if request.writes() { Outcome::Unknown } else { Outcome::Failed };
-    Failure::Seen { outcome, error }
-}
-
-fn http_number(item: &Value) -> Option<Image> {
-    item[NUMBER]["N"].as_str()?.parse().ok().map(Image::Value)
+    Failure::Seen { outcome: unanswered(request), error }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use evenkeel_history::{Consistency, Image};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 

@@ -5,7 +5,6 @@
 
 mod abort;
 pub mod checker;
-mod clock;
 mod day;
 mod execution;
 mod faults;
@@ -20,8 +19,8 @@ mod steps;
 mod watch;
 pub mod workload;
 
-pub use clock::Clock;
 pub use day::{GameDay, GamedayError, run};
+pub use evenkeel_load::history::Clock;
 pub use plan::Plan;
 pub use random::Random;
 pub use steps::{Addresses, rehearse};

@@ -31,7 +31,7 @@ pub struct Plan {
     /// Requests per second of its clients.
     pub load: u32,
     /// The abort condition.
-    pub brake: AbortCondition,
+    pub abort_condition: AbortCondition,
     /// The faults, by start time.
     pub faults: Vec<Fault>,
 }
@@ -119,7 +119,7 @@ struct PlanFile {
     seed: Option<u64>,
     kinds: Option<Vec<FaultType>>,
     #[serde(default, rename = "abort", alias = "brake")]
-    brake: AbortCondition,
+    abort_condition: AbortCondition,
     #[serde(default)]
     faults: Vec<FaultEntry>,
 }
@@ -157,7 +157,7 @@ impl Plan {
         if !(1..=MINUTES_MAX).contains(&file.minutes) {
             return Err(format!("minutes must be between 1 and {MINUTES_MAX}"));
         }
-        file.brake.check()?;
+        file.abort_condition.check()?;
         let lasts = Duration::from_secs(60 * u64::from(file.minutes));
         match file.seed {
             Some(_) if !file.faults.is_empty() => {
@@ -176,7 +176,7 @@ impl Plan {
         let faults = file.faults.into_iter().map(|entry| entry.read(machines, alarms));
         let mut faults = faults.collect::<Result<Vec<Fault>, String>>()?;
         faults.sort_by_key(|fault| fault.at);
-        let plan = Plan { cluster, lasts, load: file.load, brake: file.brake, faults };
+        let plan = Plan { cluster, lasts, load: file.load, abort_condition: file.abort_condition, faults };
         plan.check()?;
         Ok(plan)
     }
@@ -236,7 +236,7 @@ impl FaultEntry {
         let FaultEntry { at, lasts, what, zone, host, per_second, alarms: must, may } = self;
         let (chosen, text): (Vec<Machine>, String) = match (what, zone, host, per_second) {
             (FaultType::Load, None, None, Some(more @ 1..)) => {
-                (Vec::new(), format!("{more} more requests a second"))
+                (Vec::new(), format!("{more} more requests per second"))
             }
             (FaultType::Load, ..) => {
                 return Err("load takes per_second, and neither a zone nor a host".to_owned());
@@ -359,10 +359,10 @@ mod tests {
         let plan = parse(GOOD).unwrap();
         assert_eq!((plan.lasts, plan.load, plan.load_max()), (Duration::from_secs(3600), 100, 200));
         let [cut, load] = &plan.faults[..] else { panic!("{plan:?}") };
-        assert_eq!((&*cut.text, &*load.text), ("cut off zone b", "100 more requests a second"));
+        assert_eq!((&*cut.text, &*load.text), ("cut off zone b", "100 more requests per second"));
         let hosts: Vec<&str> = cut.machines.iter().map(|machine| machine.host.as_str()).collect();
         assert_eq!((hosts, cut.zone(), load.zone()), (vec!["db2", "db5"], Some("b"), None));
-        assert_eq!(plan.brake, AbortCondition { lost: 1.0, seconds: 10 });
+        assert_eq!(plan.abort_condition, AbortCondition { lost: 1.0, seconds: 10 });
     }
 
     #[test]
@@ -403,7 +403,7 @@ mod tests {
         let manual = include_str!("../../../docs/gamedays.md");
         let example = manual.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
         let plan = Plan::parse(example, &machines(), evenkeel_canary::ALARMS).unwrap();
-        assert_eq!(plan.brake, AbortCondition::default());
+        assert_eq!(plan.abort_condition, AbortCondition::default());
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use crate::day::GameDay;
 use crate::steps::Addresses;
-use crate::watch::is_whole;
+use crate::watch::is_replicated;
 use crate::workload::{self, KEY, Native, Ranges};
 use crate::{Clock, said};
 use evenkeel_authentication::{AccessKey, SealingKey};
@@ -34,7 +34,7 @@ const ASKED_MIN: u64 = CANARY_PER_SECOND as u64 * WELL_FOR.as_secs() / 2;
 /// How long routers may take until they know a new user.
 const KNOWN_WITHIN: Duration = Duration::from_secs(30);
 const TABLE_WITHIN: Duration = Duration::from_secs(60);
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A cluster that is ready for a game day.
 pub struct ReadyCluster {
@@ -58,7 +58,7 @@ impl ReadyCluster {
         let clients = connect(day).await?;
         let client = &clients[0];
         let state = client.cluster_state().await.map_err(said)?;
-        if !is_whole(&state) {
+        if !is_replicated(&state) {
             let reason = "some partitions are under-replicated: wait until `evenkeel status` shows three copies for all";
             return Err(reason.to_owned());
         }
@@ -70,14 +70,14 @@ impl ReadyCluster {
                 "in progress since {since}: {text}. If this record is stale, delete it with `{forget}`"
             ));
         }
-        refuse_remains(client).await?;
+        reject_leftover_table(client).await?;
         client.keep_availability().await.map_err(said)?;
         let key = access_key(client, &file).await?;
         let routers = routers(day, addresses, key, &file).await?;
         let mut config = CanaryConfig::inside(&file, USER, day.endpoints.clone(), CANARY_PER_SECOND);
         config.canary.authorities.clone_from(&day.authorities);
         let canary = evenkeel_canary::start(config).map_err(said)?;
-        await_well(&canary).await?;
+        await_healthy(&canary).await?;
         let ranges = make_table(client).await.map_err(said)?;
         let mut natives = Vec::new();
         for client in clients {
@@ -101,7 +101,7 @@ async fn connect(day: &GameDay) -> Result<Vec<Client>, String> {
 }
 
 /// A failed game day leaves its table behind for investigation.
-async fn refuse_remains(client: &Client) -> Result<(), String> {
+async fn reject_leftover_table(client: &Client) -> Result<(), String> {
     match client.describe_table(GAMEDAY_TABLE).await {
         Err(Error::TableNotFound { .. }) => Ok(()),
         Ok(row) if row.status == TableStatus::Deleting => Ok(()),
@@ -177,16 +177,16 @@ async fn await_answer(router: &Endpoint) -> Result<(), Fault> {
     let (connections, clock) = (Connections::lazy(router.clone(), 1), Clock::start());
     loop {
         match connections.manage("ListTables", &json!({ "Limit": 1 })).await {
-            Err(_) if clock.now() < KNOWN_WITHIN => sleep(LOOK_PAUSE).await,
+            Err(_) if clock.now() < KNOWN_WITHIN => sleep(POLL_INTERVAL).await,
             answer => return answer.map(drop),
         }
     }
 }
 
-async fn await_well(canary: &CanaryHandle) -> Result<(), String> {
+async fn await_healthy(canary: &CanaryHandle) -> Result<(), String> {
     let clock = Clock::start();
     loop {
-        sleep(LOOK_PAUSE).await;
+        sleep(POLL_INTERVAL).await;
         let (noticed, health) = (canary.noticed(WELL_FOR), canary.health());
         let is_well = noticed.asked >= ASKED_MIN && noticed.lost == 0 && noticed.wrong == 0;
         if is_well && health.is_ok() && clock.now() >= WELL_FOR {

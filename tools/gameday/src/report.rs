@@ -34,7 +34,7 @@ pub struct Observations {
     /// Lost writes and other consistency violations.
     pub violations: Vec<String>,
     /// Other deviations: an abort, and skipped or unreverted faults.
-    pub troubles: Vec<String>,
+    pub problems: Vec<String>,
     /// Keys that were read at the end.
     pub keys: usize,
 }
@@ -81,7 +81,7 @@ impl Report {
     pub fn new(seen: &Observations, alarms: &[Alarm]) -> Result<Report, plot::PlotError> {
         let judged = alarms::judge(&seen.happened, &seen.fired, alarms);
         let differences = differences(&seen.turns, &seen.happened);
-        let mut findings = [&seen.troubles[..], &seen.violations].concat();
+        let mut findings = [&seen.problems[..], &seen.violations].concat();
         let unexplained = differences.iter().filter(|one| one.because.is_none());
         findings.extend(unexplained.map(|one| {
             format!("at {} only some observers saw failures, and no fault explains it", shown(one.from))
@@ -312,7 +312,7 @@ mod tests {
         seen.turns.add(Observer::Canary, seconds(400), Share { failed: 1, ..Share::default() });
         seen.fired.push(Fired { at: seconds(410), text: "Down: node 3 is down".to_owned() });
         seen.violations.push("key \"a\": lost".to_owned());
-        seen.troubles.push("the brake was pulled".to_owned());
+        seen.problems.push("the brake was pulled".to_owned());
         let report = Report::new(&seen, &[]).unwrap();
         let expected = [
             "the brake was pulled",

@@ -13,8 +13,8 @@ use tokio::task::spawn_local;
 use tokio::time::sleep;
 
 /// Timeout for scraping a router.
-const TOLD_WITHIN: Duration = Duration::from_secs(5);
-const LOOK_PAUSE: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The observations so far.
 pub struct Watch {
@@ -26,7 +26,7 @@ pub struct Watch {
 }
 
 /// Whether all partitions have three in-sync replicas.
-pub fn is_whole(state: &ClusterState) -> bool {
+pub fn is_replicated(state: &ClusterState) -> bool {
     let [none, one, two, three] = state.partitions;
     none + one + two == 0 && three > 0
 }
@@ -38,26 +38,26 @@ impl Watch {
     }
 
     /// Whether the cluster was fully replicated at the last poll.
-    pub fn is_whole(&self) -> bool {
-        self.copies.borrow().last().is_some_and(|(_, is_whole)| *is_whole)
+    pub fn is_replicated(&self) -> bool {
+        self.copies.borrow().last().is_some_and(|(_, is_replicated)| *is_replicated)
     }
 
     /// The first time of full replication at or after `at`.
-    pub fn whole_since(&self, at: Duration) -> Option<Duration> {
+    pub fn healthy_since(&self, at: Duration) -> Option<Duration> {
         let copies = self.copies.borrow();
         let next = copies.partition_point(|(since, _)| *since <= at);
-        let found = copies[next.saturating_sub(1)..].iter().find(|(_, is_whole)| *is_whole);
+        let found = copies[next.saturating_sub(1)..].iter().find(|(_, is_replicated)| *is_replicated);
         found.map(|(since, _)| at.max(*since))
     }
 
     /// Polls the replication state. An unreachable cluster counts as under-replicated.
-    pub async fn follow_copies(self: Rc<Self>, client: Client) {
+    pub async fn follow_replication(self: Rc<Self>, client: Client) {
         loop {
-            let is_there = client.cluster_state().await.is_ok_and(|state| is_whole(&state));
-            if self.is_whole() != is_there {
+            let is_there = client.cluster_state().await.is_ok_and(|state| is_replicated(&state));
+            if self.is_replicated() != is_there {
                 self.copies.borrow_mut().push((self.clock.now(), is_there));
             }
-            sleep(LOOK_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -127,7 +127,7 @@ impl RouterCounts {
 
 async fn counts(fleet: Rc<Fleet>, machine: Machine) -> Option<RouterCounts> {
     let command = fleet.command(Action::RouterMetrics, &machine, &[]).ok()?;
-    let told = fleet.run(&machine, &command, None, TOLD_WITHIN).await.ok()?;
+    let told = fleet.run(&machine, &command, None, RESPONSE_TIMEOUT).await.ok()?;
     RouterCounts::of(&Samples::parse(&told))
 }
 
@@ -159,8 +159,8 @@ mod tests {
         *watch.copies.borrow_mut() =
             [(0, true), (10, false), (30, true), (40, false)].map(|(at, is)| (seconds(at), is)).to_vec();
         for (at, since) in [(5, Some(5)), (10, Some(30)), (29, Some(30)), (33, Some(33)), (40, None)] {
-            assert_eq!(watch.whole_since(seconds(at)), since.map(seconds), "{at}");
+            assert_eq!(watch.healthy_since(seconds(at)), since.map(seconds), "{at}");
         }
-        assert!(!watch.is_whole());
+        assert!(!watch.is_replicated());
     }
 }

@@ -10,12 +10,13 @@
 use crate::http_transport::HttpTransport;
 use crate::{Clock, Random};
 use evenkeel_client::{Client, ClientConfig, Consistency as Reads, Error, PartitionDescription};
-use evenkeel_history::{Consistency, History, Image, Outcome, Request};
+use evenkeel_history::{Consistency, Image, Outcome, Request};
+use evenkeel_load::history::{Chooser, Failure, Mix, NUMBER, Recorder};
 use evenkeel_model::catalogue::{PartitionRow, TableRow};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{AttributeValue, Attributes, KeyValue, Number, TableId, encode_item};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,17 +25,13 @@ use tokio::time::sleep;
 
 /// The attribute that is its key.
 pub const KEY: &str = "k";
-/// The attribute that holds the number.
-pub const NUMBER: &str = "n";
 /// The padding attribute.
-pub const FILLING: &str = "f";
-const FILLING_BYTES_MAX: u64 = 2048;
+pub const PADDING: &str = "f";
+const PADDING_BYTES_MAX: u64 = 2048;
 /// Clients of each partition.
 pub const CLIENTS: usize = 4;
 /// How long the same keys are used.
 const KEYS_LAST: Duration = Duration::from_secs(10);
-/// Distance between the numbers of successive puts; increments add less than this.
-const PUT_STEP: i64 = 1_000_000;
 
 /// The clients' load settings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,13 +39,13 @@ pub struct LoadProfile {
     /// Active keys per partition. More operations per key lengthen the checker's search.
     pub keys: usize,
     /// Maximum think time in milliseconds.
-    pub thinks_ms_max: u64,
+    pub think_time_ms_max: u64,
 }
 
 impl Default for LoadProfile {
     /// About 30 operations per second per client.
     fn default() -> LoadProfile {
-        LoadProfile { keys: 4, thinks_ms_max: 60 }
+        LoadProfile { keys: 4, think_time_ms_max: 60 }
     }
 }
 
@@ -129,36 +126,36 @@ impl Ranges {
 
 /// What all clients share.
 pub struct Record {
-    /// The operation history.
-    pub history: RefCell<History>,
+    recorder: Recorder,
     /// Writes that succeeded.
     pub successes: RefCell<Vec<Success>>,
     /// All client-observed operations.
     pub observed: RefCell<Vec<ObservedOperation>>,
-    /// Invalid responses, which no fault explains.
-    pub wrong: RefCell<BTreeSet<String>>,
     /// Where keys belong.
     pub ranges: Ranges,
     /// The current load settings.
-    pub habits: Cell<LoadProfile>,
-    clock: Clock,
-    put_last: Cell<i64>,
+    pub load_profile: Cell<LoadProfile>,
     /// When the clients were stopped, if they were.
     stopped: Cell<Option<Duration>>,
 }
 
+impl Deref for Record {
+    type Target = Recorder;
+
+    fn deref(&self) -> &Recorder {
+        &self.recorder
+    }
+}
+
 impl Record {
     /// Creates an empty record.
-    pub fn new(ranges: Ranges, habits: LoadProfile, clock: Clock) -> Rc<Record> {
+    pub fn new(ranges: Ranges, load_profile: LoadProfile, clock: Clock) -> Rc<Record> {
         Rc::new(Record {
-            history: RefCell::default(),
+            recorder: Recorder::new(clock),
             successes: RefCell::default(),
             observed: RefCell::default(),
-            wrong: RefCell::default(),
             ranges,
-            habits: Cell::new(habits),
-            clock,
-            put_last: Cell::new(0),
+            load_profile: Cell::new(load_profile),
             stopped: Cell::new(None),
         })
     }
@@ -173,44 +170,24 @@ impl Record {
         self.stopped.get().unwrap_or_else(|| self.clock.now())
     }
 
-    /// A number not written before.
-    pub fn fresh(&self) -> i64 {
-        self.put_last.set(self.put_last.get() + PUT_STEP);
-        self.put_last.get()
-    }
-
     /// Executes and records an operation.
-    pub async fn run<W: Transport>(&self, client: u64, key: &str, request: Request, way: &mut W) -> Outcome {
-        let began = self.clock.now();
-        let id = self.history.borrow_mut().invoke(micros(began), client, key, request);
-        let (outcome, error) = match way.ask(key, request).await {
-            Ok(outcome) => (outcome, None),
-            Err(Failure::Seen { outcome, error }) => (outcome, Some(error)),
-            Err(Failure::Wrong(reason)) => {
-                self.wrong.borrow_mut().insert(format!("key {key:?}, {request}: {reason}"));
-                // An invalid response leaves the outcome unknown.
-                (if request.writes() { Outcome::Unknown } else { Outcome::Failed }, None)
-            }
-        };
-        let ended = self.clock.now();
-        let recorded = self.history.borrow_mut().respond(micros(ended), id, outcome);
-        if let Err(fault) = recorded {
-            self.wrong.borrow_mut().insert(format!("key {key:?}: {fault}"));
-        }
-        let partition = self.ranges.of_key(key);
+    pub async fn run<W: Transport>(
+        &self,
+        client: u64,
+        key: &str,
+        request: Request,
+        transport: &mut W,
+    ) -> Outcome {
+        let (id, period, outcome, error) =
+            self.record(client, key, request, transport.ask(key, request)).await;
+        let (began, ended, partition) = (period.start, period.end, self.ranges.of_key(key));
         let has_succeeded = matches!(outcome, Outcome::Ok { .. } | Outcome::ConditionFailed { .. });
         if request.writes() && has_succeeded {
             let took = ended.saturating_sub(began);
             self.successes.borrow_mut().push(Success { at: ended, partition, took });
         }
-        self.observed.borrow_mut().push(ObservedOperation {
-            id,
-            partition,
-            asker: W::ASKER,
-            began,
-            ended,
-            error,
-        });
+        let observed = ObservedOperation { id, partition, asker: W::KIND, began, ended, error };
+        self.observed.borrow_mut().push(observed);
         outcome
     }
 
@@ -218,62 +195,39 @@ impl Record {
     fn keys(&self, partition: usize) -> Vec<String> {
         let era = self.clock.now().as_secs() / KEYS_LAST.as_secs();
         let names = (0..).map(|number| format!("{era}-{number}"));
-        names.filter(|name| self.ranges.of_key(name) == partition).take(self.habits.get().keys).collect()
+        names
+            .filter(|name| self.ranges.of_key(name) == partition)
+            .take(self.load_profile.get().keys)
+            .collect()
     }
-}
-
-fn micros(at: Duration) -> u64 {
-    u64::try_from(at.as_micros()).expect("runs are short")
-}
-
-/// Why an operation did not succeed.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Failure {
-    /// Retries were exhausted, which is legitimate during a fault.
-    Seen {
-        /// What the application knows.
-        outcome: Outcome,
-        /// The error message.
-        error: String,
-    },
-    /// A response that no fault explains.
-    Wrong(String),
 }
 
 /// A transport to the cluster.
 pub trait Transport {
     /// The component that contacts the nodes.
-    const ASKER: ClientKind;
-    /// Whether it supports conditions and increments.
-    const CHANGES: bool;
+    const KIND: ClientKind;
+    /// The requests of its clients.
+    const MIX: Mix;
 
     /// Does an operation, with the retries that applications get.
     fn ask(&mut self, key: &str, request: Request) -> impl Future<Output = Result<Outcome, Failure>>;
 }
 
 /// Runs one partition's client until stopped.
-pub async fn run_client(
+async fn run_client<W: Transport>(
     record: Rc<Record>,
     number: u64,
     partition: usize,
     mut random: Random,
-    mut way: impl Transport,
+    mut transport: W,
 ) {
-    let mut seen: Option<(String, Image)> = None;
+    let mut chooser = Chooser::default();
     while record.stopped.get().is_none() {
         let keys = record.keys(partition);
         let key = &keys[random.below(keys.len() as u64) as usize];
-        let expected = seen.as_ref().filter(|(of, _)| of == key).map_or(Image::Absent, |(_, image)| *image);
-        let request = draw(&mut random, expected, || record.fresh(), way_changes(&way));
-        let outcome = record.run(number, key, request, &mut way).await;
-        seen = match (request, outcome) {
-            (Request::Put { value } | Request::PutIf { value, .. }, Outcome::Ok { .. }) => {
-                Some((key.clone(), Image::Value(value)))
-            }
-            (_, Outcome::Ok { returned: Some(image) }) => Some((key.clone(), image)),
-            _ => seen,
-        };
-        sleep(Duration::from_millis(random.below(record.habits.get().thinks_ms_max))).await;
+        let request = chooser.request(&record, W::MIX, key, random.below(16));
+        chooser.observe(key, request, record.run(number, key, request, &mut transport).await);
+        sleep(Duration::from_millis(random.below(record.load_profile.get().think_time_ms_max))).await;
     }
 }
 
@@ -292,32 +246,17 @@ pub fn start_clients(
             let record = Rc::clone(record);
             clients.push(match at < CLIENTS / 2 {
                 true => {
-                    let way = natives[number % natives.len()].clone();
-                    spawn_local(run_client(record, number as u64, partition, random, way))
+                    let transport = natives[number % natives.len()].clone();
+                    spawn_local(run_client(record, number as u64, partition, random, transport))
                 }
                 false => {
-                    let way = over_http(Random::from_seed(random.draw()));
-                    spawn_local(run_client(record, number as u64, partition, random, way))
+                    let transport = over_http(Random::from_seed(random.draw()));
+                    spawn_local(run_client(record, number as u64, partition, random, transport))
                 }
             });
         }
     }
     clients
-}
-
-fn way_changes<W: Transport>(_: &W) -> bool {
-    W::CHANGES
-}
-
-fn draw(random: &mut Random, expected: Image, fresh: impl Fn() -> i64, changes: bool) -> Request {
-    match random.below(16) {
-        0..3 => Request::Get { consistency: Consistency::Strong },
-        3..6 => Request::Get { consistency: Consistency::Eventual },
-        6 => Request::Delete,
-        7..9 if changes => Request::Increment { by: 1 },
-        9..12 if changes => Request::PutIf { expected, value: fresh() },
-        _ => Request::Put { value: fresh() },
-    }
 }
 
 /// The native transport.
@@ -341,8 +280,8 @@ impl Native {
 }
 
 impl Transport for Native {
-    const ASKER: ClientKind = ClientKind::Client;
-    const CHANGES: bool = false;
+    const KIND: ClientKind = ClientKind::Client;
+    const MIX: Mix = Mix { strong_reads: 3, increments: 0, conditional_puts: 0 };
 
     async fn ask(&mut self, key: &str, request: Request) -> Result<Outcome, Failure> {
         let encoded = encode_key(&KeyValue::S(key.to_owned()), None);
@@ -398,13 +337,13 @@ fn item(key: &str, value: i64) -> Attributes {
     Attributes::from_iter([
         (KEY, AttributeValue::S(key.to_owned())),
         (NUMBER, AttributeValue::N(Number::from(value.unsigned_abs()))),
-        (FILLING, AttributeValue::S(filling(value))),
+        (PADDING, AttributeValue::S(padding(value))),
     ])
 }
 
 /// Padding whose length depends on the number.
-pub fn filling(value: i64) -> String {
-    let bytes = Random::from_seed(value.unsigned_abs()).below(FILLING_BYTES_MAX);
+pub fn padding(value: i64) -> String {
+    let bytes = Random::from_seed(value.unsigned_abs()).below(PADDING_BYTES_MAX);
     "x".repeat(bytes as usize)
 }
 

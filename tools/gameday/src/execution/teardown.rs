@@ -15,14 +15,14 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// Timeout for all partitions to have three in-sync replicas.
-const WHOLE_WITHIN: Duration = Duration::from_secs(600);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a key may take to be read at the end.
 const READ_WITHIN: Duration = Duration::from_secs(60);
 /// Maximum duration of an operation. A client still running after that is only in its think time.
 const ENDED_WITHIN: Duration = Duration::from_secs(15);
 /// Canaries evaluate every 30 seconds and report afterwards.
-const ALARMS_TOLD_WITHIN: Duration = Duration::from_secs(90);
-const LOOK_PAUSE: Duration = Duration::from_millis(200);
+const ALARM_DELAY_MAX: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Id of the client for the final reads.
 const LAST_CLIENT: u64 = 1_000_000;
 /// Maximum number of invalid responses shown.
@@ -36,11 +36,11 @@ impl Execution<'_> {
         self.begun.iter_mut().for_each(|one| one.ended = one.ended.or(Some(now)));
         self.set_load();
         for line in self.faults.still() {
-            self.trouble(format!("fault could not be undone: {line}"));
+            self.record_problem(format!("fault could not be undone: {line}"));
         }
         for number in take(&mut self.waiting) {
             let text = &self.day.plan.faults[number].text;
-            self.trouble(format!("{text}: never injected"));
+            self.record_problem(format!("{text}: never injected"));
         }
     }
 
@@ -50,12 +50,17 @@ impl Execution<'_> {
         let undone =
             if self.faults.still().is_empty() { "all faults are" } else { "not all faults could be" };
         self.say(&format!("{undone} undone; waiting for full replication and for alarms"));
-        let is_told = || self.clock.now() >= since + ALARMS_TOLD_WITHIN;
-        while !(self.watch.is_whole() && is_told()) && self.clock.now() < since + WHOLE_WITHIN {
-            sleep(LOOK_PAUSE).await;
+        let are_alarms_reported = || self.clock.now() >= since + ALARM_DELAY_MAX;
+        while !(self.watch.is_replicated() && are_alarms_reported())
+            && self.clock.now() < since + RECOVERY_TIMEOUT
+        {
+            sleep(POLL_INTERVAL).await;
         }
-        if !self.watch.is_whole() {
-            self.trouble(format!("partitions are still under-replicated after {} s", WHOLE_WITHIN.as_secs()));
+        if !self.watch.is_replicated() {
+            self.record_problem(format!(
+                "partitions are still under-replicated after {} s",
+                RECOVERY_TIMEOUT.as_secs()
+            ));
         }
         self.record.stop();
         let clients = take(&mut self.clients);
@@ -79,13 +84,13 @@ impl Execution<'_> {
 
     /// Reads a key, with retries.
     async fn read(&self, key: &str) -> Result<(), Outcome> {
-        let (since, mut way) = (self.clock.now(), self.natives[0].clone());
+        let (since, mut transport) = (self.clock.now(), self.natives[0].clone());
         let request = Request::Get { consistency: Consistency::Strong };
         loop {
-            match self.record.run(LAST_CLIENT, key, request, &mut way).await {
+            match self.record.run(LAST_CLIENT, key, request, &mut transport).await {
                 Outcome::Ok { .. } => return Ok(()),
                 outcome if self.clock.now() > since + READ_WITHIN => return Err(outcome),
-                _ => sleep(LOOK_PAUSE).await,
+                _ => sleep(POLL_INTERVAL).await,
             }
         }
     }
@@ -95,20 +100,20 @@ impl Execution<'_> {
         // The clients are still running if recovery was skipped.
         self.record.stop();
         self.clients.iter().for_each(JoinHandle::abort);
-        self.looking.iter().for_each(JoinHandle::abort);
-        for looking in take(&mut self.looking) {
+        self.monitors.iter().for_each(JoinHandle::abort);
+        for monitors in take(&mut self.monitors) {
             // Wait for the cancelled task to release the canary.
-            let _ = looking.await;
+            let _ = monitors.await;
         }
         self.seen.happened = self.happened();
-        self.tell(self.began_s, Some(now_s()), None).await;
+        self.record_event(self.began_s, Some(now_s()), None).await;
         // Close the events again, in case the cluster missed it.
         for one in &self.begun {
-            self.tell_end(one).await;
+            self.record_event_end(one).await;
         }
         match self.fired().await {
             Ok(fired) => self.seen.fired = fired,
-            Err(error) => self.trouble(format!("cannot read which alarms fired: {error}")),
+            Err(error) => self.record_problem(format!("cannot read which alarms fired: {error}")),
         }
         self.judge();
         if self.seen.violations.is_empty()
@@ -133,7 +138,7 @@ impl Execution<'_> {
                 text: fault.text.clone(),
                 from: one.from,
                 until,
-                whole: self.watch.whole_since(until),
+                whole: self.watch.healthy_since(until),
                 alarms: fault.alarms.clone(),
                 may: fault.may.clone(),
             }

@@ -1,17 +1,16 @@
-//! Results of a load: latency over time, scheduling lag and errors.
+//! The results of an [experiment](crate::experiment): latency by scheduled start, scheduling lag and errors.
 //!
 //! Memory is bounded: when there are too many time buckets, adjacent pairs are merged and the bucket width doubles.
 
-use super::Completion;
-use crate::Backlog;
+use crate::{Fault, Kind};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Maximum number of time buckets.
-const TURNS_MAX: usize = 1024;
+const BUCKETS_MAX: usize = 1024;
 /// Longer latencies are clamped to this.
 const LATENCY_US_MAX: u64 = 3_600_000_000;
 /// Significant digits, for 1 % precision.
@@ -22,14 +21,13 @@ const NOT_BEGUN: &str = "not begun";
 /// Results of all operations, bucketed by scheduled time.
 #[derive(Debug)]
 pub struct Recording {
-    began: Instant,
-    kinds: &'static [&'static str],
-    turn: Duration,
+    width: Duration,
     /// Indexed by time bucket, then by kind.
-    turns: Vec<Vec<Latencies>>,
+    buckets: Vec<BTreeMap<Kind, Latencies>>,
     lateness: Latencies,
-    faults: BTreeMap<&'static str, Faults>,
-    backlog: Backlog,
+    faults: BTreeMap<String, Faults>,
+    /// When arrivals began to outpace completions, if ever.
+    pub overloaded_since: Option<Duration>,
 }
 
 /// Failures with the same code.
@@ -58,41 +56,30 @@ pub struct Figures {
     pub longest_ms: f64,
 }
 
+impl Default for Recording {
+    fn default() -> Recording {
+        let (buckets, lateness, faults) = Default::default();
+        Recording { width: Duration::from_secs(1), buckets, lateness, faults, overloaded_since: None }
+    }
+}
+
 impl Recording {
-    /// Creates an empty recording. Times are relative to `began`; `turn` is the initial bucket width.
-    pub fn new(began: Instant, kinds: &'static [&'static str], turn: Duration) -> Recording {
-        assert!(turn > Duration::ZERO, "a turn has a length");
-        Recording {
-            began,
-            kinds,
-            turn,
-            turns: Vec::new(),
-            lateness: Latencies::new(),
-            faults: BTreeMap::new(),
-            backlog: Backlog::new(Duration::ZERO, 0, Duration::MAX),
-        }
-    }
-
-    /// When the load began.
-    pub fn began(&self) -> Instant {
-        self.began
-    }
-
     /// The current bucket width.
-    pub fn turn(&self) -> Duration {
-        self.turn
+    pub fn width(&self) -> Duration {
+        self.width
     }
 
     /// Start time and statistics of each bucket, for one kind.
-    pub fn over_time(&self, kind: usize) -> impl Iterator<Item = (Duration, Figures)> {
-        self.beginnings().map(move |(from, turn)| (from, turn[kind].figures()))
+    pub fn over_time(&self, kind: Kind) -> impl Iterator<Item = (Duration, Figures)> {
+        self.beginnings()
+            .map(move |(from, bucket)| (from, bucket.get(&kind).cloned().unwrap_or_default().figures()))
     }
 
     /// Statistics of one kind over the buckets that start in `period`.
-    pub fn figures(&self, kind: usize, period: Range<Duration>) -> Figures {
-        let mut all = Latencies::new();
-        let turns = self.beginnings().filter(|(from, _)| period.contains(from));
-        turns.for_each(|(_, turn)| all.add(&turn[kind]));
+    pub fn figures(&self, kind: Kind, period: Range<Duration>) -> Figures {
+        let mut all = Latencies::default();
+        let buckets = self.beginnings().filter(|(from, _)| period.contains(from));
+        buckets.filter_map(|(_, bucket)| bucket.get(&kind)).for_each(|latencies| all.add(latencies));
         all.figures()
     }
 
@@ -102,23 +89,12 @@ impl Recording {
     }
 
     /// Failures by error code.
-    pub fn faults(&self) -> &BTreeMap<&'static str, Faults> {
+    pub fn faults(&self) -> &BTreeMap<String, Faults> {
         &self.faults
     }
 
-    /// When arrivals began to outpace completions, if ever.
-    pub fn overloaded_since(&self) -> Option<Duration> {
-        self.backlog.overloaded_since()
-    }
-
-    /// Records a scheduled operation and the backlog at that time.
-    pub(super) fn due(&mut self, due: Duration, unended: usize) {
-        self.backlog.note(due, unended);
-    }
-
     /// Records an operation dropped at the in-flight limit.
-    pub(super) fn leave_out(&mut self, due: Duration) {
-        self.backlog.overflow(due);
+    pub(super) fn leave_out(&mut self) {
         self.fault(NOT_BEGUN, "too many others were in flight");
     }
 
@@ -128,57 +104,52 @@ impl Recording {
     }
 
     /// Records a completion, `took` after its scheduled time.
-    pub fn end(&mut self, due: Duration, took: Duration, Completion { kind, result }: Completion) {
-        let latencies = &mut self.turn_of(due)[kind];
+    pub fn end(&mut self, kind: Kind, due: Duration, took: Duration, result: &Result<(), Fault>) {
+        let latencies = self.bucket_of(due).entry(kind).or_default();
         match result {
             Ok(()) => latencies.success(took),
             Err(fault) => {
                 latencies.failure(took);
-                self.fault(fault.code, &fault.message);
+                self.fault(&fault.code, &fault.message);
             }
         }
     }
 
-    /// Records the end of the schedule.
-    pub(super) fn close(&mut self) {
-        self.backlog.end(self.began.elapsed());
-    }
-
-    fn fault(&mut self, code: &'static str, message: &str) {
-        let faults =
-            self.faults.entry(code).or_insert_with(|| Faults { count: 0, first: message.to_owned() });
+    fn fault(&mut self, code: &str, message: &str) {
+        let faults = self
+            .faults
+            .entry(code.to_owned())
+            .or_insert_with(|| Faults { count: 0, first: message.to_owned() });
         faults.count += 1;
     }
 
-    fn beginnings(&self) -> impl Iterator<Item = (Duration, &Vec<Latencies>)> {
-        (0u32..).zip(&self.turns).map(move |(number, turn)| (self.turn * number, turn))
+    fn beginnings(&self) -> impl Iterator<Item = (Duration, &BTreeMap<Kind, Latencies>)> {
+        (0u32..).zip(&self.buckets).map(move |(number, bucket)| (self.width * number, bucket))
     }
 
-    fn turn_of(&mut self, due: Duration) -> &mut Vec<Latencies> {
+    fn bucket_of(&mut self, due: Duration) -> &mut BTreeMap<Kind, Latencies> {
         let mut number = self.number(due);
-        while number >= TURNS_MAX {
+        while number >= BUCKETS_MAX {
             self.halve();
             number = self.number(due);
         }
-        while self.turns.len() <= number {
-            self.turns.push(self.kinds.iter().map(|_| Latencies::new()).collect());
-        }
-        &mut self.turns[number]
+        self.buckets.resize_with(self.buckets.len().max(number + 1), BTreeMap::new);
+        &mut self.buckets[number]
     }
 
     fn number(&self, due: Duration) -> usize {
-        usize::try_from(due.as_nanos() / self.turn.as_nanos()).unwrap_or(usize::MAX)
+        usize::try_from(due.as_nanos() / self.width.as_nanos()).unwrap_or(usize::MAX)
     }
 
     /// Merges adjacent pairs of buckets.
     fn halve(&mut self) {
-        self.turn *= 2;
-        let mut turns = std::mem::take(&mut self.turns).into_iter();
-        while let Some(mut both) = turns.next() {
-            for (sum, second) in both.iter_mut().zip(turns.next().iter().flatten()) {
-                sum.add(second);
+        self.width *= 2;
+        let mut buckets = std::mem::take(&mut self.buckets).into_iter();
+        while let Some(mut both) = buckets.next() {
+            for (kind, second) in buckets.next().unwrap_or_default() {
+                both.entry(kind).or_default().add(&second);
             }
-            self.turns.push(both);
+            self.buckets.push(both);
         }
     }
 }
@@ -191,12 +162,14 @@ struct Latencies {
     longest: Duration,
 }
 
-impl Latencies {
-    fn new() -> Latencies {
+impl Default for Latencies {
+    fn default() -> Latencies {
         let successes_us = Histogram::new(DIGITS).expect("so few digits are supported");
         Latencies { successes_us, failures: 0, longest: Duration::ZERO }
     }
+}
 
+impl Latencies {
     fn success(&mut self, took: Duration) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).min(LATENCY_US_MAX);
         self.successes_us.record(us).expect("the histogram grows with its values");
@@ -230,17 +203,9 @@ impl Latencies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generator::Fault;
+    use crate::FaultKind;
 
     const SECOND: Duration = Duration::from_secs(1);
-
-    fn recording() -> Recording {
-        Recording::new(Instant::now(), &["get", "put"], SECOND)
-    }
-
-    fn ended(kind: usize) -> Completion {
-        Completion { kind, result: Ok(()) }
-    }
 
     fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
@@ -248,26 +213,29 @@ mod tests {
 
     #[test]
     fn an_operation_belongs_to_its_kind_and_to_the_turn_in_which_it_was_due() {
-        let mut recording = recording();
+        let mut recording = Recording::default();
         // It ends in the fourth second.
-        recording.end(ms(900), ms(2_500), ended(1));
-        recording.end(ms(1_000), ms(3), ended(1));
-        recording.end(ms(1_999), ms(5), ended(0));
-        let longest = |kind| recording.over_time(kind).map(|(_, turn)| turn.longest_ms).collect::<Vec<_>>();
-        assert_eq!((longest(0), longest(1)), (vec![0.0, 5.0], vec![2_500.0, 3.0]));
-        let puts = |period| recording.figures(1, period).successes;
+        recording.end(Kind::Put, ms(900), ms(2_500), &Ok(()));
+        recording.end(Kind::Put, ms(1_000), ms(3), &Ok(()));
+        recording.end(Kind::Get, ms(1_999), ms(5), &Ok(()));
+        let longest =
+            |kind| recording.over_time(kind).map(|(_, bucket)| bucket.longest_ms).collect::<Vec<_>>();
+        assert_eq!((longest(Kind::Get), longest(Kind::Put)), (vec![0.0, 5.0], vec![2_500.0, 3.0]));
+        let puts = |period| recording.figures(Kind::Put, period).successes;
         assert_eq!((puts(ms(0)..ms(1_000)), puts(ms(1)..ms(9_000)), puts(ms(0)..ms(9_000))), (1, 1, 2));
     }
 
     #[test]
     fn percentiles_are_of_successes_and_the_longest_time_is_of_all() {
-        let mut recording = recording();
-        (1..=1_000).for_each(|took| recording.end(ms(0), ms(took), ended(0)));
-        let fault = |message: &str| Err(Fault { code: "refused", message: message.to_owned() });
-        recording.end(ms(0), ms(5_000), Completion { kind: 0, result: fault("full") });
-        recording.end(ms(0), ms(1), Completion { kind: 0, result: fault("busy") });
+        let mut recording = Recording::default();
+        (1..=1_000).for_each(|took| recording.end(Kind::Get, ms(0), ms(took), &Ok(())));
+        let fault = |message: &str| {
+            Err(Fault { kind: FaultKind::Refused, code: "refused".into(), message: message.into() })
+        };
+        recording.end(Kind::Get, ms(0), ms(5_000), &fault("full"));
+        recording.end(Kind::Get, ms(0), ms(1), &fault("busy"));
         let Figures { successes, failures, p50_ms, p99_ms, p999_ms, longest_ms } =
-            recording.figures(0, ms(0)..SECOND);
+            recording.figures(Kind::Get, ms(0)..SECOND);
         assert_eq!((successes, failures, longest_ms), (1_000, 2, 5_000.0));
         for (found, wanted) in [(p50_ms, 500.0), (p99_ms, 990.0), (p999_ms, 999.0)] {
             assert!((wanted..=wanted * 1.01).contains(&found), "{found} instead of {wanted}");
@@ -277,14 +245,17 @@ mod tests {
 
     #[test]
     fn a_long_load_has_longer_turns_and_loses_no_operation() {
-        let mut recording = recording();
-        let turns = TURNS_MAX as u32;
-        (0..3 * turns).for_each(|second| recording.end(SECOND * second, ms(1), ended(0)));
+        let mut recording = Recording::default();
+        let buckets = BUCKETS_MAX as u32;
+        (0..3 * buckets).for_each(|second| recording.end(Kind::Get, SECOND * second, ms(1), &Ok(())));
         // An operation scheduled long ago completes late.
-        recording.end(SECOND, ms(9_999_999), ended(0));
-        assert_eq!(recording.turn(), 4 * SECOND);
-        let counts: Vec<u64> = recording.over_time(0).map(|(_, turn)| turn.successes).collect();
-        assert_eq!((counts.len(), counts[0], counts[1]), (3 * TURNS_MAX / 4, 5, 4));
-        assert_eq!(recording.figures(0, ms(0)..SECOND * 4 * turns).successes, u64::from(3 * turns + 1));
+        recording.end(Kind::Get, SECOND, ms(9_999_999), &Ok(()));
+        assert_eq!(recording.width(), 4 * SECOND);
+        let counts: Vec<u64> = recording.over_time(Kind::Get).map(|(_, bucket)| bucket.successes).collect();
+        assert_eq!((counts.len(), counts[0], counts[1]), (3 * BUCKETS_MAX / 4, 5, 4));
+        assert_eq!(
+            recording.figures(Kind::Get, ms(0)..SECOND * 4 * buckets).successes,
+            u64::from(3 * buckets + 1)
+        );
     }
 }
