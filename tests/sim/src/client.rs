@@ -11,7 +11,7 @@ pub(crate) mod transport;
 pub use operation::image;
 pub use transport::OLDER_ANSWER_TAKEN;
 
-use crate::cluster::Core;
+use crate::cluster::{Core, Throttle};
 use crate::convergence;
 use crate::names::{partition_number, there};
 use crate::run::OPERATIONS_MIN;
@@ -351,7 +351,9 @@ impl Clients {
         let operation =
             Operation::new(&world.shape, key, request, MARKS_OF_OTHERS * (client + 1) + self.begun);
         let (transport, ended) = (Rc::clone(&self.clients[client as usize]), Rc::clone(&self.ended));
-        let is_restless = self.workload.restless;
+        // At a table's limit each admitted write first waits for its tokens, longer than a restless client would.
+        let must_wait = required_operation.is_some() && matches!(world.shape.throttle, Throttle::Table(_));
+        let is_restless = self.workload.restless && !must_wait;
         self.env.runtime.spawn(async move {
             let outcome = operation.run(&transport, is_restless).await;
             ended.borrow_mut().push((client, outcome));
