@@ -92,6 +92,7 @@ impl LocalConfig {
         Requirements {
             memory_bytes: u64::from(self.memory_mib) << 20,
             memory_settings: "--memory-mib",
+            backend: self.io_backend,
             ..Requirements::of_cores(cores, WAL_BYTES_MAX / WAL_SEGMENT_BYTES)
         }
     }
@@ -268,6 +269,7 @@ pub fn write_nodes(
         let mut node = node_config(config, made, entries, entry.id, storage);
         node.cluster.metadata = metadata.iter().map(SocketAddr::to_string).collect();
         node.admission.throttle = config.throttle;
+        node.storage.sparse_files = config.sparse_files.then_some(true);
         if let Some(units) = config.partition_units {
             node.admission.partition_units = units;
         }
@@ -291,7 +293,14 @@ fn node_config(
     let copies = catalogue_copies(entries);
     NodeConfig {
         log: LogFormat::Text,
-        node: NodeSection { id, data: "data".into(), listen: None, pin: false, replaces: None },
+        node: NodeSection {
+            id,
+            data: "data".into(),
+            listen: None,
+            pin: false,
+            io_backend: config.io_backend,
+            replaces: None,
+        },
         cluster: ClusterSection {
             id: made.cluster.clone(),
             catalogue_nodes: entries[..copies].iter().map(|entry| entry.id).collect(),
@@ -393,6 +402,8 @@ fn router_config(config: &LocalConfig, made: &StoredSettings, entries: &[NodeEnt
             // Nodes and their clients share the same CPUs.
             workers: router::workers_default().div_ceil(2),
             connections_max: router::connections_default(),
+            idle_timeout_seconds: None,
+            shutdown_delay_seconds: None,
             answer_bytes_max: ((config.memory_mib as usize) << 20) / ANSWERS_PART,
             accept_without_effect: config.accept_without_effect,
             trace_every: 0,
@@ -400,12 +411,16 @@ fn router_config(config: &LocalConfig, made: &StoredSettings, entries: &[NodeEnt
         },
         // Tutorials create tables with 1 to 5 units.
         admission: router::AdmissionSection { throttle: false },
-        admin: AdminSection { listen: config.admin },
+        admin: AdminSection {
+            listen: config.admin,
+            legacy_metrics: (!config.legacy_metrics).then_some(false),
+        },
         cluster: router::ClusterSection {
             id: made.cluster.clone(),
             seeds: seeds(entries),
             zone: config.zone.clone(),
             cached_routes: router::routes_default(),
+            consistent_index_reads: config.consistent_index_reads.then_some(true),
         },
         archive: config.archives.then(|| router::ArchiveSection {
             url: directory_url(&config.data.join(ARCHIVE)),

@@ -25,6 +25,8 @@ pub mod bundles;
 pub mod ca;
 pub mod certificates;
 mod client_keys;
+mod ephemeral;
+mod fallback;
 mod layout;
 mod metadata;
 mod processes;
@@ -33,10 +35,12 @@ mod startup_notice;
 mod threads;
 
 pub use client_keys::CLIENT_KEYS;
+pub use ephemeral::EphemeralDirectory;
 pub use layout::new_cluster_id;
 
 use certificates::CertificateError;
 use evenkeel_authentication::{KeyFileError, SealingKey};
+use evenkeel_driver::IoBackend;
 use evenkeel_driver::diagnostics::{self, Finding};
 use evenkeel_node::config::{NodeEntry, StorageSection};
 use evenkeel_node::{NodeError, memory_bytes};
@@ -89,10 +93,18 @@ pub struct LocalConfig {
     pub partition_units: Option<u32>,
     /// Whether tables can be archived and restored. Until used, this only costs some WAL space.
     pub archives: bool,
+    /// The I/O backend of nodes and metadata servers.
+    pub io_backend: IoBackend,
+    /// Whether files are sparse while there is little data.
+    pub sparse_files: bool,
+    /// Whether global index reads through a router wait for earlier writes.
+    pub consistent_index_reads: bool,
     /// Number of routers. They listen on consecutive ports.
     pub routers: u16,
     /// What the admin endpoint shows, if the router is part of this process.
     pub metrics: MetricsRenderer,
+    /// Whether the admin endpoint exports legacy series too.
+    pub legacy_metrics: bool,
     /// Set to cancel startup.
     pub given_up: Arc<AtomicBool>,
 }
@@ -126,7 +138,11 @@ impl LocalConfig {
             throttle: false,
             partition_units: None,
             archives: false,
+            io_backend: IoBackend::Auto,
+            sparse_files: false,
+            consistent_index_reads: false,
             routers: 1,
+            legacy_metrics: true,
             metrics: Arc::new(String::new),
             given_up: Arc::default(),
         }
@@ -179,6 +195,14 @@ pub enum LocalError {
     Directory {
         /// The directory.
         data: PathBuf,
+        /// The OS error.
+        source: std::io::Error,
+    },
+    /// A temporary directory cannot be created.
+    #[error("cannot create a temporary directory in {}: {source}; set TMPDIR to a writable directory", parent.display())]
+    Temporary {
+        /// Where it was to be created.
+        parent: PathBuf,
         /// The OS error.
         source: std::io::Error,
     },
@@ -285,7 +309,7 @@ impl LocalCluster {
     ///
     /// # Errors
     /// See [`LocalError`]; what had been started is stopped again.
-    pub fn start(config: LocalConfig) -> Result<LocalCluster, LocalError> {
+    pub fn start(mut config: LocalConfig) -> Result<LocalCluster, LocalError> {
         layout::check_flags(&config)?;
         layout::refuse_foreign(&config.data)?;
         let lock = layout::lock(&config.data)?;
@@ -296,6 +320,7 @@ impl LocalCluster {
             SealingKey::create(&key_file)?;
         }
         let storage = layout::storage_section(config.memory_mib, &made)?;
+        config.io_backend = fallback::choose_backend(config.io_backend, &config.data);
         let needs = config.needs();
         let memory = |bytes| diagnostics::memory(bytes, needs.memory_bytes, needs.memory_settings);
         if let Some(finding) = memory_bytes().map(memory).filter(Finding::is_fatal) {

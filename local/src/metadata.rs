@@ -48,7 +48,7 @@ pub fn write(
     let write_one = |(number, listen): (u16, SocketAddr)| -> Result<PathBuf, LocalError> {
         let server = MetadataConfig {
             log: LogFormat::Text,
-            metadata: MetadataSection { listen, pin: false },
+            metadata: MetadataSection { listen, pin: false, io_backend: config.io_backend },
             cluster: ClusterSection { id: made.cluster.clone(), nodes: nodes.to_vec() },
             tls: layout::tls_section(Path::new(layout::CERTIFICATES), ROLE),
             admin: None,

@@ -2,6 +2,7 @@
 
 pub(crate) mod attributes;
 pub(crate) mod encoded;
+mod index_wait;
 pub(crate) mod indexes;
 pub(crate) mod items;
 pub(crate) mod lanes;

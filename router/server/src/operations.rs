@@ -51,6 +51,8 @@ pub struct Call<'a> {
     pub invocation: Option<Invocation<'a>>,
     /// Whether to accept data protection settings that have no effect.
     pub accept_without_effect: bool,
+    /// Whether global index reads wait for earlier writes.
+    pub consistent_index_reads: bool,
     /// The tables whose items the request is for.
     pub asked: &'a RequestTarget,
     pub archive: Option<&'a Archive>,

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 #[derive(Debug)]
 pub struct LiveSettings {
     accept_without_effect: AtomicBool,
+    consistent_index_reads: AtomicBool,
     throttles: AtomicBool,
     is_enforced: AtomicBool,
 }
@@ -16,6 +17,7 @@ impl LiveSettings {
     pub fn new(config: &RouterConfig) -> LiveSettings {
         LiveSettings {
             accept_without_effect: config.http.accept_without_effect.into(),
+            consistent_index_reads: (config.cluster.consistent_index_reads == Some(true)).into(),
             throttles: config.admission.throttle.into(),
             is_enforced: (config.authentication.mode == AuthenticationMode::Enforce).into(),
         }
@@ -25,7 +27,12 @@ impl LiveSettings {
     #[cfg(test)]
     pub fn with_throttle(throttles: bool) -> LiveSettings {
         let off = || AtomicBool::new(false);
-        LiveSettings { accept_without_effect: off(), throttles: throttles.into(), is_enforced: off() }
+        LiveSettings {
+            accept_without_effect: off(),
+            consistent_index_reads: off(),
+            throttles: throttles.into(),
+            is_enforced: off(),
+        }
     }
 
     /// Enables or disables throttling.
@@ -37,6 +44,8 @@ impl LiveSettings {
     /// Takes the values of another configuration.
     pub fn set(&self, config: &RouterConfig) {
         self.accept_without_effect.store(config.http.accept_without_effect, Ordering::Relaxed);
+        self.consistent_index_reads
+            .store(config.cluster.consistent_index_reads == Some(true), Ordering::Relaxed);
         self.throttles.store(config.admission.throttle, Ordering::Relaxed);
         let is_enforced = config.authentication.mode == AuthenticationMode::Enforce;
         self.is_enforced.store(is_enforced, Ordering::Relaxed);
@@ -45,6 +54,11 @@ impl LiveSettings {
     /// Whether to accept data protection settings that have no effect.
     pub fn accepts_without_effect(&self) -> bool {
         self.accept_without_effect.load(Ordering::Relaxed)
+    }
+
+    /// Whether global index reads wait for earlier writes.
+    pub fn consistent_index_reads(&self) -> bool {
+        self.consistent_index_reads.load(Ordering::Relaxed)
     }
 
     /// Whether requests beyond the throughput of their table are throttled.

@@ -1,7 +1,8 @@
-"""Prints the description of a container for crun, with what Docker gives one that shares the network of its host.
+"""Writes a bundle for crun that runs the image as Docker would: config.json, and health.json for its health check.
 
-bundle.py ROOT VOLUME PROFILE COMMAND...: the root directory of the image, a directory for data on a disk, the seccomp
-profile, and a command of evenkeel.
+bundle.py BUNDLE ROOT VOLUME PROFILE [COMMAND...]: the output directory, the root directory of the image, a directory for
+data on a disk, the seccomp profile, and a command of evenkeel. Standard input is the output of `buildah inspect`.
+The directory in the variable CONFIGURATION, if set, is mounted at /etc/evenkeel.
 """
 
 import json
@@ -9,9 +10,10 @@ import os
 import sys
 from pathlib import Path
 
-root, volume, profile, *command = sys.argv[1:]
+bundle, root, volume, profile, *command = sys.argv[1:]
+image = json.load(sys.stdin)["Docker"]["config"]
 accounts = (line.split(":") for line in Path(root, "etc/passwd").read_text().splitlines())
-user, group = next((int(account[2]), int(account[3])) for account in accounts if account[0] == "evenkeel")
+user, group = next((int(account[2]), int(account[3])) for account in accounts if account[0] == image["User"])
 os.chown(volume, user, group)
 # The usual limit for locked memory.
 limit = {"type": "RLIMIT_MEMLOCK", "soft": 8 << 20, "hard": 8 << 20}
@@ -26,9 +28,9 @@ container = {
     "root": {"path": root},
     "process": {
         "user": {"uid": user, "gid": group},
-        "args": ["evenkeel", *command],
-        "env": ["PATH=/usr/bin:/bin", "TMPDIR=/var/lib/evenkeel"],
-        "cwd": "/var/lib/evenkeel",
+        "args": image["Entrypoint"] + (command or image["Cmd"] or []),
+        "env": ["PATH=/usr/bin:/bin"],
+        "cwd": image["WorkingDir"],
         "noNewPrivileges": True,
         "capabilities": {},
         "rlimits": [limit],
@@ -41,8 +43,12 @@ container = {
         mount("/var/lib/evenkeel", "none", volume, "bind"),
     ],
     "linux": {
-        "namespaces": [{"type": kind} for kind in ("pid", "mount", "ipc", "uts")],
+        "namespaces": [{"type": kind} for kind in ("pid", "mount", "ipc", "uts", "network")],
         "seccomp": json.loads(Path(profile).read_text()),
     },
 }
-print(json.dumps(container, indent=2))
+if "CONFIGURATION" in os.environ:
+    container["mounts"].append(mount("/etc/evenkeel", "none", os.environ["CONFIGURATION"], "bind", "ro"))
+Path(bundle, "config.json").write_text(json.dumps(container))
+health = {**container["process"], "args": ["/bin/sh", "-c", image["Healthcheck"]["Test"][1]]}
+Path(bundle, "health.json").write_text(json.dumps(health))

@@ -11,7 +11,8 @@ recipe=$here/../../../tools/package/container/Containerfile
 debian=$1 packages=$2 directory=$3 profile=$4
 shift 4
 
-export BUILDAH_ISOLATION=chroot TMPDIR=$directory
+# The OCI image format has no health checks.
+export BUILDAH_FORMAT=docker BUILDAH_ISOLATION=chroot TMPDIR=$directory
 policy=$directory/policy.json
 images() {
     buildah --root "$directory/images" --runroot "$directory/run" "$@"
@@ -33,5 +34,6 @@ fi
 # crun takes no mixture of both versions of control groups, which some systems have.
 [ "$(stat --file-system --format %T /sys/fs/cgroup)" = cgroup2fs ] || mount -t cgroup2 cgroup2 /sys/fs/cgroup
 mkdir -p "$directory/bundle" "$directory/volume"
-python3 "$here/bundle.py" "$root" "$directory/volume" "$profile" "$@" >"$directory/bundle/config.json"
-exec crun --root "$directory/crun" --cgroup-manager=disabled run --bundle "$directory/bundle" evenkeel
+images inspect --type image localhost/evenkeel |
+    python3 "$here/bundle.py" "$directory/bundle" "$root" "$directory/volume" "$profile" "$@"
+exec crun --root "$directory/crun" --cgroup-manager=disabled run --pid-file "$directory/pid" --bundle "$directory/bundle" evenkeel

@@ -15,7 +15,7 @@ root=$(cd "$here/../../.." && pwd)
 # shellcheck source=SCRIPTDIR/common.sh
 . "$here/common.sh"
 
-require debootstrap:debootstrap buildah:buildah crun:crun nsenter:util-linux pgrep:procps python3:python3
+require debootstrap:debootstrap buildah:buildah crun:crun curl:curl ip:iproute2 nsenter:util-linux pgrep:procps python3:python3
 choose_package "$root" "$@"
 target=${CARGO_TARGET_DIR:-$root/target}
 debian=$target/debian-12
@@ -213,14 +213,24 @@ container() {
     unshare --mount bash "$here/container.sh" "$debian" "$(dirname "$package")" "$work/container" "$@"
 }
 
-is_refused_without_io_uring() {
+# A profile that denies io_uring, as Docker's default does.
+write_default_profile() {
     python3 - "$root/tools/package/container/seccomp.json" >"$work/usual.json" <<'END'
 import json, sys
 profile = json.load(open(sys.argv[1]))
 profile["syscalls"] = [rule for rule in profile["syscalls"] if "io_uring_setup" not in rule["names"]]
 print(json.dumps(profile))
 END
-    if container "$work/usual.json" dev --demo >"$work/refused" 2>&1; then
+}
+
+runs_a_node_if_configured() {
+    mkdir --mode 755 "$work/configuration"
+    ! CONFIGURATION=$work/configuration container "$work/usual.json" >"$work/node" 2>&1 &&
+        grep /etc/evenkeel/node.toml "$work/node"
+}
+
+is_refused_without_io_uring() {
+    if container "$work/usual.json" dev --demo --io-backend io_uring >"$work/refused" 2>&1; then
         echo "it runs all the same"
         return 1
     fi
@@ -254,7 +264,12 @@ for service in evenkeel-canary evenkeel-router evenkeel-metadata evenkeel-node; 
 done
 check "data and configuration outlive the package" is_removed_without_its_data
 check "a cluster runs in a container" container "$root/tools/package/container/seccomp.json" dev --demo
-check "without the profile the reason is named" is_refused_without_io_uring
+write_default_profile
+check "a cluster runs in a container without io_uring" container "$work/usual.json" dev --demo
+check "requiring io_uring there fails with the reason" is_refused_without_io_uring
+check "the default command is healthy and reachable from outside" \
+    bash "$here/published.sh" "$debian" "$(dirname "$package")" "$work/container" "$work/usual.json"
+check "with a mounted configuration the default command is a node" runs_a_node_if_configured
 
 echo "$passed passed, $failed failed"
 [ "$failed" = 0 ]

@@ -38,7 +38,9 @@ async fn a_reader_that_has_seen_enough_stops_no_command() {
 #[tokio::test]
 async fn dev_goes_on_serving_when_only_its_first_line_is_read() {
     let directory = data_directory();
-    let mut dev = ChildGuard::spawn(binary::command(&["dev", "--port", "0", "--data"]).arg(directory.path()));
+    // With an explicit backend, there is no fallback to report on machines without io_uring.
+    let arguments = ["dev", "--io-backend", "portable", "--port", "0", "--data"];
+    let mut dev = ChildGuard::spawn(binary::command(&arguments).arg(directory.path()));
     let line = dev.first_line();
     let address = line.trim().strip_prefix("ready: http://").expect("the first line is for programs");
     let mut http = Http::connect(address).await.expect("it serves");

@@ -2,13 +2,11 @@
 //!
 //! Every step checks its result, and the first failure ends the demo.
 
-use crate::dev::DevArguments;
 use crate::output::announce;
 use evenkeel_client::{Client, ClientConfig, ClientFileError};
 use evenkeel_http::{Connections, Endpoint, Fault};
-use evenkeel_local::{LocalCluster, LocalError};
+use evenkeel_local::{EphemeralDirectory, LocalCluster, LocalConfig, LocalError};
 use evenkeel_model::{AttributeValue, Attributes, Number};
-use evenkeel_process::MetricsRenderer;
 use serde_json::{Value, json};
 use std::fmt::Display;
 use std::path::Path;
@@ -23,9 +21,9 @@ const ACTIVE_WITHIN: Duration = Duration::from_secs(10);
 /// What went wrong.
 #[derive(Debug, thiserror::Error)]
 pub enum DemoError {
-    /// No temporary directory.
-    #[error("temporary directory: {0}")]
-    Directory(#[from] std::io::Error),
+    /// The runtime did not start.
+    #[error("cannot initialize the process: {0}")]
+    Process(#[from] std::io::Error),
     /// The cluster did not start or stop.
     #[error(transparent)]
     Cluster(#[from] LocalError),
@@ -64,15 +62,15 @@ impl Steps {
 }
 
 /// Runs the demonstration.
-pub fn run(arguments: &DevArguments, metrics: &MetricsRenderer) -> Result<(), DemoError> {
+pub fn run(mut config: LocalConfig) -> Result<(), DemoError> {
     let began = Instant::now();
     let directory = temporary_directory()?;
-    let data = directory.path();
+    config.data = directory.data();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut steps = Steps { last: began };
-    announce(format_args!("a cluster in {}", data.display()));
+    announce(format_args!("a cluster in {}", config.data.display()));
 
-    let start = || LocalCluster::start(arguments.cluster(data.to_owned(), 0, metrics.clone()));
+    let start = || LocalCluster::start(config.clone());
     let cluster = start()?;
     steps.done(format_args!(
         "{} nodes and a router started; the DynamoDB API listens on http://{}",
@@ -91,14 +89,15 @@ pub fn run(arguments: &DevArguments, metrics: &MetricsRenderer) -> Result<(), De
     Ok(())
 }
 
-/// A temporary directory that supports direct I/O: the system default, unless that is in memory.
-fn temporary_directory() -> Result<tempfile::TempDir, std::io::Error> {
-    let prefix = "evenkeel-demo-";
+/// A temporary directory, on a disk if possible: in the working directory if the system's default is in memory.
+fn temporary_directory() -> Result<EphemeralDirectory, LocalError> {
     let system = std::env::temp_dir();
-    if evenkeel_node::is_memory_backed(&system) {
-        return tempfile::Builder::new().prefix(prefix).tempdir_in(std::env::current_dir()?);
+    if evenkeel_node::is_memory_backed(&system)
+        && let Ok(directory) = EphemeralDirectory::create_in(Path::new("."))
+    {
+        return Ok(directory);
     }
-    tempfile::Builder::new().prefix(prefix).tempdir_in(system)
+    EphemeralDirectory::create_in(&system)
 }
 
 async fn native_client(file: &Path) -> Result<Client, DemoError> {

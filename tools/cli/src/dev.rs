@@ -1,28 +1,33 @@
 //! `evenkeel dev`: a real local cluster, in one process or one per node, with production durability.
 //!
 //! The first line on stdout is `ready: http://ADDRESS`, printed once requests are served; the rest is informational.
-//! SIGINT or SIGTERM stops it gracefully.
+//! SIGINT or SIGTERM stops it gracefully, and so does SIGHUP with `--ephemeral`.
 
+mod listen;
 mod sidecars;
 
 use crate::output::{announce, tell};
 use crate::signals::{StopSignals, waiting_runtime};
 use crate::{demo, telemetry};
 use clap::Args;
+use clap::error::ErrorKind;
 use evenkeel_authentication::{AccessKey, KeyFileError, SealError, SealingKey};
 use evenkeel_client::{Client, ClientConfig};
+use evenkeel_driver::IoBackend;
 use evenkeel_http::users::{UserKeyError, known_or_new_key};
-use evenkeel_local::{LocalCluster, LocalConfig, LocalError, memory_mib_default};
+use evenkeel_local::{EphemeralDirectory, LocalCluster, LocalConfig, LocalError, memory_mib_default};
 use evenkeel_process::MetricsRenderer;
 use evenkeel_router::config::AuthenticationMode;
+use listen::{ListenArguments, connectable};
 use sidecars::{SidecarArguments, SidecarError, Sidecars};
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The default data directory.
 pub const DATA_DEFAULT: &str = "evenkeel-data";
+const BACKEND_VARIABLE: &str = "EVENKEEL_IO_BACKEND";
 const PORT_DEFAULT: u16 = 8000;
 /// The user whose access key is printed.
 const USER: &str = "dev";
@@ -35,12 +40,11 @@ pub struct DevArguments {
     /// Data directory, created if missing [default: ./evenkeel-data].
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Port of the DynamoDB API on 127.0.0.1; 0 picks a free port [default: 8000].
-    #[arg(long)]
-    port: Option<u16>,
-    /// Port of the admin endpoint on 127.0.0.1, with /metrics, /livez, /readyz and /status; 0 picks a free port.
-    #[arg(long, default_value_t = 0)]
-    admin_port: u16,
+    /// Store the data in a new directory under $TMPDIR, and delete it on exit.
+    #[arg(long, conflicts_with = "data")]
+    ephemeral: bool,
+    #[command(flatten)]
+    addresses: ListenArguments,
     /// Number of storage nodes; fixed when the directory is created [default: 3].
     #[arg(long)]
     nodes: Option<u16>,
@@ -72,6 +76,21 @@ pub struct DevArguments {
     /// examples provision very few units.
     #[arg(long)]
     throttle: bool,
+    /// Leave the legacy series out of /metrics, like admin.legacy_metrics = false.
+    #[arg(long)]
+    no_legacy_metrics: bool,
+    /// Let reads of global indexes miss recent writes, as in production and in DynamoDB. By default they see all earlier
+    /// writes.
+    #[arg(long)]
+    index_lag: bool,
+    /// Preallocate files from the start, as in production: about 40 MiB per core. By default they are sparse while there
+    /// is little data.
+    #[arg(long)]
+    preallocate: bool,
+    /// I/O backend: io_uring, portable, buffered, or auto, which uses io_uring and direct I/O where they are available
+    /// [default: $EVENKEEL_IO_BACKEND, or auto].
+    #[arg(long, value_name = "BACKEND")]
+    io_backend: Option<IoBackend>,
     /// Total memory of all shards, in MiB. An eighth is for buffers and the program; memtables and the page cache each
     /// get half of the rest.
     #[arg(long, value_name = "MIB", default_value_t = memory_mib_default())]
@@ -79,7 +98,7 @@ pub struct DevArguments {
     #[command(flatten)]
     beside: SidecarArguments,
     /// Run an end-to-end demo on a temporary cluster, then exit.
-    #[arg(long, conflicts_with_all = ["data", "port", "console_port", "canary"])]
+    #[arg(long, conflicts_with_all = ["data", "listen", "port", "console_port", "canary"])]
     demo: bool,
 }
 
@@ -122,16 +141,27 @@ impl From<UserKeyError> for DevError {
 }
 
 impl DevArguments {
+    /// The I/O backend named by the flag, or else by the environment.
+    fn io_backend(&self) -> Result<IoBackend, clap::Error> {
+        let invalid =
+            |error| clap::Error::raw(ErrorKind::InvalidValue, format!("{BACKEND_VARIABLE}: {error}\n"));
+        match (self.io_backend, std::env::var_os(BACKEND_VARIABLE).filter(|name| !name.is_empty())) {
+            (None, Some(name)) => name.to_string_lossy().parse().map_err(invalid),
+            (flag, _) => Ok(flag.unwrap_or(IoBackend::Auto)),
+        }
+    }
+
     /// The cluster configuration for these arguments.
-    pub fn cluster(&self, data: PathBuf, port: u16, metrics: MetricsRenderer) -> LocalConfig {
-        LocalConfig {
-            data,
+    fn cluster(&self, metrics: MetricsRenderer) -> Result<LocalConfig, clap::Error> {
+        self.addresses.check()?;
+        Ok(LocalConfig {
+            data: self.data.clone().unwrap_or_else(|| DATA_DEFAULT.into()),
             nodes: self.nodes,
             zones: self.zones,
             cores_per_node: self.cores_per_node,
             metadata_servers: self.metadata_servers,
-            http: SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
-            admin: SocketAddr::from((Ipv4Addr::LOCALHOST, self.admin_port)),
+            http: self.addresses.api(if self.demo { 0 } else { PORT_DEFAULT }),
+            admin: self.addresses.admin(),
             zone: self.zone.clone(),
             processes: self.processes,
             authentication: self.authentication,
@@ -141,25 +171,36 @@ impl DevArguments {
             throttle: self.throttle,
             partition_units: None,
             archives: true,
+            io_backend: self.io_backend()?,
+            sparse_files: !self.preallocate,
+            consistent_index_reads: !self.index_lag,
             routers: 1,
             metrics,
+            legacy_metrics: !self.no_legacy_metrics,
             given_up: Arc::default(),
-        }
+        })
     }
 }
 
 /// Runs the cluster until it is told to stop.
 pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
     let metrics = telemetry::collect_metrics();
+    let mut config = arguments.cluster(metrics).unwrap_or_else(|error| error.exit());
     if arguments.demo {
-        return Ok(demo::run(arguments, &metrics)?);
+        return Ok(demo::run(config)?);
     }
-    let data = arguments.data.clone().unwrap_or_else(|| DATA_DEFAULT.into());
+    arguments.addresses.warning(arguments.authentication).into_iter().for_each(tell);
     let runtime = waiting_runtime()?;
     runtime.block_on(async {
         let mut signals = StopSignals::catch()?;
+        let mut hangup = if arguments.ephemeral { catch_hangup()? } else { None };
         let began = Instant::now();
-        let config = arguments.cluster(data.clone(), arguments.port.unwrap_or(PORT_DEFAULT), metrics);
+        let create = || EphemeralDirectory::create_in(&std::env::temp_dir());
+        let ephemeral = arguments.ephemeral.then(create).transpose()?;
+        if let Some(directory) = &ephemeral {
+            config.data = directory.data();
+        }
+        let data = config.data.clone();
         let given_up = config.given_up.clone();
         let mut cluster = match signals.while_starting(given_up, || LocalCluster::start(config)).await? {
             (Ok(cluster), false) => cluster,
@@ -167,6 +208,7 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
             (Err(LocalError::GivenUp), true) => return Ok(()),
             (Err(error), _) => return Err(error.into()),
         };
+        crate::debug::record_admin_address(&data, cluster.admin());
         announce_cluster(&cluster, &data, began.elapsed());
         let beside = match announce_rest(&cluster, arguments).await {
             Ok(beside) => beside,
@@ -177,11 +219,21 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
         };
         tokio::select! {
             () = signals.received() => tell("stopping"),
+            Some(()) = async { hangup.as_mut()?.recv().await } => tell("stopping"),
             () = cluster.node_ended() => tell("a server exited unexpectedly; stopping the others"),
         }
         beside.stop().await;
         Ok(cluster.stop()?)
     })
+}
+
+/// Installs a handler for SIGHUP, unless the signal is ignored, as under `nohup`.
+fn catch_hangup() -> std::io::Result<Option<Signal>> {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ignored = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
+    let hangup = SignalKind::hangup();
+    (ignored & (1 << (hangup.as_raw_value() - 1)) == 0).then(|| signal(hangup)).transpose()
 }
 
 fn announce_cluster(cluster: &LocalCluster, data: &std::path::Path, took: Duration) {
@@ -211,7 +263,7 @@ async fn announce_rest(cluster: &LocalCluster, arguments: &DevArguments) -> Resu
 
 /// Prints connection instructions with the first user's access key.
 async fn announce_access(cluster: &LocalCluster, mode: AuthenticationMode) -> Result<(), DevError> {
-    let endpoint = format!("http://{}", cluster.endpoint());
+    let endpoint = format!("http://{}", connectable(cluster.endpoint()));
     let key = first_user(cluster).await?;
     match mode {
         AuthenticationMode::Off => announce("signatures:  not verified, any credentials are accepted"),

@@ -148,9 +148,9 @@ impl FeedPage {
 }
 
 /// Requests the feed state and key range of the partition that owns a key.
-struct ListShards<'a> {
-    table: &'a TableRow,
-    key: &'a [u8],
+pub(super) struct ListShards<'a> {
+    pub(super) table: &'a TableRow,
+    pub(super) key: &'a [u8],
 }
 
 impl Request for ListShards<'_> {

@@ -54,6 +54,7 @@ async fn carried_out(
         body: &Bytes::copy_from_slice(body.as_bytes()),
         invocation: None,
         accept_without_effect: false,
+        consistent_index_reads: false,
         asked: &asked,
         archive,
     };

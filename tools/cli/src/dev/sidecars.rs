@@ -6,16 +6,16 @@ use evenkeel_client::{Client, ClientConfig, ClientFile, ClientFileError};
 use evenkeel_console::Console;
 use evenkeel_local::LocalCluster;
 use evenkeel_process::{ConfigError, WebServer};
+use evenkeel_router::admin_access::{self, UserSource};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, OnceLock};
+use std::net::SocketAddr;
 
 const CANARY_PER_SECOND: u32 = 1;
 
 /// What is wanted.
 #[derive(Args)]
 pub struct SidecarArguments {
-    /// Serve the console on this port of 127.0.0.1; 0 picks a free port [default: no console].
+    /// Serve the console on this port of the --listen address; 0 picks a free port [default: no console].
     #[arg(long, value_name = "PORT")]
     console_port: Option<u16>,
     /// Run a canary that probes the cluster and records its availability.
@@ -96,10 +96,12 @@ impl Sidecars {
 }
 
 async fn console(port: u16, cluster: &LocalCluster) -> Result<(WebServer, Client), SidecarError> {
-    let config = ClientConfig::from_file(&cluster.client_file())?;
+    let address = SocketAddr::new(cluster.endpoint().ip(), port);
+    let mut config = ClientConfig::from_file(&cluster.client_file())?;
+    config.follow_users = admin_access::are_asked(address);
     let client = Client::connect(config.clone()).await?;
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    match Console::open(Arc::new(OnceLock::from(client.clone())), config, address, None) {
+    let users = UserSource::new(client.clone().into());
+    match Console::open(users.clone(), config, address, admin_access::guard(address, users)) {
         Ok(server) => Ok((server, client)),
         Err(source) => {
             client.close().await;

@@ -6,7 +6,7 @@ use crate::offload::sized;
 use crate::operations::items::PageResult;
 use crate::operations::{ANSWER_BYTES, Call, OpenTable, consistency};
 use crate::response::{ApiResponse, malformed};
-use evenkeel_client::{Error, ItemPage, KeyHint, RangeRequest};
+use evenkeel_client::{Consistency, Error, ItemPage, KeyHint, RangeRequest};
 use evenkeel_dynamodb::key::{Index, KeyRange, Source, no_such_index};
 use evenkeel_dynamodb::reply::{self, CapacityParts, PageReply, read_half_units};
 use evenkeel_dynamodb::request::ReadPage;
@@ -42,7 +42,7 @@ pub async fn read_page(
             charged(call, &opened.table, asked, reading, ItemPage::scanned_bytes).await?
         }
         // Boxed, because most requests read tables.
-        Some(Index::Global(index)) => Box::pin(read_global(call, opened, index, asked, &request)).await?,
+        Some(Index::Global(index)) => Box::pin(read_global(call, opened, index, asked, request)).await?,
         Some(Index::Local(index)) => {
             let table = &opened.table;
             let reading = Box::pin(opened.client.range_of_index(table, index.id, needs_items, &request));
@@ -101,8 +101,14 @@ async fn read_global(
     OpenTable { client, table }: &OpenTable,
     index: &GlobalIndex,
     asked: &ReadPage,
-    request: &RangeRequest,
+    mut request: RangeRequest,
 ) -> Result<ItemPage, ApiError> {
+    if call.consistent_index_reads {
+        let caught_up = Box::pin(client.wait_for_index(table, &index.name)).await;
+        caught_up.map_err(|error| call.item_error(table, error))?;
+        // The followers of the index may still lag.
+        request.consistency = Consistency::Strong;
+    }
     let name = index_table(&table.name, &index.name);
     let hidden = Call { client, ..*call }.open(&name, || KeyHint::at(request.lower.clone())).await;
     let OpenTable { client, table } = hidden.map_err(|error| match error.kind {
@@ -113,7 +119,7 @@ async fn read_global(
     if table.id != index.table {
         return Err(no_such_index(&index.name));
     }
-    let reading = pin!(client.range_encoded(&table, request));
+    let reading = pin!(client.range_encoded(&table, &request));
     charged(call, &table, asked, reading, ItemPage::scanned_bytes).await
 }
 

@@ -1,0 +1,127 @@
+//! The addresses on which `evenkeel dev` serves HTTP. Its nodes always stay on loopback.
+
+use clap::Args;
+use clap::error::ErrorKind;
+use evenkeel_router::config::AuthenticationMode;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::str::FromStr;
+
+const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+/// The address and port flags.
+#[derive(Args)]
+pub struct ListenArguments {
+    /// Address of the DynamoDB API, as IP or IP:PORT. Use 0.0.0.0 in a container.
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
+    listen: ListenAddress,
+    /// Port of the DynamoDB API; 0 picks a free port [default: 8000].
+    #[arg(long)]
+    port: Option<u16>,
+    /// Port of the admin endpoint on the --listen address, with /metrics, /livez, /readyz and /status; 0 picks a free
+    /// port on 127.0.0.1.
+    #[arg(long, default_value_t = 0)]
+    admin_port: u16,
+}
+
+#[derive(Clone, Copy)]
+struct ListenAddress {
+    ip: IpAddr,
+    port: Option<u16>,
+}
+
+impl FromStr for ListenAddress {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let text = match text.strip_prefix("localhost") {
+            Some(port) if port.is_empty() || port.starts_with(':') => &format!("{LOOPBACK}{port}"),
+            _ => text,
+        };
+        if let Ok(address) = text.parse::<SocketAddr>() {
+            return Ok(ListenAddress { ip: address.ip(), port: Some(address.port()) });
+        }
+        let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+        let ip = bare.parse().map_err(|_| "expected IP or IP:PORT, such as 0.0.0.0 or [::]:8000")?;
+        Ok(ListenAddress { ip, port: None })
+    }
+}
+
+impl ListenArguments {
+    /// Rejects two different ports for the API.
+    pub fn check(&self) -> Result<(), clap::Error> {
+        match self.listen.port.zip(self.port) {
+            Some((listen, port)) if listen != port => Err(clap::Error::raw(
+                ErrorKind::ArgumentConflict,
+                format!("--listen has port {listen}, but --port is {port}; give the port only once\n"),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// The address of the DynamoDB API.
+    pub fn api(&self, default_port: u16) -> SocketAddr {
+        SocketAddr::new(self.listen.ip, self.listen.port.or(self.port).unwrap_or(default_port))
+    }
+
+    /// The address of the admin endpoint, which leaves loopback only if a port was chosen for it.
+    pub fn admin(&self) -> SocketAddr {
+        SocketAddr::new(if self.admin_port == 0 { LOOPBACK } else { self.listen.ip }, self.admin_port)
+    }
+
+    /// A warning if other machines can use the API without credentials.
+    pub fn warning(&self, authentication: AuthenticationMode) -> Option<String> {
+        let ip = self.listen.ip;
+        (!ip.to_canonical().is_loopback() && authentication != AuthenticationMode::Enforce).then(|| {
+            format!(
+                "warning: {ip} is not a loopback address and signatures are not enforced: any client that reaches \
+                 the port can read and delete all data; use --authentication enforce on a shared network"
+            )
+        })
+    }
+}
+
+/// The address at which a local client reaches a listener.
+pub fn connectable(listener: SocketAddr) -> SocketAddr {
+    match listener.ip() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => (Ipv4Addr::LOCALHOST, listener.port()).into(),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => (Ipv6Addr::LOCALHOST, listener.port()).into(),
+        _ => listener,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn arguments(listen: &str, port: Option<u16>) -> ListenArguments {
+        ListenArguments { listen: listen.parse().unwrap(), port, admin_port: 0 }
+    }
+
+    #[test]
+    fn an_address_may_include_the_port() {
+        for (listen, port, expected) in [
+            ("0.0.0.0", None, "0.0.0.0:8000"),
+            ("0.0.0.0:9", Some(9), "0.0.0.0:9"),
+            ("::", Some(7), "[::]:7"),
+            ("[::1]", None, "[::1]:8000"),
+            ("[::1]:0", None, "[::1]:0"),
+            ("localhost:9", None, "127.0.0.1:9"),
+        ] {
+            let arguments = arguments(listen, port);
+            assert!(arguments.check().is_ok() && arguments.admin().ip().is_loopback());
+            assert_eq!(arguments.api(8000).to_string(), expected);
+        }
+        assert!(arguments("0.0.0.0:9", Some(7)).check().is_err());
+        for invalid in ["", "8000", "localhost1", "0.0.0.0:65536", "http://0.0.0.0"] {
+            assert!(invalid.parse::<ListenAddress>().is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn only_an_exposed_api_without_signatures_gets_a_warning() {
+        use AuthenticationMode::{Enforce, Off, Warn};
+        let warns = |listen| [Off, Warn, Enforce].map(|mode| arguments(listen, None).warning(mode).is_some());
+        assert_eq!(["0.0.0.0", "::", "192.0.2.1:80"].map(warns), [[true, true, false]; 3]);
+        assert_eq!(["127.0.0.2", "::1", "::ffff:127.0.0.1"].map(warns), [[false; 3]; 3]);
+    }
+}

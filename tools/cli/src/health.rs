@@ -1,0 +1,71 @@
+//! `evenkeel health`: a readiness probe, so that containers and scripts need no HTTP client.
+
+use crate::output::announce;
+use crate::signals::waiting_runtime;
+use clap::Args;
+use hyper::{Request, StatusCode, Uri};
+use std::time::{Duration, Instant};
+
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RESPONSE_BYTES_MAX: usize = 64 * 1024;
+
+/// Arguments of `evenkeel health`.
+#[derive(Args)]
+pub struct HealthArguments {
+    /// URL of the DynamoDB API, or of any server's admin endpoint.
+    #[arg(default_value = "http://127.0.0.1:8000", value_parser = readiness_url)]
+    url: Uri,
+    /// Keep trying for this many seconds.
+    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    wait: u64,
+}
+
+/// Why the check failed.
+#[derive(Debug, thiserror::Error)]
+pub enum HealthError {
+    /// The server is unreachable or not ready.
+    #[error("{url}: {reason}")]
+    NotReady {
+        /// The probed URL.
+        url: String,
+        /// The last response or connection error.
+        reason: String,
+    },
+    /// The runtime did not start.
+    #[error("cannot initialize the process: {0}")]
+    Process(#[from] std::io::Error),
+}
+
+/// Probes until the server is ready or the time is up.
+pub fn run(HealthArguments { url, wait }: &HealthArguments) -> Result<(), HealthError> {
+    let (runtime, began) = (waiting_runtime()?, Instant::now());
+    while let Err(reason) = runtime.block_on(probe(url)) {
+        if began.elapsed().as_secs() >= *wait {
+            return Err(HealthError::NotReady { url: url.to_string(), reason });
+        }
+        std::thread::sleep(RETRY_PAUSE);
+    }
+    announce("ready");
+    Ok(())
+}
+
+fn readiness_url(text: &str) -> Result<Uri, &'static str> {
+    let url = format!("{}/readyz", text.trim_end_matches('/').trim_end_matches("/readyz")).parse::<Uri>();
+    let url = url.ok().filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
+    url.ok_or("expected a URL such as http://127.0.0.1:8000")
+}
+
+async fn probe(url: &Uri) -> Result<(), String> {
+    let request = Request::get(url).body("".into()).map_err(|error| error.to_string())?;
+    let response = tokio::time::timeout(ATTEMPT_TIMEOUT, evenkeel_http::fetch(request, RESPONSE_BYTES_MAX))
+        .await
+        .map_err(|_| format!("no response within {} s", ATTEMPT_TIMEOUT.as_secs()))?
+        .map_err(|error| error.to_string())?;
+    match response.status() {
+        StatusCode::OK => Ok(()),
+        status => {
+            Err(format!("{status}: {}", String::from_utf8_lossy(response.body()).trim().escape_debug()))
+        }
+    }
+}
