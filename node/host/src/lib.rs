@@ -1,5 +1,5 @@
 //! A shard's host interfaces: a disk ([`Disk`]), tasks, clocks and random numbers ([`Runtime`]), and an object store
-//! ([`Objects`]). [`join`] runs several futures concurrently in one task.
+//! ([`Objects`]). [`join`] runs several futures concurrently in one task. A [`Histogram`] counts latencies.
 //!
 //! `node/driver` and `node/objects` implement them on Linux. The in-memory versions (feature `memory`) tear, lose and
 //! corrupt writes and run on virtual time, so everything above this crate can be tested deterministically from a seed.
@@ -7,6 +7,7 @@
 //! This crate does not interpret stored data.
 
 pub mod disk;
+pub mod histogram;
 pub mod join;
 #[cfg(feature = "memory")]
 pub mod memory;
@@ -14,5 +15,6 @@ pub mod objects;
 pub mod runtime;
 
 pub use disk::{BLOCK_BYTES, BURST_BYTES, Disk, DiskError, FileId, SystemError};
+pub use histogram::{Histogram, HistogramSnapshot};
 pub use objects::{ObjectError, ObjectInfo, ObjectListing, Objects};
 pub use runtime::{Mutant, Runtime};

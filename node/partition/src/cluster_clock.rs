@@ -36,7 +36,8 @@ pub struct ClusterClock {
     is_verified: Cell<bool>,
     /// A different median, and when it was first seen.
     step: Cell<Option<(Origin, u64)>>,
-    offset_ns: Cell<u64>,
+    /// The local wall clock minus the median.
+    offset_ns: Cell<i64>,
     future_ns: Cell<u64>,
     correction_count: Cell<u64>,
     /// Taken to make the monitor poll at once.
@@ -59,7 +60,15 @@ impl ClusterClock {
 
     /// The distance between the local wall clock and the median at the last poll.
     pub fn offset_ns(&self) -> u64 {
-        self.offset_ns.get()
+        self.offset_ns.get().unsigned_abs()
+    }
+
+    /// Describes the offset, if it exceeds the tolerance.
+    fn offset_warning(&self) -> Option<String> {
+        let direction = if self.offset_ns.get() > 0 { "ahead of" } else { "behind" };
+        let offset_ms = self.offset_ns() / 1_000_000;
+        (self.offset_ns() > TOLERANCE_NS)
+            .then(|| format!("its clock is {offset_ms} ms {direction} the other nodes; check NTP"))
     }
 
     /// How far the furthest partition led here is in the future; 0 if none is.
@@ -77,7 +86,7 @@ impl ClusterClock {
         !self.is_verified.get() && self.origin.get().is_some()
     }
 
-    fn corrected(&self, wall_ns: u64, now_ns: u64) -> u64 {
+    pub(crate) fn corrected(&self, wall_ns: u64, now_ns: u64) -> u64 {
         match self.origin.get() {
             Some(median) if !agree(median, origin(wall_ns, now_ns)) => {
                 self.correction_count.set(self.correction_count.get() + 1);
@@ -102,7 +111,7 @@ impl ClusterClock {
         // A tie goes to the side that has not stepped, or else to the past, from which a hybrid clock recovers.
         let (lower, upper) = (origins[(origins.len() - 1) / 2], origins[origins.len() / 2]);
         let median = if previous.is_some_and(|previous| agree(previous, upper)) { upper } else { lower };
-        self.offset_ns.set(own.abs_diff(median));
+        self.offset_ns.set(own.saturating_sub(median));
         let step = self.step.take().filter(|(step, _)| agree(*step, median)).unwrap_or((median, now_ns));
         if previous.is_none_or(|previous| agree(previous, median)) || now_ns - step.1 >= STEP_DELAY_NS {
             self.origin.set(Some(median));
@@ -139,6 +148,19 @@ mod tests {
             origin(clock.corrected(own_ns, now_ns), wall_ns(now_ns, 0)) / SECOND
         };
         polls.iter().zip(1..).map(poll).collect()
+    }
+
+    #[test]
+    fn the_warning_says_whether_the_clock_is_ahead_or_behind() {
+        let warning = |error_s| {
+            let (clock, peer) =
+                (ClusterClock::default(), Sample { wall_ns: wall_ns(0, 0), sent_ns: 0, received_ns: 0 });
+            clock.update(wall_ns(0, error_s), 0, &[peer; 2]);
+            clock.offset_warning()
+        };
+        assert!(warning(2).unwrap().contains("2000 ms ahead of"));
+        assert!(warning(-3).unwrap().contains("3000 ms behind"));
+        assert_eq!(warning(0), None);
     }
 
     #[test]

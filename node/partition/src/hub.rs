@@ -26,7 +26,7 @@ use crate::sessions::OUTCOMES_BYTES_MAX;
 use crate::snapshot::limits::{TransferPacer, Transfers};
 use crate::split::lineage::Lineage;
 use crate::transactions::absent_keys::AbsentKeys;
-use evenkeel_host::Runtime;
+use evenkeel_host::{Histogram, Runtime};
 use evenkeel_model::{PartitionId, ShardAddr};
 use evenkeel_paxos::{Settings, SupportSettings, Time};
 use peers::Peers;
@@ -116,6 +116,10 @@ pub(crate) struct Hub<R> {
     pub absent_keys: RefCell<AbsentKeys>,
     /// The number of item requests to all partitions.
     pub requests: Cell<u64>,
+    /// When the core proposed its latest entry.
+    pub proposed_ns: Cell<u64>,
+    /// Latencies of writes, from proposal until chosen.
+    pub commit_latency: Histogram,
     /// The rate limit of snapshot transfers.
     pub pace: TransferPacer,
     /// The queue of WAL reads for lagging members.
@@ -148,6 +152,8 @@ impl<R: Runtime> Hub<R> {
             work_queue: WorkQueue::default(),
             absent_keys: RefCell::default(),
             requests: Cell::new(0),
+            proposed_ns: Cell::new(0),
+            commit_latency: Histogram::default(),
         }
     }
 

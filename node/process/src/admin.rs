@@ -1,6 +1,6 @@
 //! The admin endpoint: `/metrics` in Prometheus' text form, `/livez`, `/readyz`, and `/status` as JSON.
 
-use crate::aliases::with_standard_metrics;
+use crate::aliases::{with_legacy_metrics, without_legacy_metrics};
 use crate::guard::Guard;
 use crate::readiness::Readiness;
 use crate::status::Status;
@@ -28,6 +28,8 @@ pub type MetricsRenderer = Arc<dyn Fn() -> String + Send + Sync>;
 pub struct Admin {
     /// Renders the metrics of the process.
     pub metrics: MetricsRenderer,
+    /// Whether to export legacy series too.
+    pub legacy_metrics: bool,
     /// The process's readiness.
     pub readiness: Arc<Readiness>,
     /// The process's identity and liveness.
@@ -74,8 +76,11 @@ fn page(admin: &Admin, request: &RequestHead) -> Response<Full<Bytes>> {
     let mut content_type = TEXT;
     let (status, body) = match (&request.method, request.uri.path()) {
         (&Method::GET, "/metrics") => {
-            usage::measure(admin.readiness.get().is_ok());
-            (StatusCode::OK, with_standard_metrics((admin.metrics)()))
+            let text = usage::render(admin.readiness.get().is_ok()) + &(admin.metrics)();
+            match admin.legacy_metrics {
+                true => (StatusCode::OK, with_legacy_metrics(text)),
+                false => (StatusCode::OK, without_legacy_metrics(&text)),
+            }
         }
         (&Method::GET, "/livez") => match admin.status.moves() {
             Ok(()) => (StatusCode::OK, "alive\n".to_owned()),
@@ -127,6 +132,7 @@ mod tests {
             metrics: metrics.clone(),
             readiness: readiness.clone(),
             status: status.clone(),
+            legacy_metrics: true,
             guard: None,
         };
         let endpoint = AdminEndpoint::open(SocketAddr::from(([127, 0, 0, 1], 0)), admin()).unwrap();
@@ -155,6 +161,7 @@ mod tests {
             metrics: Arc::new(String::new),
             readiness: Arc::default(),
             status: Arc::new(Status::new("node")),
+            legacy_metrics: true,
             guard: None,
         };
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -172,7 +179,13 @@ mod tests {
     fn the_status_says_what_the_process_is_and_whether_it_moves_on() {
         let (readiness, status) = (Arc::<Readiness>::default(), Arc::new(Status::new("node")));
         let metrics: MetricsRenderer = Arc::new(String::new);
-        let admin = Admin { metrics, readiness: readiness.clone(), status: status.clone(), guard: None };
+        let admin = Admin {
+            metrics,
+            readiness: readiness.clone(),
+            status: status.clone(),
+            legacy_metrics: true,
+            guard: None,
+        };
         let endpoint = AdminEndpoint::open(SocketAddr::from(([127, 0, 0, 1], 0)), admin).unwrap();
         status.set("zone", "a");
         let answer = get(endpoint.address(), "/status");

@@ -1,7 +1,7 @@
 //! Standard names for configuration keys and metrics that were released under other names.
 //!
-//! Both names work. Generated files, alarms and dashboards use the original one, because the previous release
-//! must understand them during an upgrade or rollback.
+//! Both names work. Generated configuration files use the original key, because the previous release must understand
+//! them after a rollback. Metrics are defined under their standard names, and copied unless `admin.legacy_metrics` is off.
 
 use crate::config_writer::at;
 
@@ -48,7 +48,21 @@ pub const METRICS: &[(&str, &str)] = &[
     ("evenkeel_table_items", "evenkeel_memtable_items"),
 ];
 
-/// The standard name for `original` in [`KEYS`] or [`METRICS`], if it was renamed.
+/// Legacy metrics that have their own definitions, each with the series that replaces it. Types and units may differ.
+pub const REPLACED_METRICS: &[(&str, &str)] = &[
+    ("evenkeel_canary_microseconds_bucket", "evenkeel_canary_request_duration_seconds_bucket"),
+    ("evenkeel_canary_microseconds_count", "evenkeel_canary_request_duration_seconds_count"),
+    ("evenkeel_canary_microseconds_sum", "evenkeel_canary_request_duration_seconds_sum"),
+    ("evenkeel_clock_offset_milliseconds", "evenkeel_clock_offset_seconds"),
+    ("evenkeel_process_cpu_milliseconds_total", "process_cpu_seconds_total"),
+    ("evenkeel_process_memory_bytes", "process_resident_memory_bytes"),
+    ("evenkeel_process_open_files", "process_open_fds"),
+    ("evenkeel_router_request_microseconds_bucket", "evenkeel_router_request_duration_seconds_bucket"),
+    ("evenkeel_router_request_microseconds_count", "evenkeel_router_request_duration_seconds_count"),
+    ("evenkeel_router_request_microseconds_sum", "evenkeel_router_request_duration_seconds_sum"),
+];
+
+/// The standard name for `original` in one of these tables, if it has one.
 pub fn standard(table: &[(&str, &'static str)], original: &str) -> Option<&'static str> {
     table.iter().find(|(name, _)| *name == original).map(|(_, standard)| *standard)
 }
@@ -75,15 +89,27 @@ pub fn is_set(file: &toml::Table, path: &str) -> bool {
     at(file, path).or_else(|| at(file, &standard_path(path)?)).is_some()
 }
 
-/// Appends each renamed metric family in Prometheus text again, under its standard name.
-pub(crate) fn with_standard_metrics(text: String) -> String {
+/// Appends each renamed metric family in Prometheus text again, under its original name.
+pub(crate) fn with_legacy_metrics(text: String) -> String {
     let rename = |line: &str| {
-        let rest = line.strip_prefix("# HELP ").or_else(|| line.strip_prefix("# TYPE ")).unwrap_or(line);
-        let name = rest.split(['{', ' ']).next()?;
-        Some(line.replacen(name, standard(METRICS, name)?, 1))
+        let name = metric_name(line);
+        let (original, _) = METRICS.iter().find(|(_, standard)| *standard == name)?;
+        Some(line.replacen(name, original, 1))
     };
     let renamed: String = text.split_inclusive('\n').filter_map(rename).collect();
     text + &renamed
+}
+
+/// Removes the [`REPLACED_METRICS`] from Prometheus text.
+pub(crate) fn without_legacy_metrics(text: &str) -> String {
+    text.split_inclusive('\n')
+        .filter(|line| standard(REPLACED_METRICS, metric_name(line)).is_none())
+        .collect()
+}
+
+fn metric_name(line: &str) -> &str {
+    let rest = line.strip_prefix("# HELP ").or_else(|| line.strip_prefix("# TYPE ")).unwrap_or(line);
+    rest.split(['{', ' ']).next().unwrap_or(rest)
 }
 
 #[cfg(test)]
@@ -91,12 +117,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_renamed_metric_is_exported_under_both_names() {
+    fn legacy_metrics_are_added_or_removed_by_exact_name() {
         let family = |name| {
-            format!("# HELP {name} Help.\n# TYPE {name} gauge\n{name}{{t=\"evenkeel_sick\"}} 1\n{name} 2\n")
+            format!(
+                "# HELP {name} Help.\n# TYPE {name} gauge\n{name}{{t=\"evenkeel_degraded\"}} 1\n{name} 2\n"
+            )
         };
-        let text = family("evenkeel_sick") + &family("evenkeel_sick_days") + &family("evenkeel_sick_cores");
-        let expected = text.clone() + &family("evenkeel_degraded") + &family("evenkeel_degraded_cores");
-        assert_eq!(with_standard_metrics(text), expected);
+        let standard =
+            ["evenkeel_degraded", "evenkeel_degraded_days", "evenkeel_degraded_cores"].map(family).concat();
+        let text = family("evenkeel_process_open_files") + &standard;
+        assert_eq!(without_legacy_metrics(&text), standard);
+        let expected = text.clone() + &family("evenkeel_sick") + &family("evenkeel_sick_cores");
+        assert_eq!(with_legacy_metrics(text), expected);
     }
 }

@@ -29,6 +29,15 @@ pub struct AdminSection {
     /// Where it listens; port 0 for any free one.
     #[serde(deserialize_with = "listen_address")]
     pub listen: SocketAddr,
+    /// Whether to export legacy series too. Generated files omit it, because earlier releases reject the key.
+    pub legacy_metrics: Option<bool>,
+}
+
+impl AdminSection {
+    /// Whether `/metrics` includes the legacy series.
+    pub fn exports_legacy_metrics(&self) -> bool {
+        self.legacy_metrics.unwrap_or(true)
+    }
 }
 
 /// The identity of a process, in PEM files.

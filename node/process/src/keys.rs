@@ -22,12 +22,21 @@ pub const LOG: Key = Key::usually(
     "Log format on standard error: \"text\", or \"json\" for one object per line.",
 );
 /// The shared `[admin]` section.
-pub const ADMIN: &[Key] = &[Key::required(
-    "listen",
-    ValueKind::Text,
-    "HOST:PORT for `/metrics`, `/livez`, `/readyz` and `/status`. Port 0 picks a free port. A non-loopback \
-     address requires a user name and password.",
-)];
+pub const ADMIN: &[Key] = &[
+    Key::required(
+        "listen",
+        ValueKind::Text,
+        "HOST:PORT for `/metrics`, `/livez`, `/readyz` and `/status`. Port 0 picks a free port. A non-loopback \
+         address requires a user name and password.",
+    ),
+    Key::optional(
+        "legacy_metrics",
+        ValueKind::Switch,
+        "false",
+        "Also export metrics under their legacy names and units. On by default; when off, \
+         `/metrics` passes `promtool check metrics`.",
+    ),
+];
 
 /// The store URL in the shared `[archive]` section.
 pub const STORE_URL: Key = Key::required(

@@ -10,6 +10,8 @@ pub enum MetricKind {
     Counter,
     /// It rises and falls.
     Gauge,
+    /// A distribution of durations in seconds.
+    Histogram,
 }
 
 impl MetricKind {
@@ -18,6 +20,7 @@ impl MetricKind {
         match self {
             MetricKind::Counter => "counter",
             MetricKind::Gauge => "gauge",
+            MetricKind::Histogram => "histogram",
         }
     }
 }
@@ -44,10 +47,21 @@ impl Metric {
         Metric { name, kind: MetricKind::Gauge, help }
     }
 
+    /// Defines a histogram, which a [`HistogramHandle`](crate::HistogramHandle) publishes.
+    pub const fn histogram(name: &'static str, help: &'static str) -> Metric {
+        Metric { name, kind: MetricKind::Histogram, help }
+    }
+
+    /// Its `HELP` and `TYPE` lines.
+    pub(crate) fn header(&self) -> String {
+        let Metric { name, kind, help } = self;
+        format!("# HELP {name} {help}\n# TYPE {name} {}\n", kind.name())
+    }
+
     /// The handle of this counter with these labels.
     ///
     /// # Panics
-    /// If it is a gauge.
+    /// If it is not a counter.
     pub fn rising(&self, labels: Vec<Label>) -> Counter {
         assert_eq!(self.kind, MetricKind::Counter, "{}", self.name);
         counter!(description: self.help, self.name, labels)
@@ -56,7 +70,7 @@ impl Metric {
     /// The handle of this gauge with these labels.
     ///
     /// # Panics
-    /// If it is a counter.
+    /// If it is not a gauge.
     pub fn moving(&self, labels: Vec<Label>) -> Gauge {
         assert_eq!(self.kind, MetricKind::Gauge, "{}", self.name);
         gauge!(description: self.help, self.name, labels)

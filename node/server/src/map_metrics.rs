@@ -10,18 +10,18 @@ use metrics::{Counter, Gauge, Label};
 const COUNTERS: [Metric; 3] = [
     Metric::counter("evenkeel_metadata_lookups_total", "Table and partition lookups served."),
     Metric::counter(
-        "evenkeel_metadata_words_total",
+        "evenkeel_metadata_route_updates_total",
         "Membership and leader changes reported by partition leaders.",
     ),
     Metric::counter(
-        "evenkeel_metadata_mended_total",
+        "evenkeel_metadata_repairs_total",
         "Entries repaired by anti-entropy with other metadata servers.",
     ),
 ];
 /// The gauges.
 const GAUGES: [Metric; 4] = [
     Metric::gauge(
-        "evenkeel_metadata_whole",
+        "evenkeel_metadata_complete",
         "1 if the core has loaded every table and can serve lookups, else 0.",
     ),
     Metric::gauge("evenkeel_metadata_tables", "Tables in the core's partition map."),

@@ -3,8 +3,8 @@
 //! A test compares the help texts with `docs/metrics.md`.
 
 use crate::links::Links;
-use crate::map_metrics;
 use crate::shard::CoreShard;
+use crate::{latency, map_metrics};
 use evenkeel_admission::Headroom;
 use evenkeel_archive::Archiver;
 use evenkeel_changes::Counts;
@@ -102,7 +102,7 @@ pub const CLUSTER_PARTITIONS: Metric = Metric::gauge(
 );
 /// Missing replicas in the cluster.
 pub const CLUSTER_COPIES_MISSING: Metric = Metric::gauge(
-    "evenkeel_cluster_copies_missing",
+    "evenkeel_cluster_replicas_missing",
     "Replicas that the cluster has yet to create. Reported by the catalogue leader; 0 elsewhere.",
 );
 /// Replicas that are out of sync.
@@ -117,6 +117,11 @@ pub const QUARANTINED: Metric =
 pub const JOBS_FAILING: Metric = Metric::gauge(
     "evenkeel_background_jobs_failing",
     "Background jobs whose attempts have all failed for 10 seconds or more, by kind.",
+);
+/// The wall clock's error, in fractional seconds.
+pub const CLOCK_OFFSET: Metric = Metric::gauge(
+    "evenkeel_clock_offset_seconds",
+    "Distance between this node's wall clock and the median of its peers.",
 );
 /// Nodes of the whole cluster.
 pub const CLUSTER_NODES: Metric = Metric::gauge(
@@ -158,7 +163,7 @@ pub const COUNTERS: &[(Metric, Read)] = &[
         |s| s.engine.entries_read_back,
     ),
     counter(
-        "evenkeel_refused_table_full_total",
+        "evenkeel_refused_memtable_full_total",
         "Writes rejected because the memtables were full. Flushes free this memory.",
         |s| s.engine.refused_memtable_full,
     ),
@@ -176,18 +181,20 @@ pub const COUNTERS: &[(Metric, Read)] = &[
         "Writes rejected because memtable or WAL space was low and their partition exceeded its fair share.",
         |s| s.engine.refused_above_share,
     ),
-    counter("evenkeel_merges_total", "Memtable flushes into the on-disk B-trees.", |s| s.merges.merges),
+    counter("evenkeel_memtable_flushes_total", "Memtable flushes into the on-disk B-trees.", |s| {
+        s.merges.merges
+    }),
     counter(
-        "evenkeel_merges_at_marks_total",
+        "evenkeel_consistency_point_flushes_total",
         "Memtable flushes that ended at a consistency point, where replicas are compared.",
         |s| s.merges.marks,
     ),
     counter(
-        "evenkeel_marks_passed_over_total",
+        "evenkeel_consistency_points_skipped_total",
         "Consistency points that a replica reached too late for comparison.",
         |s| s.merges.marks_passed,
     ),
-    counter("evenkeel_flips_total", "Checkpoints committed.", |s| s.merges.checkpoints),
+    counter("evenkeel_checkpoints_total", "Checkpoints committed.", |s| s.merges.checkpoints),
     counter(
         "evenkeel_checkpoints_failed_total",
         "Failed memtable flushes and checkpoints. They are retried; if this keeps rising, check the disk.",
@@ -217,7 +224,7 @@ pub const COUNTERS: &[(Metric, Read)] = &[
     counter("evenkeel_snapshots_installed_total", "Snapshots installed by local replicas.", |s| {
         s.shard.snapshots_installed()
     }),
-    counter("evenkeel_mended_partitions_total", "Corrupt replicas repaired from a healthy replica.", |s| {
+    counter("evenkeel_replicas_repaired_total", "Corrupt replicas repaired from a healthy replica.", |s| {
         s.shard.repaired_count()
     }),
     counter(
@@ -234,7 +241,7 @@ pub const COUNTERS: &[(Metric, Read)] = &[
     counter("evenkeel_index_changes_sent_total", "Changes delivered to global indexes.", |s| {
         s.changes.sent.get()
     }),
-    counter("evenkeel_index_filled_items_total", "Items read for global index backfills.", |s| {
+    counter("evenkeel_index_backfilled_items_total", "Items read for global index backfills.", |s| {
         s.changes.refilled.get()
     }),
     counter("evenkeel_expired_items_total", "Items deleted by TTL.", |s| s.changes.expired.get()),
@@ -258,7 +265,7 @@ pub const COUNTERS: &[(Metric, Read)] = &[
         |s| s.archived(|counts| &counts.gaps),
     ),
     counter(
-        "evenkeel_archive_references_total",
+        "evenkeel_archive_verifications_total",
         "Verifications of replica checksums against the archive.",
         |s| s.archived(|counts| &counts.references),
     ),
@@ -283,7 +290,7 @@ pub const COUNTERS: &[(Metric, Read)] = &[
     counter("evenkeel_links_made_total", "Links established with other cores, inbound and outbound.", |s| {
         s.links.counts().made.get()
     }),
-    counter("evenkeel_quic_turns_total", "Iterations of the QUIC socket's poll loop.", |s| s.endpoint.turns),
+    counter("evenkeel_quic_polls_total", "Iterations of the QUIC socket's poll loop.", |s| s.endpoint.turns),
     counter("evenkeel_quic_datagrams_received_total", "Datagrams received, from clients and nodes.", |s| {
         s.endpoint.datagrams_received
     }),
@@ -316,24 +323,24 @@ pub const COUNTERS: &[(Metric, Read)] = &[
 
 /// The gauges.
 pub const GAUGES: &[(Metric, Read)] = &[
-    gauge("evenkeel_node_requests_under_way", "Requests in flight.", |s| s.requests.in_flight()),
+    gauge("evenkeel_node_requests_in_flight", "Requests in flight.", |s| s.requests.in_flight()),
     gauge("evenkeel_node_connections", "Open connections of clients and nodes.", |s| {
         s.requests.connections()
     }),
     gauge("evenkeel_partitions", "Partitions with a replica on this shard.", |s| s.engine.partitions),
     gauge("evenkeel_leaders", "Partitions led by this shard.", |s| s.shard.leader_count() as u64),
     gauge(
-        "evenkeel_sick_cores",
+        "evenkeel_degraded_cores",
         "Other cores that this core sees repeatedly lag or stall. Log replicas substitute for their replicas.",
         |s| s.shard.degraded_count() as u64,
     ),
     gauge(
-        "evenkeel_sick",
+        "evenkeel_degraded",
         "1 if this core repeatedly lags or stalls, and therefore transfers its leaderships, else 0.",
         |s| u64::from(s.shard.is_degraded()),
     ),
     gauge(
-        "evenkeel_room",
+        "evenkeel_cpu_headroom",
         "CPU headroom of the core: 2 for plenty, 1 for some, 0 for none. At 0 each partition is limited to \
          its allocated capacity.",
         |s| match s.meters.watch.room() {
@@ -361,23 +368,25 @@ pub const GAUGES: &[(Metric, Read)] = &[
         s.engine.writes_in_flight
     }),
     gauge("evenkeel_wal_frames_queued", "WAL frames queued for writing.", |s| s.engine.frames_queued),
-    gauge("evenkeel_table_bytes", "Memory used by memtables.", |s| s.engine.table_bytes),
-    gauge("evenkeel_table_bytes_max", "Memtable memory limit (memtable_bytes_max).", |s| {
+    gauge("evenkeel_memtable_bytes", "Memory used by memtables.", |s| s.engine.table_bytes),
+    gauge("evenkeel_memtable_bytes_max", "Memtable memory limit (memtable_bytes_max).", |s| {
         s.engine.table_bytes_max
     }),
-    gauge("evenkeel_table_items", "Entries in memtables, including tombstones.", |s| s.engine.table_items),
+    gauge("evenkeel_memtable_items", "Entries in memtables, including tombstones.", |s| s.engine.table_items),
     gauge(
         "evenkeel_recent_entries_bytes",
         "Memory used by recent log entries retained for followers.",
         |s| s.engine.recent_bytes,
     ),
-    gauge("evenkeel_outcomes_bytes", "Memory used by write results retained to deduplicate retries.", |s| {
-        s.engine.remembered_bytes
-    }),
+    gauge(
+        "evenkeel_deduplication_bytes",
+        "Memory used by write results retained to deduplicate retries.",
+        |s| s.engine.remembered_bytes,
+    ),
     gauge("evenkeel_page_cache_bytes", "Memory used by the page cache.", |s| s.cache.bytes),
     gauge("evenkeel_disk_used_bytes", "Disk space used by the WAL and the B-trees.", |s| s.disk.used_bytes),
     gauge(
-        "evenkeel_disk_room_bytes",
+        "evenkeel_disk_available_bytes",
         "Disk space available to the shard: its share of the free space, capped by page_bytes_max.",
         |s| s.room_bytes,
     ),
@@ -399,11 +408,9 @@ pub const GAUGES: &[(Metric, Read)] = &[
         "Age of the oldest prepared transaction in partitions led here. It restarts at 0 when the leader changes.",
         |s| s.health.health.oldest_prepared.map_or(0, |oldest| oldest.age_ms / 1000),
     ),
-    gauge(
-        "evenkeel_clock_offset_milliseconds",
-        "Distance between this node's wall clock and the median of its peers.",
-        |s| s.shard.clock().offset_ns() / 1_000_000,
-    ),
+    gauge("evenkeel_clock_offset_milliseconds", CLOCK_OFFSET.help, |s| {
+        s.shard.clock().offset_ns() / 1_000_000
+    }),
     gauge(
         "evenkeel_clock_future_seconds",
         "How far the timestamps of a partition led here are in the future.",
@@ -420,7 +427,8 @@ pub const GAUGES: &[(Metric, Read)] = &[
 pub fn metrics() -> Vec<Metric> {
     let mut all = vec![REQUESTS, REFUSALS, THROTTLED, NATIVE_READS, NATIVE_WRITES];
     all.extend([CLUSTER_PARTITIONS, CLUSTER_COPIES_MISSING, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC]);
-    all.extend([QUARANTINED, JOBS_FAILING]);
+    all.extend([QUARANTINED, JOBS_FAILING, CLOCK_OFFSET]);
+    all.extend(latency::METRICS);
     all.extend(COUNTERS.iter().chain(GAUGES).map(|(metric, _)| *metric));
     all.extend(map_metrics::metrics());
     all

@@ -2,14 +2,16 @@
 //!
 //! The request path only increments plain cells. The metrics are defined in `metric_table.rs`.
 
+use crate::latency::LatencyReporter;
 use crate::links::Links;
 use crate::map_metrics::MapReporter;
 use crate::metric_table::{
-    CLUSTER_COPIES_MISSING, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC, CLUSTER_PARTITIONS, COUNTERS, GAUGES,
-    JOBS_FAILING, NATIVE_READS, NATIVE_WRITES, QUARANTINED, REFUSALS, REQUESTS, Sources, THROTTLED,
+    CLOCK_OFFSET, CLUSTER_COPIES_MISSING, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC, CLUSTER_PARTITIONS, COUNTERS,
+    GAUGES, JOBS_FAILING, NATIVE_READS, NATIVE_WRITES, QUARANTINED, REFUSALS, REQUESTS, Sources, THROTTLED,
 };
 use crate::shard::{CoreService, CoreShard};
 use evenkeel_control::Overview;
+use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
 use evenkeel_model::{NodeStatus, PartitionId, ShardId, TableId};
 use evenkeel_node_service::meters::{OTHER_TABLES, Throttled};
@@ -26,6 +28,8 @@ const COPIES: [&str; 4] = ["none", "one", "two", "three"];
 pub struct Reporter {
     counters: Vec<Counter>,
     gauges: Vec<Gauge>,
+    clock_offset: Gauge,
+    latency: LatencyReporter,
     requests: [Counter; COUNTED.len()],
     refused: [Counter; COUNTED.len()],
     throttled: [Counter; Throttled::ALL.len()],
@@ -56,9 +60,12 @@ fn with(own: &[Label], name: &'static str, value: impl Into<String>) -> Vec<Labe
 
 impl Reporter {
     /// Registers this shard's handles.
-    pub fn new(node: u32, shard: ShardId) -> Reporter {
-        let own = vec![Label::new("node", node.to_string()), Label::new("shard", shard.to_string())];
+    pub fn new(core: &Core, node: u32, shard: ShardId) -> Reporter {
+        let labels = [Label::new("node", node.to_string()), Label::new("shard", shard.to_string())];
+        let own = labels.to_vec();
         Reporter {
+            clock_offset: CLOCK_OFFSET.moving(own.clone()),
+            latency: LatencyReporter::new(core, &labels),
             counters: COUNTERS.iter().map(|(metric, _)| metric.rising(own.clone())).collect(),
             gauges: GAUGES.iter().map(|(metric, _)| metric.moving(own.clone())).collect(),
             requests: COUNTED.map(|kind| REQUESTS.rising(with(&own, "kind", format!("{kind:?}")))),
@@ -114,6 +121,8 @@ impl Reporter {
         for (handle, (_, read)) in self.gauges.iter().zip(GAUGES) {
             handle.set(read(&sources) as f64);
         }
+        self.clock_offset.set(shard.clock().offset_ns() as f64 / 1e9);
+        self.latency.report(service);
         for (index, (_, seen, refused)) in service.counts.by_kind().enumerate() {
             self.requests[index].absolute(seen);
             self.refused[index].absolute(refused);

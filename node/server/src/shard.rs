@@ -8,6 +8,7 @@ use crate::links::Links;
 use crate::peers::Peers;
 use crate::quarantine::Quarantine;
 use crate::report::Reporter;
+use crate::sampler::{Measurements, Sampler};
 use crate::store::Store;
 use crate::transport::{QuicTransport, ShardHandler};
 use evenkeel_control::Nodes;
@@ -92,6 +93,8 @@ pub struct ShardPlan {
     pub store: Store,
     /// Where the shard reports its health.
     pub health: Arc<Health>,
+    /// Where the shard reports its figures for the console.
+    pub measurements: Measurements,
     /// The node's archive, if it keeps one.
     pub archive: Option<Archive>,
     /// The shutdown signal.
@@ -136,7 +139,7 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     let service = CoreService::start(identity, plan.node.clone(), shard, archive, transport.clone(), runtime);
     // In a task of its own: each batch of datagrams wakes it several times, and would wake the work below as well.
     core.spawn(endpoint.run(ShardHandler { service: service.clone(), transport, links: links.clone() }));
-    let ended = work(&plan, &service, &links, &endpoint, quarantine, ready).await;
+    let ended = work(&core, &plan, &service, &links, &endpoint, quarantine, ready).await;
     service.transfer_leaderships().await;
     links.close();
     service.drain().await;
@@ -152,6 +155,7 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
 
 /// Runs the service and publishes its metrics and health, until the shard is stopped or fails.
 async fn work(
+    core: &Core,
     plan: &ShardPlan,
     service: &Rc<CoreService>,
     links: &Links,
@@ -160,11 +164,13 @@ async fn work(
     ready: impl FnOnce(),
 ) -> Result<(), ShardError> {
     let (mut ready, mut was_full) = (Some(ready), false);
-    let mut reporter = Reporter::new(plan.config.node.id, plan.shard);
+    let mut reporter = Reporter::new(core, plan.config.node.id, plan.shard);
+    let mut sampler = Sampler::new(plan.measurements.clone());
     let (mut stop, mut identity) = (plan.stop.clone(), plan.identity.clone());
     let on_round = |has_joined: bool| {
         renew_identity(endpoint, &mut identity);
         reporter.report(service, links, endpoint.statistics(), room_bytes(plan, service));
+        sampler.tick(service, || room_bytes(plan, service));
         plan.health.set_catching_up(plan.shard.0.into(), service.health().health.is_catching_up);
         plan.health.look(plan.shard.0.into(), &service.shard, links);
         plan.health.look_at_map(plan.shard.0.into(), service.lacks_tables());
@@ -225,6 +231,9 @@ async fn open_engine(
 ) -> Result<(Engine<UringDisk, GlommioRuntime>, Recovery), ShardError> {
     let directory = directory(&plan.config.node.data, plan.shard);
     let disk = core.open_disk(&directory, DiskConfig::default()).await?;
+    if plan.config.storage.sparse_files == Some(true) {
+        disk.defer_preallocation();
+    }
     if let Err(source) = refuse_later(&disk).await {
         return Err(ShardError::Engine { directory, source });
     }

@@ -25,6 +25,7 @@ mod versions;
 
 pub use data_loss::{damage_message, quarantine_message};
 
+use crate::requests::TIMED;
 use crate::response::{Rejection, reply};
 use crate::service::Service;
 use crate::session::{Request, Session, run_inline};
@@ -45,6 +46,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             let kind = Kind::from_number(frame.header.kind);
             self.counts.begin(kind);
             session.begin();
+            let timed = TIMED.iter().position(|timed| Some(*timed) == kind);
+            let timer = timed.map(|index| (index, self.runtime.now_ns()));
             let service = Rc::clone(self);
             let handling = async move {
                 let _end = DropGuard(|| {
@@ -56,6 +59,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                     Err(rejection) => Err(rejection),
                 };
                 respond(&frame.header, service.response(kind, &frame.header, result));
+                if let Some((index, began_ns)) = timer {
+                    service.counts.latencies[index].record(service.runtime.now_ns().saturating_sub(began_ns));
+                }
             };
             match kind {
                 Some(Kind::Get | Kind::LookUps) => run_inline(&self.runtime, handling),
@@ -171,6 +177,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Some(Kind::KeepTrace) => self.keep_trace(frame),
             Some(Kind::FindTrace) => self.find_trace(frame),
             Some(Kind::AskSlowest) => self.slowest(frame),
+            Some(Kind::RecordSample) => self.record_sample(session, frame),
+            Some(Kind::ReadSamples) => self.read_samples(frame),
             Some(Kind::AskLed) => self.led_groups(frame),
             Some(Kind::CompareMaps) => self.compare_maps(frame).await,
             Some(Kind::AskMetadata) => self.metadata_state(frame),

@@ -9,7 +9,7 @@ use crate::transport::Transport;
 use bytes::Bytes;
 use evenkeel_control::metadata::MapUpdater;
 use evenkeel_control::{DropGuard, Nodes};
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::{Disk, Histogram, Runtime};
 use evenkeel_model::{ClusterId, ShardAddr, ShardId};
 use evenkeel_wire::message::{AskMetadata, MetadataServer, MetadataState, NodeAddress, Welcome};
 use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode, decode};
@@ -20,7 +20,7 @@ use std::time::Duration;
 /// Interval at which nodes are polled, round-robin, for cluster information.
 const ASKED_EVERY: Duration = Duration::from_secs(2);
 /// The interval until the first node responds.
-const ASKED_SOON: Duration = Duration::from_millis(50);
+const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Polling interval during shutdown.
 const DRAIN_POLL: Duration = Duration::from_millis(10);
 
@@ -30,6 +30,8 @@ pub struct MetadataService<R: Runtime> {
     pub map_updater: MapUpdater<R>,
     /// Look-ups answered.
     pub look_ups: Cell<u64>,
+    /// Latencies of look-up requests.
+    pub latency: Histogram,
     runtime: R,
     cluster: ClusterId,
     incarnation: u64,
@@ -56,6 +58,7 @@ impl<R: Runtime> MetadataService<R> {
         let service = Rc::new(Self {
             map_updater,
             look_ups,
+            latency: Histogram::default(),
             runtime,
             cluster,
             incarnation,
@@ -124,7 +127,7 @@ impl<R: Runtime> MetadataService<R> {
             let servers = self.ask_node(ShardAddr { node: node.id, shard: ShardId(0) }).await;
             servers.into_iter().for_each(|servers| drop(self.servers.replace(servers)));
             let is_told = !self.servers.borrow().is_empty();
-            self.runtime.sleep(if is_told { ASKED_EVERY } else { ASKED_SOON }).await;
+            self.runtime.sleep(if is_told { ASKED_EVERY } else { INITIAL_POLL_INTERVAL }).await;
         }
     }
 
@@ -142,7 +145,10 @@ impl<R: Runtime> MetadataService<R> {
                 Ok(reply(&frame.header, &self.welcome(session.negotiate(self.cluster, frame)?)))
             }
             Some(Kind::LookUps) => {
-                lookups::look_up(&self.runtime, &self.map_updater, frame, &self.look_ups).await
+                let began_ns = self.runtime.now_ns();
+                let result = lookups::look_up(&self.runtime, &self.map_updater, frame, &self.look_ups).await;
+                self.latency.record(self.runtime.now_ns().saturating_sub(began_ns));
+                result
             }
             Some(Kind::CompareMaps) => lookups::compare(&self.map_updater, frame).await,
             Some(Kind::AskMetadata) => {

@@ -1,11 +1,12 @@
 //! Counters of a shard's service, in plain cells: the request path only adds.
 
+use evenkeel_host::Histogram;
 use evenkeel_model::PartitionId;
 use evenkeel_wire::Kind;
 use std::cell::Cell;
 
 /// The request kinds counted individually. Searched linearly, so the most frequent come first.
-pub const COUNTED: [Kind; 69] = [
+pub const COUNTED: [Kind; 71] = [
     Kind::Get,
     Kind::LookUps,
     Kind::Put,
@@ -72,9 +73,27 @@ pub const COUNTED: [Kind; 69] = [
     Kind::Finish,
     Kind::GetTogether,
     Kind::AskSlowest,
+    Kind::RecordSample,
+    Kind::ReadSamples,
     Kind::AskLed,
     Kind::CompareMaps,
     Kind::AskMetadata,
+];
+
+/// The request kinds with a latency histogram, the most frequent first. Control requests and long polls have none.
+pub const TIMED: [Kind; 12] = [
+    Kind::Get,
+    Kind::LookUps,
+    Kind::Put,
+    Kind::Delete,
+    Kind::Update,
+    Kind::Range,
+    Kind::RangeOfIndex,
+    Kind::TakeChanges,
+    Kind::Prepare,
+    Kind::Finish,
+    Kind::GetTogether,
+    Kind::Traced,
 ];
 
 /// Requests received and rejected, by kind, and requests in flight.
@@ -85,6 +104,8 @@ pub struct RequestCounts {
     in_flight: Cell<u64>,
     connections: Cell<u64>,
     items: Cell<u64>,
+    /// Latencies, in the order of [`TIMED`].
+    pub latencies: [Histogram; TIMED.len()],
     /// Look-ups served.
     pub look_ups: Cell<u64>,
 }
@@ -98,6 +119,7 @@ impl Default for RequestCounts {
             in_flight: Cell::default(),
             connections: Cell::default(),
             items: Cell::default(),
+            latencies: Default::default(),
             look_ups: Cell::default(),
         }
     }

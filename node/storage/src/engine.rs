@@ -71,7 +71,7 @@ use crate::{
 use checkpoint::CheckpointState;
 use consistency_trees::ConsistencyTrees;
 use damage::UnreportedDamage;
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::{Disk, HistogramSnapshot, Runtime};
 use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, Slot, Timestamp};
 use scans::Scans;
 use scrub::ScrubState;
@@ -256,7 +256,12 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Whether the disk is too full for the WAL or the page file.
     pub fn is_disk_full(&self) -> bool {
-        self.inner.log.borrow().ring.is_starved() || self.inner.upkeep.lacks_room()
+        self.inner.log.borrow().ring.is_starved() || self.inner.upkeep.is_out_of_space()
+    }
+
+    /// Latencies of WAL writes, from submission until they are durable.
+    pub fn wal_sync_latency(&self) -> HistogramSnapshot {
+        self.inner.log.borrow().sync_latency.snapshot()
     }
 
     /// Counters.

@@ -2,6 +2,7 @@
 
 use crate::access::{Access, Verdict};
 use crate::connection::CloseReason;
+use crate::latency::{Latencies, LatencyReporter};
 use crate::metric_table as table;
 use evenkeel_availability::{BUCKETS, BUCKETS_US, bucket};
 use evenkeel_client::ClientStatistics;
@@ -27,6 +28,8 @@ impl Default for ResponseCounts {
 pub struct Counts {
     answered: ResponseCounts,
     unknown: Cell<u64>,
+    durations: Latencies,
+    /// The buckets of the legacy series.
     latency: [Cell<u64>; BUCKETS],
     latency_sum_us: Cell<u64>,
     bytes_in: Cell<u64>,
@@ -54,6 +57,7 @@ impl Counts {
             Some(operation) => add(&self.answered.0[operation as usize][class(status)], 1),
             None => add(&self.unknown, 1),
         }
+        self.durations.record(operation, took);
         let took_us = took.as_micros() as u64;
         add(&self.latency[bucket(took_us)], 1);
         add(&self.latency_sum_us, took_us);
@@ -90,6 +94,7 @@ fn class(status: u16) -> usize {
 pub struct MetricsReporter {
     answered: Vec<[Counter; CLASSES.len()]>,
     unknown: Counter,
+    durations: LatencyReporter,
     latency: Vec<Counter>,
     latency_sum_us: Counter,
     latency_count: Counter,
@@ -122,6 +127,7 @@ impl MetricsReporter {
         MetricsReporter {
             answered: Operation::ALL.iter().map(of_operation).collect(),
             unknown: table::REQUESTS_UNKNOWN.rising(own.clone()),
+            durations: LatencyReporter::new(own.clone()),
             latency: bounds.map(|bound| table::LATENCY_BUCKET.rising(with("le", bound))).collect(),
             latency_sum_us: table::LATENCY_SUM.rising(own.clone()),
             latency_count: table::LATENCY_COUNT.rising(own.clone()),
@@ -144,6 +150,7 @@ impl MetricsReporter {
             }
         }
         self.unknown.absolute(counts.unknown.get());
+        self.durations.report(&counts.durations);
         let mut below = 0;
         for (handle, cell) in self.latency.iter().zip(&counts.latency) {
             below += cell.get();

@@ -10,6 +10,18 @@ pub const REQUESTS: Metric = Metric::counter(
 );
 pub const REQUESTS_UNKNOWN: Metric =
     Metric::counter("evenkeel_router_requests_unknown_total", "Requests for an unknown DynamoDB operation.");
+pub const REQUEST_DURATION: Metric = Metric::histogram(
+    "evenkeel_router_request_duration_seconds",
+    "Time from the end of the request headers to the response, by operation, for all workers together.",
+);
+pub const WORKER_DURATION: Metric = Metric::histogram(
+    "evenkeel_router_worker_duration_seconds",
+    "The same request latency by worker, for all operations together.",
+);
+pub const STALL: Metric = Metric::histogram(
+    "evenkeel_router_event_loop_stall_seconds",
+    "Delay of a timer that each worker sets ten times per second. Up to 2 ms is the timer's resolution.",
+);
 pub const LATENCY_BUCKET: Metric = Metric::counter(
     "evenkeel_router_request_microseconds_bucket",
     "Histogram of latency in microseconds, from the end of the request headers to the response.",
@@ -110,7 +122,7 @@ pub const CLIENT: [Metric; 17] = [
         "Route cache misses: requests that waited for their lookup.",
     ),
     Metric::counter(
-        "evenkeel_router_client_routes_mended_total",
+        "evenkeel_router_client_redirects_total",
         "Requests that reached the wrong node and were redirected.",
     ),
     Metric::counter(
@@ -138,6 +150,9 @@ pub fn metrics() -> Vec<Metric> {
     let own = [
         REQUESTS,
         REQUESTS_UNKNOWN,
+        REQUEST_DURATION,
+        WORKER_DURATION,
+        STALL,
         LATENCY_BUCKET,
         LATENCY_SUM,
         LATENCY_COUNT,
@@ -158,11 +173,13 @@ pub fn metrics() -> Vec<Metric> {
 mod tests {
     use super::*;
     use evenkeel_client::ClientStatistics;
+    use evenkeel_process::aliases::{METRICS, standard};
 
     #[test]
     fn each_counter_of_the_client_has_its_metric() {
         let statistics = ClientStatistics::default();
         let names = statistics.by_name().map(|(name, _)| format!("evenkeel_router_client_{name}_total"));
+        let names = names.map(|name| standard(METRICS, &name).map_or(name, str::to_owned));
         assert_eq!(names.collect::<Vec<_>>(), CLIENT.map(|metric| metric.name));
     }
 }

@@ -31,9 +31,51 @@ async fn every_metric_says_what_it_means_as_the_docs_do() {
         assert!(page.lines().any(|line| line == row), "docs/metrics.md lacks this line:\n{row}");
     }
     assert!(shown.lines().any(|line| line == "evenkeel_ready 1"), "{shown}");
+    for legacy in ["flips_total", "process_cpu_milliseconds_total", "router_request_microseconds_bucket"] {
+        assert!(typed.contains(&(&format!("evenkeel_{legacy}"), "counter")), "{legacy} is on by default");
+    }
     let status = dev.admin("/status").await.json();
     assert_eq!((&status["process"], &status["ready"]), (&json!("router"), &json!(true)), "{status}");
     assert_eq!(status["http"], dev.address());
+    dev.stop();
+}
+
+#[tokio::test]
+async fn requests_fill_the_histograms_without_legacy_metrics() {
+    let dev = Dev::temporary(&["--no-legacy-metrics", "--metadata-servers", "1"]);
+    let http = &mut dev.http().await;
+    http.create_table("voyages", &[("ship", "S")]).await;
+    http.put("voyages", &json!({ "ship": { "S": "Aurora" } })).await;
+    let expected = [
+        ("router_request_duration", "PutItem"),
+        ("router_worker_duration", "worker="),
+        ("router_event_loop_stall", "worker="),
+        ("node_request_duration", "kind="),
+        ("metadata_request_duration", "server="),
+        ("commit_duration", "shard="),
+        ("wal_sync_duration", "shard="),
+        ("event_loop_stall", "shard="),
+        ("event_loop_stall", "server="),
+    ];
+    let deadline = Instant::now() + SEEN_WITHIN;
+    let text = loop {
+        http.get("voyages", json!({ "ship": { "S": "Aurora" } })).await;
+        let text = dev.admin("/metrics").await.text();
+        let is_empty = |(name, label): &(&str, &str)| {
+            let sum = format!("evenkeel_{name}_seconds_sum");
+            !text.lines().any(|line| line.starts_with(&sum) && line.contains(label) && !line.ends_with(" 0"))
+        };
+        let Some(empty) = expected.into_iter().find(is_empty) else { break text };
+        assert!(Instant::now() < deadline, "{empty:?} is empty:\n{text}");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    };
+    assert!(
+        text.contains("\nevenkeel_router_request_duration_seconds_count{operation=\"PutItem\"} 1\n"),
+        "{text}"
+    );
+    for legacy in ["_microseconds", "_milliseconds", "evenkeel_process_", "evenkeel_flips_total"] {
+        assert!(!text.contains(legacy), "{legacy}");
+    }
     dev.stop();
 }
 

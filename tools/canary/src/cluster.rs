@@ -10,7 +10,7 @@ pub fn tells(metric: &str) -> bool {
     metric.starts_with("evenkeel_cluster_") || metric.starts_with("evenkeel_canary_") || metric == WHOLE
 }
 
-const WHOLE: &str = "evenkeel_metadata_whole";
+const WHOLE: &str = "evenkeel_metadata_complete";
 
 /// Converts cluster state to samples. `state` is `None` if the cluster is unreachable; `silent` is the number of
 /// missing canaries, if known.
@@ -31,7 +31,7 @@ pub fn samples(state: Option<&ClusterState>, servers: &[MetadataReport], silent:
         samples.add("evenkeel_cluster_partitions", &[("copies", copies)], count as f64);
     }
     let missing = state.healing.as_ref().map_or(0, |healing| healing.left);
-    samples.add("evenkeel_cluster_copies_missing", &[], missing as f64);
+    samples.add("evenkeel_cluster_replicas_missing", &[], missing as f64);
     for life in NodeStatus::ALL {
         let count = state.nodes.iter().filter(|node| node.life == life).count();
         samples.add("evenkeel_cluster_nodes", &[("life", life.name())], count as f64);
@@ -107,11 +107,11 @@ pub mod tests {
         type ClusterMetrics = (&'static str, &'static [(&'static str, &'static str)], f64);
         let told: [ClusterMetrics; 6] = [
             ("evenkeel_cluster_partitions", &[("copies", "none")], 1.0),
-            ("evenkeel_cluster_copies_missing", &[], 6.0),
+            ("evenkeel_cluster_replicas_missing", &[], 6.0),
             ("evenkeel_cluster_nodes", &[("life", "down")], 1.0),
-            ("evenkeel_metadata_whole", &[], 1.0),
+            ("evenkeel_metadata_complete", &[], 1.0),
             ("evenkeel_canary_partitions_without_quorum", &[], 1.0),
-            ("evenkeel_canary_silent", &[], 1.0),
+            ("evenkeel_canary_unreachable", &[], 1.0),
         ];
         for (metric, labels, value) in told {
             assert!(seen.has(metric) && tells(metric), "{metric}");

@@ -1,11 +1,11 @@
 //! A canary's counters, exported as metrics and used by its own alarms.
 
 use crate::metric_table::{
-    ALARMS_LOST, ATTEMPTS, LATENCY_BUCKET, LATENCY_COUNT, LATENCY_SUM, REQUESTS, WRONG_ANSWERS,
+    ALARMS_LOST, ATTEMPTS, DURATION, LATENCY_BUCKET, LATENCY_COUNT, LATENCY_SUM, REQUESTS, WRONG_ANSWERS,
 };
 use crate::scrape::Samples;
 use evenkeel_availability::{BUCKETS_US, READS, bucket};
-use evenkeel_process::Metric;
+use evenkeel_process::{Histogram, HistogramHandle, Metric};
 use metrics::Label;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,13 +18,21 @@ const SERIES_MAX: usize = 1000;
 type Labels = Vec<(&'static str, String)>;
 
 /// Counters, by metric and labels.
-#[derive(Debug, Default)]
-pub struct Counters(BTreeMap<(&'static str, Labels), u64>);
+#[derive(Debug)]
+pub struct Counters {
+    counts: BTreeMap<(&'static str, Labels), u64>,
+    latency: Histogram,
+    latency_handle: HistogramHandle,
+}
 
 impl Counters {
     /// Initializes all known series to 0, so that the first failure is an increase.
     pub fn new() -> Counters {
-        let mut numbers = Counters::default();
+        let mut numbers = Counters {
+            counts: BTreeMap::new(),
+            latency: Histogram::default(),
+            latency_handle: HistogramHandle::new(DURATION, &[]),
+        };
         for way in ["read", "write"] {
             for outcome in ["done", "lost", "throttled"] {
                 numbers.operation(way, outcome, 0);
@@ -38,9 +46,9 @@ impl Counters {
     fn add(&mut self, metric: Metric, labels: Labels, more: u64) {
         let shown = labels.iter().map(|(name, value)| Label::new(*name, value.clone())).collect();
         let place = (metric.name, labels);
-        if self.0.len() < SERIES_MAX || self.0.contains_key(&place) {
+        if self.counts.len() < SERIES_MAX || self.counts.contains_key(&place) {
             metric.rising(shown).increment(more);
-            *self.0.entry(place).or_default() += more;
+            *self.counts.entry(place).or_default() += more;
         }
     }
 
@@ -56,6 +64,8 @@ impl Counters {
 
     /// Records a latency.
     pub fn took(&mut self, took: Duration) {
+        self.latency.record(took.as_nanos() as u64);
+        self.latency_handle.publish(self.latency.snapshot());
         let took_us = took.as_micros() as u64;
         let bounds = BUCKETS_US.iter().map(u64::to_string).chain(["+Inf".to_owned()]);
         for (place, bound) in bounds.enumerate() {
@@ -86,7 +96,7 @@ impl Counters {
     /// All counters as samples for the evaluator.
     pub fn samples(&self, instance: &str) -> Samples {
         let mut samples = Samples::default();
-        for ((metric, labels), count) in &self.0 {
+        for ((metric, labels), count) in &self.counts {
             let own = labels.iter().map(|(name, value)| (*name, value.as_str()));
             let labels: Vec<(&str, &str)> = own.chain([("instance", instance)]).collect();
             samples.add(metric, &labels, *count as f64);

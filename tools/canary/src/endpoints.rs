@@ -3,6 +3,7 @@
 use crate::alarms::is_looked_at;
 use crate::cluster;
 use crate::config::AlarmsSection;
+use crate::legacy;
 use crate::scrape::Samples;
 use crate::web;
 use base64::Engine as _;
@@ -66,6 +67,11 @@ impl Endpoints {
         seen
     }
 
+    /// Whether the last scrape of the endpoint with this `instance` label failed.
+    pub fn is_unreachable(&self, label: &str, own: &str) -> bool {
+        self.silent.keys().any(|place| instance(place, own) == label)
+    }
+
     /// The endpoints whose last scrape failed, with reasons.
     pub fn silent(&self) -> impl Iterator<Item = String> {
         self.silent.iter().map(|(place, reason)| format!("cannot scrape metrics from {place}: {reason}"))
@@ -86,7 +92,7 @@ async fn scrape(place: &str, settings: &AlarmsSection) -> Result<Samples, String
     let request = request.body(Full::new(Bytes::new())).map_err(|error| error.to_string())?;
     match web::ask(request, ANSWERED_WITHIN).await? {
         (status, text) if status.is_success() => {
-            Ok(Samples::parse_some(&String::from_utf8_lossy(&text), is_wanted))
+            Ok(legacy::parse(&String::from_utf8_lossy(&text), is_wanted))
         }
         (status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN), said) => {
             let refusal = web::refusal(status, &said);

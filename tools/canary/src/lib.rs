@@ -17,6 +17,7 @@ mod election;
 mod endpoints;
 mod events;
 mod keys;
+mod legacy;
 mod metric_table;
 mod observations;
 mod poll;

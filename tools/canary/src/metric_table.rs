@@ -20,7 +20,12 @@ pub const WRONG_ANSWERS: Metric = Metric::counter(
     "evenkeel_canary_wrong_answers_total",
     "Responses that failed the canary's correctness checks.",
 );
-/// The buckets of latencies.
+/// Latencies.
+pub const DURATION: Metric = Metric::histogram(
+    "evenkeel_canary_request_duration_seconds",
+    "Latency of canary operations, including retries.",
+);
+/// Their legacy buckets.
 pub const LATENCY_BUCKET: Metric = Metric::counter(
     "evenkeel_canary_microseconds_bucket",
     "Histogram of operation latency in microseconds, including retries.",
@@ -33,7 +38,7 @@ pub const LATENCY_COUNT: Metric =
     Metric::counter("evenkeel_canary_microseconds_count", "Operations in the latency histogram.");
 /// Canaries that are missing.
 pub const SILENT: Metric =
-    Metric::gauge("evenkeel_canary_silent", "Canaries whose heartbeat is older than a minute.");
+    Metric::gauge("evenkeel_canary_unreachable", "Canaries whose heartbeat is older than a minute.");
 /// Partitions without a write quorum.
 pub const WITHOUT_QUORUM: Metric = Metric::gauge(
     "evenkeel_canary_partitions_without_quorum",
@@ -51,7 +56,7 @@ pub const ALARMS_LOST: Metric = Metric::counter(
 
 /// All metrics of a canary.
 pub fn metrics() -> Vec<Metric> {
-    let latency = [LATENCY_BUCKET, LATENCY_SUM, LATENCY_COUNT];
+    let latency = [DURATION, LATENCY_BUCKET, LATENCY_SUM, LATENCY_COUNT];
     let watched = [SILENT, WITHOUT_QUORUM, ALARM_LASTS, ALARMS_LOST];
     [REQUESTS, ATTEMPTS, WRONG_ANSWERS].into_iter().chain(latency).chain(watched).collect()
 }

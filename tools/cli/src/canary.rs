@@ -45,7 +45,7 @@ impl Server for CanaryHandle {
         ServerInfo {
             log: config.log,
             needs: Requirements::default(),
-            admin: config.admin.as_ref().map(|section| section.listen),
+            admin: config.admin.clone(),
             status,
             cluster: Cluster {
                 id: config.cluster.id.clone(),

@@ -89,33 +89,75 @@ fn shown(panel: &Panel, id: usize, position: Value) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_process::{Metric, PROCESS_METRICS, aliases};
+    use evenkeel_process::{Metric, MetricKind, aliases, process_metrics};
     use std::collections::HashSet;
 
     /// Every metric that a process of a cluster may have.
     fn every_metric() -> Vec<Metric> {
-        PROCESS_METRICS
-            .into_iter()
+        process_metrics()
             .chain(evenkeel_node::metrics())
             .chain(evenkeel_router::metrics())
             .chain(evenkeel_canary::metrics())
             .collect()
     }
 
+    /// The metrics that remain with `admin.legacy_metrics = false`.
+    fn standard_metrics() -> impl Iterator<Item = Metric> {
+        every_metric()
+            .into_iter()
+            .filter(|metric| aliases::standard(aliases::REPLACED_METRICS, metric.name).is_none())
+    }
+
+    /// The names of a metric's series.
+    fn series(Metric { name, kind, .. }: Metric) -> Vec<String> {
+        match kind {
+            MetricKind::Histogram => ["bucket", "sum", "count"].map(|part| format!("{name}_{part}")).into(),
+            MetricKind::Counter | MetricKind::Gauge => vec![name.to_owned()],
+        }
+    }
+
+    /// The naming rule of `promtool check metrics` that a metric breaks. `cargo xtask long prometheus` runs the tool.
+    fn lint(Metric { name, kind, .. }: Metric) -> Option<&'static str> {
+        let has_word = |words: &str| name.split('_').any(|word| words.split(' ').any(|other| other == word));
+        let is_scaled = |word: &str| {
+            ["seconds", "bytes", "bits"].iter().any(|unit| word.ends_with(unit) && word != *unit)
+        };
+        let rules = [
+            (!name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_')), "snake case"),
+            (name.ends_with("_total") != (kind == MetricKind::Counter), "_total marks counters"),
+            (["_bucket", "_sum", "_count"].iter().any(|suffix| name.ends_with(suffix)), "reserved suffix"),
+            (has_word("counter gauge histogram summary"), "type in name"),
+            (has_word("s ms us ns sec b kb mb gb tb pb m h d"), "abbreviated unit"),
+            (has_word("minutes hours days weeks bits") || name.split('_').any(is_scaled), "base unit"),
+        ];
+        rules.into_iter().find_map(|(is_broken, rule)| is_broken.then_some(rule))
+    }
+
+    #[test]
+    fn only_legacy_metrics_break_the_naming_rules_of_promtool() {
+        for metric in standard_metrics() {
+            assert_eq!(lint(metric), None, "{}", metric.name);
+        }
+        for name in ["aB", "a:b", "a_total", "a_count", "a_gauge", "a_ms", "a_hours", "a_milliseconds"] {
+            assert!(lint(Metric::gauge(name, "")).is_some(), "{name}");
+        }
+        assert!(lint(Metric::counter("a", "")).is_some());
+    }
+
     /// The names of metrics in a text.
     fn named(text: &str) -> impl Iterator<Item = &str> {
         let words = text.split(|character: char| !character.is_ascii_alphanumeric() && character != '_');
-        words.filter(|word| word.starts_with("evenkeel_"))
+        words.filter(|word| word.starts_with("evenkeel_") || word.starts_with("process_"))
     }
 
     #[test]
     fn every_metric_stands_in_docs_metrics_md_with_its_help_text_and_nothing_else_does() {
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
         let page = std::fs::read_to_string(page).unwrap();
-        let mut metrics = every_metric();
+        let metrics = every_metric();
         for (original, standard) in aliases::METRICS {
             assert!(page.contains(&format!("| `{original}` | `{standard}` |")), "{original}");
-            metrics.iter_mut().find(|metric| metric.name == *original).expect(original).name = standard;
+            assert!(metrics.iter().all(|metric| metric.name != *original), "{original}");
         }
         let row =
             |metric: &Metric| format!("| `{}` | {} | {} |", metric.name, metric.kind.name(), metric.help);
@@ -134,9 +176,12 @@ mod tests {
     }
 
     #[test]
-    fn panels_and_alarms_ask_for_metrics_that_exist() {
+    fn panels_and_alarms_work_without_legacy_metrics() {
         // The scraper generates `up`.
-        let known: HashSet<&str> = every_metric().iter().map(|metric| metric.name).chain(["up"]).collect();
+        let known: HashSet<String> = standard_metrics().flat_map(series).chain(["up".to_owned()]).collect();
+        for (_, replacement) in aliases::METRICS.iter().chain(aliases::REPLACED_METRICS) {
+            assert!(known.contains(*replacement), "{replacement}");
+        }
         let values = ALARMS.iter().flat_map(|alarm| [Some(alarm.value), alarm.per]).flatten();
         for term in values.flat_map(|value| value.terms) {
             assert!(known.contains(term.metric), "{}", term.metric);

@@ -40,7 +40,7 @@ impl Server for MetadataHandle {
         ServerInfo {
             log: config.log,
             needs: config.needs(),
-            admin: config.admin.as_ref().map(|section| section.listen),
+            admin: config.admin.clone(),
             status,
             cluster: Cluster::of_nodes(&config.cluster.id, &config.cluster.nodes, &config.tls),
         }

@@ -63,7 +63,7 @@ impl Server for NodeHandle {
         ServerInfo {
             log: config.log,
             needs: config.needs(),
-            admin: config.admin.as_ref().map(|section| section.listen),
+            admin: config.admin.clone(),
             status: status_of(config),
             cluster: Cluster::of_nodes(&config.cluster.id, &config.cluster.nodes, &config.tls),
         }

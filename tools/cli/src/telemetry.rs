@@ -1,7 +1,7 @@
 //! One-time setup of the process's logging and metrics.
 
 use crate::output;
-use evenkeel_process::{LogFormat, MetricsRenderer};
+use evenkeel_process::{LogFormat, MetricsRenderer, render_histograms};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use serde_json::json;
 use std::fmt;
@@ -99,6 +99,6 @@ pub fn collect_metrics() -> MetricsRenderer {
     metrics::set_global_recorder(recorder).expect("the recorder is installed once, at the start");
     Arc::new(move || {
         handle.run_upkeep();
-        handle.render()
+        handle.render() + &render_histograms()
     })
 }

@@ -35,7 +35,8 @@ enum ArchiveTest {
     /// Point-in-time restore of a million items, then restore of the lost cluster
     Restore,
     /// Nodes are killed while the S3 server fails half the time, and for minutes
-    Torment,
+    #[value(alias = "torment")]
+    Outage,
     /// After faults the cluster is destroyed, and every backup is restored; needs libfaketime, but no S3 server
     Wipe,
 }
@@ -58,6 +59,8 @@ enum Part {
     Chaos,
     /// Real clients of the HTTP API, installed into a temporary directory
     Clients,
+    /// The documented nginx and haproxy configurations, with a router stopped under load
+    Proxies,
     /// The Python package over the native client, built and installed into a temporary directory
     Python,
     /// Random requests compared with an emulator that is checked against the real service
@@ -78,6 +81,8 @@ enum Part {
     Console,
     /// Archives on a real S3 server that fails half the time, a restore drill, and what archiving costs
     Archive,
+    /// Metrics of every kind of process, the rules and the dashboard, checked by promtool and Prometheus
+    Prometheus,
 }
 
 /// Runs one part and prints how many tests ran.
@@ -153,6 +158,7 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
             vec![search, Call::new("bash node/paxos/spec/check.sh")]
         }
         Part::Clients => on_program(Call::new("bash tests/cluster/clients/run.sh")),
+        Part::Proxies => on_program(Call::new("bash tests/cluster/proxies/run.sh")),
         Part::Python => on_program(Call::new("bash router/client/python/run.sh")),
         Part::Oracle => on_program(Call::new("bash tests/cluster/oracle/run.sh")),
         Part::Fuzz => vec![arguments.configure(Call::new("bash tests/fuzz/run.sh"))],
@@ -162,6 +168,7 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
         Part::Gameday => vec![arguments.configure(Call::new("bash tests/cluster/gameday/run.sh"))],
         Part::Rollout => vec![Call::new("bash tests/cluster/rollout/run.sh")],
         Part::Console => on_program(Call::new("bash tests/cluster/console/run.sh")),
+        Part::Prometheus => on_program(Call::new("bash tests/cluster/prometheus/run.sh")),
         Part::Archive => {
             let call = Call::new("bash tests/cluster/archive/run.sh");
             on_program(match arguments.only {
@@ -301,8 +308,18 @@ mod tests {
         assert_eq!(
             tested.collect::<Vec<_>>(),
             [
-                "crash", "limits", "powercut", "chaos", "clients", "python", "oracle", "upgrade", "console",
-                "archive"
+                "crash",
+                "limits",
+                "powercut",
+                "chaos",
+                "clients",
+                "proxies",
+                "python",
+                "oracle",
+                "upgrade",
+                "console",
+                "archive",
+                "prometheus"
             ]
         );
     }

@@ -101,7 +101,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         self.partition.count_request();
         let rows = self.partition.check_all(batch.rows.iter().copied())?;
         self.partition.lead().await?;
-        self.partition.retention().spare_room().await?;
+        self.partition.retention().apply_backpressure().await?;
         // A partition that does not yet know it belongs to an index would lose its cursors in a split.
         let is_index = self.partition.work.newest().is_some_and(|task| task.table.duties.role == Role::Index);
         if !is_index {
@@ -121,7 +121,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         let proposal = self.propose_batch(rows, batch, term)?;
         self.cursors.note(batch.feed, Cursor { upto: batch.upto, at: proposal.slot });
         if !self.mutant_enabled(mutants::CURSOR_BEFORE_CHOSEN) {
-            self.partition.life.chosen(proposal).await?;
+            self.partition.committed(proposal).await?;
         }
         Ok(batch.upto)
     }

@@ -28,9 +28,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return Ok(());
         }
         self.lead().await?;
-        self.retention().spare_room().await?;
+        self.retention().apply_backpressure().await?;
         let proposal = self.propose_all(&checked, term)?;
-        self.life.chosen(proposal).await
+        self.committed(proposal).await
     }
 
     /// Validates a batch of puts and deletes.

@@ -160,7 +160,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.count_request();
         self.check_key(key)?;
         self.lead().await?;
-        self.retention().spare_room().await?;
+        self.retention().apply_backpressure().await?;
         let key: Rc<[u8]> = Rc::from(key);
         // Boxed, because few tables need them.
         if self.locks.are_any() {
@@ -201,11 +201,20 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             (None, new, proposal)
         };
         if !self.mutant_enabled(mutants::ANSWERED_BEFORE_CHOSEN) {
-            self.life.chosen(proposal).await?;
+            self.committed(proposal).await?;
         }
         let sizes = Sizes { old: reads.then(|| size(&old)), new: Some(size(&new)) };
-        let (old, new) = (told(old, terms.return_old), told(new, terms.return_new));
+        let (old, new) = (returned(old, terms.return_old), returned(new, terms.return_new));
         Ok(Outcome::Written(Written { slot: proposal.slot, old, new, sizes }))
+    }
+
+    /// Waits until the entry just proposed is chosen, and records its commit latency. Nothing may be awaited in between,
+    /// because this reuses the proposal's clock reading.
+    pub(crate) async fn committed(&self, proposal: Proposal) -> Result<(), WriteError> {
+        let proposed_ns = self.hub.proposed_ns.get();
+        self.life.chosen(proposal).await?;
+        self.hub.commit_latency.record(self.hub.runtime.now_ns().saturating_sub(proposed_ns));
+        Ok(())
     }
 
     /// The response to a write whose condition fails.
@@ -325,7 +334,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         {
             return Err(WriteError::CollectionFull);
         }
-        let old = terms.token.and_then(|_| told(old.cloned(), terms.return_old));
+        let old = terms.token.and_then(|_| returned(old.cloned(), terms.return_old));
         let note =
             terms.token.map(|token| TokenMetadata { token, new: terms.return_new, old: old.as_deref() });
         self.propose(key, item, before, note, term).map_err(|error| match (error, change) {
@@ -441,8 +450,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let end = group.replica.end();
         let slot = end.slot.next();
         let mut clock = self.clock.get();
+        let (local_ns, now_ns) = (self.hub.runtime.wall_ns(), self.hub.runtime.now_ns());
+        self.hub.proposed_ns.set(now_ns);
         // Writes have waited for the clock in `lead`. Other entries only need to be in order.
-        let wall_ns = if self.awaits_clock(group) { 0 } else { self.hub.wall_ns() };
+        let wall_ns = if self.awaits_clock(group) { 0 } else { self.hub.clock.corrected(local_ns, now_ns) };
         let entry = make(slot, clock.tick(wall_ns));
         self.engine.admits(self.row.id, [&entry]).map_err(ProposalRejected::Engine)?;
         let checksum = entry.checksum(self.row.id, self.row.generation, end.checksum);
@@ -479,7 +490,7 @@ fn size(item: &Option<Image>) -> u64 {
 }
 
 /// The part of an item that a response contains.
-fn told(item: Option<Image>, wanted: ReturnContent) -> Option<Image> {
+fn returned(item: Option<Image>, wanted: ReturnContent) -> Option<Image> {
     match wanted {
         ReturnContent::Nothing => None,
         ReturnContent::Item => item,

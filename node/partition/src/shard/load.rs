@@ -3,7 +3,7 @@
 use crate::hub::registry::{GroupRegistry, Ids, LeadershipWatch};
 use crate::partition::Partition;
 use crate::shard::{Inner, Shard};
-use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
+use evenkeel_host::{BLOCK_BYTES, Disk, HistogramSnapshot, Runtime};
 use evenkeel_model::PartitionId;
 use evenkeel_storage::space::CacheCounts;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -109,7 +109,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     /// Subscribes to changes in the locally led partitions.
-    pub fn led_news(&self) -> LeadershipWatch {
+    pub fn led_changes(&self) -> LeadershipWatch {
         self.core.hub.registry.borrow_mut().listen()
     }
 
@@ -118,13 +118,28 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.hub.requests.get()
     }
 
+    /// Latencies of WAL writes, from submission until they are durable.
+    pub fn wal_sync_latency(&self) -> HistogramSnapshot {
+        self.core.engine.wal_sync_latency()
+    }
+
+    /// Latencies of page reads from the device.
+    pub fn page_read_latency(&self) -> HistogramSnapshot {
+        self.core.engine.pages().read_latency()
+    }
+
+    /// Latencies of writes led here, from proposal until chosen.
+    pub fn commit_latency(&self) -> HistogramSnapshot {
+        self.core.hub.commit_latency.snapshot()
+    }
+
     /// Page cache counters.
     pub fn cache_counts(&self) -> CacheCounts {
         self.core.engine.pages().cache_counts()
     }
 
     /// Whether a snapshot transfer recently ran out of space, with no success since.
-    pub fn lacks_room(&self) -> bool {
+    pub fn is_out_of_space(&self) -> bool {
         let hub = &self.core.hub;
         hub.pace.is_full(hub.runtime.now_ns())
     }

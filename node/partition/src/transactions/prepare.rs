@@ -61,14 +61,14 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let Some(keys) = self.keys_of(asked)? else { return Ok(PrepareOutcome::Apart) };
         self.partition.lead().await?;
         let term = self.partition.life.term();
-        self.partition.retention().spare_room().await?;
+        self.partition.retention().apply_backpressure().await?;
         self.know_locks().await.map_err(WriteError::from_read)?;
         if !self.may_leave_traces() {
             return Err(Refused::Busy.into());
         }
         match self.prepare_latched(asked, &keys, term).await? {
             LatchedOutcome::Proposed(proposal, answer) => {
-                self.partition.life.chosen(proposal).await?;
+                self.partition.committed(proposal).await?;
                 Ok(answer)
             }
             LatchedOutcome::Found(answer) => {

@@ -3,6 +3,7 @@
 use super::MetadataConfig;
 use crate::health::MapHealth;
 use crate::identity::Identity;
+use crate::latency::{LOOKUPS, StallReporter};
 use crate::map_metrics::MapReporter;
 use crate::peers::Peers;
 use crate::shard::{ShardError, renew_identity};
@@ -12,7 +13,7 @@ use evenkeel_driver::{Core, GlommioRuntime, UringDisk};
 use evenkeel_host::join::unless;
 use evenkeel_model::NodeId;
 use evenkeel_node_service::MetadataService;
-use evenkeel_process::Liveness;
+use evenkeel_process::{HistogramHandle, Liveness};
 use evenkeel_quic::{Endpoint, EndpointConfig, EndpointLimits};
 use metrics::Label;
 use std::rc::Rc;
@@ -84,13 +85,17 @@ fn bind(core: &Core, plan: &Plan) -> Result<Endpoint, ShardError> {
 
 /// Publishes metrics and health for as long as it is polled.
 async fn report(core: &Core, server: &Server, plan: &Plan, endpoint: &Endpoint, ready: impl FnOnce()) {
-    let reporter = MapReporter::new(&[Label::new("server", endpoint.local_addr().to_string())]);
+    let labels = [Label::new("server", endpoint.local_addr().to_string())];
+    let reporter = MapReporter::new(&labels);
+    let (latency, stalls) = (HistogramHandle::new(LOOKUPS, &labels), StallReporter::new(core, &labels));
     let mut identity = plan.identity.clone();
     let (mut ready, mut reminded) = (Some(ready), core.now());
     loop {
         renew_identity(endpoint, &mut identity);
         plan.pulse.beat(0, Instant::now());
         reporter.report(Some(&server.map_updater), true, server.look_ups.get());
+        latency.publish(server.latency.snapshot());
+        stalls.report();
         let is_whole = server.map_updater.is_whole();
         if is_whole {
             ready.take().into_iter().for_each(|ready| ready());

@@ -17,7 +17,7 @@ use super::{
     wait::{Detached, detach},
 };
 use crate::{key_prefixes::KeyPrefixes, mutants};
-use evenkeel_host::{Disk, DiskError, FileId, Runtime};
+use evenkeel_host::{Disk, DiskError, FileId, Histogram, HistogramSnapshot, Runtime};
 use quick_cache::{Lifecycle, Weighter, unsync};
 use std::{
     cell::{OnceCell, RefCell},
@@ -219,6 +219,7 @@ struct State<B> {
     steps_reserved: u64,
     reading: HashMap<PageReference, PendingRead<B>, BlockHash>,
     counts: CacheCounts,
+    read_latency: Histogram,
 }
 
 impl<B> State<B> {
@@ -233,6 +234,7 @@ impl<B> State<B> {
             steps_reserved: 0,
             reading: HashMap::default(),
             counts: CacheCounts::default(),
+            read_latency: Histogram::default(),
         }
     }
 
@@ -355,8 +357,19 @@ impl<D: Disk> PageCache<D> {
         let extent = reference.extent;
         let buffer = self.disk.page_buffer(extent.bytes());
         self.count_read(extent.bytes());
-        let buffer = self.disk.read(FileId::Pages, extent.offset(), buffer).await?;
-        self.check(runtime, reference, buffer)
+        let began_ns = runtime.now_ns();
+        let read = self.disk.read(FileId::Pages, extent.offset(), buffer).await;
+        self.record_read(runtime, began_ns);
+        self.check(runtime, reference, read?)
+    }
+
+    fn record_read(&self, runtime: &impl Runtime, began_ns: u64) {
+        self.state.borrow().read_latency.record(runtime.now_ns().saturating_sub(began_ns));
+    }
+
+    /// Latencies of device reads.
+    pub fn read_latency(&self) -> HistogramSnapshot {
+        self.state.borrow().read_latency.snapshot()
     }
 
     fn count_read(&self, bytes: usize) {

@@ -51,6 +51,7 @@ fn a_page_is_read_once_and_then_found_in_memory() {
     assert_eq!((counts.leaf_hits, counts.leaf_misses), (1, 1));
     assert_eq!((counts.device_reads, counts.device_read_bytes), (2, 2 * BLOCK_BYTES as u64));
     assert_eq!((counts.inner_pages, counts.leaf_pages, counts.bytes), (1, 1, 2 * PAGE_BYTES));
+    assert_eq!(world.2.read_latency().count(), 2, "hits are not timed");
     world.2.forget(0..10);
     assert!(!read(&world, 1, PageKind::Inner));
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! batch ── write … write ── flush ── finish ──┐
-//! batch ── write ── release … ─────── finish ─┼──► flip(inventory) ──► durable, all or nothing
+//! batch ── write ── release … ─────── finish ─┼──► commit(manifest) ──► durable, all or nothing
 //! ```
 //!
 //! - A batch's writes and releases take effect with the checkpoint that commits it. Dropping it, or a crash, rolls it
@@ -21,7 +21,7 @@ use super::{
     superblock::Superblock,
     wait::{Detached, detach},
 };
-use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime};
+use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, HistogramSnapshot, Runtime};
 use evenkeel_model::{ClusterId, NodeId, ShardId};
 use std::{
     cell::{Cell, RefCell},
@@ -211,6 +211,11 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
     /// Cache statistics.
     pub fn cache_counts(&self) -> CacheCounts {
         self.inner.cache.counts()
+    }
+
+    /// Latencies of device reads.
+    pub fn read_latency(&self) -> HistogramSnapshot {
+        self.inner.cache.read_latency()
     }
 
     /// Write statistics.

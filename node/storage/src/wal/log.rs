@@ -22,7 +22,7 @@ use crate::{
     engine::EngineStatistics,
     error::{Refused, WalFailed},
 };
-use evenkeel_host::{BLOCK_BYTES, Disk, FileId};
+use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Histogram};
 use evenkeel_model::{ClusterId, NodeId, ShardId};
 use std::{
     collections::VecDeque,
@@ -122,6 +122,9 @@ pub(crate) struct Log<D: Disk> {
     writer: Option<Waker>,
     closers: Vec<Waker>,
     statistics: EngineStatistics,
+    /// When the write in each lane was submitted.
+    submitted_ns: [u64; 2],
+    pub(crate) sync_latency: Histogram,
 }
 
 impl<D: Disk> Log<D> {
@@ -162,6 +165,8 @@ impl<D: Disk> Log<D> {
             writer: None,
             closers: Vec::new(),
             statistics: EngineStatistics::default(),
+            submitted_ns: [0; 2],
+            sync_latency: Histogram::default(),
         }
     }
 
@@ -282,10 +287,16 @@ impl<D: Disk> Log<D> {
             return None;
         }
         let write = if self.queue.is_empty() { self.next_empty(now_ns) } else { self.next_full() };
-        if write.is_some() {
+        if let Some(write) = &write {
             self.quiet_since_ns = now_ns;
+            self.submitted_ns[write.lane] = now_ns;
         }
         write
+    }
+
+    /// Records the latency of the write that has just completed in `lane`.
+    pub(crate) fn record_sync(&self, lane: usize, now_ns: u64) {
+        self.sync_latency.record(now_ns.saturating_sub(self.submitted_ns[lane]));
     }
 
     /// Whether the next frame waits for the one in flight. If that has several records the WAL is busy, so new records
@@ -299,7 +310,7 @@ impl<D: Disk> Log<D> {
     fn next_full(&mut self) -> Option<Write<D::Buffer>> {
         let bytes = self.queue.front()?.used.next_multiple_of(BLOCK_BYTES);
         let place = self.ring.place(self.sequence_next, bytes)?;
-        let frame = self.queue.pop_front().expect("there is one");
+        let frame = self.queue.pop_front().expect("the queue is not empty");
         self.empty_place = None;
         self.to_cover = self.sequence_next;
         Some(self.seal(place, frame.buffer, frame.used, frame.records))
@@ -377,7 +388,7 @@ impl<D: Disk> Log<D> {
 
     /// Marks the write on `lane` as durable and moves its waiters to `woken`.
     pub(crate) fn written(&mut self, lane: usize, buffer: D::Buffer, woken: &mut Vec<Waker>) {
-        let flight = self.flights[lane].take().expect("the write was under way");
+        let flight = self.flights[lane].take().expect("the write was in flight");
         if buffer.len() == BLOCK_BYTES && self.empty.is_none() {
             self.empty = Some(buffer);
         } else if buffer.len() == self.config.frame_bytes {
@@ -392,7 +403,7 @@ impl<D: Disk> Log<D> {
         if durable > self.commits.durable() && self.commits.failed().is_none() {
             self.commits.advance(durable, woken);
             while self.unpins.front().is_some_and(|&(frame, _)| frame <= durable) {
-                let (_, segment) = self.unpins.pop_front().expect("there is one");
+                let (_, segment) = self.unpins.pop_front().expect("the queue is not empty");
                 self.ring.unpin(segment);
                 self.release_wanted |= self.ring.can_release();
             }

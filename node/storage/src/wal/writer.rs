@@ -29,7 +29,7 @@ pub(crate) async fn run<D: Disk, R: Runtime>(disk: D, runtime: R, log: Rc<RefCel
     let submit = |write: Write<D::Buffer>| {
         disk.append(write.place.file, write.place.offset, write.buffer, write.bytes)
     };
-    let passes_over = runtime.mutant_enabled(mutants::FAILED_APPEND_PASSED_OVER);
+    let passes_over = runtime.mutant_enabled(mutants::FAILED_APPEND_IGNORED);
     let pass_over = || passes_over.then(|| disk.buffer(BLOCK_BYTES));
     let sleep = |pause| runtime.sleep(pause);
     poll_fn(|context| {
@@ -66,19 +66,20 @@ fn drive<D: Disk, F: Future<Output = Result<D::Buffer, DiskError>>>(
     context: &mut Context<'_>,
 ) {
     loop {
-        let mut progress = false;
+        let (mut progress, now_ns) = (false, now_ns());
         for (lane, slot) in lanes.iter_mut().enumerate() {
             let Some(write) = slot.as_mut().as_pin_mut() else { continue };
             let Poll::Ready(result) = write.poll(context) else { continue };
             slot.set(None);
             progress = true;
+            log.borrow().record_sync(lane, now_ns);
             match result.or_else(|error| pass_over().ok_or(error)) {
                 Ok(buffer) => log.borrow_mut().written(lane, buffer, woken),
                 Err(error) => log.borrow_mut().fail(WalFailed::Disk(error), woken),
             }
         }
         loop {
-            let Some(write) = log.borrow_mut().next_write(now_ns()) else { break };
+            let Some(write) = log.borrow_mut().next_write(now_ns) else { break };
             let lane = write.lane;
             assert!(lanes[lane].is_none(), "a lane carries one write at a time");
             lanes[lane].set(Some(submit(write)));

@@ -110,16 +110,16 @@ mod tests {
 
     #[test]
     fn each_condition_is_what_operators_have_built_on() {
-        let room = "sum by (instance, node) (evenkeel_disk_room_bytes)";
+        let room = "sum by (instance, node) (evenkeel_disk_available_bytes)";
         let fills_up = format!(
-            "{room} / sum by (instance, node) (evenkeel_disk_room_bytes + evenkeel_disk_used_bytes) < 0.15"
+            "{room} / sum by (instance, node) (evenkeel_disk_available_bytes + evenkeel_disk_used_bytes) < 0.15"
         );
         let expected = [
             ("EvenkeelDown", "up{job=\"evenkeel\"} == 0", "1m"),
             ("EvenkeelNotReady", "evenkeel_ready == 0", "1m"),
             ("EvenkeelPartitionsDown", "max(evenkeel_cluster_partitions{copies=\"none\"}) > 0", "1m"),
             ("EvenkeelCatalogueDown", "sum(evenkeel_cluster_nodes) == 0", "1m"),
-            ("EvenkeelMetadataDown", "max(evenkeel_metadata_whole) == 0", "1m"),
+            ("EvenkeelMetadataDown", "max(evenkeel_metadata_complete) == 0", "1m"),
             (
                 "EvenkeelServerErrors",
                 "sum(rate(evenkeel_router_requests_total{class=\"5xx\"}[5m])) / \
@@ -156,11 +156,7 @@ mod tests {
                 "max by (instance, node, partition) (evenkeel_partition_quarantined) > 0",
                 "0m",
             ),
-            (
-                "EvenkeelClockOffset",
-                "max by (instance, node) (evenkeel_clock_offset_milliseconds) > 200",
-                "1m",
-            ),
+            ("EvenkeelClockOffset", "max by (instance, node) (evenkeel_clock_offset_seconds) > 0.2", "1m"),
             (
                 "EvenkeelTimestampsInFuture",
                 "max by (instance, node) (evenkeel_clock_future_seconds) > 1",
@@ -177,11 +173,11 @@ mod tests {
                 "5m",
             ),
             ("EvenkeelCertificateEnds", "evenkeel_certificate_expires_seconds < 2592000", "1h"),
-            ("EvenkeelCopiesMissing", "max(evenkeel_cluster_copies_missing) > 0", "30m"),
+            ("EvenkeelCopiesMissing", "max(evenkeel_cluster_replicas_missing) > 0", "30m"),
             ("EvenkeelDiskFillsUp", &*fills_up, "10m"),
             (
                 "EvenkeelWritesRefused",
-                "sum by (instance, node) (rate(evenkeel_refused_table_full_total[5m]) + \
+                "sum by (instance, node) (rate(evenkeel_refused_memtable_full_total[5m]) + \
                  rate(evenkeel_refused_log_full_total[5m]) + rate(evenkeel_refused_above_share_total[5m]) + \
                  rate(evenkeel_refused_busy_total[5m])) > 0",
                 "10m",
@@ -195,7 +191,7 @@ mod tests {
             (
                 "EvenkeelSlow",
                 "histogram_quantile(0.99, sum by (le) \
-                 (rate(evenkeel_router_request_microseconds_bucket[5m]))) > 100000",
+                 (rate(evenkeel_router_request_duration_seconds_bucket[5m]))) > 0.1",
                 "10m",
             ),
             (
@@ -204,7 +200,7 @@ mod tests {
                  sum by (router) (rate(evenkeel_canary_attempts_total[5m])) > 0.5",
                 "5m",
             ),
-            ("EvenkeelCanarySilent", "max(evenkeel_canary_silent) > 0", "10m"),
+            ("EvenkeelCanarySilent", "max(evenkeel_canary_unreachable) > 0", "10m"),
             (
                 "EvenkeelArchiveBehind",
                 "max by (instance, node) (evenkeel_archive_unsent_seconds) > 900",

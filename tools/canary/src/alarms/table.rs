@@ -66,7 +66,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelMetadataDown",
-        value: max(&[gauge("evenkeel_metadata_whole")]),
+        value: max(&[gauge("evenkeel_metadata_complete")]),
         per: None,
         when: Threshold::Equals(0.0),
         lasts_s: MINUTE,
@@ -194,13 +194,13 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelClockOffset",
-        value: max(&[gauge("evenkeel_clock_offset_milliseconds")]).by(NODE),
+        value: max(&[gauge("evenkeel_clock_offset_seconds")]).by(NODE),
         per: None,
-        when: Threshold::Above(200.0),
+        when: Threshold::Above(0.2),
         lasts_s: MINUTE,
         severity: Warning,
         shown: DisplayUnit::Number,
-        summary: "The clock of node {node} is off by {value} ms",
+        summary: "The clock of node {node} is off by {value} seconds",
         remedy: "Check NTP on that machine. Meanwhile the node stamps writes with the time of its peers.",
         page: "health.md#clocks",
     },
@@ -256,7 +256,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelCopiesMissing",
-        value: max(&[gauge("evenkeel_cluster_copies_missing")]),
+        value: max(&[gauge("evenkeel_cluster_replicas_missing")]),
         per: None,
         when: Threshold::Above(0.0),
         lasts_s: 30 * MINUTE,
@@ -270,8 +270,8 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelDiskFillsUp",
-        value: sum(&[gauge("evenkeel_disk_room_bytes")]).by(NODE),
-        per: Some(sum(&[gauge("evenkeel_disk_room_bytes"), gauge("evenkeel_disk_used_bytes")]).by(NODE)),
+        value: sum(&[gauge("evenkeel_disk_available_bytes")]).by(NODE),
+        per: Some(sum(&[gauge("evenkeel_disk_available_bytes"), gauge("evenkeel_disk_used_bytes")]).by(NODE)),
         when: Threshold::Below(0.15),
         lasts_s: 10 * MINUTE,
         severity: Warning,
@@ -283,7 +283,7 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelWritesRefused",
         value: sum(&[
-            rate("evenkeel_refused_table_full_total", 5),
+            rate("evenkeel_refused_memtable_full_total", 5),
             rate("evenkeel_refused_log_full_total", 5),
             rate("evenkeel_refused_above_share_total", 5),
             rate("evenkeel_refused_busy_total", 5),
@@ -326,9 +326,9 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelSlow",
-        value: p99(&[rate("evenkeel_router_request_microseconds_bucket", 5)]),
+        value: p99(&[rate("evenkeel_router_request_duration_seconds_bucket", 5)]),
         per: None,
-        when: Threshold::Above(100_000.0),
+        when: Threshold::Above(0.1),
         lasts_s: 10 * MINUTE,
         severity: Warning,
         shown: DisplayUnit::Number,
@@ -352,7 +352,7 @@ pub const ALARMS: &[Alarm] = &[
     },
     Alarm {
         name: "EvenkeelCanarySilent",
-        value: max(&[gauge("evenkeel_canary_silent")]),
+        value: max(&[gauge("evenkeel_canary_unreachable")]),
         per: None,
         when: Threshold::Above(0.0),
         lasts_s: 10 * MINUTE,

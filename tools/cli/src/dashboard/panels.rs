@@ -52,7 +52,7 @@ const HEALTH: &[Panel] = &[
         "short",
         &[
             ("max by (life) (evenkeel_cluster_nodes) > 0", "nodes {{life}}"),
-            ("max(evenkeel_cluster_copies_missing)", "replicas missing"),
+            ("max(evenkeel_cluster_replicas_missing)", "replicas missing"),
         ],
     ),
 ];
@@ -79,22 +79,22 @@ const REQUESTS: &[Panel] = &[
     panel(
         "Request latency",
         "p50, p99 and p99.9, measured at the routers.",
-        "µs",
+        "s",
         &[
             (
                 "histogram_quantile(0.5, sum by (le) \
-                 (rate(evenkeel_router_request_microseconds_bucket[$__rate_interval])))",
-                "half",
+                 (rate(evenkeel_router_request_duration_seconds_bucket[$__rate_interval])))",
+                "p50",
             ),
             (
                 "histogram_quantile(0.99, sum by (le) \
-                 (rate(evenkeel_router_request_microseconds_bucket[$__rate_interval])))",
-                "99 %",
+                 (rate(evenkeel_router_request_duration_seconds_bucket[$__rate_interval])))",
+                "p99",
             ),
             (
                 "histogram_quantile(0.999, sum by (le) \
-                 (rate(evenkeel_router_request_microseconds_bucket[$__rate_interval])))",
-                "99.9 %",
+                 (rate(evenkeel_router_request_duration_seconds_bucket[$__rate_interval])))",
+                "p99.9",
             ),
         ],
     ),
@@ -128,6 +128,66 @@ const REQUESTS: &[Panel] = &[
         "Open connections, by router.",
         "short",
         &[("sum by (instance) (evenkeel_router_connections)", "{{instance}}")],
+    ),
+];
+
+/// The query for a histogram's quantile by one label, and its legend.
+macro_rules! quantile {
+    ($rank:literal, $metric:literal, $label:literal) => {
+        (
+            concat!(
+                "histogram_quantile(",
+                $rank,
+                ", sum by (le, ",
+                $label,
+                ") (rate(",
+                $metric,
+                "_bucket[$__rate_interval])))"
+            ),
+            concat!("{{", $label, "}}"),
+        )
+    };
+}
+
+const LATENCY: &[Panel] = &[
+    panel(
+        "Router latency by operation",
+        "p99.",
+        "s",
+        &[quantile!(0.99, "evenkeel_router_request_duration_seconds", "operation")],
+    ),
+    panel(
+        "Node latency by request kind",
+        "p99, without the router and the network to it.",
+        "s",
+        &[quantile!(0.99, "evenkeel_node_request_duration_seconds", "kind")],
+    ),
+    panel(
+        "Commit latency by node",
+        "p99. If it is far above the WAL sync latency, check the network and the followers.",
+        "s",
+        &[quantile!(0.99, "evenkeel_commit_duration_seconds", "node")],
+    ),
+    panel(
+        "WAL sync latency by node",
+        "p99. A node that stands out has a slow disk.",
+        "s",
+        &[quantile!(0.99, "evenkeel_wal_sync_duration_seconds", "node")],
+    ),
+    panel(
+        "Page read latency by node",
+        "p99 of reads from disk.",
+        "s",
+        &[quantile!(0.99, "evenkeel_page_read_duration_seconds", "node")],
+    ),
+    panel(
+        "Event loop stalls",
+        "p99.9. A stall delays every request on its core; check for CPU throttling.",
+        "s",
+        &[
+            quantile!(0.999, "evenkeel_event_loop_stall_seconds", "instance"),
+            quantile!(0.999, "evenkeel_router_event_loop_stall_seconds", "instance"),
+        ],
     ),
 ];
 
@@ -176,10 +236,10 @@ const CANARIES: &[Panel] = &[
     panel(
         "Canary latency",
         "p99, including retries.",
-        "µs",
+        "s",
         &[(
             "histogram_quantile(0.99, sum by (le, instance) \
-             (rate(evenkeel_canary_microseconds_bucket[$__rate_interval])))",
+             (rate(evenkeel_canary_request_duration_seconds_bucket[$__rate_interval])))",
             "{{instance}}",
         )],
     ),
@@ -214,7 +274,7 @@ const THROUGHPUT: &[Panel] = &[
         "Node headroom",
         "Partitions may use 0: only their allocated capacity, 1: also burst capacity, 2: also spare capacity.",
         "short",
-        &[("min by (node) (evenkeel_room)", "node {{node}}")],
+        &[("min by (node) (evenkeel_cpu_headroom)", "node {{node}}")],
     ),
 ];
 
@@ -231,7 +291,7 @@ const FEATURES: &[Panel] = &[
         "ops",
         &[
             ("sum(rate(evenkeel_index_changes_sent_total[$__rate_interval]))", "changes"),
-            ("sum(rate(evenkeel_index_filled_items_total[$__rate_interval]))", "backfill"),
+            ("sum(rate(evenkeel_index_backfilled_items_total[$__rate_interval]))", "backfill"),
         ],
     ),
     panel(
@@ -261,17 +321,14 @@ const METADATA: &[Panel] = &[
                 "sum(rate(evenkeel_router_client_lookup_misses_total[$__rate_interval]))",
                 "waited for a lookup",
             ),
-            (
-                "sum(rate(evenkeel_router_client_routes_mended_total[$__rate_interval]))",
-                "corrected by a node",
-            ),
+            ("sum(rate(evenkeel_router_client_redirects_total[$__rate_interval]))", "corrected by a node"),
         ],
     ),
     panel(
         "Metadata servers",
         "Servers with a complete partition map. With none, only cached routes work.",
         "short",
-        &[("sum(evenkeel_metadata_whole)", "answer")],
+        &[("sum(evenkeel_metadata_complete)", "answer")],
     ),
 ];
 
@@ -296,7 +353,7 @@ const NODES: &[Panel] = &[
         "Clients get a retryable error. Flushes free memtable and WAL space.",
         "reqps",
         &[
-            ("sum(rate(evenkeel_refused_table_full_total[$__rate_interval]))", "memtables full"),
+            ("sum(rate(evenkeel_refused_memtable_full_total[$__rate_interval]))", "memtables full"),
             ("sum(rate(evenkeel_refused_log_full_total[$__rate_interval]))", "WAL full"),
             ("sum(rate(evenkeel_refused_above_share_total[$__rate_interval]))", "over fair share"),
             ("sum(rate(evenkeel_refused_busy_total[$__rate_interval]))", "busy"),
@@ -310,13 +367,13 @@ const STORAGE: &[Panel] = &[
         "Disk space left",
         "At 0 a node serves only reads and deletes.",
         "bytes",
-        &[("sum by (node) (evenkeel_disk_room_bytes)", "node {{node}}")],
+        &[("sum by (node) (evenkeel_disk_available_bytes)", "node {{node}}")],
     ),
     panel(
         "Memtable usage",
         "Share of the budget in use. Near 100 % writes are rejected.",
         "percentunit",
-        &[("max by (node) (evenkeel_table_bytes / evenkeel_table_bytes_max)", "node {{node}}")],
+        &[("max by (node) (evenkeel_memtable_bytes / evenkeel_memtable_bytes_max)", "node {{node}}")],
     ),
     panel(
         "Log",
@@ -375,18 +432,28 @@ const ARCHIVE: &[Panel] = &[
     ),
 ];
 
+/// Other exporters have `process_*` series too, so these queries select the targets that have `evenkeel_ready`.
 const MACHINES: &[Panel] = &[
     panel(
         "CPU usage",
         "In cores, per process.",
         "short",
-        &[("rate(evenkeel_process_cpu_milliseconds_total[$__rate_interval]) / 1000", "{{instance}}")],
+        &[(
+            "rate(process_cpu_seconds_total[$__rate_interval]) and on (job, instance) evenkeel_ready",
+            "{{instance}}",
+        )],
     ),
     panel(
         "Memory",
         "Memory used per process.",
         "bytes",
-        &[("evenkeel_process_memory_bytes", "{{instance}}")],
+        &[("process_resident_memory_bytes and on (job, instance) evenkeel_ready", "{{instance}}")],
+    ),
+    panel(
+        "File descriptors",
+        "Share of the limit in use. At 100 % new connections fail.",
+        "percentunit",
+        &[("process_open_fds / process_max_fds and on (job, instance) evenkeel_ready", "{{instance}}")],
     ),
     panel(
         "Network between nodes and routers",
@@ -400,6 +467,7 @@ const MACHINES: &[Panel] = &[
 pub const ROWS: &[Row] = &[
     row("Health", HEALTH),
     row("Applications", REQUESTS),
+    row("Latency", LATENCY),
     row("Client-observed availability", OBSERVED),
     row("Canaries", CANARIES),
     row("Table throughput", THROUGHPUT),

@@ -84,7 +84,7 @@ impl<D: Disk> PageCache<D> {
         neighbours: Vec<Missing<D::Buffer>>,
         kind: PageKind,
     ) {
-        let mut buffers = self.read_by_one(&neighbours).await.into_iter();
+        let mut buffers = self.read_by_one(runtime, &neighbours).await.into_iter();
         for (reference, reading) in neighbours {
             let read = match buffers.next() {
                 Some(buffer) => self.check(runtime, reference, buffer),
@@ -97,11 +97,14 @@ impl<D: Disk> PageCache<D> {
     }
 
     /// Reads adjacent pages in one operation; empty if that is pointless or fails.
-    async fn read_by_one(&self, neighbours: &[Missing<D::Buffer>]) -> Vec<D::Buffer> {
+    async fn read_by_one(&self, runtime: &impl Runtime, neighbours: &[Missing<D::Buffer>]) -> Vec<D::Buffer> {
         let [(first, _), _, ..] = neighbours else { return Vec::new() };
         let buffer = |(reference, _): &Missing<D::Buffer>| self.disk.page_buffer(reference.extent.bytes());
         let buffers: Vec<D::Buffer> = neighbours.iter().map(buffer).collect();
         self.count_read(buffers.iter().map(|buffer| buffer.len()).sum());
-        self.disk.read_adjacent(FileId::Pages, first.extent.offset(), buffers).await.unwrap_or_default()
+        let began_ns = runtime.now_ns();
+        let read = self.disk.read_adjacent(FileId::Pages, first.extent.offset(), buffers).await;
+        self.record_read(runtime, began_ns);
+        read.unwrap_or_default()
     }
 }

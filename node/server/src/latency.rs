@@ -1,0 +1,93 @@
+//! The latency histograms of nodes and metadata servers.
+
+use crate::shard::CoreService;
+use evenkeel_driver::Core;
+use evenkeel_node_service::requests::TIMED;
+use evenkeel_process::{Histogram, HistogramHandle, Metric};
+use metrics::Label;
+use std::rc::Rc;
+
+const REQUESTS: Metric = Metric::histogram(
+    "evenkeel_node_request_duration_seconds",
+    "Time from receiving a request to queueing its response, by node and kind. Excludes control requests \
+     and long polls.",
+);
+const WAL_SYNC: Metric = Metric::histogram(
+    "evenkeel_wal_sync_duration_seconds",
+    "Time from submitting a WAL frame until it is durable.",
+);
+const PAGE_READ: Metric = Metric::histogram(
+    "evenkeel_page_read_duration_seconds",
+    "Duration of page reads from disk, including those of flushes and the scrub.",
+);
+const COMMIT: Metric = Metric::histogram(
+    "evenkeel_commit_duration_seconds",
+    "Time from proposing a write until it is durable on a quorum and applied, at the leader.",
+);
+const STALL: Metric = Metric::histogram(
+    "evenkeel_event_loop_stall_seconds",
+    "Time that a core ran tasks between two polls of its I/O.",
+);
+/// Nodes report lookups as a kind of request.
+pub const LOOKUPS: Metric = Metric::histogram(
+    "evenkeel_metadata_request_duration_seconds",
+    "Time to answer a batch of lookups at a dedicated metadata server.",
+);
+
+/// All of them.
+pub const METRICS: [Metric; 6] = [REQUESTS, WAL_SYNC, PAGE_READ, COMMIT, STALL, LOOKUPS];
+
+/// Measures and publishes the stalls of a core's event loop.
+pub struct StallReporter {
+    stalls: Rc<Histogram>,
+    handle: HistogramHandle,
+}
+
+impl StallReporter {
+    /// Starts to observe the core.
+    pub fn new(core: &Core, labels: &[Label]) -> StallReporter {
+        let stalls = Rc::<Histogram>::default();
+        let recorder = stalls.clone();
+        core.observe_turns(move |turn| recorder.record(turn.as_nanos() as u64));
+        StallReporter { stalls, handle: HistogramHandle::new(STALL, labels) }
+    }
+
+    /// Publishes the current values.
+    pub fn report(&self) {
+        self.handle.publish(self.stalls.snapshot());
+    }
+}
+
+/// Publishes one shard's histograms.
+pub struct LatencyReporter {
+    requests: [HistogramHandle; TIMED.len()],
+    wal_sync: HistogramHandle,
+    page_read: HistogramHandle,
+    commit: HistogramHandle,
+    stalls: StallReporter,
+}
+
+impl LatencyReporter {
+    /// Registers the handles. Requests have no `shard` label, which would add 17,000 series on 64 cores.
+    pub fn new(core: &Core, labels @ [node, _shard]: &[Label; 2]) -> LatencyReporter {
+        let kinds = TIMED.map(|kind| [node.clone(), Label::new("kind", format!("{kind:?}"))]);
+        LatencyReporter {
+            requests: kinds.map(|labels| HistogramHandle::new(REQUESTS, &labels)),
+            wal_sync: HistogramHandle::new(WAL_SYNC, labels),
+            page_read: HistogramHandle::new(PAGE_READ, labels),
+            commit: HistogramHandle::new(COMMIT, labels),
+            stalls: StallReporter::new(core, labels),
+        }
+    }
+
+    /// Publishes the current values.
+    pub fn report(&self, service: &CoreService) {
+        for (handle, histogram) in self.requests.iter().zip(&service.counts.latencies) {
+            handle.publish(histogram.snapshot());
+        }
+        self.wal_sync.publish(service.shard.wal_sync_latency());
+        self.page_read.publish(service.shard.page_read_latency());
+        self.commit.publish(service.shard.commit_latency());
+        self.stalls.report();
+    }
+}
