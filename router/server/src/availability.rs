@@ -6,6 +6,7 @@
 use crate::consumption::{Consumption, TableCounts};
 use crate::invocation::Attempts;
 use crate::metric_table as metric;
+use crate::sampler::WorkerActivity;
 use evenkeel_admission::AccessKind;
 use evenkeel_availability::{BUCKETS, Tally, Window, Windows, bucket};
 use evenkeel_dynamodb::{ErrorKind, Operation};
@@ -125,6 +126,8 @@ pub struct WorkerAvailability {
     latency: [[Cell<u64>; BUCKETS]; 2],
     repeated: Counter,
     lost: Counter,
+    /// The counts for the console.
+    pub activity: WorkerActivity,
 }
 
 impl WorkerAvailability {
@@ -132,6 +135,7 @@ impl WorkerAvailability {
         WorkerAvailability {
             unknown: TableAvailability::default(),
             latency: Default::default(),
+            activity: WorkerActivity::new(),
             repeated: metric::REPEATED.rising(Vec::new()),
             lost: metric::LOST.rising(Vec::new()),
         }
@@ -143,6 +147,8 @@ impl WorkerAvailability {
         if unknown.is_none() && tables.is_empty() {
             return;
         }
+        let named = tables.iter().map(|(counts, tallies)| (Some(counts.name.clone()), *tallies));
+        self.activity.outcomes.replace(named.chain(unknown.map(|tallies| (None, tallies))).collect());
         let mut windows = windows.lock().unwrap_or_else(PoisonError::into_inner);
         let window = windows.at(now_s);
         for (counts, became) in &tables {
@@ -194,16 +200,24 @@ impl<'a> InFlight<'a> {
         Some(InFlight { consumption, asked, way, attempts, since, is_over: false })
     }
 
+    /// Whether a client that has disconnected by `now` counts as timed out.
+    pub fn is_late(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.since) >= GIVEN_UP_AFTER
+    }
+
     /// Records the response.
     pub fn end(mut self, became: RequestOutcome, now: Instant) {
         self.is_over = true;
         let became = if self.asked.throttled.get() { RequestOutcome::Throttled } else { became };
         let is_of_applications = self.count(became);
+        let activity = &self.consumption.observed.activity;
+        activity.rejected.set(activity.rejected.get() + u64::from(became == RequestOutcome::Refused));
         if is_of_applications && matches!(became, RequestOutcome::Done | RequestOutcome::Failed) {
             let took = now.saturating_duration_since(self.since);
             let count =
                 &self.consumption.observed.latency[self.way() as usize][bucket(took.as_micros() as u64)];
             count.set(count.get() + 1);
+            activity.record_latency(took);
         }
     }
 
@@ -245,7 +259,7 @@ impl<'a> InFlight<'a> {
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        if !self.is_over && self.since.elapsed() >= GIVEN_UP_AFTER {
+        if !self.is_over && self.is_late(Instant::now()) {
             self.count(RequestOutcome::Failed);
         }
     }

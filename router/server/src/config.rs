@@ -13,10 +13,13 @@ use evenkeel_process::{Changes, Overrides};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// More workers than this only compete with the nodes of a small machine.
 const WORKERS_DEFAULT_MAX: usize = 4;
 const WORKERS_MAX: usize = 1024;
+/// Above the 60 s that load balancers commonly use, so that they close idle connections first.
+const IDLE_TIMEOUT_SECONDS_DEFAULT: u32 = 75;
 
 /// The whole configuration of a router.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -60,6 +63,12 @@ pub struct HttpSection {
     /// Maximum open client connections.
     #[serde(default = "connections_default")]
     pub connections_max: usize,
+    /// How long a connection may be idle. Generated files omit it, because earlier releases reject the key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idle_timeout_seconds: Option<u32>,
+    /// How long a stopping router keeps accepting connections; by default, only if it gets health checks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shutdown_delay_seconds: Option<u32>,
     /// Memory for large responses that clients have not read yet.
     #[serde(default = "answers_default", alias = "response_bytes_max")]
     pub answer_bytes_max: usize,
@@ -72,6 +81,13 @@ pub struct HttpSection {
     /// The API's certificate; without one, it serves plain HTTP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<HttpTlsSection>,
+}
+
+impl HttpSection {
+    /// How long a connection may be idle.
+    pub fn idle_timeout(&self) -> Duration {
+        Duration::from_secs(self.idle_timeout_seconds.unwrap_or(IDLE_TIMEOUT_SECONDS_DEFAULT).into())
+    }
 }
 
 /// The certificate that applications see, in PEM files.
@@ -113,6 +129,9 @@ pub struct ClusterSection {
     /// Maximum cached routes per worker.
     #[serde(default = "routes_default")]
     pub cached_routes: usize,
+    /// Whether global index reads wait for earlier writes. Written only if set, so that earlier releases can read the file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consistent_index_reads: Option<bool>,
 }
 
 /// API authentication.
@@ -215,6 +234,9 @@ impl RouterConfig {
         if self.http.connections_max == 0 {
             return fault("http.connections_max", "must be at least 1");
         }
+        if self.http.idle_timeout().is_zero() {
+            return fault("http.idle_timeout_seconds", "must be at least 1");
+        }
         let AuthenticationSection { mode, key_file } = &self.authentication;
         if *mode != AuthenticationMode::Off && key_file.is_none() {
             let reason = "must name the file that opens the secrets of users, as made by `evenkeel user key`; \
@@ -235,9 +257,11 @@ impl RouterConfig {
     pub fn take_over(&mut self, new: &RouterConfig) -> Result<Changes, ConfigError> {
         let mut now = self.clone();
         now.http.connections_max = new.http.connections_max;
+        now.http.shutdown_delay_seconds = new.http.shutdown_delay_seconds;
         now.http.accept_without_effect = new.http.accept_without_effect;
         now.admission.throttle = new.admission.throttle;
         now.cluster.cached_routes = new.cluster.cached_routes;
+        now.cluster.consistent_index_reads = new.cluster.consistent_index_reads;
         // A router that verifies no signatures has neither the key nor the list of users.
         let is_off = |config: &RouterConfig| config.authentication.mode == AuthenticationMode::Off;
         if !is_off(self) && !is_off(new) {
@@ -294,6 +318,7 @@ mod tests {
         assert_eq!(config.log, LogFormat::Text);
         assert_eq!(config.authentication.mode, AuthenticationMode::Enforce);
         assert!(config.authentication.key_file.unwrap().is_absolute());
+        assert_eq!((config.http.idle_timeout().as_secs(), config.http.shutdown_delay_seconds), (75, None));
         assert_eq!(config.http.tls, None);
         assert_eq!(config.archive, None);
         let archive = "[archive]\nurl = \"file:///a\"\nbuckets = \"file:///b/{bucket}\"\n[tls]";
@@ -309,9 +334,11 @@ mod tests {
         let mut config = load(GOOD).unwrap();
         let mut new = config.clone();
         new.http.connections_max += 1;
+        new.http.shutdown_delay_seconds = Some(1);
         new.http.accept_without_effect = true;
         new.admission.throttle = false;
         new.cluster.cached_routes = 0;
+        new.cluster.consistent_index_reads = Some(true);
         new.http.workers += 1;
         new.authentication.mode = AuthenticationMode::Warn;
         let live = KEYS.iter().flat_map(|section| {
@@ -336,6 +363,7 @@ mod tests {
             ("127.0.0.1:8000\"", "127.0.0.1:8000\"\nworkers = 0", "http.workers"),
             ("127.0.0.1:8000\"", "127.0.0.1:8000\"\nregion = \"\"", "http.region"),
             ("127.0.0.1:8000\"", "127.0.0.1:8000\"\nconnections_max = 0", "http.connections_max"),
+            ("[admin]", "idle_timeout_seconds = 0\n[admin]", "http.idle_timeout_seconds"),
             ("127.0.0.1:8000\"", "nowhere\"", "invalid socket address"),
             ("key_file = \"users.key\"", "", "authentication.key_file"),
             ("key_file = \"users.key\"", "mode = \"maybe\"", "unknown variant `maybe`"),

@@ -2,17 +2,19 @@
 //!
 //! Even an idle connection costs memory and a file descriptor. So it is closed, and counted, if its peer sends no
 //! request or stops reading responses. New connections over the limit are rejected.
+//!
+//! An HTTP/1 request runs to completion even if the client closes its side, because it may still read the response.
 
 use crate::counts::Counts;
 use crate::fast_path::{self, FastPathExit};
 use crate::https::Https;
-use crate::stream::TimeoutStream;
+use crate::stream::{Peer, TimeoutStream};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::rt::Executor;
 use hyper::service::service_fn;
-use hyper::{Request, Response};
+use hyper::{Request, Response, Version};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use std::cell::Cell;
@@ -27,13 +29,16 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 
 /// Maximum size of a request head.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
-/// How long a peer may take to send a request's head, the first one included.
+/// How long a peer may take to finish a TLS handshake, or a request head that it began on the fast path.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a peer may go without reading any of its response.
 const UNREAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long an idle connection stays open after the listener closes, for a request that is already in transit.
+const CLOSE_GRACE: Duration = Duration::from_millis(250);
 /// Ping interval for idle HTTP/2 peers.
 const PING_EVERY: Duration = Duration::from_secs(30);
 /// The response to a connection over the limit.
@@ -73,6 +78,7 @@ impl CloseReason {
 pub struct ConnectionSlots {
     taken: Arc<AtomicUsize>,
     max: Arc<AtomicUsize>,
+    idle_timeout: Duration,
     head_timeout: Duration,
     unread_timeout: Duration,
 }
@@ -82,12 +88,13 @@ pub struct ConnectionSlot(Arc<AtomicUsize>);
 
 impl ConnectionSlots {
     /// Creates a limit of `max` connections.
-    pub fn new(max: usize) -> ConnectionSlots {
+    pub fn new(max: usize, idle_timeout: Duration) -> ConnectionSlots {
         let max = Arc::new(max.into());
         ConnectionSlots {
             taken: Arc::default(),
             max,
-            head_timeout: HEAD_TIMEOUT,
+            idle_timeout,
+            head_timeout: HEAD_TIMEOUT.min(idle_timeout),
             unread_timeout: UNREAD_TIMEOUT,
         }
     }
@@ -119,9 +126,11 @@ pub enum Content {
 }
 
 pub trait Handler: 'static {
+    /// Handles a request. During shutdown, an HTTP/1 response must have `Connection: close`.
     fn answer(
         &self,
         request: Request<Content>,
+        peer: &Peer,
     ) -> impl Future<Output = Result<Response<Full<Bytes>>, Infallible>>;
 
     /// The counters of how connections end.
@@ -145,7 +154,7 @@ pub async fn serve<A: Handler>(
     https: Option<Https>,
     answerer: Rc<A>,
     places: ConnectionSlots,
-    mut stop: watch::Receiver<bool>,
+    stop: watch::Receiver<bool>,
     _drained: tokio::sync::mpsc::Sender<()>,
 ) {
     let Some(_place) = places.take() else {
@@ -163,20 +172,31 @@ pub async fn serve<A: Handler>(
     }
     let Some(https) = https else {
         let mut stream = TimeoutStream::new(stream, places.unread_timeout);
-        return match fast_path::serve(&mut stream, &*answerer, places.head_timeout, &stop).await {
+        return match fast_path::serve(&mut stream, &*answerer, places.idle_timeout, &stop).await {
             Ok(FastPathExit::Ended) => {}
             Ok(FastPathExit::Silent) => answerer.counts().ended(CloseReason::NoRequest),
-            Ok(FastPathExit::Other) => converse(stream, &answerer, &places, stop).await,
+            Ok(FastPathExit::Other) => {
+                let activity = Activity::new(stream.peer(), places.head_timeout);
+                converse(stream, activity, &answerer, places.idle_timeout, &stop).await;
+            }
             Err(error) => count(answerer.counts(), &error),
         };
     };
-    let greeting = tokio::time::timeout(places.head_timeout, https.greet(stream, places.unread_timeout));
-    let greeted = tokio::select! {
-        greeted = greeting => greeted,
-        _ = stop.wait_for(|stop| *stop) => return,
-    };
-    match greeted {
-        Ok(Ok(stream)) => converse(stream, &answerer, &places, stop).await,
+    let mut first = [0];
+    tokio::select! {
+        biased;
+        // Some TCP health checks end with a reset.
+        peeked = stream.peek(&mut first) => if peeked.is_err() {
+            return;
+        },
+        () = sleep(places.head_timeout) => return answerer.counts().ended(CloseReason::NoRequest),
+        () = closing(&stop) => return,
+    }
+    match timeout(places.head_timeout, https.greet(stream, places.unread_timeout)).await {
+        Ok(Ok(stream)) => {
+            let activity = Activity::new(stream.get_ref().0.peer(), places.idle_timeout);
+            converse(stream, activity, &answerer, places.idle_timeout, &stop).await;
+        }
         // Load balancer health checks connect and send nothing.
         Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {}
         Ok(Err(error)) => {
@@ -187,12 +207,78 @@ pub async fn serve<A: Handler>(
     }
 }
 
+/// Resolves when shutdown closes idle connections.
+pub async fn closing(stop: &watch::Receiver<bool>) {
+    let _ = stop.clone().wait_for(|stop| *stop).await;
+    sleep(CLOSE_GRACE).await;
+}
+
+/// The state of a connection that hyper serves.
+struct Activity {
+    peer: Rc<Peer>,
+    /// `None` before the first request.
+    version: Cell<Option<Version>>,
+    in_flight: Cell<usize>,
+    /// When the connection expires unless a request is in flight.
+    deadline: Cell<Instant>,
+}
+
+impl Activity {
+    fn new(peer: &Rc<Peer>, first_request_timeout: Duration) -> Rc<Activity> {
+        let deadline = Cell::new(Instant::now() + first_request_timeout);
+        Rc::new(Activity { peer: peer.clone(), version: None.into(), in_flight: 0.into(), deadline })
+    }
+
+    fn is_http1(&self) -> bool {
+        self.version.get().is_some_and(|version| version < Version::HTTP_2)
+    }
+
+    /// Resolves when a new or HTTP/2 connection has been idle for too long. hyper times HTTP/1 itself.
+    async fn expired(&self, idle_timeout: Duration) {
+        while !self.is_http1() {
+            let remaining = match self.in_flight.get() {
+                0 => self.deadline.get().saturating_duration_since(Instant::now()),
+                _ => idle_timeout,
+            };
+            if remaining.is_zero() {
+                return;
+            }
+            sleep(remaining.min(idle_timeout)).await;
+        }
+        std::future::pending().await
+    }
+}
+
+/// Keeps a connection from expiring until a request is answered or cancelled.
+struct ActiveRequest {
+    activity: Rc<Activity>,
+    idle_timeout: Duration,
+}
+
+impl ActiveRequest {
+    fn begin(activity: &Rc<Activity>, version: Version, idle_timeout: Duration) -> ActiveRequest {
+        activity.version.set(Some(version));
+        activity.in_flight.set(activity.in_flight.get() + 1);
+        ActiveRequest { activity: activity.clone(), idle_timeout }
+    }
+}
+
+impl Drop for ActiveRequest {
+    fn drop(&mut self) {
+        let Activity { peer, in_flight, deadline, .. } = &*self.activity;
+        peer.has_sent.set(false);
+        in_flight.set(in_flight.get() - 1);
+        deadline.set(Instant::now() + self.idle_timeout);
+    }
+}
+
 /// Serves any HTTP requests on a stream until either side closes it.
 async fn converse<A: Handler>(
     stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
+    activity: Rc<Activity>,
     answerer: &Rc<A>,
-    places: &ConnectionSlots,
-    mut stop: watch::Receiver<bool>,
+    idle_timeout: Duration,
+    stop: &watch::Receiver<bool>,
 ) {
     let mut builder = auto::Builder::new(Local);
     // Do not delay responses for pipelined requests (`pipeline_flush`), or malformed input would hold back its error
@@ -200,32 +286,40 @@ async fn converse<A: Handler>(
     builder
         .http1()
         .timer(TokioTimer::new())
-        .header_read_timeout(places.head_timeout)
+        .half_close(true)
+        .header_read_timeout(idle_timeout)
         .max_buf_size(HEAD_BYTES_MAX);
     builder
         .http2()
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_EVERY)
         .max_header_list_size(HEAD_BYTES_MAX as u32);
-    let asked = Rc::new(Cell::new(false));
     let service = service_fn(|request: Request<Incoming>| {
-        asked.set(true);
+        let active = ActiveRequest::begin(&activity, request.version(), idle_timeout);
         let answerer = answerer.clone();
-        async move { answerer.answer(request.map(Content::Coming)).await }
+        async move {
+            let response = answerer.answer(request.map(Content::Coming), &active.activity.peer).await;
+            drop(active);
+            response
+        }
     });
     let mut serving = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
-    // This is the only timeout until the first bytes reveal the HTTP version.
-    let silent = async {
-        tokio::time::sleep(places.head_timeout).await;
-        if asked.get() {
-            std::future::pending::<()>().await;
-        }
-    };
     let ended = tokio::select! {
+        biased;
         ended = serving.as_mut() => ended,
-        () = silent => return answerer.counts().ended(CloseReason::NoRequest),
-        _ = stop.wait_for(|stop| *stop) => {
-            serving.as_mut().graceful_shutdown();
+        () = activity.expired(idle_timeout) => {
+            answerer.counts().ended(CloseReason::NoRequest);
+            if activity.version.get().is_some() {
+                serving.as_mut().graceful_shutdown();
+                let _ = serving.await;
+            }
+            return;
+        }
+        () = closing(stop) => {
+            // hyper would discard a partly received head. The response to it closes the connection instead.
+            if !(activity.is_http1() && activity.peer.has_sent.get()) {
+                serving.as_mut().graceful_shutdown();
+            }
             serving.await
         }
     };
@@ -271,7 +365,14 @@ mod tests {
     struct Bulk(usize, Counts);
 
     impl Handler for Bulk {
-        async fn answer(&self, _: Request<Content>) -> Result<Response<Full<Bytes>>, Infallible> {
+        async fn answer(
+            &self,
+            request: Request<Content>,
+            peer: &Peer,
+        ) -> Result<Response<Full<Bytes>>, Infallible> {
+            while request.headers().contains_key("x-await-close") && !peer.has_closed() {
+                sleep(Duration::from_millis(1)).await;
+            }
             Ok(Response::new(Full::new(vec![b'x'; self.0].into())))
         }
 
@@ -282,9 +383,22 @@ mod tests {
 
     /// Longer than any step of a test takes.
     const SHORT: Duration = Duration::from_millis(150);
+    /// Reached only if a test hangs.
+    const LONG: Duration = Duration::from_secs(60);
 
     /// Runs `peer` against a server with one connection slot and short timeouts, and returns the close reasons.
-    fn counted<Run: Future<Output = ()>>(
+    /// The result of `peer` is kept until the server has ended all connections.
+    fn counted<Run: Future>(
+        https: Option<Https>,
+        answer_bytes: usize,
+        peer: impl FnOnce(SocketAddr) -> Run,
+    ) -> Vec<u64> {
+        let places = ConnectionSlots { unread_timeout: SHORT, ..ConnectionSlots::new(1, SHORT) };
+        counted_with(places, https, answer_bytes, peer)
+    }
+
+    fn counted_with<Run: Future>(
+        places: ConnectionSlots,
         https: Option<Https>,
         answer_bytes: usize,
         peer: impl FnOnce(SocketAddr) -> Run,
@@ -297,8 +411,6 @@ mod tests {
             let answerer = Rc::new(Bulk(answer_bytes, Counts::default()));
             let (_stop, stopped) = watch::channel(false);
             let (drained, _all_drained) = tokio::sync::mpsc::channel(1);
-            let places =
-                ConnectionSlots { head_timeout: SHORT, unread_timeout: SHORT, ..ConnectionSlots::new(1) };
             let ended = Rc::new(RefCell::new(Vec::new()));
             let accepting = {
                 let (answerer, ended) = (answerer.clone(), ended.clone());
@@ -312,12 +424,12 @@ mod tests {
                     }
                 }
             };
-            tokio::select! {
-                () = accepting => {}
-                () = peer(address) => {}
-            }
+            let _kept = tokio::select! {
+                () = accepting => unreachable!(),
+                kept = timeout(LONG, peer(address)) => kept.expect("the client finishes"),
+            };
             for serving in ended.take() {
-                serving.await.unwrap();
+                timeout(LONG, serving).await.expect("the server ends the connection").unwrap();
             }
             answerer.counts().ended_so_far()
         })
@@ -345,11 +457,13 @@ mod tests {
     #[test]
     fn a_peer_that_does_not_read_is_cut_off_and_counted() {
         for header in ["host: me", "content-length: 0"] {
-            let ended = counted(None, 64 << 20, |address| async move {
+            let places = ConnectionSlots { unread_timeout: SHORT, ..ConnectionSlots::new(1, LONG) };
+            let ended = counted_with(places, None, 64 << 20, |address| async move {
                 let mut stream = TcpStream::connect(address).await.unwrap();
                 let request = format!("POST / HTTP/1.1\r\n{header}\r\n\r\n");
                 stream.write_all(request.as_bytes()).await.unwrap();
-                tokio::time::sleep(3 * SHORT).await;
+                stream.peek(&mut [0]).await.unwrap();
+                stream
             });
             assert_eq!(ended, [0, 0, 1, 0], "{header}");
         }
@@ -376,6 +490,51 @@ mod tests {
             assert_eq!(answers.matches("HTTP/1.1 200 OK\r\n").count(), 4, "{answers:?}");
             assert_eq!(answers.matches("\r\n\r\nxxx").count(), 4, "{answers:?}");
         });
+    }
+
+    #[test]
+    fn a_request_followed_by_a_half_close_is_answered() {
+        let pem = &pem();
+        for framing in ["content-length: 2\r\n\r\n{}", "transfer-encoding: chunked\r\n\r\n0\r\n\r\n"] {
+            let request = &format!("POST / HTTP/1.1\r\nhost: me\r\nx-await-close: 1\r\n{framing}");
+            for (is_tls, sends_close_notify) in [(false, false), (true, false), (true, true)] {
+                let https = is_tls.then(|| Https::new(pem).unwrap());
+                counted_with(ConnectionSlots::new(1, LONG), https, 1 << 20, |address| async move {
+                    let mut stream = TcpStream::connect(address).await.unwrap();
+                    let mut answer = Vec::new();
+                    if is_tls {
+                        let name = "localhost".try_into().unwrap();
+                        let mut stream = connector(pem).connect(name, stream).await.unwrap();
+                        stream.write_all(request.as_bytes()).await.unwrap();
+                        match sends_close_notify {
+                            true => stream.shutdown().await.unwrap(),
+                            false => stream.get_mut().0.shutdown().await.unwrap(),
+                        }
+                        let read = stream.read_to_end(&mut answer).await;
+                        assert!(read.is_ok() || !sends_close_notify, "{read:?}");
+                    } else {
+                        stream.write_all(request.as_bytes()).await.unwrap();
+                        stream.shutdown().await.unwrap();
+                        stream.read_to_end(&mut answer).await.unwrap();
+                    }
+                    assert!(answer.ends_with(&vec![b'x'; 1 << 20]), "{request:?}, TLS: {is_tls}");
+                });
+            }
+        }
+    }
+
+    #[test]
+    fn an_idle_http2_connection_is_closed_and_counted() {
+        let places = ConnectionSlots { head_timeout: LONG, ..ConnectionSlots::new(1, SHORT) };
+        let ended = counted_with(places, None, 0, |address| async move {
+            let stream = TokioIo::new(TcpStream::connect(address).await.unwrap());
+            let (mut sender, connection) =
+                hyper::client::conn::http2::handshake(Local, stream).await.unwrap();
+            let request = Request::get("http://me/").body(Full::<Bytes>::default()).unwrap();
+            let (response, _) = tokio::join!(sender.send_request(request), connection);
+            assert_eq!(response.unwrap().status(), 200);
+        });
+        assert_eq!(ended, [0, 1, 0, 0]);
     }
 
     #[test]

@@ -8,18 +8,15 @@
 //! bytes unchanged. The fast path uses the library's own parser and accepts nothing unusual, so ambiguous requests are
 //! interpreted in one place only.
 
-use crate::connection::{Content, Handler};
+use crate::connection::{Content, Handler, closing};
 use crate::stream::TimeoutStream;
 use bytes::{Bytes, BytesMut};
 use evenkeel_http_parser::{NotPlain, REQUEST_BYTES_MAX, first_request};
-use http_body_util::Full;
-use hyper::header::HeaderMap;
+use hyper::header::{CONNECTION, HeaderMap};
 use hyper::http::response::Parts;
-use hyper::{Request, Response};
-use std::future::{Future, poll_fn};
+use std::future::Future;
 use std::io::{self, Write as _};
 use std::pin::{Pin, pin};
-use std::task::Poll;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
@@ -44,20 +41,19 @@ pub enum FastPathExit {
     Other,
 }
 
-/// Serves fast-path requests until another kind arrives. Closes the connection after `head_timeout` without a request.
-/// Once `stop` changes, the in-flight request is the last.
+/// Serves fast-path requests until another kind arrives. Closes the connection after `idle_timeout` without a request.
+/// A response with a `Connection` header is the last.
 ///
 /// # Errors
 /// The connection broke, or the peer does not read its responses.
 pub async fn serve<A: Handler>(
     stream: &mut TimeoutStream,
     answerer: &A,
-    head_timeout: Duration,
+    idle_timeout: Duration,
     stop: &watch::Receiver<bool>,
 ) -> io::Result<FastPathExit> {
-    let mut stopped = stop.clone();
-    let mut stopping = pin!(stopped.wait_for(|stop| *stop));
-    let mut timer = pin!(sleep(head_timeout));
+    let mut stopping = pin!(closing(stop));
+    let mut timer = pin!(sleep(idle_timeout));
     let (mut buffer, mut headers) = (BytesMut::new(), HeaderMap::new());
     let mut rest_until = None;
     loop {
@@ -77,13 +73,10 @@ pub async fn serve<A: Handler>(
             buffer.extend_from_slice(&read[bytes..]);
             drop(read);
             let request = request.map(Content::Whole);
-            let Some(response) = answer(stream, answerer, request).await else {
-                return Ok(FastPathExit::Ended);
-            };
+            let Ok(response) = answerer.answer(request, stream.peer()).await;
             let (mut parts, body) = response.into_parts();
-            let is_last = stop.has_changed().unwrap_or(true);
-            write(stream, &parts, &body.into_inner().unwrap_or_default(), is_last).await?;
-            if is_last {
+            write(stream, &parts, &body.into_inner().unwrap_or_default()).await?;
+            if parts.headers.contains_key(CONNECTION) {
                 stream.shutdown().await?;
                 return Ok(FastPathExit::Ended);
             }
@@ -93,8 +86,8 @@ pub async fn serve<A: Handler>(
             rest_until = None;
         }
         let until = match buffer.is_empty() {
-            true => Instant::now() + head_timeout,
-            false => *rest_until.get_or_insert_with(|| Instant::now() + REST_TIMEOUT.min(head_timeout)),
+            true => Instant::now() + idle_timeout,
+            false => *rest_until.get_or_insert_with(|| Instant::now() + REST_TIMEOUT.min(idle_timeout)),
         };
         let late = reach(timer.as_mut(), until);
         match read_more(stream, &mut buffer, late, stopping.as_mut()).await? {
@@ -140,22 +133,7 @@ async fn read_more(
     }
 }
 
-/// Handles a request; `None` if the peer disconnected first.
-async fn answer<A: Handler>(
-    stream: &TimeoutStream,
-    answerer: &A,
-    request: Request<Content>,
-) -> Option<Response<Full<Bytes>>> {
-    let mut answering = pin!(answerer.answer(request));
-    let answered = poll_fn(|context| match answering.as_mut().poll(context) {
-        Poll::Ready(answered) => Poll::Ready(Some(answered)),
-        Poll::Pending => stream.poll_ended(context).map(|()| None),
-    });
-    let Ok(response) = answered.await?;
-    Some(response)
-}
-
-async fn write(stream: &mut TimeoutStream, parts: &Parts, body: &Bytes, is_last: bool) -> io::Result<()> {
+async fn write(stream: &mut TimeoutStream, parts: &Parts, body: &Bytes) -> io::Result<()> {
     let joined = body.len().min(JOINED_BYTES_MAX);
     let mut out: Vec<u8> = Vec::with_capacity(HEAD_BYTES + joined);
     let reason = parts.status.canonical_reason().unwrap_or_default();
@@ -166,7 +144,7 @@ async fn write(stream: &mut TimeoutStream, parts: &Parts, body: &Bytes, is_last:
         out.extend_from_slice(value.as_bytes());
         out.extend_from_slice(b"\r\n");
     }
-    out.extend_from_slice(if is_last { b"connection: close\r\n\r\n" } else { b"\r\n" });
+    out.extend_from_slice(b"\r\n");
     out.extend_from_slice(&body[..joined]);
     stream.write_all(&out).await?;
     stream.write_all(&body[joined..]).await
@@ -176,8 +154,10 @@ async fn write(stream: &mut TimeoutStream, parts: &Parts, body: &Bytes, is_last:
 mod tests {
     use super::*;
     use crate::counts::Counts;
+    use crate::stream::Peer;
     use evenkeel_http_parser::HEADERS_MAX;
-    use hyper::Method;
+    use http_body_util::Full;
+    use hyper::{Method, Request, Response};
     use std::convert::Infallible;
     use tokio::net::{TcpListener, TcpStream};
 
@@ -234,9 +214,9 @@ mod tests {
     struct Stopping(watch::Sender<bool>, Counts);
 
     impl Handler for Stopping {
-        async fn answer(&self, _: Request<Content>) -> Result<Response<Full<Bytes>>, Infallible> {
+        async fn answer(&self, _: Request<Content>, _: &Peer) -> Result<Response<Full<Bytes>>, Infallible> {
             self.0.send_replace(true);
-            Ok(Response::new(Full::new("{}".into())))
+            Ok(Response::builder().header(CONNECTION, "close").body("{}".into()).unwrap())
         }
 
         fn counts(&self) -> &Counts {

@@ -11,9 +11,11 @@ use crate::encoding::decoded;
 use crate::invocation::{Attempts, Invocation};
 use crate::offload::sized;
 use crate::operations::{self, Call};
+use crate::readiness::Health;
 use crate::request_id::RequestIds;
 use crate::response::{AMZ_JSON, ApiResponse, JSON, checked};
 use crate::settings::LiveSettings;
+use crate::stream::Peer;
 use crate::throughput::Throughput;
 use crate::trace_sampler::{TraceSampler, TracedRequest};
 use bytes::{Buf, Bytes};
@@ -30,7 +32,7 @@ use hyper::header::{
     HeaderValue, ORIGIN,
 };
 use hyper::http::request::Parts;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Method, Request, Response, StatusCode, Version};
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -49,6 +51,7 @@ pub struct Frontend {
     pub region: String,
     /// Settings that may change while the router runs.
     pub live: Arc<LiveSettings>,
+    pub health: Arc<Health>,
     /// Authentication.
     pub access: Access,
     /// Overload protection.
@@ -65,13 +68,25 @@ pub struct Frontend {
 
 impl Handler for Frontend {
     /// Errors become responses, so this never fails.
-    async fn answer(&self, request: Request<Content>) -> Result<Response<Full<Bytes>>, Infallible> {
+    async fn answer(
+        &self,
+        request: Request<Content>,
+        peer: &Peer,
+    ) -> Result<Response<Full<Bytes>>, Infallible> {
         let began = Instant::now();
         let id = self.ids.borrow_mut().next();
         let from_a_page = request.headers().contains_key(ORIGIN);
         let is_operation = request.method() == Method::POST;
         let followed = is_operation.then(|| self.follower.begin(request.headers(), &id, began)).flatten();
-        let mut response = self.answered(request, began, &id, followed.as_ref()).await;
+        let is_http1 = request.version() < Version::HTTP_2;
+        let has_host = has_one_host(&request);
+        let mut response = match has_host {
+            true => self.answered(request, peer, began, &id, followed.as_ref()).await,
+            false => self.bad_host(began, &id),
+        };
+        if is_http1 && (!has_host || self.health.is_draining()) {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
         if let Some(followed) = followed {
             followed.trace.note(format_args!("answered with status {}", response.status().as_u16()));
             self.follower.keep(&self.client, followed);
@@ -92,13 +107,14 @@ impl Frontend {
     async fn answered(
         &self,
         request: Request<Content>,
+        peer: &Peer,
         began: Instant,
         id: &[u8],
         followed: Option<&TracedRequest>,
     ) -> Response<Full<Bytes>> {
         match *request.method() {
             Method::POST => {}
-            Method::GET => return health(request.headers(), id),
+            Method::GET | Method::HEAD => return health(&request, self.health.check(began), id),
             Method::OPTIONS => return preflight(request.headers()),
             _ => return self.not_of_the_api(began, id),
         }
@@ -140,7 +156,10 @@ impl Frontend {
         };
         let (now, bytes) = (Instant::now(), (body.len(), answer.body.len()));
         self.counts.answered(counted, answer.status, now.saturating_duration_since(began), bytes);
-        if let Some(in_flight) = in_flight {
+        // Dropping it counts a failure: the client timed out.
+        if let Some(in_flight) = in_flight
+            && !(in_flight.is_late(now) && peer.has_closed())
+        {
             in_flight.end(RequestOutcome::of(answer.status, error), now);
         }
         answer.into_response(content_type, id)
@@ -176,10 +195,18 @@ impl Frontend {
             body,
             invocation: Invocation::of(&parts.headers),
             accept_without_effect: self.live.accepts_without_effect(),
+            consistent_index_reads: self.live.consistent_index_reads(),
             asked,
             archive: self.archive.as_ref(),
         };
         operations::run(&call).await
+    }
+
+    fn bad_host(&self, began: Instant, id: &[u8]) -> Response<Full<Bytes>> {
+        const BODY: &str = "a request must have exactly one Host header\n";
+        let status = StatusCode::BAD_REQUEST;
+        self.counts.answered(None, status.as_u16(), began.elapsed(), (0, BODY.len()));
+        plain_text(status, BODY.into(), id)
     }
 
     /// The response to an unsupported method or content type.
@@ -239,9 +266,33 @@ fn host(headers: &HeaderMap) -> &str {
     headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or("evenkeel")
 }
 
-fn health(headers: &HeaderMap, id: &[u8]) -> Response<Full<Bytes>> {
-    let text = format!("healthy: {} ", host(headers));
-    let mut response = checked(StatusCode::OK, Bytes::from(text), id);
+/// Applies RFC 9112, section 3.2. HTTP/1.0 needs no `Host`, and health checks often send none; HTTP/2 has `:authority`.
+fn has_one_host(request: &Request<Content>) -> bool {
+    match (request.headers().get_all(HOST).iter().count(), request.version()) {
+        (1, _) | (0, Version::HTTP_10) => true,
+        (0, Version::HTTP_2) => request.uri().authority().is_some(),
+        _ => false,
+    }
+}
+
+/// The response to a health check. It is unauthenticated, so it omits the reason, which may name nodes.
+fn health(request: &Request<Content>, is_ready: bool, id: &[u8]) -> Response<Full<Bytes>> {
+    let (status, text): (_, Bytes) = match (is_ready, request.uri().path()) {
+        (false, _) => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n".into()),
+        (true, "/readyz") => (StatusCode::OK, "ready\n".into()),
+        (true, _) => (StatusCode::OK, format!("healthy: {} ", host(request.headers())).into()),
+    };
+    let length = text.len();
+    let mut response = plain_text(status, text, id);
+    if request.method() == Method::HEAD {
+        response.headers_mut().insert(CONTENT_LENGTH, length.into());
+        *response.body_mut() = Full::default();
+    }
+    response
+}
+
+fn plain_text(status: StatusCode, text: Bytes, id: &[u8]) -> Response<Full<Bytes>> {
+    let mut response = checked(status, text, id);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
     response
 }

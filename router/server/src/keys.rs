@@ -64,6 +64,21 @@ const HTTP: &[Key] = &[
         "Maximum open client connections. Further connections are refused.",
     )
     .live(),
+    Key::optional(
+        "idle_timeout_seconds",
+        ValueKind::Number,
+        "75",
+        "Close client connections that send no request for this long. Keep it above the load \
+         balancer's idle timeout. Defaults to 75.",
+    ),
+    Key::optional(
+        "shutdown_delay_seconds",
+        ValueKind::Number,
+        "5",
+        "How long a stopping router keeps accepting connections while `/readyz` fails. Defaults to \
+         5 if the API port got a health check in the last minute, else 0.",
+    )
+    .live(),
     Key::usually(
         "answer_bytes_max",
         ValueKind::Number,
@@ -122,6 +137,14 @@ const CLUSTER: &[Key] = &[
         ValueKind::Number,
         "100000",
         "Route cache size per worker, in partitions. With 0, every request waits for a metadata lookup.",
+    )
+    .live(),
+    Key::optional(
+        "consistent_index_reads",
+        ValueKind::Switch,
+        "false",
+        "For tests: a global index read first waits for all earlier writes, at one request per table partition. \
+         Off by default.",
     )
     .live(),
 ];

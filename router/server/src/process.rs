@@ -9,6 +9,7 @@ use crate::config::{
 use crate::connection::ConnectionSlots;
 use crate::consumption::LabelledTables;
 use crate::https::{self, Https, HttpsError};
+use crate::readiness::Health;
 use crate::settings::LiveSettings;
 use crate::worker::{self, Worker};
 use evenkeel_authentication::{KeyFileError, SealingKey};
@@ -18,15 +19,14 @@ use evenkeel_objects::StoreError;
 use evenkeel_process::certificate::{check, now_s};
 use evenkeel_process::config::fault;
 use evenkeel_process::{
-    Admin, AdminEndpoint, Changes, Liveness, MetricsRenderer, Pem, PemError, Readiness, Renewal, Status,
-    TlsSection,
+    Admin, AdminEndpoint, Changes, Liveness, MetricsRenderer, Pem, PemError, Renewal, Status, TlsSection,
 };
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::mpsc;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// Why a router did not start.
@@ -81,7 +81,7 @@ pub struct RouterHandle {
     places: ConnectionSlots,
     /// The workers' clients.
     clients: Vec<Client>,
-    readiness: Arc<Readiness>,
+    health: Arc<Health>,
     status: Arc<Status>,
     stop: watch::Sender<bool>,
     threads: Vec<JoinHandle<()>>,
@@ -117,19 +117,21 @@ pub fn start(config: RouterConfig, metrics: MetricsRenderer) -> Result<RouterHan
     let (https, front_renewal) = config.http.tls.as_ref().map(front).transpose()?.unzip();
     let (http_address, listeners) = listen(&config.http)?;
     let (stop, stopped) = watch::channel(false);
-    let readiness = Arc::<Readiness>::default();
+    let health = Arc::<Health>::default();
     let renewals: Vec<Renewal> = [renewal].into_iter().chain(front_renewal).collect();
-    renewals.iter().for_each(|renewal| readiness.show(renewal.remark()));
+    renewals.iter().for_each(|renewal| health.readiness.show(renewal.remark()));
     let (status, users) = (Arc::new(status_of(&config, http_address)), UserSource::default());
     let guard = admin_access::guard(config.admin.listen, users.clone());
-    let admin = Admin { metrics, readiness: readiness.clone(), status: status.clone(), guard };
+    let legacy_metrics = config.admin.exports_legacy_metrics();
+    let admin =
+        Admin { metrics, legacy_metrics, readiness: health.readiness.clone(), status: status.clone(), guard };
     let admin = AdminEndpoint::open(config.admin.listen, admin)
         .map_err(unheard("admin.listen", config.admin.listen))?;
     let (teller, archive) = (teller(&config, http_address), archive(&config, stopped.clone())?);
-    let places = ConnectionSlots::new(config.http.connections_max);
+    let places = ConnectionSlots::new(config.http.connections_max, config.http.idle_timeout());
     let admission = Admission::new(config.http.answer_bytes_max);
     let (live, windows) = (Arc::new(LiveSettings::new(&config)), Arc::<Mutex<Windows>>::default());
-    let shown = LabelledTables::default();
+    let (shown, activity) = (LabelledTables::default(), Arc::default());
     let pulse = Arc::new(Liveness::new("worker", config.http.workers, Instant::now()));
     let mut handle = RouterHandle {
         http_address,
@@ -139,7 +141,7 @@ pub fn start(config: RouterConfig, metrics: MetricsRenderer) -> Result<RouterHan
         live: live.clone(),
         places: places.clone(),
         clients: Vec::new(),
-        readiness,
+        health,
         status,
         stop,
         threads: Vec::new(),
@@ -161,8 +163,9 @@ pub fn start(config: RouterConfig, metrics: MetricsRenderer) -> Result<RouterHan
             trace_every: config.http.trace_every,
             admission: admission.clone(),
             places: places.clone(),
-            readiness: (index == 0).then(|| handle.readiness.clone()),
+            health: handle.health.clone(),
             windows: windows.clone(),
+            activity: Arc::clone(&activity),
             shown: shown.clone(),
             teller: (index == 0).then(|| teller.clone()),
             pulse: pulse.clone(),
@@ -252,7 +255,7 @@ impl RouterHandle {
     /// # Errors
     /// Why it cannot.
     pub fn health(&self) -> Result<(), String> {
-        self.readiness.get()
+        self.health.readiness.get()
     }
 
     /// Checks that all workers make progress. If not, the process must be restarted.
@@ -276,8 +279,16 @@ impl RouterHandle {
         changes
     }
 
+    /// Fails health checks and ends keep-alive, but keeps serving. Returns how long to wait before
+    /// [`shutdown`](Self::shutdown), so that load balancers stop sending requests first.
+    pub fn begin_drain(&self) -> Duration {
+        let default = self.health.drain(Instant::now());
+        self.config.http.shutdown_delay_seconds.map_or(default, |seconds| Duration::from_secs(seconds.into()))
+    }
+
     /// Shuts down gracefully: stops accepting connections and drains in-flight requests.
     pub fn shutdown(self) {
+        self.begin_drain();
         self.stop.send_replace(true);
         // Let another router bind these addresses during the drain.
         drop(self.admin);

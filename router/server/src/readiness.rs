@@ -5,31 +5,80 @@ use crate::https::Https;
 use evenkeel_client::Client;
 use evenkeel_process::Readiness;
 use evenkeel_process::certificate::now_s;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 /// Pause between two probes.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// A cluster that has not answered after this time counts as down. Longer than the election of a
 /// new leader.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// A health check within this time indicates a load balancer.
+const CHECKED_WITHIN: Duration = Duration::from_secs(60);
+/// The default time for a load balancer to notice a shutdown.
+const SHUTDOWN_DELAY: Duration = Duration::from_secs(5);
+
+/// The router's health, shared by all workers.
+#[derive(Default)]
+pub struct Health {
+    /// The state that the admin endpoint shows.
+    pub readiness: Arc<Readiness>,
+    is_draining: AtomicBool,
+    /// The last health check on the API port. Its lock also keeps a probe from overwriting the draining state.
+    checked_at: Mutex<Option<Instant>>,
+}
+
+impl Health {
+    /// Answers a health check on the API port: whether the router is ready.
+    pub fn check(&self, now: Instant) -> bool {
+        *self.lock() = Some(now);
+        self.readiness.get().is_ok()
+    }
+
+    /// Whether shutdown has begun. Takes no lock.
+    pub fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::Relaxed)
+    }
+
+    /// Makes the router permanently not ready. Returns the default shutdown delay.
+    pub fn drain(&self, now: Instant) -> Duration {
+        let checked_at = self.lock();
+        self.is_draining.store(true, Ordering::Relaxed);
+        self.readiness.set(Err("the router is shutting down".to_owned()));
+        let is_checked = checked_at.is_some_and(|at| now.saturating_duration_since(at) <= CHECKED_WITHIN);
+        if is_checked { SHUTDOWN_DELAY } else { Duration::ZERO }
+    }
+
+    fn record(&self, state: Result<(), String>) {
+        if let Err(reason) = &state
+            && self.readiness.get() != state
+            && !self.is_draining()
+        {
+            tracing::warn!(%reason, "the router is not ready");
+        }
+        let _lock = self.lock();
+        if !self.is_draining() {
+            self.readiness.set(state);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.checked_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// Probes periodically, for as long as it is polled.
-pub async fn probe(readiness: &Readiness, client: &Client, access: &Access, https: Option<&Https>) {
+pub async fn probe(health: &Health, client: &Client, access: &Access, https: Option<&Https>) {
     loop {
         tokio::time::sleep(PROBE_EVERY).await;
-        look(readiness, client, access, https).await;
+        look(health, client, access, https).await;
     }
 }
 
 /// Probes the cluster and the API's certificate once.
-pub async fn look(readiness: &Readiness, client: &Client, access: &Access, https: Option<&Https>) {
-    let (before, state) = (readiness.get(), ask(client, access).await.and_then(|()| check(https)));
-    if let Err(reason) = &state
-        && before != state
-    {
-        tracing::warn!(%reason, "the router is not ready");
-    }
-    readiness.set(state);
+pub async fn look(health: &Health, client: &Client, access: &Access, https: Option<&Https>) {
+    health.record(ask(client, access).await.and_then(|()| check(https)));
 }
 
 async fn ask(client: &Client, access: &Access) -> Result<(), String> {
@@ -47,4 +96,21 @@ async fn ask(client: &Client, access: &Access) -> Result<(), String> {
 fn check(https: Option<&Https>) -> Result<(), String> {
     let checked = https.map_or(Ok(()), |https| https.check_time(now_s()));
     checked.map_err(|error| format!("clients will reject the API certificate: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn draining_is_final_and_waits_only_after_a_recent_health_check() {
+        let (health, now) = (Health::default(), Instant::now());
+        assert_eq!(Health::default().drain(now), Duration::ZERO);
+        health.record(Ok(()));
+        assert!(health.check(now));
+        assert_eq!(health.drain(now + CHECKED_WITHIN), SHUTDOWN_DELAY);
+        assert_eq!(health.drain(now + 2 * CHECKED_WITHIN), Duration::ZERO);
+        health.record(Ok(()));
+        assert!(!health.check(now));
+    }
 }

@@ -1,12 +1,14 @@
 //! A TCP stream with a write timeout, and a lingering close so that the last response arrives.
 
 use bytes::Bytes;
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -15,9 +17,29 @@ use tokio::time::{Instant, Sleep, sleep};
 const LINGER: Duration = Duration::from_secs(1);
 const DISCARD_BYTES: usize = 8 * 1024;
 
+/// A client's socket. It is shared so that its state stays visible while TLS and hyper own the stream.
+pub struct Peer {
+    socket: RefCell<TcpStream>,
+    /// Set whenever bytes are read from the socket.
+    pub has_sent: Cell<bool>,
+}
+
+impl Peer {
+    /// Whether the client has closed the connection or only its sending side. TCP does not distinguish the two.
+    pub fn has_closed(&self) -> bool {
+        let socket = self.socket.borrow();
+        let ready = pin!(socket.ready(Interest::READABLE)).poll(&mut Context::from_waker(Waker::noop()));
+        matches!(ready, Poll::Ready(Ok(ready)) if ready.is_read_closed())
+    }
+
+    fn with_socket<T>(&self, poll: impl FnOnce(Pin<&mut TcpStream>) -> T) -> T {
+        poll(Pin::new(&mut self.socket.borrow_mut()))
+    }
+}
+
 /// A TCP stream with a write timeout and a lingering close.
 pub struct TimeoutStream {
-    stream: TcpStream,
+    peer: Rc<Peer>,
     /// Bytes that were read and are to be read again.
     given_back: Bytes,
     /// How long the peer may go without reading anything.
@@ -33,7 +55,7 @@ impl TimeoutStream {
     pub fn new(stream: TcpStream, unread_timeout: Duration) -> TimeoutStream {
         let timer = Box::pin(sleep(unread_timeout));
         TimeoutStream {
-            stream,
+            peer: Rc::new(Peer { socket: stream.into(), has_sent: false.into() }),
             given_back: Bytes::new(),
             unread_timeout,
             timer,
@@ -48,14 +70,8 @@ impl TimeoutStream {
         self.given_back = bytes;
     }
 
-    /// Ready when the peer has ended the connection and has sent nothing that is still to be read. Otherwise the task
-    /// is woken when something arrives, unless something has arrived already.
-    pub fn poll_ended(&self, context: &mut Context<'_>) -> Poll<()> {
-        let mut next = [0];
-        match self.stream.poll_peek(context, &mut ReadBuf::new(&mut next)) {
-            Poll::Pending | Poll::Ready(Ok(1..)) => Poll::Pending,
-            Poll::Ready(Ok(0) | Err(_)) => Poll::Ready(()),
-        }
+    pub fn peer(&self) -> &Rc<Peer> {
+        &self.peer
     }
 
     /// Ready when the peer has kept this side waiting for `max_wait` without a break.
@@ -93,7 +109,12 @@ impl AsyncRead for TimeoutStream {
             buffer.put_slice(&self.given_back.split_to(bytes));
             return Poll::Ready(Ok(()));
         }
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        let filled = buffer.filled().len();
+        let read = self.peer.with_socket(|socket| socket.poll_read(context, buffer));
+        if buffer.filled().len() > filled {
+            self.peer.has_sent.set(true);
+        }
+        read
     }
 }
 
@@ -103,7 +124,7 @@ impl AsyncWrite for TimeoutStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        let written = self.peer.with_socket(|socket| socket.poll_write(context, bytes));
         self.after_write(context, written)
     }
 
@@ -112,26 +133,26 @@ impl AsyncWrite for TimeoutStream {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
+        let written = self.peer.with_socket(|socket| socket.poll_write_vectored(context, parts));
         self.after_write(context, written)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
+        self.peer.socket.borrow().is_write_vectored()
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.peer.with_socket(|socket| socket.poll_flush(context))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut discarded = [0; DISCARD_BYTES];
         if !self.is_shut {
-            std::task::ready!(Pin::new(&mut self.stream).poll_shutdown(context))?;
+            std::task::ready!(self.peer.with_socket(|socket| socket.poll_shutdown(context)))?;
             self.is_shut = true;
             self.waits = false;
             // A peer that sends nothing loses nothing by a reset.
-            if !matches!(self.stream.try_read(&mut discarded), Ok(1..)) {
+            if !matches!(self.peer.socket.borrow().try_read(&mut discarded), Ok(1..)) {
                 return Poll::Ready(Ok(()));
             }
         }
@@ -140,7 +161,7 @@ impl AsyncWrite for TimeoutStream {
                 return Poll::Ready(Ok(()));
             }
             let mut buffer = ReadBuf::new(&mut discarded);
-            match std::task::ready!(Pin::new(&mut self.stream).poll_read(context, &mut buffer)) {
+            match std::task::ready!(self.peer.with_socket(|socket| socket.poll_read(context, &mut buffer))) {
                 Ok(()) if !buffer.filled().is_empty() => {}
                 _ => return Poll::Ready(Ok(())),
             }

@@ -11,17 +11,19 @@ use crate::counts::{Counts, MetricsReporter};
 use crate::date::Date;
 use crate::frontend::Frontend;
 use crate::https::Https;
+use crate::latency::watch_stalls;
 use crate::offload;
-use crate::readiness::{look, probe};
+use crate::readiness::{Health, look, probe};
 use crate::request_id::RequestIds;
+use crate::sampler::{self, Activity};
 use crate::settings::LiveSettings;
 use crate::throughput::Throughput;
 use crate::trace_sampler::TraceSampler;
 use evenkeel_authentication::SealingKey;
 use evenkeel_availability::{Reporter, Windows};
 use evenkeel_client::{Client, ClientConfig};
+use evenkeel_process::Liveness;
 use evenkeel_process::certificate::now_s;
-use evenkeel_process::{Liveness, Readiness};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::cell::RefCell;
 use std::io;
@@ -29,14 +31,15 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::watch;
 
 /// The listen backlog.
 const BACKLOG: i32 = 1024;
 /// Timeout for draining in-flight requests at shutdown.
-const DRAIN: Duration = Duration::from_secs(2);
+const DRAIN: Duration = Duration::from_secs(10);
+const _: () = assert!(DRAIN.as_secs() > evenkeel_client::limits::TIMEOUT_DEFAULT.as_secs());
 /// Pause after a connection could not be accepted, for example because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -83,10 +86,12 @@ pub struct Worker {
     pub admission: Admission,
     /// The open connections of all workers.
     pub places: ConnectionSlots,
-    /// The readiness state; set only for the worker that probes.
-    pub readiness: Option<Arc<Readiness>>,
+    /// The router's health. The first worker probes it.
+    pub health: Arc<Health>,
     /// The unreported request outcomes of all workers.
     pub windows: Arc<Mutex<Windows>>,
+    /// What all workers have counted for the console.
+    pub activity: Arc<Mutex<Activity>>,
     /// The tables that metrics show by name.
     pub shown: LabelledTables,
     /// The reporter identity; set only for the worker that reports availability.
@@ -114,7 +119,7 @@ impl Worker {
         runtime.block_on(self.serve(ready));
     }
 
-    async fn serve(mut self, ready: impl FnOnce(Result<Client, String>)) {
+    async fn serve(self, ready: impl FnOnce(Result<Client, String>)) {
         let opened = TcpListener::from_std(self.listener).map_err(|error| error.to_string());
         let connected = Client::connect(self.client).await.map_err(|error| error.to_string());
         let (listener, client) = match (opened, connected) {
@@ -126,6 +131,7 @@ impl Worker {
         let front = Rc::new(Frontend {
             client,
             region: self.region,
+            health: self.health,
             live: self.live.clone(),
             throughput: Throughput::new(self.live.clone(), self.shown),
             access: Access::new(self.mode, self.live, self.key),
@@ -136,43 +142,44 @@ impl Worker {
             date: Date::new(),
             archive: self.archive,
         });
-        tokio::task::spawn_local(report(self.index, front.clone(), self.pulse, self.windows.clone()));
+        tokio::task::spawn_local(report(
+            self.index,
+            front.clone(),
+            self.pulse,
+            self.windows.clone(),
+            self.activity.clone(),
+        ));
+        tokio::task::spawn_local(watch_stalls(self.index));
         tokio::task::spawn_local(follow_shares(front.clone()));
         if let Some(teller) = self.teller.clone() {
+            tokio::task::spawn_local(sampler::run(front.clone(), teller.name.clone(), self.activity));
             let (front, windows) = (front.clone(), self.windows.clone());
             tokio::task::spawn_local(async move { front.client.tell_windows(&windows, &teller).await });
         }
-        if let Some(readiness) = self.readiness.clone() {
+        if self.index == 0 {
             let (front, https, mut stop) = (front.clone(), self.https.clone(), self.stop.clone());
-            look(&readiness, &front.client, &front.access, https.as_ref()).await;
+            look(&front.health, &front.client, &front.access, https.as_ref()).await;
             tokio::task::spawn_local(async move {
                 tokio::select! {
-                    () = probe(&readiness, &front.client, &front.access, https.as_ref()) => {}
+                    () = probe(&front.health, &front.client, &front.access, https.as_ref()) => {}
                     _ = stop.wait_for(|stop| *stop) => {}
                 }
             });
         }
         ready(Ok(front.client.clone()));
         let (drained, mut all_drained) = tokio::sync::mpsc::channel::<()>(1);
-        let mut stop = self.stop.clone();
-        loop {
-            tokio::select! {
-                accepted = listener.accept() => match accepted {
-                    Ok((stream, _)) => {
-                        let (https, front, places) = (self.https.clone(), front.clone(), self.places.clone());
-                        let (stop, drained) = (self.stop.clone(), drained.clone());
-                        let serving = connection::serve(stream, https, front, places, stop, drained);
-                        tokio::task::spawn_local(serving);
-                    }
-                    Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
-                },
-                _ = stop.wait_for(|stop| *stop) => break,
-            }
-        }
-        drop((listener, drained));
-        self.stop.mark_unchanged();
+        accept(listener, self.stop.clone(), |stream| {
+            let (https, front, places) = (self.https.clone(), front.clone(), self.places.clone());
+            let (stop, drained) = (self.stop.clone(), drained.clone());
+            tokio::task::spawn_local(connection::serve(stream, https, front, places, stop, drained));
+        })
+        .await;
+        drop(drained);
         // Ends when every connection has dropped its half of the channel, or its time is up.
-        let _ = tokio::time::timeout(DRAIN, all_drained.recv()).await;
+        if tokio::time::timeout(DRAIN, all_drained.recv()).await.is_err() {
+            let connections = all_drained.sender_strong_count();
+            tracing::warn!(connections, "closing connections that did not drain within {DRAIN:?}");
+        }
         front.throughput.report(now_s().unsigned_abs(), &self.windows);
         if let Some(teller) = &self.teller {
             // Include the current window, so that failures caused by a restart are recorded.
@@ -183,12 +190,38 @@ impl Worker {
     }
 }
 
+/// Accepts connections until the router stops, then closes the listener.
+async fn accept(listener: TcpListener, mut stop: watch::Receiver<bool>, serve: impl Fn(TcpStream)) {
+    loop {
+        tokio::select! {
+            accepted = listener.accept() => match accepted {
+                Ok((stream, _)) => serve(stream),
+                Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+            },
+            _ = stop.wait_for(|stop| *stop) => break,
+        }
+    }
+    // Closing would reset the connections in the backlog, whose clients may have sent requests.
+    let Ok(listener) = listener.into_std() else { return };
+    for stream in listener.incoming().take(BACKLOG as usize).map_while(Result::ok) {
+        if let Ok(stream) = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream)) {
+            serve(stream);
+        }
+    }
+}
+
 /// Keeps the worker's shares of throughput up to date.
 async fn follow_shares(front: Rc<Frontend>) {
     front.throughput.follow_shares(&front.client).await;
 }
 
-async fn report(worker: usize, front: Rc<Frontend>, pulse: Arc<Liveness>, windows: Arc<Mutex<Windows>>) {
+async fn report(
+    worker: usize,
+    front: Rc<Frontend>,
+    pulse: Arc<Liveness>,
+    windows: Arc<Mutex<Windows>>,
+    activity: Arc<Mutex<Activity>>,
+) {
     let reporter = MetricsReporter::new(worker);
     let mut every = tokio::time::interval(REPORT_EVERY);
     loop {
@@ -196,5 +229,22 @@ async fn report(worker: usize, front: Rc<Frontend>, pulse: Arc<Liveness>, window
         pulse.beat(worker, Instant::now());
         reporter.report(&front.counts, &front.access, &front.client.statistics());
         front.throughput.report(now_s().unsigned_abs(), &windows);
+        front.throughput.consumption().observed.activity.flush(&activity);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    #[tokio::test]
+    async fn connections_in_the_backlog_are_served_at_shutdown() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let _clients =
+            [listener.local_addr().unwrap(); 8].map(|to| std::net::TcpStream::connect(to).unwrap());
+        let served = Cell::new(0);
+        accept(listener, watch::channel(true).1, |_| served.set(served.get() + 1)).await;
+        assert_eq!(served.get(), 8);
     }
 }

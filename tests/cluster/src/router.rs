@@ -8,7 +8,8 @@ use std::process::Stdio;
 
 /// A running `evenkeel router`, killed when this is dropped.
 pub struct Router {
-    _child: ChildGuard,
+    /// Its process.
+    pub child: ChildGuard,
     address: String,
 }
 
@@ -27,7 +28,7 @@ impl Router {
         let line = child.first_line();
         let address = line.trim_end().strip_prefix("ready: http://");
         let address = address.unwrap_or_else(|| panic!("the router said {line:?}")).to_owned();
-        Router { _child: child, address }
+        Router { child, address }
     }
 
     /// Host and port of its endpoint.

@@ -2,7 +2,7 @@
 
 use crate::doctor;
 use crate::output::announce;
-use crate::reload::{ReloadSignal, tell_of_reload};
+use crate::reload::{ReloadSignal, report_reload};
 use crate::service_manager::ServiceManager;
 use crate::signals::{StopSignals, waiting_runtime};
 use crate::telemetry;
@@ -71,12 +71,19 @@ pub fn run(arguments: &RouterArguments) -> Result<(), RouterCommandError> {
                 () = signals.received() => break,
                 _ = look.tick() => manager.look(router.moves(), router.health()),
                 is_wanted = reload.received() => match is_wanted {
-                    true => tell_of_reload(&arguments.config, load(arguments).and_then(|new| router.reload(&new))),
+                    true => report_reload(&arguments.config, load(arguments).and_then(|new| router.reload(&new))),
                     false => break,
                 },
             }
         }
         manager.stopping();
+        // Only a second signal ends the delay early; the end of standard input does not.
+        let mut signals = StopSignals::catch()?;
+        let delay = router.begin_drain();
+        if !delay.is_zero() {
+            tracing::info!("waiting {delay:?} for load balancers to stop sending requests");
+            let _ = tokio::time::timeout(delay, signals.received()).await;
+        }
         router.shutdown();
         Ok(())
     });
