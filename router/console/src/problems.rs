@@ -3,7 +3,10 @@
 use evenkeel_client::health::{FailingJob, PreparedTransaction, Problems, ReplicaCondition, ReplicaProblem};
 use evenkeel_model::PartitionId;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 
+/// The job kind under which nodes report clock problems.
+pub(crate) const CLOCK: &str = "clock";
 /// A transaction that is prepared for this long is stuck: an abandoned one is finished after about five seconds.
 const STUCK_AFTER_MS: u64 = 15_000;
 
@@ -33,7 +36,13 @@ pub fn lines(problems: &Problems) -> Vec<String> {
     let job = |FailingJob { kind, place, partition, age_ms, attempts, error }: &FailingJob| {
         let subject = partition.map_or(String::new(), |id| name(id) + ": ");
         let (node, seconds) = (place.node, age_ms / 1000);
-        format!("{subject}{kind} job on node {node} failing for {seconds} s ({attempts} attempts): {error}")
+        match (kind.as_str(), partition) {
+            (CLOCK, None) => format!("node {node}: {error}"),
+            (CLOCK, Some(_)) => format!("{subject}{error}"),
+            _ => format!(
+                "{subject}{kind} job on node {node} failing for {seconds} s ({attempts} attempts): {error}"
+            ),
+        }
     };
     let more = |count: u64, listed: usize, what: &str| {
         (count > listed as u64).then(|| format!("  and {} more {what}", count - listed as u64))
@@ -47,7 +56,11 @@ pub fn lines(problems: &Problems) -> Vec<String> {
             age_ms / 1000
         )
     }));
-    lines.extend(problems.jobs.iter().map(job));
+    // Every shard of a node reports the same clock.
+    let mut nodes = BTreeSet::new();
+    let is_new =
+        |job: &&FailingJob| job.kind != CLOCK || job.partition.is_some() || nodes.insert(job.place.node);
+    lines.extend(problems.jobs.iter().filter(is_new).map(job));
     lines.extend(more(problems.job_count, problems.jobs.len(), "failing jobs"));
     lines
 }
@@ -91,6 +104,17 @@ mod tests {
     use super::*;
     use crate::verdict::{Urgency, Verdict};
     use evenkeel_model::{NodeId, ShardAddr, ShardId};
+
+    #[test]
+    fn a_clock_offset_takes_one_line_per_node_and_is_not_called_a_job() {
+        let job = |shard| {
+            let (kind, error) = (CLOCK.to_owned(), "its clock is 900 ms behind".to_owned());
+            let place = ShardAddr { node: NodeId(3), shard: ShardId(shard) };
+            FailingJob { kind, place, partition: None, age_ms: 12_000, attempts: 9, error }
+        };
+        let problems = Problems { jobs: vec![job(0), job(1)], job_count: 2, ..Problems::default() };
+        assert_eq!(lines(&problems), ["node 3: its clock is 900 ms behind"]);
+    }
 
     #[test]
     fn each_problem_is_named_and_raises_the_urgency() {

@@ -1,7 +1,7 @@
 //! A one-sentence health summary with remedies: the first thing that an on-call operator reads.
 
 use crate::json_view::{has_single_copies, present};
-use crate::problems::{lines, stuck_transaction};
+use crate::problems::{CLOCK, lines, stuck_transaction};
 use evenkeel_client::health::{Problems, ReplicaCondition};
 use evenkeel_client::{ClusterState, MetadataReport, NodeState};
 use evenkeel_model::NodeStatus;
@@ -44,6 +44,9 @@ impl Verdict {
             _ if is_quarantined => (Urgency::Now, "A partition is quarantined."),
             _ if stuck_transaction(problems).is_some() => {
                 (Urgency::Now, "A stuck transaction keeps keys locked.")
+            }
+            Urgency::Never if problems.jobs.iter().any(|job| job.kind == CLOCK) => {
+                (Urgency::Soon, "Clocks disagree.")
             }
             Urgency::Never if problems.job_count > 0 => (Urgency::Soon, "A background job keeps failing."),
             _ => return self,

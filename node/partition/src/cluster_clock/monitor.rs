@@ -97,12 +97,9 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
                 poll_ns = runtime.now_ns() + POLL_INTERVAL_NS;
             }
             self.scan_clocks(&mut scan);
-            match clock.offset_ns() {
-                0..=TOLERANCE_NS => report.succeeded(),
-                offset_ns => report.failed(format_args!(
-                    "the node's clock differs from the other nodes' by {} ms; check NTP",
-                    offset_ns / 1_000_000
-                )),
+            match clock.offset_warning() {
+                None => report.succeeded(),
+                Some(warning) => report.failed(warning),
             }
             unless(clock.poll_requested(), runtime.until_round(CHECK_INTERVAL)).await;
         }
