@@ -165,7 +165,7 @@ fn percent_encode(out: &mut String, bytes: &[u8]) {
 }
 
 /// Decodes percent escapes. A `%` without two hex digits is kept literally.
-pub(crate) fn percent_decode(text: &str) -> Vec<u8> {
+pub fn percent_decode(text: &str) -> Vec<u8> {
     let bytes = text.as_bytes();
     let digit = |at: usize| bytes.get(at).and_then(|byte| char::from(*byte).to_digit(16));
     let mut out = Vec::with_capacity(bytes.len());

@@ -25,6 +25,7 @@ mod sign;
 mod timestamp;
 
 pub use access_key::{AccessKey, Session};
+pub use canonical::percent_decode;
 pub use error::AuthenticationError;
 pub use key::{DayKey, DayKeys};
 pub use password::{hash_of_pass, new_pass};

@@ -1,8 +1,9 @@
 //! One HTTP connection, with or without TLS.
 
+use crate::credentials::{basic, url_credentials};
 use crate::endpoint::{Tls, tls};
 use bytes::Bytes;
-use http::header::{HOST, HeaderValue};
+use http::header::{AUTHORIZATION, HOST, HeaderValue};
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::{http1, http2};
@@ -58,14 +59,25 @@ impl Connection {
     }
 }
 
-/// Sends a request to its absolute URL on a new connection. Redirects are not followed.
+/// Sends a GET request with [`fetch`]. `credentials` is `name:password`.
+pub async fn get(url: &str, credentials: Option<&str>, bytes_max: usize) -> Result<Response<Bytes>> {
+    let mut request = Request::get(url).body(Full::default()).map_err(Error::other)?;
+    request.headers_mut().extend(credentials.map(|text| (AUTHORIZATION, basic(text.as_bytes()))));
+    fetch(request, bytes_max).await
+}
+
+/// Sends a request to its absolute URL on a new connection. Redirects are not followed. Credentials in the URL are sent
+/// as Basic authentication, unless the request has an Authorization header.
 pub async fn fetch(mut request: Request<Full<Bytes>>, bytes_max: usize) -> Result<Response<Bytes>> {
     let url = request.uri().clone();
     let authority = url.authority().ok_or_else(|| Error::other("the URL has no host"))?;
     let is_https = url.scheme_str() == Some("https");
     let port = authority.port_u16().unwrap_or(if is_https { 443 } else { 80 });
-    let path = url.path_and_query().map_or("/", |path| path.as_str());
+    let path = url.path_and_query().map_or_else(|| "/".to_owned(), ToString::to_string);
     *request.uri_mut() = path.parse().map_err(Error::other)?;
+    if let Some(credentials) = url_credentials(&url) {
+        request.headers_mut().entry(AUTHORIZATION).or_insert(basic(&credentials));
+    }
     // Credentials in the URL stay out of the Host header.
     let host = authority.as_str().rsplit('@').next().unwrap_or_default();
     request.headers_mut().insert(HOST, HeaderValue::from_str(host).map_err(Error::other)?);

@@ -4,10 +4,12 @@
 
 mod address;
 mod connection;
+mod credentials;
 mod endpoint;
 pub mod users;
 
 pub use address::{Address, Protocol};
-pub use connection::{Connection, fetch};
+pub use connection::{Connection, fetch, get};
+pub use credentials::{REDACTED, redact_url, url_credentials};
 pub use endpoint::{Answer, Connections, Endpoint, EndpointError, attempt_headers, is_throttled};
 pub use evenkeel_availability::{Fault, FaultKind};

@@ -86,7 +86,7 @@ fn serve(text: &'static str) -> (SocketAddr, mpsc::Receiver<String>) {
             let mut body = vec![0; length.last().unwrap_or(0)];
             reader.read_exact(&mut body).expect("a whole request");
             let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{text}", text.len());
-            reader.into_inner().write_all(answer.as_bytes()).expect("somebody waits for it");
+            reader.into_inner().write_all(answer.as_bytes()).expect("the receiver is alive");
             // The test may have heard enough.
             let _ = heard.send(String::from_utf8(body).expect("text"));
         }
@@ -139,9 +139,12 @@ async fn an_outage_is_noticed_and_known_afterwards() {
     let today = now_s() / DAY_S;
     let began = Instant::now();
     while let Err(error) = client.told_of(today, drop).await {
-        assert!(began.elapsed() < SEEN_WITHIN, "nobody leads where it is kept: {error}");
+        assert!(began.elapsed() < SEEN_WITHIN, "its partition has no leader: {error}");
     }
     assert!(canary.stop().success());
+    let is_resolution =
+        |message: &String| message.contains("EvenkeelDiskFull") && message.contains("\"resolved\"");
+    assert_eq!(messages.try_iter().find(is_resolution), None, "the disk is still full");
     let (mut lost, mut events) = (0, Vec::new());
     for day in [today - 1, today] {
         let take = |told| match told {

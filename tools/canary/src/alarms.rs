@@ -6,6 +6,7 @@ mod notifications;
 #[cfg(test)]
 mod page;
 mod rules;
+pub(crate) mod store;
 mod table;
 mod webhook;
 

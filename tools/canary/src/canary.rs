@@ -1,5 +1,6 @@
 //! The concurrent tasks of a canary's thread.
 
+use crate::alarms::store::Incident;
 use crate::alarms::{Notifications, Outbox};
 use crate::attempts::{Attempt, Outcome, RetryOptions, carry_out};
 use crate::config::CanaryConfig;
@@ -79,12 +80,16 @@ pub struct State {
     /// When setup last completed; `None` if it must be repeated.
     fresh: Cell<Option<Instant>>,
     unprepared: Notify,
+    /// Notified when setup succeeds or fails.
+    pub setup_attempted: Notify,
     /// Whether this canary reports cluster-wide alarms.
     pub is_on_duty: Cell<bool>,
     /// Events to report to the cluster.
     pub events: Events,
     /// Reported alarms.
     pub calls: RefCell<Notifications>,
+    /// The incidents last saved in the cluster.
+    pub stored_incidents: RefCell<Vec<Incident>>,
     /// The webhook queue.
     pub outbox: Outbox,
 }
@@ -100,9 +105,11 @@ impl State {
             windows: Mutex::default(),
             fresh: Cell::new(None),
             unprepared: Notify::new(),
+            setup_attempted: Notify::new(),
             is_on_duty: Cell::new(false),
             events: Events::default(),
             calls: RefCell::default(),
+            stored_incidents: RefCell::default(),
             outbox: Outbox::default(),
         }
     }
@@ -162,6 +169,7 @@ impl Canary {
                 tracing::warn!("canary setup is not complete yet: {reason}");
             }
             self.seen().unprepared = reason;
+            self.state.setup_attempted.notify_one();
             if is_prepared {
                 self.state.fresh.set(Some(Instant::now()));
                 self.state.unprepared.notified().await;
@@ -308,7 +316,7 @@ impl Canary {
         if timeout(ENDED_WITHIN, self.tell(u64::MAX)).await.is_err() {
             self.untold.write(&self.state.windows, &self.teller, u64::MAX);
         }
-        let _ = timeout(ENDED_WITHIN, self.end_alarms()).await;
+        self.suspend_alarms().await;
         let Some(client) = self.client() else { return };
         let _ = timeout(ENDED_WITHIN, self.state.events.tell(&client)).await;
         let heartbeat = client.items(CANARY_TABLE).delete((HEARTBEATS, self.name()));
@@ -326,19 +334,18 @@ async fn again(pause: Duration, mut act: impl AsyncFnMut()) {
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use super::*;
-    use crate::alarms::{ALARMS, FiringAlarm};
     use crate::observations::Recent;
     use crate::routers::Names;
-    use crate::testing::client_file;
+    use crate::testing::{client_file, firing};
     use evenkeel_availability::{ReporterKind, WRITES};
     use evenkeel_client::AvailabilityRecord;
     use evenkeel_client::testing::Cluster;
     use std::path::PathBuf;
 
     /// A canary that has not begun.
-    fn canary(tls: ClientTls) -> Canary {
+    pub fn canary(tls: ClientTls) -> Canary {
         let name = "db1".to_owned();
         Canary {
             settings: watch::channel(CanaryConfig::inside(&client_file(), &name, Vec::new(), 1)).1,
@@ -354,14 +361,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_canary_that_is_stopped_ends_the_alarms_that_it_has_told() {
+    async fn an_embedded_canary_closes_its_events_when_it_stops() {
         let cluster = Cluster::start().await;
         let (client, canary) = (cluster.client().await, canary(cluster.config().tls));
         client.keep_availability().await.unwrap();
-        let (alarm, labels) = (&ALARMS[0], Default::default());
-        let lasting = FiringAlarm { alarm, labels, value: 0.0, since_s: 7, is_shared: false };
-        canary.state.calls.borrow_mut().due(67, &[lasting], |_| true);
-        canary.end_alarms().await;
+        canary.state.calls.borrow_mut().due(7, &[firing("EvenkeelDown", "db1", 7)], |_| true, |_| false);
+        canary.suspend_alarms().await;
         canary.state.events.tell(&client).await.unwrap();
         let mut ends = Vec::new();
         let take = |told| match told {

@@ -3,7 +3,7 @@
 
 use crate::keys::KEYS;
 use evenkeel_client::ClientFile;
-use evenkeel_http::{Address, Protocol};
+use evenkeel_http::{Address, Protocol, redact_url};
 use evenkeel_model::ClusterId;
 use evenkeel_process::config::{cluster_id, fault, is_host};
 use evenkeel_process::{AdminSection, Changes, ConfigError, LogFormat, Overrides, TlsSection};
@@ -116,7 +116,8 @@ impl CanarySection {
 impl CanaryConfig {
     /// Loads a file, applies overrides, resolves paths against the file's directory, and validates the result.
     pub fn load_with(path: &Path, overrides: &Overrides) -> Result<CanaryConfig, ConfigError> {
-        let (mut config, _): (CanaryConfig, _) = evenkeel_process::config::read(path, KEYS, overrides)?;
+        let (mut config, _): (CanaryConfig, _) =
+            evenkeel_process::config::read(path, KEYS, overrides).map_err(without_credentials)?;
         let base = path.parent().unwrap_or(Path::new(""));
         config.tls.locate(base);
         let CanarySection { authorities, untold, .. } = &mut config.canary;
@@ -161,8 +162,10 @@ impl CanaryConfig {
         if let Some(watched) = self.alarms.watch.iter().find(|watched| !is_place(watched)) {
             return fault("alarms.watch", format!("{watched:?} is not a host:port"));
         }
-        if let Some(webhook) = self.alarms.webhook.as_ref().filter(|webhook| !is_url(webhook)) {
-            return fault("alarms.webhook", format!("{webhook:?} is not an http:// or https:// URL"));
+        if self.alarms.webhook.as_ref().is_some_and(|webhook| !is_url(webhook)) {
+            let reason =
+                "is not an http:// or https:// URL; percent-encode special characters in its credentials";
+            return fault("alarms.webhook", reason.to_owned());
         }
         if self.cluster.seeds.is_empty() {
             return fault("cluster.seeds", "must name at least one host:port".to_owned());
@@ -207,6 +210,14 @@ impl CanaryConfig {
         *self = now;
         Ok(changes)
     }
+}
+
+/// A parse error quotes the offending line, which may be the webhook's.
+fn without_credentials(mut error: ConfigError) -> ConfigError {
+    if let ConfigError::Parse { reason, .. } = &mut error {
+        *reason = reason.lines().map(redact_url).collect::<Vec<_>>().join("\n");
+    }
+    error
 }
 
 /// Whether a text is a host with a port.
@@ -279,6 +290,15 @@ mod tests {
             (changes.taken, changes.waiting),
             (live.collect::<Vec<_>>(), vec!["canary.name".to_owned()])
         );
+    }
+
+    #[test]
+    fn errors_do_not_quote_the_webhook_password() {
+        for start in ["webhook = \"ftp", "webhok = \"https", "webhook = https"] {
+            let text = GOOD.replace("webhook = \"https://", &format!("{start}://ann:sesame@"));
+            let error = load(&text).unwrap_err();
+            assert!(error.contains("webhook") && !error.contains("sesame"), "{error}");
+        }
     }
 
     #[test]

@@ -1,5 +1,8 @@
 //! Polls the other canaries, the cluster and this machine every 30 seconds, then reports alarms.
 
+mod incidents;
+
+use crate::alarms::store::{self, Incident};
 use crate::alarms::{ALARMS, Alert, Evaluator, FiringAlarm, Notification, PAUSE, Sender};
 use crate::canary::Canary;
 use crate::cluster;
@@ -11,6 +14,7 @@ use evenkeel_availability::{CANARY_TABLE, CHARACTERS_MAX, DAY_S, DAYS_KEPT, Even
 use evenkeel_client::{Client, ClusterState, EndangeredPartition, Error, MetadataReport, now_s};
 use evenkeel_model::PartitionId;
 use metrics::Label;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
@@ -31,6 +35,8 @@ struct Poller {
     /// Whether events from before startup have been loaded.
     is_informed: bool,
     was_on_duty: bool,
+    /// Whether the previous run's incidents have been loaded from the cluster.
+    is_restored: bool,
 }
 
 /// The cluster's responses in one poll.
@@ -40,6 +46,16 @@ struct ClusterReport {
     state: Option<ClusterState>,
     servers: Vec<MetadataReport>,
     heartbeats: Option<Vec<Heartbeat>>,
+    incidents: Option<Vec<Incident>>,
+}
+
+impl ClusterReport {
+    /// Whether a canary is running; true if unknown.
+    fn is_running(&self, name: &str, now_s: u64) -> bool {
+        self.heartbeats
+            .as_ref()
+            .is_none_or(|all| all.iter().any(|one| one.name == name && one.is_young(now_s)))
+    }
 }
 
 /// Whether this canary's alarms have a consumer. If not, it leaves cluster-wide alarms to others.
@@ -55,12 +71,9 @@ fn is_told(lasting: &FiringAlarm, is_heard: bool, is_on_duty: bool) -> bool {
 impl Canary {
     /// Runs the poll loop and delivers notifications.
     pub async fn look_on(&self) {
-        let mut looks = Poller {
-            evaluator: Evaluator::new(ALARMS),
-            watched: Endpoints::default(),
-            is_informed: false,
-            was_on_duty: false,
-        };
+        let mut looks = Poller::new(self, now_s());
+        // The first poll should see the incidents that are stored in the cluster.
+        let _ = timeout(ANSWERED_WITHIN, self.state.setup_attempted.notified()).await;
         let mut due = interval(LOOK_EVERY);
         due.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let looking = async {
@@ -71,15 +84,6 @@ impl Canary {
         };
         let settings = || self.settings.borrow().alarms.clone();
         tokio::join!(looking, self.state.outbox.deliver(settings, PAUSE, &self.state.numbers));
-    }
-
-    /// Resolves this canary's alarms, which no other would. The next canary to see one still firing reports it again.
-    pub async fn end_alarms(&self) {
-        let settings = self.settings.borrow().clone();
-        let ended = self.state.calls.borrow_mut().due(now_s(), &[], |_| false);
-        ended.iter().for_each(|call| tell(self, &settings, call, None));
-        let settings = || settings.alarms.clone();
-        self.state.outbox.send_waiting(settings, PAUSE, &self.state.numbers).await;
     }
 
     /// Deletes expired days while this canary is on duty.
@@ -136,19 +140,29 @@ async fn heartbeats(client: &Client, own: Option<Heartbeat>) -> Result<Vec<Heart
 
 /// Sends all requests concurrently, because in an outage each runs to its timeout.
 async fn ask(client: &Client, own: Option<Heartbeat>) -> ClusterReport {
-    let (heartbeats, state, servers) = tokio::join!(
+    let (heartbeats, incidents, state, servers) = tokio::join!(
         heartbeats(client, own),
+        store::read(client),
         client.cluster_state(),
         timeout(ANSWERED_WITHIN, client.metadata_servers())
     );
     ClusterReport {
         heartbeats: heartbeats.ok(),
+        incidents: incidents.ok(),
         state: state.ok(),
         servers: servers.ok().and_then(Result::ok).unwrap_or_default(),
     }
 }
 
 impl Poller {
+    fn new(canary: &Canary, now_s: u64) -> Poller {
+        let (evaluator, watched) = (Evaluator::new(ALARMS), Endpoints::default());
+        let mut poller =
+            Poller { evaluator, watched, is_informed: false, was_on_duty: false, is_restored: false };
+        poller.restore_file(canary, now_s);
+        poller
+    }
+
     async fn look(&mut self, canary: &Canary, now_s: u64) {
         let settings = canary.settings.borrow().clone();
         let client = canary.client().map(|client| client.within(ANSWERED_WITHIN));
@@ -172,6 +186,11 @@ impl Poller {
         for seen in self.watched.ask(&settings.alarms, canary.name(), said.state.is_some()).await {
             self.evaluator.take(now_s, seen, false);
         }
+        let stored = self.adopt(canary, &said, now_s);
+        self.evaluator.keep_firing(now_s, |alarm| match alarm.labels.get("instance") {
+            _ if alarm.is_shared => said.state.is_none(),
+            instance => instance.is_some_and(|instance| self.watched.is_unreachable(instance, canary.name())),
+        });
         let lasting = self.evaluator.look(now_s);
         for alarm in ALARMS {
             let lasts = lasting.iter().any(|lasting| lasting.alarm.name == alarm.name);
@@ -180,7 +199,15 @@ impl Poller {
         }
         let is_heard = is_heard(&settings);
         let is_ours = |lasting: &FiringAlarm| is_told(lasting, is_heard, is_on_duty);
-        let calls = canary.state.calls.borrow_mut().due(now_s, &lasting, is_ours);
+        let fires_elsewhere = |Incident { owner, has_webhook, notification }: &Incident| {
+            let is_other = *has_webhook && owner != canary.name() && said.is_running(owner, now_s);
+            (is_other && notification.until_s.is_none()).then(|| notification.lasting.key())
+        };
+        let elsewhere: BTreeSet<_> = said.incidents.iter().flatten().filter_map(fires_elsewhere).collect();
+        let calls =
+            canary.state.calls.borrow_mut().due(now_s, &lasting, is_ours, |key| elsewhere.contains(key));
+        // Save first: after a crash, an incident that was sent but not saved would stay open.
+        canary.save_incidents(&stored).await;
         if !calls.is_empty() {
             let silent = self.watched.silent().collect();
             let cause = cause(canary, client.as_ref(), said.state.as_ref(), silent, now_s).await;
@@ -205,6 +232,8 @@ impl Poller {
         let events = &canary.state.events;
         if !self.is_informed || is_on_duty && !self.was_on_duty {
             events.take_over(client, now_s, canary.teller.started_s, &seen_from(canary.name())).await?;
+            // That also closed the events of restored incidents.
+            canary.state.calls.borrow().open().iter().for_each(|open| events.put(event(open, canary.name())));
             self.is_informed = true;
         }
         self.was_on_duty = is_on_duty;
@@ -234,6 +263,12 @@ fn noted(alarm: &str, seen_from: &str) -> String {
     format!("{} {seen_from}", alarm.chars().take(room).collect::<String>())
 }
 
+/// The event that records an alarm of this canary.
+fn event(call: &Notification, canary: &str) -> EventRow {
+    let text = noted(&format!("{}: {}", call.lasting.alarm.name, call.summary()), &seen_from(canary));
+    EventRow::new(EventKind::Alarm, call.lasting.since_s, call.until_s, &text)
+}
+
 /// Reports an alarm to the log, the cluster and the webhook.
 fn tell(canary: &Canary, settings: &CanaryConfig, call: &Notification, cause: Option<&str>) {
     let (name, summary) = (call.lasting.alarm.name, call.summary());
@@ -242,9 +277,7 @@ fn tell(canary: &Canary, settings: &CanaryConfig, call: &Notification, cause: Op
         Some(_) => tracing::warn!("{name} is resolved: {summary}"),
     }
     if !call.is_repeated {
-        let text = noted(&format!("{name}: {summary}"), &seen_from(canary.name()));
-        let event = EventRow::new(EventKind::Alarm, call.lasting.since_s, call.until_s, &text);
-        canary.state.events.put(event);
+        canary.state.events.put(event(call, canary.name()));
     }
     if settings.alarms.webhook.is_some() {
         let sender = Sender {
@@ -254,6 +287,8 @@ fn tell(canary: &Canary, settings: &CanaryConfig, call: &Notification, cause: Op
             cause: cause.filter(|_| call.until_s.is_none()).map(str::to_owned),
         };
         canary.state.outbox.put(Alert::new(call, &sender));
+    } else if let Some(until_s) = call.until_s {
+        canary.state.calls.borrow_mut().acknowledge(&call.lasting.key(), until_s);
     }
 }
 
@@ -309,7 +344,6 @@ mod tests {
     use evenkeel_client::testing::inside::IncomingRequest;
     use evenkeel_client::{CreateTable, KeyType};
     use evenkeel_model::NodeStatus;
-    use std::collections::BTreeSet;
     use std::sync::Mutex;
 
     const NAMES: [&str; 3] = ["db1", "db2", "db3"];
@@ -329,8 +363,12 @@ mod tests {
                 let is_on_duty = state.is_none() || is_on_duty(own, &heartbeats, now_s);
                 evaluator.take(now_s, cluster::samples(state, &[], None), true);
                 evaluator.take(now_s, Samples::parse(if own == "db3" { at_db3 } else { "" }), false);
-                let due =
-                    calls.due(now_s, &evaluator.look(now_s), |lasting| is_told(lasting, true, is_on_duty));
+                let due = calls.due(
+                    now_s,
+                    &evaluator.look(now_s),
+                    |lasting| is_told(lasting, true, is_on_duty),
+                    |_| false,
+                );
                 names.extend(due.iter().map(|call| call.lasting.alarm.name));
             }
             names

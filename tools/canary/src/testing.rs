@@ -1,5 +1,6 @@
 //! Test helpers: a client configuration, and a mock HTTP server on 127.0.0.1.
 
+use crate::alarms::{ALARMS, FiringAlarm};
 use evenkeel_client::{ClientFile, TlsFiles};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -10,6 +11,13 @@ pub fn client_file() -> ClientFile {
     let tls = TlsFiles { ca: "ca.pem".into(), certificate: "c.pem".into(), key: "c.key".into() };
     let seeds = vec!["db1:7101".to_owned()];
     ClientFile { seeds, cluster: None, key_file: None, tells_as: None, tls }
+}
+
+/// A local alarm that begins at `now_s`.
+pub fn firing(name: &str, instance: &str, now_s: u64) -> FiringAlarm {
+    let alarm = ALARMS.iter().find(|alarm| alarm.name == name).unwrap();
+    let labels = [("instance".to_owned(), instance.to_owned())].into();
+    FiringAlarm { alarm, labels, value: 0.0, since_s: now_s, is_shared: false, observed_s: now_s }
 }
 
 /// Reads a request and returns its headers and JSON body.

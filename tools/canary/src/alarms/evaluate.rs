@@ -5,6 +5,7 @@
 use super::ALARMS;
 use super::alarm::{Aggregation, Alarm, Term, TimeRange, Value};
 use crate::scrape::{Sample, Samples};
+use evenkeel_availability::DAY_S;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
@@ -17,6 +18,9 @@ const LOOKS_TO_END: u32 = 2;
 
 /// Names and values of labels.
 pub type Labels = BTreeMap<String, String>;
+
+/// An alarm's name and labels, which identify an incident.
+pub type AlarmKey = (&'static str, Labels);
 
 /// A firing alarm.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,6 +35,15 @@ pub struct FiringAlarm {
     pub since_s: u64,
     /// Whether every canary of the cluster sees the same.
     pub is_shared: bool,
+    /// When the condition was last observed, in Unix seconds.
+    pub observed_s: u64,
+}
+
+impl FiringAlarm {
+    /// Its identity.
+    pub fn key(&self) -> AlarmKey {
+        (self.alarm.name, self.labels.clone())
+    }
 }
 
 /// Series of metrics, by their names and labels.
@@ -51,6 +64,8 @@ struct ActiveCondition {
     is_told: bool,
     /// Consecutive false evaluations.
     looks_without: u32,
+    /// Evaluations before this time lack the samples to resolve it.
+    unknown_until_s: u64,
 }
 
 /// An evaluated value.
@@ -71,7 +86,7 @@ pub struct Evaluator {
     left_out: BTreeMap<&'static str, usize>,
     /// Metrics that had already dropped series before.
     were_full: BTreeSet<&'static str>,
-    held: BTreeMap<(&'static str, Labels), ActiveCondition>,
+    held: BTreeMap<AlarmKey, ActiveCondition>,
 }
 
 impl Evaluator {
@@ -102,20 +117,49 @@ impl Evaluator {
         }
     }
 
+    /// Continues an alarm that another process has reported. It fires without a pending period, and cannot resolve
+    /// until samples cover its range.
+    pub fn restore(&mut self, now_s: u64, lasting: FiringAlarm) {
+        let unknown_until_s = now_s + terms(lasting.alarm).map(|term| span_s(term.over)).max().unwrap_or(0);
+        self.held.insert(
+            lasting.key(),
+            ActiveCondition { lasting, is_told: true, looks_without: 0, unknown_until_s },
+        );
+    }
+
+    /// Keeps alarms firing at `now_s` if their source is unreachable, for at most a day.
+    pub fn keep_firing(&mut self, now_s: u64, is_unreachable: impl Fn(&FiringAlarm) -> bool) {
+        for held in self.held.values_mut() {
+            if held.is_told && now_s < held.lasting.observed_s + DAY_S && is_unreachable(&held.lasting) {
+                held.unknown_until_s = held.unknown_until_s.max(now_s + 1);
+            }
+        }
+    }
+
     /// Returns the firing alarms. Call it after ingesting all samples for `now_s`.
     pub fn look(&mut self, now_s: u64) -> Vec<FiringAlarm> {
         self.newly_left_out().iter().for_each(|text| tracing::warn!("{text}"));
         self.forget(now_s);
-        self.held.values_mut().for_each(|held| held.looks_without += 1);
+        self.held
+            .values_mut()
+            .for_each(|held| held.looks_without += u32::from(now_s >= held.unknown_until_s));
         for alarm in self.alarms {
             for (labels, Evaluation { value, is_shared }) in reasons(&self.memory, alarm, now_s) {
                 let new = || ActiveCondition {
-                    lasting: FiringAlarm { alarm, labels: labels.clone(), value, since_s: now_s, is_shared },
+                    lasting: FiringAlarm {
+                        alarm,
+                        labels: labels.clone(),
+                        value,
+                        since_s: now_s,
+                        is_shared,
+                        observed_s: now_s,
+                    },
                     is_told: false,
                     looks_without: 0,
+                    unknown_until_s: 0,
                 };
                 let held = self.held.entry((alarm.name, labels.clone())).or_insert_with(new);
-                held.looks_without = 0;
+                (held.looks_without, held.lasting.observed_s) = (0, now_s);
                 (held.lasting.value, held.lasting.is_shared) = (value, is_shared);
                 held.is_told |= now_s.saturating_sub(held.lasting.since_s) >= u64::from(alarm.lasts_s);
             }
@@ -377,6 +421,24 @@ mod tests {
         for (ready, expected) in seen.into_iter().chain([(1, true), (1, false), (1, false)]) {
             assert_eq!(look(ready), if expected { is_told.clone() } else { Vec::new() });
         }
+    }
+
+    #[test]
+    fn a_restored_alarm_resolves_only_on_evidence() {
+        let resolved_after_s = |name, samples, is_unreachable| {
+            let mut evaluator = Evaluator::new(ALARMS);
+            evaluator.restore(0, crate::testing::firing(name, "db1", 0));
+            (0..2 * DAY_S).step_by(LOOK_S as usize).find(|&now_s| {
+                evaluator.take(now_s, Samples::parse(samples), false);
+                evaluator.keep_firing(now_s, |_| is_unreachable);
+                evaluator.look(now_s).is_empty()
+            })
+        };
+        let expired = "evenkeel_certificate_expires_seconds{instance=\"db1\"} 0";
+        assert_eq!(resolved_after_s("EvenkeelCertificateEnds", expired, false), None);
+        assert_eq!(resolved_after_s("EvenkeelCertificateEnds", "", false), Some(LOOK_S));
+        assert_eq!(resolved_after_s("EvenkeelCertificateEnds", "", true), Some(DAY_S + LOOK_S));
+        assert_eq!(resolved_after_s("EvenkeelWrongAnswer", "", false), Some(600 + LOOK_S));
     }
 
     #[test]

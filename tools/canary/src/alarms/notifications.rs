@@ -1,16 +1,17 @@
 //! Alarm notifications: firing, repeated and resolved.
 
 use super::alarm::filled;
-use super::evaluate::{FiringAlarm, Labels};
+use super::evaluate::{AlarmKey, FiringAlarm};
+use evenkeel_availability::DAY_S;
 use std::collections::BTreeMap;
 
-/// Repeat interval of a firing alarm, in seconds.
+/// Repeat interval of a firing alarm or an undelivered resolution, in seconds.
 const AGAIN_AFTER_S: u64 = 3600;
 
 /// An alarm notification.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Notification {
-    /// The alarm as first reported.
+    /// The alarm, with the value first reported.
     pub lasting: FiringAlarm,
     /// When it resolved, in Unix seconds; `None` while firing.
     pub until_s: Option<u64>,
@@ -29,68 +30,101 @@ impl Notification {
     }
 }
 
-/// Firing alarms that this canary has reported, with their last notification times.
+/// This canary's open incidents: firing alarms and undelivered resolutions, each with the time it is next due.
 #[derive(Debug, Default)]
-pub struct Notifications(BTreeMap<(&'static str, Labels), (FiringAlarm, u64)>);
+pub struct Notifications(BTreeMap<AlarmKey, (Notification, u64)>);
 
 impl Notifications {
     /// The notifications due at `now_s` (Unix seconds) for these firing alarms. `is_ours` selects those that this
-    /// canary must report. The canary that reports an alarm also resolves it.
+    /// canary must report. A resolution waits while the same alarm `fires_elsewhere`, since they share an incident.
     pub fn due(
         &mut self,
         now_s: u64,
         lasting: &[FiringAlarm],
         is_ours: impl Fn(&FiringAlarm) -> bool,
+        fires_elsewhere: impl Fn(&AlarmKey) -> bool,
     ) -> Vec<Notification> {
-        let mut calls = Vec::new();
-        for found in lasting {
-            let place = (found.alarm.name, found.labels.clone());
-            match self.0.get_mut(&place) {
-                Some((told, at_s)) if now_s.saturating_sub(*at_s) >= AGAIN_AFTER_S => {
-                    *at_s = now_s;
-                    calls.push(Notification { lasting: told.clone(), until_s: None, is_repeated: true });
-                }
-                None if is_ours(found) => {
-                    self.0.insert(place, (found.clone(), now_s));
-                    calls.push(Notification { lasting: found.clone(), until_s: None, is_repeated: false });
-                }
-                _ => {}
+        let firing: BTreeMap<_, _> = lasting.iter().map(|alarm| (alarm.key(), alarm)).collect();
+        for (key, &alarm) in &firing {
+            // A resolution that was never sent is withdrawn.
+            if let Some((open, 0)) = self.0.get_mut(key) {
+                open.until_s = None;
+            }
+            if self.0.get(key).map_or_else(|| is_ours(alarm), |(open, _)| open.until_s.is_some()) {
+                let new = Notification { lasting: alarm.clone(), until_s: None, is_repeated: false };
+                self.0.insert(key.clone(), (new, 0));
             }
         }
-        self.0.retain(|(name, labels), (told, _)| {
-            let lasts = lasting.iter().any(|found| found.alarm.name == *name && found.labels == *labels);
-            if !lasts {
-                calls.push(Notification { lasting: told.clone(), until_s: Some(now_s), is_repeated: false });
+        let mut due = Vec::new();
+        self.0.retain(|key, (open, due_s)| {
+            let is_confirmed = match firing.get(key) {
+                Some(alarm) => alarm.observed_s == now_s,
+                None => {
+                    if open.until_s.is_none() {
+                        (open.until_s, open.is_repeated, *due_s) = (Some(now_s), false, 0);
+                    }
+                    !fires_elsewhere(key)
+                }
+            };
+            if !is_confirmed || now_s < *due_s {
+                return true;
             }
-            lasts
+            open.lasting.observed_s = now_s;
+            due.push(open.clone());
+            (open.is_repeated, *due_s) = (true, now_s + AGAIN_AFTER_S);
+            open.until_s.is_none_or(|until_s| now_s < until_s + DAY_S)
         });
-        calls
+        due
+    }
+
+    /// Continues an incident of another process, and returns false if it is already open here. It is sent again once
+    /// confirmed, because that process may not have delivered it.
+    pub fn restore(&mut self, notification: &Notification) -> bool {
+        let count = self.0.len();
+        self.0.entry(notification.lasting.key()).or_insert_with(|| (notification.clone(), 0));
+        self.0.len() > count
+    }
+
+    /// Closes the incident of a delivered resolution, unless the alarm has fired again.
+    pub fn acknowledge(&mut self, key: &AlarmKey, until_s: u64) {
+        if self.0.get(key).is_some_and(|(open, _)| open.until_s == Some(until_s)) {
+            self.0.remove(key);
+        }
+    }
+
+    /// The latest notification of each open incident.
+    pub fn open(&self) -> Vec<Notification> {
+        self.0.values().map(|(open, _)| open.clone()).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alarms::ALARMS;
+    use crate::testing::firing;
 
     #[test]
-    fn an_alarm_is_told_by_whoever_has_to_then_each_hour_and_at_its_end_with_the_same_words() {
-        let slow = ALARMS.iter().find(|alarm| alarm.name == "EvenkeelRouterFails").unwrap();
-        let labels = Labels::from([("router".to_owned(), "db1:8000".to_owned())]);
-        let lasting = |value| {
-            [FiringAlarm { alarm: slow, labels: labels.clone(), value, since_s: 7, is_shared: false }]
-        };
-        let mut calls = Notifications::default();
-        assert!(calls.due(10, &lasting(0.75), |_| false).is_empty());
-        let mut told = |now_s, found: &[FiringAlarm]| {
-            let due = calls.due(now_s, found, |_| true);
-            due.iter().map(|call| (call.summary(), call.until_s, call.is_repeated)).collect::<Vec<_>>()
-        };
-        let text = "75.00 % of the requests that canaries send to the router db1:8000 fail".to_owned();
-        assert_eq!(told(20, &lasting(0.75)), [(text.clone(), None, false)]);
-        assert!(told(3619, &lasting(1.0)).is_empty());
-        assert_eq!(told(3620, &lasting(1.0)), [(text.clone(), None, true)]);
-        assert_eq!(told(3650, &[]), [(text, Some(3650), false)]);
-        assert!(told(3680, &[]).is_empty());
+    fn an_alarm_repeats_hourly_with_the_same_text_until_its_resolution_is_delivered() {
+        let alarm = |now_s, value| FiringAlarm { value, ..firing("EvenkeelServerErrors", "db1", now_s) };
+        let mut open = Notifications::default();
+        assert!(open.due(10, &[alarm(10, 0.75)], |_| false, |_| false).is_empty());
+        for (now_s, value, fires_elsewhere, expected) in [
+            (20, Some(0.75), false, Some((None, false))),
+            (3619, Some(1.0), false, None),
+            (3620, Some(1.0), true, Some((None, true))),
+            (3650, None, true, None),
+            (3680, None, false, Some((Some(3650), false))),
+            (3710, None, false, None),
+            (7280, None, false, Some((Some(3650), true))),
+        ] {
+            let found = value.map(|value| alarm(now_s, value));
+            let due = open.due(now_s, found.as_slice(), |_| true, |_| fires_elsewhere);
+            assert!(due.iter().all(|sent| sent.summary() == "75.00 % of requests fail"));
+            assert!(due.iter().map(|sent| (sent.until_s, sent.is_repeated)).eq(expected), "{now_s}: {due:?}");
+        }
+        open.acknowledge(&alarm(0, 0.0).key(), 7);
+        assert_eq!(open.open().len(), 1, "that was an earlier incident");
+        open.acknowledge(&alarm(0, 0.0).key(), 3650);
+        assert!(open.open().is_empty());
     }
 }

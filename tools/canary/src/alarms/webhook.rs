@@ -1,11 +1,17 @@
 //! Webhook notifications in Alertmanager's widely supported format.
+//!
+//! Receivers keep one incident per `groupKey`, and a message gives the state of its whole group. No canary knows the
+//! alerts of all machines, so each alert is its own group, as with Alertmanager's `group_by: ['...']`.
 
-use super::evaluate::Labels;
+use super::evaluate::{AlarmKey, Labels};
 use super::notifications::Notification;
 use crate::config::AlarmsSection;
 use crate::counters::Counters;
 use crate::web;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use evenkeel_http::{REDACTED, redact_url, url_credentials};
 use evenkeel_units::date::rfc3339;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use http::{Request, StatusCode};
@@ -13,19 +19,18 @@ use http_body_util::Full;
 use serde::Serialize;
 use serde_json::json;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 use xxhash_rust::xxh3::Xxh3;
 
 const WAITING_MAX: usize = 1000;
-const TOLD_AT_ONCE_MAX: usize = 64;
 const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 /// Initial retry backoff, doubled after each failure.
 pub const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Attempts per message. They span an hour, after which a firing alarm is repeated anyway.
+/// Attempts per message. They span an hour, after which the notification is repeated anyway.
 const ATTEMPTS_MAX: usize = 64;
 /// Advice for a receiver that is not found.
 const OTHER_URL: &str = "`alarms.webhook` must be the URL of the alarm receiver";
@@ -60,6 +65,8 @@ pub struct Alert {
     fingerprint: String,
     #[serde(skip)]
     is_repeated: bool,
+    #[serde(skip)]
+    resolution: Option<(AlarmKey, u64)>,
 }
 
 impl Alert {
@@ -87,11 +94,12 @@ impl Alert {
             ends_at: call.until_s.map_or_else(|| NEVER.to_owned(), rfc3339),
             generator_url: "",
             is_repeated: call.is_repeated,
+            resolution: call.until_s.map(|until_s| (call.lasting.key(), until_s)),
         }
     }
 }
 
-fn fingerprint(labels: &Labels) -> String {
+pub(super) fn fingerprint(labels: &Labels) -> String {
     let mut hash = Xxh3::new();
     for text in labels.iter().flat_map(|(name, value)| [name, value]) {
         hash.update(text.as_bytes());
@@ -106,6 +114,7 @@ fn fingerprint(labels: &Labels) -> String {
 pub struct Outbox {
     waiting: RefCell<VecDeque<Alert>>,
     arrived: Notify,
+    resolved: RefCell<Vec<(AlarmKey, u64)>>,
 }
 
 impl Outbox {
@@ -120,16 +129,9 @@ impl Outbox {
         self.arrived.notify_one();
     }
 
-    /// Takes the next batch, in order. An alert appears at most once, because receivers treat a message's alerts as
-    /// simultaneous.
-    fn take(&self) -> Vec<Alert> {
-        let (mut waiting, mut taken) = (self.waiting.borrow_mut(), Vec::<Alert>::new());
-        let is_told =
-            |taken: &[Alert], next: &Alert| taken.iter().any(|alert| alert.fingerprint == next.fingerprint);
-        while taken.len() < TOLD_AT_ONCE_MAX && waiting.front().is_some_and(|next| !is_told(&taken, next)) {
-            taken.extend(waiting.pop_front());
-        }
-        taken
+    /// Takes the delivered resolutions, with their end times.
+    pub fn take_resolved(&self) -> Vec<(AlarmKey, u64)> {
+        self.resolved.take()
     }
 
     /// Delivers alerts as they are queued; see [`Outbox::send_waiting`].
@@ -154,15 +156,18 @@ impl Outbox {
         numbers: &RefCell<Counters>,
     ) {
         loop {
-            let alerts = self.take();
-            if alerts.is_empty() {
-                return;
+            // It stays queued while in flight, so that shutdown can still send it.
+            let Some(alert) = self.waiting.borrow().front().cloned() else { return };
+            let result = persist(&message(&alert), &settings, pause).await;
+            if self.waiting.borrow().front() == Some(&alert) {
+                self.waiting.borrow_mut().pop_front();
             }
-            if let Err(reason) = persist(&message(&alerts), &settings, pause).await {
-                let names: BTreeSet<&str> = alerts.iter().map(|alert| &*alert.labels["alertname"]).collect();
-                let names = Vec::from_iter(names).join(", ");
-                tracing::error!("the webhook rejected {names}; not retrying: {reason}");
-                numbers.borrow_mut().alarms_lost(alerts.len() as u64);
+            match result {
+                Ok(()) => self.resolved.borrow_mut().extend(alert.resolution),
+                Err(reason) => {
+                    tracing::error!("the webhook rejected {}: {reason}", alert.labels["alertname"]);
+                    numbers.borrow_mut().alarms_lost(1);
+                }
             }
         }
     }
@@ -191,24 +196,21 @@ async fn persist(
     send(text, &settings()).await.map_err(|refusal| refusal.reason)
 }
 
-/// Alerts as a message of version 4.
-fn message(alerts: &[Alert]) -> Bytes {
-    let is_common = |(name, value): &(&String, &String)| {
-        alerts.iter().all(|alert| alert.labels.get(*name) == Some(*value))
-    };
-    let first = alerts.first().map(|alert| &alert.labels).into_iter().flatten();
-    let is_firing = alerts.iter().any(|alert| alert.status == "firing");
+/// An alert as a message of version 4.
+fn message(alert: &Alert) -> Bytes {
+    let labels: Vec<String> =
+        alert.labels.iter().map(|(name, value)| format!("{name}={}", json!(value))).collect();
     let text = json!({
         "version": "4",
-        "groupKey": "{}:{}",
+        "groupKey": format!("{{}}:{{{}}}", labels.join(", ")),
         "truncatedAlerts": 0,
-        "status": if is_firing { "firing" } else { "resolved" },
+        "status": alert.status,
         "receiver": "evenkeel",
-        "groupLabels": {},
-        "commonLabels": first.filter(is_common).collect::<BTreeMap<_, _>>(),
-        "commonAnnotations": {},
+        "groupLabels": alert.labels,
+        "commonLabels": alert.labels,
+        "commonAnnotations": alert.annotations,
         "externalURL": "",
-        "alerts": alerts,
+        "alerts": [alert],
     });
     Bytes::from(text.to_string())
 }
@@ -232,9 +234,10 @@ impl Refusal {
         let advice = match status {
             StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => None,
             _ if status.is_server_error() => None,
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                Some("`alarms.webhook_token_file` must name a file with the receiver's bearer token")
-            }
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Some(
+                "`alarms.webhook_token_file` must name a file with the receiver's bearer token, or \
+                 `alarms.webhook` must include its user name and password",
+            ),
             StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED | StatusCode::GONE => Some(OTHER_URL),
             _ if status.is_redirection() => Some(OTHER_URL),
             _ => Some("the receiver must accept Alertmanager's webhook format, version 4"),
@@ -261,15 +264,26 @@ async fn send(text: &Bytes, settings: &AlarmsSection) -> Result<(), Refusal> {
     let request = request.body(Full::new(text.clone())).map_err(|error| error.to_string())?;
     match web::ask(request, ANSWERED_WITHIN).await? {
         (status, _) if status.is_success() => Ok(()),
-        (status, said) => Err(Refusal::new(status, &said)),
+        (status, said) => Err(Refusal::new(status, without_credentials(&said, url).as_bytes())),
     }
+}
+
+/// An error response, which may echo the request, without the credentials of `url`.
+fn without_credentials(body: &[u8], url: &str) -> String {
+    let mut text = String::from_utf8_lossy(body).into_owned();
+    if let Some(credentials) = url.parse().ok().as_ref().and_then(url_credentials) {
+        text = text.replace(&BASE64.encode(&credentials), REDACTED);
+        for part in String::from_utf8_lossy(&credentials).rsplit(':').filter(|part| !part.is_empty()) {
+            text = text.replace(part, REDACTED);
+        }
+    }
+    redact_url(&text)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::alarms::ALARMS;
-    use crate::alarms::evaluate::FiringAlarm;
     use crate::metric_table::ALARMS_LOST;
     use crate::testing;
     use serde_json::Value;
@@ -278,9 +292,7 @@ mod tests {
     use tokio::select;
 
     fn call(instance: &str, until_s: Option<u64>, is_repeated: bool) -> Notification {
-        let labels = Labels::from([("instance".to_owned(), instance.to_owned())]);
-        let lasting =
-            FiringAlarm { alarm: &ALARMS[0], labels, value: 0.0, since_s: 1_800_000_123, is_shared: false };
+        let lasting = testing::firing("EvenkeelDown", instance, 1_800_000_123);
         Notification { lasting, until_s, is_repeated }
     }
 
@@ -323,13 +335,10 @@ mod tests {
         };
         (0..WAITING_MAX).for_each(|number| put(number, number == 7 || number == 9));
         (0..3).for_each(|_| put(5000, false));
-        let taken = outbox.take();
+        let taken = outbox.waiting.take();
         let instances: Vec<&str> = taken.iter().map(|alert| &*alert.labels["instance"]).collect();
         assert_eq!(instances[..8], ["1", "2", "3", "4", "5", "6", "8", "10"]);
-        assert_eq!(
-            (taken.len(), outbox.waiting.borrow().len()),
-            (TOLD_AT_ONCE_MAX, WAITING_MAX - TOLD_AT_ONCE_MAX)
-        );
+        assert_eq!(taken.len(), WAITING_MAX);
     }
 
     /// Responds to the next request with `status`. Returns its headers and JSON body.
@@ -366,23 +375,39 @@ mod tests {
             let refused = [receive(&listener, 503).await, receive(&listener, 500).await];
             let taken = receive(&listener, 200).await;
             assert_eq!(refused, [taken.clone(), taken.clone()]);
-            (taken, receive(&listener, 204).await.1)
+            (taken, receive(&listener, 204).await.1, receive(&listener, 200).await.1)
         };
-        let numbers = RefCell::default();
-        let ((head, first), second) = select! {
+        let numbers = RefCell::new(Counters::new());
+        let ((head, first), second, third) = select! {
             received = received => received,
             () = outbox.deliver(|| settings.clone(), Duration::ZERO, &numbers) => pending().await,
         };
         assert!(head.starts_with("POST /hook?team=1 HTTP/1.1") && head.contains("Bearer sesame"), "{head}");
-        assert_eq!(told(&first), ["\"db1\" \"firing\"", "\"db2\" \"firing\""]);
-        assert_eq!(
-            (told(&second), &second["status"]),
-            (vec!["\"db1\" \"resolved\"".to_owned()], &json!("resolved"))
-        );
-        assert_eq!(
-            first["commonLabels"],
-            json!({ "alertname": "EvenkeelDown", "cluster": "c1", "severity": "critical" })
-        );
+        assert_eq!([&first, &second, &third].map(told), [[BEGINS], ["\"db2\" \"firing\""], [ENDS]]);
+        assert_eq!([&first["status"], &third["status"]], ["firing", "resolved"]);
+        let key = r#"{}:{alertname="EvenkeelDown", cluster="c1", instance="db1", severity="critical"}"#;
+        assert_eq!([&first["groupKey"], &third["groupKey"]], [key, key]);
+        assert_ne!(second["groupKey"], key, "the incident of db2 stays open");
+        assert_eq!([&first["groupLabels"], &first["commonLabels"]], [&first["alerts"][0]["labels"]; 2]);
+        assert_eq!(first["commonAnnotations"]["summary"], "db1 is unreachable");
+    }
+
+    #[tokio::test]
+    async fn url_credentials_are_sent_and_stay_out_of_errors() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let webhook = Some(format!("http://ann:open%2Fsesame@{}?a=1", listener.local_addr().unwrap()));
+        let settings = AlarmsSection { webhook, ..AlarmsSection::default() };
+        let (encoded, body) = (BASE64.encode("ann:open/sesame"), Bytes::from("{}"));
+        let echo = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let (head, _) = testing::request(&mut stream).await;
+            testing::answer(&mut stream, 401, &format!("{encoded} is open/sesame")).await;
+            head
+        };
+        let (head, result) = tokio::join!(echo, send(&body, &settings));
+        assert!(head.starts_with("POST /?a=1 ") && !head.contains("sesame"), "{head}");
+        assert!(head.contains(&format!("authorization: Basic {encoded}")), "{head}");
+        assert!(result.unwrap_err().reason.contains(": REDACTED is REDACTED;"));
     }
 
     /// Sends alternating firing and resolved alerts to a receiver that responds with `statuses`. Returns each request's
