@@ -234,10 +234,13 @@ fn kind(file: &Path, given: &Table, overrides: &Overrides) -> Result<Kind, Confi
 }
 
 /// A key with its value.
-struct ConfigEntry {
-    path: String,
-    from: &'static str,
-    value: Option<toml::Value>,
+pub struct ConfigEntry {
+    /// The dotted key.
+    pub path: String,
+    /// The source of the value.
+    pub from: &'static str,
+    /// The value, if set.
+    pub value: Option<toml::Value>,
 }
 
 impl ConfigEntry {
@@ -252,7 +255,7 @@ impl ConfigEntry {
 }
 
 /// Every key of a file, in the order of the documentation.
-fn show(file: &Path, overrides: &Overrides) -> Result<Vec<ConfigEntry>, ConfigCommandError> {
+pub fn show(file: &Path, overrides: &Overrides) -> Result<Vec<ConfigEntry>, ConfigCommandError> {
     let given = read(file)?;
     let kind = kind(file, &given, overrides)?;
     let (sections, values) = match kind {

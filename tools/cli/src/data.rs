@@ -8,7 +8,7 @@ mod features;
 mod hot;
 mod keys;
 mod read;
-mod table;
+pub mod table;
 mod write;
 
 use crate::cluster::{ClusterArguments, ClusterError};

@@ -3,17 +3,23 @@
 use evenkeel_node::REMOVED_STATUS;
 use std::process::ExitCode;
 
-const MEANINGS: [&str; 4] = [
+const MEANINGS: [&str; 5] = [
     "done",
     "failed; the reason is on standard error",
     "usage error; the reason is on standard error",
     "this node was permanently removed from the cluster; do not restart it",
+    "the cluster is degraded; the reasons are on standard error",
 ];
 const _: () = assert!((REMOVED_STATUS as usize) < MEANINGS.len());
 
 /// Lets a supervisor distinguish a node's removal from other failures.
 pub fn removed() -> ExitCode {
     ExitCode::from(REMOVED_STATUS)
+}
+
+/// Lets a monitor distinguish a degraded cluster from an unavailable one.
+pub fn degraded() -> ExitCode {
+    ExitCode::from(4)
 }
 
 /// The table, a line for each status.

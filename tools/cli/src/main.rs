@@ -17,11 +17,13 @@ mod config;
 mod console;
 mod dashboard;
 mod data;
+mod debug;
 mod demo;
 mod dev;
 mod doctor;
 mod exit;
 mod gameday;
+mod health;
 mod import;
 mod init;
 mod inspect;
@@ -96,6 +98,10 @@ enum Command {
     Certs(certs::CertsArguments),
     /// Show cluster health: nodes by zone, under-replicated partitions and repair progress.
     Status(status::StatusArguments),
+    /// Check that a server is ready to serve requests, for container health checks and scripts.
+    ///
+    /// Requests /readyz, and exits with status 1 unless the answer is 200. Needs no credentials.
+    Health(health::HealthArguments),
     /// Show past availability by table, and the events that reduced it.
     Availability(availability::AvailabilityArguments),
     /// Run a canary, which probes the cluster continuously and raises alarms.
@@ -121,6 +127,8 @@ enum Command {
     /// A request is traced if it has the header x-evenkeel-trace, with any value, or is sampled by the router's
     /// http.trace_every setting. Nodes keep the latest few thousand traces in memory.
     Trace(trace::TraceArguments),
+    /// Collect diagnostics for a bug report.
+    Debug(debug::DebugArguments),
     /// Print a dashboard for Grafana, or alerts for Prometheus.
     Dashboard(dashboard::DashboardArguments),
     /// Inspect the data files of a stopped node and check their integrity.
@@ -169,6 +177,7 @@ fn main() -> ExitCode {
         Command::User(arguments) => user::run(&arguments).map_err(Into::into),
         Command::Certs(arguments) => certs::run(&arguments).map_err(Into::into),
         Command::Status(arguments) => status::run(&arguments).map_err(Into::into),
+        Command::Health(arguments) => health::run(&arguments).map_err(Into::into),
         Command::Availability(arguments) => availability::run(&arguments).map_err(Into::into),
         Command::Canary(arguments) => canary::run(&arguments).map_err(Into::into),
         Command::Gameday(arguments) => gameday::run(&arguments).map_err(Into::into),
@@ -178,6 +187,7 @@ fn main() -> ExitCode {
         Command::Partition(arguments) => partition::run(&arguments).map_err(Into::into),
         Command::Data(command) => data::run(&command).map_err(Into::into),
         Command::Trace(arguments) => trace::run(&arguments).map_err(Into::into),
+        Command::Debug(arguments) => debug::run(&arguments).map_err(Into::into),
         Command::Dashboard(arguments) => dashboard::run(&arguments).map_err(Into::into),
         Command::Inspect(arguments) => inspect::run(&arguments).map_err(Into::into),
         Command::Import(arguments) => import::run(arguments).map_err(Into::into),
@@ -194,6 +204,9 @@ fn main() -> ExitCode {
             telemetry::tell(tracing::Level::ERROR, format_args!("evenkeel: {error}"));
             match error.downcast_ref::<node::NodeCommandError>() {
                 Some(error) if error.is_removed() => exit::removed(),
+                _ if matches!(error.downcast_ref(), Some(status::StatusError::Degraded(_))) => {
+                    exit::degraded()
+                }
                 _ => ExitCode::FAILURE,
             }
         }

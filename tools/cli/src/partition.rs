@@ -324,7 +324,8 @@ fn ballot(report: &ReplicaReport) -> String {
     format!("{}.{}", report.ballot.round, report.ballot.replica)
 }
 
-fn as_json(partition: &PartitionDescription) -> Value {
+/// A partition and its replicas as JSON.
+pub fn as_json(partition: &PartitionDescription) -> Value {
     let replica = |replica: &ReplicaDescription| {
         let mut row = json!({ "node": replica.node.0, "shard": replica.shard.0, "zone": replica.zone });
         let says = match &replica.state {
@@ -384,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_is_away_is_told_once_with_the_reason() {
+    fn an_unavailable_replica_is_reported_once_with_the_reason() {
         let replica = |node, reason: &str| ReplicaDescription {
             node: NodeId(node),
             shard: ShardId(0),

@@ -1,6 +1,7 @@
 //! `evenkeel status`: a short health summary. Whatever is healthy takes one line.
 
 mod archive;
+mod check;
 mod outage;
 
 use crate::clock::now_ms;
@@ -9,11 +10,14 @@ use crate::nodes::life;
 use crate::output::{Output, columns, print, print_json, span};
 use clap::Args;
 use evenkeel_client::health::{self, ClusterHealth, Problems};
-use evenkeel_client::{Blame, ClusterState, EndangeredPartition, HealingState, MetadataReport, NodeState};
+use evenkeel_client::{
+    Blame, Client, ClusterState, CoreArchive, EndangeredPartition, HealingState, MetadataReport, NodeState,
+};
 use evenkeel_console::json_view::{self, awaited, has_single_copies, present};
 use evenkeel_console::outage::RECOVER;
 use evenkeel_console::problems;
 use evenkeel_model::{NodeId, NodeStatus};
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// A node's missing heartbeats are shown after this many milliseconds.
@@ -24,33 +28,76 @@ const SILENT_MS: u64 = 10_000;
 pub struct StatusArguments {
     #[command(flatten)]
     cluster: ClusterArguments,
+    /// Exit with status 4 if the cluster is degraded, and list the reasons. An unavailable cluster gives status 1.
+    #[arg(long)]
+    check: bool,
+    /// Short for `--output json`.
+    #[arg(long, conflicts_with = "output")]
+    json: bool,
 }
 
-/// Runs the command.
-pub fn run(arguments: &StatusArguments) -> Result<(), ClusterError> {
-    let result = arguments.cluster.ask(async |client| {
+/// Why the command failed.
+#[derive(Debug, thiserror::Error)]
+pub enum StatusError {
+    /// The status cannot be read or printed.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// The check failed for these reasons.
+    #[error("the cluster is degraded:\n  {}", .0.join("\n  "))]
+    Degraded(Vec<String>),
+}
+
+/// The status of a cluster that responds.
+pub struct Report {
+    state: ClusterState,
+    /// Out-of-sync replicas, failing jobs and stuck transactions.
+    pub problems: Problems,
+    servers: Vec<MetadataReport>,
+    archive: Vec<CoreArchive>,
+    now_ms: u64,
+}
+
+impl Report {
+    /// Queries the cluster.
+    pub async fn read(client: &Client) -> Result<Report, evenkeel_client::Error> {
         let ClusterHealth { state, problems, .. } = health::describe(client).await?;
         // Nodes of an earlier version know of none.
         let servers = client.metadata_servers().await.unwrap_or_default();
-        let archive = client.archive_states().await?;
-        match arguments.cluster.output {
-            Output::Table => {
-                let archived = archive::text(&archive, &state, now_ms());
-                print(&(text(&state, &problems) + &faulty(&state, &servers) + &archived))?;
-            }
-            Output::Json => {
-                let mut shown = json_view::cluster(&state, &servers);
-                shown["archive"] = archive::as_json(&archive);
-                shown["problems"] = problems::as_json(&problems);
-                print_json(&shown)?;
-            }
+        Ok(Report { state, problems, servers, archive: client.archive_states().await?, now_ms: now_ms() })
+    }
+
+    /// The status and the result of the check.
+    pub fn as_json(&self) -> Value {
+        let mut shown = json_view::cluster(&self.state, &self.servers);
+        shown["archive"] = archive::as_json(&self.archive);
+        shown["problems"] = problems::as_json(&self.problems);
+        shown["check"] = check::as_json(&check::reasons(self));
+        shown
+    }
+
+    fn as_text(&self) -> String {
+        let Report { state, problems, servers, archive, now_ms } = self;
+        text(state, problems) + &faulty(state, servers) + &archive::text(archive, state, *now_ms)
+    }
+}
+
+/// Runs the command.
+pub fn run(arguments: &StatusArguments) -> Result<(), StatusError> {
+    let output = if arguments.json { Output::Json } else { arguments.cluster.output };
+    let mut reasons = Vec::new();
+    let result = arguments.cluster.ask(async |client| {
+        let report = Report::read(client).await?;
+        reasons.extend(check::reasons(&report).into_iter().map(|reason| reason.message));
+        match output {
+            Output::Table => Ok(print(&report.as_text())?),
+            Output::Json => Ok(print_json(&report.as_json())?),
         }
-        Ok(())
     });
     if matches!(&result, Err(ClusterError::Cluster(error)) if error.blame() != Blame::Application) {
-        outage::report(&arguments.cluster)?;
+        outage::report(&arguments.cluster, output)?;
     }
-    result
+    result?;
+    if arguments.check && !reasons.is_empty() { Err(StatusError::Degraded(reasons)) } else { Ok(()) }
 }
 
 fn text(state: &ClusterState, problems: &Problems) -> String {

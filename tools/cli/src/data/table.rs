@@ -253,7 +253,8 @@ fn description(row: &TableRow, counts: Option<(u64, u64)>, now_ms: u64) -> Strin
     columns(["table", &row.name], &present.chain(features::described(&row.duties)).collect::<Vec<_>>())
 }
 
-fn as_json(row: &TableRow, counts: Option<(u64, u64)>) -> Value {
+/// A table as JSON, with its item and byte counts if known.
+pub fn as_json(row: &TableRow, counts: Option<(u64, u64)>) -> Value {
     let key = |key: &KeyAttribute| json!({ "name": key.name, "type": key.key_type.name() });
     let mut table = json!({
         "table": row.name,

@@ -10,10 +10,12 @@ const NOT_CONFIGURED: &str = "no archive is configured, so there are no backups:
 const NOT_STARTED: &str =
     "no archive yet: it starts with the first backup, or when point-in-time recovery is enabled\n";
 
+/// The upload lag that counts as a fault, as for the alarm `EvenkeelArchiveBehind`.
+const LAG_MS_MAX: u64 = 900_000;
+
 /// One line if all is well, and one for each fault.
 pub fn text(cores: &[CoreArchive], cluster: &ClusterState, now_ms: u64) -> String {
-    let known = cores.iter().filter_map(|core| Some((core.core, core.state.as_ref().ok()?)));
-    let kept: Vec<(ShardAddr, &ArchiveState)> = known.filter(|(_, state)| state.is_on).collect();
+    let kept = archiving(cores);
     if kept.is_empty() {
         let explain = |core: &CoreArchive| match &core.state {
             Ok(_) => Some(NOT_STARTED),
@@ -41,11 +43,28 @@ pub fn text(cores: &[CoreArchive], cluster: &ClusterState, now_ms: u64) -> Strin
     lines.join("\n") + "\n"
 }
 
+fn archiving(cores: &[CoreArchive]) -> Vec<(ShardAddr, &ArchiveState)> {
+    let known = cores.iter().filter_map(|core| Some((core.core, core.state.as_ref().ok()?)));
+    known.filter(|(_, state)| state.is_on).collect()
+}
+
+/// The current faults. Gaps and differences are counted since startup, so they do not describe the present.
+pub fn faults(cores: &[CoreArchive], cluster: &ClusterState, now_ms: u64) -> Vec<String> {
+    match &archiving(cores)[..] {
+        [] => Vec::new(),
+        kept => [failing(kept, now_ms), silent(cores, cluster)].concat(),
+    }
+}
+
 /// One line per distinct object store error.
 fn failing(kept: &[(ShardAddr, &ArchiveState)], now_ms: u64) -> Vec<String> {
     let mut reasons: BTreeMap<&str, (BTreeSet<NodeId>, u64)> = BTreeMap::new();
     for (core, state) in kept {
-        let Some(reason) = &state.failure else { continue };
+        let is_behind =
+            state.unsent_bytes > 0 && (1..now_ms.saturating_sub(LAG_MS_MAX)).contains(&state.sent_ms);
+        let Some(reason) = state.failure.as_deref().or(is_behind.then_some("uploads are pending")) else {
+            continue;
+        };
         let (nodes, sent_ms) = reasons.entry(reason).or_insert((BTreeSet::new(), now_ms));
         nodes.insert(core.node);
         // A core that has just started does not know.

@@ -1,5 +1,6 @@
 //! `evenkeel status` without a quorum: which nodes respond, and what to do.
 
+use super::check::{self, Reason};
 use crate::cluster::{ClusterArguments, ClusterError};
 use crate::output::{Output, columns, print, print_json};
 use evenkeel_client::ClientConfig;
@@ -8,12 +9,13 @@ use evenkeel_console::outage::Outage;
 use serde_json::json;
 
 /// Contacts each node, and prints the result.
-pub fn report(cluster: &ClusterArguments) -> Result<(), ClusterError> {
+pub fn report(cluster: &ClusterArguments, output: Output) -> Result<(), ClusterError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outage = Outage::new(runtime.block_on(probe(&ClientConfig::from_file(cluster.file())?))?);
-    match cluster.output {
+    let check = check::as_json(&[Reason { kind: "unavailable", message: outage.summary.clone() }]);
+    match output {
         Output::Table => Ok(print(&text(&outage))?),
-        Output::Json => Ok(print_json(&json!({ "outage": outage.as_json() }))?),
+        Output::Json => Ok(print_json(&json!({ "outage": outage.as_json(), "check": check }))?),
     }
 }
 

@@ -1,0 +1,124 @@
+//! `evenkeel status --check`: the reasons for which a cluster counts as degraded.
+
+use super::{Report, SILENT_MS, archive, copies, faulty, partitions};
+use crate::output::span;
+use evenkeel_client::NodeState;
+use evenkeel_console::json_view::{has_single_copies, present};
+use evenkeel_console::problems;
+use evenkeel_model::NodeStatus;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+/// One reason.
+#[derive(Debug, Serialize)]
+pub struct Reason {
+    /// A stable name for scripts, listed in `docs/health.md`.
+    pub kind: &'static str,
+    /// The description.
+    pub message: String,
+}
+
+/// The result of the check.
+pub fn as_json(reasons: &[Reason]) -> Value {
+    json!({ "healthy": reasons.is_empty(), "reasons": reasons })
+}
+
+/// All reasons; none if the cluster is healthy.
+pub fn reasons(Report { state, problems, servers, archive, now_ms }: &Report) -> Vec<Reason> {
+    let mut reasons = Vec::new();
+    let mut add = |kind, message: &str| reasons.push(Reason { kind, message: message.trim().to_owned() });
+    if state.without_quorum() > 0 {
+        add("quorum", &format!("no quorum in at least {}", partitions(state.without_quorum() as u64)));
+    }
+    present(state).filter_map(node_fault).for_each(|line| add("node", &line));
+    let [none, one, two, _] = state.partitions;
+    if none > 0 || one + two > 0 && !has_single_copies(state) {
+        add("replication", &copies(state));
+    }
+    if state.stand_ins > 0 {
+        add("replication", &format!("log replicas replace full replicas of {}", partitions(state.stand_ins)));
+    }
+    problems::lines(problems).iter().for_each(|line| add("problem", line));
+    // The control plane reports these as text. Lines about a table give the progress or outcome of its restore.
+    state.waiting.iter().filter(|line| !line.starts_with("table ")).for_each(|line| add("capacity", line));
+    faulty(state, servers).lines().for_each(|line| add("metadata", line));
+    archive::faults(archive, state, *now_ms).iter().for_each(|line| add("archive", line));
+    reasons
+}
+
+fn node_fault(node: &NodeState) -> Option<String> {
+    let fault = match node.life {
+        NodeStatus::Down => "is down".to_owned(),
+        NodeStatus::Suspect => "is missing heartbeats".to_owned(),
+        NodeStatus::Gone => format!("was removed with {} replicas left to rebuild", node.copies),
+        // A drained node may be shut down.
+        NodeStatus::Draining if node.copies == 0 => return None,
+        _ if node.silent_ms >= SILENT_MS => format!("has been unreachable for {}", span(node.silent_ms)),
+        _ => return None,
+    };
+    Some(format!("node {} {fault}", node.address.id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::nodes::tests::{node, state};
+    use evenkeel_client::health::PreparedTransaction;
+    use evenkeel_client::{ArchiveState, CoreArchive, EndangeredPartition, MetadataReport, MetadataServer};
+    use evenkeel_model::{NodeId, PartitionId};
+
+    fn kinds(change: impl FnOnce(&mut Report)) -> String {
+        let (problems, servers, archive) = Default::default();
+        let state = state(vec![node(1, "a", NodeStatus::Up, 7)]);
+        let mut report = Report { state, problems, servers, archive, now_ms: 1_000_000 };
+        change(&mut report);
+        reasons(&report).iter().map(|reason| reason.kind).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn unreachable_nodes_count_unless_they_were_drained() {
+        use NodeStatus::{Down, Draining, Gone, Joining, Suspect};
+        let with = |(life, copies, silent_ms)| {
+            kinds(|report| report.state.nodes.push(NodeState { silent_ms, ..node(2, "b", life, copies) }))
+        };
+        let faults =
+            [(Down, 0, 0), (Suspect, 7, 0), (Gone, 1, 0), (Draining, 1, SILENT_MS), (Joining, 0, SILENT_MS)];
+        assert_eq!(faults.map(with), ["node"; 5]);
+        let planned = [(Gone, 0, SILENT_MS), (Draining, 0, SILENT_MS), (Draining, 7, 0), (Joining, 0, 0)];
+        assert_eq!(planned.map(with), [""; 4]);
+    }
+
+    #[test]
+    fn replicas_are_compared_with_what_the_zones_allow() {
+        let with = |counts| kinds(|Report { state, .. }| (state.copies_wanted, state.partitions) = counts);
+        assert_eq!([(3, [0, 0, 0, 7]), (1, [0, 7, 0, 0])].map(with), [""; 2]);
+        assert_eq!([(3, [0, 0, 1, 6]), (1, [1, 6, 0, 0]), (1, [0, 0, 7, 0])].map(with), ["replication"; 3]);
+        assert_eq!(kinds(|report| report.state.stand_ins = 1), "replication");
+        let lost =
+            EndangeredPartition { partition: PartitionId(9), copies: 1, voters: 1, lost: vec![NodeId(2)] };
+        assert_eq!(kinds(|report| report.state.endangered.push(lost)), "quorum");
+    }
+
+    #[test]
+    fn a_fully_replicated_cluster_can_be_degraded() {
+        assert_eq!(kinds(|report| report.problems.job_count = 1), "problem");
+        assert_eq!(kinds(|report| report.problems.replica_count = 1), "problem");
+        let prepared = |age_ms| {
+            let oldest = PreparedTransaction { partition: PartitionId(9), age_ms };
+            kinds(|report| report.problems.oldest_prepared = Some(oldest))
+        };
+        assert_eq!([20, 60_000].map(prepared), ["", "problem"]);
+        let waiting = |line: &str| kinds(|report| report.state.waiting.push(line.to_owned()));
+        assert_eq!(["node 1 has no space", "table t is being restored"].map(waiting), ["capacity", ""]);
+        let server = MetadataServer { address: "m1:7100".to_owned(), place: None };
+        let server = MetadataReport { server, state: Err("timeout".to_owned()) };
+        assert_eq!(kinds(|report| report.servers.push(server)), "metadata");
+        let archive =
+            |state| kinds(|report| report.archive.push(CoreArchive { core: Default::default(), state }));
+        let on = |sent_ms, failure| {
+            Ok(ArchiveState { is_on: true, sent_ms, unsent_bytes: 1, gaps: 1, differences: 0, failure })
+        };
+        assert_eq!([on(999_000, None), Err("no section [archive]".to_owned())].map(archive), [""; 2]);
+        assert_eq!([on(1, None), on(999_000, Some("denied".to_owned()))].map(archive), ["archive"; 2]);
+    }
+}
