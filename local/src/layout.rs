@@ -269,7 +269,6 @@ pub fn write_nodes(
         let mut node = node_config(config, made, entries, entry.id, storage);
         node.cluster.metadata = metadata.iter().map(SocketAddr::to_string).collect();
         node.admission.throttle = config.throttle;
-        node.storage.sparse_files = config.sparse_files.then_some(true);
         if let Some(units) = config.partition_units {
             node.admission.partition_units = units;
         }
@@ -298,7 +297,7 @@ fn node_config(
             data: "data".into(),
             listen: None,
             pin: false,
-            io_backend: config.io_backend,
+            io_backend: config.written_backend(),
             replaces: None,
         },
         cluster: ClusterSection {
@@ -420,7 +419,7 @@ fn router_config(config: &LocalConfig, made: &StoredSettings, entries: &[NodeEnt
             seeds: seeds(entries),
             zone: config.zone.clone(),
             cached_routes: router::routes_default(),
-            consistent_index_reads: config.consistent_index_reads.then_some(true),
+            consistent_index_reads: None,
         },
         archive: config.archives.then(|| router::ArchiveSection {
             url: directory_url(&config.data.join(ARCHIVE)),

@@ -29,6 +29,7 @@ mod ephemeral;
 mod fallback;
 mod layout;
 mod metadata;
+mod overrides;
 mod processes;
 mod routers;
 mod startup_notice;
@@ -443,10 +444,11 @@ fn start_processes(
 /// The processes of a cluster: first its nodes, then its metadata servers, and the routers last.
 fn programs(config: &LocalConfig, nodes: u16) -> Vec<Program> {
     let data = &config.data;
-    let node = |id: u32| Program::new(data, format!("node-{id}"), "node", node_file(data, id));
+    let node = |id: u32| Program::new(config, format!("node-{id}"), "node", node_file(data, id));
     let metadata =
-        |number: u16| Program::new(data, metadata::name(number), "metadata", metadata::file(data, number));
-    let router = |number: u16| Program::new(data, routers::name(number), "router", router_file(data, number));
+        |number: u16| Program::new(config, metadata::name(number), "metadata", metadata::file(data, number));
+    let router =
+        |number: u16| Program::new(config, routers::name(number), "router", router_file(data, number));
     let others = (1..=config.metadata_servers).map(metadata).chain((1..=config.routers).map(router));
     (1..=u32::from(nodes)).map(node).chain(others).collect()
 }

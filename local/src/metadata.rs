@@ -48,7 +48,7 @@ pub fn write(
     let write_one = |(number, listen): (u16, SocketAddr)| -> Result<PathBuf, LocalError> {
         let server = MetadataConfig {
             log: LogFormat::Text,
-            metadata: MetadataSection { listen, pin: false, io_backend: config.io_backend },
+            metadata: MetadataSection { listen, pin: false, io_backend: config.written_backend() },
             cluster: ClusterSection { id: made.cluster.clone(), nodes: nodes.to_vec() },
             tls: layout::tls_section(Path::new(layout::CERTIFICATES), ROLE),
             admin: None,
@@ -82,7 +82,7 @@ pub fn start(config: &LocalConfig, files: &[PathBuf]) -> Result<Vec<MetadataHand
 }
 
 fn start_one(config: &LocalConfig, file: &Path) -> Result<MetadataHandle, LocalError> {
-    let server = MetadataConfig::load(file).map_err(NodeError::from)?;
+    let server = MetadataConfig::load_with(file, &config.overrides(ROLE)).map_err(NodeError::from)?;
     start_server(server, &config.given_up).map_err(|error| match error {
         NodeError::Stopped { .. } => LocalError::GivenUp,
         error => error.into(),

@@ -4,9 +4,10 @@
 //! disabled for it or it is a node that was removed from the cluster. Each shuts down gracefully when its standard
 //! input closes: on a stop request, or when this process exits for any reason.
 
-use crate::{LocalError, layout, say_missing, tell};
+use crate::{LocalConfig, LocalError, layout, say_missing, tell};
 use evenkeel_node::REMOVED_STATUS;
 use evenkeel_process::overrides::is_override;
+use std::ffi::OsString;
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
@@ -37,13 +38,14 @@ pub struct Program {
     pub config: PathBuf,
     /// Where its process id is written.
     pub pid_file: PathBuf,
+    environment: Vec<(OsString, OsString)>,
 }
 
 impl Program {
-    /// A program of the cluster in a directory.
-    pub fn new(data: &Path, name: String, command: &'static str, config: PathBuf) -> Program {
-        let pid_file = data.join(format!("{name}.pid"));
-        Program { name, command, config, pid_file }
+    /// A program of this cluster.
+    pub fn new(cluster: &LocalConfig, name: String, command: &'static str, config: PathBuf) -> Program {
+        let pid_file = cluster.data.join(format!("{name}.pid"));
+        Program { name, command, config, pid_file, environment: cluster.environment(command) }
     }
 
     fn spawn(&self) -> std::io::Result<Child> {
@@ -53,6 +55,7 @@ impl Program {
             command.env_remove(variable);
         }
         command
+            .envs(self.environment.iter().cloned())
             .arg(self.command)
             .arg("--config")
             .arg(&self.config)

@@ -9,9 +9,8 @@ use evenkeel_node::metadata::MetadataHandle;
 use evenkeel_node::{NodeConfig, NodeError, NodeHandle};
 use evenkeel_router::RouterHandle;
 use std::future::poll_fn;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::atomic::AtomicBool;
 use std::task::Poll;
 
 /// Attempts with new ports when another process binds one first.
@@ -41,7 +40,7 @@ impl Threads {
             let entries = former.take().map_or_else(choose, Ok)?;
             layout::write_nodes(config, &made, &entries, storage)?;
             tries += 1;
-            match start_nodes(&config.data, &entries, made.formed, &config.given_up) {
+            match start_nodes(config, &entries, made.formed) {
                 Ok(nodes) => break (entries, nodes),
                 Err(NodeError::Stopped { .. }) => return Err(LocalError::GivenUp),
                 Err(error) if tries < PORT_TRIES && error.is_address_in_use() => {}
@@ -150,15 +149,17 @@ fn stop_nodes(nodes: Vec<NodeHandle>) -> Result<(), NodeError> {
 /// Starts all nodes concurrently, so that WAL replay runs in parallel. A bootstrapped cluster starts without nodes it
 /// can spare, and reports which are missing and why.
 fn start_nodes(
-    data: &Path,
+    config: &LocalConfig,
     entries: &[NodeEntry],
     formed: bool,
-    given_up: &AtomicBool,
 ) -> Result<Vec<NodeHandle>, NodeError> {
+    let LocalConfig { data, given_up, .. } = config;
     let _waiting = StartupNotice::until("the nodes have replayed their WALs");
     let files: Vec<PathBuf> = entries.iter().map(|entry| node_file(data, entry.id)).collect();
     let started: Vec<Result<NodeHandle, NodeError>> = std::thread::scope(|scope| {
-        let start = |file| move || evenkeel_node::start(NodeConfig::load(file)?, given_up);
+        let start = |file| {
+            move || evenkeel_node::start(NodeConfig::load_with(file, &config.overrides("node"))?, given_up)
+        };
         let starting: Vec<_> = files.iter().map(|file| scope.spawn(start(file))).collect();
         let joined =
             starting.into_iter().map(|thread| thread.join().expect("starting a node does not panic"));

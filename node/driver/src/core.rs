@@ -1,17 +1,19 @@
-//! A core: one thread, one executor, one ring.
+//! A core: one thread, one executor, one reactor.
 //!
 //! [`run_core`] starts the thread and passes a [`Core`] to its main future. When that future completes, the thread
 //! exits and the other tasks are dropped. Buffers of in-flight operations are freed only after those complete. If a
 //! system setting prevents startup, the error names it.
 
 use crate::{
+    backend::{IoBackend, io_uring_unavailable},
     diagnostics::{self, Restrictions},
     disk::{DiskConfig, OpenError, UringDisk},
-    limits::{EXECUTOR_MEMORY_BYTES, EXECUTOR_RING_ENTRIES, MEMLOCK_BYTES_MIN},
+    executor::{self, Priority},
+    limits::{BACKGROUND_SHARES, EXECUTOR_MEMORY_BYTES, EXECUTOR_RING_ENTRIES, MEMLOCK_BYTES_MIN},
     machine,
     mailbox::Mailbox,
-    ring::Ring,
-    runtime::GlommioRuntime,
+    reactor::Reactor,
+    runtime::{GlommioRuntime, TaskQueue},
     system::{self, Limits},
     tasks::{self, TrackedFuture},
     timer,
@@ -19,7 +21,7 @@ use crate::{
     wake::Alarm,
 };
 use evenkeel_host::Runtime;
-use glommio::{GlommioError, Latency, LocalExecutor, LocalExecutorBuilder, Shares, TaskQueueHandle};
+use glommio::{GlommioError, Latency, LocalExecutor, LocalExecutorBuilder, Shares};
 use std::{
     future::Future,
     io,
@@ -55,6 +57,15 @@ pub struct CoreConfig {
     pub name: String,
     /// CPU affinity.
     pub placement: Placement,
+    /// How it does I/O.
+    pub backend: IoBackend,
+}
+
+impl CoreConfig {
+    /// An unpinned core on the fastest backend available.
+    pub fn new(name: &str) -> CoreConfig {
+        CoreConfig { name: name.to_owned(), placement: Placement::Unbound, backend: IoBackend::Auto }
+    }
 }
 
 /// Why a core could not be started, or ended with an error.
@@ -97,9 +108,10 @@ pub enum CoreError {
 /// Access to the kernel for everything that runs on a core's thread.
 #[derive(Clone, Debug)]
 pub struct Core {
-    ring: Rc<Ring>,
-    foreground: TaskQueueHandle,
-    background: TaskQueueHandle,
+    reactor: Rc<Reactor>,
+    backend: IoBackend,
+    foreground: TaskQueue,
+    background: TaskQueue,
     origin_ns: u64,
 }
 
@@ -121,7 +133,7 @@ impl Core {
 
     /// Opens a shard's data directory, creating it if needed.
     pub async fn open_disk(&self, directory: &Path, config: DiskConfig) -> Result<UringDisk, OpenError> {
-        UringDisk::open(Rc::clone(&self.ring), self.background(), directory, config).await
+        UringDisk::open(Rc::clone(&self.reactor), self.background(), self.backend, directory, config).await
     }
 
     /// Binds a UDP socket polled by this core.
@@ -129,7 +141,7 @@ impl Core {
     /// # Errors
     /// The OS error, such as address in use.
     pub fn bind_udp(&self, address: SocketAddr) -> io::Result<UdpSocket> {
-        UdpSocket::bind(Rc::clone(&self.ring), address)
+        UdpSocket::bind(Rc::clone(&self.reactor), address)
     }
 
     /// Starts a thread that wakes this core, to measure wake-up latency.
@@ -137,23 +149,35 @@ impl Core {
     /// # Errors
     /// No thread or no socket was available.
     pub fn alarm(&self) -> io::Result<Alarm> {
-        Alarm::new(&self.ring)
+        Alarm::new(&self.reactor)
     }
 
-    pub(crate) fn ring(&self) -> Rc<Ring> {
-        Rc::clone(&self.ring)
+    pub(crate) fn reactor(&self) -> Rc<Reactor> {
+        Rc::clone(&self.reactor)
     }
 
-    /// Delivers completions that have arrived; makes no system call if there are none. For loops that poll
+    /// Calls `observer` with the time that the core ran tasks between two polls of its I/O and timers. A busy core
+    /// polls about once per millisecond, so a longer time is a stall. Only the first observer is kept.
+    pub fn observe_turns(&self, observer: impl Fn(Duration) + 'static) {
+        self.reactor.observe_turns(Box::new(observer));
+    }
+
+    /// For tests: uses io_uring as on a kernel before 5.17.
+    #[doc(hidden)]
+    pub fn disable_completion_skipping(&self) {
+        self.reactor.disable_completion_skipping();
+    }
+
+    /// Delivers completions that have arrived; io_uring needs no system call if there are none. For loops that poll
     /// for a while before they sleep.
     pub fn poll_completions(&self) -> bool {
-        self.ring.turn()
+        self.reactor.turn()
     }
 
     /// Yields to all other ready tasks, and periodically to timers and background tasks. Long-running tasks must call
     /// this or they starve the others.
     pub async fn yield_now(&self) {
-        self.ring.yield_now().await;
+        self.reactor.yield_now().await;
     }
 
     /// Resolves when `duration` has passed.
@@ -193,7 +217,7 @@ impl<T> CoreHandle<T> {
     }
 }
 
-/// Starts a thread with an executor and a ring, and runs on it the future that `make` returns.
+/// Starts a thread with an executor and a reactor, and runs on it the future that `make` returns.
 ///
 /// # Errors
 /// No thread could be created. All other errors come from [`CoreHandle::join`].
@@ -205,28 +229,37 @@ where
 {
     let name = config.name.clone();
     let thread = thread::Builder::new().name(config.name.clone()).spawn(move || {
-        let (ring, mailbox, executor) = start(&config)?;
+        system::forgo_huge_pages();
+        let (reactor, glommio) = start(&config)?;
+        let mailbox = Mailbox::new().map_err(|error| start_error(&config, error))?;
         tasks::begin(&mailbox);
-        Ok(executor.run(async move {
-            let core = Core {
-                ring: Rc::clone(&ring),
-                foreground: glommio::executor().current_task_queue(),
-                background: glommio::executor().create_task_queue(
-                    Shares::Static(50),
+        let main = {
+            let (reactor, backend) = (Rc::clone(&reactor), config.backend);
+            move |[foreground, background]: [TaskQueue; 2]| {
+                let core = Core { reactor, backend, foreground, background, origin_ns: system::boot_ns() };
+                core.spawn(wake_for_others(mailbox, core.reactor()));
+                Box::pin(make(core))
+            }
+        };
+        let Some(glommio) = glommio else {
+            let queues = [Priority::Foreground, Priority::Background].map(TaskQueue::Portable);
+            return Ok(executor::run(&reactor, main(queues)));
+        };
+        Ok(glommio.run(async move {
+            let create = |shares: u32, name| {
+                glommio::executor().create_task_queue(
+                    Shares::Static(shares as usize),
                     Latency::NotImportant,
-                    "background",
-                ),
-                origin_ns: system::boot_ns(),
+                    name,
+                )
             };
-            let least =
-                glommio::executor().create_task_queue(Shares::Static(1), Latency::NotImportant, "idle");
-            let idle = glommio::spawn_local_into(Rc::clone(&ring).idle(), least);
-            let idle = idle.expect("its task queue was just made");
-            core.spawn(wake_for_others(mailbox, ring));
-            let result = TrackedFuture::new(make(core)).await.expect("tasks are ended only below");
+            let queues = [glommio::executor().current_task_queue(), create(BACKGROUND_SHARES, "background")];
+            let idle = glommio::spawn_local_into(reactor.idle(), create(1, "idle"));
+            let idle = idle.expect("its task queue was just created");
+            let output = TrackedFuture::new(main(queues.map(TaskQueue::Glommio))).await;
             tasks::end();
             idle.await;
-            result
+            output.expect("only the main task ends the core")
         }))
     });
     match thread {
@@ -236,23 +269,46 @@ where
 }
 
 /// Delivers wake-ups from other threads.
-async fn wake_for_others(mailbox: Mailbox, ring: Rc<Ring>) {
+async fn wake_for_others(mailbox: Mailbox, reactor: Rc<Reactor>) {
     loop {
-        for task in mailbox.take(&ring).await {
+        for task in mailbox.take(&reactor).await {
             tasks::wake(mailbox.core(), task);
         }
     }
 }
 
-fn start(config: &CoreConfig) -> Result<(Rc<Ring>, Mailbox, LocalExecutor), CoreError> {
-    system::forgo_huge_pages();
+/// Creates the core's reactor, and with io_uring its glommio executor.
+fn start(config: &CoreConfig) -> Result<(Rc<Reactor>, Option<LocalExecutor>), CoreError> {
+    let is_auto = config.backend == IoBackend::Auto;
+    // The process reports once that io_uring is unavailable; a core reports only a failure of its own.
+    if config.backend == IoBackend::IoUring || is_auto && io_uring_unavailable().is_none() {
+        match start_io_uring(config) {
+            Ok((reactor, executor)) => return Ok((reactor, Some(executor))),
+            Err(error) if is_auto => {
+                tracing::warn!(core = config.name, %error, "using the portable I/O backend")
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    // Before pinning, so that the I/O threads may run on other CPUs.
+    let reactor = Reactor::portable().map_err(|error| start_error(config, error))?;
+    if let Placement::Fixed(cpu) = config.placement {
+        system::pin_thread(cpu).map_err(|error| start_error(config, error))?;
+    }
+    Ok((reactor, None))
+}
+
+fn start_error(config: &CoreConfig, reason: impl ToString) -> CoreError {
+    CoreError::Start { name: config.name.clone(), reason: reason.to_string() }
+}
+
+fn start_io_uring(config: &CoreConfig) -> Result<(Rc<Reactor>, LocalExecutor), CoreError> {
     let limits = system::limits();
     if limits.memlock_bytes < MEMLOCK_BYTES_MIN {
         return Err(CoreError::Memlock { soft_bytes: limits.memlock_bytes });
     }
     let refused = |source| CoreError::Ring { guards: machine::guards(), limits, source };
-    let ring = with_retry(Ring::new, is_out_of_memory).map_err(refused)?;
-    let mailbox = Mailbox::new().map_err(refused)?;
+    let reactor = with_retry(Reactor::io_uring, is_out_of_memory).map_err(refused)?;
     let placement = match config.placement {
         Placement::Unbound => glommio::Placement::Unbound,
         Placement::Fixed(cpu) => glommio::Placement::Fixed(cpu),
@@ -271,9 +327,9 @@ fn start(config: &CoreConfig) -> Result<(Rc<Ring>, Mailbox, LocalExecutor), Core
         GlommioError::IoError(source) if is_out_of_memory(&source) || is_out_of_files(&source) => {
             refused(source)
         }
-        other => CoreError::Start { name: config.name.clone(), reason: other.to_string() },
+        other => start_error(config, other),
     })?;
-    Ok((ring, mailbox, executor))
+    Ok((reactor, executor))
 }
 
 fn is_out_of_memory(error: &io::Error) -> bool {
@@ -291,66 +347,5 @@ fn with_retry<T, E>(make: impl Fn() -> Result<T, E>, out_of_memory: impl Fn(&E) 
             make()
         }
         result => result,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::cell::Cell;
-
-    fn config(name: &str) -> CoreConfig {
-        CoreConfig { name: name.to_owned(), placement: Placement::Unbound }
-    }
-
-    #[test]
-    fn a_core_returns_what_its_future_returns() {
-        let core = run_core(config("returns"), |core| async move {
-            let runtime = core.runtime();
-            let before = runtime.now_ns();
-            assert!(core.background().now_ns() >= before, "all runtimes of a core tell the same time");
-            runtime.sleep(Duration::from_millis(1)).await;
-            let done = Rc::new(Cell::new(false));
-            runtime.spawn({
-                let done = Rc::clone(&done);
-                async move { done.set(true) }
-            });
-            core.yield_now().await;
-            (core.runtime().now_ns() - before, done.get())
-        });
-        let (slept_ns, spawned) = core.unwrap().join().unwrap();
-        assert!(slept_ns >= 1_000_000 && spawned, "slept {slept_ns} ns, spawned {spawned}");
-    }
-
-    #[test]
-    fn timers_fire_while_a_task_runs_on_and_on() {
-        let core = run_core(config("busy"), |core| async move {
-            let done = Rc::new(Cell::new(false));
-            core.spawn({
-                let (core, done) = (core.clone(), Rc::clone(&done));
-                async move {
-                    core.sleep(Duration::from_millis(3)).await;
-                    done.set(true);
-                }
-            });
-            while !done.get() {
-                core.yield_now().await;
-            }
-        });
-        core.unwrap().join().unwrap();
-    }
-
-    #[test]
-    fn a_panic_is_reported_with_its_message() {
-        let core = run_core(config("panics"), |_| async { panic!("no way on from here") });
-        let error = core.unwrap().join().unwrap_err();
-        assert!(matches!(error, CoreError::Panicked { .. }), "{error}");
-    }
-
-    #[test]
-    fn many_cores_one_after_another_leave_no_rings_behind() {
-        for _ in 0..20 {
-            run_core(config("short"), |_| async {}).unwrap().join().unwrap();
-        }
     }
 }

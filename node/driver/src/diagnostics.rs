@@ -4,6 +4,7 @@
 //! messages.
 
 use crate::{
+    backend::IoBackend,
     limits::{
         CLOCK_READING_SLOW_NS, FLUSH_SLOW_MS, KERNEL_OLDEST, MEMLOCK_BYTES_MIN, MEMLOCK_BYTES_USUAL,
         PINNED_BYTES, SOCKET_BUFFER_BYTES, WAKE_UP_SLOW_MS,
@@ -13,7 +14,9 @@ use crate::{
 use evenkeel_units::size::integer_size;
 use std::{fmt, io, path::Path, time::Duration};
 
-const NO_NODE: &str = "No storage node can run here";
+const NO_NODE: &str =
+    "No storage node can run here, except on the slower portable backend (io_backend = \"auto\")";
+const PORTABLE: &str = "Nodes use the portable I/O backend, which is as durable but slower";
 const NO_CORE: &str = "The node cannot start another core";
 const NO_DATA: &str = "No storage node can keep its data there";
 const RAISE_MEMLOCK: &str =
@@ -65,6 +68,14 @@ impl Finding {
 
     fn fatal(self, consequence: &'static str, remedy: impl Into<String>) -> Finding {
         Finding { fault: Some(Fault { is_fatal: true, consequence, remedy: remedy.into() }), ..self }
+    }
+
+    /// This finding about io_uring, for a process that can do without.
+    pub(crate) fn with_fallback(self) -> Finding {
+        match self.fault.clone() {
+            Some(fault) if fault.is_fatal => self.poor(PORTABLE, fault.remedy),
+            _ => self,
+        }
     }
 
     /// Whether the finding is fatal.
@@ -131,6 +142,12 @@ pub fn io_uring(refused: Option<&io::Error>, guards: Restrictions, limits: Limit
         (Some(libc::ENOSYS), _) => found("").fatal(NO_NODE, "Use Linux 6.1 or later, built with io_uring"),
         _ => found("").fatal(NO_NODE, "Check the kernel log (dmesg) for the cause"),
     }
+}
+
+/// io_uring is switched off by the configuration.
+pub fn io_uring_unused(backend: IoBackend) -> Finding {
+    Finding::good("io_uring", format!("not used: io_backend is \"{backend}\""))
+        .poor(PORTABLE, "For the lowest latency, set io_backend to \"io_uring\"")
 }
 
 /// Checks the memlock limit. `is_exempt` means that the process's rings may exceed it.
@@ -269,7 +286,16 @@ pub fn data_directory(directory: &Path, is_in_memory: bool) -> Finding {
 pub fn no_direct_io(directory: &Path, refused: &io::Error) -> Finding {
     let measured =
         format!("the file system of {} does not support direct IO ({refused})", directory.display());
-    Finding::good("data directory", measured).fatal(NO_DATA, "Choose a directory on ext4 or xfs")
+    Finding::good("data directory", measured)
+        .fatal(NO_DATA, "Choose a directory on ext4 or xfs, or allow buffered I/O with io_backend = \"auto\"")
+}
+
+/// A directory that is used through the page cache.
+pub fn buffered_io(directory: &Path) -> Finding {
+    Finding::good("data directory", format!("{} is used with buffered I/O", directory.display())).poor(
+        "Writes are as durable, but latency is less predictable",
+        "For production, use direct I/O on ext4 or xfs",
+    )
 }
 
 /// A directory in which files cannot be created or written.

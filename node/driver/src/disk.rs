@@ -1,18 +1,21 @@
-//! The storage engine's disk: direct IO through the core's ring.
+//! The storage engine's disk: file I/O through the core's reactor.
 //!
 //! An append is submitted when called, using registered buffers and files where the kernel allows, and is durable when
 //! its future resolves. Every error, including a short write, is final. Nothing is retried, because the kernel may drop
 //! unwritten data after a failed fsync.
 
 use crate::{
+    backend::IoBackend,
     blocking_thread::BlockingThread,
     buffer::{BufferPool, RingBuffer},
+    caching::Caching,
     diagnostics, files,
     limits::{ZERO_SLICE_BYTES, ZERO_SLICES_IN_FLIGHT},
-    ring::{Ring, RingFile, WriteMode},
+    reactor::{OpenFile, Reactor, WriteMode},
     runtime::GlommioRuntime,
     self_test::{self, Effort, SelfTest},
     slabs::Slabs,
+    sparse,
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime};
 use std::{
@@ -93,14 +96,17 @@ pub struct UringDisk {
 #[derive(Debug)]
 struct Inner {
     directory: PathBuf,
-    ring: Rc<Ring>,
+    reactor: Rc<Reactor>,
+    caching: Caching,
     pool: Rc<BufferPool>,
     slabs: Rc<Slabs>,
     background: GlommioRuntime,
     helper: BlockingThread,
-    files: RefCell<HashMap<FileId, Rc<RingFile>>>,
+    files: RefCell<HashMap<FileId, Rc<OpenFile>>>,
     /// The last file whose creation a caller was blocked on.
     hurried: Cell<Option<FileId>>,
+    /// Whether new file space is left unallocated.
+    is_sparse: Cell<bool>,
     append_mode: WriteMode,
     self_test: Option<SelfTest>,
     /// Never read: it keeps the directory locked.
@@ -109,8 +115,9 @@ struct Inner {
 
 impl UringDisk {
     pub(crate) async fn open(
-        ring: Rc<Ring>,
+        reactor: Rc<Reactor>,
         background: GlommioRuntime,
+        backend: IoBackend,
         directory: &Path,
         config: DiskConfig,
     ) -> Result<UringDisk, OpenError> {
@@ -119,29 +126,30 @@ impl UringDisk {
             .map_err(|source| OpenError::Directory { directory: owned.clone(), source })?;
         let opened = helper.call(move || {
             let lock = files::open_directory(&owned)?;
-            let path = files::wal(&owned).join("self-test.tmp");
-            match files::create_unnamed(&path, ZERO_SLICE_BYTES as u64) {
-                Ok(scratch) => Ok((lock, Some(scratch))),
+            let wal = files::wal(&owned);
+            let caching = Caching::choose(backend, &wal);
+            match files::create_unnamed(&wal, ZERO_SLICE_BYTES as u64, caching) {
+                Ok(scratch) => Ok((lock, caching, Some(scratch))),
                 // A node must start even on a full disk; it then skips the test.
-                Err(source) if source.kind() == io::ErrorKind::StorageFull => Ok((lock, None)),
+                Err(source) if source.kind() == io::ErrorKind::StorageFull => Ok((lock, caching, None)),
                 Err(source) if source.kind() == io::ErrorKind::InvalidInput => {
                     Err(OpenError::DirectIo { directory: owned, source })
                 }
                 Err(source) => Err(OpenError::Directory { directory: owned, source }),
             }
         });
-        let (lock, scratch) = opened.await?;
-        let pool = ring.pool();
+        let (lock, caching, scratch) = opened.await?;
+        let pool = reactor.pool();
         let self_test = match scratch.filter(|_| config.strategy.is_none()) {
             None => None,
             Some(scratch) => Some(
-                self_test::run(&ring, &ring.file(scratch.into()), Effort::QUICK)
+                self_test::run(&reactor, &reactor.file(scratch.into()), Effort::QUICK)
                     .await
                     .map_err(|source| OpenError::SelfTest { directory: directory.to_owned(), source })?,
             ),
         };
         let strategy = config.strategy.or(self_test.map(|test| test.chosen)).unwrap_or(SyncStrategy::Linked);
-        tracing::debug!(directory = %directory.display(), ?strategy, ?self_test, "disk opened");
+        tracing::debug!(directory = %directory.display(), ?caching, ?strategy, ?self_test, "disk opened");
         let append_mode = match strategy {
             _ if cfg!(evenkeel_unflushed) => {
                 tracing::warn!("built without disk flushes: acknowledged writes are lost on power failure");
@@ -154,18 +162,25 @@ impl UringDisk {
         let (slabs, files, hurried) = Default::default();
         let inner = Inner {
             directory,
-            ring,
+            reactor,
+            caching,
             pool,
             slabs,
             background,
             helper,
             files,
             hurried,
+            is_sparse: Cell::new(false),
             append_mode,
             self_test,
             _lock: lock,
         };
         Ok(UringDisk { inner: Rc::new(inner) })
+    }
+
+    /// Keeps new files sparse while the shard is small. Until then, writes are slower and fail if the disk is full.
+    pub fn defer_preallocation(&self) {
+        self.inner.is_sparse.set(true);
     }
 
     /// The strategy in use.
@@ -184,26 +199,42 @@ impl UringDisk {
 
 impl Inner {
     /// Returns the file, opening it on first use.
-    fn file(&self, file: FileId) -> io::Result<Rc<RingFile>> {
+    fn file(&self, file: FileId) -> io::Result<Rc<OpenFile>> {
         if let Some(open) = self.files.borrow().get(&file) {
             return Ok(Rc::clone(open));
         }
-        let opened = self.ring.file(files::open(&self.directory, file)?);
+        let opened = self.reactor.file(files::open(&self.directory, file, self.caching)?);
         self.files.borrow_mut().insert(file, Rc::clone(&opened));
         Ok(opened)
     }
 
+    /// Runs a function of [`sparse`] if preallocation is still deferred. Returns whether it did the work.
+    async fn try_sparse(
+        &self,
+        grow: impl FnOnce(&Path) -> io::Result<bool> + Send + 'static,
+    ) -> io::Result<bool> {
+        if self.is_sparse.get() {
+            let directory = self.directory.clone();
+            self.is_sparse.set(self.helper.call(move || grow(&directory)).await?);
+        }
+        Ok(self.is_sparse.get())
+    }
+
     async fn create(&self, file: FileId, bytes: u64) -> io::Result<()> {
-        let directory = self.directory.clone();
+        if self.try_sparse(move |directory| sparse::create(directory, file, bytes)).await? {
+            return self.file(file).map(drop);
+        }
+        let (directory, caching) = (self.directory.clone(), self.caching);
         // Startup blocks on the first file. Later files are preallocated at lower priority than requests, unless the
         // WAL fills faster.
         let first = self.files.borrow().is_empty();
-        let created = self.helper.call(move || files::create_temporary(&directory, file, bytes)).await?;
-        let created = self.ring.file(created);
+        let created =
+            self.helper.call(move || files::create_temporary(&directory, file, bytes, caching)).await?;
+        let created = self.reactor.file(created);
         let is_awaited = || self.hurried.get() == Some(file);
         let in_flight_max = if first { ZERO_SLICES_IN_FLIGHT } else { 1 };
         self.fill_with_zeros(&created, 0..bytes, in_flight_max, is_awaited).await?;
-        self.ring.sync(&created).await?;
+        self.reactor.sync(&created).await?;
         let directory = self.directory.clone();
         self.helper.call(move || files::publish(&directory, file)).await?;
         self.files.borrow_mut().insert(file, created);
@@ -212,18 +243,22 @@ impl Inner {
 
     async fn extend(&self, file: FileId, bytes: Range<u64>) -> io::Result<()> {
         let open = self.file(file)?;
+        let hole = bytes.clone();
+        if self.try_sparse(move |directory| sparse::extend(directory, file, hole)).await? {
+            return Ok(());
+        }
         let (directory, end) = (self.directory.clone(), bytes.end);
         self.helper.call(move || files::reserve(&directory, file, end)).await?;
         self.fill_with_zeros(&open, bytes, 1, || false).await?;
         // The file system needs the length to read the blocks back, so the sync includes it.
-        self.ring.sync(&open).await
+        self.reactor.sync(&open).await
     }
 
     /// Writes every block, so later writes change no metadata. With one slice in flight, each write is followed by an
     /// equally long pause, using at most half the device's time. Pacing stops while a caller waits for the file.
     async fn fill_with_zeros(
         &self,
-        file: &Rc<RingFile>,
+        file: &Rc<OpenFile>,
         bytes: Range<u64>,
         in_flight_max: usize,
         is_awaited: impl Fn() -> bool,
@@ -236,7 +271,7 @@ impl Inner {
                 && let Some(buffer) = buffers.pop()
             {
                 let slice = (bytes.end - offset).min(ZERO_SLICE_BYTES as u64) as usize;
-                in_flight.push_back(self.ring.write(file, offset, buffer, slice, WriteMode::Plain));
+                in_flight.push_back(self.reactor.write(file, offset, buffer, slice, WriteMode::Plain));
                 offset += slice as u64;
             }
             let Some(write) = in_flight.pop_front() else { return Ok(()) };
@@ -262,7 +297,7 @@ impl Inner {
         mode: WriteMode,
     ) -> impl Future<Output = Result<RingBuffer, DiskError>> + use<> {
         check_whole_blocks(offset, bytes);
-        let write = self.file(file).map(|open| self.ring.write(&open, offset, buffer, bytes, mode));
+        let write = self.file(file).map(|open| self.reactor.write(&open, offset, buffer, bytes, mode));
         let failed = move |error: &io::Error| DiskError::new(operation, Some(file), offset, error);
         async move {
             let (written, buffer) = write.map_err(|error| failed(&error))?.await;
@@ -311,8 +346,8 @@ impl Disk for UringDisk {
         check_whole_blocks(offset, buffer.len());
         let failed = |error: &io::Error| DiskError::new("read", Some(file), offset, error);
         let open = self.inner.file(file).map_err(|error| failed(&error))?;
-        let awake = self.inner.ring.reads().begin();
-        let (read, buffer) = self.inner.ring.read(&open, offset, buffer).await;
+        let awake = self.inner.reactor.reads().begin();
+        let (read, buffer) = self.inner.reactor.read(&open, offset, buffer).await;
         drop(awake);
         read.map_err(|error| failed(&error))?;
         Ok(buffer)
@@ -327,8 +362,8 @@ impl Disk for UringDisk {
         check_whole_blocks(offset, 0);
         let failed = |error: &io::Error| DiskError::new("read", Some(file), offset, error);
         let open = self.inner.file(file).map_err(|error| failed(&error))?;
-        let awake = self.inner.ring.reads().begin();
-        let read = self.inner.ring.read_several(&open, offset, buffers).await;
+        let awake = self.inner.reactor.reads().begin();
+        let read = self.inner.reactor.read_several(&open, offset, buffers).await;
         drop(awake);
         read.map_err(|error| failed(&error))
     }
@@ -354,16 +389,16 @@ impl Disk for UringDisk {
     }
 
     fn pass_on(&self) {
-        self.inner.ring.pass_on();
+        self.inner.reactor.flush();
     }
 
     async fn give_way(&self) {
-        self.inner.ring.turn();
-        self.inner.ring.yield_queue_now().await;
+        self.inner.reactor.turn();
+        self.inner.reactor.yield_queue_now().await;
     }
 
     fn together(&self) -> impl Sized {
-        self.inner.ring.hold()
+        self.inner.reactor.hold()
     }
 
     async fn sync(&self, file: FileId) -> Result<(), DiskError> {
@@ -372,7 +407,7 @@ impl Disk for UringDisk {
         }
         let failed = |error: &io::Error| DiskError::new("sync", Some(file), 0, error);
         let open = self.inner.file(file).map_err(|error| failed(&error))?;
-        self.inner.ring.sync(&open).await.map_err(|error| failed(&error))
+        self.inner.reactor.sync(&open).await.map_err(|error| failed(&error))
     }
 }
 

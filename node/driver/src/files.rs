@@ -14,6 +14,7 @@
 //! All functions block; none is on the request path.
 
 use crate::{
+    caching::Caching,
     diagnostics,
     disk::OpenError,
     durable::{make_directory, sync_directory},
@@ -23,7 +24,7 @@ use evenkeel_host::FileId;
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
     io::{self, Read, Seek, Write},
-    os::{fd::OwnedFd, unix::fs::OpenOptionsExt},
+    os::fd::OwnedFd,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -31,7 +32,8 @@ use std::{
 /// How long to wait for a killed process's in-flight writes.
 const EARLIER_WRITES_WAIT: Duration = Duration::from_secs(10);
 
-const TEMPORARY: &str = "tmp";
+/// The extension of a partly created file.
+pub const TEMPORARY: &str = "tmp";
 const PAGES: &str = "pages.dat";
 
 /// Creates the directory if needed and locks it for this process.
@@ -102,13 +104,13 @@ pub fn list(directory: &Path) -> io::Result<Vec<(FileId, u64)>> {
     Ok(files)
 }
 
-/// Opens a complete file for direct IO, once no earlier process is still writing to it.
-pub fn open(directory: &Path, file: FileId) -> io::Result<OwnedFd> {
-    let opened = direct(OpenOptions::new().read(true).write(true)).open(path(directory, file))?;
+/// Opens a complete file, once no earlier process is still writing to it.
+pub fn open(directory: &Path, file: FileId, caching: Caching) -> io::Result<OwnedFd> {
+    let opened = caching.options().open(path(directory, file))?;
     let start = Instant::now();
     loop {
         match opened.try_lock() {
-            Ok(()) => return Ok(opened.into()),
+            Ok(()) => break,
             Err(TryLockError::Error(error)) => return Err(error),
             Err(TryLockError::WouldBlock) if start.elapsed() > EARLIER_WRITES_WAIT => {
                 return Err(io::Error::new(
@@ -119,15 +121,20 @@ pub fn open(directory: &Path, file: FileId) -> io::Result<OwnedFd> {
             Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(1)),
         }
     }
+    if caching == Caching::Buffered {
+        // After a failed sync, Linux keeps the unwritten pages cached as clean. Recovery must not take them for durable.
+        system::evict_cached(&opened);
+    }
+    Ok(opened.into())
 }
 
 /// Creates a file under its temporary name and reserves its blocks.
-pub fn create_temporary(directory: &Path, file: FileId, bytes: u64) -> io::Result<OwnedFd> {
+pub fn create_temporary(directory: &Path, file: FileId, bytes: u64, caching: Caching) -> io::Result<OwnedFd> {
     if path(directory, file).exists() {
         return Err(io::ErrorKind::AlreadyExists.into());
     }
     let temporary = path(directory, file).with_added_extension(TEMPORARY);
-    let created = create_scratch(&temporary, bytes).inspect_err(|_| {
+    let created = create_scratch(&temporary, bytes, caching).inspect_err(|_| {
         // On a full disk this file would hold the last free space; the next attempt recreates it anyway.
         let _ = fs::remove_file(&temporary);
     })?;
@@ -135,9 +142,9 @@ pub fn create_temporary(directory: &Path, file: FileId, bytes: u64) -> io::Resul
     Ok(created.into())
 }
 
-/// Creates a file for direct IO that is removed at the next start.
-pub fn create_scratch(path: &Path, bytes: u64) -> io::Result<File> {
-    let created = direct(OpenOptions::new().read(true).write(true).create(true).truncate(true)).open(path)?;
+/// Creates a file that is removed at the next start.
+fn create_scratch(path: &Path, bytes: u64, caching: Caching) -> io::Result<File> {
+    let created = caching.options().create(true).truncate(true).open(path)?;
     match system::allocate(&created, bytes) {
         // A file system that cannot reserve blocks allocates them as they are written.
         Err(error) if error.kind() != io::ErrorKind::Unsupported => Err(error),
@@ -145,9 +152,11 @@ pub fn create_scratch(path: &Path, bytes: u64) -> io::Result<File> {
     }
 }
 
-/// Creates a direct IO file and unlinks it, so it disappears on close.
-pub fn create_unnamed(path: &Path, bytes: u64) -> io::Result<File> {
-    let created = create_scratch(path, bytes);
+/// Creates a file that disappears on close. Its name is unguessable, since the directory may be shared.
+pub fn create_unnamed(directory: &Path, bytes: u64, caching: Caching) -> io::Result<File> {
+    let random = getrandom::u64().expect("the kernel's random source works on every supported kernel");
+    let path = directory.join(format!("evenkeel-{random:016x}.{TEMPORARY}"));
+    let created = create_scratch(&path, bytes, caching);
     let removed = fs::remove_file(path);
     // If creation failed, there may be no file to remove.
     created.and_then(|file| removed.map(|()| file))
@@ -173,11 +182,14 @@ pub fn wal(directory: &Path) -> PathBuf {
     directory.join("wal")
 }
 
-fn direct(options: &mut OpenOptions) -> &mut OpenOptions {
-    options.custom_flags(libc::O_DIRECT)
+/// The directory or its nearest existing ancestor.
+pub fn nearest_existing(directory: &Path) -> &Path {
+    let mut named = directory.ancestors().filter(|ancestor| !ancestor.as_os_str().is_empty());
+    named.find(|ancestor| ancestor.exists()).unwrap_or(Path::new("."))
 }
 
-fn path(directory: &Path, file: FileId) -> PathBuf {
+/// The path of a complete file.
+pub fn path(directory: &Path, file: FileId) -> PathBuf {
     match file {
         FileId::Segment(number) => wal(directory).join(format!("segment-{number:08}.log")),
         FileId::Pages => directory.join(PAGES),

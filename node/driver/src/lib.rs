@@ -1,40 +1,46 @@
 //! A storage node's kernel interface: threads, io_uring, direct IO files, UDP, timers.
 //!
 //! All of a core's access to Linux goes through this crate, the only one that uses unsafe code, `io-uring` or glommio.
-//! A core is one thread ([`run_core`]) with a glommio executor and its own io_uring ring for WAL writes, reads and
-//! socket readiness. The API is safe even if misused: the ring owns each buffer until the kernel completes its
-//! operation.
+//! A core is one thread ([`run_core`]) with an executor and a reactor for WAL writes, reads and socket readiness. In
+//! production those are glommio and io_uring; the portable backend ([`IoBackend`]) has a small executor, epoll and a
+//! thread pool. The API is safe even if misused: the reactor owns each buffer until its operation completes.
 //!
 //! Only glommio's tasks, weighted task queues and thread placement are used. Its timers and IO would never complete,
 //! because the core sleeps in its own ring.
 //!
 //! This crate does not interpret the data it stores or sends.
 
+mod backend;
 mod blocking_thread;
 mod buffer;
 mod busy_poll;
+mod caching;
 mod core;
 pub mod diagnostics;
 mod disk;
 mod durable;
+mod executor;
 mod files;
 pub mod limits;
 mod machine;
 mod mailbox;
 mod memory;
 mod probe;
-mod ring;
+mod reactor;
 mod runtime;
 mod self_test;
 mod slabs;
 mod slots;
+mod sparse;
 mod system;
 mod tasks;
 mod timer;
 mod udp;
 mod wake;
 
+pub use backend::{IoBackend, io_uring_unavailable};
 pub use buffer::RingBuffer;
+pub use caching::has_direct_io;
 pub use core::{Core, CoreConfig, CoreError, CoreHandle, Placement, run_core};
 pub use disk::{DiskConfig, OpenError, SyncStrategy, UringDisk};
 pub use durable::{make_directory, write_file};

@@ -12,6 +12,13 @@ pub const MEMLOCK_BYTES_MIN: u64 = 512 * 1024;
 /// Memlock limit that most systems have.
 pub const MEMLOCK_BYTES_USUAL: u64 = 8 * 1024 * 1024;
 
+/// Weight of request tasks on a busy core: that of glommio's default queue.
+pub const FOREGROUND_SHARES: u32 = 1000;
+/// Weight of background tasks on a busy core.
+pub const BACKGROUND_SHARES: u32 = 50;
+/// Threads per core that read, write and sync pages with the portable backend.
+pub const PAGE_IO_THREADS: usize = 4;
+
 /// The oldest kernel that Evenkeel is tested on.
 pub const KERNEL_OLDEST: (u32, u32) = (6, 1);
 /// File descriptors per core, excluding data files: rings, events, timers, socket.

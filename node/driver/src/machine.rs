@@ -3,10 +3,11 @@
 //! The checks themselves are in [`diagnostics`].
 
 use crate::{
+    backend::IoBackend,
     diagnostics::{self, Finding, Restrictions},
     limits::{CORE_FILES, PROCESS_FILES},
     memory::memory_bytes,
-    ring::Ring,
+    reactor::probe_io_uring,
     system::{self, Limits},
     udp,
 };
@@ -31,6 +32,8 @@ const FILTERED: u64 = 2;
 pub struct Requirements {
     /// Threads with a ring, a socket and a WAL: a node's shards; 0 for a router.
     pub cores: usize,
+    /// How those threads do I/O.
+    pub backend: IoBackend,
     /// Shards that need a CPU each.
     pub processors: usize,
     /// Minimum number of open files.
@@ -56,7 +59,7 @@ impl Requirements {
 ///
 /// [`raise_limits`]: crate::raise_limits
 pub fn examine(needs: &Requirements) -> Vec<Finding> {
-    Machine::read(needs.cores > 0).findings(needs)
+    Machine::read(needs.cores > 0 && !needs.backend.is_portable()).findings(needs)
 }
 
 /// Host properties as seen by this process.
@@ -82,7 +85,7 @@ struct Machine {
 
 impl Machine {
     /// Under seccomp, makes only system calls that the process would make anyway: some filters kill on any other.
-    fn read(has_cores: bool) -> Machine {
+    fn read(tries_io_uring: bool) -> Machine {
         let guards = guards();
         let processors = system::processors().len();
         let clock = |file: &str| {
@@ -91,7 +94,7 @@ impl Machine {
         Machine {
             limits: system::limits(),
             kernel: system::kernel_release(),
-            ring: if has_cores { Ring::new().err() } else { None },
+            ring: if tries_io_uring { probe_io_uring().err() } else { None },
             guards,
             may_lock: status("CapEff").is_some_and(|capabilities| capabilities & MAY_LOCK != 0),
             socket_buffers: udp::granted_buffers().ok(),
@@ -109,8 +112,17 @@ impl Machine {
         let mut found = Vec::new();
         if needs.cores > 0 {
             found.push(diagnostics::kernel(&self.kernel));
-            found.push(diagnostics::io_uring(self.ring.as_ref(), self.guards, self.limits));
-            found.push(diagnostics::locked_memory(self.limits.memlock_bytes, self.may_lock, needs.cores));
+            let io_uring = [
+                diagnostics::io_uring(self.ring.as_ref(), self.guards, self.limits),
+                diagnostics::locked_memory(self.limits.memlock_bytes, self.may_lock, needs.cores),
+            ];
+            match needs.backend {
+                IoBackend::IoUring => found.extend(io_uring),
+                IoBackend::Auto => found.extend(io_uring.map(Finding::with_fallback)),
+                IoBackend::Portable | IoBackend::Buffered => {
+                    found.push(diagnostics::io_uring_unused(needs.backend))
+                }
+            }
             found.extend(
                 self.socket_buffers.map(|(receive, send)| diagnostics::socket_buffers(receive, send)),
             );
@@ -193,6 +205,12 @@ mod tests {
         let fatal: Vec<_> =
             found.iter().filter(|finding| finding.is_fatal()).map(|one| one.subject).collect();
         assert_eq!(fatal, ["io_uring", "locked memory", "open files", "memory"]);
+        for backend in [IoBackend::Auto, IoBackend::Portable] {
+            let found = planted.findings(&Requirements { backend, ..needs.clone() });
+            assert!(found[1].to_string().contains("use the portable I/O backend"), "{found:?}");
+            let fatal = found.iter().filter(|finding| finding.is_fatal()).map(|one| one.subject);
+            assert!(fatal.eq(["open files", "memory"]), "{found:?}");
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Per-core queue of task ids woken by other threads.
 
-use crate::{ring::Ring, system};
+use crate::{reactor::Reactor, system};
 use std::{
     collections::BTreeMap,
     fs::File,
@@ -64,8 +64,8 @@ impl Mailbox {
     }
 
     /// Waits for the eventfd and drains the queue.
-    pub async fn take(&self, ring: &Rc<Ring>) -> Vec<u32> {
-        ring.poll(&self.shared.bell, libc::POLLIN).await;
+    pub async fn take(&self, reactor: &Rc<Reactor>) -> Vec<u32> {
+        reactor.poll(&self.shared.bell, libc::POLLIN).await;
         // Reset the eventfd first: from now on a sender that finds the queue empty signals it again. It may already be
         // reset.
         drop((&self.shared.bell).read(&mut [0; 8]));

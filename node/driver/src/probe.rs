@@ -1,16 +1,18 @@
 //! Checks that need a running core: wake-up latency and disk sync latency.
 
 use crate::{
-    core::{CoreConfig, CoreError, Placement, run_core},
+    backend::IoBackend,
+    caching::Caching,
+    core::{CoreConfig, CoreError, run_core},
     diagnostics::{self, Finding},
     disk::SyncStrategy,
-    files,
+    files::{self, nearest_existing},
     limits::ZERO_SLICE_BYTES,
-    ring::Ring,
+    reactor::Reactor,
     self_test::{self, Effort},
     system, wake,
 };
-use std::{fs::File, io, path::Path, rc::Rc, time::Duration};
+use std::{io, path::Path, rc::Rc, time::Duration};
 
 const NAME: &str = "doctor";
 
@@ -19,29 +21,26 @@ const NAME: &str = "doctor";
 ///
 /// # Errors
 /// The core could not be started.
-pub fn try_core(directory: &Path) -> Result<Vec<Finding>, CoreError> {
-    let directory = present(directory).to_owned();
-    let config = CoreConfig { name: NAME.to_owned(), placement: Placement::Unbound };
+pub fn try_core(directory: &Path, backend: IoBackend) -> Result<Vec<Finding>, CoreError> {
+    let directory = nearest_existing(directory).to_owned();
+    let config = CoreConfig { backend, ..CoreConfig::new(NAME) };
     let core = run_core(config, move |core| async move {
-        let ring = core.ring();
-        measure(&ring, &directory).await
+        let reactor = core.reactor();
+        measure(&reactor, &directory, Caching::choose(backend, &directory)).await
     })?;
     core.join()?.map_err(|error| CoreError::Start { name: NAME.to_owned(), reason: error.to_string() })
 }
 
-/// The directory or its nearest existing ancestor.
-fn present(directory: &Path) -> &Path {
-    let mut named = directory.ancestors().filter(|ancestor| !ancestor.as_os_str().is_empty());
-    named.find(|ancestor| ancestor.exists()).unwrap_or(Path::new("."))
-}
-
-async fn measure(ring: &Rc<Ring>, directory: &Path) -> io::Result<Vec<Finding>> {
-    let wake_up = wake::self_test(ring).await?;
+async fn measure(reactor: &Rc<Reactor>, directory: &Path, caching: Caching) -> io::Result<Vec<Finding>> {
+    let wake_up = wake::self_test(reactor).await?;
     let mut found = vec![diagnostics::wake_ups(wake_up, &system::kernel_release())];
-    match scratch(directory) {
-        Ok(scratch) => match self_test::run(ring, &ring.file(scratch.into()), Effort::THOROUGH).await {
+    match files::create_unnamed(directory, ZERO_SLICE_BYTES as u64, caching) {
+        Ok(scratch) => match self_test::run(reactor, &reactor.file(scratch.into()), Effort::THOROUGH).await {
             Ok(test) => {
-                found.push(diagnostics::data_directory(directory, system::is_memory_backed(directory)));
+                found.push(match (caching, system::is_memory_backed(directory)) {
+                    (Caching::Buffered, false) => diagnostics::buffered_io(directory),
+                    (_, is_in_memory) => diagnostics::data_directory(directory, is_in_memory),
+                });
                 let latency = match test.chosen {
                     SyncStrategy::Linked => test.linked,
                     SyncStrategy::Dsync => test.dsync,
@@ -59,12 +58,6 @@ async fn measure(ring: &Rc<Ring>, directory: &Path) -> io::Result<Vec<Finding>> 
     Ok(found)
 }
 
-/// Creates a file with an unguessable name, since the directory may be shared.
-fn scratch(directory: &Path) -> io::Result<File> {
-    let random = getrandom::u64().expect("the kernel's random source works on every supported kernel");
-    files::create_unnamed(&directory.join(format!("evenkeel-{random:016x}.tmp")), ZERO_SLICE_BYTES as u64)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -74,7 +67,7 @@ mod tests {
         // The default directory may be in memory, which is a finding of its own.
         let build = std::env::current_exe().unwrap();
         let directory = tempfile::tempdir_in(build.parent().unwrap()).unwrap();
-        let found = try_core(&directory.path().join("not/yet/there")).unwrap();
+        let found = try_core(&directory.path().join("not/yet/there"), IoBackend::Auto).unwrap();
         let subjects: Vec<_> = found.iter().map(|finding| finding.subject).collect();
         assert_eq!(subjects, ["wake-ups", "data directory", "flushes"]);
         assert!(found[1].measured.starts_with(directory.path().to_str().unwrap()), "{found:?}");
@@ -85,14 +78,14 @@ mod tests {
     #[test]
     fn a_file_is_no_data_directory() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let found = try_core(file.path()).unwrap();
+        let found = try_core(file.path(), IoBackend::Auto).unwrap();
         assert!(found[1].is_fatal() && found[1].subject == "data directory", "{found:?}");
     }
 
     #[test]
     fn the_nearest_directory_that_is_there_stands_for_the_others() {
-        assert_eq!(present(Path::new("/proc/none/at/all")), Path::new("/proc"));
-        assert_eq!(present(Path::new("none/at/all")), Path::new("."));
-        assert_eq!(present(Path::new("/")), Path::new("/"));
+        assert_eq!(nearest_existing(Path::new("/proc/none/at/all")), Path::new("/proc"));
+        assert_eq!(nearest_existing(Path::new("none/at/all")), Path::new("."));
+        assert_eq!(nearest_existing(Path::new("/")), Path::new("/"));
     }
 }

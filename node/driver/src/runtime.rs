@@ -1,6 +1,11 @@
 //! The executor of a core, with the interface that the storage engine uses.
 
-use crate::{system, tasks::TrackedFuture, timer};
+use crate::{
+    executor::{self, Priority},
+    system,
+    tasks::TrackedFuture,
+    timer,
+};
 use evenkeel_host::Runtime;
 use glommio::TaskQueueHandle;
 use std::{
@@ -14,25 +19,36 @@ const MOMENT_TICKS: u64 = 20_000;
 /// Maximum attempts at a simultaneous read.
 const READINGS_MAX: usize = 4;
 
-/// glommio's tasks, the core's timers, the system's clocks and random source.
+/// A task queue of either executor. The choice is made at run time, so the engine is compiled once.
+#[derive(Clone, Copy, Debug)]
+pub enum TaskQueue {
+    Glommio(TaskQueueHandle),
+    Portable(Priority),
+}
+
+/// The core's tasks and timers, and the system's clocks and random source.
 #[derive(Clone, Copy, Debug)]
 pub struct GlommioRuntime {
-    queue: TaskQueueHandle,
+    queue: TaskQueue,
     /// Clock value at core startup, shared so that all of the core's runtimes report the same time.
     origin_ns: u64,
 }
 
 impl GlommioRuntime {
-    pub(crate) fn new(queue: TaskQueueHandle, origin_ns: u64) -> Self {
+    pub(crate) fn new(queue: TaskQueue, origin_ns: u64) -> Self {
         GlommioRuntime { queue, origin_ns }
     }
 }
 
 impl Runtime for GlommioRuntime {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        let task = glommio::spawn_local_into(TrackedFuture::new(task), self.queue);
-        // The queue is created with the core and never removed.
-        drop(task.expect("the core's task queue exists as long as its executor").detach());
+        match self.queue {
+            TaskQueue::Glommio(queue) => {
+                let task = glommio::spawn_local_into(TrackedFuture::new(task), queue);
+                drop(task.expect("the core's task queue exists as long as its executor").detach());
+            }
+            TaskQueue::Portable(priority) => executor::spawn(priority, Box::pin(TrackedFuture::new(task))),
+        }
     }
 
     fn now_ns(&self) -> u64 {

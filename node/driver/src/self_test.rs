@@ -9,7 +9,7 @@ use crate::{
     limits::{
         SELF_TEST_APPENDS, SELF_TEST_TIME_MS, THOROUGH_TEST_APPENDS, THOROUGH_TEST_TIME_MS, ZERO_SLICE_BYTES,
     },
-    ring::{Ring, RingFile, WriteMode},
+    reactor::{OpenFile, Reactor, WriteMode},
     wake,
 };
 use evenkeel_host::BLOCK_BYTES;
@@ -66,10 +66,10 @@ impl Effort {
 }
 
 /// Fills the scratch file with zeros, then times appends into it.
-pub async fn run(ring: &Rc<Ring>, scratch: &Rc<RingFile>, effort: Effort) -> io::Result<SelfTest> {
+pub async fn run(reactor: &Rc<Reactor>, scratch: &Rc<OpenFile>, effort: Effort) -> io::Result<SelfTest> {
     let start = Instant::now();
-    let zeros = ring.pool().buffer(ZERO_SLICE_BYTES);
-    let (written, mut buffer) = ring.write(scratch, 0, zeros, ZERO_SLICE_BYTES, WriteMode::Linked).await;
+    let zeros = reactor.pool().buffer(ZERO_SLICE_BYTES);
+    let (written, mut buffer) = reactor.write(scratch, 0, zeros, ZERO_SLICE_BYTES, WriteMode::Linked).await;
     written?;
     let mut samples: [Vec<u64>; 2] = std::array::from_fn(|_| Vec::with_capacity(effort.appends_max));
     for append in 0..effort.appends_max {
@@ -79,7 +79,7 @@ pub async fn run(ring: &Rc<Ring>, scratch: &Rc<RingFile>, effort: Effort) -> io:
         for (mode, samples) in [WriteMode::Linked, WriteMode::Dsync].into_iter().zip(&mut samples) {
             let offset = (append * BLOCK_BYTES % ZERO_SLICE_BYTES) as u64;
             let begin = Instant::now();
-            let (written, back) = ring.write(scratch, offset, buffer, BLOCK_BYTES, mode).await;
+            let (written, back) = reactor.write(scratch, offset, buffer, BLOCK_BYTES, mode).await;
             written?;
             buffer = back;
             samples.push(u64::try_from(begin.elapsed().as_nanos()).unwrap_or(u64::MAX));
@@ -88,7 +88,7 @@ pub async fn run(ring: &Rc<Ring>, scratch: &Rc<RingFile>, effort: Effort) -> io:
     let appends = samples[0].len();
     let [linked, dsync] = samples.map(summary);
     let chosen = choose(linked, dsync);
-    Ok(SelfTest { chosen, appends, linked, dsync, wake_up: wake::self_test(ring).await? })
+    Ok(SelfTest { chosen, appends, linked, dsync, wake_up: wake::self_test(reactor).await? })
 }
 
 /// Compares medians: the tail of a few dozen writes is noise from other activity.

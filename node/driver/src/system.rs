@@ -60,6 +60,33 @@ pub fn io_uring_disabled() -> Option<u32> {
     std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").ok()?.trim().parse().ok()
 }
 
+/// Makes a system call that returns -1 on failure, again if a signal interrupts it.
+pub fn retry_interrupted(mut call: impl FnMut() -> isize) -> io::Result<usize> {
+    loop {
+        match usize::try_from(call()).map_err(|_| io::Error::last_os_error()) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}
+
+/// Pins the calling thread to one of [`processors`].
+pub fn pin_thread(cpu: usize) -> io::Result<()> {
+    // SAFETY: all-zero bytes are a valid `cpu_set_t`, a set of bits.
+    let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
+    // SAFETY: the set is initialised, and the index is bounds-checked.
+    unsafe { libc::CPU_SET(cpu, &mut set) };
+    // SAFETY: the pointer is to a live set of the size given; thread 0 is the caller.
+    retry_interrupted(|| unsafe { libc::sched_setaffinity(0, size_of_val(&set), &raw const set) } as isize)
+        .map(drop)
+}
+
+/// Evicts a file's clean pages from the page cache, where the file system allows.
+pub fn evict_cached(file: &File) {
+    // SAFETY: the descriptor is open and the call takes no pointers.
+    unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+}
+
 /// A new eventfd that never blocks.
 pub fn event() -> io::Result<File> {
     // SAFETY: eventfd takes no pointers.

@@ -1,7 +1,7 @@
 //! Tracks ready tasks, so that the core knows when it may sleep.
 //!
 //! glommio does not expose whether any task is ready. Each task is therefore wrapped in [`TrackedFuture`], whose waker counts
-//! it as ready and then wakes it in glommio. The waker is just a core id and a task id, free to clone and drop on any
+//! it as ready and then wakes it in the executor. The waker is just a core id and a task id, free to clone and drop on any
 //! thread. One that outlives its task may wake a later task spuriously.
 //!
 //! Other threads post the task id to the core's [`Mailbox`].
@@ -29,7 +29,7 @@ struct Tasks {
 }
 
 struct Task {
-    /// The glommio waker, set on the first poll.
+    /// The executor's waker, set on the first poll.
     waker: Option<Waker>,
     is_ready: bool,
 }

@@ -1,11 +1,11 @@
-//! UDP with the kernel's batching: GRO for receiving, GSO for sending, readiness through the core's ring.
+//! UDP with the kernel's batching: GRO for receiving, GSO for sending, readiness through the core's reactor.
 //!
 //! The system calls are made by quinn-udp. A socket never blocks. Receiving drains it until the kernel has
 //! nothing more; only then is its readiness requested, once ([`Readiness`]).
 
 use crate::{
     limits::{RECEIVE_BATCH, RECEIVE_BYTES, SOCKET_BUFFER_BYTES},
-    ring::{Ring, Submission},
+    reactor::{Reactor, Submission},
     system,
 };
 use quinn_udp::{EcnCodepoint, RecvMeta, Transmit, UdpSocketState};
@@ -75,16 +75,16 @@ pub struct Received<'a> {
 pub struct UdpSocket {
     socket: std::net::UdpSocket,
     state: UdpSocketState,
-    ring: Rc<Ring>,
+    reactor: Rc<Reactor>,
 }
 
 impl UdpSocket {
-    pub(crate) fn bind(ring: Rc<Ring>, address: SocketAddr) -> io::Result<UdpSocket> {
+    pub(crate) fn bind(reactor: Rc<Reactor>, address: SocketAddr) -> io::Result<UdpSocket> {
         let socket = unbound(Domain::for_address(address))?;
         socket.bind(&address.into())?;
         let socket = std::net::UdpSocket::from(socket);
         let state = UdpSocketState::new((&socket).into())?;
-        Ok(UdpSocket { socket, state, ring })
+        Ok(UdpSocket { socket, state, reactor })
     }
 
     /// The socket's local address.
@@ -131,19 +131,19 @@ impl UdpSocket {
 
     /// Resolves when the socket may be readable.
     pub async fn readable(&self) {
-        self.ring.poll(&self.socket, libc::POLLIN).await;
+        self.reactor.poll(&self.socket, libc::POLLIN).await;
     }
 
     /// Resolves when the socket may be writable.
     pub async fn writable(&self) {
-        self.ring.poll(&self.socket, libc::POLLOUT).await;
+        self.reactor.poll(&self.socket, libc::POLLOUT).await;
     }
 }
 
 impl Drop for UdpSocket {
     fn drop(&mut self) {
         // A queued poll may still refer to the descriptor, which is about to be reused.
-        self.ring.pass_on();
+        self.reactor.flush();
     }
 }
 
@@ -184,7 +184,7 @@ impl Readiness {
     /// Ready when there may be something to receive. Call it only after the socket was drained.
     pub fn poll_ready(&mut self, socket: &UdpSocket, context: &mut Context<'_>) -> Poll<()> {
         let waiting =
-            self.waiting.get_or_insert_with(|| socket.ring.poll_later(&socket.socket, libc::POLLIN));
+            self.waiting.get_or_insert_with(|| socket.reactor.poll_later(&socket.socket, libc::POLLIN));
         std::task::ready!(Pin::new(waiting).poll(context));
         self.waiting = None;
         Poll::Ready(())

@@ -1,9 +1,8 @@
 //! Disk tests on a real file system: all appends survive a reopen.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use crate::{directory, on_a_core};
 use evenkeel_driver::{
-    Core, CoreConfig, DiskConfig, OpenError, Placement, SyncStrategy, UringDisk, limits::RING_BUFFER_BYTES,
-    run_core,
+    Core, DiskConfig, IoBackend, OpenError, SyncStrategy, UringDisk, limits::RING_BUFFER_BYTES,
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId};
 use std::{
@@ -16,43 +15,31 @@ use std::{
 const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 const SEGMENT: FileId = FileId::Segment(1);
 
-/// A directory on the disk with the build; the default temporary directory may not be on a disk.
-fn directory() -> tempfile::TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
-}
-
-fn on_a_core<T, Run>(test: impl FnOnce(Core) -> Run + Send + 'static) -> T
-where
-    T: Send + 'static,
-    Run: Future<Output = T> + 'static,
-{
-    let config = CoreConfig { name: "test".to_owned(), placement: Placement::Unbound };
-    run_core(config, test).unwrap().join().unwrap()
-}
-
 async fn open(core: &Core, path: &Path, strategy: Option<SyncStrategy>) -> UringDisk {
     core.open_disk(path, DiskConfig { strategy }).await.unwrap()
 }
 
 /// Runs a test on a new core, with the disk at `path` open.
 fn with_disk<Run: Future<Output = ()> + 'static>(
+    backend: IoBackend,
     path: &Path,
     test: impl FnOnce(UringDisk) -> Run + Send + 'static,
 ) {
     let path = path.to_owned();
-    on_a_core(move |core| async move { test(open(&core, &path, Some(SyncStrategy::Linked)).await).await });
+    on_a_core(backend, move |core| async move {
+        test(open(&core, &path, Some(SyncStrategy::Linked)).await).await
+    });
 }
 
 fn block(number: u8, blocks: usize) -> Vec<u8> {
     (0..blocks * BLOCK_BYTES).map(|at| number.wrapping_mul(31).wrapping_add(at as u8)).collect()
 }
 
-#[test]
-fn what_was_appended_is_read_back_after_opening_again() {
+fn what_was_appended_is_read_back_after_opening_again(backend: IoBackend) {
     for strategy in [SyncStrategy::Linked, SyncStrategy::Dsync] {
         let directory = directory();
         let path = directory.path().join("shard");
-        on_a_core({
+        on_a_core(backend, {
             let path = path.clone();
             move |core| async move {
                 let disk = open(&core, &path, Some(strategy)).await;
@@ -68,7 +55,7 @@ fn what_was_appended_is_read_back_after_opening_again() {
                 }
             }
         });
-        on_a_core(move |core| async move {
+        on_a_core(backend, move |core| async move {
             let disk = open(&core, &path, Some(strategy)).await;
             assert_eq!(disk.files().await.unwrap(), [(SEGMENT, SEGMENT_BYTES)]);
             let whole = disk.read(SEGMENT, 0, disk.buffer(SEGMENT_BYTES as usize)).await.unwrap();
@@ -82,9 +69,8 @@ fn what_was_appended_is_read_back_after_opening_again() {
     }
 }
 
-#[test]
-fn adjacent_buffers_of_any_lengths_are_filled_together() {
-    with_disk(directory().path(), |disk| async move {
+fn adjacent_buffers_of_any_lengths_are_filled_together(backend: IoBackend) {
+    with_disk(backend, directory().path(), |disk| async move {
         disk.create(SEGMENT, SEGMENT_BYTES).await.unwrap();
         let mut written = disk.page_buffer(16 * BLOCK_BYTES);
         written.copy_from_slice(&(0..16).flat_map(|number| block(number, 1)).collect::<Vec<_>>());
@@ -101,10 +87,9 @@ fn adjacent_buffers_of_any_lengths_are_filled_together() {
     });
 }
 
-#[test]
-fn whatever_begins_together_is_done() {
+fn whatever_begins_together_is_done(backend: IoBackend) {
     const WRITES: usize = 200;
-    with_disk(directory().path(), |disk| async move {
+    with_disk(backend, directory().path(), |disk| async move {
         disk.create(FileId::Pages, (WRITES * BLOCK_BYTES) as u64).await.unwrap();
         let write = |number: usize| {
             let mut buffer = disk.page_buffer(BLOCK_BYTES);
@@ -124,9 +109,8 @@ fn whatever_begins_together_is_done() {
     });
 }
 
-#[test]
-fn reads_at_the_same_time_are_all_done() {
-    with_disk(directory().path(), |disk| async move {
+fn reads_at_the_same_time_are_all_done(backend: IoBackend) {
+    with_disk(backend, directory().path(), |disk| async move {
         disk.create(SEGMENT, SEGMENT_BYTES).await.unwrap();
         for count in 1..20_u64 {
             let read = |number| {
@@ -150,11 +134,10 @@ fn reads_at_the_same_time_are_all_done() {
     });
 }
 
-#[test]
-fn appends_are_in_flight_before_anyone_waits_and_when_nobody_does() {
+fn appends_are_in_flight_before_anyone_waits_and_when_nobody_does(backend: IoBackend) {
     let directory = directory();
     let path = directory.path().to_owned();
-    on_a_core(move |core| async move {
+    on_a_core(backend, move |core| async move {
         let disk = open(&core, &path, None).await;
         disk.create(SEGMENT, SEGMENT_BYTES).await.unwrap();
         let mut waiting = Vec::new();
@@ -173,7 +156,7 @@ fn appends_are_in_flight_before_anyone_waits_and_when_nobody_does() {
         disk.sync(SEGMENT).await.unwrap();
         drop((disk, core));
     });
-    with_disk(directory.path(), |disk| async move {
+    with_disk(backend, directory.path(), |disk| async move {
         let read = disk.read(SEGMENT, 0, disk.buffer(16 * BLOCK_BYTES)).await.unwrap();
         for number in 0..16u8 {
             let at = usize::from(number) * BLOCK_BYTES;
@@ -182,10 +165,9 @@ fn appends_are_in_flight_before_anyone_waits_and_when_nobody_does() {
     });
 }
 
-#[test]
-fn an_executor_may_end_with_appends_in_flight() {
+fn an_executor_may_end_with_appends_in_flight(backend: IoBackend) {
     let directory = directory();
-    with_disk(directory.path(), |disk| async move {
+    with_disk(backend, directory.path(), |disk| async move {
         disk.create(SEGMENT, SEGMENT_BYTES).await.unwrap();
         for number in 0..8 {
             let mut buffer = disk.buffer(RING_BUFFER_BYTES);
@@ -193,18 +175,17 @@ fn an_executor_may_end_with_appends_in_flight() {
             drop(disk.append(SEGMENT, number * RING_BUFFER_BYTES as u64, buffer, RING_BUFFER_BYTES));
         }
     });
-    with_disk(directory.path(), |disk| async move {
+    with_disk(backend, directory.path(), |disk| async move {
         let bytes = 8 * RING_BUFFER_BYTES;
         let read = disk.read(SEGMENT, 0, disk.buffer(bytes)).await.unwrap();
         assert!(read.iter().all(|byte| *byte == 7));
     });
 }
 
-#[test]
-fn a_directory_is_opened_once_and_its_unfinished_files_are_removed() {
+fn a_directory_is_opened_once_and_its_unfinished_files_are_removed(backend: IoBackend) {
     let directory = directory();
     let path = directory.path().to_owned();
-    on_a_core(move |core| async move {
+    on_a_core(backend, move |core| async move {
         let disk = open(&core, &path, Some(SyncStrategy::Linked)).await;
         let refused = core.open_disk(&path, DiskConfig::default()).await.unwrap_err();
         let OpenError::Locked { process, .. } = refused else { panic!("{refused}") };
@@ -220,9 +201,8 @@ fn a_directory_is_opened_once_and_its_unfinished_files_are_removed() {
     });
 }
 
-#[test]
-fn errors_say_what_was_attempted_and_where() {
-    with_disk(directory().path(), |disk| async move {
+fn errors_say_what_was_attempted_and_where(backend: IoBackend) {
+    with_disk(backend, directory().path(), |disk| async move {
         let missing = disk.read(SEGMENT, 0, disk.buffer(BLOCK_BYTES)).await.unwrap_err();
         assert_eq!((missing.operation, missing.source.kind), ("read", std::io::ErrorKind::NotFound));
         disk.create(SEGMENT, 2 * BLOCK_BYTES as u64).await.unwrap();
@@ -234,11 +214,10 @@ fn errors_say_what_was_attempted_and_where() {
     });
 }
 
-#[test]
-fn the_self_test_chooses_a_strategy_and_reports_what_it_saw() {
+fn the_self_test_chooses_a_strategy_and_reports_what_it_saw(backend: IoBackend) {
     let directory = directory();
     let path = directory.path().to_owned();
-    on_a_core(move |core| async move {
+    on_a_core(backend, move |core| async move {
         let start = Instant::now();
         let disk = open(&core, &path, None).await;
         let test = disk.self_test().unwrap();
@@ -254,12 +233,11 @@ fn the_self_test_chooses_a_strategy_and_reports_what_it_saw() {
     });
 }
 
-#[test]
-fn the_page_file_is_made_grows_by_zeros_and_is_found_again() {
+fn the_page_file_is_made_grows_by_zeros_and_is_found_again(backend: IoBackend) {
     let directory = directory();
     let path = directory.path().to_owned();
     let step = 64 * BLOCK_BYTES as u64;
-    on_a_core(move |core| async move {
+    on_a_core(backend, move |core| async move {
         let disk = open(&core, &path, Some(SyncStrategy::Linked)).await;
         disk.create(SEGMENT, SEGMENT_BYTES).await.unwrap();
         disk.create(FileId::Pages, step).await.unwrap();
@@ -289,3 +267,35 @@ fn the_page_file_is_made_grows_by_zeros_and_is_found_again() {
         assert!(!path.join("pages.dat.tmp").exists());
     });
 }
+
+fn a_linked_write_reports_its_outcome_once(backend: IoBackend) {
+    for skips_completions in [false, true] {
+        on_a_core(backend, move |core| async move {
+            if !skips_completions {
+                core.disable_completion_skipping();
+            }
+            let directory = directory();
+            let disk = open(&core, directory.path(), Some(SyncStrategy::Linked)).await;
+            disk.create(SEGMENT, BLOCK_BYTES as u64).await.unwrap();
+            let append = |offset| disk.append(SEGMENT, offset, disk.buffer(BLOCK_BYTES), BLOCK_BYTES);
+            for _ in 0..100 {
+                append(0).await.unwrap();
+                assert_eq!(append(1 << 63).await.unwrap_err().source.kind, std::io::ErrorKind::InvalidInput);
+            }
+        });
+    }
+}
+
+tests![
+    what_was_appended_is_read_back_after_opening_again,
+    adjacent_buffers_of_any_lengths_are_filled_together,
+    whatever_begins_together_is_done,
+    reads_at_the_same_time_are_all_done,
+    appends_are_in_flight_before_anyone_waits_and_when_nobody_does,
+    an_executor_may_end_with_appends_in_flight,
+    a_directory_is_opened_once_and_its_unfinished_files_are_removed,
+    errors_say_what_was_attempted_and_where,
+    the_self_test_chooses_a_strategy_and_reports_what_it_saw,
+    the_page_file_is_made_grows_by_zeros_and_is_found_again,
+    a_linked_write_reports_its_outcome_once
+];

@@ -1,13 +1,12 @@
 //! A core sleeps if and only if no task is ready. A lost wake-up would hang these tests.
 
-#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
-
-use evenkeel_driver::{Core, CoreConfig, CoreHandle, Placement, Timer, run_core};
+use crate::start;
+use evenkeel_driver::{IoBackend, Timer};
 use evenkeel_host::Runtime;
 use futures_channel::oneshot;
 use std::{
     cell::{Cell, RefCell},
-    future::{Future, pending, poll_fn},
+    future::{pending, poll_fn},
     rc::Rc,
     sync::{Arc, mpsc},
     task::{Poll, Waker},
@@ -16,12 +15,6 @@ use std::{
 };
 
 const MILLISECOND: Duration = Duration::from_millis(1);
-
-fn start<T: Send + 'static, Run: Future<Output = T> + 'static>(
-    test: impl FnOnce(Core) -> Run + Send + 'static,
-) -> CoreHandle<T> {
-    run_core(CoreConfig { name: "waiting".to_owned(), placement: Placement::Unbound }, test).unwrap()
-}
 
 async fn own_waker() -> Waker {
     poll_fn(|context| Poll::Ready(context.waker().clone())).await
@@ -34,17 +27,16 @@ fn sleeps() -> u64 {
     line.unwrap().trim().parse().unwrap()
 }
 
-#[test]
-fn two_cores_wake_each_other_again_and_again() {
+fn two_cores_wake_each_other_again_and_again(backend: IoBackend) {
     const TIMES: usize = 2000;
     let (pings, pinged): (Vec<_>, Vec<_>) = (0..TIMES).map(|_| oneshot::channel()).unzip();
     let (pongs, ponged): (Vec<_>, Vec<_>) = (0..TIMES).map(|_| oneshot::channel()).unzip();
-    let answering = start(|_| async move {
+    let answering = start(backend, |_| async move {
         for (ping, pong) in pinged.into_iter().zip(pongs) {
             pong.send(ping.await.unwrap() + 1).unwrap();
         }
     });
-    let asking = start(|_| async move {
+    let asking = start(backend, |_| async move {
         let mut count = 0;
         for (ping, pong) in pings.into_iter().zip(ponged) {
             ping.send(count).unwrap();
@@ -56,9 +48,8 @@ fn two_cores_wake_each_other_again_and_again() {
     answering.join().unwrap();
 }
 
-#[test]
-fn another_thread_is_heard_while_a_task_runs_on_and_on() {
-    let core = start(|core| async move {
+fn another_thread_is_heard_while_a_task_runs_on_and_on(backend: IoBackend) {
+    let core = start(backend, |core| async move {
         let (done, (sender, heard)) = (Rc::new(Cell::new(false)), oneshot::channel());
         let has_heard = Rc::clone(&done);
         core.spawn(async move { has_heard.set(heard.await.unwrap()) });
@@ -71,10 +62,9 @@ fn another_thread_is_heard_while_a_task_runs_on_and_on() {
     core.join().unwrap();
 }
 
-#[test]
-fn background_tasks_run_beside_a_busy_task_and_keep_an_idle_core_awake() {
+fn background_tasks_run_beside_a_busy_task_and_keep_an_idle_core_awake(backend: IoBackend) {
     const TURNS: u32 = 20_000;
-    let core = start(|core| async move {
+    let core = start(backend, |core| async move {
         let (turns, (sender, ended)) = (Rc::new(Cell::new(0)), oneshot::channel());
         core.background().spawn({
             let (core, turns) = (core.clone(), Rc::clone(&turns));
@@ -95,9 +85,8 @@ fn background_tasks_run_beside_a_busy_task_and_keep_an_idle_core_awake() {
     assert_eq!(core.join().unwrap(), TURNS);
 }
 
-#[test]
-fn timers_fire_in_the_order_of_their_times_and_never_early() {
-    let core = start(|core| async move {
+fn timers_fire_in_the_order_of_their_times_and_never_early(backend: IoBackend) {
+    let core = start(backend, |core| async move {
         let (began, fired) = (Instant::now(), Rc::new(RefCell::new(Vec::new())));
         for number in [3, 1, 4, 2, 0] {
             let (fired, due) = (Rc::clone(&fired), began + (200 + 2 * number) * MILLISECOND);
@@ -115,10 +104,9 @@ fn timers_fire_in_the_order_of_their_times_and_never_early() {
     assert_eq!(core.join().unwrap(), [0, 1, 2, 3, 4].map(|number| (number, true)));
 }
 
-#[test]
-fn timers_that_were_moved_or_dropped_wake_no_core() {
+fn timers_that_were_moved_or_dropped_wake_no_core(backend: IoBackend) {
     const TIMERS: u32 = 50;
-    let core = start(|core| async move {
+    let core = start(backend, |core| async move {
         let (now, mut moved) = (Instant::now(), Timer::new());
         poll_fn(|context| {
             for due in (1..=TIMERS).map(|number| Some(now + number * 2 * MILLISECOND)) {
@@ -136,11 +124,10 @@ fn timers_that_were_moved_or_dropped_wake_no_core() {
     assert!((1..u64::from(TIMERS) / 5).contains(&sleeps), "it went to sleep {sleeps} times");
 }
 
-#[test]
-fn tasks_end_with_their_core_whether_they_wait_or_run() {
+fn tasks_end_with_their_core_whether_they_wait_or_run(backend: IoBackend) {
     let held = Arc::new(());
     let (waiting, running) = (Arc::clone(&held), Arc::clone(&held));
-    let core = start(|core| async move {
+    let core = start(backend, |core| async move {
         core.spawn(async move {
             let _held = waiting;
             pending().await
@@ -158,10 +145,9 @@ fn tasks_end_with_their_core_whether_they_wait_or_run() {
     assert_eq!(Arc::strong_count(&held), 1);
 }
 
-#[test]
-fn a_waker_may_outlive_its_task_and_its_core() {
+fn a_waker_may_outlive_its_task_and_its_core(backend: IoBackend) {
     let (sender, wakers) = mpsc::channel();
-    let core = start(|core| async move {
+    let core = start(backend, |core| async move {
         let (ended, waker) = oneshot::channel();
         core.spawn(async move { ended.send(own_waker().await).unwrap() });
         let waker = waker.await.unwrap();
@@ -175,3 +161,13 @@ fn a_waker_may_outlive_its_task_and_its_core() {
     assert!(core.join().unwrap());
     wakers.recv().unwrap().wake();
 }
+
+tests![
+    two_cores_wake_each_other_again_and_again,
+    another_thread_is_heard_while_a_task_runs_on_and_on,
+    background_tasks_run_beside_a_busy_task_and_keep_an_idle_core_awake,
+    timers_fire_in_the_order_of_their_times_and_never_early,
+    timers_that_were_moved_or_dropped_wake_no_core,
+    tasks_end_with_their_core_whether_they_wait_or_run,
+    a_waker_may_outlive_its_task_and_its_core
+];

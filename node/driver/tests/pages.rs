@@ -1,7 +1,7 @@
 //! Page file tests on a real file system.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use evenkeel_driver::{Core, CoreConfig, DiskConfig, Placement, SyncStrategy, run_core};
+use crate::{directory, on_a_core};
+use evenkeel_driver::{Core, DiskConfig, IoBackend, SyncStrategy};
 use evenkeel_host::BLOCK_BYTES;
 use evenkeel_model::{ClusterId, NodeId, ShardId};
 use evenkeel_storage::space::{Manifest, PageKind, PageReference, Pages, PagesConfig};
@@ -40,7 +40,7 @@ async fn write_and_checkpoint(core: Core, path: PathBuf) -> Vec<PageReference> {
     let start = Instant::now();
     assert_eq!(pages.commit_checkpoint(&Manifest::default(), &mut finished).await, Ok(1));
     println!(
-        "{PAGES} pages written in {written:?}, flip in {:?}: {:?}",
+        "{PAGES} pages written in {written:?}, checkpoint in {:?}: {:?}",
         start.elapsed(),
         pages.write_counts()
     );
@@ -67,13 +67,17 @@ async fn read_back(core: Core, path: PathBuf, references: Vec<PageReference>) {
     assert!(counts.evictions > 0 && counts.bytes <= config().cache_bytes);
 }
 
-#[test]
-fn pages_that_a_checkpoint_refers_to_are_read_after_opening_again() {
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let path = directory.path().join("shard");
-    let core = || CoreConfig { name: "test".to_owned(), placement: Placement::Unbound };
-    let of_first = path.clone();
-    let written = run_core(core(), move |core| write_and_checkpoint(core, of_first)).unwrap();
-    let references = written.join().unwrap();
-    run_core(core(), move |core| read_back(core, path, references)).unwrap().join().unwrap();
+fn a_checkpoint_is_read_back_by_the_same_or_another_backend(backend: IoBackend) {
+    let others = [IoBackend::Portable, IoBackend::Buffered].into_iter().filter(|other| *other != backend);
+    for (writer, reader) in
+        others.flat_map(|other| [(backend, other), (other, backend)]).chain([(backend, backend)])
+    {
+        let directory = directory();
+        let path = directory.path().to_owned();
+        let references = on_a_core(writer, move |core| write_and_checkpoint(core, path));
+        let path = directory.path().to_owned();
+        on_a_core(reader, move |core| read_back(core, path, references));
+    }
 }
+
+tests![a_checkpoint_is_read_back_by_the_same_or_another_backend];

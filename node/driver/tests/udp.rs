@@ -1,7 +1,7 @@
 //! Two sockets of one core exchange datagrams in batches.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use evenkeel_driver::{CoreConfig, Placement, ReceiveBatch, Transmit, UdpSocket, run_core};
+use crate::on_a_core;
+use evenkeel_driver::{IoBackend, ReceiveBatch, Transmit, UdpSocket};
 use std::{net::SocketAddr, rc::Rc};
 
 fn loopback() -> SocketAddr {
@@ -26,10 +26,8 @@ async fn receive(socket: &UdpSocket, wanted: usize) -> Vec<(SocketAddr, Vec<u8>)
     datagrams
 }
 
-#[test]
-fn datagrams_sent_as_one_batch_come_back_one_by_one() {
-    let config = CoreConfig { name: "udp".to_owned(), placement: Placement::Unbound };
-    let core = run_core(config, |core| async move {
+fn datagrams_sent_as_one_batch_come_back_one_by_one(backend: IoBackend) {
+    on_a_core(backend, |core| async move {
         let here = core.bind_udp(loopback()).unwrap();
         let there = Rc::new(core.bind_udp(loopback()).unwrap());
         let (here_address, there_address) = (here.local_addr().unwrap(), there.local_addr().unwrap());
@@ -70,7 +68,6 @@ fn datagrams_sent_as_one_batch_come_back_one_by_one() {
         };
         echo.await_with(ask).await;
     });
-    core.unwrap().join().unwrap();
 }
 
 /// Runs both futures to completion in one task.
@@ -88,3 +85,5 @@ trait AwaitWith: Future<Output = ()> + Sized {
 }
 
 impl<F: Future<Output = ()>> AwaitWith for F {}
+
+tests![datagrams_sent_as_one_batch_come_back_one_by_one];

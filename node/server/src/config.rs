@@ -10,7 +10,7 @@ pub use archive::{ArchiveMode, ArchiveSection};
 pub use entries::NodeEntry;
 pub(crate) use entries::{check_nodes, check_servers};
 use evenkeel_control::NODE_DOWN_AFTER;
-use evenkeel_driver::memory_bytes;
+use evenkeel_driver::{IoBackend, memory_bytes};
 use evenkeel_model::{ClusterId, MemberId, MemberKind, NodeId, ReplicaDescriptor, ShardAddr, ShardId};
 use evenkeel_process::config::{cluster_id, fault};
 pub use evenkeel_process::{AdminSection, ConfigError, LogFormat, TlsSection};
@@ -71,6 +71,9 @@ pub struct NodeSection {
     /// Whether each shard's thread is pinned to its own CPU.
     #[serde(default = "yes")]
     pub pin: bool,
+    /// How it does I/O.
+    #[serde(default, skip_serializing_if = "IoBackend::is_default")]
+    pub io_backend: IoBackend,
     /// The node with a lost disk whose replicas this one takes over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u32>,
@@ -128,6 +131,9 @@ pub struct StorageSection {
     /// Size at which a partition is split. Written only if set, so that earlier releases can read the file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition_bytes_max: Option<u64>,
+    /// Whether files are sparse while the shard is small. Also written only if set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sparse_files: Option<bool>,
 }
 
 impl Default for StorageSection {
@@ -143,6 +149,7 @@ impl Default for StorageSection {
             ttl_deletes_per_second: 1000,
             index_fill_bytes_per_second: 16 << 20,
             partition_bytes_max: None,
+            sparse_files: None,
         }
     }
 }

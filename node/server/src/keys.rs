@@ -44,6 +44,15 @@ pub const KEYS: &[Section] = &[
     },
 ];
 
+/// The I/O backend key, shared with metadata servers.
+pub(crate) const IO_BACKEND: Key = Key::optional(
+    "io_backend",
+    ValueKind::Text,
+    "\"auto\"",
+    "\"io_uring\" if omitted, which also requires direct I/O. \"portable\" uses epoll and threads, \
+     \"buffered\" the page cache as well, and \"auto\" the fastest that works.",
+);
+
 const NODE: &[Key] = &[
     Key::required("id", ValueKind::Number, "This node's id in `cluster.nodes`."),
     Key::required("data", ValueKind::Text, "Data directory, relative to this file."),
@@ -56,6 +65,7 @@ const NODE: &[Key] = &[
          machine too.",
     ),
     Key::usually("pin", ValueKind::Switch, "true", "Pin each shard's thread to its own CPU."),
+    IO_BACKEND,
     Key::optional(
         "replaces",
         ValueKind::Number,
@@ -180,6 +190,13 @@ const STORAGE: &[Key] = &[
         "Size at which a partition is split. The default is 10 GiB.",
     )
     .live(),
+    Key::optional(
+        "sparse_files",
+        ValueKind::Switch,
+        "false",
+        "For tests: do not preallocate files until the shard uses 16 MiB. Until then, a full disk stops the node. \
+         Off by default.",
+    ),
 ];
 
 const ADMISSION: &[Key] = &[

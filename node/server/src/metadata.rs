@@ -69,7 +69,8 @@ pub fn start(config: MetadataConfig, given_up: &AtomicBool) -> Result<MetadataHa
         stop: stopped,
     };
     let placement = if config.metadata.pin { last_processor() } else { Placement::Unbound };
-    let core = run_core(CoreConfig { name: "metadata".to_owned(), placement }, move |core| async move {
+    let core = CoreConfig { name: "metadata".to_owned(), placement, backend: config.metadata.io_backend };
+    let core = run_core(core, move |core| async move {
         let result = server::run(core, plan, move || {
             // Startup may just have been cancelled.
             let _ = ready.send(());

@@ -13,6 +13,7 @@ impl NodeConfig {
         let (storage, shards) = (&self.storage, self.own().shards);
         let each = storage.table_bytes_max.saturating_add(storage.page_cache_bytes);
         Requirements {
+            backend: self.node.io_backend,
             processors: shards.into(),
             memory_bytes: each.saturating_mul(shards.into()),
             memory_settings: "storage.table_bytes_max (memtable_bytes_max) and storage.page_cache_bytes",

@@ -158,7 +158,8 @@ fn a_node_answers_lookups_if_its_file_says_so_and_not_beside_others() {
 
 /// The configuration of a dedicated metadata server on this port.
 fn server_of(cluster: &Cluster, port: u16) -> MetadataConfig {
-    let listen = format!("metadata = {{ listen = \"127.0.0.1:{port}\", pin = false }}");
+    let listen =
+        format!("metadata = {{ listen = \"127.0.0.1:{port}\", pin = false, io_backend = \"auto\" }}");
     let text = format!("{listen}\n{}", cluster.described());
     MetadataConfig::load(&cluster.write("metadata", &[Role::Metadata.name()], &text)).unwrap()
 }

@@ -35,9 +35,12 @@ async fn main() -> Result<(), Failure> {
     let [name, directory] = &arguments[..] else { return Err("powercut NAME DIRECTORY".into()) };
     let mut counts = Counts::default();
     for mut random in seeds()? {
-        let directory = tempfile::tempdir_in(directory)?;
-        let acknowledged = record(directory.path(), &mut random).await?;
-        cut(name, directory.path(), &acknowledged, &mut random, &mut counts).await?;
+        // With files preallocated as in production, and sparse as in `dev`.
+        for flags in [&["--preallocate"][..], &[]] {
+            let directory = tempfile::tempdir_in(directory)?;
+            let acknowledged = record(directory.path(), flags, &mut random).await?;
+            cut(name, directory.path(), &acknowledged, &mut random, &mut counts).await?;
+        }
     }
     println!("{} kept, {} lost", counts.kept, counts.lost);
     Ok(())
@@ -56,11 +59,12 @@ fn seeds() -> Result<Vec<Random>, Failure> {
 }
 
 /// Records the workload; what is left is the recording in `directory`.
-async fn record(directory: &Path, random: &mut Random) -> Result<Acknowledged, Failure> {
+async fn record(directory: &Path, flags: &[&str], random: &mut Random) -> Result<Acknowledged, Failure> {
     let recorder = Recorder::start(directory)?;
     let mounted = Mounted::new(&recorder.export, &directory.join("recorded"), true)?;
     let root = directory.join("recorded");
-    let dev = Dev::try_start(&root.join("data"), &NODE).map_err(|exit| format!("{exit:?}"))?;
+    let dev =
+        Dev::try_start(&root.join("data"), &[&NODE, flags].concat()).map_err(|exit| format!("{exit:?}"))?;
     let acknowledged = workload::write(&dev, &root.join("marker"), random).await?;
     dev.kill();
     mounted.unmount()?;

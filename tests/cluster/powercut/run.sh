@@ -65,16 +65,20 @@ powercut() {
     rm -rf "${work:?}/$1"
 }
 
-powercut flushed "$binary"
-passed=$((passed + kept))
-failed=$((failed + lost))
-powercut unflushed "$target/unflushed/release/evenkeel"
-if [ "$lost" -gt 0 ]; then
-    echo "without flushes $lost of $((kept + lost)) cuts lost something"
-    passed=$((passed + 1))
-else
-    echo "nobody noticed that the flushes were left out"
-    failed=$((failed + 1))
-fi
+for backend in ${EVENKEEL_IO_BACKEND:-io_uring portable buffered}; do
+    echo "== $backend"
+    export EVENKEEL_IO_BACKEND=$backend
+    powercut flushed "$binary"
+    passed=$((passed + kept))
+    failed=$((failed + lost))
+    powercut unflushed "$target/unflushed/release/evenkeel"
+    if [ "$lost" -gt 0 ]; then
+        echo "without flushes $lost of $((kept + lost)) cuts lost something"
+        passed=$((passed + 1))
+    else
+        echo "nobody noticed that the flushes were left out"
+        failed=$((failed + 1))
+    fi
+done
 echo "$passed passed, $failed failed"
 [ "$failed" = 0 ]

@@ -56,7 +56,7 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), DoctorError> {
     let (needs, data) = asked(arguments.config.as_deref())?;
     raise_limits();
     let mut findings = examine(&needs);
-    let tried = data.map_or(Ok(Vec::new()), |data| try_core(&data));
+    let tried = data.map_or(Ok(Vec::new()), |data| try_core(&data, needs.backend));
     let failed = match tried {
         Ok(tried) => {
             findings.extend(tried);

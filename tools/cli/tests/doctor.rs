@@ -85,7 +85,7 @@ fn everything_that_is_looked_at_is_documented() {
 #[test]
 fn dev_says_what_the_doctor_says_when_it_cannot_start() {
     let directory = tempfile::tempdir().unwrap();
-    let planted = "ulimit -l 256";
+    let planted = "ulimit -l 256 && export EVENKEEL_IO_BACKEND=io_uring";
     let found = findings(directory.path(), planted, &[]);
     let finding = find(&found, "locked memory").unwrap();
     assert_eq!(finding["state"], "fatal");

@@ -91,13 +91,14 @@ fn test(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     // This builds the program too, so the cluster tests need not run cargo, whose lock the background checks hold.
     let call = readme_command(workspace, TEST)?.with("EVENKEEL_PREBUILT", 1);
     println!("$ {}", call.line());
-    let mut counts = TestCounts::default();
+    let (mut counts, mut skipped) = (TestCounts::default(), None);
     std::thread::scope(|scope| {
         let mut background = None;
         let outcome = call.pass_on(&workspace.root, &mut std::io::stdout(), |line| {
             // Standard output stays empty until the build is done.
             background.get_or_insert_with(|| scope.spawn(|| background_checks(workspace)));
             counts.add_line(line, SummaryFormat::Cargo);
+            skipped = skipped.take().or_else(|| skipped_test(line).map(str::to_owned));
         });
         println!("{counts}");
         outcome.and(background.map_or(Ok(()), |checks| checks.join().expect("checks do not panic")))
@@ -105,10 +106,18 @@ fn test(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     if counts == TestCounts::default() {
         return Err(Failure::not_run(TEST, "it ran no test"));
     }
+    if let Some(test) = skipped {
+        return Err(Failure::not_run(test, "it was skipped; the gate needs a machine that allows io_uring"));
+    }
     match &arguments.counts {
         Some(path) => std::fs::write(path, format!("{counts}\n")).map_err(Failure::file(path)),
         None => Ok(()),
     }
+}
+
+/// The test that a line of output reports as skipped.
+fn skipped_test(line: &str) -> Option<&str> {
+    Some(line.strip_prefix("test ")?.split_once("... ignored")?.0.trim())
 }
 
 /// Runs a `cargo run --release` command with the test build instead; only correctness is checked.
@@ -150,6 +159,12 @@ mod tests {
     use std::cell::RefCell;
 
     use super::*;
+
+    #[test]
+    fn skipped_tests_are_recognised() {
+        assert_eq!(skipped_test("test io_uring::a    ... ignored\n"), Some("io_uring::a"));
+        assert_eq!(skipped_test("test is_ignored ... ok\n"), None);
+    }
 
     #[test]
     fn commands_are_read_from_fenced_blocks_only() {

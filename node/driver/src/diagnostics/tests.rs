@@ -30,7 +30,8 @@ fn check(finding: &Finding, state: State, said: &[&str]) {
 #[test]
 fn a_finding_reads_as_sentences() {
     let text = locked_memory(256 << 10, false, 1).to_string();
-    let expected = "locked memory: at most 256 KiB. No storage node can run here. Raise the limit to 8 MiB: \
+    let expected = "locked memory: at most 256 KiB. No storage node can run here, except on the slower \
+                    portable backend (io_backend = \"auto\"). Raise the limit to 8 MiB: \
                     LimitMEMLOCK= of a systemd unit, --ulimit memlock= of a container, ulimit -l of a shell";
     assert_eq!(text, expected);
     assert_eq!(open_files(u64::MAX, 1, 1).to_string(), "open files: no limit");

@@ -1,7 +1,7 @@
 //! A certificate authority, endpoints on one core, and a handler that lets a test wait for events.
 
 use bytes::Bytes;
-use evenkeel_driver::{Core, CoreConfig, Placement, run_core};
+use evenkeel_driver::{Core, CoreConfig, run_core};
 use evenkeel_quic::{
     Connection, ConnectionId, Endpoint, EndpointConfig, EndpointLimits, Frame, Handler, Lane, client_tls,
     server_tls,
@@ -183,6 +183,6 @@ pub fn serve(core: &Core, config: EndpointConfig, recorder: &Recorder) -> Endpoi
 }
 
 pub fn on_a_core<Run: Future<Output = ()> + 'static>(test: impl FnOnce(Core) -> Run + Send + 'static) {
-    let config = CoreConfig { name: "test".to_owned(), placement: Placement::Unbound };
+    let config = CoreConfig::new("test");
     run_core(config, test).unwrap().join().unwrap();
 }

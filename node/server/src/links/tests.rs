@@ -2,7 +2,7 @@
 
 use super::versions::common_version;
 use super::*;
-use evenkeel_driver::{CoreConfig, Placement, run_core};
+use evenkeel_driver::{CoreConfig, run_core};
 use evenkeel_model::{Ballot, ClusterId, Generation, NodeId, PartitionId, ShardId, Slot, Timestamp, item};
 use evenkeel_paxos::{Anchor, MemberId, Support, Time};
 use evenkeel_quic::{Endpoint, EndpointConfig, EndpointLimits, Handler, SERVER_NAME, node_name};
@@ -224,7 +224,7 @@ async fn joined(core: &Core, one: &Side, other: &Side) {
 }
 
 fn on_a_core<Run: Future<Output = ()> + 'static>(test: impl FnOnce(Core) -> Run + Send + 'static) {
-    let config = CoreConfig { name: "links".to_owned(), placement: Placement::Unbound };
+    let config = CoreConfig::new("links");
     run_core(config, test).unwrap().join().unwrap();
 }
 

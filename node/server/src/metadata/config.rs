@@ -2,7 +2,7 @@
 
 use super::KEYS;
 use crate::config::{NodeEntry, check_nodes};
-use evenkeel_driver::Requirements;
+use evenkeel_driver::{IoBackend, Requirements};
 use evenkeel_model::ClusterId;
 use evenkeel_process::config::{cluster_id, fault, listen_address};
 use evenkeel_process::{AdminSection, Changes, ConfigError, LogFormat, Overrides, TlsSection};
@@ -42,11 +42,18 @@ pub struct MetadataSection {
     pub listen: SocketAddr,
     /// Whether its thread is pinned to its own CPU.
     pub pin: bool,
+    /// How it does I/O.
+    #[serde(skip_serializing_if = "IoBackend::is_default")]
+    pub io_backend: IoBackend,
 }
 
 impl Default for MetadataSection {
     fn default() -> MetadataSection {
-        MetadataSection { listen: (Ipv4Addr::UNSPECIFIED, PORT).into(), pin: true }
+        MetadataSection {
+            listen: (Ipv4Addr::UNSPECIFIED, PORT).into(),
+            pin: true,
+            io_backend: IoBackend::default(),
+        }
     }
 }
 
@@ -89,7 +96,7 @@ impl MetadataConfig {
 
     /// The server's resource requirements.
     pub fn needs(&self) -> Requirements {
-        Requirements { processors: 1, ..Requirements::of_cores(1, 0) }
+        Requirements { processors: 1, backend: self.metadata.io_backend, ..Requirements::of_cores(1, 0) }
     }
 
     /// The changed values that need a restart. No key is reloadable.

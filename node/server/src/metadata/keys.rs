@@ -37,6 +37,7 @@ const METADATA: &[Key] = &[
          `cluster.metadata`.",
     ),
     Key::usually("pin", ValueKind::Switch, "true", "Pin the server's thread to its own CPU."),
+    crate::keys::IO_BACKEND,
 ];
 
 const CLUSTER: &[Key] =

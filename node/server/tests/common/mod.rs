@@ -1,7 +1,7 @@
 //! An in-process single-node cluster, and a QUIC client on loopback.
 
 use bytes::Bytes;
-use evenkeel_driver::{Core, CoreConfig, Placement, run_core};
+use evenkeel_driver::{Core, CoreConfig, run_core};
 use evenkeel_model::{KeyAttribute, KeySchema, KeyType};
 use evenkeel_node::{NodeConfig, NodeHandle};
 use evenkeel_quic::{
@@ -108,7 +108,8 @@ impl Cluster {
     /// The configuration of the node, with further keys under `[cluster]`.
     pub fn node(&self, further: &str) -> NodeConfig {
         let text = format!(
-            "node = {{ id = 1, data = \"data\", pin = false }}\nadmission = {{ throttle = false }}\n\
+            "node = {{ id = 1, data = \"data\", pin = false, io_backend = \"auto\" }}\n\
+             admission = {{ throttle = false }}\n\
              [storage]\nwal_segment_bytes = 8388608\n\
              wal_bytes_max = 67108864\ntable_bytes_max = 67108864\npage_cache_bytes = 67108864\n{}\
              catalogue_nodes = [1]\nform = true\n{further}\n",
@@ -146,7 +147,7 @@ impl Cluster {
             spin: Duration::ZERO,
             limits: EndpointLimits::default(),
         };
-        let core = CoreConfig { name: "asker".to_owned(), placement: Placement::Unbound };
+        let core = CoreConfig::new("asker");
         let asking = run_core(core, move |core| async move {
             let endpoint = Endpoint::bind(&core, config).unwrap();
             let answers = Answers::default();

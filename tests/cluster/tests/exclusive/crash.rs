@@ -21,8 +21,10 @@ async fn kills_in_a_row_lose_nothing_that_was_acknowledged() {
     let mut writers = Writers::new(&mut random);
     let kills = if is_long() { 20 } else { 3 };
     for kill in 0..=kills {
-        let dev = Dev::start(directory.path());
-        println!("ready after {:?}, {kill} kills so far", dev.ready_after());
+        // Each backend recovers what another wrote. `auto` is io_uring wherever that is available.
+        let backend = ["auto", "portable", "buffered"][kill % 3];
+        let dev = Dev::start_with(directory.path(), &["--io-backend", backend]);
+        println!("{backend}: ready after {:?}, {kill} kills so far", dev.ready_after());
         if kill == 0 {
             writers.create_table(&dev).await;
         }

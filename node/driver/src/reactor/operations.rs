@@ -1,0 +1,171 @@
+//! File operations on the core's reactor: reads, writes and syncs.
+//!
+//! A short read or write is an error.
+
+use super::{Reactor, Submission};
+use crate::buffer::RingBuffer;
+use std::{
+    future::Future,
+    io,
+    os::fd::{AsRawFd, OwnedFd},
+    pin::Pin,
+    rc::{Rc, Weak},
+    task::{Context, Poll},
+};
+
+/// Number of queued reads that triggers submission.
+const READS_TOGETHER: usize = 4;
+
+/// How a write becomes durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteMode {
+    /// Only by a later sync.
+    Plain,
+    /// By a linked fdatasync: two operations, the second of which only starts after a complete first.
+    Linked,
+    /// By the write itself, with `RWF_DSYNC`. The portable backend treats it like `Linked`.
+    Dsync,
+}
+
+/// What a backend does to a file. The memory belongs to the operation's [`Owned`].
+#[derive(Clone, Copy, Debug)]
+pub enum FileOperation {
+    Read { offset: u64, address: *mut u8, length: u32 },
+    ReadVectored { offset: u64, regions: *const libc::iovec, count: u32 },
+    Write { offset: u64, address: *const u8, length: u32, registered: Option<u16>, mode: WriteMode },
+    Sync,
+}
+
+/// An open file, registered with io_uring if an entry was free.
+#[derive(Debug)]
+pub struct OpenFile {
+    pub(super) fd: OwnedFd,
+    pub(super) registered: Option<u32>,
+    reactor: Weak<Reactor>,
+}
+
+impl Drop for OpenFile {
+    fn drop(&mut self) {
+        if let (Some(index), Some(reactor)) = (self.registered, self.reactor.upgrade()) {
+            reactor.with_uring(|uring| uring.unregister_file(index));
+        }
+    }
+}
+
+/// Everything that an operation owns while the kernel works on it.
+#[derive(Debug, Default)]
+pub struct Owned {
+    buffer: Option<RingBuffer>,
+    several: Option<Box<VectoredBuffers>>,
+    /// Never read: it keeps the file open, because a queued or linked operation looks it up only when it starts.
+    _file: Option<Rc<OpenFile>>,
+}
+
+impl Owned {
+    pub(super) fn with_file(self, file: &Rc<OpenFile>) -> Owned {
+        Owned { _file: Some(Rc::clone(file)), ..self }
+    }
+}
+
+/// The buffers and iovecs of a vectored read.
+#[derive(Debug)]
+struct VectoredBuffers {
+    buffers: Vec<RingBuffer>,
+    regions: Vec<libc::iovec>,
+}
+
+impl Reactor {
+    /// Takes over an open file.
+    pub fn file(self: &Rc<Self>, fd: OwnedFd) -> Rc<OpenFile> {
+        let registered = self.with_uring(|uring| uring.register_file(fd.as_raw_fd()));
+        Rc::new(OpenFile { fd, registered, reactor: Rc::downgrade(self) })
+    }
+
+    /// Writes the first `bytes` of `buffer`.
+    pub fn write(
+        self: &Rc<Self>,
+        file: &Rc<OpenFile>,
+        offset: u64,
+        buffer: RingBuffer,
+        bytes: usize,
+        mode: WriteMode,
+    ) -> BufferOperation {
+        assert!(bytes <= buffer.len(), "{bytes} bytes of a buffer of {}", buffer.len());
+        let length = u32::try_from(bytes).expect("a buffer is smaller than 4 GiB");
+        let (address, registered) = (buffer.address().cast_const(), buffer.registered_index());
+        let write = FileOperation::Write { offset, address, length, registered, mode };
+        let operation = self.submit(file, write, Owned { buffer: Some(buffer), ..Owned::default() });
+        BufferOperation { operation, bytes, linked: mode == WriteMode::Linked }
+    }
+
+    /// Fills all of `buffer`.
+    pub fn read(self: &Rc<Self>, file: &Rc<OpenFile>, offset: u64, buffer: RingBuffer) -> BufferOperation {
+        let bytes = buffer.len();
+        let length = u32::try_from(bytes).expect("a buffer is smaller than 4 GiB");
+        let read = FileOperation::Read { offset, address: buffer.address(), length };
+        let submit = || self.submit(file, read, Owned { buffer: Some(buffer), ..Owned::default() });
+        // While other reads are in flight, this one may wait for a batch.
+        let is_batched = self.reads.in_flight() > 1 && self.queued() + 1 < READS_TOGETHER;
+        let operation = if is_batched { self.deferred(submit) } else { submit() };
+        BufferOperation { operation, bytes, linked: false }
+    }
+
+    /// Fills all of `buffers` with one vectored read.
+    pub async fn read_several(
+        self: &Rc<Self>,
+        file: &Rc<OpenFile>,
+        offset: u64,
+        buffers: Vec<RingBuffer>,
+    ) -> io::Result<Vec<RingBuffer>> {
+        let bytes = buffers.iter().map(|buffer| buffer.len()).sum();
+        let region =
+            |buffer: &RingBuffer| libc::iovec { iov_base: buffer.address().cast(), iov_len: buffer.len() };
+        let several = Box::new(VectoredBuffers { regions: buffers.iter().map(region).collect(), buffers });
+        let (regions, count) = (several.regions.as_ptr(), several.regions.len() as u32);
+        let read = FileOperation::ReadVectored { offset, regions, count };
+        let (results, owned) =
+            self.submit(file, read, Owned { several: Some(several), ..Owned::default() }).await;
+        check(results[0], bytes)?;
+        Ok(owned.several.expect("an operation on buffers gives them back").buffers)
+    }
+
+    /// Makes everything written to `file` durable.
+    pub async fn sync(self: &Rc<Self>, file: &Rc<OpenFile>) -> io::Result<()> {
+        let (results, _) = self.submit(file, FileOperation::Sync, Owned::default()).await;
+        check(results[0], 0)
+    }
+}
+
+/// Fails on an error or a short transfer.
+fn check(result: i32, expected: usize) -> io::Result<()> {
+    match usize::try_from(result) {
+        Ok(done) if done == expected => Ok(()),
+        Ok(done) => Err(io::Error::new(
+            io::ErrorKind::WriteZero,
+            format!("only {done} of {expected} bytes were transferred"),
+        )),
+        Err(_) => Err(io::Error::from_raw_os_error(-result)),
+    }
+}
+
+/// An in-flight read or write; returns the buffer on completion.
+#[derive(Debug)]
+#[must_use = "an operation's result must be looked at"]
+pub struct BufferOperation {
+    operation: Submission,
+    bytes: usize,
+    linked: bool,
+}
+
+impl Future for BufferOperation {
+    type Output = (io::Result<()>, RingBuffer);
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let (results, owned) = std::task::ready!(Pin::new(&mut self.operation).poll(context));
+        let mut outcome = check(results[0], self.bytes);
+        if self.linked && outcome.is_ok() {
+            outcome = check(results[1], 0);
+        }
+        Poll::Ready((outcome, owned.buffer.expect("an operation on a buffer gives it back")))
+    }
+}
