@@ -145,19 +145,24 @@ async fn index_reads_see_earlier_writes_while_the_table_and_the_index_split() {
     .await;
     let (mut writer, mut reader) = (cluster.http().await, cluster.http().await);
     create_indexed_table(&mut writer).await;
-    let partition_count = async || cluster.client.partitions().await.unwrap().len();
-    let before = partition_count().await;
-    for id in (0..50).map(|number| number.to_string()) {
+    let index = format!("{TABLE}:{INDEX}");
+    let partition_counts = async || {
+        let partitions = cluster.client.partitions().await.unwrap();
+        [TABLE, &index].map(|name| partitions.iter().filter(|partition| partition.table == name).count())
+    };
+    let before = partition_counts().await;
+    // 1.2 MB per partition.
+    for id in (0..12 * before[0]).map(|number| number.to_string()) {
         let mut large = item(&id, &id);
-        large["padding"] = json!({ "S": "x".repeat(30_000) });
+        large["padding"] = json!({ "S": "x".repeat(100_000) });
         writer.put(TABLE, &large).await;
     }
     let began = Instant::now();
-    while partition_count().await < before + 2 {
+    while partition_counts().await.iter().zip(before).any(|(now, before)| *now <= before) {
         assert!(began.elapsed() < GOES_ON_WITHIN, "the table and its index did not split");
         check_index_reads(&mut writer, &mut reader, 0).await;
     }
-    // Only queries: a scan would need several pages. Transactions now span partitions.
+    // Only queries: a scan would need several pages.
     for round in (0..15).step_by(3) {
         check_index_reads(&mut writer, &mut reader, round).await;
     }
@@ -173,10 +178,16 @@ async fn one_item_takes_little_disk_space_and_the_directory_opens_with_productio
     assert!(dev.stop().status.success());
     let bytes = disk_usage(directory.path());
     assert!(bytes < 5 << 20, "{bytes} bytes");
-
-    let dev = Dev::start_with(directory.path(), &["--preallocate", "--index-lag"]);
-    assert_eq!(dev.http().await.get(TABLE, key("a")).await, item("a", "open"));
+    // Earlier releases would reject these keys.
     let config = |file| read_toml(&directory.path().join(file));
     assert_eq!(config("router.toml")["cluster"].get("consistent_index_reads"), None);
     assert_eq!(config("node-1/node.toml")["storage"].get("sparse_files"), None);
+
+    let dev = Dev::start_with(directory.path(), &["--preallocate", "--index-lag"]);
+    assert_eq!(dev.http().await.get(TABLE, key("a")).await, item("a", "open"));
+    drop(dev);
+
+    let directory = data_directory();
+    let _dev = Dev::start_with(directory.path(), &["--preallocate", "--nodes", "1"]);
+    assert!(disk_usage(directory.path()) >= 8 << 20);
 }
