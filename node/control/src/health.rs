@@ -4,6 +4,7 @@
 //! The catalogue leader keeps each shard's latest result for the replica census.
 
 pub(crate) mod census;
+mod delay;
 mod lag;
 mod monitor;
 mod reports;
@@ -26,8 +27,11 @@ controller! {
 }
 
 impl HealthController<'_> {
-    /// See [`crate::Control::hear_health`].
-    pub(crate) async fn hear_health(self, message: &HealthReport) -> Result<HealthReportAck, ControlError> {
+    /// See [`crate::Control::handle_health_report`].
+    pub(crate) async fn handle_health_report(
+        self,
+        message: &HealthReport,
+    ) -> Result<HealthReportAck, ControlError> {
         let HealthReport { report, health } = message;
         let heard = self.control.registry().take_report(report, Some(health)).await?;
         let is_behind =

@@ -6,6 +6,7 @@ use crate::dns::DnsCache;
 use crate::health::Health;
 use crate::identity::{Identity, IdentityError, Owner};
 use crate::requirements::warn_of_shortage;
+use crate::sampler::Measurements;
 use crate::shard::{self, ShardError, ShardPlan};
 use crate::store::{Store, StoreError};
 use evenkeel_driver::{CoreConfig, CoreError, CoreHandle, Placement, raise_limits, run_core};
@@ -174,7 +175,7 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
         archive,
         cores: Vec::new(),
     };
-    let mut listening = Vec::new();
+    let (mut listening, measurements) = (Vec::new(), Measurements::default());
     for shard in (0..config.own().shards).map(ShardId) {
         let plan = ShardPlan {
             config: config.clone(),
@@ -184,6 +185,7 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
             shard,
             store,
             health: health.clone(),
+            measurements: measurements.clone(),
             archive: handle.archive.as_ref().map(ArchiveThread::archive),
             stop: stopped.clone(),
         };
@@ -223,7 +225,7 @@ fn start_core(
 ) -> Result<CoreHandle<Result<(), ShardError>>, CoreError> {
     let placement = if plan.config.node.pin { processor_of(plan.shard) } else { Placement::Unbound };
     let name = format!("node{}-{}", plan.config.node.id, plan.shard);
-    run_core(CoreConfig { name, placement }, move |core| async move {
+    run_core(CoreConfig { name, placement, backend: plan.config.node.io_backend }, move |core| async move {
         let result = shard::run(core, plan, move || {
             // Startup may have been aborted because another shard failed.
             let _ = ready.send(());

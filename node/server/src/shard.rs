@@ -13,7 +13,7 @@ use crate::store::Store;
 use crate::transport::{QuicTransport, ShardHandler};
 use evenkeel_control::Nodes;
 use evenkeel_control::registration::RegistrationError;
-use evenkeel_driver::{Core, DiskConfig, GlommioRuntime, UringDisk, diagnostics, free_bytes, kernel_release};
+use evenkeel_driver::{Core, CoreDisk, CoreRuntime, DiskConfig, diagnostics, free_bytes, kernel_release};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::unless;
 use evenkeel_model::{NodeId, ShardAddr, ShardId};
@@ -39,9 +39,9 @@ const PAGE_FILE_STEP_BYTES: u64 = 16 << 20;
 const DRAIN_PAUSE: Duration = Duration::from_millis(1);
 
 /// The service as it runs on a core.
-pub type CoreService = evenkeel_node_service::Service<UringDisk, GlommioRuntime>;
+pub type CoreService = evenkeel_node_service::Service<CoreDisk, CoreRuntime>;
 /// A shard as it runs on a core.
-pub type CoreShard = Shard<UringDisk, GlommioRuntime>;
+pub type CoreShard = Shard<CoreDisk, CoreRuntime>;
 
 /// Why a shard did not start, or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
@@ -228,7 +228,7 @@ fn tell_of_disk(plan: &ShardPlan, is_full: bool) {
 async fn open_engine(
     core: &Core,
     plan: &ShardPlan,
-) -> Result<(Engine<UringDisk, GlommioRuntime>, Recovery), ShardError> {
+) -> Result<(Engine<CoreDisk, CoreRuntime>, Recovery), ShardError> {
     let directory = directory(&plan.config.node.data, plan.shard);
     let disk = core.open_disk(&directory, DiskConfig::default()).await?;
     if plan.config.storage.sparse_files == Some(true) {
@@ -295,7 +295,7 @@ async fn open_engine(
 }
 
 /// If requests are slow later, the log shows the reason.
-fn warn_of_slow_wake_ups(node: u32, disk: &UringDisk) {
+fn warn_of_slow_wake_ups(node: u32, disk: &CoreDisk) {
     let Some(test) = disk.self_test() else { return };
     let finding = diagnostics::wake_ups(test.wake_up, &kernel_release());
     if finding.fault.is_some() {
@@ -313,7 +313,7 @@ fn tell_of_broken(plan: &ShardPlan, shard: &CoreShard) {
 
 /// Starts the background scrub at the configured rate. The scrub has ended once the returned handle has no strong
 /// references.
-fn begin_scrub(core: &Core, plan: &ShardPlan, engine: &Engine<UringDisk, GlommioRuntime>) -> Weak<()> {
+fn begin_scrub(core: &Core, plan: &ShardPlan, engine: &Engine<CoreDisk, CoreRuntime>) -> Weak<()> {
     let (live, engine) = (plan.node.settings.clone(), engine.clone());
     let (node, shard, in_flight) = (plan.config.node.id, plan.shard.0, Rc::new(()));
     let ended = Rc::downgrade(&in_flight);

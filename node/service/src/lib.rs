@@ -22,6 +22,7 @@ mod rejoin;
 pub mod requests;
 mod response;
 mod rpc;
+mod samples;
 mod service;
 mod session;
 mod settings;

@@ -14,7 +14,7 @@ use crate::headroom::NodeHeadroom;
 use crate::settings::LiveSettings;
 use evenkeel_admission::{AccessKind, Headroom, Verdict};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{PartitionId, ShardAddr, Units};
+use evenkeel_model::{PartitionId, ShardAddr, TableId, Units};
 use evenkeel_partition::{Partition, Shard};
 use evenkeel_wire::message::{Heat, SplitReason, SplitRequest};
 use load_monitor::LoadMonitor;
@@ -33,7 +33,7 @@ const SPLIT_REQUESTS_MAX: usize = 16;
 /// Maximum partitions with hot key tracking.
 const NOTED_PARTITIONS_MAX: usize = 32;
 /// Meters processed before yielding the core.
-const LOOKED_AT_ONCE: usize = 64;
+const METERS_PER_YIELD: usize = 64;
 /// Pause between such batches.
 const TURN_PAUSE: Duration = Duration::from_micros(20);
 
@@ -66,6 +66,15 @@ impl Throttled {
     }
 }
 
+/// Item requests that were served or throttled.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RequestTally {
+    /// Reads, then writes.
+    pub requests: [u64; 2],
+    /// How many of them were throttled.
+    pub throttled: u64,
+}
+
 /// A partition with its meter.
 type Metered = (PartitionId, Rc<Meter>);
 
@@ -92,6 +101,8 @@ pub struct Meters<R> {
     cap: Cell<Units>,
     throttles: Cell<bool>,
     refused: [Cell<u64>; Throttled::ALL.len()],
+    /// See [`Meters::take_requests`].
+    requests: RefCell<HashMap<TableId, [RequestTally; 2]>>,
     /// Partitions that have become too large, and where they should be split.
     pub large: RefCell<Vec<SplitRequest>>,
 }
@@ -99,22 +110,28 @@ pub struct Meters<R> {
 /// Capacity reserved for a request. Refunded if the request does not run and is never settled.
 pub struct Charge {
     meter: Rc<Meter>,
-    way: AccessKind,
+    access: AccessKind,
     taken: Units,
 }
 
 impl Charge {
+    /// Counts the request as served.
+    #[inline]
+    pub fn count(&self, is_native: bool) {
+        self.meter.requests.borrow_mut()[usize::from(is_native)].requests[self.access as usize] += 1;
+    }
+
     /// Settles the request's actual cost for this key.
     #[inline]
     pub fn pay(mut self, key: &[u8], units: Units) {
-        self.meter.pay(self.way, std::mem::take(&mut self.taken), units, key);
+        self.meter.pay(self.access, std::mem::take(&mut self.taken), units, key);
     }
 }
 
 impl Drop for Charge {
     #[inline]
     fn drop(&mut self) {
-        self.meter.give_back(self.way, self.taken);
+        self.meter.give_back(self.access, self.taken);
     }
 }
 
@@ -140,6 +157,7 @@ impl<R: Runtime> Meters<R> {
             cap,
             throttles,
             refused,
+            requests: RefCell::default(),
             large,
         }
     }
@@ -151,17 +169,17 @@ impl<R: Runtime> Meters<R> {
     pub fn begin<D: Disk>(
         &self,
         partition: &Partition<D, R>,
-        way: AccessKind,
+        access: AccessKind,
         units: Units,
     ) -> Result<Charge, Throttled> {
         let (meter, now_us) = self.woken(partition);
         let own = self.watch.room();
-        let room = self.throttles.get().then_some(match way {
+        let room = self.throttles.get().then_some(match access {
             AccessKind::Read => own,
             AccessKind::Write => own.max(meter.others.get()),
         });
-        let refusal = match meter.take(way, units, room, now_us) {
-            Verdict::Go => return Ok(Charge { meter, way, taken: units }),
+        let refusal = match meter.take(access, units, room, now_us) {
+            Verdict::Go => return Ok(Charge { meter, access, taken: units }),
             Verdict::KeyRange => Throttled::KeyRange,
             Verdict::NoRoom => Throttled::NoRoom,
         };
@@ -193,14 +211,14 @@ impl<R: Runtime> Meters<R> {
     pub fn take_share<D: Disk>(
         &self,
         partition: &Partition<D, R>,
-        way: AccessKind,
+        access: AccessKind,
         units: Units,
     ) -> Result<Share<'_>, Throttled> {
         let table = partition.row().table;
         if !self.throttles.get() {
-            return Ok(self.natives.follow(table, way));
+            return Ok(self.natives.follow(table, access));
         }
-        let share = self.natives.take((table, &partition.settings()), way, units, &self.watch);
+        let share = self.natives.take((table, &partition.settings()), access, units, &self.watch);
         share.inspect_err(|refusal| self.count(*refusal))
     }
 
@@ -208,6 +226,29 @@ impl<R: Runtime> Meters<R> {
     fn count(&self, refusal: Throttled) {
         let count = &self.refused[refusal as usize];
         count.set(count.get() + 1);
+    }
+
+    /// Counts a native client's throttled request for its table.
+    pub fn count_native_throttle<D: Disk>(&self, partition: &Partition<D, R>, access: AccessKind) {
+        let (meter, _) = self.woken(partition);
+        let [_, native] = &mut *meter.requests.borrow_mut();
+        native.requests[access as usize] += 1;
+        native.throttled += 1;
+    }
+
+    /// Takes each active table's requests up to the last tick: those of routers, then those of native clients.
+    pub fn take_requests(&self) -> HashMap<TableId, [RequestTally; 2]> {
+        self.requests.take()
+    }
+
+    fn collect_requests(&self, table: TableId, tallies: [RequestTally; 2]) {
+        if tallies == [RequestTally::default(); 2] {
+            return;
+        }
+        for (sum, more) in self.requests.borrow_mut().entry(table).or_default().iter_mut().zip(tallies) {
+            sum.requests = [0, 1].map(|access| sum.requests[access] + more.requests[access]);
+            sum.throttled += more.throttled;
+        }
     }
 
     /// How many requests were refused for this reason.
@@ -221,15 +262,15 @@ impl<R: Runtime> Meters<R> {
         self.cap.set(Units::whole(self.live.partition_units().into()));
         self.throttles.set(self.live.throttles());
         let (awake, mut led, mut now_us) = (self.awake.take(), Vec::new(), self.watch.look());
-        for (piece, ids) in awake.chunks(LOOKED_AT_ONCE).enumerate() {
+        for (piece, ids) in awake.chunks(METERS_PER_YIELD).enumerate() {
             if piece > 0 {
                 self.runtime.sleep(TURN_PAUSE).await;
                 now_us = self.watch.look();
             }
             led.extend(ids.iter().filter_map(|&id| self.look_at(shard, id, now_us)));
         }
-        look_at_keys(&mut self.noted.borrow_mut(), led, self.cap.get(), now_us);
-        self.look_for_gone(shard, now_us);
+        evaluate_keys(&mut self.noted.borrow_mut(), led, self.cap.get(), now_us);
+        self.check_dropped(shard, now_us);
     }
 
     /// Ticks an active meter. Returns its hot key tracking weight if the partition is led here and busy enough.
@@ -245,7 +286,8 @@ impl<R: Runtime> Meters<R> {
             return None;
         };
         meter.tick(&partition.settings(), self.cap.get(), now_us);
-        meter.others.set(self.room_of_others(&partition));
+        self.collect_requests(partition.row().table, meter.requests.take());
+        meter.others.set(self.peer_headroom(&partition));
         if meter.is_at_rest() {
             meter.is_awake.set(false);
             self.asleep.borrow_mut().insert(id);
@@ -260,13 +302,13 @@ impl<R: Runtime> Meters<R> {
     fn wake<D: Disk>(&self, partition: &Partition<D, R>, meter: &Meter, now_us: u64) {
         let id = partition.row().id;
         meter.wake(&partition.settings(), self.cap.get(), now_us);
-        meter.others.set(self.room_of_others(partition));
+        meter.others.set(self.peer_headroom(partition));
         self.asleep.borrow_mut().remove(&id);
         self.awake.borrow_mut().push(id);
     }
 
     /// The headroom of the cores with a partition's other members.
-    fn room_of_others<D: Disk>(&self, partition: &Partition<D, R>) -> Headroom {
+    fn peer_headroom<D: Disk>(&self, partition: &Partition<D, R>) -> Headroom {
         let busy = self.busy.borrow();
         let is_busy = |member: &ShardAddr| busy.contains(member);
         let is_any_busy = !busy.is_empty() && partition.redirect().members.places.iter().any(is_busy);
@@ -274,12 +316,12 @@ impl<R: Runtime> Meters<R> {
     }
 
     /// Checks whether a few of the idle partitions still exist.
-    fn look_for_gone<D: Disk>(&self, shard: &Shard<D, R>, now_us: u64) {
+    fn check_dropped<D: Disk>(&self, shard: &Shard<D, R>, now_us: u64) {
         let asleep = self.asleep.borrow();
         let behind = asleep.range((Excluded(self.turn.get()), Unbounded));
-        let next: Vec<PartitionId> = behind.take(LOOKED_AT_ONCE).copied().collect();
+        let next: Vec<PartitionId> = behind.take(METERS_PER_YIELD).copied().collect();
         drop(asleep);
-        let last = next.last().filter(|_| next.len() == LOOKED_AT_ONCE);
+        let last = next.last().filter(|_| next.len() == METERS_PER_YIELD);
         self.turn.set(last.copied().unwrap_or_default());
         for id in next {
             let generation = self.partitions.borrow().get(&id).map(|meter| meter.generation);
@@ -297,7 +339,7 @@ impl<R: Runtime> Meters<R> {
     }
 
     /// The split requests, most urgent first.
-    pub fn wishes(&self) -> Vec<SplitRequest> {
+    pub fn split_requests(&self) -> Vec<SplitRequest> {
         let noted = self.noted.borrow();
         let hot = noted.iter().filter_map(|(partition, meter)| {
             let (load, key) = meter.boundary()?;
@@ -307,7 +349,11 @@ impl<R: Runtime> Meters<R> {
         let mut hot: Vec<(Units, SplitRequest)> = hot.collect();
         hot.sort_by_key(|(load, _)| Reverse(*load));
         let large = self.large.borrow();
-        hot.into_iter().map(|(_, wish)| wish).chain(large.iter().cloned()).take(SPLIT_REQUESTS_MAX).collect()
+        hot.into_iter()
+            .map(|(_, split_request)| split_request)
+            .chain(large.iter().cloned())
+            .take(SPLIT_REQUESTS_MAX)
+            .collect()
     }
 
     /// A partition's load, and how it is being handled.
@@ -337,7 +383,7 @@ impl<R: Runtime> Meters<R> {
 }
 
 /// Tracks hot keys for the partitions with the highest weights only, since tracking costs memory.
-fn look_at_keys(noted: &mut Vec<Metered>, mut led: Vec<(Units, Metered)>, cap: Units, now_us: u64) {
+fn evaluate_keys(noted: &mut Vec<Metered>, mut led: Vec<(Units, Metered)>, cap: Units, now_us: u64) {
     if led.len() > NOTED_PARTITIONS_MAX {
         led.select_nth_unstable_by_key(NOTED_PARTITIONS_MAX, |(weight, _)| Reverse(*weight));
         led.truncate(NOTED_PARTITIONS_MAX);
@@ -345,7 +391,7 @@ fn look_at_keys(noted: &mut Vec<Metered>, mut led: Vec<(Units, Metered)>, cap: U
     let before = std::mem::replace(noted, led.into_iter().map(|(_, metered)| metered).collect());
     let is_noted = |id: PartitionId| noted.iter().any(|(other, _)| *other == id);
     before.iter().filter(|(id, _)| !is_noted(*id)).for_each(|(_, meter)| meter.forget_keys());
-    noted.iter().for_each(|(_, meter)| meter.look_at_keys(cap, now_us));
+    noted.iter().for_each(|(_, meter)| meter.evaluate_keys(cap, now_us));
 }
 
 #[cfg(test)]
@@ -421,10 +467,10 @@ mod tests {
             runtime.pass(&disk, Duration::from_secs(1));
             runtime.block_on(&disk, meters.tick(&shard, Vec::new()));
         }
-        let wishes = meters.wishes();
-        assert_eq!((wishes.len(), &wishes[1]), (SPLIT_REQUESTS_MAX, &large));
-        assert_eq!((wishes[0].partition, wishes[0].reason), (WHOLE, SplitReason::Traffic));
-        assert!((13..=17).contains(&wishes[0].key[0]), "{wishes:?}");
+        let split_requests = meters.split_requests();
+        assert_eq!((split_requests.len(), &split_requests[1]), (SPLIT_REQUESTS_MAX, &large));
+        assert_eq!((split_requests[0].partition, split_requests[0].reason), (WHOLE, SplitReason::Traffic));
+        assert!((13..=17).contains(&split_requests[0].key[0]), "{split_requests:?}");
         let heat = meters.heat(&whole);
         assert_eq!((heat.remedy, heat.keys.len(), heat.refused_permille), (Remedy::Split, 10, 0));
         assert!((85.0..95.0).contains(&heat.used.writes.as_f64()), "{heat:?}");
@@ -443,7 +489,7 @@ mod tests {
                 meter.tick(&PartitionSettings::default(), UNIT, second * 5_000_000);
             }
             let led = meters.iter().filter_map(|one| Some((one.1.weight()?, one.clone()))).collect();
-            look_at_keys(&mut kept, led, UNIT, second * 5_000_000);
+            evaluate_keys(&mut kept, led, UNIT, second * 5_000_000);
             // Only tracked partitions record this key.
             meters.iter().for_each(|(_, meter)| meter.pay(AccessKind::Write, Units::ZERO, UNIT, b"key"));
             let is_noted = |(_, meter): &&Metered| !meter.heat().keys.is_empty();

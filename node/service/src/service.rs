@@ -6,6 +6,7 @@ use crate::limits::HAND_OVER_TIMEOUT;
 use crate::meters::Meters;
 use crate::requests::RequestCounts;
 use crate::rpc::MemberClient;
+use crate::samples::Ring;
 use crate::settings::{LiveSettings, Settings};
 use crate::traces::Traces;
 use crate::transport::Transport;
@@ -105,6 +106,8 @@ pub struct Service<D: Disk, R: Runtime> {
     pub(crate) global_admission: RefCell<(Option<u64>, GlobalAdmission)>,
     /// Samples the health of replicas and background jobs.
     pub(crate) monitor: RefCell<Monitor>,
+    /// The summaries and details of monitoring samples.
+    pub(crate) samples: RefCell<[Ring; 2]>,
 }
 
 /// Creates this shard's replica of partition 0 for a new cluster, if it is an initial member and has never had one.
@@ -160,6 +163,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 own.shard.0.into(),
             ),
             monitor: RefCell::new(Monitor::new(own, &shard, runtime.now_ns())),
+            samples: RefCell::default(),
             control: RefCell::default(),
             map_updater: RefCell::default(),
             answers_lookups: Cell::new(false),

@@ -18,6 +18,7 @@ mod items;
 mod metadata;
 mod nodes;
 mod recovery;
+mod samples;
 mod settings;
 mod splits;
 mod state;
@@ -35,6 +36,7 @@ pub use items::*;
 pub use metadata::*;
 pub use nodes::*;
 pub use recovery::*;
+pub use samples::*;
 pub use settings::*;
 pub use splits::*;
 pub use state::*;
@@ -181,6 +183,10 @@ numbered! {
         FindTrace = 0x0082,
         /// [`AskSlowest`].
         AskSlowest = 0x0083,
+        /// [`RecordSample`].
+        RecordSample = 0x0084,
+        /// [`ReadSamples`].
+        ReadSamples = 0x0085,
         /// [`LookUps`].
         LookUps = 0x0090,
         /// [`AskLed`].
@@ -266,6 +272,8 @@ numbered! {
         TraceParts = 0x8082,
         /// [`Slowest`].
         Slowest = 0x8083,
+        /// [`Samples`].
+        Samples = 0x8085,
         /// [`LookupResponse`], also to a request that only another member can answer.
         LookupResponse = 0x8090,
         /// [`LedResponse`].
@@ -345,6 +353,7 @@ kinds!(
     AskVersions => AskVersions, Versions => Versions, AdoptFormats => AdoptFormats,
     Traced<'_> => Traced, KeepTrace => KeepTrace, FindTrace => FindTrace, TraceParts => TraceParts,
     AskSlowest => AskSlowest, Slowest => Slowest,
+    RecordSample => RecordSample, ReadSamples => ReadSamples, Samples => Samples,
     LookUps<'_> => LookUps, LookupResponse<'_> => LookupResponse, AskLed => AskLed, LedResponse => LedResponse,
     CompareMaps => CompareMaps, MapsCompared => MapsCompared,
     AskMetadata => AskMetadata, MetadataState => MetadataState,
@@ -477,6 +486,6 @@ mod tests {
     fn every_kind_is_found_by_its_number() {
         let known: Vec<u16> = (0..=u16::MAX).filter(|&number| Kind::from_number(number).is_some()).collect();
         assert!(known.iter().all(|&number| Kind::from_number(number).unwrap() as u16 == number));
-        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (119, Some(Kind::Refusal)));
+        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (122, Some(Kind::Refusal)));
     }
 }

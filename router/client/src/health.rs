@@ -1,11 +1,14 @@
 //! The problems of a cluster, for Evenkeel's own tools. This module is not part of the stable API.
 
 mod probe;
+mod samples;
 
 pub use evenkeel_wire::message::{
-    ClusterHealth, FailingJob, PreparedTransaction, Problems, ReplicaCondition, ReplicaProblem,
+    ClusterHealth, FailingJob, PreparedTransaction, Problems, ReadSamples, ReplicaCondition, ReplicaProblem,
+    StoredSample,
 };
 pub use probe::{ProbedNode, probe};
+pub use samples::{SampleReader, SampleWriter};
 
 use crate::admin::control::{Control, control_requests};
 use crate::admin::partitions::{PartitionDescription, ReplicaDescription};

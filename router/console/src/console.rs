@@ -2,6 +2,7 @@
 
 use crate::availability::Days;
 use crate::cache::{Cached, CachedByKey};
+use crate::live::{Live, MINUTES_MAX};
 use crate::outage::{Outage, RECOVER};
 use crate::verdict::verdict;
 use crate::{heat, json_view, pages, slow_requests};
@@ -61,6 +62,9 @@ pub struct Console {
     traces: CachedByKey,
     availability: CachedByKey,
     days: Days,
+    live: Live,
+    overviews: CachedByKey,
+    live_tables: Cached,
 }
 
 /// Why there is no data.
@@ -70,7 +74,7 @@ enum DataError {
     Unknown,
     #[error("{0}")]
     Argument(&'static str),
-    #[error("no node has responded yet; the console keeps retrying")]
+    #[error("the catalogue has not responded yet; the console keeps retrying")]
     NotConnected,
     #[error("{0}")]
     Failed(String),
@@ -91,6 +95,9 @@ impl Console {
         let seconds = Duration::from_secs;
         let console = Console {
             client,
+            live: Live::new(config.clone()),
+            overviews: CachedByKey::new(seconds(1)),
+            live_tables: Cached::new(seconds(1)),
             config,
             is_guarded: guard.is_some(),
             outage: Cached::new(seconds(2)),
@@ -111,6 +118,13 @@ impl Console {
         let client = || self.client.get().ok_or(DataError::NotConnected);
         let answer = match uri.path() {
             "/data/cluster" => self.cluster.get(cluster(client()?)).await,
+            "/data/live" => {
+                let text = argument(uri, "minutes")?;
+                let minutes = text.parse().ok().filter(|minutes| (1..=MINUTES_MAX).contains(minutes));
+                let minutes = minutes.ok_or(DataError::Argument("minutes must be between 1 and 15"))?;
+                self.overviews.about(text).get(self.live.overview(minutes)).await
+            }
+            "/data/live/tables" => self.live_tables.get(self.live.tables(self.client.get())).await,
             "/data/versions" => self.versions.get(versions(client()?)).await,
             "/data/tables" => self.tables.get(tables(client()?, &self.days)).await,
             "/data/slowest" => self.slowest.get(slow_requests::slowest(client()?)).await,

@@ -7,6 +7,7 @@ mod cache;
 mod console;
 mod heat;
 pub mod json_view;
+mod live;
 pub mod outage;
 mod pages;
 pub mod problems;

@@ -31,6 +31,9 @@ const PAGES: &[Page] = pages! {
     "/draw.js" is SCRIPT, "draw.js";
     "/state.js" is SCRIPT, "state.js";
     "/availability.js" is SCRIPT, "availability.js";
+    "/live.js" is SCRIPT, "live.js";
+    "/chart.js" is SCRIPT, "chart.js";
+    "/jobs.js" is SCRIPT, "jobs.js";
     "/keys.js" is SCRIPT, "keys.js";
     "/tables.js" is SCRIPT, "tables.js";
     "/slowest.js" is SCRIPT, "slowest.js";

@@ -31,9 +31,22 @@ export function took(nanoseconds) {
 }
 
 export function size(bytes) {
-  const steps = Math.min(3, Math.floor(Math.log2(Math.max(bytes, 1 << 20)) / 10) - 2);
-  const number = bytes / 2 ** (20 + 10 * steps);
-  return `${number.toFixed(number < 100 ? 1 : 0)} ${['MiB', 'GiB', 'TiB', 'PiB'][steps]}`;
+  const steps = Math.min(5, Math.floor(Math.log2(Math.max(bytes, 1)) / 10));
+  const number = bytes / 1024 ** steps;
+  return `${number.toFixed(steps > 0 && number < 100 ? 1 : 0)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'][steps]}`;
+}
+
+/** A rate. Only zero is shown as 0. */
+export function rate(perSecond) {
+  if (perSecond >= 1e5) return perSecond.toLocaleString('en', { notation: 'compact', maximumSignificantDigits: 3 });
+  return perSecond >= 10 || perSecond === 0 ? count(perSecond) : `${Number(Math.max(0.1, perSecond).toFixed(1))}`;
+}
+
+/** A latency or lag, to two significant digits. */
+export function duration(milliseconds) {
+  const digits = (value) => Number(value.toPrecision(2));
+  if (milliseconds >= 1e5) return span(milliseconds);
+  return milliseconds > 0 && milliseconds < 995 ? `${digits(milliseconds)} ms` : `${digits(milliseconds / 1000)} s`;
 }
 
 /** A share with two digits that are no nines, never rounded up. */
@@ -50,10 +63,22 @@ export const NO_CONSOLE = 'The console is unreachable.';
 /** How long an answer may take, in seconds. Of a large cluster some take their time. */
 const ANSWERED_WITHIN = 300;
 
-/** The data at a path. It throws what the console says if there are none. */
-export async function ask(path, within = ANSWERED_WITHIN) {
+/** Browsers open six connections per host. Queries that hang in an outage get three, so the live panels never wait. */
+const slow = { free: 3, waiting: [] };
+
+/** The data at a path; throws the console's error. A query with its own timeout, in seconds, is never queued. */
+export async function ask(path, within) {
+  if (within !== undefined) return request(path, within);
+  if (--slow.free < 0) await new Promise((resume) => slow.waiting.push(resume));
+  return request(path, ANSWERED_WITHIN).finally(() => {
+    slow.free++;
+    slow.waiting.shift()?.();
+  });
+}
+
+async function request(path, within) {
   // A phone that has changed its network would wait for ever.
-  const answer = await fetch(path, { signal: AbortSignal.timeout(within * 1000) }).catch(() => {
+  const answer = await fetch(location.origin + path, { signal: AbortSignal.timeout(within * 1000) }).catch(() => {
     throw new Error(NO_CONSOLE);
   });
   const cut = answer.ok ? NO_CONSOLE : `The console returned status ${answer.status}.`;
@@ -82,11 +107,11 @@ export function watch(path, seconds, show, fail, within) {
 }
 
 /** Shows in a panel that its data are missing or old, or that they are there. */
-export function faultIn(panel, message) {
+export function faultIn(panel, message, isStale = message !== undefined) {
   const place = panel.querySelector('.fault');
   place.hidden = message === undefined;
   fill(place, prose(message ?? ''));
-  panel.classList.toggle('is-stale', message !== undefined);
+  panel.classList.toggle('is-stale', isStale);
 }
 
 /** The same for a panel, which says itself what is wrong. */

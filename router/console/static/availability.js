@@ -4,9 +4,9 @@ import { byId, count, percent, several, sum, took, watchIn } from './ask.js';
 import { GUTTER, byFactors, clock, fill, make, timeline } from './draw.js';
 
 /** Places in a tally, as the table of availability has it. Zeros at its end are left out there. */
-export const [DONE, FAILED, LOST, THROTTLED, REPEATED] = [0, 1, 2, 3, 4];
-export const part = (tally, place) => tally[place] ?? 0;
-export const asked = (tally) => part(tally, DONE) + part(tally, FAILED);
+const [DONE, FAILED, LOST, THROTTLED, REPEATED] = [0, 1, 2, 3, 4];
+const part = (tally, place) => tally[place] ?? 0;
+const asked = (tally) => part(tally, DONE) + part(tally, FAILED);
 
 const WAYS = ['reads', 'writes'];
 const failedHeight = byFactors(1e-5, 1);

@@ -2,11 +2,13 @@
 
 import { drawAvailability } from './availability.js';
 import { drawKeys } from './keys.js';
+import { drawLive } from './live.js';
 import './slowest.js';
 import './state.js';
 import './tables.js';
 
 function draw() {
+  drawLive();
   drawAvailability();
   drawKeys();
 }

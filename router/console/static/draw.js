@@ -26,6 +26,14 @@ export function fill(place, ...children) {
   if (key) place.querySelector(`[data-key="${CSS.escape(key)}"]`)?.focus({ preventScroll: true });
 }
 
+/** A table. Each row has a `head` and `cells`, which are pairs of a text and whether it signals a problem. */
+export function table(columns, rows) {
+  const cell = ([text, isBad], at) => make('td', { 'data-name': columns[at + 1], class: isBad && 'is-bad' }, text || '–');
+  const row = ({ head, cells, isQuiet }) => make('tr', { class: isQuiet && 'quiet' }, make('th', { scope: 'row' }, head), cells.map(cell));
+  return make('table', {}, make('thead', {}, make('tr', {}, columns.map((name) => make('th', { scope: 'col' }, name)))),
+    make('tbody', {}, rows.map(row)));
+}
+
 /** A text whose commands, between backticks, look like commands. */
 export function prose(text) {
   return text.split('`').map((words, at) => (at % 2 === 1 ? make('code', {}, words) : words));

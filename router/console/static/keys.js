@@ -1,6 +1,6 @@
 // The key space of a table: which partitions take how much, which keys are hot, and where the copies are.
 
-import { byId, count, faultIn, several, span, watch, watchIn } from './ask.js';
+import { byId, count, faultIn, rate, several, span, watch, watchIn } from './ask.js';
 import { cellAt, fill, heatColours, heatmap, make } from './draw.js';
 
 /** Columns that are remembered: a quarter of an hour. */
@@ -78,7 +78,7 @@ function drawSpace() {
 function described({ partition, begins, unknown, reads, writes, refused, remedy, keys = [] }) {
   const copies = space.copies.get(partition) ?? [];
   const takes = unknown === undefined
-    ? [`${count(reads)} read and ${count(writes)} write units per second. `,
+    ? [`${rate(reads)} read and ${rate(writes)} write units per second. `,
       refused > 0 && make('b', {}, `${(refused * 100).toFixed(1)} % throttled. `), REMEDIES[remedy]]
     : `No load data: ${unknown}`;
   const key = ({ key: text, part }) =>
@@ -134,13 +134,14 @@ export function pickTable(name) {
 }
 
 /** Offers these tables, and goes on with the one that is shown, if it is still there. */
-export function offerTables(names) {
+export function offerTables(names, isCurrent) {
+  const sorted = names.toSorted();
   const list = byId('table');
-  if (names.join() !== [...list.options].map(({ value }) => value).join()) {
-    fill(list, names.map((name) => make('option', { value: name }, name)));
+  if (sorted.join() !== [...list.options].map(({ value }) => value).join()) {
+    fill(list, sorted.map((name) => make('option', { value: name }, name)));
   }
   if (names.length > 0) pickTable(names.includes(space.table) ? space.table : names[0]);
-  else faultIn(panel, 'There is no table yet.');
+  else faultIn(panel, isCurrent ? 'There is no table yet.' : 'The catalogue has not responded.');
 }
 
 byId('table').addEventListener('change', (event) => pickTable(event.target.value));

@@ -1,10 +1,16 @@
 // How the cluster is, in one sentence; then its nodes, by zone.
 
-import { NO_CONSOLE, byId, count, groups, several, size, span, sum, watch } from './ask.js';
+import { NO_CONSOLE, byId, count, duration, groups, several, size, span, watch } from './ask.js';
+import { sparkline } from './chart.js';
 import { fill, make, prose } from './draw.js';
+import { clusterJobs, showJobs } from './jobs.js';
 
-/** Clusters of more nodes show only those by themselves that are not simply up. */
-const SHOWN_MAX = 24;
+/** The lag at which a replica counts as out of sync. */
+export const LAG_BAD_MS = 5000;
+/** Running nodes shown per zone by default: those with the most lag, then the highest usage. */
+const SHOWN_MAX = 4;
+/** A resource is highlighted from this utilisation. */
+const FULL = 0.9;
 const SIGNS = { never: '✓', soon: '!', now: '✕', asking: '…' };
 /** How long the state may take, in seconds: the cluster is given five, and other questions may come before. */
 const TOLD_WITHIN = 20;
@@ -15,6 +21,9 @@ const LIVES = {
   draining: '◐ draining', drained: '◌ drained', gone: '✕ gone',
 };
 let toldAt = 0;
+/** The nodes to draw, and their live figures. */
+let tiles = [];
+let live = { nodes: {}, cpu: {}, replica_lag_ms: {}, errors: {} };
 
 function say(urgency, says, todo) {
   const verdict = byId('verdict');
@@ -29,24 +38,64 @@ function say(urgency, says, todo) {
 function showState(told) {
   toldAt = Date.now();
   say(told.verdict.urgency, told.verdict.says, told.verdict.todo);
-  byId('state').classList.remove('is-stale');
+  byId('nodes').classList.remove('is-stale');
   byId('clock').textContent = new Date().toLocaleTimeString('en-GB');
-  const zone = ([name, nodes]) => {
-    const shown = told.nodes.length > SHOWN_MAX ? nodes.filter(({ life }) => life !== 'up') : nodes;
-    const rest = nodes.length - shown.length;
-    return make('div', { class: 'zone' }, make('h3', {}, `Zone ${name}`),
-      make('ul', {}, shown.map((node) => nodeTile(node, told))),
-      rest > 0 && make('p', { class: 'rest' }, `● ${several(rest, 'node')} up`));
-  };
-  const zones = [...groups(told.nodes, (node) => node.zone)].sort(([one], [other]) => one.localeCompare(other));
-  fill(byId('zones'), zones.map(zone));
-  const traffic = sum(told.nodes.map((node) => node.requests_per_second));
+  tiles = told.nodes.map((node) => describe(node, told));
+  drawNodes();
+  showJobs('cluster', clusterJobs(told));
   fill(byId('facts'),
     fact('Partitions', copies(told.partitions)),
-    told.healing && fact('Repair', healing(told.healing)),
-    told.stand_ins > 0 && fact('Log replicas', `substituting for lost replicas of ${several(told.stand_ins, 'partition')}`),
-    fact('Traffic', `${several(traffic, 'request')} per second`));
+    told.stand_ins > 0 && fact('Log replicas', `substituting for lost replicas of ${several(told.stand_ins, 'partition')}`));
 }
+
+/** Updates the nodes' CPU, memory, disk and lag. */
+export function showUsage(response) {
+  live = response;
+  drawNodes();
+}
+
+function drawNodes() {
+  const zones = [...groups(tiles, (tile) => tile.zone)].sort(([one], [other]) => one.localeCompare(other));
+  const lag = ({ node }) => live.replica_lag_ms[node] ?? 0;
+  const usage = (tile) => Math.max(0, ...resources(tile).map(({ peak }) => peak));
+  const zone = ([name, members]) => {
+    const up = members.filter(({ life }) => life === 'up').sort((one, other) => lag(other) - lag(one) || usage(other) - usage(one));
+    const rest = new Set(byId('all-nodes').checked ? [] : up.slice(SHOWN_MAX));
+    return make('div', { class: 'zone' }, make('h3', {}, `Zone ${name || 'unknown'}`),
+      make('ul', {}, members.filter((tile) => !rest.has(tile)).map(nodeTile)),
+      rest.size > 0 && make('p', { class: 'rest' }, `● ${several(rest.size, 'more node')} up`));
+  };
+  byId('all-nodes').parentElement.hidden = zones.every(([, members]) => members.length <= SHOWN_MAX);
+  fill(byId('zones'), zones.map(zone));
+}
+
+/** A node's gauges. Without samples, as from an earlier release, only the disk is known. */
+function resources({ node, disk }) {
+  const usage = live.nodes[node];
+  const [used, free] = usage ? [usage.used_bytes, usage.free_bytes] : disk ?? [];
+  const percent = (share) => `${Math.round(share * 100)} %`;
+  const limit = usage?.memory_bytes_max;
+  return [
+    usage && { name: 'CPU', value: percent(usage.cpu), note: `top core ${percent(usage.cpu_max)}`, peak: usage.cpu_max, history: live.cpu[node] },
+    usage && { name: 'Memory', value: size(usage.memory_bytes), note: limit && `of ${size(limit)}`, peak: usage.memory_bytes / (limit ?? Infinity) },
+    used !== undefined && { name: 'Disk', value: size(used), note: `${size(free)} free`, peak: used / Math.max(1, used + free) },
+  ].filter(Boolean);
+}
+
+function nodeTile(tile) {
+  const { node, address, life, word, notes } = tile;
+  const gauge = ({ name, value, note, peak, history }) => make('div', { 'data-name': name, class: peak >= FULL && 'is-bad' },
+    make('dt', {}, name), make('dd', {}, value),
+    make('dd', { class: 'note' }, history ? sparkline(history) : make('span', { class: 'room', '--part': peak }), note));
+  const [lag, error] = [live.replica_lag_ms[node], life === 'up' && !live.nodes[node] && live.errors[node]];
+  return make('li', { class: `node is-${life}` },
+    make('p', { class: 'life' }, make('b', {}, node === null ? 'Seed' : `Node ${node}`), make('small', {}, address), make('span', {}, word)),
+    [...notes, error && `no live data: ${error}`].filter(Boolean).map((text) => make('p', { class: 'more' }, text)),
+    lag > 0 && make('p', { class: `more${lag >= LAG_BAD_MS ? ' warning' : ''}` }, `replica lag ${duration(lag)}`),
+    make('dl', { class: 'gauges' }, resources(tile).map(gauge)));
+}
+
+byId('all-nodes').addEventListener('change', drawNodes);
 
 function fact(name, told) {
   return make('div', {}, make('dt', {}, name), make('dd', {}, told));
@@ -57,45 +106,37 @@ function copies({ none, one, two, three }) {
   return numbers.filter(([number]) => number > 0).map(([number, words]) => `${count(number)} with ${words}`).join(', ');
 }
 
-function healing({ left, total, left_ms: time }) {
-  const soon = time === null ? '' : `, about ${span(time)} to go`;
-  const bar = make('progress', { max: total, value: total - left, 'aria-label': 'Replicas rebuilt' });
-  return [bar, ` ${count(total - left)} of ${count(total)} replicas rebuilt${soon}`];
-}
-
-function nodeTile(node, { copies_wanted: wanted, replace_after_ms: patience }) {
+function describe(node, { copies_wanted: wanted, replace_after_ms: patience }) {
   const life = node.life === 'draining' && node.copies === 0 ? 'drained' : node.life;
   const since = node.life === 'suspect' ? node.silent_ms : node.life_ms;
   const word = LIVES[life] + (life === 'up' || since === null ? '' : ` ${span(since)}`);
   const left = patience - node.life_ms;
   const copied = node.awaited ? `once ${node.awaited}` : left > 0 && `in ${span(left)}`;
-  const more = (...told) => make('p', { class: 'more' }, told);
-  const [used, free] = [node.used_bytes, node.free_bytes];
-  const room = make('span', { class: 'room', '--part': used / Math.max(1, used + free), title: `${size(used)} used` });
-  return make('li', { class: `node is-${life}` },
-    make('p', { class: 'life' }, make('b', {}, `Node ${node.node}`), make('span', {}, word)),
-    life === 'down' && node.copies > 0 && wanted > 1 && copied && more(`rebuilt elsewhere ${copied}`),
-    more(`${several(node.copies, 'replica')}, leads ${count(node.leads)}`),
-    more(room, `${size(free)} free`), more(`${node.host}:${node.port}`));
+  const notes = [
+    `${several(node.copies, 'replica')}, leads ${count(node.leads)}`,
+    life === 'down' && node.copies > 0 && wanted > 1 && copied && `rebuilt elsewhere ${copied}`,
+  ];
+  const disk = ['down', 'gone'].includes(life) ? null : [node.used_bytes, node.free_bytes];
+  return { node: node.node, zone: node.zone, address: `${node.host}:${node.port}`, life, word, notes, disk };
 }
 
 /** Without a leader: which nodes respond when they are contacted directly. */
 function showOutage({ summary, steps, nodes }) {
   say('now', `${summary[0].toUpperCase()}${summary.slice(1)}.`, steps);
-  byId('state').classList.remove('is-stale');
+  byId('nodes').classList.remove('is-stale');
   byId('clock').textContent = new Date().toLocaleTimeString('en-GB');
-  const tile = ({ node, address, catalogue, reachable, error }) => make('li', { class: `node is-${reachable ? 'up' : 'down'}` },
-    make('p', { class: 'life' }, make('b', {}, node === null ? 'Seed' : `Node ${node}`),
-      make('span', {}, reachable ? '● responds' : '✕ unreachable')),
-    [catalogue && 'catalogue replica', address, error].filter(Boolean).map((text) => make('p', { class: 'more' }, text)));
-  fill(byId('zones'), [...groups(nodes, (node) => node.zone)].map(([name, members]) =>
-    make('div', { class: 'zone' }, make('h3', {}, `Zone ${name || 'unknown'}`), make('ul', {}, members.map(tile)))));
+  tiles = nodes.map(({ node, zone, address, catalogue, reachable, error }) => ({
+    node, zone, address, life: reachable ? 'up' : 'down', word: reachable ? '● responds' : '✕ unreachable',
+    notes: [catalogue && 'catalogue replica', error],
+  }));
+  drawNodes();
   fill(byId('facts'));
 }
 
 watch(() => '/data/cluster', 2, showState, (message, response) => {
+  showJobs('cluster', null);
   if (response?.outage) return showOutage(response.outage);
-  byId('state').classList.add('is-stale');
+  byId('nodes').classList.add('is-stale');
   if (message === NO_CONSOLE) {
     say('now', NO_CONSOLE, ['Restart `evenkeel console`. Until then the cluster status is unknown']);
   } else {

@@ -1,52 +1,62 @@
-// All tables, those in trouble first.
+// All tables with their current rates and sizes, those with errors first.
 
-import { byId, count, watchIn } from './ask.js';
-import { DONE, FAILED, THROTTLED, asked, part } from './availability.js';
-import { clock, fill, make } from './draw.js';
+import { byId, count, faultIn, rate, size, watch } from './ask.js';
+import { fill, make, table } from './draw.js';
+import { showJobs } from './jobs.js';
 import { offerTables, pickTable } from './keys.js';
 
-/** Tables from which on one can be looked for, and those that are listed at most. */
+/** The number of tables at which the search box appears, and the most that are listed. */
 const [SEARCHED_FROM, LISTED_MAX] = [12, 50];
+const COLUMNS = ['Table', 'Reads/s', 'Writes/s', 'Failed/s', 'Throttled/s', 'Items', 'Size', 'Capacity'];
 const [panel, wanted] = [byId('tables'), byId('wanted')];
-let told = { began_s: 0, tables: [] };
+let known = { is_current: false, tables: [] };
 
-const both = (table, place) => part(table.reads, place) + part(table.writes, place);
-
-/** Evenkeel's own last; the others by what failed, then by throttles, then by use. */
+/** Evenkeel's own last; the others by failures, throttles and use. Only magnitudes count, so that rows rarely move. */
 function byTrouble(one, other) {
-  const rank = (table) => [table.is_own ? 0 : 1, both(table, FAILED), both(table, THROTTLED), both(table, DONE)];
+  const rank = ({ is_own: isOwn, rates }) => [isOwn ? 0 : 1, rates?.failed, rates?.throttled, rates?.reads + rates?.writes]
+    .map((value) => Math.ceil(Math.log10(1 + (value || 0))));
   const [first, second] = [rank(one), rank(other)];
   return second.reduce((found, value, at) => found || value - first[at], 0) || one.name.localeCompare(other.name);
 }
 
-function row(table) {
-  const cell = (name, value, isBad) => make('td', { 'data-name': name, class: isBad && 'is-bad' }, value);
-  const [failed, throttled] = [both(table, FAILED), both(table, THROTTLED)];
-  const name = { type: 'button', 'data-key': table.name, title: 'Show its key space', click: () => pickTable(table.name) };
-  const status = table.status !== 'ACTIVE' && make('span', { class: 'quiet' }, ` ${table.status.toLowerCase()}`);
-  return make('tr', { class: table.is_own && 'quiet' },
-    make('th', { scope: 'row' }, make('button', name, table.name), status),
-    cell('Reads', count(asked(table.reads))), cell('Writes', count(asked(table.writes))),
-    cell('Failed', count(failed), failed > 0), cell('Throttled', count(throttled), throttled > 0),
-    cell('Units', table.units ? table.units.map(count).join(' / ') : 'on demand'));
+function row({ name, status, is_own: isQuiet, rates, items = null, bytes = null, units }) {
+  const show = () => {
+    pickTable(name);
+    byId('keys').scrollIntoView({ block: 'nearest' });
+  };
+  const head = [
+    status ? make('button', { type: 'button', 'data-key': name, title: 'Show its key space', click: show }, name) : name,
+    status && status !== 'ACTIVE' && make('span', { class: 'quiet' }, ` ${status.toLowerCase()}`),
+  ];
+  const cells = [
+    ...['reads', 'writes'].map((kind) => [rates && rate(rates[kind])]),
+    ...['failed', 'throttled'].map((kind) => [rates && rate(rates[kind]), rates?.[kind] > 0]),
+    [items !== null && count(items)], [bytes !== null && size(bytes)],
+    [status && (units ? units.map(count).join(' / ') : 'on demand')],
+  ];
+  return { head, cells, isQuiet };
 }
 
 function list() {
-  const found = told.tables.filter(({ name }) => name.toLowerCase().includes(wanted.value.toLowerCase()));
-  const names = ['Table', 'Reads', 'Writes', 'Failed', 'Throttled', 'Units'];
-  const head = make('tr', {}, names.map((name) => make('th', { scope: 'col' }, name)));
-  const from = told.began_s > 0
-    ? `Requests from ${clock(told.began_s)} to ${clock(told.began_s + 300)}.` : 'No request data yet.';
-  const rest = found.length > LISTED_MAX ? ` ${count(found.length - LISTED_MAX)} more tables are not listed.` : '';
-  fill(panel.querySelector('.body'),
-    make('table', {}, make('thead', {}, head), make('tbody', {}, found.slice(0, LISTED_MAX).map(row))),
-    make('p', { class: 'quiet' }, from + rest));
+  const found = known.tables.filter(({ name }) => name.toLowerCase().includes(wanted.value.toLowerCase()));
+  const notes = [
+    'Rates are averages over 10 s.',
+    !known.is_current && 'The catalogue has not responded, so the list and the sizes may be out of date.',
+    found.length > LISTED_MAX && `${count(found.length - LISTED_MAX)} more tables are not listed.`,
+  ];
+  fill(panel.querySelector('.body'), table(COLUMNS, found.slice(0, LISTED_MAX).map(row)),
+    make('p', { class: 'quiet' }, notes.filter(Boolean).join(' ')));
 }
 
 wanted.addEventListener('input', list);
-watchIn(panel, () => '/data/tables', 10, (answer) => {
-  told = { ...answer, tables: answer.tables.toSorted(byTrouble) };
-  byId('find-table').hidden = told.tables.length < SEARCHED_FROM;
-  offerTables(told.tables.map(({ name }) => name));
+watch(() => '/data/live/tables', 2, (response) => {
+  faultIn(panel);
+  known = { ...response, tables: response.tables.toSorted(byTrouble) };
+  byId('find-table').hidden = known.tables.length < SEARCHED_FROM && wanted.value === '';
+  offerTables(known.tables.filter(({ status }) => status).map(({ name }) => name), known.is_current);
+  showJobs('tables', known.jobs);
   list();
-});
+}, (message) => {
+  faultIn(panel, message);
+  showJobs('tables', null);
+}, 10);

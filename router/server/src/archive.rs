@@ -11,8 +11,8 @@ use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_model::{ClusterId, JobId, Part};
 use evenkeel_objects::{Marker, Store, StoreError, StoreSection};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
@@ -44,6 +44,8 @@ pub struct Shared {
     has_seen_marker: AtomicBool,
     backups: Arc<Semaphore>,
     jobs: Arc<Semaphore>,
+    /// Descriptions of exports and imports; a job runs while it holds its own.
+    labels: Mutex<Vec<Weak<str>>>,
     /// Turns true when the router stops.
     pub stop: watch::Receiver<bool>,
 }
@@ -87,6 +89,7 @@ impl Archive {
             has_seen_marker: false.into(),
             backups: places(BACKUPS_MAX),
             jobs: places(JOBS_MAX),
+            labels: Mutex::default(),
             stop,
         };
         Ok(Archive { cluster, store, shared: Arc::new(shared) })
@@ -174,6 +177,26 @@ impl Archive {
         let full =
             || limit(format!("This router runs at most {BACKUPS_MAX} backups at a time; try again later"));
         self.shared.backups.clone().try_acquire_owned().map_err(|_| full())
+    }
+
+    /// Lists a job in [`Archive::running_jobs`] until the result is dropped.
+    pub fn list_job(&self, description: String) -> Arc<str> {
+        let label = Arc::from(description);
+        let mut labels = self.shared.labels.lock().unwrap_or_else(PoisonError::into_inner);
+        labels.retain(|label| label.strong_count() > 0);
+        labels.push(Arc::downgrade(&label));
+        label
+    }
+
+    /// Describes this router's running exports, imports and backups.
+    pub fn running_jobs(&self) -> Vec<String> {
+        let backups = match BACKUPS_MAX - self.shared.backups.available_permits() {
+            0 => None,
+            1 => Some("Backup".to_owned()),
+            count => Some(format!("{count} backups")),
+        };
+        let labels = self.shared.labels.lock().unwrap_or_else(PoisonError::into_inner);
+        labels.iter().filter_map(|label| Some(label.upgrade()?.to_string())).chain(backups).collect()
     }
 
     /// Acquires a permit for an export or import.

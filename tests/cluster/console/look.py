@@ -17,6 +17,7 @@ import threading
 import time
 import urllib.request
 
+import incident
 from browser import Browser
 
 SCREENS = [(1280, 800, "light"), (1280, 800, "dark"), (390, 844, "light"), (390, 844, "dark")]
@@ -26,6 +27,8 @@ WINDOW_S = 300
 # Every panel shows what it is there for.
 PANELS = {
     "state": "document.querySelectorAll('#zones .node').length === 3 && state.dataset.urgency !== undefined",
+    "live": incident.positive("#chart-requests .value"),
+    "nodes": incident.positive(incident.MEMORY, 2),
     "availability": "document.querySelectorAll('#timeline .line').length > 0 && moment.textContent.includes('reads')",
     "keys": "partition.textContent.includes('write units') && partition.textContent.includes('Replicas')",
     "tables": "[...document.querySelectorAll('#tables tbody button')].some((table) => table.textContent === 'voyages')",
@@ -186,6 +189,10 @@ def main():
             for screen in SCREENS:
                 look(browser, console, screen, pictures)
             lose_a_node(browser, data)
+            ended.set()
+            for play in (incident.first_seconds, incident.outage):
+                with incident.Scenario(evenkeel, browser, check, data.parent) as scenario:
+                    play(scenario, pictures)
         finally:
             ended.set()
             browser.close()

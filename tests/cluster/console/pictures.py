@@ -2,7 +2,7 @@
 
     pictures.py EVENKEEL DATA CONSOLE API PICTURES MINUTES
 
-The first arguments are those of look.py. MINUTES is how long the cluster is asked before; the page shows six hours. Half
+The first arguments are those of look.py. MINUTES is how long the cluster is asked before; the page shows five minutes. Half
 way a node is away for a while. The last line is `N passed, M failed`.
 """
 
@@ -23,11 +23,10 @@ from browser import Browser
 from look import PANELS
 
 # Width, height and colours of a screen, and whether all of the page is shown or what fits.
-SCREENS = {"console": (1100, 800, "light", True), "console-phone": (390, 844, "dark", False)}
+SCREENS = {"console": (1280, 1016, "light", False), "console-phone": (390, 844, "dark", False)}
 SHIPS = ["Aurora", "Evenkeel", "Meteor", "Petrel", "Tern", "Vega"]
-AWAY_S_MAX = 600
-# So long the key space is followed, a column every five seconds.
-FOLLOWED_S = 120
+AWAY_S_MAX = 25
+TABLES = {"voyages": 6, "cargo": 3, "berths": 1}
 
 
 def sail(api, ended):
@@ -35,9 +34,10 @@ def sail(api, ended):
     number = 0
     while not ended.wait(0.02):
         number += 1
-        key = {"ship": {"S": random.choices(SHIPS, range(1, len(SHIPS) + 1))[0]}, "leg": {"N": str(number % 50)}}
-        write = {"TableName": "voyages", "Item": {**key, "cargo": {"S": "tea" * 100}}}
-        operation, body = ("PutItem", write) if number % 4 == 0 else ("GetItem", {"TableName": "voyages", "Key": key})
+        key = {"ship": {"S": random.choices(SHIPS, range(1, len(SHIPS) + 1))[0]}, "leg": {"N": str(number % 5000)}}
+        table = random.choices(list(TABLES), list(TABLES.values()))[0]
+        write = {"TableName": table, "Item": {**key, "cargo": {"S": "tea" * 100}}}
+        operation, body = ("PutItem", write) if number % 4 == 0 else ("GetItem", {"TableName": table, "Key": key})
         headers = {"Content-Type": "application/x-amz-json-1.0", "X-Amz-Target": f"DynamoDB_20120810.{operation}"}
         if number % 500 == 0:
             headers["x-evenkeel-trace"] = "1"
@@ -59,13 +59,11 @@ def without_a_node(data):
 
 
 def take(browser, console, name, pictures):
-    """Takes a picture once every panel has its data; yields what is missing."""
+    """Takes a picture once the visible panels have their data; yields what is missing."""
     width, height, scheme, is_whole = SCREENS[name]
     browser.show(console, width, height, scheme)
-    missing = [panel for panel, has_data in PANELS.items() if not browser.until(has_data, 30)]
-    browser.run("document.querySelector('input[name=hours][value=\"6\"]').click()")
-    time.sleep(FOLLOWED_S)
-    if not browser.run("verdict.textContent.includes('Node 3 is down')"):
+    missing = [panel for panel in ("state", "live", "nodes", "tables") if not browser.until(PANELS[panel], 30)]
+    if not browser.until("verdict.textContent.includes('Node 3 is down')", 60):
         missing.append("the lost node")
     browser.picture(pictures / f"{name}.png", is_whole)
     return missing
@@ -75,10 +73,12 @@ def main():
     evenkeel, data, console, api, pictures, minutes = sys.argv[1:]
     data, pictures, half_s = pathlib.Path(data), pathlib.Path(pictures), 30 * int(minutes)
     keys = ["--partition-key", "ship", "--sort-key", "leg:N"]
-    create = [evenkeel, "table", "create", "voyages", *keys, "--cluster", data / "client.toml"]
-    subprocess.run(create, check=True, stdout=subprocess.DEVNULL)
+    for table in TABLES:
+        create = [evenkeel, "table", "create", table, *keys, "--cluster", data / "client.toml"]
+        subprocess.run(create, check=True, stdout=subprocess.DEVNULL)
     ended, failed = threading.Event(), 0
-    threading.Thread(target=sail, args=(api, ended), daemon=True).start()
+    for _ in range(4):
+        threading.Thread(target=sail, args=(api, ended), daemon=True).start()
     time.sleep(half_s)
     away_s = min(AWAY_S_MAX, half_s / 2)
     with without_a_node(data):

@@ -98,7 +98,7 @@ async fn each_panel_has_its_data_and_only_browsers_of_this_machine_get_them() {
 }
 
 #[tokio::test]
-async fn only_the_panel_of_availability_lacks_data_until_somebody_keeps_them() {
+async fn only_the_availability_panel_lacks_data_until_it_is_recorded() {
     let dev = Dev::temporary(&["--console-port", "0"]);
     let console = Console::of(&dev).await;
     let path = "/data/availability?hours=1";
@@ -111,7 +111,7 @@ async fn only_the_panel_of_availability_lacks_data_until_somebody_keeps_them() {
     let now_s = now_s();
     let windows = Mutex::<Windows>::default();
     let reads = Tally { done: 7, ..Tally::default() };
-    windows.lock().expect("nobody panics").at(now_s - 900).add(Some("orders"), [reads, Tally::default()]);
+    windows.lock().expect("no thread panics").at(now_s - 900).add(Some("orders"), [reads, Tally::default()]);
     let teller = Reporter { kind: ReporterKind::Client, name: "orders".to_owned(), zone: None, started_s: 1 };
     client.tell_ended(&windows, &teller, now_s).await.expect("the cluster takes it");
     let deadline = Instant::now() + SEEN_WITHIN;
@@ -125,6 +125,38 @@ async fn only_the_panel_of_availability_lacks_data_until_somebody_keeps_them() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
     assert_eq!(told["windows"][0]["applications"]["reads"], json!([7]), "{told}");
+    client.close().await;
+    dev.stop();
+}
+
+#[tokio::test]
+async fn the_live_view_shows_the_writes_of_routers_and_of_native_clients() {
+    let dev = Dev::temporary(&["--console-port", "0"]);
+    let (console, mut http) = (Console::of(&dev).await, dev.http().await);
+    let client = native::connect(&dev.client_file()).await;
+    for table in ["routed", "native"] {
+        http.create_table(table, &[("ship", "S")]).await;
+    }
+    let is_positive = |value: &Value| value.as_f64().is_some_and(|number| number > 0.0);
+    let deadline = Instant::now() + SEEN_WITHIN;
+    loop {
+        http.put("routed", &json!({ "ship": { "S": "Aurora" } })).await;
+        client.items("native").update("Meteor").set("legs", 1).await.expect("the write succeeds");
+        let (live, tables) =
+            (console.get("/data/live?minutes=1").await, console.get("/data/live/tables").await);
+        let series = ["writes", "p50_us", "p99_us"].map(|name| &live["series"][name][29]);
+        let nodes =
+            ["1", "2", "3"].map(|node| ["memory_bytes", "free_bytes"].map(|name| &live["nodes"][node][name]));
+        let rows = [0, 1].map(|at| &tables["tables"][at]).map(|row| [&row["rates"]["writes"], &row["bytes"]]);
+        if [&series, nodes.as_flattened(), rows.as_flattened()].concat().into_iter().all(is_positive) {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{live}\n{tables}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    for path in ["/data/live", "/data/live?minutes=0", "/data/live?minutes=16"] {
+        assert_eq!(console.ask(Method::GET, path, "localhost").await.status, 400, "{path}");
+    }
     client.close().await;
     dev.stop();
 }

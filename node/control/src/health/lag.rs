@@ -3,6 +3,7 @@
 //! Lag is measured in time, so the write rate does not matter. A follower falls out of sync at five seconds of lag and
 //! returns at one second; the gap keeps a busy follower from flapping.
 
+use super::delay::ChosenTimes;
 use evenkeel_model::{ShardAddr, Slot};
 use evenkeel_partition::FollowerProgress;
 use evenkeel_wire::message::ReplicaCondition;
@@ -22,6 +23,8 @@ pub(super) struct LagTracker {
     missed: u32,
     /// Whether every follower had every chosen entry at the last sample.
     is_level: bool,
+    /// Measures lag for monitoring.
+    pub times: ChosenTimes,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -34,6 +34,8 @@ pub struct Sample {
     pub receiving_count: u64,
     /// Followers of partitions led here that are out of sync.
     pub lagging_count: u64,
+    /// The greatest lag among followers of partitions led here, by the follower's node. Zeros are omitted.
+    pub lag_ms: BTreeMap<NodeId, u64>,
     /// Failing jobs, in the order of [`Job::ALL`].
     pub job_counts: [u64; Job::ALL.len()],
 }
@@ -59,7 +61,7 @@ impl Monitor {
     /// The monitor of a shard that has just been opened.
     pub fn new<D: Disk, R: Runtime>(own: ShardAddr, shard: &Shard<D, R>, now_ns: u64) -> Monitor {
         let (trackers, pending, cursor, log_due_ns, latest) = Default::default();
-        let (news, restarted_ns) = (shard.led_news(), shard.has_replicated_data().then_some(now_ns));
+        let (news, restarted_ns) = (shard.led_changes(), shard.has_replicated_data().then_some(now_ns));
         Monitor { own, news, trackers, pending, cursor, restarted_ns, is_behind: false, log_due_ns, latest }
     }
 
@@ -77,7 +79,7 @@ impl Monitor {
         }
         let mut sample = Sample::default();
         self.add_stopped_replicas(shard, &mut sample.health);
-        self.add_running_replicas(shard, &mut sample);
+        self.add_running_replicas(shard, now_ns, &mut sample);
         truncate(&mut sample.health);
         self.add_jobs(&shard.health().failing_jobs(), now_ns, &mut sample);
         sample.health.is_starting = self.restarted_ns.is_some_and(|at_ns| now_ns < at_ns + STARTING_NS);
@@ -100,7 +102,12 @@ impl Monitor {
             .extend(shard.broken().iter().map(|copy| problem(copy.id, self.own, ReplicaCondition::Damaged)));
     }
 
-    fn add_running_replicas<D: Disk, R: Runtime>(&mut self, shard: &Shard<D, R>, sample: &mut Sample) {
+    fn add_running_replicas<D: Disk, R: Runtime>(
+        &mut self,
+        shard: &Shard<D, R>,
+        now_ns: u64,
+        sample: &mut Sample,
+    ) {
         let rotation = shard.in_turn(self.cursor, ROTATION_REPLICAS);
         self.cursor = rotation.get(ROTATION_REPLICAS - 1).map(|last| last.row().id);
         let mut ids = std::mem::take(&mut self.pending);
@@ -108,6 +115,7 @@ impl Monitor {
         for (id, replica) in shard.sample_replicas(ids, NODE_SUSPECT_AFTER) {
             let replica = replica.unwrap_or_default();
             self.track(shard, id, &replica);
+            self.add_lag(id, &replica, now_ns, sample);
             let (tracker, health) = (self.trackers.get(&id), &mut sample.health);
             for (place, condition) in tracker.into_iter().flat_map(LagTracker::out_of_sync) {
                 health.replicas.push(problem(id, place, condition));
@@ -142,6 +150,20 @@ impl Monitor {
             tracker.sample(replica.chosen, followers);
         } else if !tracker.miss() {
             self.trackers.remove(&id);
+        }
+    }
+
+    fn add_lag(&mut self, id: PartitionId, replica: &ReplicaHealth, now_ns: u64, sample: &mut Sample) {
+        let Some((tracker, followers)) = self.trackers.get_mut(&id).zip(replica.followers.as_ref()) else {
+            return;
+        };
+        let slowest = followers.iter().map(|follower| follower.durable).min();
+        tracker.times.record(replica.chosen, slowest.unwrap_or(replica.chosen), now_ns);
+        for follower in followers {
+            let lag_ms = tracker.times.lag_ms(follower.durable, now_ns);
+            if lag_ms > sample.lag_ms.get(&follower.place.node).copied().unwrap_or(0) {
+                sample.lag_ms.insert(follower.place.node, lag_ms);
+            }
         }
     }
 

@@ -23,6 +23,7 @@ impl RequestCharge<'_> {
     /// Settles the request's actual cost for this key.
     #[inline]
     pub(super) fn pay(self, key: &[u8], units: Units) {
+        self.charge.count(self.share.is_some());
         self.charge.pay(key, units);
         self.share.into_iter().for_each(|share| share.pay(units));
     }
@@ -34,22 +35,28 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         &self,
         session: &Session,
         partition: &Partition<D, R>,
-        way: AccessKind,
+        access: AccessKind,
         units: Units,
     ) -> Result<Option<RequestCharge<'_>>, Rejection> {
         if partition.row().id == PartitionId::CATALOGUE || session.principal.is_node {
             return Ok(None);
         }
-        let refused = |refusal| self.throttled(refusal, partition);
+        let refused = |refusal| {
+            // Routers count their own, after retries.
+            if session.is_native() {
+                self.meters.count_native_throttle(partition, access);
+            }
+            self.throttled(refusal, partition)
+        };
         let needs_share = session.is_native() && !self.runtime.mutant_enabled(TABLE_QUOTA_IGNORED);
-        let share = needs_share.then(|| self.meters.take_share(partition, way, units));
+        let share = needs_share.then(|| self.meters.take_share(partition, access, units));
         let share = share.transpose().map_err(refused)?;
         if let Some(turn) = share.as_ref().map(|share| share.turn).filter(|turn| !turn.is_zero()) {
             let _waiting = self.meters.natives.wait();
             // Boxed, because few requests need it.
             Box::pin(self.runtime.sleep(turn)).await;
         }
-        let charge = self.meters.begin(partition, way, units).map_err(refused)?;
+        let charge = self.meters.begin(partition, access, units).map_err(refused)?;
         Ok(Some(RequestCharge { charge, share }))
     }
 

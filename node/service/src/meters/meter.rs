@@ -1,5 +1,6 @@
 //! One partition's load and hot keys on this core.
 
+use super::RequestTally;
 use evenkeel_admission::{AccessKind, Allocation, Headroom, Heat, HeatAnalysis, Verdict};
 use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, Throughput, WARM_ON_DEMAND};
 use evenkeel_model::units::Usage;
@@ -16,13 +17,13 @@ const ALLOTTED_MIN: Units = Units(10 * Units::ONE.0);
 /// Keys are not tracked below one read unit per second.
 const NOTED_LOAD_MIN: Units = Units(Units::ONE.0 / 3);
 /// Interval between hot key evaluations.
-const KEYS_LOOKED_AT_AFTER_US: u64 = 10_000_000;
+const KEY_CHECK_INTERVAL_US: u64 = 10_000_000;
 /// The time over which usage is averaged.
 const AVERAGED_OVER_US: f64 = 5_000_000.0;
 
 /// Converts units to load: three read units equal one write unit.
-pub fn load(way: AccessKind, units: Units) -> Units {
-    match way {
+pub fn load(access: AccessKind, units: Units) -> Units {
+    match access {
         AccessKind::Read => Units(units.0 / 3),
         AccessKind::Write => units,
     }
@@ -36,6 +37,8 @@ pub struct Meter {
     pub others: Cell<Headroom>,
     /// Whether it is ticked every second.
     pub is_awake: Cell<bool>,
+    /// Requests since the last tick: of routers, then of native clients.
+    pub requests: RefCell<[RequestTally; 2]>,
     /// Its fraction of the table's hash space.
     part: f64,
     state: RefCell<State>,
@@ -71,13 +74,13 @@ impl Meter {
         let flow = Flow { since_us: now_us, ..Flow::default() };
         let state = RefCell::new(State { allocation, flow, heat: None, found: None });
         let (generation, others, is_awake) = (row.generation, Cell::default(), Cell::default());
-        Meter { generation, others, is_awake, part: part_of_table(row), state }
+        Meter { generation, others, is_awake, requests: RefCell::default(), part: part_of_table(row), state }
     }
 
     /// Reserves units for a request. Never throttles if `room` is `None`.
-    pub fn take(&self, way: AccessKind, units: Units, room: Option<Headroom>, now_us: u64) -> Verdict {
+    pub fn take(&self, access: AccessKind, units: Units, room: Option<Headroom>, now_us: u64) -> Verdict {
         let State { allocation, flow, .. } = &mut *self.state.borrow_mut();
-        let load = load(way, units);
+        let load = load(access, units);
         let verdict = match room {
             Some(room) => allocation.take(load, room, now_us),
             None => {
@@ -91,22 +94,22 @@ impl Meter {
     }
 
     /// Settles a request's actual cost for this key; `taken` was reserved.
-    pub fn pay(&self, way: AccessKind, taken: Units, units: Units, key: &[u8]) {
-        self.give_back(way, taken - units);
+    pub fn pay(&self, access: AccessKind, taken: Units, units: Units, key: &[u8]) {
+        self.give_back(access, taken - units);
         let State { flow, heat, .. } = &mut *self.state.borrow_mut();
-        match way {
+        match access {
             AccessKind::Read => flow.used.reads += units,
             AccessKind::Write => flow.used.writes += units,
         }
         if let Some((heat, _)) = heat {
-            heat.note(key, load(way, units));
+            heat.note(key, load(access, units));
         }
     }
 
     /// Refunds reserved units.
-    pub fn give_back(&self, way: AccessKind, units: Units) {
+    pub fn give_back(&self, access: AccessKind, units: Units) {
         if units != Units::ZERO {
-            self.state.borrow_mut().allocation.settle(-load(way, units));
+            self.state.borrow_mut().allocation.settle(-load(access, units));
         }
     }
 
@@ -161,10 +164,10 @@ impl Meter {
     }
 
     /// Enables key tracking and evaluates the keys periodically.
-    pub fn look_at_keys(&self, cap: Units, now_us: u64) {
+    pub fn evaluate_keys(&self, cap: Units, now_us: u64) {
         let State { heat, found, .. } = &mut *self.state.borrow_mut();
         let (heat, looked_us) = heat.get_or_insert_with(|| (Heat::new(now_us), now_us));
-        if now_us.saturating_sub(*looked_us) >= KEYS_LOOKED_AT_AFTER_US {
+        if now_us.saturating_sub(*looked_us) >= KEY_CHECK_INTERVAL_US {
             (*found, *looked_us) = (Some(heat.look(cap, now_us)), now_us);
         }
     }
@@ -287,13 +290,13 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_told_soon_and_something_is_done_if_the_partition_takes_much() {
+    fn hot_keys_are_reported_soon_and_handled_if_the_partition_is_busy() {
         let meter = Meter::new(&row(0, None), units(100), Units::ZERO, 0);
         let second = |second: u64, writes: u64| {
             (0..writes).for_each(|write| meter.pay(AccessKind::Write, Units::ZERO, units(1), &[write as u8]));
             meter.tick(&PartitionSettings::default(), units(100), second * SECOND_US);
             let weight = meter.weight();
-            meter.look_at_keys(units(100), second * SECOND_US);
+            meter.evaluate_keys(units(100), second * SECOND_US);
             (weight, meter.heat().keys.len(), meter.heat().remedy)
         };
         assert_eq!(second(1, 0), (None, 0, Remedy::NotNeeded));

@@ -92,11 +92,13 @@ pub async fn begin<S: State>(
     let record = Record { asked: asked.clone(), description: description.clone(), told_ms: now_ms() };
     let name = Jobs::new(archive, S::KIND).object(id);
     archive.store.put(&name, record.encode().into()).await.map_err(store_error)?;
+    let table = description.get("TableArn").and_then(|arn| arn.as_str()?.rsplit('/').next());
+    let label = archive.list_job(format!("{:?} of {}", S::KIND, table.unwrap_or("a table")));
     let run = move |runtime| async move {
         let (state, helper) = (RefCell::new(state), RefCell::default());
         let running = RunningJob { archive: own, runtime, state, helper, id, asked };
         running.until_over(work).await;
-        drop(place);
+        drop((place, label));
     };
     apart("transfer".to_owned(), run).map_err(|error| fault(error.to_string()))?;
     Ok(description)

@@ -1,0 +1,145 @@
+//! Takes a node's monitoring samples for the console. Each shard measures itself, and the first one stores the sum.
+
+use crate::shard::CoreService;
+use evenkeel_host::Runtime;
+use evenkeel_model::ShardId;
+use evenkeel_node_service::meters::RequestTally;
+use evenkeel_process::samples::{Detail, INTERVAL, NodeUsage, Rates, Sample, Source, Summary};
+use evenkeel_process::{ProcessUsage, thread_cpu_time};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Rounds are about a second apart; one that is slightly early still takes its sample.
+const ROUND_JITTER: Duration = Duration::from_millis(500);
+/// The most tables in a sample; the busiest are kept.
+const TABLES_MAX: usize = 1000;
+
+/// The latest measurement of each shard of a node.
+pub type Measurements = Arc<Mutex<BTreeMap<ShardId, Arc<Measurement>>>>;
+
+/// One shard's figures.
+pub struct Measurement {
+    at: Instant,
+    usage: NodeUsage,
+    native: Rates,
+    tables: Vec<(u64, Rates)>,
+}
+
+/// One shard's sampler.
+pub struct Sampler {
+    measurements: Measurements,
+    memory_bytes_max: Option<u64>,
+    sequence: u64,
+    sampled_at: Instant,
+    cpu_time: Duration,
+}
+
+impl Sampler {
+    /// Starts the first interval. Call this on the shard's thread.
+    pub fn new(measurements: Measurements) -> Sampler {
+        Sampler {
+            measurements,
+            memory_bytes_max: evenkeel_driver::memory_bytes(),
+            sequence: 0,
+            sampled_at: Instant::now(),
+            cpu_time: thread_cpu_time().unwrap_or_default(),
+        }
+    }
+
+    /// Takes a sample if one is due. Call this once per second.
+    pub fn tick(&mut self, service: &CoreService, free_bytes: impl FnOnce() -> u64) {
+        let (span, place) = (self.sampled_at.elapsed(), service.identity.place);
+        if span + ROUND_JITTER < INTERVAL {
+            return;
+        }
+        self.sampled_at += span;
+        let own = Arc::new(self.measure(service, span, free_bytes()));
+        let mut measurements = self.measurements.lock().unwrap_or_else(PoisonError::into_inner);
+        measurements.insert(place.shard, own);
+        if place.shard != ShardId(0) {
+            return;
+        }
+        let shards: Vec<_> = measurements.values().cloned().collect();
+        drop(measurements);
+        let (summary, detail) = self.sum(&shards);
+        let source = Source::Node(place.node.0, service.node.incarnation);
+        self.sequence += 1;
+        service.store_sample(
+            &Sample::encode(&source, self.sequence, span, summary),
+            &Sample::encode(&source, self.sequence, span, detail),
+        );
+    }
+
+    fn measure(&mut self, service: &CoreService, span: Duration, free_bytes: u64) -> Measurement {
+        let cpu_time = thread_cpu_time().unwrap_or(self.cpu_time);
+        let busy = cpu_time.saturating_sub(std::mem::replace(&mut self.cpu_time, cpu_time));
+        let (now_ms, archived_ms) = (service.runtime.wall_ns() / 1_000_000, service.archive.state().sent_ms);
+        let usage = NodeUsage {
+            cpu: busy.div_duration_f32(span).min(1.0),
+            used_bytes: service.shard.disk_use().used_bytes,
+            free_bytes,
+            leaders: service.shard.leader_count(),
+            replica_lag_ms: service.health().lag_ms.iter().map(|(node, lag_ms)| (node.0, *lag_ms)).collect(),
+            index_lag_ms: service.changes.lag_ms.get(),
+            archive_lag_ms: (archived_ms > 0).then(|| now_ms.saturating_sub(archived_ms)),
+            ..NodeUsage::default()
+        };
+        let rates = |RequestTally { requests: [reads, writes], throttled }| {
+            let [reads, writes, throttled] =
+                [reads, writes, throttled].map(|count| count as f32 / span.as_secs_f32());
+            Rates { reads, writes, throttled, failed: 0.0 }
+        };
+        let (mut native, mut tables) = (Rates::default(), Vec::new());
+        for (table, [routed, direct]) in service.meters.take_requests() {
+            native.add(rates(direct), 1.0);
+            let mut both = rates(routed);
+            both.add(rates(direct), 1.0);
+            tables.push((table.0, both));
+        }
+        Measurement { at: self.sampled_at, usage, native, tables: busiest(tables) }
+    }
+
+    fn sum(&self, shards: &[Arc<Measurement>]) -> (Summary, Detail) {
+        let (mut requests, mut tables) = (Rates::default(), BTreeMap::<u64, Rates>::new());
+        let mut node = NodeUsage {
+            memory_bytes: ProcessUsage::read().map_or(0, |usage| usage.resident_bytes),
+            memory_bytes_max: self.memory_bytes_max,
+            ..NodeUsage::default()
+        };
+        for shard in shards {
+            let usage = &shard.usage;
+            node.cpu += usage.cpu / shards.len() as f32;
+            node.cpu_max = node.cpu_max.max(usage.cpu);
+            node.leaders += usage.leaders;
+            node.used_bytes += usage.used_bytes;
+            node.free_bytes = node.free_bytes.saturating_add(usage.free_bytes);
+            node.index_lag_ms = node.index_lag_ms.max(usage.index_lag_ms);
+            node.archive_lag_ms = node.archive_lag_ms.max(usage.archive_lag_ms);
+            for (follower, lag_ms) in &usage.replica_lag_ms {
+                let greatest = node.replica_lag_ms.entry(*follower).or_default();
+                *greatest = (*greatest).max(*lag_ms);
+            }
+            // A stalled shard serves nothing.
+            if shard.at.elapsed() < 2 * INTERVAL {
+                requests.add(shard.native, 1.0);
+                shard.tables.iter().for_each(|(id, rates)| tables.entry(*id).or_default().add(*rates, 1.0));
+            }
+        }
+        let table_ids = busiest(tables.into_iter().collect()).into_iter().collect();
+        (
+            Summary { requests, node: Some(node), ..Summary::default() },
+            Detail { table_ids, ..Detail::default() },
+        )
+    }
+}
+
+fn busiest(mut tables: Vec<(u64, Rates)>) -> Vec<(u64, Rates)> {
+    if tables.len() > TABLES_MAX {
+        tables.select_nth_unstable_by(TABLES_MAX, |(_, one), (_, other)| {
+            (other.reads + other.writes).total_cmp(&(one.reads + one.writes))
+        });
+        tables.truncate(TABLES_MAX);
+    }
+    tables
+}

@@ -1,0 +1,123 @@
+//! Recent monitoring samples of this node and of routers, so that a console started during an incident can show how
+//! the incident began. Memory is bounded; the oldest samples are dropped first.
+
+use crate::response::{Rejection, malformed, reply};
+use crate::service::Service;
+use crate::session::Session;
+use bytes::Bytes;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_wire::message::{Done, ReadSamples, RecordSample, Samples, StoredSample};
+use evenkeel_wire::{Frame, RefusalCode, decode};
+use std::collections::VecDeque;
+
+const SUMMARY_RETENTION_MS: u64 = 15 * 60_000;
+const DETAIL_RETENTION_MS: u64 = 10_000;
+/// Memory of each ring: the full retention of about 100 routers.
+const RING_BYTES_MAX: usize = 16 << 20;
+/// The largest part of a sample: 1,000 tables with the longest names fit.
+const SAMPLE_BYTES_MAX: usize = 512 << 10;
+/// A response takes samples from a ring until it has this much, which bounds the time on the core.
+const PAGE_BYTES: usize = 128 << 10;
+
+/// Summaries or details, oldest first.
+#[derive(Default)]
+pub(crate) struct Ring {
+    /// Arrival times in milliseconds, and contents.
+    entries: VecDeque<(u64, String)>,
+    /// The position of the first entry.
+    first: u64,
+    bytes: usize,
+}
+
+fn weight(json: &str) -> usize {
+    json.len() + size_of::<(u64, String)>()
+}
+
+impl Ring {
+    fn push(&mut self, json: &str, now_ms: u64, retention_ms: u64) {
+        self.bytes += weight(json);
+        self.entries.push_back((now_ms, json.to_owned()));
+        while let Some((at_ms, oldest)) = self.entries.front()
+            && (self.bytes > RING_BYTES_MAX || at_ms + retention_ms < now_ms)
+        {
+            self.bytes -= weight(oldest);
+            self.first += 1;
+            self.entries.pop_front();
+        }
+    }
+
+    fn end(&self) -> u64 {
+        self.first + self.entries.len() as u64
+    }
+
+    /// Returns the page at `position`, and advances it.
+    fn read(&self, position: &mut u64, now_ms: u64) -> Vec<StoredSample> {
+        *position = (*position).clamp(self.first, self.end());
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        while bytes < PAGE_BYTES
+            && let Some((at_ms, json)) = self.entries.get((*position - self.first) as usize)
+        {
+            page.push(StoredSample { age_ms: now_ms.saturating_sub(*at_ms), json: json.clone() });
+            bytes += weight(json);
+            *position += 1;
+        }
+        page
+    }
+}
+
+impl<D: Disk, R: Runtime> Service<D, R> {
+    /// Stores a monitoring sample. Consoles read those of a node's first shard.
+    pub fn store_sample(&self, summary: &str, detail: &str) {
+        let now_ms = self.runtime.now_ns() / 1_000_000;
+        let [summaries, details] = &mut *self.samples.borrow_mut();
+        summaries.push(summary, now_ms, SUMMARY_RETENTION_MS);
+        details.push(detail, now_ms, DETAIL_RETENTION_MS);
+    }
+
+    pub(crate) fn record_sample(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+        let sample = decode::<RecordSample>(frame).map_err(malformed)?;
+        if !session.principal.is_router {
+            return Err(Rejection::new(RefusalCode::Invalid, "only routers can record samples"));
+        }
+        if sample.summary.len().max(sample.detail.len()) > SAMPLE_BYTES_MAX {
+            return Err(Rejection::new(RefusalCode::Invalid, "the sample is too large"));
+        }
+        self.store_sample(&sample.summary, &sample.detail);
+        Ok(reply(&frame.header, &Done {}))
+    }
+
+    pub(crate) fn read_samples(&self, frame: &Frame) -> Result<Bytes, Rejection> {
+        let mut next = ReadSamples::from(decode::<ReadSamples>(frame).map_err(malformed)?);
+        if next.incarnation != self.node.incarnation {
+            next = ReadSamples { incarnation: self.node.incarnation, ..ReadSamples::default() };
+        }
+        let now_ms = self.runtime.now_ns() / 1_000_000;
+        let [summaries, details] = &*self.samples.borrow();
+        let samples = Samples {
+            summaries: summaries.read(&mut next.summary, now_ms),
+            details: details.read(&mut next.detail, now_ms),
+            has_more: next.summary < summaries.end() || next.detail < details.end(),
+            next,
+        };
+        Ok(reply(&frame.header, &samples))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ring_is_bounded_by_age_and_size_and_read_in_pages() {
+        let (mut ring, mut position) = (Ring::default(), 0);
+        ring.push("expired", 0, 1000);
+        ring.push("kept", 1500, 1000);
+        assert_eq!(ring.read(&mut position, 1700), [StoredSample { age_ms: 200, json: "kept".to_owned() }]);
+        assert_eq!(ring.read(&mut position, 1700), []);
+        (0..200).for_each(|_| ring.push(&"x".repeat(PAGE_BYTES), 1800, 1000));
+        assert!(ring.bytes <= RING_BYTES_MAX);
+        assert_eq!((ring.read(&mut position, 1800).len(), position), (1, ring.first + 1));
+        position = u64::MAX;
+        assert_eq!(ring.read(&mut position, 1800), []);
+    }
+}

@@ -1,0 +1,72 @@
+//! Monitoring samples, which nodes keep in memory for the console. They need no quorum.
+//!
+//! A sample is JSON that nodes do not interpret, so a release can add figures without a new message.
+
+use rkyv::{Archive, Serialize};
+
+/// Stores a router's sample on a node. The response is [`Done`](super::Done).
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct RecordSample {
+    /// Totals, which are kept for minutes.
+    pub summary: String,
+    /// Figures per table, which are kept for seconds.
+    pub detail: String,
+}
+
+/// Requests the samples that a node has stored since an earlier response. The default requests all.
+#[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReadSamples {
+    /// The node's incarnation. After a restart, the positions are ignored.
+    pub incarnation: u64,
+    /// The position of the first summary to return.
+    pub summary: u64,
+    /// The position of the first detail to return.
+    pub detail: u64,
+}
+
+/// The response to [`ReadSamples`].
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct Samples {
+    /// Summaries, oldest first.
+    pub summaries: Vec<StoredSample>,
+    /// Details, oldest first.
+    pub details: Vec<StoredSample>,
+    /// The request that continues after these.
+    pub next: ReadSamples,
+    /// Whether that request would return more at once.
+    pub has_more: bool,
+}
+
+/// One part of a sample.
+#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+pub struct StoredSample {
+    /// Milliseconds since it was stored. Unlike a timestamp, this is immune to clock skew.
+    pub age_ms: u64,
+    /// Its content.
+    pub json: String,
+}
+
+impl From<&ArchivedReadSamples> for ReadSamples {
+    fn from(archived: &ArchivedReadSamples) -> ReadSamples {
+        ReadSamples {
+            incarnation: archived.incarnation.into(),
+            summary: archived.summary.into(),
+            detail: archived.detail.into(),
+        }
+    }
+}
+
+impl From<&ArchivedSamples> for Samples {
+    fn from(archived: &ArchivedSamples) -> Samples {
+        let sample = |sample: &ArchivedStoredSample| StoredSample {
+            age_ms: sample.age_ms.into(),
+            json: sample.json.to_string(),
+        };
+        Samples {
+            summaries: archived.summaries.iter().map(sample).collect(),
+            details: archived.details.iter().map(sample).collect(),
+            next: (&archived.next).into(),
+            has_more: archived.has_more,
+        }
+    }
+}

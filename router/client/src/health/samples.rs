@@ -1,0 +1,118 @@
+//! Sends monitoring samples to nodes and reads them back. Neither needs the catalogue or a quorum.
+
+use crate::client::{Client, dialer, random};
+use crate::config::ClientConfig;
+use crate::routing::router_seed;
+use crate::transport::exchange::ask_once;
+use crate::transport::links::Links;
+use evenkeel_caller::{Error, Target, join_all, lock};
+use evenkeel_model::{NodeId, ShardId};
+use evenkeel_wire::message::{NodeAddress, ReadSamples, RecordSample, Samples};
+use evenkeel_wire::{Kind, decode};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+/// Nodes that get each sample.
+const COPIES: usize = 3;
+
+/// Sends a router's samples to three nodes, and replaces nodes that fail.
+#[derive(Default)]
+pub struct SampleWriter {
+    /// When each node last failed, unless it has succeeded since.
+    failures: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
+}
+
+impl SampleWriter {
+    /// Sends a sample in the background, without retries.
+    pub fn send(&self, client: &Client, summary: String, detail: String) {
+        let (links, sample) = (&client.inner().links, Arc::new(RecordSample { summary, detail }));
+        let nodes = recipients(links.dialer().nodes(), &lock(&self.failures));
+        for target in nodes.iter().filter_map(|node| Target::of(node, ShardId(0))) {
+            let (link, sample, failures) = (links.link(&target), sample.clone(), self.failures.clone());
+            links.spawn(async move {
+                match ask_once(&link, &*sample, Kind::Done).await {
+                    Ok(_) => lock(&failures).remove(&target.place.node),
+                    Err(_) => lock(&failures).insert(target.place.node, Instant::now()),
+                };
+            });
+        }
+    }
+}
+
+/// Prefers nodes that have not failed, in distinct zones.
+fn recipients(mut nodes: Vec<NodeAddress>, failures: &BTreeMap<NodeId, Instant>) -> Vec<NodeAddress> {
+    nodes.sort_by_key(|node| (failures.get(&node.id), node.id));
+    let mut zones = BTreeSet::new();
+    let (first, rest): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| zones.insert(node.zone.clone()));
+    let mut nodes = [first, rest].concat();
+    nodes.sort_by_key(|node| failures.get(&node.id));
+    nodes.truncate(COPIES);
+    nodes
+}
+
+/// Reads samples from nodes over its own connections.
+pub struct SampleReader {
+    links: Links,
+    seeds: Vec<String>,
+}
+
+impl SampleReader {
+    /// Creates a reader that knows no nodes yet. Its connections run on the current runtime.
+    ///
+    /// # Errors
+    /// The certificates are invalid, or no socket can be opened.
+    pub fn new(config: &ClientConfig) -> Result<SampleReader, Error> {
+        let links = Links::new(Arc::new(dialer(config, Arc::default())?));
+        Ok(SampleReader { links, seeds: config.seeds.clone() })
+    }
+
+    /// Learns the current nodes from the seeds, and from one known node in case the seeds are gone.
+    pub async fn discover(&self) {
+        let (dialer, nodes) = (self.links.dialer(), self.nodes());
+        let known = nodes.get(random() as usize % nodes.len().max(1));
+        let known =
+            known.and_then(|node| Target::of(node, ShardId(0))).map(|target| target.address.to_string());
+        let greet = |seed: String| async move {
+            let addresses = router_seed::nodes(&seed).await.unwrap_or_default();
+            join_all(addresses.iter().map(|address| dialer.dial(address)).collect()).await;
+        };
+        join_all(self.seeds.iter().cloned().chain(known).map(greet).collect()).await;
+    }
+
+    /// The nodes discovered so far.
+    pub fn nodes(&self) -> Vec<NodeAddress> {
+        self.links.dialer().nodes()
+    }
+
+    /// Reads one page of a node's samples.
+    ///
+    /// # Errors
+    /// The node is unreachable, or its release keeps no samples.
+    pub async fn read(&self, node: &NodeAddress, request: ReadSamples) -> Result<Samples, String> {
+        let target = Target::of(node, ShardId(0)).ok_or("the node has no shards")?;
+        let frame = ask_once(&self.links.link(&target), &request, Kind::Samples).await?;
+        decode::<Samples>(&frame).map(Samples::from).map_err(|error| error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn samples_go_to_working_nodes_in_distinct_zones() {
+        let node = |(id, zone): (u32, char)| NodeAddress {
+            id: NodeId(id),
+            zone: zone.into(),
+            host: String::new(),
+            port_base: 1,
+            shards: 1,
+        };
+        for (failed, expected) in [(&[][..], [1, 3, 5]), (&[1], [2, 3, 5]), (&[5, 6], [1, 3, 2])] {
+            let failures = failed.iter().map(|id| (NodeId(*id), Instant::now())).collect();
+            let chosen = recipients((1..).zip("aabbcc".chars()).map(node).collect(), &failures);
+            assert_eq!(chosen.iter().map(|node| node.id.0).collect::<Vec<_>>(), expected);
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! The live view: the last minutes of a cluster, from the samples that its nodes keep.
+//!
+//! Each node is read by its own task, and a response uses whatever has arrived. An unreachable node or catalogue
+//! therefore delays the page by at most [`REFRESH_WAIT`].
+
+mod history;
+mod series;
+mod tables;
+
+use evenkeel_client::health::{ReadSamples, SampleReader};
+use evenkeel_client::{Client, ClientConfig, Error, NodeAddress, NodeId};
+use history::History;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tables::Catalogue;
+use tokio::sync::OnceCell;
+use tokio::task::{AbortHandle, JoinHandle};
+use tokio::time::timeout;
+
+/// The longest time range, which is what nodes keep.
+pub const MINUTES_MAX: u32 = 15;
+/// How long a response waits for the tasks that it started.
+const REFRESH_WAIT: Duration = Duration::from_millis(400);
+
+/// A background refresh. At most one of each runs at a time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Task {
+    Discovery,
+    Catalogue,
+    Node(NodeId),
+}
+
+impl Task {
+    fn interval(self) -> Duration {
+        Duration::from_secs(match self {
+            Task::Discovery => 10,
+            Task::Catalogue => 4,
+            Task::Node(_) => 1,
+        })
+    }
+}
+
+/// The live view of one cluster.
+pub struct Live {
+    config: ClientConfig,
+    reader: OnceCell<Arc<SampleReader>>,
+    tasks: Mutex<BTreeMap<Task, (Instant, AbortHandle)>>,
+    collected: Arc<Mutex<Collected>>,
+    catalogue: Arc<Mutex<Catalogue>>,
+    /// The origin of the history's times.
+    started: Instant,
+}
+
+#[derive(Default)]
+struct Collected {
+    history: History,
+    cursors: BTreeMap<NodeId, ReadSamples>,
+    /// Why the last read of a node failed.
+    errors: BTreeMap<u32, String>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn elapsed_ms(since: Instant) -> i64 {
+    since.elapsed().as_millis() as i64
+}
+
+impl Live {
+    /// Contacts nothing until the first request.
+    pub fn new(config: ClientConfig) -> Live {
+        let (reader, tasks, collected, catalogue) = Default::default();
+        Live { config, reader, tasks, collected, catalogue, started: Instant::now() }
+    }
+
+    /// The charts of the last `minutes`, and the current figures of nodes and routers.
+    pub async fn overview(&self, minutes: u32) -> Result<Value, Error> {
+        self.refresh(None).await?;
+        let collected = lock(&self.collected);
+        let mut overview = series::overview(&collected.history, minutes, elapsed_ms(self.started));
+        overview["errors"] = json!(collected.errors);
+        Ok(overview)
+    }
+
+    /// The current rates and sizes of tables, and the running jobs.
+    pub async fn tables(&self, client: Option<&Client>) -> Result<Value, Error> {
+        let refresh = |client: &Client| {
+            self.start(Task::Catalogue, tables::refresh(client.clone(), self.catalogue.clone()))
+        };
+        self.refresh(client.and_then(refresh)).await?;
+        let activity = lock(&self.collected).history.activity(elapsed_ms(self.started));
+        Ok(lock(&self.catalogue).view(activity))
+    }
+
+    /// Starts the reads that are due, and briefly waits for them and for `other`.
+    async fn refresh(&self, other: Option<JoinHandle<()>>) -> Result<(), Error> {
+        let reader =
+            self.reader.get_or_try_init(|| async { SampleReader::new(&self.config).map(Arc::new) }).await?;
+        let discoverer = reader.clone();
+        if let Some(discovery) = self.start(Task::Discovery, async move { discoverer.discover().await })
+            && reader.nodes().is_empty()
+        {
+            let _ = timeout(REFRESH_WAIT, discovery).await;
+        }
+        let start = |node: NodeAddress| {
+            self.start(Task::Node(node.id), read(reader.clone(), node, self.collected.clone(), self.started))
+        };
+        let tasks: Vec<_> = reader.nodes().into_iter().filter_map(start).chain(other).collect();
+        let all = async {
+            for task in tasks {
+                let _ = task.await;
+            }
+        };
+        // Slower tasks continue, and a later response includes their results.
+        let _ = timeout(REFRESH_WAIT, all).await;
+        lock(&self.collected).history.expire(elapsed_ms(self.started));
+        Ok(())
+    }
+
+    fn start(&self, task: Task, work: impl Future<Output = ()> + Send + 'static) -> Option<JoinHandle<()>> {
+        let mut tasks = lock(&self.tasks);
+        if tasks.get(&task).is_some_and(|(at, last)| at.elapsed() < task.interval() || !last.is_finished()) {
+            return None;
+        }
+        let handle = tokio::spawn(work);
+        tasks.insert(task, (Instant::now(), handle.abort_handle()));
+        Some(handle)
+    }
+}
+
+/// Reads a node's new samples.
+async fn read(
+    reader: Arc<SampleReader>,
+    node: NodeAddress,
+    collected: Arc<Mutex<Collected>>,
+    started: Instant,
+) {
+    loop {
+        let cursor = lock(&collected).cursors.get(&node.id).copied().unwrap_or_default();
+        let result = reader.read(&node, cursor).await;
+        let mut collected = lock(&collected);
+        let page = match result {
+            Ok(page) => page,
+            Err(error) => return drop(collected.errors.insert(node.id.0, error)),
+        };
+        collected.errors.remove(&node.id.0);
+        collected.cursors.insert(node.id, page.next);
+        collected.history.add(&page.summaries, &page.details, elapsed_ms(started));
+        if !page.has_more {
+            return;
+        }
+    }
+}
