@@ -124,7 +124,7 @@ async fn index_reads_see_the_writes_of_other_routers_and_survive_a_restart() {
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     let other = Router::start(directory.path());
-    let (mut writer, mut reader) = (dev.http().await, other.http().await);
+    let (mut writer, mut reader) = (other.http().await, dev.http().await);
     create_indexed_table(&mut writer).await;
     for round in 0..6 {
         check_index_reads(&mut writer, &mut reader, round).await;
@@ -143,7 +143,13 @@ async fn index_reads_see_earlier_writes_while_the_table_and_the_index_split() {
         node["storage"].as_table_mut().unwrap().insert("partition_bytes_max".into(), (1 << 20).into());
     })
     .await;
-    let (mut writer, mut reader) = (cluster.http().await, cluster.http().await);
+    let overrides = [
+        ("EVENKEEL__HTTP__LISTEN", "127.0.0.1:0"),
+        ("EVENKEEL__ADMIN__LISTEN", "127.0.0.1:0"),
+        ("EVENKEEL__CLUSTER__CONSISTENT_INDEX_READS", "true"),
+    ];
+    let router = Router::start_with(directory.path(), &overrides);
+    let (mut writer, mut reader) = (cluster.http().await, router.http().await);
     create_indexed_table(&mut writer).await;
     let index = format!("{TABLE}:{INDEX}");
     let partition_counts = async || {
