@@ -34,10 +34,10 @@ enum Task {
 
 impl Task {
     fn interval(self) -> Duration {
-        Duration::from_secs(match self {
-            Task::Discovery => 10,
-            Task::Catalogue => 4,
-            Task::Node(_) => 1,
+        Duration::from_millis(match self {
+            Task::Discovery => 10_000,
+            Task::Catalogue => 4000,
+            Task::Node(_) => 500,
         })
     }
 }

@@ -49,13 +49,14 @@ function list() {
 }
 
 wanted.addEventListener('input', list);
-watch(() => '/data/live/tables', 2, (response) => {
+watch(() => '/data/live/tables', 1, (response) => {
   faultIn(panel);
   known = { ...response, tables: response.tables.toSorted(byTrouble) };
   byId('find-table').hidden = known.tables.length < SEARCHED_FROM && wanted.value === '';
   offerTables(known.tables.filter(({ status }) => status).map(({ name }) => name), known.is_current);
   showJobs('tables', known.jobs);
-  list();
+  // Replacing a button while it is pressed would lose the click.
+  if (!panel.matches(':active')) list();
 }, (message) => {
   faultIn(panel, message);
   showJobs('tables', null);
