@@ -7,7 +7,7 @@ use crate::error::{BenchError, InPhase};
 use crate::harness::on_core;
 use crate::machine;
 use crate::tally::{PhaseResult, Tally};
-use evenkeel_driver::{Core, DiskConfig, SyncStrategy, UringDisk};
+use evenkeel_driver::{Core, CoreDisk, DiskConfig, SyncStrategy};
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -49,7 +49,7 @@ pub fn measure_parts(directory: PathBuf, lasts: Duration) -> Result<(PhaseResult
 fn with_disk<T, Work>(
     directory: PathBuf,
     strategy: Option<SyncStrategy>,
-    work: impl FnOnce(Core, UringDisk) -> Work + Send + 'static,
+    work: impl FnOnce(Core, CoreDisk) -> Work + Send + 'static,
 ) -> Result<T, BenchError>
 where
     T: Send + 'static,
@@ -67,7 +67,7 @@ where
 
 async fn append(
     core: &Core,
-    disk: &UringDisk,
+    disk: &CoreDisk,
     frame_bytes: usize,
     per_second: f64,
     lasts: Duration,
@@ -106,7 +106,7 @@ async fn append(
     tally.measure(start.elapsed(), before.and_then(machine::CpuSample::until_now))
 }
 
-async fn write_and_flush(disk: &UringDisk, lasts: Duration) -> (PhaseResult, PhaseResult) {
+async fn write_and_flush(disk: &CoreDisk, lasts: Duration) -> (PhaseResult, PhaseResult) {
     let (mut writes, mut flushes) = (Tally::default(), Tally::default());
     let mut buffer = disk.buffer(BLOCK_BYTES);
     buffer.fill(0x5a);

@@ -148,7 +148,6 @@ enum XAxis {
     Nines,
 }
 
-
 /// Draws stacked timelines that share a period and spans into a file.
 ///
 /// # Errors

@@ -4,7 +4,7 @@
 
 use super::steps::{self, Data, Io, Outcome, Pick, Picker, Random, Request, Span, Step, Tally};
 use crate::error::{BenchError, InPhase};
-use evenkeel_driver::{Core, CoreConfig, DiskConfig, GlommioRuntime, UringDisk, run_core};
+use evenkeel_driver::{Core, CoreConfig, CoreDisk, CoreRuntime, DiskConfig, run_core};
 use evenkeel_host::{BLOCK_BYTES, Runtime};
 use evenkeel_model::{Ballot, ClusterId, Generation, NodeId, PartitionId, ShardId, Timestamp};
 use evenkeel_storage::{
@@ -89,7 +89,7 @@ pub fn perform(request: Request) -> Result<Outcome, BenchError> {
 
 struct EvenkeelEngine {
     core: Core,
-    engine: Engine<UringDisk, GlommioRuntime>,
+    engine: Engine<CoreDisk, CoreRuntime>,
     request: Request,
     /// The applied position of each partition.
     applied: Vec<Cell<Position>>,
@@ -444,7 +444,7 @@ impl EvenkeelEngine {
 }
 
 /// Runs checkpoints as needed until the engine stops, as a shard does.
-async fn run_checkpoints(engine: Engine<UringDisk, GlommioRuntime>, runtime: GlommioRuntime) {
+async fn run_checkpoints(engine: Engine<CoreDisk, CoreRuntime>, runtime: CoreRuntime) {
     while let Some(due) = engine.checkpoints_due().await {
         let mut failed = false;
         for id in due {

@@ -1,6 +1,6 @@
 //! Memory for direct IO: owned, aligned to a block, some of it registered with the ring.
 //!
-//! A [`RingBuffer`] has memory of its own, or uses a slot of the core's [`Slabs`], or one of the few buffers that the
+//! A [`IoBuffer`] has memory of its own, or uses a slot of the core's [`Slabs`], or one of the few buffers that the
 //! core registered with its ring at start. The last two are returned when the buffer is dropped. A buffer belongs to
 //! the operation that reads or fills it, so there is never a reference to memory that the kernel is writing to.
 #![expect(unsafe_code, reason = "aligned allocation, and slices over it")]
@@ -77,7 +77,7 @@ impl BufferPool {
     }
 
     /// A zeroed buffer of `bytes`; one from the pool if the size fits and one is free.
-    pub fn buffer(self: &Rc<Self>, bytes: usize) -> RingBuffer {
+    pub fn buffer(self: &Rc<Self>, bytes: usize) -> IoBuffer {
         assert!(bytes > 0 && bytes.is_multiple_of(BLOCK_BYTES), "{bytes} bytes are not whole blocks");
         // Do not waste one of the WAL's registered buffers on a small request.
         let fits = bytes <= RING_BUFFER_BYTES && bytes > RING_BUFFER_BYTES / 8;
@@ -85,11 +85,11 @@ impl BufferPool {
         match index {
             Some(index) => {
                 let memory = Memory::Pooled { pool: Rc::clone(self), index };
-                let mut buffer = RingBuffer { memory, bytes };
+                let mut buffer = IoBuffer { memory, bytes };
                 buffer.fill(0);
                 buffer
             }
-            None => RingBuffer::owned(bytes),
+            None => IoBuffer::owned(bytes),
         }
     }
 }
@@ -103,22 +103,22 @@ enum Memory {
 
 /// Memory aligned to a block, whole blocks long.
 #[derive(Debug)]
-pub struct RingBuffer {
+pub struct IoBuffer {
     memory: Memory,
     bytes: usize,
 }
 
-impl RingBuffer {
+impl IoBuffer {
     /// A zeroed buffer with memory of its own.
-    pub fn owned(bytes: usize) -> RingBuffer {
-        RingBuffer { memory: Memory::Owned(Pages::zeroed(bytes)), bytes }
+    pub fn owned(bytes: usize) -> IoBuffer {
+        IoBuffer { memory: Memory::Owned(Pages::zeroed(bytes)), bytes }
     }
 
     /// A long-lived page buffer. May contain stale data.
-    pub fn page(slabs: &Rc<Slabs>, bytes: usize) -> RingBuffer {
+    pub fn page(slabs: &Rc<Slabs>, bytes: usize) -> IoBuffer {
         match slabs.slot(bytes) {
-            Some(slot) => RingBuffer { memory: Memory::Slot(slot), bytes },
-            None => RingBuffer::owned(bytes),
+            Some(slot) => IoBuffer { memory: Memory::Slot(slot), bytes },
+            None => IoBuffer::owned(bytes),
         }
     }
 
@@ -145,7 +145,7 @@ impl RingBuffer {
     }
 }
 
-impl Drop for RingBuffer {
+impl Drop for IoBuffer {
     fn drop(&mut self) {
         if let Memory::Pooled { pool, index } = &self.memory {
             pool.free.borrow_mut().push(*index);
@@ -153,7 +153,7 @@ impl Drop for RingBuffer {
     }
 }
 
-impl Deref for RingBuffer {
+impl Deref for IoBuffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -163,7 +163,7 @@ impl Deref for RingBuffer {
     }
 }
 
-impl DerefMut for RingBuffer {
+impl DerefMut for IoBuffer {
     fn deref_mut(&mut self) -> &mut [u8] {
         // SAFETY: as for `deref`; `&mut self` makes the access exclusive.
         unsafe { std::slice::from_raw_parts_mut(self.start().as_ptr(), self.bytes) }

@@ -1,6 +1,6 @@
 //! The choice between direct and buffered I/O for a data directory.
 
-use crate::{backend::IoBackend, buffer::RingBuffer, files};
+use crate::{backend::IoBackend, buffer::IoBuffer, files};
 use evenkeel_host::BLOCK_BYTES;
 use std::{
     fs::OpenOptions,
@@ -39,6 +39,6 @@ impl Caching {
 pub fn has_direct_io(directory: &Path) -> bool {
     let file = files::create_unnamed(files::nearest_existing(directory), BLOCK_BYTES as u64, Caching::Direct);
     // Some file systems accept the flag, and then reject writes.
-    let written = file.and_then(|file| file.write_all_at(&RingBuffer::owned(BLOCK_BYTES), 0));
+    let written = file.and_then(|file| file.write_all_at(&IoBuffer::owned(BLOCK_BYTES), 0));
     !written.is_err_and(|error| matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported))
 }

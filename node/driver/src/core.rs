@@ -7,13 +7,13 @@
 use crate::{
     backend::{IoBackend, io_uring_unavailable},
     diagnostics::{self, Restrictions},
-    disk::{DiskConfig, OpenError, UringDisk},
+    disk::{CoreDisk, DiskConfig, OpenError},
     executor::{self, Priority},
     limits::{BACKGROUND_SHARES, EXECUTOR_MEMORY_BYTES, EXECUTOR_RING_ENTRIES, MEMLOCK_BYTES_MIN},
     machine,
     mailbox::Mailbox,
     reactor::Reactor,
-    runtime::{GlommioRuntime, TaskQueue},
+    runtime::{CoreRuntime, TaskQueue},
     system::{self, Limits},
     tasks::{self, TrackedFuture},
     timer,
@@ -117,13 +117,13 @@ pub struct Core {
 
 impl Core {
     /// The executor for tasks that handle requests.
-    pub fn runtime(&self) -> GlommioRuntime {
-        GlommioRuntime::new(self.foreground, self.origin_ns)
+    pub fn runtime(&self) -> CoreRuntime {
+        CoreRuntime::new(self.foreground, self.origin_ns)
     }
 
     /// The executor for background tasks, which get a small share of the core while there are requests.
-    pub fn background(&self) -> GlommioRuntime {
-        GlommioRuntime::new(self.background, self.origin_ns)
+    pub fn background(&self) -> CoreRuntime {
+        CoreRuntime::new(self.background, self.origin_ns)
     }
 
     /// Runs a task that handles requests until the task or the core ends.
@@ -132,8 +132,8 @@ impl Core {
     }
 
     /// Opens a shard's data directory, creating it if needed.
-    pub async fn open_disk(&self, directory: &Path, config: DiskConfig) -> Result<UringDisk, OpenError> {
-        UringDisk::open(Rc::clone(&self.reactor), self.background(), self.backend, directory, config).await
+    pub async fn open_disk(&self, directory: &Path, config: DiskConfig) -> Result<CoreDisk, OpenError> {
+        CoreDisk::open(Rc::clone(&self.reactor), self.background(), self.backend, directory, config).await
     }
 
     /// Binds a UDP socket polled by this core.

@@ -7,12 +7,12 @@
 use crate::{
     backend::IoBackend,
     blocking_thread::BlockingThread,
-    buffer::{BufferPool, RingBuffer},
+    buffer::{BufferPool, IoBuffer},
     caching::Caching,
     diagnostics, files,
     limits::{ZERO_SLICE_BYTES, ZERO_SLICES_IN_FLIGHT},
     reactor::{OpenFile, Reactor, WriteMode},
-    runtime::GlommioRuntime,
+    runtime::CoreRuntime,
     self_test::{self, Effort, SelfTest},
     slabs::Slabs,
     sparse,
@@ -89,7 +89,7 @@ fn holder(process: Option<u32>) -> String {
 
 /// The files of one shard, as opened by one core.
 #[derive(Clone, Debug)]
-pub struct UringDisk {
+pub struct CoreDisk {
     inner: Rc<Inner>,
 }
 
@@ -100,7 +100,7 @@ struct Inner {
     caching: Caching,
     pool: Rc<BufferPool>,
     slabs: Rc<Slabs>,
-    background: GlommioRuntime,
+    background: CoreRuntime,
     helper: BlockingThread,
     files: RefCell<HashMap<FileId, Rc<OpenFile>>>,
     /// The last file whose creation a caller was blocked on.
@@ -113,14 +113,14 @@ struct Inner {
     _lock: File,
 }
 
-impl UringDisk {
+impl CoreDisk {
     pub(crate) async fn open(
         reactor: Rc<Reactor>,
-        background: GlommioRuntime,
+        background: CoreRuntime,
         backend: IoBackend,
         directory: &Path,
         config: DiskConfig,
-    ) -> Result<UringDisk, OpenError> {
+    ) -> Result<CoreDisk, OpenError> {
         let owned = directory.to_owned();
         let helper = BlockingThread::start()
             .map_err(|source| OpenError::Directory { directory: owned.clone(), source })?;
@@ -175,7 +175,7 @@ impl UringDisk {
             self_test,
             _lock: lock,
         };
-        Ok(UringDisk { inner: Rc::new(inner) })
+        Ok(CoreDisk { inner: Rc::new(inner) })
     }
 
     /// Keeps new files sparse while the shard is small. Until then, writes are slower and fail if the disk is full.
@@ -263,7 +263,7 @@ impl Inner {
         in_flight_max: usize,
         is_awaited: impl Fn() -> bool,
     ) -> io::Result<()> {
-        let mut buffers: Vec<_> = (0..in_flight_max).map(|_| RingBuffer::owned(ZERO_SLICE_BYTES)).collect();
+        let mut buffers: Vec<_> = (0..in_flight_max).map(|_| IoBuffer::owned(ZERO_SLICE_BYTES)).collect();
         let mut in_flight = VecDeque::with_capacity(in_flight_max);
         let mut offset = bytes.start;
         loop {
@@ -292,10 +292,10 @@ impl Inner {
         operation: &'static str,
         file: FileId,
         offset: u64,
-        buffer: RingBuffer,
+        buffer: IoBuffer,
         bytes: usize,
         mode: WriteMode,
-    ) -> impl Future<Output = Result<RingBuffer, DiskError>> + use<> {
+    ) -> impl Future<Output = Result<IoBuffer, DiskError>> + use<> {
         check_whole_blocks(offset, bytes);
         let write = self.file(file).map(|open| self.reactor.write(&open, offset, buffer, bytes, mode));
         let failed = move |error: &io::Error| DiskError::new(operation, Some(file), offset, error);
@@ -307,15 +307,15 @@ impl Inner {
     }
 }
 
-impl Disk for UringDisk {
-    type Buffer = RingBuffer;
+impl Disk for CoreDisk {
+    type Buffer = IoBuffer;
 
-    fn buffer(&self, bytes: usize) -> RingBuffer {
+    fn buffer(&self, bytes: usize) -> IoBuffer {
         self.inner.pool.buffer(bytes)
     }
 
-    fn page_buffer(&self, bytes: usize) -> RingBuffer {
-        RingBuffer::page(&self.inner.slabs, bytes)
+    fn page_buffer(&self, bytes: usize) -> IoBuffer {
+        IoBuffer::page(&self.inner.slabs, bytes)
     }
 
     async fn files(&self) -> Result<Vec<(FileId, u64)>, DiskError> {
@@ -342,7 +342,7 @@ impl Disk for UringDisk {
         extended.map_err(|error| DiskError::new("extend", Some(file), from, &error))
     }
 
-    async fn read(&self, file: FileId, offset: u64, buffer: RingBuffer) -> Result<RingBuffer, DiskError> {
+    async fn read(&self, file: FileId, offset: u64, buffer: IoBuffer) -> Result<IoBuffer, DiskError> {
         check_whole_blocks(offset, buffer.len());
         let failed = |error: &io::Error| DiskError::new("read", Some(file), offset, error);
         let open = self.inner.file(file).map_err(|error| failed(&error))?;
@@ -357,8 +357,8 @@ impl Disk for UringDisk {
         &self,
         file: FileId,
         offset: u64,
-        buffers: Vec<RingBuffer>,
-    ) -> Result<Vec<RingBuffer>, DiskError> {
+        buffers: Vec<IoBuffer>,
+    ) -> Result<Vec<IoBuffer>, DiskError> {
         check_whole_blocks(offset, 0);
         let failed = |error: &io::Error| DiskError::new("read", Some(file), offset, error);
         let open = self.inner.file(file).map_err(|error| failed(&error))?;
@@ -372,9 +372,9 @@ impl Disk for UringDisk {
         &self,
         file: FileId,
         offset: u64,
-        buffer: RingBuffer,
+        buffer: IoBuffer,
         bytes: usize,
-    ) -> impl Future<Output = Result<RingBuffer, DiskError>> {
+    ) -> impl Future<Output = Result<IoBuffer, DiskError>> {
         self.inner.write("append", file, offset, buffer, bytes, self.inner.append_mode)
     }
 
@@ -382,8 +382,8 @@ impl Disk for UringDisk {
         &self,
         file: FileId,
         offset: u64,
-        buffer: RingBuffer,
-    ) -> impl Future<Output = Result<RingBuffer, DiskError>> {
+        buffer: IoBuffer,
+    ) -> impl Future<Output = Result<IoBuffer, DiskError>> {
         let bytes = buffer.len();
         self.inner.write("write", file, offset, buffer, bytes, WriteMode::Plain)
     }

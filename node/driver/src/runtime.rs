@@ -28,19 +28,19 @@ pub enum TaskQueue {
 
 /// The core's tasks and timers, and the system's clocks and random source.
 #[derive(Clone, Copy, Debug)]
-pub struct GlommioRuntime {
+pub struct CoreRuntime {
     queue: TaskQueue,
     /// Clock value at core startup, shared so that all of the core's runtimes report the same time.
     origin_ns: u64,
 }
 
-impl GlommioRuntime {
+impl CoreRuntime {
     pub(crate) fn new(queue: TaskQueue, origin_ns: u64) -> Self {
-        GlommioRuntime { queue, origin_ns }
+        CoreRuntime { queue, origin_ns }
     }
 }
 
-impl Runtime for GlommioRuntime {
+impl Runtime for CoreRuntime {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         match self.queue {
             TaskQueue::Glommio(queue) => {

@@ -2,7 +2,7 @@
 
 use crate::{directory, on_a_core};
 use evenkeel_driver::{
-    Core, DiskConfig, IoBackend, OpenError, SyncStrategy, UringDisk, limits::RING_BUFFER_BYTES,
+    Core, CoreDisk, DiskConfig, IoBackend, OpenError, SyncStrategy, limits::RING_BUFFER_BYTES,
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId};
 use std::{
@@ -15,7 +15,7 @@ use std::{
 const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 const SEGMENT: FileId = FileId::Segment(1);
 
-async fn open(core: &Core, path: &Path, strategy: Option<SyncStrategy>) -> UringDisk {
+async fn open(core: &Core, path: &Path, strategy: Option<SyncStrategy>) -> CoreDisk {
     core.open_disk(path, DiskConfig { strategy }).await.unwrap()
 }
 
@@ -23,7 +23,7 @@ async fn open(core: &Core, path: &Path, strategy: Option<SyncStrategy>) -> Uring
 fn with_disk<Run: Future<Output = ()> + 'static>(
     backend: IoBackend,
     path: &Path,
-    test: impl FnOnce(UringDisk) -> Run + Send + 'static,
+    test: impl FnOnce(CoreDisk) -> Run + Send + 'static,
 ) {
     let path = path.to_owned();
     on_a_core(backend, move |core| async move {

@@ -1,7 +1,7 @@
 //! Partition map metrics, exported only by cores that keep a map.
 
 use evenkeel_control::metadata::MapUpdater;
-use evenkeel_driver::GlommioRuntime;
+use evenkeel_driver::CoreRuntime;
 use evenkeel_node_service::lookups;
 use evenkeel_process::Metric;
 use metrics::{Counter, Gauge, Label};
@@ -51,7 +51,7 @@ impl MapReporter {
 
     /// Publishes the current values. `answers` is whether the core serves look-ups; `map_updater` is `None` once it has no
     /// map.
-    pub fn report(&self, map_updater: Option<&MapUpdater<GlommioRuntime>>, answers: bool, look_ups: u64) {
+    pub fn report(&self, map_updater: Option<&MapUpdater<CoreRuntime>>, answers: bool, look_ups: u64) {
         let map = map_updater.map(lookups::describe).unwrap_or_default();
         if let Some(counts) = map_updater.map(MapUpdater::counts) {
             for (handle, count) in self.counters.iter().zip([look_ups, counts.words, counts.repaired]) {

@@ -9,7 +9,7 @@ use evenkeel_admission::Headroom;
 use evenkeel_archive::Archiver;
 use evenkeel_changes::Counts;
 use evenkeel_control::Sample;
-use evenkeel_driver::{GlommioRuntime, UringDisk};
+use evenkeel_driver::{CoreDisk, CoreRuntime};
 use evenkeel_node_service::meters::Meters;
 use evenkeel_node_service::requests::RequestCounts;
 use evenkeel_partition::DiskUse;
@@ -28,7 +28,7 @@ pub struct Sources<'a> {
     /// Links to other cores.
     pub links: &'a Links,
     /// Per-partition admission control.
-    pub meters: &'a Meters<GlommioRuntime>,
+    pub meters: &'a Meters<CoreRuntime>,
     /// The index, TTL and transaction workers.
     pub changes: &'a Counts,
     /// Replicas and background jobs.
@@ -48,7 +48,7 @@ pub struct Sources<'a> {
     /// Bytes that the shard may still store.
     pub room_bytes: u64,
     /// The archiver, if archiving is on.
-    pub archiver: Option<&'a Archiver<UringDisk, GlommioRuntime>>,
+    pub archiver: Option<&'a Archiver<CoreDisk, CoreRuntime>>,
     /// WAL bytes not yet archived.
     pub unsent_bytes: u64,
     /// Their age.

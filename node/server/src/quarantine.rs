@@ -2,7 +2,7 @@
 
 use crate::panics::{self, Panics};
 use crate::shard::CoreService;
-use evenkeel_driver::{GlommioRuntime, UringDisk};
+use evenkeel_driver::{CoreDisk, CoreRuntime};
 use evenkeel_host::Runtime;
 use evenkeel_model::PartitionId;
 use evenkeel_node_service::quarantine_message;
@@ -24,7 +24,7 @@ impl Quarantine {
     /// Quarantines replicas in an engine that has just been opened in `directory`.
     pub fn impose(
         directory: PathBuf,
-        engine: &Engine<UringDisk, GlommioRuntime>,
+        engine: &Engine<CoreDisk, CoreRuntime>,
         recovery: &Recovery,
     ) -> Quarantine {
         let replicas =

@@ -5,7 +5,7 @@ use crate::peers::Peers;
 use crate::shard::CoreService;
 use bytes::Bytes;
 use evenkeel_control::Reply;
-use evenkeel_driver::GlommioRuntime;
+use evenkeel_driver::CoreRuntime;
 use evenkeel_host::Runtime;
 use evenkeel_model::ShardAddr;
 use evenkeel_node_service::transport::Encoder;
@@ -26,7 +26,7 @@ const UNAWAITED_HELD_MAX: usize = 256;
 
 /// The connections of one core.
 pub struct QuicTransport {
-    runtime: GlommioRuntime,
+    runtime: CoreRuntime,
     peers: Rc<Peers>,
     /// A dedicated metadata server has no replication links.
     links: Option<Rc<Links>>,
@@ -37,7 +37,7 @@ pub struct QuicTransport {
 
 impl QuicTransport {
     /// A transport without connections.
-    pub fn new(runtime: GlommioRuntime, peers: Rc<Peers>, links: Option<Rc<Links>>) -> Rc<QuicTransport> {
+    pub fn new(runtime: CoreRuntime, peers: Rc<Peers>, links: Option<Rc<Links>>) -> Rc<QuicTransport> {
         let (sessions, unawaited) = Default::default();
         Rc::new(QuicTransport { runtime, peers, links, sessions, unawaited })
     }
@@ -175,7 +175,7 @@ impl Handler for ShardHandler {
 
 /// Handles the events of a dedicated metadata server's endpoint.
 pub struct MetadataHandler {
-    pub service: Rc<MetadataService<GlommioRuntime>>,
+    pub service: Rc<MetadataService<CoreRuntime>>,
     pub transport: Rc<QuicTransport>,
 }
 

@@ -3,7 +3,7 @@
 //! A short read or write is an error.
 
 use super::{Reactor, Submission};
-use crate::buffer::RingBuffer;
+use crate::buffer::IoBuffer;
 use std::{
     future::Future,
     io,
@@ -55,7 +55,7 @@ impl Drop for OpenFile {
 /// Everything that an operation owns while the kernel works on it.
 #[derive(Debug, Default)]
 pub struct Owned {
-    buffer: Option<RingBuffer>,
+    buffer: Option<IoBuffer>,
     several: Option<Box<VectoredBuffers>>,
     /// Never read: it keeps the file open, because a queued or linked operation looks it up only when it starts.
     _file: Option<Rc<OpenFile>>,
@@ -70,7 +70,7 @@ impl Owned {
 /// The buffers and iovecs of a vectored read.
 #[derive(Debug)]
 struct VectoredBuffers {
-    buffers: Vec<RingBuffer>,
+    buffers: Vec<IoBuffer>,
     regions: Vec<libc::iovec>,
 }
 
@@ -86,7 +86,7 @@ impl Reactor {
         self: &Rc<Self>,
         file: &Rc<OpenFile>,
         offset: u64,
-        buffer: RingBuffer,
+        buffer: IoBuffer,
         bytes: usize,
         mode: WriteMode,
     ) -> BufferOperation {
@@ -99,7 +99,7 @@ impl Reactor {
     }
 
     /// Fills all of `buffer`.
-    pub fn read(self: &Rc<Self>, file: &Rc<OpenFile>, offset: u64, buffer: RingBuffer) -> BufferOperation {
+    pub fn read(self: &Rc<Self>, file: &Rc<OpenFile>, offset: u64, buffer: IoBuffer) -> BufferOperation {
         let bytes = buffer.len();
         let length = u32::try_from(bytes).expect("a buffer is smaller than 4 GiB");
         let read = FileOperation::Read { offset, address: buffer.address(), length };
@@ -115,11 +115,11 @@ impl Reactor {
         self: &Rc<Self>,
         file: &Rc<OpenFile>,
         offset: u64,
-        buffers: Vec<RingBuffer>,
-    ) -> io::Result<Vec<RingBuffer>> {
+        buffers: Vec<IoBuffer>,
+    ) -> io::Result<Vec<IoBuffer>> {
         let bytes = buffers.iter().map(|buffer| buffer.len()).sum();
         let region =
-            |buffer: &RingBuffer| libc::iovec { iov_base: buffer.address().cast(), iov_len: buffer.len() };
+            |buffer: &IoBuffer| libc::iovec { iov_base: buffer.address().cast(), iov_len: buffer.len() };
         let several = Box::new(VectoredBuffers { regions: buffers.iter().map(region).collect(), buffers });
         let (regions, count) = (several.regions.as_ptr(), several.regions.len() as u32);
         let read = FileOperation::ReadVectored { offset, regions, count };
@@ -158,7 +158,7 @@ pub struct BufferOperation {
 }
 
 impl Future for BufferOperation {
-    type Output = (io::Result<()>, RingBuffer);
+    type Output = (io::Result<()>, IoBuffer);
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let (results, owned) = std::task::ready!(Pin::new(&mut self.operation).poll(context));

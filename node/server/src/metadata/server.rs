@@ -9,7 +9,7 @@ use crate::peers::Peers;
 use crate::shard::{ShardError, renew_identity};
 use crate::transport::{MetadataHandler, QuicTransport};
 use evenkeel_control::Nodes;
-use evenkeel_driver::{Core, GlommioRuntime, UringDisk};
+use evenkeel_driver::{Core, CoreDisk, CoreRuntime};
 use evenkeel_host::join::unless;
 use evenkeel_model::NodeId;
 use evenkeel_node_service::MetadataService;
@@ -44,7 +44,7 @@ pub struct Plan {
     pub stop: watch::Receiver<bool>,
 }
 
-type Server = MetadataService<GlommioRuntime>;
+type Server = MetadataService<CoreRuntime>;
 
 /// Runs a metadata server on this core until shutdown. Calls `ready` once the map is complete.
 ///
@@ -59,7 +59,7 @@ pub async fn run(core: Core, plan: Plan, ready: impl FnOnce()) -> Result<(), Sha
     let peers =
         Peers::new(core.clone(), endpoint.clone(), cluster, own, incarnation, nodes.clone(), Arc::default());
     let transport = QuicTransport::new(core.runtime(), Rc::new(peers), None);
-    let server = Server::start::<UringDisk>(cluster, incarnation, nodes, transport.clone(), core.runtime());
+    let server = Server::start::<CoreDisk>(cluster, incarnation, nodes, transport.clone(), core.runtime());
     core.spawn(endpoint.run(MetadataHandler { service: server.clone(), transport }));
     let mut stop = plan.stop.clone();
     // An error means that the server's handle is gone.
