@@ -244,8 +244,11 @@ pub struct ConfigEntry {
 }
 
 impl ConfigEntry {
+    /// Hides secrets, because people paste tables into reports. Scripts need the true values, so JSON has them.
     fn row(&self) -> [String; 3] {
-        let value = self.value.as_ref().map(ToString::to_string);
+        let redacted =
+            |value| toml::Value::try_from(crate::debug::redact::setting(&self.path, json!(value))).ok();
+        let value = self.value.as_ref().and_then(redacted).map(|value| value.to_string());
         [self.path.clone(), self.from.to_owned(), value.unwrap_or_default()]
     }
 
@@ -329,6 +332,13 @@ mod tests {
         let file = directory.path().join("some.toml");
         fs::write(&file, text).unwrap();
         look(&file)
+    }
+
+    #[test]
+    fn the_table_hides_secrets() {
+        let value = Some(vec!["region=eu", "secret_access_key=s"].into());
+        let entry = ConfigEntry { path: "archive.options".to_owned(), from: "file", value };
+        assert_eq!(entry.row()[2], r#"["region=eu", "secret_access_key=REDACTED"]"#);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 
 mod cluster;
 mod local;
-mod redact;
+pub mod redact;
 
 use crate::cluster::client_file;
 use crate::output::{PrintError, print, tell};
@@ -56,7 +56,7 @@ struct BundleArguments {
     #[arg(value_parser = client_file())]
     cluster: PathBuf,
     /// File to write, or - for standard output [default: evenkeel-debug-TIME.json].
-    #[arg(short, long, alias = "output", value_name = "FILE")]
+    #[arg(long, alias = "output", value_name = "FILE")]
     out: Option<PathBuf>,
     /// Configuration file or directory of servers on this machine; may be repeated [default: those beside --cluster, or
     /// else /etc/evenkeel].
