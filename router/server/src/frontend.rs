@@ -114,6 +114,9 @@ impl Frontend {
     ) -> Response<Full<Bytes>> {
         match *request.method() {
             Method::POST => {}
+            Method::GET | Method::HEAD if request.uri().path() == "/livez" => {
+                return health(&request, true, id);
+            }
             Method::GET | Method::HEAD => return health(&request, self.health.check(began), id),
             Method::OPTIONS => return preflight(request.headers()),
             _ => return self.not_of_the_api(began, id),

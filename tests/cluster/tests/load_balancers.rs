@@ -96,6 +96,7 @@ async fn the_api_port_reports_readiness_and_follows_the_http_rules() {
         lines.map(|line| check(router.address(), line)),
         ["503 not ready\n", "503 not ready\n", "503 ", "503 "]
     );
+    assert_eq!(check(router.address(), "HEAD /livez"), "200 ");
     for mut stream in idle {
         assert_eq!(stream.read(&mut [0]).unwrap(), 0);
     }
