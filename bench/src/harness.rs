@@ -22,7 +22,7 @@ const SECONDS_MAX: f64 = 3600.0;
 /// The `--data` flag.
 #[derive(Args, Clone, Debug, Default)]
 pub struct DataDirectory {
-    /// Parent directory for temporary data; its file system must support direct IO [default: the system's temporary
+    /// Parent directory for temporary data; its file system must support direct I/O [default: the system's temporary
     /// directory, or the current one if that is in memory].
     #[arg(id = "data", long = "data", value_name = "DIR")]
     pub parent: Option<PathBuf>,

@@ -11,6 +11,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+const PREALLOCATE: &str = "--preallocate";
 const PHASE: &str = "program";
 /// The ready line's prefix, followed by the address.
 const READY: &str = "ready: http://";
@@ -38,11 +39,15 @@ impl Cluster {
     pub fn start(program: &Path, data: &Path, arguments: &[&str]) -> Result<Cluster, BenchError> {
         let log = data.with_extension("log");
         let errors = File::create(&log).map_err(|source| BenchError::File { path: log.clone(), source })?;
+        // Earlier releases always preallocate their files, and lack the flag.
+        let help = Command::new(program).args(["dev", "--help"]).output();
+        let has_flag = help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains(PREALLOCATE));
         let spawned = Command::new(program)
             .args(["dev", "--port", "0", "--memory-mib"])
             .arg((memory_mib_default() / 2).to_string())
             .arg("--data")
             .arg(data)
+            .args(has_flag.then_some(PREALLOCATE))
             .args(arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
