@@ -1,4 +1,4 @@
-//! Memory for direct IO: owned, aligned to a block, some of it registered with the ring.
+//! Memory for direct I/O: owned, aligned to a block, some of it registered with the ring.
 //!
 //! A [`IoBuffer`] has memory of its own, or uses a slot of the core's [`Slabs`], or one of the few buffers that the
 //! core registered with its ring at start. The last two are returned when the buffer is dropped. A buffer belongs to

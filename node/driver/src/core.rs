@@ -264,7 +264,7 @@ where
     });
     match thread {
         Ok(thread) => Ok(CoreHandle { name, thread }),
-        Err(error) => Err(CoreError::Start { name, reason: error.to_string() }),
+        Err(error) => Err(CoreError::Start { name, reason: diagnostics::exhausted(&error) }),
     }
 }
 
@@ -298,8 +298,8 @@ fn start(config: &CoreConfig) -> Result<(Rc<Reactor>, Option<LocalExecutor>), Co
     Ok((reactor, None))
 }
 
-fn start_error(config: &CoreConfig, reason: impl ToString) -> CoreError {
-    CoreError::Start { name: config.name.clone(), reason: reason.to_string() }
+fn start_error(config: &CoreConfig, error: io::Error) -> CoreError {
+    CoreError::Start { name: config.name.clone(), reason: diagnostics::exhausted(&error) }
 }
 
 fn start_io_uring(config: &CoreConfig) -> Result<(Rc<Reactor>, LocalExecutor), CoreError> {
@@ -327,7 +327,7 @@ fn start_io_uring(config: &CoreConfig) -> Result<(Rc<Reactor>, LocalExecutor), C
         GlommioError::IoError(source) if is_out_of_memory(&source) || is_out_of_files(&source) => {
             refused(source)
         }
-        other => start_error(config, other),
+        other => CoreError::Start { name: config.name.clone(), reason: other.to_string() },
     })?;
     Ok((reactor, executor))
 }

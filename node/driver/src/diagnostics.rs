@@ -23,6 +23,7 @@ const RAISE_MEMLOCK: &str =
     "LimitMEMLOCK= of a systemd unit, --ulimit memlock= of a container, ulimit -l of a shell";
 const RAISE_FILES: &str =
     "LimitNOFILE= of a systemd unit, --ulimit nofile= of a container, ulimit -n of a shell";
+const RAISE_THREADS: &str = "TasksMax= of a systemd unit, --pids-limit of a container, ulimit -u of a shell";
 /// Clock sources that a process reads without a system call, best first.
 const FAST_CLOCKS: [&str; 3] = ["tsc", "arch_sys_counter", "kvm-clock"];
 
@@ -272,20 +273,29 @@ pub fn wake_ups(median: Duration, kernel: &str) -> Finding {
     found.poor("Every request to an idle core takes at least that much longer", remedy)
 }
 
-/// A directory that supports direct IO.
+/// An error from creating a thread or a descriptor, with the limit that causes it.
+pub(crate) fn exhausted(error: &io::Error) -> String {
+    match error.raw_os_error() {
+        Some(libc::EAGAIN) => format!("{error}; raise the thread limit: {RAISE_THREADS}"),
+        Some(libc::EMFILE) => format!("{error}; raise the limit: {RAISE_FILES}"),
+        _ => error.to_string(),
+    }
+}
+
+/// A directory that supports direct I/O.
 pub fn data_directory(directory: &Path, is_in_memory: bool) -> Finding {
     let directory = directory.display();
     match is_in_memory {
-        false => Finding::good("data directory", format!("{directory} supports direct IO")),
+        false => Finding::good("data directory", format!("{directory} supports direct I/O")),
         true => Finding::good("data directory", format!("{directory} is in memory"))
             .poor("Its data is lost on power failure", "Choose a directory on a disk"),
     }
 }
 
-/// A directory whose file system does not support direct IO.
+/// A directory whose file system does not support direct I/O.
 pub fn no_direct_io(directory: &Path, refused: &io::Error) -> Finding {
     let measured =
-        format!("the file system of {} does not support direct IO ({refused})", directory.display());
+        format!("the file system of {} does not support direct I/O ({refused})", directory.display());
     Finding::good("data directory", measured)
         .fatal(NO_DATA, "Choose a directory on ext4 or xfs, or allow buffered I/O with io_backend = \"auto\"")
 }
@@ -311,6 +321,9 @@ pub fn unusable_directory(directory: &Path, refused: &io::Error) -> Finding {
             NO_DATA,
             "Give this process's user read and write permission, or choose another directory",
         ),
+        _ if refused.raw_os_error() == Some(libc::EMFILE) => {
+            found.fatal(NO_CORE, format!("Raise the limit: {RAISE_FILES}"))
+        }
         _ => found.fatal(NO_DATA, "Choose another directory, or remove the cause"),
     }
 }
@@ -323,7 +336,7 @@ pub fn flushes(median: Duration, tail: Duration) -> Finding {
         return found;
     }
     found.poor(
-        "Every write waits for flushes, and takes at least that long",
+        "Every write waits for an fsync, and takes at least that long",
         "Use a dedicated SSD with power-loss protection",
     )
 }

@@ -65,7 +65,7 @@ pub enum OpenError {
         /// The process that holds the lock, according to the lock file.
         process: Option<u32>,
     },
-    /// The file system cannot do direct IO.
+    /// The file system cannot do direct I/O.
     #[error("{}", diagnostics::no_direct_io(directory, source))]
     DirectIo {
         /// The directory.

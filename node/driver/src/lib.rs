@@ -1,4 +1,4 @@
-//! A storage node's kernel interface: threads, io_uring, direct IO files, UDP, timers.
+//! A storage node's kernel interface: threads, io_uring, direct I/O files, UDP, timers.
 //!
 //! All of a core's access to Linux goes through this crate, the only one that uses unsafe code, `io-uring` or glommio.
 //! A core is one thread ([`run_core`]) with an executor and a reactor for WAL writes, reads and socket readiness. In

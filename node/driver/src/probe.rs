@@ -37,10 +37,11 @@ async fn measure(reactor: &Rc<Reactor>, directory: &Path, caching: Caching) -> i
     match files::create_unnamed(directory, ZERO_SLICE_BYTES as u64, caching) {
         Ok(scratch) => match self_test::run(reactor, &reactor.file(scratch.into()), Effort::THOROUGH).await {
             Ok(test) => {
-                found.push(match (caching, system::is_memory_backed(directory)) {
-                    (Caching::Buffered, false) => diagnostics::buffered_io(directory),
-                    (_, is_in_memory) => diagnostics::data_directory(directory, is_in_memory),
-                });
+                let is_in_memory = system::is_memory_backed(directory);
+                if is_in_memory || caching == Caching::Direct {
+                    found.push(diagnostics::data_directory(directory, is_in_memory));
+                }
+                found.extend((caching == Caching::Buffered).then(|| diagnostics::buffered_io(directory)));
                 let latency = match test.chosen {
                     SyncStrategy::Linked => test.linked,
                     SyncStrategy::Dsync => test.dsync,

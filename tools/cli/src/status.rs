@@ -185,7 +185,7 @@ fn endangered(state: &ClusterState, problems: &Problems, partition: &EndangeredP
             Some((NodeStatus::Draining, 0..SILENT_MS)) => "leaving",
             Some((NodeStatus::Up | NodeStatus::Suspect, _)) if problems.replica_count > 0 => "not in sync on",
             Some((NodeStatus::Joining | NodeStatus::Up | NodeStatus::Suspect, _)) => "not yet created on",
-            _ => "lost with",
+            _ => "unavailable on",
         };
         format!(", {what} node {node}")
     };
@@ -310,7 +310,7 @@ mod tests {
             "7 partitions: 2 with three copies, 4 with two, 1 with one, 0 with none",
             "log replicas temporarily replace lost replicas of 1 partition\n",
             "4 of 10 replicas rebuilt, about 90 s to go",
-            "  partition 9: in-sync replicas 1, voters 2, lost with node 1, leaving node 2, not yet created on node 3\n  \
+            "  partition 9: in-sync replicas 1, voters 2, unavailable on node 1, leaving node 2, not yet created on node 3\n  \
              and 4 more\n",
             "zone a has no other node\n",
         ] {

@@ -139,9 +139,11 @@ fn slow_wake_ups_and_flushes_are_told_with_their_time() {
 #[test]
 fn a_directory_must_take_direct_io_and_be_writable() {
     let path = Path::new("/data");
-    check(&data_directory(path, false), Good, &["/data supports direct IO"]);
+    check(&data_directory(path, false), Good, &["/data supports direct I/O"]);
     check(&data_directory(path, true), Poor, &["/data is in memory", "lost on power failure"]);
     let error = io::Error::from_raw_os_error;
+    check(&unusable_directory(path, &error(libc::EMFILE)), Fatal, &["ulimit -n"]);
+    assert!(exhausted(&error(libc::EAGAIN)).contains("ulimit -u"));
     check(&no_direct_io(path, &error(libc::EINVAL)), Fatal, &["file system of /data", "ext4 or xfs"]);
     let cases = [
         (libc::ENOSPC, "Free up disk space"),
