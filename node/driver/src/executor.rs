@@ -11,6 +11,7 @@ use crate::{
 use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,
+    mem::{self, ManuallyDrop},
     panic::{self, AssertUnwindSafe},
     pin::Pin,
     rc::Rc,
@@ -35,8 +36,9 @@ struct Task {
 }
 
 thread_local! {
-    /// A task's slot holds `None` while it is polled.
-    static TASKS: RefCell<Slots<Option<Task>>> = RefCell::new(Slots::with_capacity(0));
+    /// A task's slot holds `None` while it is polled. Not dropped with the thread: `exit` in a panic hook would
+    /// then run the destructors of all tasks.
+    static TASKS: RefCell<ManuallyDrop<Slots<Option<Task>>>> = RefCell::new(ManuallyDrop::new(Slots::with_capacity(0)));
     static QUEUES: RefCell<[VecDeque<u32>; 2]> = RefCell::default();
 }
 
@@ -73,7 +75,7 @@ pub fn run<T: 'static>(reactor: &Reactor, main: impl Future<Output = T> + 'stati
     spawn(Priority::Foreground, Box::pin(main));
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| run_until_ended(reactor)));
     // Dropping a task may spawn another.
-    while !TASKS.replace(Slots::with_capacity(0)).is_empty() {}
+    while !TASKS.with_borrow_mut(|tasks| mem::replace(&mut **tasks, Slots::with_capacity(0))).is_empty() {}
     outcome.unwrap_or_else(|panic| panic::resume_unwind(panic));
     output.take().expect("only the main task ends the core")
 }
