@@ -140,15 +140,18 @@ impl From<UserKeyError> for DevError {
     }
 }
 
+/// The I/O backend without `--io-backend`.
+pub fn default_backend() -> Result<IoBackend, String> {
+    match std::env::var_os(BACKEND_VARIABLE).filter(|name| !name.is_empty()) {
+        Some(name) => name.to_string_lossy().parse().map_err(|error| format!("{BACKEND_VARIABLE}: {error}")),
+        None => Ok(IoBackend::Auto),
+    }
+}
+
 impl DevArguments {
-    /// The I/O backend named by the flag, or else by the environment.
     fn io_backend(&self) -> Result<IoBackend, clap::Error> {
-        let invalid =
-            |error| clap::Error::raw(ErrorKind::InvalidValue, format!("{BACKEND_VARIABLE}: {error}\n"));
-        match (self.io_backend, std::env::var_os(BACKEND_VARIABLE).filter(|name| !name.is_empty())) {
-            (None, Some(name)) => name.to_string_lossy().parse().map_err(invalid),
-            (flag, _) => Ok(flag.unwrap_or(IoBackend::Auto)),
-        }
+        let invalid = |error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n"));
+        self.io_backend.map_or_else(default_backend, Ok).map_err(invalid)
     }
 
     /// The cluster configuration for these arguments.

@@ -4,7 +4,7 @@
 //! warnings do not count.
 
 use crate::config::{ConfigCommandError, Kind, kind_of};
-use crate::dev::DATA_DEFAULT;
+use crate::dev::{DATA_DEFAULT, default_backend};
 use crate::output::{self, Output, PrintError};
 use clap::Args;
 use evenkeel_driver::diagnostics::Finding;
@@ -37,6 +37,9 @@ pub enum DoctorError {
     /// The configuration is wrong.
     #[error(transparent)]
     Config(#[from] ConfigCommandError),
+    /// An environment variable is invalid.
+    #[error("{0}")]
+    Environment(String),
     /// A test core did not start.
     #[error(transparent)]
     Core(#[from] CoreError),
@@ -53,7 +56,14 @@ pub enum DoctorError {
 
 /// Checks the machine and prints the findings.
 pub fn run(arguments: &DoctorArguments) -> Result<(), DoctorError> {
-    let (needs, data) = asked(arguments.config.as_deref())?;
+    let (needs, data) = match &arguments.config {
+        Some(file) => needs_of_server(file)?,
+        None => {
+            let io_backend = default_backend().map_err(DoctorError::Environment)?;
+            let dev = LocalConfig { io_backend, ..LocalConfig::measured(DATA_DEFAULT.into()) };
+            (dev.needs(), Some(dev.data))
+        }
+    };
     raise_limits();
     let mut findings = examine(&needs);
     let tried = data.map_or(Ok(Vec::new()), |data| try_core(&data, needs.backend));
@@ -96,11 +106,7 @@ pub fn needs_of_router(config: &RouterConfig) -> Requirements {
 }
 
 /// The requirements of the configured process, and its data directory, if any.
-fn asked(config: Option<&Path>) -> Result<(Requirements, Option<PathBuf>), ConfigCommandError> {
-    let Some(file) = config else {
-        let dev = LocalConfig::measured(DATA_DEFAULT.into());
-        return Ok((dev.needs(), Some(dev.data)));
-    };
+fn needs_of_server(file: &Path) -> Result<(Requirements, Option<PathBuf>), ConfigCommandError> {
     let overrides = Overrides::among(std::env::vars_os());
     match kind_of(file, &overrides)? {
         Kind::Node => {
