@@ -239,8 +239,8 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         let this = self.partition.this();
         self.partition.spawn(async move {
             // The leader will ask again, and then give up.
-            let Ok(page) = tree.page(page, kind).await else { return };
-            this.replication().send_body(&this.group.borrow(), to, Body::Page(Rc::from(&page[..])));
+            let Ok(bytes) = tree.page(page, kind).await else { return };
+            this.replication().send_body(&this.group.borrow(), to, Body::Page(page.to_message(&bytes)));
         });
     }
 
@@ -504,7 +504,7 @@ impl<D: Disk, R: Runtime> PageSource for RemotePages<'_, D, R> {
         while let Some(this) = partition.upgrade().filter(|_| runtime.now_ns() < end_ns) {
             // A late answer may belong to another page.
             let came = this.scrub().comparing.borrow_mut().page.take();
-            if let Some(bytes) = came.filter(|bytes| space::checksum(bytes) == page.checksum) {
+            if let Some(bytes) = came.filter(|bytes| page.matches_message(bytes)) {
                 return Ok(bytes);
             }
             if runtime.now_ns() >= ask_at_ns {

@@ -4,6 +4,7 @@
 //! permanent. Corruption is returned as a value, so that it reaches the operator.
 
 use crate::tree::TreeError;
+use evenkeel_cipher::KeyError;
 use evenkeel_host::{DiskError, FileId};
 use evenkeel_model::{ClusterId, Generation, NodeId, PartitionId, ShardId};
 use std::{fmt, time::Duration};
@@ -215,10 +216,40 @@ pub enum OpenError {
         file: FileId,
         /// Offset of the frame in the file.
         offset: u64,
-        /// Which field: `format version`, `key id`, `record kind`, ...
+        /// Which field: `format version`, `record kind`, ...
         what: &'static str,
         /// Its value.
         found: u64,
+    },
+    /// Intact data cannot be decrypted.
+    #[error(
+        "{file} at offset {offset} is intact but cannot be decrypted: {fault}; no data was changed: restore the \
+         keyring that belongs to these files"
+    )]
+    Key {
+        /// The file.
+        file: FileId,
+        /// Offset of the frame or extent in the file.
+        offset: u64,
+        /// What is wrong with the key.
+        fault: KeyError,
+    },
+    /// The files are encrypted, and no keys were given.
+    #[error(
+        "{file} is encrypted, but no key was given; no data was changed: supply the node's root key and keyring"
+    )]
+    Encrypted {
+        /// Where it was found.
+        file: FileId,
+    },
+    /// Keys were given for unencrypted files.
+    #[error(
+        "{file} is not encrypted, and cannot be converted in place; no data was changed: start without \
+         encryption, or replace the node with one on empty disks"
+    )]
+    NotEncrypted {
+        /// Where it was found.
+        file: FileId,
     },
     /// Acknowledged data is corrupt or missing. Nothing was changed.
     #[error("{file} at offset {offset} is corrupt: expected {expected}, found {found}")]
@@ -232,4 +263,11 @@ pub enum OpenError {
         /// What is there, and why something else is expected.
         found: String,
     },
+}
+
+impl OpenError {
+    /// Whether the keys do not fit the files, which says nothing about damage.
+    pub fn is_key_error(&self) -> bool {
+        matches!(self, Self::Key { .. } | Self::Encrypted { .. } | Self::NotEncrypted { .. })
+    }
 }

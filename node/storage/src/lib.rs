@@ -9,6 +9,7 @@
 //! The crate is unaware of replication, user tables, sockets and the kernel.
 
 mod attribution;
+mod encryption;
 pub mod engine;
 pub mod error;
 mod history;
@@ -37,6 +38,7 @@ pub use engine::{
 pub use error::{
     AdoptError, OpenError, PartitionError, ReadError, Refused, SharedResource, TooManyFrozen, WalFailed,
 };
+pub use evenkeel_cipher::{DataKey, DataKeys, KeyError};
 pub use evenkeel_record::{PayloadView, entry_metadata};
 pub use history::LogEnd;
 pub use partition::Missing;

@@ -1,6 +1,6 @@
 //! WAL and memtable limits, with units. Their relations are checked at compile time.
 
-use crate::wal;
+use crate::{encryption::BlockLayout, wal};
 use evenkeel_host::BLOCK_BYTES;
 use evenkeel_model::limits::{ENCODED_KEY_BYTES_MAX, STORED_ITEM_BYTES_MAX};
 use std::time::Duration;
@@ -10,6 +10,8 @@ use std::time::Duration;
 pub const FRAME_BYTES: usize = 256 * 1024;
 /// Largest frame, which holds a single record.
 pub const FRAME_BYTES_MAX: usize = 5 * 1024 * 1024;
+/// The same on disk. Seals come on top, so that encrypted and unencrypted replicas accept the same entries.
+pub const STORED_FRAME_BYTES_MAX: usize = BlockLayout::Sealed.stored_bytes(FRAME_BYTES_MAX);
 /// Operations and metadata of this size always fit into a frame, beside the headers of frame and record.
 pub const ENTRY_BYTES_MAX: usize = FRAME_BYTES_MAX - BLOCK_BYTES;
 /// Smallest segment that production may be configured with.
@@ -83,6 +85,12 @@ pub const SCRUB_READ_BYTES: usize = 64 * 1024;
 /// Read buffer size for a tailing reader that is at least twice this far behind. A read's CPU cost hardly depends on
 /// its size.
 pub const FOLLOW_READ_BYTES: usize = 1024 * 1024;
+/// Interval between the steps of a key rotation.
+pub const ROTATION_INTERVAL: Duration = Duration::from_secs(1);
+/// Bytes of leaves that one step rewrites.
+pub const ROTATION_STEP_BYTES: u64 = 8 * 1024 * 1024;
+/// Partitions that one step flushes.
+pub const ROTATION_STEP_PARTITIONS: usize = 64;
 /// Read buffer size for recovery.
 pub const RECOVERY_READ_BYTES: usize = 1024 * 1024;
 
@@ -95,7 +103,7 @@ const _: () = assert!(
     "every item the model allows fits into a frame"
 );
 const _: () = assert!(
-    FRAME_BYTES_MAX as u64 + 2 * BLOCK_BYTES as u64 <= SEGMENT_BYTES_MIN,
+    STORED_FRAME_BYTES_MAX as u64 + 2 * BLOCK_BYTES as u64 <= SEGMENT_BYTES_MIN,
     "a segment takes the first frame of a run, a frame at its limit, and the empty frame that covers it"
 );
 const _: () = assert!(

@@ -413,6 +413,13 @@ impl Partitions {
         (manifest, lives, std::mem::take(&mut self.gone))
     }
 
+    /// All rows whose pages are not released, including those of split parents and dropped partitions.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = &ManifestRow> {
+        let present = self.iter().filter_map(|partition| partition.content.checkpoint());
+        let parents = self.uncut.values().filter_map(SplitParent::checkpoint);
+        present.chain(parents).chain(self.gone.iter().filter_map(|gone| gone.unreleased.as_ref()))
+    }
+
     /// A dropped partition whose pages are not released yet.
     pub(crate) fn next_unreleased(&self) -> Option<ManifestRow> {
         self.gone.iter().find_map(|gone| gone.unreleased.clone())

@@ -4,6 +4,7 @@ mod checkpoints;
 mod common;
 mod crash;
 mod damage;
+mod encryption;
 mod engine;
 mod frames;
 mod full;

@@ -571,3 +571,18 @@ fn whenever_the_power_fails_while_the_version_changes_all_is_there_in_one_of_bot
         }
     }
 }
+
+#[test]
+fn an_encrypted_wal_survives_every_cut_and_tear() {
+    encrypted(every_cut_and_every_tear_of_a_run_behind_a_cut_keeps_all_that_was_acknowledged);
+    encrypted(a_recovery_that_is_cut_short_again_and_again_changes_nothing);
+    encrypted(a_process_that_is_killed_leaves_nothing_that_a_later_power_cut_takes_back);
+}
+
+#[test]
+fn damage_to_an_encrypted_wal_is_never_a_key_error() {
+    encrypted(every_flipped_byte_of_a_covered_frame_is_reported_and_no_other_loses_anything);
+    encrypted(a_missing_segment_is_reported);
+    encrypted(a_segment_that_is_there_twice_is_reported);
+    encrypted(a_frame_that_was_put_over_the_one_it_covers_is_no_end_of_the_log);
+}

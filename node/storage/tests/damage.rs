@@ -112,3 +112,9 @@ fn content_in_its_place_makes_a_partition_whole_and_the_log_goes_on_behind_it() 
         runtime.block_on(&disk, engine.scrub_once(1 << 20, |fault| panic!("{fault}")));
     }
 }
+
+#[test]
+fn encrypted_pages_are_found_damaged_and_repaired() {
+    encrypted(reads_flushes_and_scrubs_each_find_damage_and_report_it_once);
+    encrypted(content_in_its_place_makes_a_partition_whole_and_the_log_goes_on_behind_it);
+}

@@ -105,7 +105,7 @@ fn a_crash_while_it_is_loaded_leaves_nothing_and_behind_it_all() {
 /// Checks that every page is valid and no block has leaked.
 fn check_files(disk: &MemoryDisk) {
     let runtime = TestRuntime::new(3);
-    let found = runtime.block_on(disk, inspect(disk.clone(), runtime.clone(), true, |_| ())).unwrap();
+    let found = runtime.block_on(disk, inspect(disk.clone(), runtime.clone(), None, true, |_| ())).unwrap();
     assert_eq!(found.faults, Vec::<String>::new());
     let trees: u64 = found.manifest.iter().map(|(_, walked)| walked.bytes / BLOCK_BYTES as u64).sum();
     let states = found.manifest.iter().filter(|(row, _)| row.state.is_some()).count() as u64;

@@ -237,3 +237,8 @@ fn the_catalogue_is_never_quarantined() {
     shard.run(shard.engine.create_partition(PartitionId::CATALOGUE, G1, b"")).unwrap();
     assert!(!shard.restart(&[PartitionId::CATALOGUE]).engine.is_quarantined(PartitionId::CATALOGUE));
 }
+
+#[test]
+fn an_encrypted_partition_is_spilled_and_released() {
+    encrypted(a_quarantined_partition_survives_three_times_the_wal_and_is_released_unchanged);
+}

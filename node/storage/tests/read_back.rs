@@ -205,3 +205,10 @@ fn a_log_longer_than_the_content_is_read_only_if_it_is_short() {
     let may_read = [512, 1 << 20].map(|always_bytes| engine.may_read_back(P1, Slot(10), always_bytes));
     assert_eq!(may_read, [false, true], "that is known before anything is read");
 }
+
+#[test]
+fn an_encrypted_wal_is_read_back() {
+    encrypted(what_is_read_back_is_what_was_chosen);
+    encrypted(flushed_entries_are_read_back_after_a_restart);
+    encrypted(corrupt_entries_are_not_read_back);
+}

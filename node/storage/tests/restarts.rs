@@ -92,3 +92,9 @@ fn a_salvaged_wal_restarts_on_a_full_disk() {
         disk = disk.cut_power(|_, _, _| false);
     }
 }
+
+#[test]
+fn an_encrypted_wal_restarts_on_a_full_disk() {
+    encrypted(a_full_disk_survives_many_power_cuts_and_the_wal_is_recycled_afterwards);
+    encrypted(a_salvaged_wal_restarts_on_a_full_disk);
+}

@@ -272,3 +272,11 @@ fn another_life_takes_the_place_of_a_damaged_one_or_nothing_happens() {
     let fresh = recovery.partitions.iter().find(|found| found.id == BUSY).unwrap();
     assert_eq!((fresh.missing, &fresh.meta[..], fresh.last_slot), (None, &b"fresh"[..], Slot(0)));
 }
+
+#[test]
+fn an_encrypted_wal_is_salvaged() {
+    encrypted(a_lost_frame_damages_those_whose_log_does_not_reach_over_it_and_no_others);
+    encrypted(what_is_missing_is_named);
+    encrypted(a_damaged_partition_stays_so_when_the_log_shows_no_gap_any_more_until_it_is_repaired);
+    encrypted(another_life_takes_the_place_of_a_damaged_one_or_nothing_happens);
+}

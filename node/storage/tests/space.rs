@@ -249,6 +249,7 @@ impl World {
         match self.pages.read(reference, kind).await {
             Ok(page) => assert!(&page[..] == expected, "{} is another page", reference.extent),
             Err(error) if self.rules.honest => panic!("{error}"),
+            Err(error @ PageError::Key { .. }) => panic!("{error}"),
             Err(PageError::Corrupt { .. } | PageError::Disk(_)) => {
                 self.model.borrow_mut().tally.corrupt_reads += 1;
             }
@@ -279,6 +280,7 @@ fn manifest(trees: &Trees) -> Manifest {
         checksum: 7,
         log: LogPosition { segment: 1, frame: 40 },
         root: Some(RootReference {
+            key_id: 0,
             page: tree.root,
             height: 1,
             item_count: tree.leaves.len() as u64,

@@ -217,7 +217,8 @@ impl World {
         self.run(self.engine.close()).unwrap();
         let disk = self.disk.power_off();
         let runtime = TestRuntime::new(3);
-        let found = runtime.block_on(&disk, inspect(disk.clone(), runtime.clone(), true, |_| ())).unwrap();
+        let found =
+            runtime.block_on(&disk, inspect(disk.clone(), runtime.clone(), None, true, |_| ())).unwrap();
         assert_eq!(found.faults, Vec::<String>::new());
         let trees: u64 = found.manifest.iter().map(|(_, walked)| walked.bytes / BLOCK_BYTES as u64).sum();
         let states = found.manifest.iter().filter(|(row, _)| row.state.is_some()).count() as u64;

@@ -101,8 +101,14 @@ fn bodies() -> Vec<Body> {
     };
     let page = PageReference { extent: Extent { first_block: 99, blocks: 4 }, checksum: 7 << 50 };
     let mark = ConsistencyPoint { slot: Slot(44), content_hash: 5 << 100 };
-    let root =
-        RootReference { page, height: 2, item_count: 1000, item_bytes: 1 << 33, content_hash: 5 << 100 };
+    let root = RootReference {
+        page,
+        height: 2,
+        key_id: 0,
+        item_count: 1000,
+        item_bytes: 1 << 33,
+        content_hash: 5 << 100,
+    };
     let mut all: Vec<Body> = small.into_iter().map(plain).collect();
     all.extend([
         Body::Consensus {

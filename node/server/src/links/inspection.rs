@@ -139,7 +139,7 @@ fn tree_page(page: &PageReference) -> TreePage {
 }
 
 fn tree_root(root: &RootReference) -> TreeRoot {
-    let RootReference { page, height, item_count, item_bytes, content_hash } = *root;
+    let RootReference { page, height, item_count, item_bytes, content_hash, .. } = *root;
     TreeRoot { page: tree_page(&page), height, item_count, item_bytes, content_hash }
 }
 
@@ -155,6 +155,8 @@ fn read_root(root: &ArchivedTreeRoot) -> Option<RootReference> {
     Some(RootReference {
         page: read_page(&root.page)?,
         height: root.height.into(),
+        // Its pages arrive decrypted.
+        key_id: 0,
         item_count: root.item_count.into(),
         item_bytes: root.item_bytes.into(),
         content_hash: root.content_hash.into(),

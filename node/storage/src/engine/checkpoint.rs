@@ -13,6 +13,7 @@
 
 mod bookmarks;
 mod commit;
+mod key_rotation;
 mod schedule;
 
 use super::{
@@ -134,6 +135,9 @@ pub(super) struct CheckpointState<D: Disk, R: Runtime> {
     marked: RefCell<VecDeque<PartitionId>>,
     /// Partitions whose reads have requested a flush to remove tombstones.
     requested: RefCell<Vec<PartitionId>>,
+    /// Partitions that a key rotation wants flushed, and the bytes of leaves that its current step may still rewrite.
+    rotated: RefCell<Vec<PartitionId>>,
+    rewrite_bytes: Cell<u64>,
     owner: RefCell<Option<Waker>>,
     /// A checkpoint commit is needed.
     is_checkpoint_wanted: Cell<bool>,
@@ -154,6 +158,8 @@ impl<D: Disk, R: Runtime> Default for CheckpointState<D, R> {
             committing: RefCell::default(),
             marked: RefCell::default(),
             requested: RefCell::default(),
+            rotated: RefCell::default(),
+            rewrite_bytes: Cell::new(0),
             owner: RefCell::default(),
             is_checkpoint_wanted: Cell::new(false),
             counts: Cell::default(),
@@ -295,7 +301,12 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         pace.yield_if_due().await;
         let is_spilled =
             self.spill_if_quarantined(&mut batch, merging.of, &mut merging.frozen, &pace).await?;
-        let root = if is_spilled || merging.frozen.memtable.is_empty() {
+        if merging.tree.is_some_and(|root| root.key_id < batch.key_id())
+            && self.damage(merging.of.id).is_none()
+        {
+            batch.rewrite_bytes = self.inner.upkeep.rewrite_bytes.take();
+        }
+        let root = if is_spilled || (merging.frozen.memtable.is_empty() && batch.rewrite_bytes == 0) {
             merging.tree
         } else {
             let place = TreeLayout { partition: merging.of.id, limits: self.inner.limits };
@@ -304,6 +315,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             let passed = || room.progress.pass();
             tree::merge(pages, &mut batch, place, merging.tree, memtable, &pace, &passed).await?
         };
+        self.inner.upkeep.rewrite_bytes.update(|bytes| bytes.max(batch.rewrite_bytes));
         let replaced = merging.replaced.as_ref();
         if let Some(old) = replaced.and_then(|replaced| replaced.root).filter(|_| merging.is_replacing()) {
             self.release_tree(&mut batch, &old).await;
@@ -491,5 +503,5 @@ pub(super) async fn write_state<D: Disk, R: Runtime>(
     let mut blocks = state.to_vec();
     blocks.resize(state.len().next_multiple_of(BLOCK_BYTES), 0);
     let page = batch.write(&blocks, PageKind::Leaf).await?;
-    Ok(Some(StateReference { page, bytes }))
+    Ok(Some(StateReference { page, bytes, key_id: batch.key_id() }))
 }

@@ -8,6 +8,7 @@
 use super::Engine;
 use crate::{
     partition::{Missing, Partition},
+    space::PageError,
     tree::{TreeError, verify::Fault},
 };
 use evenkeel_host::{Disk, Runtime};
@@ -99,8 +100,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Records an unreadable tree page.
     pub(super) fn meet(&self, edition: ContentVersion, error: &TreeError) {
-        // A page file that rejects writes is not corrupt.
-        if let TreeError::Page(_) | TreeError::Malformed { .. } = error {
+        // A page file that rejects writes is not corrupt, nor is a page whose key is wrong.
+        if let TreeError::Page(PageError::Disk(_) | PageError::Corrupt { .. }) | TreeError::Malformed { .. } =
+            error
+        {
             self.note_damage(edition, || Fault::from(error.clone()).into());
         }
     }

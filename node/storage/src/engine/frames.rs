@@ -2,7 +2,7 @@
 
 use super::{Engine, scrub::frame_at};
 use crate::wal::{
-    frame::FRAME_HEADER_BYTES,
+    frame,
     index::FrameLocation,
     reader::Reader,
     record::{RecordFault, RecordView, read_record},
@@ -14,6 +14,7 @@ use evenkeel_host::{Disk, Runtime};
 pub(super) struct Frames<D: Disk, R: Runtime> {
     engine: Engine<D, R>,
     reader: Reader<D>,
+    plaintext: Vec<u8>,
     segment_bytes: u64,
     segment: LiveSegment,
     offset: u64,
@@ -30,7 +31,15 @@ impl<D: Disk, R: Runtime> Frames<D, R> {
         let segment = engine.readable_segment(segment)?;
         let segment_bytes = engine.inner.log.borrow().config().segment_bytes;
         let reader = Reader::new(engine.inner.pages.disk().clone(), segment_bytes, read_bytes);
-        Some(Frames { engine: engine.clone(), reader, segment_bytes, segment, offset, next })
+        Some(Frames {
+            engine: engine.clone(),
+            reader,
+            plaintext: Vec::new(),
+            segment_bytes,
+            segment,
+            offset,
+            next,
+        })
     }
 
     /// The number of the next frame.
@@ -56,7 +65,8 @@ impl<D: Disk, R: Runtime> Frames<D, R> {
         let frame_bytes = u64::from(header.frame_bytes);
         (self.next, self.offset) = (self.next + 1, offset + frame_bytes);
         let bytes = self.reader.piece(segment.file, offset, header.frame_bytes as usize).await.ok()?;
-        Some((frame_bytes, Records(&bytes[FRAME_HEADER_BYTES..][..header.records_bytes as usize])))
+        let cipher = self.engine.inner.pages.cipher().map(AsRef::as_ref);
+        Some((frame_bytes, Records(frame::records(cipher, &header, bytes, &mut self.plaintext).ok()?)))
     }
 }
 

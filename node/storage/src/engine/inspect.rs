@@ -21,6 +21,7 @@ use crate::{
     tree::verify::{VerifyTotals, Walk},
     wal::{log::Identity, recovery::recover},
 };
+use evenkeel_cipher::DataKeys;
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
 use evenkeel_model::{ClusterId, NodeId, PartitionId, ShardId};
 
@@ -74,10 +75,11 @@ pub enum Progress {
 /// files meanwhile.
 ///
 /// # Errors
-/// The device failed. Faults of the files are in the result instead.
+/// The device failed, or `keys` do not fit the files. Faults of the files are in the result instead.
 pub async fn inspect<D: Disk, R: Runtime>(
     disk: D,
     runtime: R,
+    keys: Option<DataKeys>,
     verify: bool,
     mut progress: impl FnMut(Progress),
 ) -> Result<Inspection, OpenError> {
@@ -98,7 +100,7 @@ pub async fn inspect<D: Disk, R: Runtime>(
     };
     let Some(superblock) = scrub_superblock(&disk, &mut found).await? else { return Ok(found) };
     let config = pages_config(&superblock);
-    let (pages, opened) = match Pages::open(disk.clone(), runtime.clone(), config).await {
+    let (pages, opened) = match Pages::open_with(disk.clone(), runtime.clone(), config, keys).await {
         Ok(opened) => opened,
         Err(fault) => return fault_or_failure(found, fault),
     };
@@ -112,7 +114,7 @@ pub async fn inspect<D: Disk, R: Runtime>(
         };
         let partition = match load(&pages, &checkpoint, &mut partitions).await {
             Ok(partition) => partition,
-            Err(fault @ OpenError::Disk(_)) => return Err(fault),
+            Err(fault @ (OpenError::Disk(_) | OpenError::Key { .. })) => return Err(fault),
             Err(fault) => {
                 found.faults.push(fault.to_string());
                 Partition::from_checkpoint(checkpoint.clone(), None)
@@ -122,9 +124,14 @@ pub async fn inspect<D: Disk, R: Runtime>(
         partitions.insert(checkpoint.id, partition);
     }
     progress(Progress::Log);
-    let identity =
-        Identity { cluster: config.cluster, node: config.node, shard: config.shard, run: runtime.random() };
-    let log = match recover(&disk, &runtime, identity, found.segment_bytes, &mut partitions).await {
+    let identity = Identity {
+        cluster: config.cluster,
+        node: config.node,
+        shard: config.shard,
+        run: runtime.random(),
+        cipher: pages.cipher().cloned(),
+    };
+    let log = match recover(&disk, &runtime, &identity, found.segment_bytes, &mut partitions).await {
         Ok(log) => log,
         Err(fault) => return fault_or_failure(found, fault),
     };
@@ -152,10 +159,10 @@ pub(super) fn pages_config(superblock: &Superblock) -> PagesConfig {
     }
 }
 
-/// A fault of the files ends the inspection and is reported in it; a failure of the device goes to the
-/// caller.
+/// A fault of the files ends the inspection and is reported in it; a failure of the device or a key error
+/// goes to the caller.
 fn fault_or_failure(mut found: Inspection, fault: OpenError) -> Result<Inspection, OpenError> {
-    if matches!(fault, OpenError::Disk(_)) {
+    if matches!(fault, OpenError::Disk(_)) || fault.is_key_error() {
         return Err(fault);
     }
     found.faults.push(fault.to_string());

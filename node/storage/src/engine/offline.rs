@@ -19,6 +19,7 @@ use crate::{
         salvage::salvage,
     },
 };
+use evenkeel_cipher::DataKeys;
 use evenkeel_host::{Disk, FileId, Runtime};
 use evenkeel_model::{ClusterId, PartitionId, ShardAddr};
 
@@ -49,14 +50,15 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
     /// Reads the manifest and replays the WAL.
     ///
     /// # Errors
-    /// The device failed, the superblock or manifest is corrupt, or a later version wrote the files.
+    /// The device failed, the superblock or manifest is corrupt, `keys` do not fit, or a later version wrote the files.
     pub async fn open(
         disk: D,
         runtime: R,
+        keys: Option<DataKeys>,
         observer: &mut EntryObserver<'_>,
     ) -> Result<(Self, Recovery), OpenError> {
-        match Self::replay(&disk, &runtime, observer, false).await {
-            Err(OpenError::Corrupt { .. }) => Self::replay(&disk, &runtime, observer, true).await,
+        match Self::replay(&disk, &runtime, keys.clone(), observer, false).await {
+            Err(OpenError::Corrupt { .. }) => Self::replay(&disk, &runtime, keys, observer, true).await,
             opened => opened,
         }
     }
@@ -64,6 +66,7 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
     async fn replay(
         disk: &D,
         runtime: &R,
+        keys: Option<DataKeys>,
         observer: &mut EntryObserver<'_>,
         is_salvage: bool,
     ) -> Result<(Self, Recovery), OpenError> {
@@ -74,7 +77,7 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
             found: "none".to_owned(),
         })?;
         let config = pages_config(&anchored.superblock);
-        let (pages, opened) = Pages::open(disk.clone(), runtime.clone(), config).await?;
+        let (pages, opened) = Pages::open_with(disk.clone(), runtime.clone(), config, keys).await?;
         let mut partitions = Partitions::new(u64::MAX, 0);
         (partitions.is_salvage, partitions.is_forgetful) = (is_salvage, opened.manifest.is_forgetful);
         for row in &opened.manifest.partitions {
@@ -82,12 +85,13 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
             partitions.insert(row.id, partition);
         }
         let (cluster, node, shard) = (config.cluster, config.node, config.shard);
-        let identity = Identity { cluster, node, shard, run: runtime.random() };
+        let identity =
+            Identity { cluster, node, shard, run: runtime.random(), cipher: pages.cipher().cloned() };
         let (segment_bytes, log_frame) = (segment_bytes(disk).await?, opened.manifest.log_frame);
         let mut replay = ObservedReplay { partitions: &mut partitions, observer };
         let log = match is_salvage {
-            true => salvage(disk, runtime, identity, segment_bytes, log_frame, &mut replay).await?,
-            false => recover(disk, runtime, identity, segment_bytes, &mut replay).await?,
+            true => salvage(disk, runtime, &identity, segment_bytes, log_frame, &mut replay).await?,
+            false => recover(disk, runtime, &identity, segment_bytes, &mut replay).await?,
         };
         check_junction(&log, opened.sequence, log_frame)?;
         let recovery = describe(&log, &mut partitions)?;

@@ -60,8 +60,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let EngineConfig { cluster, node, shard, wal, table_bytes_max, notes_ns, held_log_bytes, .. } =
             config;
         let run = if runtime.mutant_enabled(mutants::RUN_LEFT_OUT) { 0 } else { runtime.random() };
-        let identity = Identity { cluster, node, shard, run };
-        let (pages, opened) = Pages::open(disk.clone(), runtime.clone(), pages_config).await?;
+        let (pages, opened) =
+            Pages::open_with(disk.clone(), runtime.clone(), pages_config, wal.keys.clone()).await?;
+        let identity = Identity { cluster, node, shard, run, cipher: pages.cipher().cloned() };
         let (manifest, mut checkpoint) = (opened.manifest, opened.sequence);
         let checkpointed_partitions = async || {
             let mut partitions = Partitions::new(table_bytes_max, notes_ns);
@@ -77,16 +78,16 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let (segment_bytes, bookmarks) = (wal.segment_bytes, manifest.bookmarks.clone().unwrap_or_default());
         let segments = &bookmarks.segments;
         let mut found = if is_salvage {
-            salvage(&disk, &runtime, identity, segment_bytes, manifest.log_frame, &mut partitions).await?
+            salvage(&disk, &runtime, &identity, segment_bytes, manifest.log_frame, &mut partitions).await?
         } else if let Some(found) =
-            recover_from(&disk, &runtime, identity, segment_bytes, segments, &mut partitions).await?
+            recover_from(&disk, &runtime, &identity, segment_bytes, segments, &mut partitions).await?
         {
             found
         } else {
             if !segments.is_empty() {
                 partitions = checkpointed_partitions().await?;
             }
-            recover(&disk, &runtime, identity, segment_bytes, &mut partitions).await?
+            recover(&disk, &runtime, &identity, segment_bytes, &mut partitions).await?
         };
         // Tables deleted before the upgrade have left an unknown amount.
         let is_upgrade = checkpoint > 0 && manifest.bookmarks.is_none();
@@ -100,7 +101,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let resumed = find_space(&disk, &wal, &mut found).await?;
         let mut ring = ring_after(&found, &partitions, &wal);
         if is_salvage {
-            ring.mark_corrupt(ring.current());
+            ring.stop_retaining(ring.current());
         }
         if let Some(End { offset, life }) = resumed {
             recovery.life = life;
@@ -132,6 +133,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             scans,
         };
         let engine = Engine { inner: Rc::new(inner) };
+        engine.start_key_rotation();
         match started.await {
             Ok(()) => Ok((engine, recovery)),
             Err(WalFailed::Disk(error)) => Err(error.into()),
@@ -276,6 +278,7 @@ pub(super) async fn read_blocks<D: Disk, R: Runtime>(
     match pages.read_from_device(state.page).await {
         Ok(page) => Ok(page[..state.bytes as usize].to_vec()),
         Err(PageError::Disk(error)) => Err(error.into()),
+        Err(PageError::Key { fault, .. }) => Err(OpenError::Key { file: FileId::Pages, offset, fault }),
         Err(corrupt) => Err(OpenError::Corrupt {
             file: FileId::Pages,
             offset,

@@ -2,7 +2,8 @@
 //!
 //! The [record index](crate::wal::record_index) locates a partition's records, and only their sectors are read. Frame
 //! checksums cannot be checked that way. Instead, the entries' checksum chain is followed backwards from a chosen
-//! [waypoint](crate::partition::Tail::trail), which rejects corrupt entries and skips overwritten ones.
+//! [waypoint](crate::partition::Tail::trail), which rejects corrupt entries and skips overwritten ones. An
+//! encrypted WAL is read in blocks, each of which decrypts alone.
 
 mod old_frames;
 
@@ -107,9 +108,17 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             }
             let reads = all(runs.iter().map(|run| self.read_run(run))).await;
             // An unreadable record matters only if the chain needs it.
-            for (run, (start, bytes)) in runs.iter().zip(reads).filter_map(|(run, read)| Some((run, read?))) {
+            for (run, (start, mut bytes)) in
+                runs.iter().zip(reads).filter_map(|(run, read)| Some((run, read?)))
+            {
+                if let Some(cipher) = self.inner.pages.cipher()
+                    && cipher.decrypt_blocks(run[0].segment, start, &mut bytes).is_err()
+                {
+                    continue;
+                }
                 found.extend(run.iter().filter_map(|extent| {
-                    let (record, _) = read_record(&bytes[(extent.offset - start) as usize..]).ok()?;
+                    let at = self.inner.pages.layout().content_bytes((extent.offset - start) as usize);
+                    let (record, _) = read_record(&bytes[at..]).ok()?;
                     let of = &record.header;
                     let is_wanted =
                         (of.partition, of.generation, of.kind) == (id, generation, RecordKind::Entry);
@@ -129,7 +138,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             let start = first.offset - first.offset % unit as u64;
             (start, ((last.end - start) as usize).next_multiple_of(unit))
         };
-        let (start, bytes) = aligned(SECTOR_BYTES);
+        let (start, bytes) =
+            aligned(if self.inner.pages.cipher().is_some() { BLOCK_BYTES } else { SECTOR_BYTES });
         let read = match disk.read_sectors(file, start, bytes).await.ok()? {
             Some(buffer) => (start, buffer),
             None => {

@@ -18,8 +18,11 @@ use crate::{
         SCRUB_SLEEP_NS_MIN, SCRUB_STRETCH_NS,
     },
     partition::Partition,
-    space::ScrubPosition,
-    tree::verify::{Fault, Walk},
+    space::{PageError, ScrubPosition},
+    tree::{
+        TreeError,
+        verify::{Fault, Walk},
+    },
     wal::{
         frame::{self, BOOKMARKS_FROM, FrameFault, FrameHeader},
         index::FrameLocation,
@@ -257,6 +260,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         self.advance(ScrubPosition::Start);
         // The corrupt data may have been replaced since it was checked.
         let is_there = |fault: &ScrubFault| match fault {
+            ScrubFault::Page { fault: Fault::Unreadable(TreeError::Page(PageError::Key { .. })), .. } => true,
             ScrubFault::Page { partition, .. } => self.engine.damage(*partition).is_some(),
             ScrubFault::Frame { .. } => true,
         };
@@ -297,7 +301,10 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
                 self.engine.scrubbed().borrow_mut().counts.pages += 1;
                 let is_leaf = page.is_leaf;
                 if let Err(fault) = looked {
-                    self.engine.note_damage(edition, || fault.clone().into());
+                    match &fault {
+                        Fault::Unreadable(error) => self.engine.meet(edition, error),
+                        Fault::OutOfPlace { .. } => self.engine.note_damage(edition, || fault.clone().into()),
+                    }
                     self.note(ScrubFault::Page { partition: id, block: page.extent.first_block, fault });
                 }
                 self.pay(page.extent.bytes()).await?;
@@ -416,7 +423,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
             if let Some(next) = next {
                 let (block, expected) = (offset / BLOCK_BYTES as u64, format!("frame {next}"));
                 self.note(ScrubFault::Frame { file: segment.file, block, expected, found });
-                self.engine.inner.log.borrow_mut().ring.mark_corrupt(segment.sequence);
+                self.engine.inner.log.borrow_mut().ring.stop_retaining(segment.sequence);
             }
             (next, previous) = (None, None);
             self.pay(BLOCK_BYTES).await?;

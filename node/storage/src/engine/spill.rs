@@ -43,7 +43,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 impl<D: Disk, R: Runtime> Spilled<D, R> {
     /// Reads the entries back. Returns `None` if the pages are unreadable or corrupt.
     pub async fn read(&self) -> Option<Vec<(Entry, u128)>> {
-        let Some(StateReference { page, bytes }) = self.records else { return Some(Vec::new()) };
+        let Some(StateReference { page, bytes, .. }) = self.records else { return Some(Vec::new()) };
         let page = self.pages.read_from_device(page).await.ok()?;
         let entries = Records(&page[..bytes as usize]).map(|record| {
             let record = record.ok()?;

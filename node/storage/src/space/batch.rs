@@ -14,7 +14,7 @@ use super::{
     pins::Origin,
     wait::{Detached, detach},
 };
-use crate::mutants;
+use crate::{encryption::has_trailer_space, mutants};
 use evenkeel_host::{BLOCK_BYTES, BURST_BYTES, Disk, DiskError, FileId, Runtime};
 use evenkeel_model::PartitionId;
 use std::{cell::RefCell, rc::Rc};
@@ -29,6 +29,9 @@ pub struct Batch<D: Disk, R: Runtime> {
     writing: Option<Detached<Result<(), SpaceError>>>,
     /// Set by [`finish`](Batch::finish).
     is_finished: bool,
+    key_lease: Option<Rc<u32>>,
+    /// Bytes of unchanged leaves that a flush may still rewrite because their key is old.
+    pub(crate) rewrite_bytes: u64,
 }
 
 /// Blocks that a batch has allocated and released.
@@ -45,28 +48,49 @@ pub struct FinishedBatch<D: Disk, R: Runtime> {
     pub(super) allocated: ExtentSet,
     pub(super) released: ExtentSet,
     pub(super) origin: Origin,
+    _key_lease: Option<Rc<u32>>,
 }
 
 impl<D: Disk, R: Runtime> Batch<D, R> {
     pub(super) fn new(pages: Pages<D, R>) -> Self {
-        Batch { pages, blocks: Rc::default(), burst: Burst::default(), writing: None, is_finished: false }
+        let key_lease = pages.cipher().map(|cipher| cipher.lease());
+        Batch {
+            pages,
+            blocks: Rc::default(),
+            burst: Burst::default(),
+            writing: None,
+            is_finished: false,
+            key_lease,
+            rewrite_bytes: 0,
+        }
+    }
+
+    /// The oldest data key that its pages may use; 0 if they are not encrypted.
+    pub(crate) fn key_id(&self) -> u32 {
+        self.key_lease.as_deref().copied().unwrap_or(0)
     }
 
     /// Writes a page of whole blocks and returns its reference. The page may be read once a later
-    /// [`flush`](Self::flush) has resolved. An inner page is kept in the cache.
+    /// [`flush`](Self::flush) has resolved. An inner page is kept in the cache. Encryption may append a block,
+    /// which reads as zeros.
     pub async fn write(&mut self, bytes: &[u8], kind: PageKind) -> Result<PageReference, SpaceError> {
         assert!(!bytes.is_empty() && bytes.len().is_multiple_of(BLOCK_BYTES), "a page is whole blocks");
-        if self.burst.bytes.len() + bytes.len() > BURST_BYTES {
+        let is_extended = self.key_lease.is_some() && !has_trailer_space(bytes);
+        let stored_bytes = bytes.len() + usize::from(is_extended) * BLOCK_BYTES;
+        if self.burst.bytes.len() + stored_bytes > BURST_BYTES {
             self.send().await?;
         }
-        let blocks = u32::try_from(bytes.len() / BLOCK_BYTES).expect("a page is far smaller than that");
+        let blocks = u32::try_from(stored_bytes / BLOCK_BYTES).expect("a page is far smaller than that");
         let inner = &self.pages.inner;
         let mut take = |extent: Extent| {
             self.blocks.borrow_mut().allocated.insert(extent.into());
         };
         let extent = inner.allocate(blocks, &mut take).await?;
-        self.burst.push(extent, bytes);
-        let reference = PageReference { extent, checksum: checksum(bytes) };
+        let stored = self.burst.push(extent, bytes);
+        if let Some(cipher) = &inner.cipher {
+            cipher.encrypt_extent(extent, stored);
+        }
+        let reference = PageReference { extent, checksum: checksum(stored) };
         if kind == PageKind::Inner {
             let mut buffer = inner.disk.page_buffer(bytes.len());
             buffer.copy_from_slice(bytes);
@@ -105,7 +129,13 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
         self.pages.inner.check()?;
         self.is_finished = true;
         let Blocks { allocated, released, origin } = self.blocks.take();
-        Ok(FinishedBatch { inner: Rc::clone(&self.pages.inner), allocated, released, origin })
+        Ok(FinishedBatch {
+            inner: Rc::clone(&self.pages.inner),
+            allocated,
+            released,
+            origin,
+            _key_lease: self.key_lease.take(),
+        })
     }
 
     async fn send(&mut self) -> Result<(), SpaceError> {
@@ -175,17 +205,21 @@ struct Burst {
 }
 
 impl Burst {
-    fn push(&mut self, extent: Extent, bytes: &[u8]) {
+    /// Returns the copy, padded to the length of the extent.
+    fn push(&mut self, extent: Extent, bytes: &[u8]) -> &mut [u8] {
         if self.bytes.capacity() == 0 {
-            self.bytes.reserve_exact(BURST_BYTES.max(bytes.len()));
+            self.bytes.reserve_exact(BURST_BYTES.max(extent.bytes()));
         }
+        let start = self.bytes.len();
         self.bytes.extend_from_slice(bytes);
+        self.bytes.resize(start + extent.bytes(), 0);
         match self.extents.last_mut() {
             Some(last) if last.first_block + u64::from(last.blocks) == extent.first_block => {
                 last.blocks += extent.blocks;
             }
             _ => self.extents.push(extent),
         }
+        &mut self.bytes[start..]
     }
 
     /// Moves the burst into buffers of the disk, none larger than a burst.

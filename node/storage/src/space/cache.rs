@@ -16,7 +16,8 @@ use super::{
     PageKind, PageReference, checksum,
     wait::{Detached, detach},
 };
-use crate::{key_prefixes::KeyPrefixes, mutants};
+use crate::{encryption::Cipher, key_prefixes::KeyPrefixes, mutants};
+use evenkeel_cipher::KeyError;
 use evenkeel_host::{Disk, DiskError, FileId, Histogram, HistogramSnapshot, Runtime};
 use quick_cache::{Lifecycle, Weighter, unsync};
 use std::{
@@ -85,6 +86,14 @@ pub enum PageError {
     /// The device failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
+    /// The page is intact, but cannot be decrypted.
+    #[error("{file} at block {block} is intact but cannot be decrypted: {fault}", file = FileId::Pages)]
+    Key {
+        /// Its first block.
+        block: u64,
+        /// What is wrong with the key.
+        fault: KeyError,
+    },
     /// The page does not match the checksum in its reference.
     #[error(
         "{file} at block {block} ({blocks} blocks) is corrupt: expected checksum {expected:016x}, found {found:016x}"
@@ -301,19 +310,25 @@ impl<B> State<B> {
 /// A shard's page cache. Clones share it.
 pub struct PageCache<D: Disk> {
     disk: D,
+    cipher: Option<Rc<Cipher>>,
     state: Rc<RefCell<State<D::Buffer>>>,
 }
 
 impl<D: Disk> Clone for PageCache<D> {
     fn clone(&self) -> Self {
-        PageCache { disk: self.disk.clone(), state: Rc::clone(&self.state) }
+        PageCache { disk: self.disk.clone(), cipher: self.cipher.clone(), state: Rc::clone(&self.state) }
     }
 }
 
 impl<D: Disk> PageCache<D> {
     /// An empty cache of at most `bytes_max`, over the page file of `disk`.
     pub fn new(disk: D, bytes_max: u64) -> Self {
-        PageCache { disk, state: Rc::new(RefCell::new(State::new(bytes_max))) }
+        PageCache { disk, cipher: None, state: Rc::new(RefCell::new(State::new(bytes_max))) }
+    }
+
+    /// Decrypts what is read from the device. The cache holds plaintext.
+    pub(super) fn with_cipher(self, cipher: Option<Rc<Cipher>>) -> Self {
+        PageCache { cipher, ..self }
     }
 
     /// The page, from memory or by a device read.
@@ -392,12 +407,12 @@ impl<D: Disk> PageCache<D> {
         counts.device_read_bytes += bytes as u64;
     }
 
-    /// Compares what was read with its reference.
+    /// Compares what was read with its reference, and then decrypts it.
     fn check<R: Runtime>(
         &self,
         runtime: &R,
         reference: PageReference,
-        buffer: D::Buffer,
+        mut buffer: D::Buffer,
     ) -> Result<Page<D::Buffer>, PageError> {
         let PageReference { extent, checksum: expected } = reference;
         let found = checksum(&buffer);
@@ -410,6 +425,10 @@ impl<D: Disk> PageCache<D> {
                 expected,
                 found,
             });
+        }
+        if let Some(cipher) = &self.cipher {
+            let decrypted = cipher.decrypt_extent(extent, &mut buffer);
+            decrypted.map_err(|fault| PageError::Key { block: extent.first_block, fault })?;
         }
         Ok(Page::new(buffer))
     }

@@ -13,9 +13,9 @@ use super::{
     superblock::{PIECES_MAX, Superblock},
     wait::detach,
 };
-use crate::{limits::MANIFEST_PIECE_BLOCKS_MAX, mutants};
+use crate::{encryption::PAGE_FILE, limits::MANIFEST_PIECE_BLOCKS_MAX, mutants};
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, Runtime, Slicer};
-use std::{collections::VecDeque, rc::Rc};
+use std::{collections::VecDeque, iter::repeat_n, rc::Rc};
 use xxhash_rust::xxh3::Xxh3Default;
 
 /// Blocks of a manifest that are copied and checksummed between two chances to yield.
@@ -100,7 +100,7 @@ impl<D: Disk, R: Runtime> Reservation<D, R> {
                 let space = inner.space.borrow();
                 let free_bytes_max =
                     if encoded.is_delta() { 0 } else { space.extents.encoded_free_bytes_max(more) };
-                (encoded.bytes() + free_bytes_max).div_ceil(BLOCK_BYTES) as u64
+                (inner.layout().stored_bytes(encoded.bytes() + free_bytes_max) / BLOCK_BYTES) as u64
             };
             let have: u64 = room.pieces.iter().map(|piece| u64::from(piece.blocks)).sum();
             if have >= needed {
@@ -181,6 +181,11 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         // Later growth is not part of this checkpoint.
         let blocks_total = self.space.borrow().extents.blocks_total();
         let is_delta = encoded.is_delta();
+        // A delta still needs the keys of the manifests before it.
+        let key_id = self.cipher.as_ref().map_or(0, |cipher| match is_delta {
+            true => cipher.oldest_key_id.get(),
+            false => cipher.next_oldest_key_id.get(),
+        });
         let mut next = (!is_delta).then_some(0);
         while let Some(from) = next {
             next = self.space.borrow().extents.free_map().encode_step(from, encoded.tail());
@@ -191,6 +196,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             self.cut_manifest(encoded.finish(sequence, blocks_total), pieces, slicer).await;
         self.count(|counts| counts.manifest_bytes += manifest_bytes);
         let superblock = Superblock {
+            key_id,
             cluster: self.config.cluster,
             node: self.config.node,
             shard: self.config.shard.0.into(),
@@ -217,11 +223,16 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             for offset in (0..extent.blocks).step_by(BLOCKS_PER_STEP as usize) {
                 let blocks = BLOCKS_PER_STEP.min(extent.blocks - offset);
                 let step = Extent { first_block: extent.first_block + u64::from(offset), blocks };
-                while bytes.len() < step.bytes() {
+                let content_bytes = self.layout().content_bytes(step.bytes());
+                while bytes.len() < content_bytes {
                     match parts.pop_front() {
                         Some(part) => bytes.extend(part),
-                        None => bytes.resize(step.bytes(), 0),
+                        None => bytes.resize(content_bytes, 0),
                     }
+                }
+                if let Some(cipher) = &self.cipher {
+                    bytes.splice(content_bytes..content_bytes, repeat_n(0, step.bytes() - content_bytes));
+                    cipher.encrypt_blocks(PAGE_FILE, step.offset(), 0, &mut bytes[..step.bytes()]);
                 }
                 checksum.update(&bytes[..step.bytes()]);
                 cut(&self.disk, step, bytes.drain(..step.bytes()).as_slice(), &mut chunks);
@@ -258,6 +269,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         self.space.borrow_mut().committing = None;
         written.map_err(|error| self.fail(error))?;
         self.space.borrow_mut().extents.checkpoint_durable(superblock.sequence);
+        self.cipher.iter().for_each(|cipher| cipher.oldest_key_id.set(superblock.key_id));
         self.count(|counts| counts.checkpoints += 1);
         Ok(())
     }

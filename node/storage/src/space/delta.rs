@@ -88,7 +88,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
                 slicer.yield_if_due().await;
             }
         }
-        if !self.admits_delta(encoded.bytes().div_ceil(BLOCK_BYTES) as u64) {
+        if !self.admits_delta((self.layout().stored_bytes(encoded.bytes()) / BLOCK_BYTES) as u64) {
             return Ok(None);
         }
         let sequence = self.commit_encoded(encoded, finished).await?;
@@ -101,7 +101,9 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         // On a full disk, deltas must not use up the space for the full manifest that frees them.
         let has_space = self.inner.can_grow(&space)
             || space.extents.used().free_blocks >= 2 * (space.manifest.blocks() + blocks);
-        has_space && blocks <= space.manifest.budget
+        let retires_keys =
+            self.cipher().is_some_and(|cipher| cipher.oldest_key_id != cipher.next_oldest_key_id);
+        has_space && !retires_keys && blocks <= space.manifest.budget
     }
 
     /// Reads the manifest back from the device. If it is corrupt, returns false and makes the next one a full one.

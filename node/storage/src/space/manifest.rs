@@ -27,7 +27,7 @@
 //!                 84   4    reserved, zero
 //!                 88   8    checksum of the page
 //!                 96   4    height
-//!                100   4    reserved, zero
+//!                100   4    oldest key id; 0: plain
 //!                104   8    item count
 //!                112   8    item bytes
 //!                120  16    content hash
@@ -36,7 +36,7 @@
 //!                148   4    reserved, zero
 //!                152   8    checksum of the blocks
 //!                160   4    bytes; the rest of the blocks is zero
-//!                164   4    reserved, zero
+//!                164   4    oldest key id; 0: plain
 //!                168      meta
 //!                runs and memo, from version 4 on
 //!                  0   4  run count
@@ -121,6 +121,8 @@ pub struct RootReference {
     pub page: PageReference,
     /// Levels of pages below the root; 0 if it is a leaf.
     pub height: u32,
+    /// No page of the tree has an older data key; 0 if they are not encrypted.
+    pub key_id: u32,
     /// Items in the tree.
     pub item_count: u64,
     /// Bytes of the items.
@@ -136,6 +138,8 @@ pub struct StateReference {
     pub page: PageReference,
     /// Length of the state in bytes.
     pub bytes: u32,
+    /// Neither the blocks nor any that they refer to have an older data key; 0 if they are not encrypted.
+    pub key_id: u32,
 }
 
 /// A partition's manifest row.
@@ -355,6 +359,12 @@ impl ManifestRow {
         }
     }
 
+    /// Whether its tree or state may need a data key older than `key_id`.
+    pub(crate) fn uses_key_below(&self, key_id: u32) -> bool {
+        self.root.is_some_and(|root| root.key_id < key_id)
+            || self.state.is_some_and(|state| state.key_id < key_id)
+    }
+
     /// Whether the state is a spill: the unflushed state of a quarantined partition.
     pub fn is_spill(&self) -> bool {
         self.log.segment >= SEGMENT_OF_DAMAGED_SPILL
@@ -398,7 +408,7 @@ impl ManifestRow {
         if let Some(root) = &self.root {
             encode_page(root.page, bytes);
             bytes.extend(root.height.to_le_bytes());
-            bytes.extend([0; 4]);
+            bytes.extend(root.key_id.to_le_bytes());
             bytes.extend(root.item_count.to_le_bytes());
             bytes.extend(root.item_bytes.to_le_bytes());
             bytes.extend(root.content_hash.to_le_bytes());
@@ -407,6 +417,7 @@ impl ManifestRow {
         if let Some(state) = &self.state {
             encode_page(state.page, bytes);
             bytes.extend(state.bytes.to_le_bytes());
+            bytes.extend(state.key_id.to_le_bytes());
         }
         bytes.resize(start + PARTITION_BYTES, 0);
         bytes.extend(&self.meta[..]);
@@ -488,11 +499,11 @@ fn decode_state(reader: &mut Reader<'_>, blocks_total: u64) -> Result<Option<Sta
     let state = &mut Reader::new(bytes);
     let page = read_reference(state, blocks_total)?;
     let bytes = state.u32("state bytes")?;
-    state.expect_u32(0, "reserved field")?;
+    let key_id = state.u32("key id")?;
     if bytes as usize > page.extent.bytes() {
         return Err(state.fault("state bytes", bytes.into()));
     }
-    Ok(Some(StateReference { page, bytes }))
+    Ok(Some(StateReference { page, bytes, key_id }))
 }
 
 fn decode_root(reader: &mut Reader<'_>, blocks_total: u64) -> Result<Option<RootReference>, DecodeError> {
@@ -503,10 +514,10 @@ fn decode_root(reader: &mut Reader<'_>, blocks_total: u64) -> Result<Option<Root
     let root = &mut Reader::new(bytes);
     let page = read_reference(root, blocks_total)?;
     let height = root.u32("height")?;
-    root.expect_u32(0, "reserved field")?;
+    let key_id = root.u32("key id")?;
     let (item_count, item_bytes) = (root.u64("item count")?, root.u64("item bytes")?);
     let content_hash = root.u128("content hash")?;
-    Ok(Some(RootReference { page, height, item_count, item_bytes, content_hash }))
+    Ok(Some(RootReference { page, height, key_id, item_count, item_bytes, content_hash }))
 }
 
 #[cfg(test)]

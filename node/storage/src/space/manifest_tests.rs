@@ -7,6 +7,7 @@ const BLOCKS: u64 = 4096;
 
 fn partition(id: u64, meta: &[u8], root: bool) -> ManifestRow {
     let root = root.then_some(RootReference {
+        key_id: 0,
         page: PageReference {
             extent: Extent { first_block: 64 + id, blocks: 1 },
             checksum: 0x7172_7374_7576_7778,
@@ -17,6 +18,7 @@ fn partition(id: u64, meta: &[u8], root: bool) -> ManifestRow {
         content_hash: 0xA0A1_A2A3_A4A5_A6A7_A8A9_AAAB_ACAD_AEAF,
     });
     let state = root.map(|_| StateReference {
+        key_id: 0,
         page: PageReference {
             extent: Extent { first_block: 200 + id, blocks: 2 },
             checksum: 0xB1B2_B3B4_B5B6_B7B8,

@@ -44,7 +44,7 @@ pub(crate) use cache::PageRead;
 pub(crate) use wait::{Detached, detach};
 
 use evenkeel_host::BLOCK_BYTES;
-use std::fmt;
+use std::{fmt, rc::Rc};
 
 /// Blocks at the head of the page file that are reserved for the superblock.
 pub const HEAD_BLOCKS: u64 = 64;
@@ -92,6 +92,23 @@ pub enum PageKind {
     Inner,
     /// Holds items.
     Leaf,
+}
+
+impl PageReference {
+    /// The page as it is sent to another replica. A decrypted page no longer matches the reference, so the difference of
+    /// the checksums is appended.
+    pub fn to_message(self, page: &[u8]) -> Rc<[u8]> {
+        match checksum(page) ^ self.checksum {
+            0 => page.into(),
+            difference => [page, &difference.to_le_bytes()].concat().into(),
+        }
+    }
+
+    /// Whether a [message](Self::to_message) starts with this page.
+    pub fn matches_message(self, message: &[u8]) -> bool {
+        let (page, difference) = message.split_at(message.len() / BLOCK_BYTES * BLOCK_BYTES);
+        checksum(page) ^ self.checksum == difference.try_into().map_or(0, u64::from_le_bytes)
+    }
 }
 
 /// The checksum of a page's bytes, as its reference carries it.

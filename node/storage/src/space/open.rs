@@ -12,7 +12,13 @@ use super::{
     pages::{Pages, PagesConfig},
     superblock::Superblock,
 };
-use crate::{error::OpenError, limits::RECOVERY_READ_BYTES, mutants};
+use crate::{
+    encryption::{BlockLayout, Cipher, PAGE_FILE},
+    error::OpenError,
+    limits::RECOVERY_READ_BYTES,
+    mutants,
+};
+use evenkeel_cipher::DataKeys;
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -55,11 +61,21 @@ impl PagesConfig {
 }
 
 impl<D: Disk, R: Runtime> Pages<D, R> {
-    /// Opens a shard's page file. Writes nothing until the file is known to be intact and to belong to the shard.
+    /// Opens an unencrypted page file.
     pub async fn open(
         disk: D,
         runtime: R,
         config: PagesConfig,
+    ) -> Result<(Pages<D, R>, OpenedPages), OpenError> {
+        Self::open_with(disk, runtime, config, None).await
+    }
+
+    /// Opens a shard's page file. Writes nothing until the file is known to be intact and to belong to the shard.
+    pub async fn open_with(
+        disk: D,
+        runtime: R,
+        config: PagesConfig,
+        keys: Option<DataKeys>,
     ) -> Result<(Pages<D, R>, OpenedPages), OpenError> {
         config.check()?;
         let files = disk.files().await?;
@@ -75,7 +91,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
             return Err(corrupt(0, "a page file with a superblock", format!("{length} bytes")));
         }
         let Some(anchored) = anchor::read(&disk).await? else {
-            return format(disk, runtime, config, length).await;
+            return format(disk, runtime, config, keys, length).await;
         };
         let superblock = anchored.superblock;
         check_owner(&superblock, &config)?;
@@ -83,7 +99,9 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
             let expected = format!("{} blocks", superblock.blocks_total);
             return Err(corrupt(0, expected, format!("a file of {length} bytes")));
         }
-        let (DecodedManifest { manifest, free }, pieces) = read_manifest(&disk, &superblock).await?;
+        let cipher = Cipher::open(keys, superblock.key_id, config.shard, &runtime)?;
+        let (DecodedManifest { manifest, free }, pieces) =
+            read_manifest(&disk, cipher.as_deref(), &superblock).await?;
         // After a killed process, unlike a crashed machine, what was read may only be in a volatile cache.
         disk.sync(FileId::Pages).await?;
         if !anchored.stale.is_empty() {
@@ -92,7 +110,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         let extents = Extents::new(superblock.blocks_total, free, superblock.sequence);
         let opened =
             OpenedPages { manifest, sequence: superblock.sequence, copies_healed: anchored.stale.len() };
-        let pages = Pages::new(disk, runtime, config, extents, pieces);
+        let pages = Pages::new(disk, runtime, config, cipher, extents, pieces);
         if !pages.inner.runtime.mutant_enabled(mutants::HOLES_FORGOTTEN) {
             pages.find_holes().await?;
         }
@@ -105,10 +123,15 @@ async fn format<D: Disk, R: Runtime>(
     disk: D,
     runtime: R,
     config: PagesConfig,
+    keys: Option<DataKeys>,
     length: u64,
 ) -> Result<(Pages<D, R>, OpenedPages), OpenError> {
     check_empty(&disk, length).await?;
+    // The oldest key, because a WAL may have outlived its page file.
+    let key_id = keys.as_ref().map_or(0, |keys| keys.ids()[0]);
+    let cipher = Cipher::open(keys, key_id, config.shard, &runtime)?;
     let superblock = Superblock {
+        key_id,
         cluster: config.cluster,
         node: config.node,
         shard: config.shard.0.into(),
@@ -120,7 +143,7 @@ async fn format<D: Disk, R: Runtime>(
     anchor::write(&disk, &superblock).await?;
     let opened = OpenedPages { manifest: Manifest::default(), sequence: 0, copies_healed: 0 };
     let extents = Extents::new(superblock.blocks_total, all_free(&superblock), 0);
-    Ok((Pages::new(disk, runtime, config, extents, Vec::new()), opened))
+    Ok((Pages::new(disk, runtime, config, cipher, extents, Vec::new()), opened))
 }
 
 /// Checks that nothing was ever written after the head. Only then is a file without a superblock new.
@@ -155,6 +178,7 @@ fn check_owner(superblock: &Superblock, config: &PagesConfig) -> Result<(), Open
 /// Reads and verifies a superblock's manifest. Also returns the pieces of the full manifest and all deltas.
 async fn read_manifest<D: Disk>(
     disk: &D,
+    cipher: Option<&Cipher>,
     superblock: &Superblock,
 ) -> Result<(DecodedManifest, Vec<PageReference>), OpenError> {
     let (mut pieces, mut deltas) = (Vec::<PageReference>::new(), Vec::<Delta>::new());
@@ -168,11 +192,17 @@ async fn read_manifest<D: Disk>(
         let checkpoint = deltas.last().map_or(superblock, |delta| &delta.previous);
         let mut bytes = Vec::new();
         for piece in &checkpoint.pieces {
-            bytes.extend_from_slice(&read_piece(disk, piece).await?);
+            let (mut read, offset) = (read_piece(disk, piece).await?, piece.extent.offset());
+            if let Some(cipher) = cipher {
+                let decrypted = cipher.decrypt_blocks(PAGE_FILE, offset, &mut read);
+                decrypted.map_err(|fault| OpenError::Key { file: FileId::Pages, offset, fault })?;
+            }
+            bytes.extend_from_slice(&read[..BlockLayout::of(cipher.is_some()).content_bytes(read.len())]);
         }
         pieces.extend(&checkpoint.pieces);
-        // The total size of the pieces was checked when their list was decoded.
-        let (body, rest) = bytes.split_at(checkpoint.manifest_bytes as usize);
+        let (body, rest) = bytes
+            .split_at_checked(checkpoint.manifest_bytes as usize)
+            .ok_or_else(|| unsupported("manifest bytes", checkpoint.manifest_bytes))?;
         if let Some(byte) = rest.iter().find(|byte| **byte != 0) {
             return Err(unsupported("trailing bytes of the manifest", u64::from(*byte)));
         }

@@ -23,6 +23,7 @@ use super::{
     pins::PinKey,
     wait::{Detached, detach},
 };
+use crate::encryption::{BlockLayout, Cipher};
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, HistogramSnapshot, Runtime, Slicer, Urgency};
 use evenkeel_model::{ClusterId, NodeId, PartitionId, ShardId};
 use std::{
@@ -101,6 +102,7 @@ pub(super) struct Inner<D: Disk, R: Runtime> {
     pub(super) disk: D,
     pub(super) runtime: R,
     pub(super) config: PagesConfig,
+    pub(super) cipher: Option<Rc<Cipher>>,
     pub(super) cache: PageCache<D>,
     pub(super) space: RefCell<Space>,
     pub(super) counts: Cell<WriteCounts>,
@@ -127,6 +129,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         disk: D,
         runtime: R,
         config: PagesConfig,
+        cipher: Option<Rc<Cipher>>,
         extents: Extents,
         manifest: Vec<PageReference>,
     ) -> Self {
@@ -140,9 +143,9 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
             syncing: None,
             starved: false,
         };
-        let cache = PageCache::new(disk.clone(), config.cache_bytes);
+        let cache = PageCache::new(disk.clone(), config.cache_bytes).with_cipher(cipher.clone());
         let (space, counts) = (RefCell::new(space), Cell::default());
-        Pages { inner: Rc::new(Inner { disk, runtime, config, cache, space, counts }) }
+        Pages { inner: Rc::new(Inner { disk, runtime, config, cipher, cache, space, counts }) }
     }
 
     /// Reads a page from the cache or with one device read. It must have been synced, and the caller must keep it live,
@@ -169,6 +172,26 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
     /// The page as the device has it now, for scrubs.
     pub async fn read_from_device(&self, reference: PageReference) -> Result<Page<D::Buffer>, PageError> {
         self.inner.cache.read_from_device(&self.inner.runtime, reference).await
+    }
+
+    /// The shard's cipher, if it is encrypted.
+    pub(crate) fn cipher(&self) -> Option<&Rc<Cipher>> {
+        self.inner.cipher.as_ref()
+    }
+
+    pub(crate) fn layout(&self) -> BlockLayout {
+        self.inner.layout()
+    }
+
+    /// Whether a pin from checkpoint `sequence` or an earlier one exists.
+    pub(crate) fn is_pinned_through(&self, sequence: u64) -> bool {
+        self.inner.space.borrow().extents.pins.oldest().is_some_and(|oldest| oldest <= sequence)
+    }
+
+    /// The free bytes; unlimited while the file can grow.
+    pub(crate) fn available_bytes(&self) -> u64 {
+        let can_grow = self.inner.can_grow(&self.inner.space.borrow());
+        if can_grow { u64::MAX } else { self.used().free_blocks * BLOCK_BYTES as u64 }
     }
 
     /// The device.
@@ -254,6 +277,10 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
+    pub(super) fn layout(&self) -> BlockLayout {
+        BlockLayout::of(self.cipher.is_some())
+    }
+
     pub(super) fn count(&self, change: impl FnOnce(&mut WriteCounts)) {
         let mut counts = self.counts.get();
         change(&mut counts);

@@ -82,6 +82,11 @@ impl Pins {
         }
     }
 
+    /// The checkpoint of the oldest pin.
+    pub(super) fn oldest(&self) -> Option<u64> {
+        self.groups.first().map(|group| group.key.sequence)
+    }
+
     /// Extends the existing pins of a partition to all partitions.
     pub(super) fn widen(&mut self, id: PartitionId) {
         for group in &mut self.groups {

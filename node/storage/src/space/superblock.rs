@@ -5,7 +5,7 @@
 //!      0      4  magic                0x45_4B_53_42, "BSKE" on disk
 //!      4      2  format version       1
 //!      6      2  flags                0
-//!      8      4  key id               0: plain; any other is refused
+//!      8      4  key id               0: plain; otherwise the oldest data key that the shard needs
 //!     12      4  shard
 //!     16     16  cluster
 //!     32      4  node
@@ -49,6 +49,8 @@ const _: () = assert!(PIECES_AT + PIECES_MAX * PIECE_BYTES <= BLOCK_BYTES);
 /// Content of a superblock, without magic, version and checksum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Superblock {
+    /// The oldest data key that the shard needs; 0 if it is not encrypted.
+    pub key_id: u32,
     /// The cluster.
     pub cluster: ClusterId,
     /// The node.
@@ -101,6 +103,7 @@ impl Superblock {
         let piece_count = self.pieces.len() as u32;
         put(copy, 0, SUPERBLOCK_MAGIC.to_le_bytes());
         put(copy, 4, SUPERBLOCK_VERSION.to_le_bytes());
+        put(copy, 8, self.key_id.to_le_bytes());
         put(copy, 12, self.shard.to_le_bytes());
         put(copy, 16, self.cluster.0.to_le_bytes());
         put(copy, 32, self.node.0.to_le_bytes());
@@ -137,7 +140,7 @@ impl Superblock {
 
     fn fields(reader: &mut Reader<'_>) -> Result<Superblock, DecodeError> {
         reader.expect_u32(SUPERBLOCK_VERSION.into(), "format version or flag")?;
-        reader.expect_u32(0, "key id")?;
+        let key_id = reader.u32("key id")?;
         let shard = reader.u32("shard")?;
         let cluster = ClusterId(reader.u128("cluster")?);
         let node = NodeId(reader.u32("node")?);
@@ -161,7 +164,7 @@ impl Superblock {
         if manifest_bytes > room || (pieces.is_empty() && sequence > 0) {
             return Err(reader.fault("manifest bytes", manifest_bytes));
         }
-        Ok(Superblock { cluster, node, shard, sequence, blocks_total, manifest_bytes, pieces })
+        Ok(Superblock { key_id, cluster, node, shard, sequence, blocks_total, manifest_bytes, pieces })
     }
 }
 
@@ -196,6 +199,7 @@ pub(super) mod tests {
             checksum: 0x5152_5354_5556_5758 + index,
         };
         Superblock {
+            key_id: 0,
             cluster: ClusterId(0x000102030405060708090A0B0C0D0E0F),
             node: NodeId(0x61626364),
             shard: 0x0102,
@@ -262,7 +266,6 @@ pub(super) mod tests {
         for (at, value, what) in [
             (4, 2, "format version or flag"),
             (6, 1, "format version or flag"),
-            (8, 1, "key id"),
             (36, 161, "piece count"),
             (36, 1, "rest of the superblock"),
             (64, 1, "reserved field"),

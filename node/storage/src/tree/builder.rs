@@ -14,7 +14,10 @@ use super::{
     leaf::{self, ITEM_OVERHEAD_BYTES},
     page::{PAGE_HEADER_BYTES, PageHeader, common_bytes},
 };
-use crate::space::{Batch, PageKind, RootReference, SpaceError};
+use crate::{
+    encryption::TRAILER_BYTES,
+    space::{Batch, PageKind, RootReference, SpaceError},
+};
 use evenkeel_host::{BLOCK_BYTES, BURST_BYTES, Disk, Runtime};
 use evenkeel_model::{
     PartitionId,
@@ -51,7 +54,7 @@ impl Subtree {
     /// A whole tree.
     pub(super) fn of_root(root: &RootReference) -> Self {
         let sums = Sums { items: root.item_count, bytes: root.item_bytes, hash: root.content_hash };
-        let child = Child { page: root.page, sums };
+        let child = Child { page: root.page, sums, key_id: root.key_id };
         Subtree { child, level: root.height as usize, lower: Vec::new(), upper: None }
     }
 
@@ -74,9 +77,10 @@ impl Subtree {
 
     /// The reference to this subtree as a tree of its own.
     pub(super) fn root(self) -> RootReference {
-        let Child { page, sums } = self.child;
+        let Child { page, sums, key_id } = self.child;
         RootReference {
             page,
+            key_id,
             height: u32::try_from(self.level).expect("trees are shallow"),
             item_count: sums.items,
             item_bytes: sums.bytes,
@@ -218,7 +222,11 @@ impl Children {
 }
 
 impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
-    pub(super) fn new(batch: &'a mut Batch<D, R>, partition: PartitionId, limits: Limits) -> Self {
+    pub(super) fn new(batch: &'a mut Batch<D, R>, partition: PartitionId, mut limits: Limits) -> Self {
+        if batch.key_id() != 0 {
+            limits.leaf_bytes -= TRAILER_BYTES;
+            limits.inner_bytes -= TRAILER_BYTES;
+        }
         let leaf = Items::default();
         Builder { batch, partition, limits, leaf, left: LeftBound::Nothing, inner: Vec::new() }
     }
@@ -313,7 +321,7 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
         let header = PageHeader { partition: self.partition, level: 0 };
         let page = leaf::encode(header, (0..count).map(|index| self.leaf.item(index)));
         let page = self.batch.write(&page, PageKind::Leaf).await?;
-        let child = Child { page, sums: self.leaf.sums(count) };
+        let child = Child { page, sums: self.leaf.sums(count), key_id: self.batch.key_id() };
         let first = self.leaf.item(0).0;
         let separator = match &self.left {
             LeftBound::Nothing => Vec::new(),
@@ -336,8 +344,9 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
         let page = inner::encode(header, list.iter().map(|(separator, child)| (&separator[..], *child)));
         let page = self.batch.write(&page, PageKind::Inner).await?;
         let sums = list.iter().fold(Sums::default(), |sums, (_, child)| sums.plus(child.sums));
+        let key_id = list.iter().map(|(_, child)| child.key_id).fold(self.batch.key_id(), u32::min);
         let separator = list.into_iter().next().expect("there is at least one child").0;
-        Ok((separator, Child { page, sums }))
+        Ok((separator, Child { page, sums, key_id }))
     }
 
     /// Finishes the tree and returns its root; `None` if nothing was added.

@@ -4,7 +4,7 @@
 //! behind the rest of an entry's key:
 //!      0      8  first block
 //!      8      4  blocks
-//!     12      4  reserved, zero
+//!     12      4  oldest key id        of the page and those below it; 0: plain
 //!     16      8  checksum             xxh3-64 of all bytes of the page
 //!     24      8  item count           below it
 //!     32      8  item bytes
@@ -59,6 +59,8 @@ pub struct Child {
     pub page: PageReference,
     /// What is below it.
     pub sums: Sums,
+    /// Neither it nor a page below it has an older data key; 0 if they are not encrypted.
+    pub key_id: u32,
 }
 
 /// An inner page.
@@ -79,7 +81,7 @@ impl<'a> InnerView<'a> {
             let (_, child) = view.entry(index);
             let blocks = u32_at(child, 8);
             let fits = child.len() == CHILD_BYTES && u64_at(child, 0).checked_add(blocks.into()).is_some();
-            if !fits || u64_at(child, 0) < HEAD_BLOCKS || blocks == 0 || u32_at(child, 12) != 0 {
+            if !fits || u64_at(child, 0) < HEAD_BLOCKS || blocks == 0 {
                 return Err(DecodeError { what: "page address", at: index, found: u64_at(child, 0) });
             }
         }
@@ -99,6 +101,7 @@ impl<'a> InnerView<'a> {
                 extent: Extent { first_block: u64_at(child, 0), blocks: u32_at(child, 8) },
                 checksum: u64_at(child, 16),
             },
+            key_id: u32_at(child, 12),
             sums: Sums { items: u64_at(child, 24), bytes: u64_at(child, 32), hash: u128_at(child, 40) },
         }
     }
@@ -150,7 +153,7 @@ pub fn encode<'a>(
         writer.entry(rest, |bytes| {
             bytes.extend(child.page.extent.first_block.to_le_bytes());
             bytes.extend(child.page.extent.blocks.to_le_bytes());
-            bytes.extend([0; 4]);
+            bytes.extend(child.key_id.to_le_bytes());
             bytes.extend(child.page.checksum.to_le_bytes());
             bytes.extend(child.sums.items.to_le_bytes());
             bytes.extend(child.sums.bytes.to_le_bytes());

@@ -1,4 +1,4 @@
-//! Flushes a memtable into a tree, rewriting only the changed pages.
+//! Flushes a memtable into a tree, rewriting only the changed pages and, during a key rotation, some with old keys.
 
 use super::{
     TreeError, TreeLayout,
@@ -31,6 +31,7 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
     pace: &Pacer<D, R>,
     passed: &dyn Fn(),
 ) -> Result<Option<RootReference>, TreeError> {
+    let key_id = batch.key_id();
     let mut builder = Builder::new(batch, place.partition, place.limits);
     let Some(root) = root else {
         add_all(&mut builder, changes.range(&[], None), pace, passed).await?;
@@ -42,7 +43,8 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
     let mut held = changes.range(&[], None).peekable();
     while let Some(subtree) = rest.pop() {
         let is_changed = held.peek().is_some_and(|(key, _)| subtree.ends_behind(key));
-        if !is_changed && builder.can_take(subtree.level) {
+        let is_rotated = claim_rewrite(&subtree, key_id, &mut builder.batch().rewrite_bytes);
+        if !is_changed && !is_rotated && builder.can_take(subtree.level) {
             builder.take(subtree).await?;
             continue;
         }
@@ -52,11 +54,15 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
             let page = inner_page(pages, reference).await?;
             let below = subtree.below(&page.view()?);
             if subtree.level == 1 {
-                let is_changed =
-                    |leaf: &&Subtree| changes.range(&leaf.lower, leaf.upper.as_deref()).next().is_some();
+                // The loop will make the same claims when it reaches the leaves.
+                let mut budget = builder.batch().rewrite_bytes;
+                let mut is_changed = |leaf: &&Subtree| {
+                    claim_rewrite(leaf, key_id, &mut budget)
+                        || changes.range(&leaf.lower, leaf.upper.as_deref()).next().is_some()
+                };
                 let mut changed = Vec::new();
                 for leaves in below.chunks(LEAVES_PER_PACE_CHECK) {
-                    changed.extend(leaves.iter().filter(is_changed).map(|leaf| leaf.child.page));
+                    changed.extend(leaves.iter().filter(&mut is_changed).map(|leaf| leaf.child.page));
                     pace.yield_if_due().await;
                 }
                 ahead.want(changed.into_iter());
@@ -70,6 +76,15 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
         pace.yield_if_due().await;
     }
     Ok(builder.finish().await?)
+}
+
+/// Whether a page is rewritten because its subtree has a key older than `key_id`. Leaves are charged to `budget`.
+fn claim_rewrite(subtree: &Subtree, key_id: u32, budget: &mut u64) -> bool {
+    let is_due = *budget > 0 && subtree.child.key_id < key_id;
+    if is_due && subtree.level == 0 {
+        *budget = budget.saturating_sub(subtree.child.page.extent.bytes() as u64);
+    }
+    is_due
 }
 
 async fn add_all<'a, D: Disk, R: Runtime>(

@@ -8,7 +8,7 @@
 //!      6      1  kind                 1: leaf, 2: inner page
 //!      7      1  level                0 for leaves
 //!      8      8  partition
-//!     16      4  key id               0: plain; any other is refused
+//!     16      4  key id               0; an encrypted extent has it in its trailer
 //!     20      4  entry count
 //!     24      4  bytes used           of the page; the rest is zero
 //!     28      2  prefix bytes

@@ -5,7 +5,7 @@
 //!      0      4  magic                0x45_4B_57_46, "FWKE" on disk
 //!      4      2  format version       5; 2 to 4 are read too
 //!      6      2  flags                bit 0: first frame of a run; bit 1: the same in the middle of a segment; others 0
-//!      8      4  key id               0: plain; any other is refused
+//!      8      4  key id               0: plain; otherwise each block ends in a seal, with this key or a later one
 //!     12      4  shard
 //!     16     16  cluster
 //!     32      8  run                  drawn at random by each start
@@ -31,7 +31,11 @@
 //!
 //! A WAL keeps its format version until explicitly upgraded, so that the previous release can still open it.
 
-use crate::bytes::{u16_at, u32_at, u64_at, u128_at};
+use crate::{
+    bytes::{u16_at, u32_at, u64_at, u128_at},
+    encryption::{BlockLayout, Cipher},
+};
+use evenkeel_cipher::KeyError;
 use evenkeel_host::BLOCK_BYTES;
 use evenkeel_model::{ClusterId, NodeId};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
@@ -55,7 +59,7 @@ pub const FLAG_RUN_START: u16 = 1;
 /// Flag of the first frame of a run that resumes the segment of the run before.
 const FLAG_RESUMES: u16 = 2;
 
-const CHECKSUM_AT: usize = 112;
+pub(crate) const CHECKSUM_AT: usize = 112;
 const _: () = assert!(CHECKSUM_AT + size_of::<u128>() == FRAME_HEADER_BYTES);
 const _: () = assert!(FRAME_HEADER_BYTES < BLOCK_BYTES && BLOCK_BYTES.is_multiple_of(FRAME_HEADER_BYTES));
 
@@ -68,6 +72,8 @@ pub struct FrameHeader {
     pub run_start: bool,
     /// Whether a run starts with this frame in the middle of a segment.
     pub resumes: bool,
+    /// The oldest data key of its blocks; 0 if they are not encrypted.
+    pub key_id: u32,
     /// The shard.
     pub shard: u32,
     /// The cluster.
@@ -127,17 +133,23 @@ pub fn seed(run: u64, segment: u32) -> u64 {
 /// Writes the header into `frame` and returns the frame's checksum. `frame` is exactly as long as the
 /// frame; its records and zeroed padding are already in place.
 pub fn seal(header: &FrameHeader, frame: &mut [u8]) -> u128 {
+    seal_with(None, header, frame)
+}
+
+/// Like [`seal`], but with a cipher it encrypts the frame before computing the checksum.
+pub(crate) fn seal_with(cipher: Option<&Cipher>, header: &FrameHeader, frame: &mut [u8]) -> u128 {
     assert_eq!(frame.len(), header.frame_bytes as usize, "a frame is sealed as it is written");
     assert!(frame.len().is_multiple_of(BLOCK_BYTES), "frames are whole blocks");
     assert!(
-        FRAME_HEADER_BYTES + header.records_bytes as usize <= frame.len(),
+        FRAME_HEADER_BYTES + header.records_bytes as usize
+            <= BlockLayout::of(cipher.is_some()).content_bytes(frame.len()),
         "records lie inside the frame"
     );
     put(frame, 0, FRAME_MAGIC.to_le_bytes());
     put(frame, 4, header.version.to_le_bytes());
     let flags = (u16::from(header.run_start) * FLAG_RUN_START) | (u16::from(header.resumes) * FLAG_RESUMES);
     put(frame, 6, flags.to_le_bytes());
-    put(frame, 8, 0u32.to_le_bytes());
+    put(frame, 8, header.key_id.to_le_bytes());
     put(frame, 12, header.shard.to_le_bytes());
     put(frame, 16, header.cluster.0.to_le_bytes());
     put(frame, 32, header.run.to_le_bytes());
@@ -154,9 +166,27 @@ pub fn seal(header: &FrameHeader, frame: &mut [u8]) -> u128 {
     put(frame, 100, [0; 4]);
     put(frame, 104, header.checkpoint.to_le_bytes());
     put(frame, CHECKSUM_AT, [0; 16]);
+    if let Some(cipher) = cipher {
+        cipher.encrypt_blocks(header.segment, header.offset.into(), FRAME_HEADER_BYTES, frame);
+    }
     let checksum = xxh3_128_with_seed(frame, seed(header.run, header.segment));
     put(frame, CHECKSUM_AT, checksum.to_le_bytes());
     checksum
+}
+
+/// The records of an intact frame. With a cipher they are decrypted into `plaintext`.
+pub(crate) fn records<'a>(
+    cipher: Option<&Cipher>,
+    header: &FrameHeader,
+    mut frame: &'a [u8],
+    plaintext: &'a mut Vec<u8>,
+) -> Result<&'a [u8], KeyError> {
+    if let Some(cipher) = cipher {
+        frame.clone_into(plaintext);
+        cipher.decrypt_blocks(header.segment, header.offset.into(), plaintext)?;
+        frame = plaintext;
+    }
+    Ok(&frame[FRAME_HEADER_BYTES..][..header.records_bytes as usize])
 }
 
 /// Unverified header fields from a frame's first block: enough to read the whole frame, or to rule it out cheaply.
@@ -206,11 +236,10 @@ pub fn open(frame: &[u8]) -> Result<(FrameHeader, u128), FrameFault> {
         return Err(FrameFault::Broken { expected, found });
     }
     let (version, flags) = (u16_at(frame, 4), u16_at(frame, 6));
-    let records_bytes = u32_at(frame, 80);
-    let room = (frame.len() - FRAME_HEADER_BYTES) as u64;
+    let (key_id, records_bytes) = (u32_at(frame, 8), u32_at(frame, 80));
+    let room = (BlockLayout::of(key_id != 0).content_bytes(frame.len()) - FRAME_HEADER_BYTES) as u64;
     for (what, value, known) in [
         ("format version", u64::from(version), u64::from(version.clamp(FRAME_VERSION_MIN, FRAME_VERSION))),
-        ("key id", u64::from(u32_at(frame, 8)), 0),
         ("flag", u64::from(flags & !(FLAG_RUN_START | FLAG_RESUMES)), 0),
         ("records length", u64::from(records_bytes), u64::from(records_bytes).min(room)),
     ] {
@@ -222,6 +251,7 @@ pub fn open(frame: &[u8]) -> Result<(FrameHeader, u128), FrameFault> {
         version,
         run_start: flags & FLAG_RUN_START != 0,
         resumes: flags & FLAG_RESUMES != 0,
+        key_id,
         shard: u32_at(frame, 12),
         cluster: ClusterId(u128_at(frame, 16)),
         run: claimed.run,
@@ -269,6 +299,7 @@ mod tests {
             version: FRAME_VERSION,
             run_start: true,
             resumes: false,
+            key_id: 0,
             shard: 0x0102,
             cluster: ClusterId(0x000102030405060708090A0B0C0D0E0F),
             run: 0x1112131415161718,
@@ -335,9 +366,7 @@ mod tests {
 
     #[test]
     fn a_whole_frame_of_another_format_is_unsupported_not_broken() {
-        for (at, value, what) in
-            [(4, 1, "format version"), (6, 4, "flag"), (8, 9, "key id"), (82, 1, "records length")]
-        {
+        for (at, value, what) in [(4, 1, "format version"), (6, 4, "flag"), (82, 1, "records length")] {
             let mut frame = vec![0; BLOCK_BYTES];
             seal(&header(4096), &mut frame);
             frame[at] = value;

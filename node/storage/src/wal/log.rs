@@ -21,6 +21,7 @@ use super::{
     tail_cache::TailCache,
 };
 use crate::{
+    encryption::Cipher,
     engine::EngineStatistics,
     error::{Refused, WalFailed},
 };
@@ -37,14 +38,15 @@ use versions::Versions;
 /// segments, without which a full WAL could never be trimmed.
 const LAST_FRAMES_BYTES: usize = 2 * BLOCK_BYTES;
 
-/// The WAL writer's identity, stored in each frame.
-#[derive(Clone, Copy, Debug)]
+/// The WAL writer's identity, stored in each frame, and its keys.
+#[derive(Clone, Debug)]
 pub(crate) struct Identity {
     pub(crate) cluster: ClusterId,
     pub(crate) node: NodeId,
     pub(crate) shard: ShardId,
     /// Chosen randomly at each start.
     pub(crate) run: u64,
+    pub(crate) cipher: Option<Rc<Cipher>>,
 }
 
 /// A record's priority when space is short.
@@ -143,13 +145,13 @@ impl<D: Disk> Log<D> {
         let RecoveredWal { last, previous, version, .. } = *found;
         Log {
             empty: Some(disk.buffer(BLOCK_BYTES)),
+            records: RecordIndex::new(config.layout()),
             disk,
             config,
             identity,
             ring,
             commits: Commits::new(last),
             fresh: TailCache::default(),
-            records: RecordIndex::default(),
             queue: VecDeque::new(),
             pool: Vec::new(),
             flights: [None, None],
@@ -189,7 +191,7 @@ impl<D: Disk> Log<D> {
         let bytes = record_bytes(payload_bytes);
         let joins = self.admit(class, bytes)?;
         if !joins {
-            let buffer = self.buffer((FRAME_HEADER_BYTES + bytes).next_multiple_of(BLOCK_BYTES));
+            let buffer = self.buffer(self.stored_bytes(FRAME_HEADER_BYTES + bytes));
             self.queue.push_back(OpenFrame { buffer, used: FRAME_HEADER_BYTES, records: 0, is_ended: false });
         }
         let frame = self.queue.back_mut().expect("a frame takes records");
@@ -215,8 +217,8 @@ impl<D: Disk> Log<D> {
 
     /// Checks that a record of `bytes` is admissible; returns whether it fits the current frame.
     pub(crate) fn admit(&self, class: Class, bytes: usize) -> Result<bool, Refused> {
-        let alone = (FRAME_HEADER_BYTES + bytes).next_multiple_of(BLOCK_BYTES);
-        if alone > self.config.frame_bytes_max {
+        let alone = self.stored_bytes(FRAME_HEADER_BYTES + bytes);
+        if FRAME_HEADER_BYTES + bytes > self.config.frame_bytes_max {
             return Err(Refused::TooLarge { bytes: bytes as u64, max: self.config.frame_bytes_max as u64 });
         }
         let joins = self.joins(bytes);
@@ -226,7 +228,7 @@ impl<D: Disk> Log<D> {
         let (reserve, kept) = self.left_by(class);
         let last = self.queue.len().wrapping_sub(1);
         let queued = self.queue.iter().enumerate().map(|(index, frame)| {
-            (frame.used + if joins && index == last { bytes } else { 0 }).next_multiple_of(BLOCK_BYTES)
+            self.stored_bytes(frame.used + if joins && index == last { bytes } else { 0 })
         });
         if !self.ring.has_room(queued.chain((!joins).then_some(alone)), reserve, kept) {
             return Err(self.full());
@@ -236,7 +238,14 @@ impl<D: Disk> Log<D> {
 
     /// Whether the frame being built has room for `bytes` more.
     fn joins(&self, bytes: usize) -> bool {
-        self.queue.back().is_some_and(|frame| !frame.is_ended && frame.used + bytes <= frame.buffer.len())
+        self.queue.back().is_some_and(|frame| {
+            !frame.is_ended && self.stored_bytes(frame.used + bytes) <= frame.buffer.len()
+        })
+    }
+
+    /// The length on disk of a frame whose header and records take `used` bytes.
+    fn stored_bytes(&self, used: usize) -> usize {
+        self.config.layout().stored_bytes(used)
     }
 
     /// The reserve that this class must leave: bytes in the last segment, and unused files, since the next start needs
@@ -264,6 +273,7 @@ impl<D: Disk> Log<D> {
         if self.queue.len() > 2 * self.config.frames_queued_max && !self.joins(bytes) {
             return Err(Refused::Busy);
         }
+        let bytes = self.config.layout().stored_offset(bytes);
         if bytes <= self.config.frame_bytes {
             return Ok(());
         }
@@ -315,7 +325,7 @@ impl<D: Disk> Log<D> {
     }
 
     fn next_full(&mut self) -> Option<Write<D::Buffer>> {
-        let bytes = self.queue.front()?.used.next_multiple_of(BLOCK_BYTES);
+        let bytes = self.stored_bytes(self.queue.front()?.used);
         let place = self.ring.place(self.sequence_next, bytes)?;
         let frame = self.queue.pop_front().expect("the queue is not empty");
         self.empty_place = None;
@@ -357,13 +367,14 @@ impl<D: Disk> Log<D> {
         used: usize,
         records: u32,
     ) -> Write<D::Buffer> {
-        let bytes = used.next_multiple_of(BLOCK_BYTES);
+        let bytes = self.stored_bytes(used);
         buffer[used..bytes].fill(0);
         let sequence = self.sequence_next;
         let header = FrameHeader {
             version: self.versions.present(),
             run_start: !self.run_started && place.offset == 0,
             resumes: !self.run_started && place.offset > 0,
+            key_id: self.identity.cipher.as_ref().map_or(0, |cipher| cipher.keys.current_id()),
             shard: self.identity.shard.0.into(),
             cluster: self.identity.cluster,
             run: self.identity.run,
@@ -380,11 +391,11 @@ impl<D: Disk> Log<D> {
             checkpoint: self.checkpoint,
         };
         self.release_wanted = false;
-        self.previous = frame::seal(&header, &mut buffer[..bytes]);
         self.fresh.note(sequence, &buffer[FRAME_HEADER_BYTES..used]);
         let location = FrameLocation { frame: sequence, segment: place.segment, offset: place.offset };
         self.records.add_frame(location, &buffer[FRAME_HEADER_BYTES..used]);
         self.records.trim(self.ring.index().first().unwrap_or(0));
+        self.previous = frame::seal_with(self.identity.cipher.as_deref(), &header, &mut buffer[..bytes]);
         self.covered = header.durable;
         self.run_started = true;
         self.sequence_next += 1;
@@ -451,7 +462,7 @@ impl<D: Disk> Log<D> {
 
     /// The file that is being created, if records wait for it.
     pub(crate) fn awaited_file(&self) -> Option<FileId> {
-        self.ring.awaited(self.queue.front()?.used.next_multiple_of(BLOCK_BYTES))
+        self.ring.awaited(self.stored_bytes(self.queue.front()?.used))
     }
 
     /// Removes a pin on `segment` once `frame` is durable.
@@ -479,7 +490,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Announces segments that can be released, even if nothing else is written.
-    fn announce_soon(&mut self) {
+    pub(crate) fn announce_soon(&mut self) {
         if self.ring.can_release() {
             self.release_wanted = true;
             self.wake_writer();

@@ -27,12 +27,14 @@ pub use newer_version::refuse_later;
 pub use recovery::Gap;
 
 use crate::{
+    encryption::BlockLayout,
     error::OpenError,
     limits::{
         FRAME_BYTES, FRAME_BYTES_MAX, FRAMES_QUEUED_MAX, GATHERED_BYTES_MIN, SEGMENT_BYTES_MIN,
         WRITES_IN_FLIGHT_MAX,
     },
 };
+use evenkeel_cipher::DataKeys;
 use evenkeel_host::BLOCK_BYTES;
 use frame::FRAME_HEADER_BYTES;
 use record::{OPERATION_HEADER_BYTES, OPERATIONS_HEADER_BYTES, record_bytes};
@@ -65,6 +67,8 @@ pub struct WalConfig {
     pub idle_frame_after: Duration,
     /// Interval at which it then writes further empty frames.
     pub idle_frame_every: Duration,
+    /// Encrypts the WAL and the page file. A shard has keys from its first start on, or never.
+    pub keys: Option<DataKeys>,
 }
 
 impl WalConfig {
@@ -82,7 +86,13 @@ impl WalConfig {
             retains: true,
             idle_frame_after: Duration::from_millis(10),
             idle_frame_every: Duration::from_secs(1),
+            keys: None,
         }
+    }
+
+    #[inline]
+    pub(crate) fn layout(&self) -> BlockLayout {
+        BlockLayout::of(self.keys.is_some())
     }
 
     /// Space reserved in the last segment so that partitions can still be dropped.
@@ -113,7 +123,7 @@ impl WalConfig {
                 "the maximum frame size must not exceed what readers accept",
             ),
             (
-                frame_bytes_max + 2 * block <= self.segment_bytes,
+                self.layout().stored_bytes(self.frame_bytes_max) as u64 + 2 * block <= self.segment_bytes,
                 "a segment must fit the largest frame and two empty ones",
             ),
             (

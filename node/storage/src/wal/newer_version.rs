@@ -7,7 +7,7 @@ use super::{
     frame::{self, FRAME_VERSION, FrameFault},
     reader::Reader,
 };
-use crate::{bytes::u16_at, error::OpenError, limits::FRAME_BYTES_MAX};
+use crate::{bytes::u16_at, error::OpenError, limits::STORED_FRAME_BYTES_MAX};
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId};
 
 /// Rejects a shard's disk if a later version wrote to its WAL. Writes nothing.
@@ -21,7 +21,7 @@ pub async fn refuse_later<D: Disk>(disk: &D) -> Result<(), OpenError> {
         }
         let mut reader = Reader::new(disk.clone(), file_bytes, BLOCK_BYTES);
         let block = reader.piece(file, 0, BLOCK_BYTES).await?;
-        let claim = frame::claim(block, FRAME_BYTES_MAX).filter(|_| u16_at(block, 4) > FRAME_VERSION);
+        let claim = frame::claim(block, STORED_FRAME_BYTES_MAX).filter(|_| u16_at(block, 4) > FRAME_VERSION);
         let Some(claim) = claim.filter(|claim| claim.frame_bytes as u64 <= file_bytes) else { continue };
         // A corrupt frame proves nothing.
         if let Err(FrameFault::Unsupported { what, found }) =
@@ -48,6 +48,7 @@ mod tests {
             version,
             run_start: true,
             resumes: false,
+            key_id: 0,
             shard: 0,
             cluster: ClusterId(1),
             run: 2,

@@ -7,6 +7,7 @@ use super::{
     index::FrameLocation,
     record::{RECORD_ALIGN_BYTES, RecordKind, read_record},
 };
+use crate::encryption::BlockLayout;
 use evenkeel_host::SECTOR_BYTES;
 use evenkeel_model::{PartitionId, Slot};
 use std::{collections::VecDeque, ops::RangeInclusive};
@@ -18,7 +19,7 @@ const BUDGET_PART: u64 = 16;
 /// It may always take this much.
 const BUDGET_BYTES_MIN: u64 = 4 * 1024 * 1024;
 
-const _: () = assert!(crate::limits::FRAME_BYTES_MAX / SECTOR_BYTES < u16::MAX as usize);
+const _: () = assert!(crate::limits::STORED_FRAME_BYTES_MAX / SECTOR_BYTES < u16::MAX as usize);
 
 /// Where a record is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +51,7 @@ struct Chunk {
 /// The entries of consecutive frames.
 #[derive(Debug, Default)]
 pub(crate) struct RecordIndex {
+    layout: BlockLayout,
     chunks: VecDeque<Chunk>,
     first_frame: Option<u64>,
     /// Chunks trimmed so far, which keeps a search's position valid.
@@ -89,6 +91,10 @@ impl Chunk {
 }
 
 impl RecordIndex {
+    pub(crate) fn new(layout: BlockLayout) -> Self {
+        RecordIndex { layout, ..RecordIndex::default() }
+    }
+
     /// Derives the memory limit from the memtable budget.
     pub(crate) fn set_budget(&mut self, memtable_bytes: u64) {
         self.budget_bytes = memtable_bytes / BUDGET_PART;
@@ -100,14 +106,17 @@ impl RecordIndex {
     }
 
     /// Indexes the next frame.
-    pub(crate) fn add_frame(&mut self, mut at: FrameLocation, mut records: &[u8]) {
+    pub(crate) fn add_frame(&mut self, at: FrameLocation, mut records: &[u8]) {
         self.first_frame.get_or_insert(at.frame);
-        at.offset += FRAME_HEADER_BYTES as u64;
+        let mut used = FRAME_HEADER_BYTES;
         while let Ok((record, bytes)) = read_record(records) {
             if record.header.kind == RecordKind::Entry {
-                self.add_entry(at, record.header.partition, record.header.slot, bytes);
+                let (first, last) =
+                    (self.layout.stored_offset(used), self.layout.stored_offset(used + bytes - 1));
+                let at = FrameLocation { offset: at.offset + first as u64, ..at };
+                self.add_entry(at, record.header.partition, record.header.slot, last + 1 - first);
             }
-            (records, at.offset) = (&records[bytes..], at.offset + bytes as u64);
+            (records, used) = (&records[bytes..], used + bytes);
         }
     }
 

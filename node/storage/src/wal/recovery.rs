@@ -37,9 +37,10 @@ use super::{
     segment::LiveSegment,
 };
 use crate::{
+    encryption::check_mode,
     engine::TornTail,
     error::OpenError,
-    limits::{FRAME_BYTES_MAX, RECOVERY_READ_BYTES},
+    limits::{RECOVERY_READ_BYTES, STORED_FRAME_BYTES_MAX},
     mutants,
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
@@ -179,6 +180,8 @@ pub(super) struct Recovery<D: Disk, R: Runtime> {
     pub(super) runtime: R,
     identity: Identity,
     pub(super) reader: Reader<D>,
+    /// The decrypted frame that is being replayed.
+    plaintext: Vec<u8>,
     pub(super) segment_bytes: u64,
     pub(super) files: Vec<FileId>,
     /// A number above those of all files.
@@ -197,7 +200,7 @@ pub(super) struct Recovery<D: Disk, R: Runtime> {
 pub(crate) async fn recover<D: Disk, R: Runtime>(
     disk: &D,
     runtime: &R,
-    identity: Identity,
+    identity: &Identity,
     segment_bytes: u64,
     replay: &mut impl Replay,
 ) -> Result<RecoveredWal, OpenError> {
@@ -223,7 +226,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
     pub(super) async fn new(
         disk: &D,
         runtime: &R,
-        identity: Identity,
+        identity: &Identity,
         segment_bytes: u64,
     ) -> Result<Self, OpenError> {
         let mut files = Vec::new();
@@ -244,7 +247,8 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         let (heads, index) = Default::default();
         Ok(Recovery {
             runtime,
-            identity,
+            identity: identity.clone(),
+            plaintext: Vec::new(),
             reader,
             segment_bytes,
             files,
@@ -280,7 +284,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         offset: u64,
     ) -> Result<Result<(FrameHeader, u128), FrameFault>, OpenError> {
         let block = self.reader.piece(file, offset, BLOCK_BYTES).await?;
-        match frame::claim(block, FRAME_BYTES_MAX).filter(|claim| u64::from(claim.offset) == offset) {
+        match frame::claim(block, STORED_FRAME_BYTES_MAX).filter(|claim| u64::from(claim.offset) == offset) {
             Some(claim) => self.claimed(file, offset, &claim).await,
             None => Ok(Err(FrameFault::Absent)),
         }
@@ -306,7 +310,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
     }
 
     pub(super) fn check_owner(&self, file: FileId, header: &FrameHeader) -> Result<(), OpenError> {
-        let identity = self.identity;
+        let identity = &self.identity;
         if header.cluster != identity.cluster {
             return Err(OpenError::WrongCluster { file, expected: identity.cluster, found: header.cluster });
         }
@@ -316,7 +320,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         if header.shard != u32::from(identity.shard.0) {
             return Err(OpenError::WrongShard { file, expected: identity.shard, found: header.shard });
         }
-        Ok(())
+        check_mode(file, header.key_id, identity.cipher.is_some())
     }
 
     /// Follows the chain from `start` to its end. Also returns the oldest segment that is not released.
@@ -478,9 +482,15 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         self.life = self.life.max(header.segment) + u32::from(header.resumes);
         let offset = u64::from(header.offset);
         let bytes = self.reader.piece(file, offset, header.frame_bytes as usize).await?;
-        let mut rest = &bytes[frame::FRAME_HEADER_BYTES..][..header.records_bytes as usize];
         let place = RecordLocation { segment: header.segment, frame: header.sequence };
         self.index.note(FrameLocation { frame: place.frame, segment: place.segment, offset });
+        let cipher = self.identity.cipher.as_deref();
+        if cipher.is_some_and(|cipher| header.key_id < cipher.oldest_key_id.get()) {
+            // Its key is retired, so its segment was released, even if the frames that said so are lost.
+            return Ok(());
+        }
+        let mut rest = frame::records(cipher, header, bytes, &mut self.plaintext)
+            .map_err(|fault| OpenError::Key { file, offset, fault })?;
         let mut count = 0u64;
         let mut result = Ok(());
         while !rest.is_empty() && result.is_ok() {
@@ -557,7 +567,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             let mut offset = from;
             while offset < self.segment_bytes {
                 let block = self.reader.piece(file, offset, BLOCK_BYTES).await?;
-                let claim = frame::claim(block, FRAME_BYTES_MAX);
+                let claim = frame::claim(block, STORED_FRAME_BYTES_MAX);
                 offset += self.weigh(sequence, end, file, offset, claim, &mut behind).await?;
             }
         }

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     bytes::{u32_at, u64_at},
     error::OpenError,
-    limits::FRAME_BYTES_MAX,
+    limits::STORED_FRAME_BYTES_MAX,
     mutants,
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
@@ -95,7 +95,7 @@ impl<P: Replay> Walk<'_, P> {
 pub(crate) async fn salvage<D: Disk, R: Runtime>(
     disk: &D,
     runtime: &R,
-    identity: Identity,
+    identity: &Identity,
     segment_bytes: u64,
     durable: u64,
     replay: &mut impl Replay,
@@ -116,7 +116,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             let mut offset = 0;
             while offset < self.segment_bytes {
                 let block = self.reader.piece(file, offset, BLOCK_BYTES).await?;
-                let claim = frame::claim(block, FRAME_BYTES_MAX);
+                let claim = frame::claim(block, STORED_FRAME_BYTES_MAX);
                 offset += BLOCK_BYTES as u64;
                 let Some(claim) = claim else { continue };
                 let at = offset - BLOCK_BYTES as u64;
@@ -234,7 +234,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             let block = self.reader.piece(file, offset, BLOCK_BYTES).await?;
             let is_empty = is_empty_frame(block, &first, offset, walk.next);
             let claim =
-                frame::claim(block, FRAME_BYTES_MAX).filter(|claim| u64::from(claim.offset) == offset);
+                frame::claim(block, STORED_FRAME_BYTES_MAX).filter(|claim| u64::from(claim.offset) == offset);
             let whole = match claim {
                 Some(claim) => self.claimed(file, offset, &claim).await?.ok(),
                 None => None,

@@ -71,8 +71,8 @@ pub(crate) struct SegmentRing {
     starved: bool,
     held: Option<RetainedSegments>,
     retains: bool,
-    /// The newest segment that may be corrupt, or 0.
-    corrupt: u32,
+    /// The newest segment that must not be retained, or 0.
+    unretained: u32,
     /// Bytes of all frames so far; an estimate for those of earlier runs.
     written: u64,
 }
@@ -106,7 +106,7 @@ impl SegmentRing {
             starved: false,
             held: None,
             retains: false,
-            corrupt: 0,
+            unretained: 0,
             written: 0,
         }
     }
@@ -247,9 +247,9 @@ impl SegmentRing {
         self.retains = true;
     }
 
-    /// Stops retaining the segments up to this one, which would fail every full recovery and scrub.
-    pub(crate) fn mark_corrupt(&mut self, segment: u32) {
-        self.corrupt = self.corrupt.max(segment);
+    /// Stops retaining the segments up to this one: they may be corrupt, or use an old key.
+    pub(crate) fn stop_retaining(&mut self, segment: u32) {
+        self.unretained = self.unretained.max(segment);
     }
 
     /// Whether unneeded segments are retained. Never on a full disk.
@@ -270,7 +270,7 @@ impl SegmentRing {
 
     /// Whether the next frame will release a segment.
     pub(crate) fn can_release(&self) -> bool {
-        let retains = self.is_retaining() && self.oldest() > Some(self.corrupt);
+        let retains = self.is_retaining() && self.oldest() > Some(self.unretained);
         let retained = if retains { pace::due(self.files_max as u64) as usize } else { 0 };
         self.live.len() > retained.max(1) && self.live[0].pins == 0 && !self.is_held()
     }

@@ -6,10 +6,11 @@ pub mod shard;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::{Ballot, ClusterId, Generation, NodeId, PartitionId, ShardId, Slot, Timestamp};
 use evenkeel_storage::{
-    Durable, Engine, EngineConfig, Entry, Limits, OpenError, Operation, PageSettings, RangeQuery, ReadError,
-    RecoveredPartition, Recovery, Refused, WalConfig,
+    DataKey, DataKeys, Durable, Engine, EngineConfig, Entry, Limits, OpenError, Operation, PageSettings,
+    RangeQuery, ReadError, RecoveredPartition, Recovery, Refused, WalConfig,
 };
 use std::{
+    cell::RefCell,
     ops::ControlFlow,
     pin::pin,
     rc::Rc,
@@ -24,6 +25,22 @@ pub type Items = Vec<(Vec<u8>, Vec<u8>)>;
 pub const P1: PartitionId = PartitionId(7);
 pub const P2: PartitionId = PartitionId(8);
 pub const G1: Generation = Generation(1);
+
+thread_local! {
+    static KEYS: RefCell<Option<DataKeys>> = const { RefCell::new(None) };
+}
+
+pub fn data_key(id: u32) -> DataKey {
+    DataKey::new(id, &[id as u8; 32])
+}
+
+/// Runs a test in which [`config`] has keys.
+pub fn encrypted<T>(test: impl FnOnce() -> T) -> T {
+    KEYS.set(Some(DataKeys::new([data_key(1)])));
+    let result = test();
+    KEYS.set(None);
+    result
+}
 
 /// Segments of 32 KiB, frames of 8 KiB, entries up to 16 KiB.
 pub fn config() -> EngineConfig {
@@ -42,6 +59,7 @@ pub fn config() -> EngineConfig {
             retains: false,
             idle_frame_after: Duration::from_millis(10),
             idle_frame_every: Duration::from_secs(1),
+            keys: KEYS.with_borrow(Clone::clone),
         },
         table_bytes_max: 1 << 30,
         pages: PageSettings {

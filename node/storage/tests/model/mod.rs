@@ -10,6 +10,7 @@ mod coverage;
 mod durable_changes;
 mod facts;
 mod fault_profile;
+mod key_rotation;
 mod loads;
 mod mutations;
 mod salvages;
@@ -42,7 +43,7 @@ fn caught(seed: u64, fault_profile: FaultProfile, mutants: &'static [Mutant]) ->
 }
 
 /// Runs the seeds on all cores; returns coverage counts and failures.
-fn play(seeds: Range<u64>) -> (Coverage, Vec<String>) {
+fn play(seeds: Range<u64>, is_encrypted: bool) -> (Coverage, Vec<String>) {
     let next = AtomicU64::new(seeds.start);
     let all = Mutex::new((Coverage::default(), Vec::new()));
     let work = || {
@@ -51,7 +52,8 @@ fn play(seeds: Range<u64>) -> (Coverage, Vec<String>) {
             if seed >= seeds.end {
                 return;
             }
-            let seen = caught(seed, FaultProfile::of(seed), &[]);
+            let run = || caught(seed, FaultProfile::of(seed), &[]);
+            let seen = if is_encrypted { common::encrypted(run) } else { run() };
             let mut all = all.lock().expect("nothing panics with it");
             match seen {
                 Ok(mut seen) => {
@@ -70,11 +72,24 @@ fn play(seeds: Range<u64>) -> (Coverage, Vec<String>) {
     all.into_inner().expect("nothing panics with it")
 }
 
+fn seed_count() -> u64 {
+    if std::env::var_os("EVENKEEL_LONG").is_some_and(|value| value == "1") { SEEDS_LONG } else { SEEDS }
+}
+
+#[test]
+fn an_encrypted_engine_keeps_to_the_model_while_its_keys_rotate() {
+    let (_, failed) = play(seeds(seed_count() / 5), true);
+    assert!(failed.is_empty(), "{} failed: {:#?}", failed.len(), &failed[..failed.len().min(5)]);
+    let retires = |seed| {
+        caught(seed, FaultProfile::Calm, &[]).is_ok() && common::config().wal.keys.unwrap().ids()[0] > 1
+    };
+    assert!((0..10).any(|seed| common::encrypted(|| retires(seed))), "no run retires a key");
+}
+
 #[test]
 fn random_operations_crashes_errors_and_damage_keep_to_the_model() {
-    let is_long = std::env::var_os("EVENKEEL_LONG").is_some_and(|value| value == "1");
-    let seeds = seeds(if is_long { SEEDS_LONG } else { SEEDS });
-    let (seen, failed) = play(seeds.clone());
+    let seeds = seeds(seed_count());
+    let (seen, failed) = play(seeds.clone(), false);
     println!("seeds {seeds:?}: {seen:?}");
     assert!(failed.is_empty(), "{} of {seeds:?} failed: {:#?}", failed.len(), &failed[..failed.len().min(5)]);
     if seeds.end - seeds.start >= 1_000 {

@@ -375,7 +375,7 @@ impl World {
     }
 
     /// Starts a background checkpoint, after any pending physical splits.
-    fn checkpoint(&mut self, id: PartitionId) {
+    pub fn checkpoint(&mut self, id: PartitionId) {
         self.cut_wholes();
         if !self.newest.contains_key(&id) {
             return;
@@ -396,7 +396,7 @@ impl World {
         });
     }
 
-    fn commit_checkpoint(&mut self) {
+    pub fn commit_checkpoint(&mut self) {
         let (engine, merges, fault_profile) = (self.engine(), Rc::clone(&self.merges), self.fault_profile);
         self.runtime.spawn(async move {
             match engine.commit_checkpoint().await {
@@ -556,6 +556,7 @@ impl World {
             return self.step_in_storm(id);
         }
         let id = PARTITIONS[self.random.below(PARTITIONS.len() as u64) as usize];
+        self.rotate_keys();
         match self.random.below(52) {
             0 => (0..self.random.below(60)).for_each(|_| self.append(id)),
             1..=17 => self.append(id),

@@ -104,6 +104,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         upkeep.marked.borrow_mut().retain(|&id| is(id, &|partition| partition.content.is_marked()));
         let marked = upkeep.marked.borrow().clone();
         let candidates = largest.chain(by_age.into_iter().map(|(_, id)| id)).chain(requested).chain(marked);
+        let candidates = candidates.chain(upkeep.rotated.take());
         let (slicer, mut due, mut listed) = (self.inner.pages.slicer(), Vec::new(), BTreeSet::new());
         for (index, id) in candidates.enumerate() {
             if is(id, &|partition| may_flush(partition, now_ns)) && listed.insert(id) {
@@ -117,7 +118,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     /// The oldest segment that a partition pins, if a flush would unpin it.
-    fn freed_segment(&self, partition: &Partition) -> Option<u32> {
+    pub(super) fn freed_segment(&self, partition: &Partition) -> Option<u32> {
         let (log, pending) = (self.inner.log.borrow(), self.inner.partitions.borrow().pending_bytes());
         // With more pending, relocations could keep each other due.
         let is_little = pending <= log.config().wal_bytes_max / STALLED_PART;
@@ -191,6 +192,6 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 }
 
-fn may_flush(partition: &Partition, now_ns: u64) -> bool {
+pub(super) fn may_flush(partition: &Partition, now_ns: u64) -> bool {
     !partition.content.is_held_back(now_ns) && partition.standing.part_of().is_none()
 }

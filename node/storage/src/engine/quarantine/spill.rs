@@ -90,7 +90,7 @@ pub(super) async fn write<D: Disk, R: Runtime>(
 
 pub(super) fn encode_index(chunks: &[StateReference]) -> Vec<u8> {
     let mut index = MAGIC.to_vec();
-    for StateReference { page, bytes } in chunks {
+    for StateReference { page, bytes, .. } in chunks {
         index.extend(page.extent.first_block.to_le_bytes());
         index.extend(page.extent.blocks.to_le_bytes());
         index.extend(bytes.to_le_bytes());
@@ -111,6 +111,7 @@ pub(crate) fn decode_index(row: &ManifestRow, index: &[u8]) -> Result<Vec<StateR
         StateReference {
             page: PageReference { extent, checksum: u64_at(bytes, 16) },
             bytes: u32_at(bytes, 12),
+            key_id: row.state.map_or(0, |index| index.key_id),
         }
     };
     Ok(references.chunks(REFERENCE_BYTES).map(decode).collect())

@@ -52,7 +52,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let mut frames =
             Frames::before(self, at.frame, (bytes as usize).clamp(SCRUB_READ_BYTES, FOLLOW_READ_BYTES))?;
         let (mut index, mut found, mut last_checksums) =
-            (RecordIndex::default(), Vec::new(), BTreeMap::new());
+            (RecordIndex::new(self.inner.pages.layout()), Vec::new(), BTreeMap::new());
         let slicer = self.inner.pages.slicer();
         while at.frame < end {
             if self.inner.log.borrow().closing() {

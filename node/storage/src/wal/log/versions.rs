@@ -45,7 +45,17 @@ impl<D: Disk> Log<D> {
         if self.versions.present == FRAME_VERSION {
             return Ok(self.versions.since);
         }
-        let queued = self.queue.iter().map(|frame| frame.used.next_multiple_of(BLOCK_BYTES));
+        let since = self.start_segment()?;
+        if self.config.retains {
+            self.ring.retain();
+        }
+        self.versions = Versions { former: self.versions.present, present: FRAME_VERSION, since };
+        Ok(since)
+    }
+
+    /// Continues in a new segment, even if the WAL is idle. Returns its first frame.
+    pub(crate) fn start_segment(&mut self) -> Result<u64, Refused> {
+        let queued = self.queue.iter().map(|frame| self.stored_bytes(frame.used));
         let frames = once(self.ring.rest_bytes()).chain(queued).chain([BLOCK_BYTES]);
         let (reserve, kept) = self.left_by(Class::Entry);
         if !self.ring.has_room(frames, reserve, kept) {
@@ -55,15 +65,10 @@ impl<D: Disk> Log<D> {
             return Err(Refused::Busy);
         }
         self.ring.end_segment();
-        if self.config.retains {
-            self.ring.retain();
-        }
-        let (former, since) = (self.versions.present, self.sequence_next);
-        self.versions = Versions { former, present: FRAME_VERSION, since };
-        // Undetected loss of this frame would revert the WAL to the old version.
-        self.to_cover = since;
+        // Undetected loss of this frame would revert an upgrade.
+        self.to_cover = self.sequence_next;
         self.release_wanted = true;
         self.wake_writer();
-        Ok(since)
+        Ok(self.sequence_next)
     }
 }

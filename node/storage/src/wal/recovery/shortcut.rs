@@ -6,7 +6,7 @@
 use super::{Head, Position, RecoveredWal, Recovery, Replay, make_durable};
 use crate::{
     error::OpenError,
-    limits::{FRAME_BYTES, FRAME_BYTES_MAX, RECOVERY_READ_BYTES},
+    limits::{FRAME_BYTES, RECOVERY_READ_BYTES, STORED_FRAME_BYTES_MAX},
     wal::{frame, index::FrameLocation, log::Identity, segment::LiveSegment},
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
@@ -23,7 +23,7 @@ const READ_AHEAD_PART: usize = 32;
 pub(crate) async fn recover_from<D: Disk, R: Runtime>(
     disk: &D,
     runtime: &R,
-    identity: Identity,
+    identity: &Identity,
     segment_bytes: u64,
     segments: &[LiveSegment],
     replay: &mut impl Replay,
@@ -56,7 +56,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
     async fn read_heads_from(&mut self, bookmark: LiveSegment) -> Result<Option<Head>, OpenError> {
         self.reader.set_window(BLOCK_BYTES);
         for file in self.files.clone() {
-            let claim = frame::claim(self.reader.piece(file, 0, BLOCK_BYTES).await?, FRAME_BYTES_MAX);
+            let claim = frame::claim(self.reader.piece(file, 0, BLOCK_BYTES).await?, STORED_FRAME_BYTES_MAX);
             if claim.is_some_and(|claim| claim.segment >= bookmark.sequence) {
                 self.read_head(file).await?;
             }
@@ -93,16 +93,17 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             return Ok(files);
         }
         let share = self.segment_bytes as usize / PROBED_PART / files.len().max(1);
-        let bytes = share.clamp(FRAME_BYTES, FRAME_BYTES_MAX).next_multiple_of(BLOCK_BYTES) + BLOCK_BYTES;
+        let bytes =
+            share.clamp(FRAME_BYTES, STORED_FRAME_BYTES_MAX).next_multiple_of(BLOCK_BYTES) + BLOCK_BYTES;
         let mut newer = Vec::new();
         let mut is_full = self.segment_bytes - end.offset < self.segment_bytes / CLOSED_PART;
         for file in files {
             let probe = self.reader.piece(file, 0, bytes.min(self.segment_bytes as usize)).await?;
             let mut claims =
-                probe.chunks(BLOCK_BYTES).filter_map(|block| frame::claim(block, FRAME_BYTES_MAX));
+                probe.chunks(BLOCK_BYTES).filter_map(|block| frame::claim(block, STORED_FRAME_BYTES_MAX));
             let is_suspect = match probe.chunks(BLOCK_BYTES).all(|block| block == [0; BLOCK_BYTES]) {
                 true => std::mem::take(&mut is_full),
-                false => frame::claim(&probe[..BLOCK_BYTES], FRAME_BYTES_MAX).is_none(),
+                false => frame::claim(&probe[..BLOCK_BYTES], STORED_FRAME_BYTES_MAX).is_none(),
             };
             if is_suspect || claims.any(|claim| claim.sequence >= end.sequence) {
                 newer.push(file);
