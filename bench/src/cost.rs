@@ -11,7 +11,7 @@ use crate::error::{BenchError, InPhase};
 use crate::harness::{DataDirectory, block_on, check_span, temporary_directory, write_report};
 use crate::results;
 use clap::{Args, ValueEnum, value_parser};
-use cluster::Cluster;
+use cluster::{Cluster, Storage};
 use futures_util::future::try_join_all;
 use meter::{Load, Meter};
 use probe::Probe;
@@ -53,6 +53,12 @@ pub struct CostArguments {
     /// Also measure this binary's servers, in alternating rounds, and print the ratios.
     #[arg(long, value_name = "FILE")]
     against: Option<PathBuf>,
+    /// Encrypt the nodes' disks. The servers of --against stay unencrypted, so the ratios show the cost.
+    #[arg(long)]
+    encrypt: bool,
+    /// Give the nodes little memory, so that most gets read a page and puts include flushes.
+    #[arg(long)]
+    cold: bool,
     /// Number of rounds; medians are reported.
     #[arg(long, value_name = "ROUNDS", default_value_t = 7)]
     rounds: u32,
@@ -115,6 +121,7 @@ struct Plan<'a> {
 /// One binary and its results so far.
 struct Side {
     program: PathBuf,
+    storage: Storage,
     /// The rounds of each case.
     rounds: Vec<Vec<Sample>>,
 }
@@ -129,7 +136,9 @@ pub fn run(arguments: &CostArguments) -> Result<(), BenchError> {
     for path in [&binary].into_iter().chain(&arguments.against) {
         let program =
             path.canonicalize().map_err(|source| BenchError::File { path: path.clone(), source })?;
-        sides.push(Side { program, rounds: vec![Vec::new(); plan.cases.len()] });
+        let storage =
+            Storage { is_encrypted: arguments.encrypt && sides.is_empty(), is_cold: arguments.cold };
+        sides.push(Side { program, storage, rounds: vec![Vec::new(); plan.cases.len()] });
     }
     // Each HTTP request in flight has its own connection.
     evenkeel_driver::raise_limits();
@@ -171,17 +180,17 @@ impl Plan<'_> {
         })
     }
 
-    fn start(&self, program: &Path, probe: Option<Probe>) -> Result<Cluster, BenchError> {
+    fn start(&self, program: &Path, storage: Storage, probe: Option<Probe>) -> Result<Cluster, BenchError> {
         let directory = temporary_directory(self.data)?;
         eprintln!("starting {} in {}", program.display(), directory.path().display());
-        Cluster::start(program, directory, probe)
+        Cluster::start(program, storage, directory, probe)
     }
 
     /// Takes the counts of one binary.
-    fn count(&self, Side { program, rounds }: &mut Side) -> Result<(), BenchError> {
+    fn count(&self, Side { program, storage, rounds }: &mut Side) -> Result<(), BenchError> {
         let probe =
             Probe::new(program).map_err(|source| BenchError::File { path: program.clone(), source })?;
-        let cluster = self.start(program, Some(probe))?;
+        let cluster = self.start(program, *storage, Some(probe))?;
         block_on(async {
             // WAL writes are too slow to read for each round, so they are read once per case.
             let mut last = (cluster.wal_writes().await, Instant::now());
@@ -213,8 +222,10 @@ impl Plan<'_> {
 
     /// Measures CPU time. The binaries take turns, so that machine drift affects them alike.
     fn time(&self, sides: &mut [Side]) -> Result<(), BenchError> {
-        let clusters =
-            sides.iter().map(|side| self.start(&side.program, None)).collect::<Result<Vec<_>, _>>()?;
+        let clusters = sides
+            .iter()
+            .map(|side| self.start(&side.program, side.storage, None))
+            .collect::<Result<Vec<_>, _>>()?;
         block_on(async {
             let meters = try_join_all(clusters.iter().map(Meter::new)).await?;
             for (index, case) in self.cases.iter().enumerate() {

@@ -1,7 +1,7 @@
 //! The servers of `evenkeel bench cost`: three one-core nodes, a plain router, and a router with signatures and TLS.
 //!
 //! `evenkeel dev` offers neither TLS nor the metrics of node processes, so this module writes the configurations. It
-//! uses only keys that earlier releases know.
+//! uses only keys that earlier releases know, unless it encrypts.
 
 use super::probe::{Counters, Probe, cpu_us};
 use super::report::Metric;
@@ -12,6 +12,7 @@ use crate::servers::{self, HOST, Metrics, POLL_INTERVAL, free_ports, tls};
 use evenkeel_authentication::SealingKey;
 use evenkeel_client::Client;
 use evenkeel_http::{Endpoint, users};
+use evenkeel_keys::RootKey;
 use evenkeel_local::ca::{CertificateAuthority, Owner, Validity};
 use evenkeel_local::{certificates, new_cluster_id};
 use std::collections::BTreeMap;
@@ -30,16 +31,23 @@ const NODES: u16 = 3;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The storage limits of `evenkeel dev`. Neither the scrub nor a split disturbs the measurement.
 const NODE_LIMITS: &str = "
-[storage]
-wal_segment_bytes = 8388608
-wal_bytes_max = 536870912
-table_bytes_max = 234881024
-page_cache_bytes = 234881024
-scrub_bytes_per_second = 0
 [admission]
 throttle = false
 partition_units = 1000000
+[storage]
+wal_segment_bytes = 8388608
+wal_bytes_max = 536870912
+scrub_bytes_per_second = 0
 ";
+const WARM_MEMORY: &str = "table_bytes_max = 234881024\npage_cache_bytes = 234881024\n";
+const COLD_MEMORY: &str = "table_bytes_max = 16777216\npage_cache_bytes = 1048576\n";
+
+/// How the nodes store the table.
+#[derive(Clone, Copy)]
+pub struct Storage {
+    pub is_encrypted: bool,
+    pub is_cold: bool,
+}
 
 /// A running cluster with a preloaded table.
 pub struct Cluster {
@@ -47,6 +55,7 @@ pub struct Cluster {
     pub plain_router: (Server, SocketAddr),
     pub secure_router: (Server, Endpoint),
     pub table: Preloaded,
+    pub storage: Storage,
     /// Last, so that the directory is deleted after the servers have exited.
     launcher: Launcher,
 }
@@ -69,11 +78,16 @@ struct Launcher {
 
 impl Cluster {
     /// Starts the servers of `program`, instrumented if there is a probe.
-    pub fn start(program: &Path, directory: TempDir, probe: Option<Probe>) -> Result<Cluster, BenchError> {
+    pub fn start(
+        program: &Path,
+        storage: Storage,
+        directory: TempDir,
+        probe: Option<Probe>,
+    ) -> Result<Cluster, BenchError> {
         let (program, cluster_id, ports) = (program.to_owned(), new_cluster_id(), free_ports(NODES)?);
         let launcher = Launcher { program, directory, probe, cluster_id, ports };
         certificates::make(&launcher.path("certs"), NODES.into())?;
-        let nodes = launcher.start_nodes()?;
+        let nodes = launcher.start_nodes(storage)?;
         let client_file =
             launcher.write("client.toml", &format!("{}\n{}", launcher.seeds(), tls("client")))?;
         wait_for_catalogue(&client_file)?;
@@ -81,7 +95,7 @@ impl Cluster {
         let (router, url) = launcher.start_router("router", "[authentication]\nmode = 'off'")?;
         let plain_router = (router, url.trim_start_matches("http://").parse().phase(PHASE)?);
         let secure_router = launcher.start_secure_router(&table)?;
-        Ok(Cluster { nodes, plain_router, secure_router, table, launcher })
+        Ok(Cluster { nodes, plain_router, secure_router, table, storage, launcher })
     }
 
     /// The WAL writes of all nodes so far. Takes up to a second, because that is how often nodes publish metrics.
@@ -131,9 +145,15 @@ impl Launcher {
         Err(format!("{} did not start a server: {output}", self.program.display())).phase(PHASE)
     }
 
-    fn start_nodes(&self) -> Result<Vec<Server>, BenchError> {
+    fn start_nodes(&self, storage: Storage) -> Result<Vec<Server>, BenchError> {
         let has_backends = crate::program::has_dev_flag(&self.program, "--io-backend");
         let backend = if has_backends { "io_backend = 'auto'" } else { "" };
+        let memory = if storage.is_cold { COLD_MEMORY } else { WARM_MEMORY };
+        let mut encryption = "";
+        if storage.is_encrypted {
+            RootKey::create_file(&self.path("root.key")).phase(PHASE)?;
+            encryption = "[encryption]\nkey_file = 'root.key'\n";
+        }
         let nodes = || (1..).zip(self.ports.clone());
         let member = |(id, port)| {
             format!("{{ id = {id}, zone = 'z{id}', host = '{HOST}', port = {port}, shards = 1 }},")
@@ -144,7 +164,7 @@ impl Launcher {
             let config = format!(
                 "[node]\nid = {id}\ndata = '{name}'\npin = false\n{backend}\n\
                  [cluster]\nid = '{cluster_id}'\ncatalogue_nodes = [1, 2, 3]\nform = true\nnodes = [{members}]\n\
-                 [admin]\nlisten = '{HOST}:{port}'\n{}{NODE_LIMITS}",
+                 [admin]\nlisten = '{HOST}:{port}'\n{}{NODE_LIMITS}{memory}{encryption}",
                 tls(&name)
             );
             self.spawn("node", &name, &config)

@@ -79,6 +79,12 @@ impl<'a> Meter<'a> {
     /// Opens and warms up the connections of a case.
     pub async fn connect(&self, Case { request, in_flight }: Case) -> Result<Workers, BenchError> {
         let Cluster { table, plain_router: (_, address), secure_router: (_, endpoint), .. } = self.cluster;
+        if self.cluster.storage.is_cold {
+            // A comparison flushes every replica's memtable.
+            for listed in self.client.partitions().await.phase(PHASE)? {
+                self.client.compare_replicas(listed.partition, |_| ()).await.phase(PHASE)?;
+            }
+        }
         let access =
             if matches!(request, Request::Put | Request::PutItem) { Access::Put } else { Access::Get };
         let workers = match request {

@@ -1,6 +1,7 @@
 //! `evenkeel dev` in a process of its own: started, waited for, stopped or killed.
 //!
-//! The process is killed when its handle is dropped, so no test leaves one behind.
+//! The process is killed when its handle is dropped, so no test leaves one behind. `EVENKEEL_TEST_ENCRYPT=1` adds
+//! `--encrypt`.
 
 use crate::binary;
 use crate::http::{Answer, Http};
@@ -95,7 +96,13 @@ impl Dev {
     fn launch(data: &Path, arguments: &[&str], stops_at_loss: bool) -> Result<Dev, Exit> {
         let started = Instant::now();
         let mut command = binary::command(&["dev", "--port", "0", "--data"]);
-        let mut child = command.arg(data).args(arguments).spawn().expect("the binary starts");
+        command.arg(data).args(arguments);
+        if std::env::var_os("EVENKEEL_TEST_ENCRYPT").is_some_and(|value| value == "1")
+            && !arguments.contains(&"--encrypt")
+        {
+            command.arg("--encrypt");
+        }
+        let mut child = command.spawn().expect("the binary starts");
         let said = Arc::new(Mutex::new(String::new()));
         let (ready, is_ready) = mpsc::channel();
         let (speaking, silent) = mpsc::channel();

@@ -86,6 +86,8 @@ pub struct Shape {
     pub items: Option<Rc<Items>>,
     /// The throughput limit that clients run into.
     pub throttle: Throttle,
+    /// Whether all nodes but the second encrypt their disks, as during a conversion.
+    pub is_encrypted: bool,
 }
 
 /// A throughput limit, in capacity units per second.

@@ -43,6 +43,7 @@ impl Row {
             scenario: self.scenario,
             archives: self.needs_archive,
             disaster: self.needs_disaster,
+            is_plaintext: true,
             ..Plan::of(seed)
         }
     }

@@ -28,13 +28,15 @@ use crate::violation::Failure;
 use catalogue_reader::Listing;
 use contents::Contents;
 use coverage::CountedEvents;
-use evenkeel_host::Runtime;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
+use evenkeel_host::{BLOCK_BYTES, Runtime};
 use evenkeel_model::{ClusterId, Generation, MemberKind, NodeId, PartitionId, ShardAddr};
 use evenkeel_node_service::Principal;
 use evenkeel_partition::{CoreConfig, OUTCOMES_KEPT_NS, Partition, Shard, Stopped};
 use evenkeel_storage::engine::inspect::inspect;
-use evenkeel_storage::{Engine, EngineConfig, Limits, OpenError, PageSettings, Recovery, WalConfig};
+use evenkeel_storage::{
+    DataKey, DataKeys, Engine, EngineConfig, Limits, OpenError, PageSettings, Recovery, WalConfig,
+};
 use evenkeel_wire::Frame;
 use message_tap::{Envelope, ObservedOutbox, Payload};
 use node::Node;
@@ -97,12 +99,19 @@ impl Replicas {
     }
 }
 
-fn config(place: ShardAddr, shape: &Shape, keeps_archive: bool) -> EngineConfig {
+/// The keys of an encrypted core at its `life`th start. The first restart begins a rotation.
+fn data_keys(life: u32) -> DataKeys {
+    DataKeys::new((1..=life.clamp(1, 2)).map(|id| DataKey::new(id, &[id as u8; 32])))
+}
+
+fn config(place: ShardAddr, shape: &Shape, keeps_archive: bool, keys: Option<DataKeys>) -> EngineConfig {
     let (segment_bytes, segments) = shape.segments;
     let (segment_bytes, frame_bytes_max, table_bytes_max) = match &shape.items {
         Some(_) => WITH_INDEXES,
         None => (segment_bytes, 24 * 1024, 64 * 1024),
     };
+    // The largest frame takes another block for its seals.
+    let segment_bytes = segment_bytes + if keys.is_some() { BLOCK_BYTES as u64 } else { 0 };
     let wal_bytes_max = segments * segment_bytes;
     EngineConfig {
         cluster: ClusterId(1),
@@ -120,6 +129,7 @@ fn config(place: ShardAddr, shape: &Shape, keeps_archive: bool) -> EngineConfig 
             retains: place.node.0.is_multiple_of(2),
             idle_frame_after: Duration::from_millis(10),
             idle_frame_every: Duration::from_secs(1),
+            keys,
         },
         table_bytes_max,
         pages: PageSettings {
@@ -150,7 +160,8 @@ fn core_config(own: ShardAddr, way: ObservedOutbox) -> CoreConfig {
 /// Reads the log, without its corrupt frames if that is allowed.
 async fn open_engine(start: &Start<Envelope>, own: ShardAddr) -> Result<(LocalEngine, Recovery), OpenError> {
     let Start { shape, outbox, disk, runtime, salvages, archive, .. } = start;
-    let config = config(own, shape, archive.is_some());
+    let keys = (shape.is_encrypted && start.place.node != 1).then(|| data_keys(start.life));
+    let config = config(own, shape, archive.is_some(), keys);
     loop {
         let opened = match Engine::open(disk.clone(), runtime.clone(), config.clone()).await {
             Err(OpenError::Corrupt { .. }) if *salvages => {
@@ -248,7 +259,7 @@ impl Core for Replicas {
     fn serve(&self, client: u64, request: Frame) {
         // A shard listens only once it has read its WAL.
         let (Some(node), outbox) = (self.node.get(), self.outbox.clone()) else { return };
-        let from = Principal { is_client: true, ..Principal::default() };
+        let from = Principal { is_client: true, is_admin: true, ..Principal::default() };
         node.serve(from, request, Box::new(move |response| outbox.answer(client, response)));
     }
 
@@ -343,7 +354,8 @@ impl Core for Replicas {
 
     fn listed(disk: &MemoryDisk) -> Vec<usize> {
         let runtime = TestRuntime::new(0);
-        let found = runtime.block_on(disk, inspect(disk.clone(), runtime.clone(), false, |_| ()));
+        let with = |keys| runtime.block_on(disk, inspect(disk.clone(), runtime.clone(), keys, false, |_| ()));
+        let found = with(None).or_else(|_| with(Some(data_keys(u32::MAX))));
         let manifest = found.expect("no disk fails when it is only read").manifest;
         manifest.iter().map(|(row, _)| partition_number(row.id)).collect()
     }

@@ -96,6 +96,9 @@ pub struct Report {
     pub seen: Counts,
 }
 
+/// One seed in this many encrypts its disks.
+const ENCRYPTED_EVERY: u64 = 7;
+
 /// A run: a seed, and the deviations from it.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Plan {
@@ -125,12 +128,19 @@ pub struct Plan {
     pub archives: bool,
     /// Whether the run ends with the loss of the cluster, even if this seed would not.
     pub disaster: bool,
+    /// Leaves disks unencrypted whatever the seed, so that a pinned seed keeps its course.
+    pub is_plaintext: bool,
 }
 
 impl Plan {
     /// A seed as it is.
     pub fn of(seed: u64) -> Plan {
         Plan { seed, ..Plan::default() }
+    }
+
+    /// Whether the run encrypts disks.
+    pub fn is_encrypted(&self) -> bool {
+        !self.is_plaintext && self.seed % ENCRYPTED_EVERY == 6
     }
 
     /// Whether anything is left out, so that the run need not reach the counts of a full seed.
@@ -170,6 +180,7 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
         cache_bytes: if random.once_in(2) { 64 * 1024 } else { 8 * 1024 },
         padding_bytes: if plan.seed % LARGE_ITEMS_EVERY == 5 { OUTCOMES_BYTES_MAX / 4 } else { 0 },
         items: None,
+        is_encrypted: plan.is_encrypted(),
         throttle: Throttle::None,
     };
     let (mut swarm, mut workload) = (Swarm::draw(&mut random), Workload::draw(&mut random));

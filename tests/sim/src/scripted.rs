@@ -64,6 +64,7 @@ impl ScriptedCluster {
             cache_bytes: 64 * 1024,
             padding_bytes: 0,
             items: None,
+            is_encrypted: false,
             throttle: crate::cluster::Throttle::None,
         };
         let archive = Archive::new(1, mutants);

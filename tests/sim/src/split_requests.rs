@@ -119,6 +119,7 @@ mod tests {
             cache_bytes: 0,
             padding_bytes: 0,
             items: None,
+            is_encrypted: false,
             throttle: crate::cluster::Throttle::None,
         };
         let part = |from: usize, to: usize| Part {

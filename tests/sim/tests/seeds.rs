@@ -25,7 +25,10 @@ fn seeds_that_failed_once_pass() {
     assert!(!seeds.is_empty());
     for seed in seeds {
         println!("seed={seed}");
-        Replicas::run(&Plan::of(seed)).unwrap_or_else(|failure| panic!("{failure}"));
+        let encrypted = Some(Plan::of(seed)).filter(Plan::is_encrypted);
+        for plan in encrypted.into_iter().chain([Plan { is_plaintext: true, ..Plan::of(seed) }]) {
+            Replicas::run(&plan).unwrap_or_else(|failure| panic!("{failure}"));
+        }
     }
 }
 

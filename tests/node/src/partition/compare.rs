@@ -3,6 +3,7 @@
 use crate::harness::SECOND;
 use crate::partition::world::*;
 use evenkeel_partition::Comparison;
+use evenkeel_storage::{DataKey, DataKeys};
 
 const KEYS: u8 = 200;
 
@@ -72,6 +73,21 @@ fn a_divergent_replica_is_found_with_its_range_and_rebuilt() {
         let leader = world.leader();
         assert_eq!(compared(&mut world, leader).differences, []);
     }
+}
+
+#[test]
+fn replicas_with_different_keys_or_none_compare_their_pages() {
+    let mut world = World::tuned(1, 1 << 20, None, |engine, _| {
+        let node = engine.node.0 as u8;
+        engine.wal.keys = (node != 1).then(|| DataKeys::new([DataKey::new(1, &[node; 32])]));
+    });
+    let leader = world.leader();
+    (0..KEYS).for_each(|number| write(&mut world, leader, number, "first"));
+    world.settle(&[0, 1, 2]);
+    falsify(&mut world, leader, 77);
+    let found = compared(&mut world, leader);
+    let ranges: Vec<_> = found.differences.iter().map(|difference| difference.ranges.len()).collect();
+    assert_eq!((found.failure, ranges), (None, vec![1, 1]));
 }
 
 #[test]
