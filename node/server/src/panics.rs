@@ -6,7 +6,7 @@
 
 use evenkeel_model::PartitionId;
 use evenkeel_storage::Attribution;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io::{self, Read};
@@ -30,6 +30,7 @@ static SHARDS: Mutex<Vec<Weak<Path>>> = Mutex::new(Vec::new());
 thread_local! {
     /// The directory of the shard that this thread runs.
     static SHARD: RefCell<Option<Arc<Path>>> = const { RefCell::new(None) };
+    static IS_ENCRYPTED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The panics attributed to one replica.
@@ -76,10 +77,14 @@ pub fn exit_on_core_panic() {
         print(panic);
         let (partition, own) = (Attribution::current(), SHARD.try_with(RefCell::take).ok().flatten());
         if let Some((id, own)) = partition.zip(own) {
+            let message = match panic.location().filter(|_| IS_ENCRYPTED.get()) {
+                Some(location) => format!("panicked at {location}"),
+                None => panic.to_string(),
+            };
             // With several nodes in one process, the partition has crashed all of them.
             let is_affected = |shard: &Arc<Path>| *shard == own || shard.parent() != own.parent();
             for shard in shards.iter().filter_map(Weak::upgrade).filter(is_affected) {
-                if let Err(error) = record(&shard, id, &panic.to_string(), now_seconds()) {
+                if let Err(error) = record(&shard, id, &message, now_seconds()) {
                     tracing::error!("cannot record the panic in {}: {error}", shard.display());
                 }
             }
@@ -87,6 +92,11 @@ pub fn exit_on_core_panic() {
         tracing::error!(partition = partition.map(|id| id.0), "a core panicked: the process exits");
         std::process::exit(1);
     }));
+}
+
+/// Records only the location of this thread's panics: a message may quote an item, and the file is not encrypted.
+pub fn omit_messages() {
+    IS_ENCRYPTED.set(true);
 }
 
 /// Records this thread's panics in a shard directory from now on. Returns the earlier ones of the replicas that are present.

@@ -27,6 +27,9 @@ impl Quarantine {
         engine: &Engine<CoreDisk, CoreRuntime>,
         recovery: &Recovery,
     ) -> Quarantine {
+        if engine.oldest_key_id().is_some() {
+            panics::omit_messages();
+        }
         let replicas =
             panics::register(&directory, |id| engine.generation(id).is_some()).unwrap_or_else(|error| {
                 tracing::error!("cannot use the panic records in {}: {error}", directory.display());

@@ -94,6 +94,26 @@ async fn quarantine_all(data: &Path) -> (Dev, String) {
 }
 
 #[tokio::test]
+async fn an_encrypted_shard_records_a_panic_without_its_message() {
+    let directory = data_directory();
+    let data = directory.path();
+    assert!(
+        Dev::start_with(data, &["--encrypt", "--nodes", "1", "--cores-per-node", "1"])
+            .stop()
+            .status
+            .success()
+    );
+    let id = prepare(data).await;
+    fs::write(injection(data, 1), &id).unwrap();
+    if let Ok(mut dev) = Dev::try_start(data, &[]) {
+        crash(&dev, &id, 1).await;
+        dev.wait();
+    }
+    let record = fs::read_to_string(injection(data, 1).with_file_name("panics")).unwrap();
+    assert!(record.contains("panicked at") && !record.contains("injected"), "{record}");
+}
+
+#[tokio::test]
 async fn released_replicas_have_all_their_items() {
     let directory = data_directory();
     let (data, path) = (directory.path(), directory.path().to_str().unwrap());
