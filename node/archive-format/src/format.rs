@@ -43,6 +43,8 @@ use xxhash_rust::xxh3::Xxh3;
 pub const HEADER_BYTES: usize = 80;
 const CHECKSUM_AT: usize = 64;
 const MAGIC: [u8; 4] = *b"EVKA";
+/// Begins an encrypted object. Readers see it only if the object is too damaged to decrypt.
+pub const ENCRYPTED_MAGIC: [u8; 4] = *b"EVKE";
 const VERSION: u16 = 1;
 /// Bytes before the records of a log.
 const LOG_HEADER_BYTES: usize = 32;
@@ -156,7 +158,7 @@ async fn seal(mut object: Vec<u8>, header: Header, pause: impl AsyncFn()) -> Byt
 /// It is damaged, or a later version has written it.
 pub fn open(object: &Bytes) -> Result<(Header, Bytes), FormatError> {
     let (head, body) = object.split_at_checked(HEADER_BYTES).ok_or(SHORT)?;
-    if head[..4] != MAGIC {
+    if head[..4] != MAGIC && head[..4] != ENCRYPTED_MAGIC {
         return Err(FormatError::Corrupt("it has no archive object header"));
     }
     if head[CHECKSUM_AT..] != checksum(&head[..CHECKSUM_AT], body).to_le_bytes() {
@@ -248,6 +250,7 @@ pub async fn encode_log_in(
         before: before.checksum,
         after: last.checksum,
         is_end: ends_log(folder.partition, &last),
+        key: None,
     };
     object.clear();
     // Round up, so that objects of similar size can reuse the buffer.
@@ -521,7 +524,7 @@ impl PartBuilder {
             object.extend(key_bytes.to_le_bytes());
             object.extend_from_slice(&part.first);
         }
-        let name = SnapshotName { slot: at.slot, time, checksum: at.checksum, writer, is_sure };
+        let name = SnapshotName { slot: at.slot, time, checksum: at.checksum, writer, is_sure, key: None };
         (
             last,
             (

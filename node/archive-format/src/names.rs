@@ -17,6 +17,8 @@
 //! numbers, 16 otherwise. Log names start with the last slot, so all logs that may hold entries after a slot are
 //! adjacent.
 //!
+//! An encrypting store appends `.KEY` to the names of logs and manifests, so readers must take these from a listing.
+//!
 //! The name determines the content, so duplicate and concurrent uploads are harmless.
 
 use evenkeel_model::{ClusterId, JobId, PartitionId, Slot, Source, TableId, Timestamp};
@@ -34,6 +36,16 @@ pub struct Folder {
     pub partition: PartitionId,
 }
 
+/// The random id of a key that encrypts objects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DataKeyId(pub u64);
+
+impl fmt::Display for DataKeyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
 /// An object with consecutive entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogName {
@@ -49,6 +61,8 @@ pub struct LogName {
     pub after: u128,
     /// Whether the log ends here with a split.
     pub is_end: bool,
+    /// The data key that it is stored under; `None` in plaintext, and until it is stored.
+    pub key: Option<DataKeyId>,
 }
 
 /// The name of a snapshot manifest. A snapshot has all items of a partition as of one slot.
@@ -64,6 +78,8 @@ pub struct SnapshotName {
     pub writer: u64,
     /// Whether all replicas agreed with it. Otherwise it derives from one replica and is no reference for the others.
     pub is_sure: bool,
+    /// The data key that it is stored under; `None` in plaintext, and until it is stored.
+    pub key: Option<DataKeyId>,
 }
 
 /// The name of a snapshot part.
@@ -212,17 +228,29 @@ pub fn switch(cluster: ClusterId) -> String {
     format!("{cluster}/on")
 }
 
+/// Separates the suffix `.KEY` from a name.
+pub fn split_key(name: &str) -> (&str, Option<DataKeyId>) {
+    let split = name.rsplit_once('.').and_then(|(rest, key)| Some((rest, Some(DataKeyId(short(key)?)))));
+    split.unwrap_or((name, None))
+}
+
+/// The inverse of [`split_key`].
+pub fn with_key(name: String, key: Option<DataKeyId>) -> String {
+    key.map(|key| format!("{name}.{key}")).unwrap_or(name)
+}
+
 impl LogName {
     /// The full name.
     pub fn in_folder(&self, folder: Folder) -> String {
-        let LogName { last, first, time, before, after, is_end } = self;
+        let LogName { last, first, time, before, after, is_end, key } = self;
         let end = if *is_end { "-e" } else { "" };
         let place = format!("{:016x}-{:016x}-{:016x}", last.0, first.0, time.0);
-        format!("{}{place}-{before:032x}-{after:032x}{end}", folder.logs())
+        with_key(format!("{}{place}-{before:032x}-{after:032x}{end}", folder.logs()), *key)
     }
 
     /// Parses the last component of a name.
     pub fn parse(name: &str) -> Option<LogName> {
+        let (name, key) = split_key(name);
         let mut fields = Fields::of(name);
         let (last, first) = (Slot(fields.short()?), Slot(fields.short()?));
         let time = Timestamp(fields.short()?);
@@ -233,7 +261,7 @@ impl LogName {
             Some(_) => return None,
         };
         let is_range = Slot(0) < first && first <= last;
-        fields.end().filter(|()| is_range).map(|()| LogName { last, first, time, before, after, is_end })
+        fields.end().filter(|()| is_range).map(|()| LogName { last, first, time, before, after, is_end, key })
     }
 
     /// The name to list after, to find the logs whose last slot is above `slot`.
@@ -245,13 +273,15 @@ impl LogName {
 impl SnapshotName {
     /// The full name.
     pub fn in_folder(&self, folder: Folder) -> String {
-        let SnapshotName { slot, time, checksum, writer, is_sure } = self;
+        let SnapshotName { slot, time, checksum, writer, is_sure, key } = self;
         let kind = if *is_sure { "sure" } else { "live" };
-        format!("{}{:016x}-{:016x}-{checksum:032x}-{writer:016x}-{kind}", folder.bases(), slot.0, time.0)
+        let place = format!("{:016x}-{:016x}", slot.0, time.0);
+        with_key(format!("{}{place}-{checksum:032x}-{writer:016x}-{kind}", folder.bases()), *key)
     }
 
     /// Parses the last component of a name.
     pub fn parse(name: &str) -> Option<SnapshotName> {
+        let (name, key) = split_key(name);
         let mut fields = Fields::of(name);
         let (slot, time) = (Slot(fields.short()?), Timestamp(fields.short()?));
         let (checksum, writer) = (fields.long()?, fields.short()?);
@@ -260,7 +290,7 @@ impl SnapshotName {
             "live" => false,
             _ => return None,
         };
-        fields.end().map(|()| SnapshotName { slot, time, checksum, writer, is_sure })
+        fields.end().map(|()| SnapshotName { slot, time, checksum, writer, is_sure, key })
     }
 }
 
@@ -341,6 +371,7 @@ mod tests {
         before: 0x5f,
         after: 0x6f << 120,
         is_end: false,
+        key: None,
     };
     const BASE: SnapshotName = SnapshotName {
         slot: Slot(0x20),
@@ -348,6 +379,7 @@ mod tests {
         checksum: 0x5f,
         writer: 0x7f,
         is_sure: false,
+        key: None,
     };
 
     #[test]
@@ -359,7 +391,8 @@ mod tests {
         let log = format!("0000000000000020-0000000000000010-000000000000004f-{}-{after}", long(0x5f));
         let base = format!("0000000000000020-000000000000004f-{}-000000000000007f", long(0x5f));
         let (end, sure) = (LogName { is_end: true, ..LOG }, SnapshotName { is_sure: true, ..BASE });
-        for (name, text) in [(LOG, log.clone()), (end, format!("{log}-e"))] {
+        let encrypted = (LogName { key: Some(DataKeyId(9)), ..end }, format!("{log}-e.0000000000000009"));
+        for (name, text) in [(LOG, log.clone()), (end, format!("{log}-e")), encrypted] {
             assert_eq!(name.in_folder(FOLDER), format!("{folder}log/{text}"));
             assert_eq!(LogName::parse(&name.in_folder(FOLDER)), Some(name));
         }

@@ -124,6 +124,12 @@ impl<'a, O: Objects> Archive<'a, O> {
 }
 
 impl Plan {
+    /// Whether it reads an object that is not encrypted.
+    pub fn reads_plaintext(&self) -> bool {
+        self.base.is_some_and(|(_, base)| base.key.is_none())
+            || self.legs.iter().any(|(_, log)| log.key.is_none())
+    }
+
     /// A plan that starts empty at a position.
     fn begin(at: Position) -> Plan {
         Plan { base: None, legs: Vec::new(), leg_bytes: 0, end: at, time: Timestamp(0), is_sure: true }
@@ -181,7 +187,7 @@ impl<O: Objects> Search<'_, O> {
         let is_whole = |base: &SnapshotName| !self.wanted.without.contains(&base.in_folder(folder));
         let mut usable: Vec<SnapshotName> =
             bases.iter().copied().filter(|base| is_early(base) && is_whole(base)).collect();
-        usable.sort_by_key(|base| Reverse((base.slot, base.is_sure)));
+        usable.sort_by_key(|base| Reverse((base.slot, base.is_sure, base.key)));
         usable
     }
 

@@ -89,7 +89,8 @@ impl Health {
 
     fn hear<T>(&self, result: &Result<T, ObjectError>, now_ms: u64) {
         let mut trouble = self.0.lock().expect("no holder of this lock can panic");
-        let Err(error @ (ObjectError::Away(_) | ObjectError::Refused(_))) = result else {
+        let Err(error @ (ObjectError::Away(_) | ObjectError::Refused(_) | ObjectError::Key(_))) = result
+        else {
             trouble.since_ms = None;
             return;
         };
@@ -114,6 +115,11 @@ impl<O: Objects, R: Runtime> RetryStore<O, R> {
         let [puts, gets, bodies] = [puts_max, gets_max, body_bytes_max].map(Semaphore::new);
         let gate = Rc::new(ConcurrencyLimit { puts, gets, bodies, body_bytes_max, health });
         RetryStore { store, runtime, gate, list_pause: Duration::ZERO }
+    }
+
+    /// The wrapped store.
+    pub fn inner(&self) -> &O {
+        &self.store
     }
 
     /// A handle whose list requests are rate-limited.

@@ -125,7 +125,12 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     }
 
     async fn keep(self: &Rc<Self>) {
+        let mut has_conversion = false;
         loop {
+            if !has_conversion && self.store_proxy.is_converting() {
+                has_conversion = true;
+                self.spawn(Rc::clone(self).convert());
+            }
             self.read_along().await;
             self.take_agreed();
             if self.has_something_to_do() {

@@ -13,6 +13,7 @@ mod archiver;
 mod buffer_pool;
 mod catch_up;
 mod collector;
+mod conversion;
 mod counts;
 mod gap_check;
 mod log_run;

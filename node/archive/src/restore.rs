@@ -78,7 +78,9 @@ impl RestoreError {
     /// How long attempts that fail in this way are repeated.
     fn retried_for(&self, source: &Source, wall_ns: u64) -> Duration {
         match self {
-            RestoreError::Archive(RebuildError::Store(ObjectError::Refused(_))) => REFUSED_TIMEOUT,
+            RestoreError::Archive(RebuildError::Store(ObjectError::Refused(_) | ObjectError::Key(_))) => {
+                REFUSED_TIMEOUT
+            }
             // The store comes back, and each attempt excludes one more corrupt object.
             RestoreError::Archive(RebuildError::Store(_) | RebuildError::Corrupt { .. }) => Duration::MAX,
             // The outcome of a transaction that was open a moment ago may still be uploaded.

@@ -318,7 +318,7 @@ mod tests {
         let leg = |partition, slot, time| {
             let folder = Folder { cluster: ClusterId(1), table: TableId(1), partition };
             let (first, last, time) = (Slot(slot), Slot(slot), Timestamp(time));
-            (folder, LogName { last, first, time, before: 0, after: 0, is_end: partition != HALF })
+            (folder, LogName { last, first, time, before: 0, after: 0, is_end: partition != HALF, key: None })
         };
         let (of_whole, own) = (leg(PartitionId(1), 1, 5), leg(HALF, 2, 9));
         let day_ns = HALF_BASE_AFTER.as_nanos() as u64;

@@ -21,6 +21,7 @@ use evenkeel_host::join::unless;
 use evenkeel_host::{ObjectError, ObjectListing};
 use evenkeel_model::{ClusterId, Timestamp};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{mpsc, oneshot};
 
 /// The reply channel of a request.
@@ -80,6 +81,7 @@ pub(crate) enum Request {
 pub(crate) struct Shared {
     pub closing: Shutdown,
     pub health: Arc<Health>,
+    is_converting: AtomicBool,
 }
 
 /// A core's handle to the object store thread. Clones share the store.
@@ -198,6 +200,15 @@ impl StoreProxy {
         others_from_ms: u64,
     ) -> Result<GcCounts, RebuildError> {
         self.ask(|answer| Request::Tidy { windows, others_from_ms, answer }).await
+    }
+
+    /// Sets whether the store encrypts new objects but still holds plaintext, which leaders supersede with snapshots.
+    pub fn set_converting(&self, is_converting: bool) {
+        self.shared.is_converting.store(is_converting, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_converting(&self) -> bool {
+        self.shared.is_converting.load(Ordering::Relaxed)
     }
 
     /// Cancels all pending store requests, on all cores.

@@ -17,6 +17,9 @@ pub enum ObjectError {
     /// Permanently rejected; do not retry.
     #[error("the object store rejected the request: {0}")]
     Refused(String),
+    /// An encryption key is wrong or missing. The object itself may be intact.
+    #[error("archive encryption: {0}")]
+    Key(String),
 }
 
 /// Object metadata.

@@ -5,7 +5,8 @@
 
 use crate::config::{ArchiveMode, ArchiveSection, NodeConfig};
 use evenkeel_archive::limits::{FRESH_BYTES_MAX, KEPT_BYTES_MAX};
-use evenkeel_archive::{StoreLimits, names, store_proxy};
+use evenkeel_archive::{StoreLimits, StoreProxy, names, store_proxy};
+use evenkeel_archive_encryption::{ArchiveKeys, EncryptedStore, Keyring, ScratchStore};
 use evenkeel_driver::write_file;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::unless;
@@ -25,6 +26,8 @@ const SCRATCH: &str = "archive-scratch";
 const MARKER_FILE: &str = "archive-marker";
 /// Requests wait this long for the marker of a new archive, so that a first start logs no failure.
 const ATTACH_GRACE: Duration = Duration::from_secs(10);
+/// How often the archivers learn whether the archive is being converted.
+const CONVERSION_INTERVAL: Duration = Duration::from_secs(1);
 /// How long shutdown waits for the thread. IO on a hung disk ends with the process.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// Polling interval meanwhile.
@@ -52,6 +55,7 @@ pub enum ArchiveError {
 /// The object store thread.
 pub struct ArchiveThread {
     archive: Archive,
+    keys: ArchiveKeys,
     thread: JoinHandle<()>,
     /// The thread ends when this is dropped.
     stop: oneshot::Sender<()>,
@@ -64,13 +68,15 @@ impl ArchiveThread {
         let store = Store::open(&section.store(), |name| std::env::var(name).ok())?;
         let drives = &config.node.data;
         let data = drives.iter().find(|data| data.join(MARKER_FILE).exists()).unwrap_or(&drives[0]);
-        let scratch = Store::directory(&emptied(data.join(SCRATCH))?)?;
+        let keyring = Arc::new(Keyring::new(cluster, config.root_key()));
+        let scratch = ScratchStore::new(Store::directory(&emptied(data.join(SCRATCH))?)?, &keyring);
+        let (keys, key_worker) = ArchiveKeys::channel();
         let (store_proxy, runner) = store_proxy(cluster, StoreLimits::default());
         let attachment = Arc::new(load_attachment(data, cluster, section));
         let every = Duration::from_secs(section.every_seconds.into());
         let archive = Archive {
             cluster,
-            store_proxy,
+            store_proxy: store_proxy.clone(),
             every,
             kept_bytes: KEPT_BYTES_MAX,
             fresh_bytes: FRESH_BYTES_MAX,
@@ -79,6 +85,16 @@ impl ArchiveThread {
         let (stop, stopped) = oneshot::channel::<()>();
         let thread = apart("archive".to_owned(), move |runtime| async move {
             let guarded = store.clone().guarded(Marker::required(names::marker(cluster)));
+            let [guarded, unguarded] =
+                [guarded, store.clone()].map(|store| EncryptedStore::new(store, keyring.clone()));
+            if keyring.root_key().is_some() {
+                runtime.spawn(watch_keyring(unguarded.clone(), store_proxy));
+            }
+            // While archiving is off there is no marker, but a router may have created the keyring.
+            let (state, marked) = (attachment.clone(), guarded.clone());
+            runtime.spawn(
+                key_worker.run(move || if state.is_on() { marked.clone() } else { unguarded.clone() }),
+            );
             let attaching = tokio::task::spawn_local(async move { attachment.run(store, runtime).await });
             let serving = async {
                 runtime.within(ATTACH_GRACE, attaching).await;
@@ -87,12 +103,17 @@ impl ArchiveThread {
             let stopped = async { drop(stopped.await) };
             unless(stopped, serving).await;
         })?;
-        Ok(ArchiveThread { archive, thread, stop })
+        Ok(ArchiveThread { archive, keys, thread, stop })
     }
 
     /// A handle for one core.
     pub fn archive(&self) -> Archive {
         self.archive.clone()
+    }
+
+    /// A handle to the archive's keyring.
+    pub fn keys(&self) -> ArchiveKeys {
+        self.keys.clone()
     }
 
     /// Cancels all pending store requests.
@@ -108,6 +129,17 @@ impl ArchiveThread {
         while !thread.is_finished() && began.elapsed() < END_TIMEOUT {
             std::thread::sleep(END_LOOK_PAUSE);
         }
+    }
+}
+
+/// Unwraps the archive's keys, then keeps the archivers informed of a conversion.
+async fn watch_keyring(store: EncryptedStore<Store>, store_proxy: StoreProxy) {
+    if let Err(error) = store.load_keys().await {
+        tracing::warn!("cannot load the archive's keys: {error}");
+    }
+    loop {
+        store_proxy.set_converting(store.keyring().is_converting());
+        tokio::time::sleep(CONVERSION_INTERVAL).await;
     }
 }
 

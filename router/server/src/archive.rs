@@ -3,14 +3,16 @@
 use crate::config::ArchiveSection;
 use crate::response::api_error;
 use bytes::Bytes;
+use evenkeel_archive_encryption::{EncryptedStore, Keyring};
 use evenkeel_archive_format::names::{self, job_in};
 use evenkeel_archive_format::{RebuildError, RebuildRequest, check_chain};
 use evenkeel_client::Client;
 use evenkeel_dynamodb::{ApiError, ErrorKind};
-use evenkeel_host::join::at_most;
+use evenkeel_host::join::{at_most, unless};
 use evenkeel_host::{ObjectError, Objects};
+use evenkeel_keys::RootKey;
 use evenkeel_model::{ClusterId, JobId, Part};
-use evenkeel_objects::{Marker, Store, StoreError, StoreSection};
+use evenkeel_objects::{Marker, Store, StoreError, StoreSection, apart};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -26,19 +28,21 @@ const READ_AT_ONCE: usize = 16;
 const CHECKS_AT_ONCE: usize = 64;
 /// The nodes of a new cluster create the marker within this time.
 const MARKER_GRACE: Duration = Duration::from_secs(1);
+/// The longest pause between two listings of the keyring.
+const KEYS_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// A worker's handle to the archive.
 pub struct Archive {
     /// The cluster that owns it.
     pub cluster: ClusterId,
-    pub store: Store,
+    pub store: EncryptedStore<Store>,
     /// State shared by all workers.
     pub shared: Arc<Shared>,
 }
 
 /// State shared by all workers.
 pub struct Shared {
-    section: ArchiveSection,
+    pub section: ArchiveSection,
     marker: Arc<Marker>,
     /// Once this is set, `marker` guards every request.
     has_seen_marker: AtomicBool,
@@ -77,11 +81,13 @@ impl Archive {
     pub fn open(
         cluster: ClusterId,
         section: ArchiveSection,
+        root_key: Option<RootKey>,
         stop: watch::Receiver<bool>,
     ) -> Result<Archive, StoreError> {
         // Nodes create the marker, but not those of earlier releases, nor while archiving is off.
         let marker = Marker::required_once_seen(names::marker(cluster));
         let store = open(&section.store())?.guarded(marker.clone());
+        let store = EncryptedStore::new(store, Arc::new(Keyring::new(cluster, root_key)));
         let places = |count| Arc::new(Semaphore::new(count));
         let shared = Shared {
             section,
@@ -98,7 +104,33 @@ impl Archive {
     /// Creates a separate handle for another thread, since connections belong to the thread that opened them.
     pub fn another(&self) -> Result<Archive, StoreError> {
         let store = open(&self.shared.section.store())?.guarded(self.shared.marker.clone());
+        let store = EncryptedStore::new(store, self.store.keyring().clone());
         Ok(Archive { cluster: self.cluster, store, shared: self.shared.clone() })
+    }
+
+    /// Unwraps new data keys until the router stops, so that backups work during a Vault outage.
+    pub fn watch_keys(&self) -> Result<(), StoreError> {
+        if self.store.keyring().root_key().is_none() {
+            return Ok(());
+        }
+        let (store, mut stop) = (self.another()?.store, self.shared.stop.clone());
+        let thread = apart("archive-keys".to_owned(), move |_| async move {
+            let watch = async {
+                let mut pause = Duration::from_secs(1);
+                loop {
+                    if let Err(error) = store.load_keys().await {
+                        tracing::warn!("cannot load the archive's keys: {error}");
+                    }
+                    tokio::time::sleep(pause).await;
+                    pause = (pause * 2).min(KEYS_INTERVAL_MAX);
+                }
+            };
+            unless(async { drop(stop.wait_for(|stop| *stop).await) }, watch).await;
+        });
+        if let Err(error) = thread {
+            tracing::warn!("the archive's keys are loaded only on demand: {error}");
+        }
+        Ok(())
     }
 
     /// Enables archiving on nodes that archive only on demand.
@@ -282,7 +314,10 @@ pub fn unavailable(reason: &str) -> ApiError {
 
 /// Maps an object store error to an API error.
 pub fn store_error(error: ObjectError) -> ApiError {
-    let text = "The archive's object store is unavailable; try again later";
+    let text = match error {
+        ObjectError::Key(_) => "This router cannot decrypt the archive",
+        _ => "The archive's object store is unavailable; try again later",
+    };
     ApiError::new(ErrorKind::ServiceUnavailable, format!("{text} ({error})")).because(error.to_string())
 }
 
@@ -300,7 +335,7 @@ mod tests {
             buckets: None,
         };
         let (_stop, stopped) = watch::channel(false);
-        let archive = Archive::open(ClusterId(1), section, stopped).unwrap();
+        let archive = Archive::open(ClusterId(1), section, None, stopped).unwrap();
         let other = archive.another().unwrap();
         let in_flight: Vec<_> = (0..JOBS_MAX).map(|_| archive.place_for_job().unwrap()).collect();
         assert_eq!(other.place_for_job().unwrap_err().kind, ErrorKind::LimitExceeded);

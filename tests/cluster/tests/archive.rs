@@ -22,12 +22,12 @@ fn named(table: &str) -> Value {
 }
 
 /// Writes all items, in this state.
-async fn write(http: &mut Http, state: &str) {
+pub async fn write(http: &mut Http, state: &str) {
     let item = |number| json!({ "id": { "S": format!("order-{number}") }, "state": { "S": state } });
     http.put_all(TABLE, (0..ITEMS).map(item)).await;
 }
 
-async fn read(http: &mut Http, table: &str) -> Items {
+pub async fn read(http: &mut Http, table: &str) -> Items {
     let (items, _) = http.pages("Scan", named(table)).await;
     let id = |item: &Value| item["id"]["S"].as_str().expect("each item has an id").to_owned();
     items.into_iter().map(|item| (id(&item), item)).collect()
@@ -63,7 +63,7 @@ pub async fn ask_until(
 }
 
 /// Waits until the table can be restored to the present moment; returns that, in seconds since 1970.
-async fn restorable(http: &mut Http) -> f64 {
+pub async fn restorable(http: &mut Http) -> f64 {
     let time = |answer: &Value, name: &str| {
         answer["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"][name].as_f64()
     };
@@ -121,7 +121,7 @@ async fn a_table_comes_back_from_a_second_from_a_backup_and_from_an_export() {
 }
 
 /// Exports the table as it was at a time; returns where its items are.
-async fn export(http: &mut Http, moment: f64) -> String {
+pub async fn export(http: &mut Http, moment: f64) -> String {
     let table = http.call("DescribeTable", named(TABLE)).await["Table"]["TableArn"].clone();
     let order = json!({ "TableArn": table, "S3Bucket": BUCKET, "S3Prefix": "daily", "ExportTime": moment });
     let begun = http.call("ExportTableToPointInTime", order).await;
@@ -136,7 +136,7 @@ async fn export(http: &mut Http, moment: f64) -> String {
 }
 
 /// Makes a table of exported items; returns what it holds.
-async fn import(http: &mut Http, prefix: &str) -> Items {
+pub async fn import(http: &mut Http, prefix: &str) -> Items {
     let order = json!({
         "S3BucketSource": { "S3Bucket": BUCKET, "S3KeyPrefix": prefix },
         "InputFormat": "DYNAMODB_JSON",

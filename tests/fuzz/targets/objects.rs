@@ -76,7 +76,7 @@ fn u128_at(body: &[u8], at: usize) -> u128 {
 fn read_log(body: &[u8], object: &Bytes) {
     let (first, last) = (Slot(u64_at(body, 0)), Slot(u64_at(body, 8)));
     let before = u128_at(body, 16);
-    let name = LogName { last, first, time: Timestamp(0), before, after: 0, is_end: false };
+    let name = LogName { last, first, time: Timestamp(0), before, after: 0, is_end: false, key: None };
     let Ok(log) = Log::open(&name, FOLDER, object) else { return };
     for record in log.records().map_while(Result::ok) {
         add_record(&mut Vec::new(), &record);
@@ -89,7 +89,7 @@ fn read_log(body: &[u8], object: &Bytes) {
 fn read_base(body: &[u8], object: &Bytes) {
     let (slot, checksum) = (Slot(u64_at(body, 0)), u128_at(body, 8));
     let (time, writer) = (Timestamp(u64_at(body, 24)), u64_at(body, 64));
-    let name = SnapshotName { slot, time, checksum, writer, is_sure: false };
+    let name = SnapshotName { slot, time, checksum, writer, is_sure: false, key: None };
     if let Ok(base) = SnapshotManifest::open(&name, FOLDER, object) {
         assert!(base.parts.iter().all(|part| part.name.writer == writer));
     }

@@ -7,6 +7,7 @@ mod catalogue;
 mod init;
 mod list;
 mod location;
+mod reencrypt;
 mod verify;
 
 use crate::output::{Output, PrintError};
@@ -52,6 +53,11 @@ enum ArchiveCommand {
     /// Nodes write only to a store with their marker. A new archive gets one automatically.
     #[command(mut_arg("from", |from| from.required(true).help("The id of the cluster")))]
     Init(LocationArguments),
+    /// Rewrite all objects that are plaintext or under an older data key, including those of backups.
+    ///
+    /// Run it after converting a cluster to encryption, or after rotating a leaked data key. The cluster keeps running.
+    /// It reads the entire archive, and can be interrupted and repeated.
+    Reencrypt(LocationArguments),
 }
 
 /// What is looked at.
@@ -95,6 +101,9 @@ pub enum ArchiveError {
     /// The object store cannot be used.
     #[error(transparent)]
     Open(#[from] StoreError),
+    /// The root key cannot be used.
+    #[error(transparent)]
+    RootKey(#[from] evenkeel_keys::KeyError),
     /// Something cannot be rebuilt.
     #[error(transparent)]
     Read(#[from] RebuildError),
@@ -134,6 +143,7 @@ pub fn run(arguments: &ArchiveArguments) -> Result<(), ArchiveError> {
             ArchiveCommand::List(look) => list::run(look).await,
             ArchiveCommand::Verify { look, content } => verify::run(look, *content).await,
             ArchiveCommand::Init(place) => init::run(place).await,
+            ArchiveCommand::Reencrypt(place) => reencrypt::run(place).await,
         }
     })
 }

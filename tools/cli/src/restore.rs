@@ -3,6 +3,7 @@
 mod backup;
 mod cluster;
 mod point;
+mod policies;
 mod target;
 mod users;
 
@@ -27,6 +28,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 pub use cluster::lacks;
+pub use policies::{restore_table_policies, restore_user_policies};
 pub use target::TargetArguments;
 pub use users::{UserArguments, restore_user};
 
@@ -119,6 +121,9 @@ pub enum RestoreError {
          as `cluster` in the client configuration"
     )]
     ArchiveOff,
+    /// The target cluster's keyring cannot be located.
+    #[error("the target cluster is encrypted; give its id as `cluster` in the client configuration")]
+    NoClusterId,
     /// The key file cannot be used.
     #[error(transparent)]
     KeyFile(#[from] UserError),

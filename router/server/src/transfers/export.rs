@@ -4,6 +4,7 @@ use super::changes::{Items, merge};
 use super::job::{RetryingStore, RunningJob, calm};
 use crate::archive::now_ms;
 use crate::response::told;
+use evenkeel_archive_encryption::{EncryptedStore, ScratchStore};
 use evenkeel_archive_format::{Item, RebuildError, RebuildRequest, rebuild};
 use evenkeel_client::{Client, TableRestorePoint};
 use evenkeel_dynamodb::reply::{EpochMillis, ExportState, Failure};
@@ -86,7 +87,7 @@ struct Attempt<'a> {
     schema: &'a KeySchema,
     /// The last included timestamp.
     time: Timestamp,
-    archive: &'a RetryingStore,
+    archive: &'a RetryingStore<EncryptedStore<Store>>,
     bucket: &'a RetryingStore,
     /// Corrupt archive objects to avoid.
     without: &'a BTreeSet<String>,
@@ -114,8 +115,8 @@ impl ExportJob {
         }
         let bucket =
             running.archive.bucket(&self.bucket).map_err(|error| failure("BucketFailed", error.message))?;
-        let [archive, bucket] =
-            [running.archive.store.clone(), bucket].map(|store| calm(store, running.runtime));
+        let archive = calm(running.archive.store.clone(), running.runtime);
+        let bucket = calm(bucket, running.runtime);
         let scratch = tempfile::tempdir().map_err(|error| failure("ScratchFailed", error))?;
         let mut without = BTreeSet::new();
         let (items, bytes) = loop {
@@ -204,6 +205,7 @@ impl Attempt<'_> {
         let folder = self.folders.replace(self.folders.get() + 1).to_string();
         let scratch = Store::directory(&self.scratch.path().join(folder));
         let scratch = scratch.map_err(|error| Fault::Failed(failure("ScratchFailed", error)))?;
+        let scratch = ScratchStore::new(scratch, self.archive.inner().keyring());
         rebuild(self.archive, &scratch, wanted, MEMORY_BYTES, take).await.map(drop).map_err(Fault::from)
     }
 

@@ -54,10 +54,10 @@ impl State for ImportState {
 }
 
 /// A store with retries.
-pub type RetryingStore = RetryStore<Store, TokioRuntime>;
+pub type RetryingStore<O = Store> = RetryStore<O, TokioRuntime>;
 
 /// Wraps a store with retries on this runtime's thread.
-pub fn calm(store: Store, runtime: TokioRuntime) -> RetryingStore {
+pub fn calm<O: Objects>(store: O, runtime: TokioRuntime) -> RetryingStore<O> {
     RetryStore::new(store, runtime, StoreLimits::default())
 }
 
@@ -155,7 +155,7 @@ impl<S: State> RunningJob<S> {
         let _ = stop.wait_for(|stop| *stop).await;
     }
 
-    async fn tell(&self, store: &RetryingStore, name: &str) -> Result<(), ObjectError> {
+    async fn tell(&self, store: &impl Objects, name: &str) -> Result<(), ObjectError> {
         let description = described(&self.asked, &*self.state.borrow());
         let record = Record { asked: self.asked.clone(), description, told_ms: now_ms() };
         store.put(name, record.encode().into()).await

@@ -25,7 +25,7 @@ impl StoredBackup {
     /// The unexpired backups of these clusters, oldest first. Unreadable ones are reported and skipped.
     ///
     /// # Errors
-    /// The store fails.
+    /// The store fails, or the root key fits none of the backups.
     pub async fn read_all(
         archive: &Archive,
         clusters: &[ClusterId],
@@ -33,6 +33,7 @@ impl StoredBackup {
         let now_ms = now_ms();
         // A restored cluster has the same manifests as the lost one.
         let mut backups = BTreeMap::new();
+        let mut key_error = None;
         for cluster in clusters {
             let objects = list_all(&archive.store, &names::backups(*cluster)).await?;
             let contents =
@@ -40,6 +41,14 @@ impl StoredBackup {
             for (object, content) in objects.iter().zip(contents) {
                 if matches!(content, Err(ObjectError::Absent(_))) {
                     continue;
+                }
+                // Clusters that share a store may have different root keys.
+                if let Err(error @ ObjectError::Key(_)) = &content
+                    && clusters.len() > 1
+                {
+                    tell(format_args!("warning: backups of cluster {cluster} are skipped: {error}"));
+                    key_error = Some(error.clone());
+                    break;
                 }
                 match StoredBackup::decode(&content?) {
                     Ok(found) if found.backup.expires_ms.is_some_and(|ms| ms <= now_ms) => {}
@@ -50,7 +59,10 @@ impl StoredBackup {
                 }
             }
         }
-        Ok(backups.into_values().collect())
+        match key_error {
+            Some(error) if backups.is_empty() => Err(error),
+            _ => Ok(backups.into_values().collect()),
+        }
     }
 
     fn decode(object: &[u8]) -> Result<StoredBackup, RowError> {

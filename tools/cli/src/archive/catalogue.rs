@@ -5,8 +5,8 @@ use super::location::Archive;
 use evenkeel_archive::names::Folder;
 use evenkeel_archive::{Item, RebuildLimit, RebuildRequest};
 use evenkeel_model::catalogue::{
-    PartitionRow, RecoveryRow, RowError, TableRow, UserRow, partitions_prefix, recoveries_prefix,
-    tables_prefix, users_prefix,
+    PartitionRow, RecoveryRow, RowError, SecurityRow, TableRow, UserRow, partitions_prefix,
+    recoveries_prefix, security_prefix, tables_prefix, users_prefix,
 };
 use evenkeel_model::{Attributes, ItemView, PartitionId, TableId, Timestamp};
 
@@ -16,6 +16,7 @@ pub struct Catalogue {
     pub tables: Vec<TableRow>,
     pub partitions: Vec<PartitionRow>,
     pub users: Vec<UserRow>,
+    pub security: Vec<SecurityRow>,
     /// Tables with point-in-time recovery.
     pub recoveries: Vec<RecoveryRow>,
     /// When its last row was written.
@@ -55,6 +56,8 @@ impl Catalogue {
             self.partitions.push(row(item, PartitionRow::from_attributes)?);
         } else if has(users_prefix()) {
             self.users.push(row(item, UserRow::from_attributes)?);
+        } else if has(security_prefix()) {
+            self.security.push(row(item, SecurityRow::from_attributes)?);
         } else if has(recoveries_prefix()) {
             self.recoveries.push(row(item, RecoveryRow::from_attributes)?);
         }

@@ -140,11 +140,12 @@ mod tests {
         let second = |seconds: u64| Timestamp(seconds * 1_000_000_000);
         let log = |folder: Folder, first, last, time, is_end| {
             let (first, last, time) = (Slot(first), Slot(last), second(time));
-            LogName { last, first, time, before: 0, after: 0, is_end }.in_folder(folder)
+            LogName { last, first, time, before: 0, after: 0, is_end, key: None }.in_folder(folder)
         };
         let base = |folder: Folder, time| {
             let time = second(time);
-            SnapshotName { slot: Slot(5), time, checksum: 0, writer: 0, is_sure: true }.in_folder(folder)
+            SnapshotName { slot: Slot(5), time, checksum: 0, writer: 0, is_sure: true, key: None }
+                .in_folder(folder)
         };
         let (whole, half, other) = (folder(5), folder(6), folder(7));
         let mut summary = Summary::default();

@@ -1,23 +1,23 @@
 //! Which archive a command reads.
 
 use super::ArchiveError;
+use crate::encryption::RootKeyOptions;
 use crate::inspect::LocalRuntime;
 use clap::Args;
 use evenkeel_archive::limits::REBUILD_BYTES_MAX;
 use evenkeel_archive::{
     Item, RebuildError, RebuildRequest, RebuildSummary, RetryStore, StoreLimits, rebuild,
 };
-use evenkeel_host::{ObjectError, Objects};
+use evenkeel_archive_encryption::{EncryptedStore, Keyring, ScratchStore, clusters};
+use evenkeel_keys::RootKey;
 use evenkeel_model::ClusterId;
 use evenkeel_objects::{Store, StoreSection};
 use serde::Deserialize;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Instant;
 use tempfile::TempDir;
-
-/// Sorts after every character in object names.
-const LAST: char = '~';
 
 /// Where an archive is, and whose.
 #[derive(Args, Clone, Debug)]
@@ -38,10 +38,12 @@ pub struct LocationArguments {
     /// Id of the cluster that wrote the archive, if the store holds several.
     #[arg(long, value_name = "ID")]
     from: Option<ClusterId>,
+    #[command(flatten)]
+    root_key: RootKeyOptions,
 }
 
 /// A store whose failed requests are retried.
-pub type RetryingStore = RetryStore<Store, LocalRuntime>;
+pub type RetryingStore = EncryptedStore<RetryStore<Store, LocalRuntime>>;
 
 /// An archive that can be read.
 pub struct Archive {
@@ -52,7 +54,7 @@ pub struct Archive {
     /// The owning cluster.
     pub cluster: ClusterId,
     /// Spill space for rebuilds.
-    pub scratch: Store,
+    pub scratch: ScratchStore<Store>,
     _directory: TempDir,
 }
 
@@ -83,7 +85,7 @@ impl LocationArguments {
         if clusters.len() > 1 {
             clusters.retain(|cluster| Some(*cluster) != own);
         }
-        Ok(Archive { cluster: only(clusters, &archive.section.url)?, ..archive })
+        Archive::open(archive.section.clone(), only(clusters, &archive.section.url)?, archive.root_key())
     }
 
     /// All clusters that the arguments match, and the archive of the first.
@@ -98,10 +100,11 @@ impl LocationArguments {
         };
         let clusters = match self.from {
             Some(cluster) => vec![cluster],
-            None => clusters(&open_store(&section)?).await?,
+            None => clusters(&connect(&section)?).await?,
         };
         let cluster = *clusters.first().ok_or_else(|| ArchiveError::Empty(section.url.clone()))?;
-        Ok((Archive::open(section, cluster)?, clusters))
+        let root_key = self.root_key.or_config(self.url.is_none().then_some(self.config.as_path()))?;
+        Ok((Archive::open(section, cluster, root_key)?, clusters))
     }
 }
 
@@ -109,7 +112,11 @@ impl LocationArguments {
 ///
 /// # Errors
 /// The URL or the options are invalid.
-pub fn open_store(section: &StoreSection) -> Result<RetryingStore, ArchiveError> {
+pub fn open_store(section: &StoreSection, keyring: Keyring) -> Result<RetryingStore, ArchiveError> {
+    Ok(EncryptedStore::new(connect(section)?, Arc::new(keyring)))
+}
+
+fn connect(section: &StoreSection) -> Result<RetryStore<Store, LocalRuntime>, ArchiveError> {
     let store = Store::open(section, |name| std::env::var(name).ok())?;
     Ok(RetryStore::new(store, LocalRuntime(Instant::now()), StoreLimits::default()))
 }
@@ -135,18 +142,6 @@ pub fn optional_section_of(path: &Path) -> Result<Option<StoreSection>, ArchiveE
     }))
 }
 
-/// The clusters that have an archive in a store.
-async fn clusters(store: &impl Objects) -> Result<Vec<ClusterId>, ObjectError> {
-    let (mut clusters, mut after) = (Vec::new(), String::new());
-    loop {
-        let listed = store.list("", &after).await?;
-        let Some(first) = listed.objects.first() else { return Ok(clusters) };
-        let folder = first.name.split('/').next().unwrap_or_default();
-        clusters.extend(folder.parse::<ClusterId>());
-        after = format!("{folder}/{LAST}");
-    }
-}
-
 fn only(clusters: Vec<ClusterId>, url: &str) -> Result<ClusterId, ArchiveError> {
     match clusters.as_slice() {
         &[cluster] => Ok(cluster),
@@ -160,10 +155,20 @@ fn only(clusters: Vec<ClusterId>, url: &str) -> Result<ClusterId, ArchiveError> 
 
 impl Archive {
     /// Opens the archive of a known cluster, without a request to the store.
-    pub fn open(section: StoreSection, cluster: ClusterId) -> Result<Archive, ArchiveError> {
-        let (store, directory) = (open_store(&section)?, TempDir::new()?);
-        let scratch = Store::directory(directory.path())?;
+    pub fn open(
+        section: StoreSection,
+        cluster: ClusterId,
+        root_key: Option<RootKey>,
+    ) -> Result<Archive, ArchiveError> {
+        let (store, directory) =
+            (open_store(&section, Keyring::existing(cluster, root_key))?, TempDir::new()?);
+        let scratch = ScratchStore::new(Store::directory(directory.path())?, store.keyring());
         Ok(Archive { store, section, cluster, scratch, _directory: directory })
+    }
+
+    /// The root key that it was opened with.
+    pub fn root_key(&self) -> Option<RootKey> {
+        self.store.keyring().root_key().cloned()
     }
 
     /// Rebuilds the requested content and passes its items to `take`.

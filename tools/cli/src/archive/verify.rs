@@ -69,7 +69,7 @@ pub async fn run(look: &ReadArguments, reads_content: bool) -> Result<(), Archiv
 }
 
 /// Shown on a terminal only.
-fn bar() -> ProgressBar {
+pub(super) fn bar() -> ProgressBar {
     let style = ProgressStyle::with_template("{spinner} {bytes} {bytes_per_sec} {msg}");
     ProgressBar::new_spinner().with_style(style.expect("the template is right"))
 }
@@ -320,6 +320,7 @@ mod tests {
             before: 0,
             after: 0,
             is_end: false,
+            key: None,
         };
         let logs = vec![log(9, 12), log(1, 4), log(3, 6), log(20, 22)];
         let holes = |gaps: &[GapName], from| unnamed_holes(logs.clone(), &[], gaps, Timestamp(from));
@@ -334,6 +335,7 @@ mod tests {
             checksum: 0,
             writer: 0,
             is_sure: false,
+            key: None,
         };
         let bridged = |time| unnamed_holes(logs.clone(), &[base(time)], &[], Timestamp(0));
         assert_eq!(bridged(6), [second], "nothing in the first hole has a time of its own");

@@ -1,12 +1,14 @@
 //! The object store of the cluster that is restored into. Its nodes read from no other store.
 
 use super::{ANSWERED_WITHIN, RestoreError};
-use crate::archive::{Archive, RetryingStore, StoredBackup, list_all, open_store, section_of};
+use crate::archive::{Archive, ArchiveError, RetryingStore, StoredBackup, list_all, open_store, section_of};
 use crate::cluster::ClusterArguments;
+use crate::encryption::RootKeyOptions;
 use crate::output::{size, tell};
 use clap::Args;
 use evenkeel_archive::limits::GETS_MAX;
 use evenkeel_archive::names;
+use evenkeel_archive_encryption::Keyring;
 use evenkeel_client::{Client, CoreArchive};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, ObjectInfo, Objects};
@@ -22,8 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Where the target cluster keeps its archive.
 #[derive(Args, Clone, Debug)]
 pub struct TargetArguments {
-    /// Configuration of a node or router of the target cluster, if that uses another object store: the tables' objects are
-    /// copied there first. Not needed for `evenkeel dev`.
+    /// Configuration of a node or router of the target cluster, if that uses another root key or object store. The
+    /// tables' objects are copied to that store first. Not needed for `evenkeel dev`.
     #[arg(long, value_name = "FILE")]
     target_config: Option<PathBuf>,
 }
@@ -31,8 +33,9 @@ pub struct TargetArguments {
 /// The target cluster's store.
 pub struct Target<'a> {
     source: &'a Archive,
-    /// `None` if it is the source's store.
-    other_store: Option<RetryingStore>,
+    store: RetryingStore,
+    /// Whether the source uses the same store.
+    is_shared: bool,
     cluster: Option<ClusterId>,
 }
 
@@ -45,26 +48,34 @@ impl TargetArguments {
         source: &'a Archive,
     ) -> Result<Target<'a>, RestoreError> {
         let of_dev = Some(cluster.file().with_file_name(DEV_NODE_FILE)).filter(|file| file.exists());
-        let section = self.target_config.clone().or(of_dev).map(|file| section_of(&file)).transpose()?;
-        let other = section.filter(|section| *section != source.section);
-        let other_store = other.as_ref().map(open_store).transpose()?;
-        let target = Target { source, other_store, cluster: cluster.id()? };
+        let cluster = cluster.id()?;
+        let (section, root_key) = match self.target_config.clone().or(of_dev) {
+            Some(file) => {
+                let root_key =
+                    || RootKeyOptions::default().or_config(Some(&file)).map_err(ArchiveError::from);
+                (section_of(&file)?, Some(root_key()?))
+            }
+            None => (source.section.clone(), None),
+        };
+        let keyring = match (cluster, root_key) {
+            (Some(cluster), Some(root_key)) => Keyring::new(cluster, root_key),
+            (None, Some(Some(_))) => return Err(RestoreError::NoClusterId),
+            _ => Keyring::existing(cluster.unwrap_or(source.cluster), source.root_key()),
+        };
+        let store = open_store(&section, keyring)?;
+        let target = Target { source, store, is_shared: section == source.section, cluster };
         target.start_archive(client).await?;
         Ok(target)
     }
 }
 
 impl Target<'_> {
-    fn store(&self) -> &RetryingStore {
-        self.other_store.as_ref().unwrap_or(&self.source.store)
-    }
-
     async fn start_archive(&self, client: &Client) -> Result<(), RestoreError> {
         let is_off = |core: &CoreArchive| core.state.as_ref().is_ok_and(|state| !state.is_on);
         let began = Instant::now();
         while client.archive_states().await?.iter().any(is_off) {
             let cluster = self.cluster.filter(|_| began.elapsed() < ANSWERED_WITHIN);
-            self.store()
+            self.store
                 .put(&names::switch(cluster.ok_or(RestoreError::ArchiveOff)?), Default::default())
                 .await?;
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -72,13 +83,22 @@ impl Target<'_> {
         Ok(())
     }
 
-    /// Copies those objects of a table that the target's store lacks.
+    /// Gives the target the data keys of a table, and copies those of its objects that the target's store lacks.
     pub async fn copy_table(&self, cluster: ClusterId, table: TableId) -> Result<(), ObjectError> {
-        let Some(store) = &self.other_store else { return Ok(()) };
+        let store = &self.store;
+        store.adopt_keys(&self.source.store, cluster, table).await?;
+        if self.is_shared {
+            return Ok(());
+        }
         let folder = names::table_folder(cluster, table);
         let mut missing = list_all(&self.source.store, &folder).await?;
         let present = list_all(store, &folder).await?;
-        missing.retain(|object| present.binary_search_by(|other| other.name.cmp(&object.name)).is_err());
+        let present: BTreeSet<&str> = present.iter().map(|object| names::split_key(&object.name).0).collect();
+        missing.retain(|object| !present.contains(names::split_key(&object.name).0));
+        let is_encrypted = |object: &ObjectInfo| names::split_key(&object.name).1.is_some();
+        if missing.iter().any(is_encrypted) && !store.encrypts().await? {
+            tell("warning: the target cluster is not encrypted, so the table is stored in plaintext there");
+        }
         if !missing.is_empty() {
             let bytes = size(missing.iter().map(|object| object.bytes).sum());
             tell(format_args!("copying {} objects ({bytes}) to the target cluster's store", missing.len()));
@@ -103,7 +123,7 @@ impl Target<'_> {
             return Ok(0);
         };
         let folder = names::backups(cluster);
-        let present = list_all(self.store(), &folder).await?;
+        let present = list_all(&self.store, &folder).await?;
         let present: BTreeSet<_> = present.iter().filter_map(|object| names::job_in(&object.name)).collect();
         let mut backups = StoredBackup::read_all(self.source, &[self.source.cluster]).await?;
         backups.retain(|found| {
@@ -114,7 +134,7 @@ impl Target<'_> {
             if copied.insert((*cluster, table.id)) {
                 self.copy_table(*cluster, table.id).await?;
             }
-            self.store().put(&format!("{folder}{}", backup.id), backup.encode().into()).await?;
+            self.store.put(&format!("{folder}{}", backup.id), backup.encode().into()).await?;
         }
         Ok(backups.len())
     }

@@ -15,6 +15,26 @@ use std::rc::Rc;
 use world::*;
 
 #[test]
+fn a_conversion_takes_one_snapshot_of_each_idle_partition() {
+    for seed in seeds(3) {
+        let world = World::without_marks(seed);
+        world.write_all("plaintext");
+        world.split(20, [11, 12]);
+        world.until_archived();
+        let snapshots = |world: &World| {
+            let (names, folders) = (world.store.names(), [11, 12].map(|id| folder(PartitionId(id)).bases()));
+            folders.map(|folder| names.iter().filter(|name| name.starts_with(&folder)).count())
+        };
+        assert_eq!(snapshots(&world), [0, 0]);
+        (0..3).for_each(|core| world.core(core).store_proxy.set_converting(true));
+        world.until("both children have a snapshot", |world| !snapshots(world).contains(&0));
+        world.pass(5 * EVERY);
+        world.until_archived();
+        assert_eq!((snapshots(&world), world.gap_count()), ([1, 1], 0), "seed={seed}");
+    }
+}
+
+#[test]
 fn a_partition_that_is_split_before_anything_was_sent_is_whole_in_the_archive() {
     for seed in seeds(6) {
         let world = World::new(seed);

@@ -7,7 +7,7 @@ use crate::harness::{open_engine, small_engine};
 use evenkeel_archive::names::Folder;
 use evenkeel_archive::{
     ArchiveVerifier, Archiver, ArchiverError, RebuildError, RebuildLimit, RebuildRequest, RebuildSummary,
-    RetryStore, Settings, StoreLimits, rebuild, store_proxy,
+    RetryStore, Settings, StoreLimits, StoreProxy, rebuild, store_proxy,
 };
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::{CERTAIN_PPM, MemoryDisk, MemoryObjects, StoreFaults, TestRuntime};
@@ -60,6 +60,7 @@ pub struct Core {
     pub engine: Engine<MemoryDisk, TestRuntime>,
     pub shard: Rc<TestShard>,
     pub archiver: Rc<TestArchiver>,
+    pub store_proxy: StoreProxy,
 }
 
 pub struct World {
@@ -154,12 +155,18 @@ impl World {
             Settings { every: EVERY, kept_bytes: 1 << 20, reference_bytes_per_second: Box::new(|| 1 << 30) };
         // One core reads everything from its disk, and one has little memory.
         engine.keep_fresh([64 << 10, 4 << 10, 0][core % 3]);
-        let archiver =
-            Archiver::new(CLUSTER, shard.clone(), engine.clone(), life.clone(), store_proxy, settings);
+        let archiver = Archiver::new(
+            CLUSTER,
+            shard.clone(),
+            engine.clone(),
+            life.clone(),
+            store_proxy.clone(),
+            settings,
+        );
         verifier.meet(&archiver);
         life.spawn(archiver.clone().run());
         self.network.shards.borrow_mut()[core] = Some(shard.clone());
-        self.cores[core] = Some(Core { life, engine, shard, archiver });
+        self.cores[core] = Some(Core { life, engine, shard, archiver, store_proxy });
     }
 
     /// Stops a core at once; what was being written is lost.

@@ -58,10 +58,12 @@ fn folder(partition: u64) -> Folder {
 fn archive(fault: fn(u64) -> Option<ObjectError>) -> (Fixture, CountingStore) {
     let (fixture, time) = (Fixture::new(1), Timestamp(1));
     for folder in (1..=PARTITIONS).map(folder) {
-        let log = |slot| LogName { last: slot, first: slot, time, before: 0, after: 0, is_end: false };
+        let log =
+            |slot| LogName { last: slot, first: slot, time, before: 0, after: 0, is_end: false, key: None };
         fixture.put((1..=996).map(|slot| (log(Slot(slot)).in_folder(folder), Bytes::new())));
         for slot in [EXPIRED, 500].map(Slot) {
-            let base = SnapshotName { slot, time, checksum: 0, writer: 1, is_sure: true }.in_folder(folder);
+            let base = SnapshotName { slot, time, checksum: 0, writer: 1, is_sure: true, key: None }
+                .in_folder(folder);
             let part = PartName { slot, writer: 1, number: 0 }.in_folder(folder);
             fixture.put([base, part].map(|name| (name, Bytes::new())));
         }

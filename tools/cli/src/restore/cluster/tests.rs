@@ -127,13 +127,13 @@ async fn partitions_that_were_made_or_split_at_the_last_moment_are_found_all_the
     let archive = command.place.open().await.unwrap();
     let log = |first, last, time_ms, before, after| {
         let (first, last, time) = (Slot(first), Slot(last), Timestamp(time_ms * NS_PER_MS));
-        LogName { last, first, time, before, after, is_end: false }
+        LogName { last, first, time, before, after, is_end: false, key: None }
     };
     let (table, whole) = (table(), PartitionId(5));
     let of_catalogue = Folder { cluster, table: TableId::CATALOGUE, partition: PartitionId::CATALOGUE };
     let of_whole = Folder { cluster, table: table.id, partition: whole };
     let time = Timestamp(60 * NS_PER_MS);
-    let base = SnapshotName { slot: Slot(5), time, checksum: 6, writer: 7, is_sure: true };
+    let base = SnapshotName { slot: Slot(5), time, checksum: 6, writer: 7, is_sure: true, key: None };
     for name in [
         base.in_folder(of_catalogue),
         log(6, 7, 80, 6, 8).in_folder(of_catalogue),

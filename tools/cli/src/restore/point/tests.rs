@@ -41,7 +41,15 @@ impl Fixture {
         let url = format!("file://{}", directory.path().display());
         let command = Command::parse_from(["restore", "--url", &url, "--from", &ClusterId(1).to_string()]);
         let archive = command.place.open().await.unwrap();
-        let log = LogName { last: SLOT, first: Slot(1), time: ms(100), before: 0, after: 1, is_end: false };
+        let log = LogName {
+            last: SLOT,
+            first: Slot(1),
+            time: ms(100),
+            before: 0,
+            after: 1,
+            is_end: false,
+            key: None,
+        };
         archive.store.put(&log.in_folder(folder(0)), Default::default()).await.unwrap();
         let watermarks = Watermarks { since: ms(20), partitions: [].into() };
         Fixture { archive, catalogue: Catalogue::default(), watermarks, _directory: directory }

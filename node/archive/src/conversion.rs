@@ -1,0 +1,42 @@
+//! Gives each partition an encrypted snapshot once its archive encrypts, so that new backups depend on no plaintext.
+
+use crate::archiver::Archiver;
+use crate::request::{RebuildError, RebuildLimit, RebuildRequest};
+use evenkeel_host::{Disk, Runtime};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+impl<D: Disk, R: Runtime> Archiver<D, R> {
+    /// Converts the partitions that are led here, one at a time. Never returns, because leadership moves.
+    pub(crate) async fn convert(self: Rc<Self>) {
+        let mut converted = BTreeSet::new();
+        loop {
+            let partitions: BTreeSet<_> =
+                self.shard.partitions().iter().map(|held| (held.row().id, held.row().generation)).collect();
+            converted.retain(|partition| partitions.contains(partition));
+            for (id, generation) in &partitions - &converted {
+                let led = self.led(id, generation).filter(|_| self.store_proxy.is_converting());
+                let Some(wanted) = led.map(|led| self.wanted(led.row(), RebuildLimit::End)) else { continue };
+                match self.replace_plaintext(wanted).await {
+                    Ok(()) => drop(converted.insert((id, generation))),
+                    // It has no objects of its own yet, or is about to be reseeded.
+                    Err(RebuildError::Lacking(_)) => {}
+                    Err(error) => {
+                        tracing::warn!(partition = id.0, "cannot take an encrypted snapshot: {error}")
+                    }
+                }
+            }
+            self.runtime.sleep(self.settings.every).await;
+        }
+    }
+
+    /// Takes a snapshot if a restore would read plaintext.
+    async fn replace_plaintext(&self, wanted: RebuildRequest) -> Result<(), RebuildError> {
+        if self.store_proxy.plan(wanted.clone()).await?.reads_plaintext() {
+            let id = wanted.folder.partition;
+            self.store_proxy.extend(wanted).await?;
+            self.bases.forget(id);
+        }
+        Ok(())
+    }
+}
