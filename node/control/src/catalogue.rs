@@ -3,6 +3,7 @@
 //! Every write is fenced by the leader term in which its input rows were read, and is rejected if another member has
 //! led since.
 
+pub(crate) mod audit;
 pub(crate) mod locks;
 pub(crate) mod view;
 
@@ -10,9 +11,10 @@ use crate::ControlError;
 use crate::host::{CatalogueReplica, DynRuntime, LocalShard};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{
-    self, NodeRow, OriginRow, PartitionRow, RecoveryRow, RowError, SequenceRow, SettingsAckRow, TableRow,
-    UserRow, node_key, nodes_prefix, origin_key, origins_prefix, partition_key, recoveries_prefix,
-    recovery_key, sequence_key, table_key, told_key, told_prefix, user_key,
+    self, NodeRow, OriginRow, PartitionRow, RecoveryRow, RowError, SecurityRow, SequenceRow, SettingsAckRow,
+    TableRow, UserRow, node_key, nodes_prefix, origin_key, origins_prefix, partition_key, recoveries_prefix,
+    recovery_key, security_key, security_prefix_of, sequence_key, table_key, told_key, told_prefix, user_key,
+    user_security_name,
 };
 use evenkeel_model::limits::PAGE_BYTES_MAX;
 use evenkeel_model::{Attributes, ItemView, NodeId, PartitionId, TableId, encode_item, key};
@@ -32,6 +34,7 @@ pub struct Catalogue {
     shard: Rc<dyn LocalShard>,
     runtime: DynRuntime,
     turns: locks::CatalogueLocks,
+    trails: audit::Trails,
     view: Mutex<view::CatalogueView>,
     partition_count: Cell<usize>,
     rows_decoded: Cell<u64>,
@@ -46,8 +49,18 @@ impl Catalogue {
         shard: Rc<dyn LocalShard>,
         runtime: DynRuntime,
     ) -> Catalogue {
-        let (turns, view, partition_count, rows_decoded, term_ended) = Default::default();
-        Catalogue { partition, runtime, shard, turns, view, partition_count, rows_decoded, term_ended }
+        let (turns, trails, view, partition_count, rows_decoded, term_ended) = Default::default();
+        Catalogue {
+            partition,
+            runtime,
+            shard,
+            turns,
+            trails,
+            view,
+            partition_count,
+            rows_decoded,
+            term_ended,
+        }
     }
 
     /// The underlying replica.
@@ -120,8 +133,20 @@ impl Catalogue {
         }
         let put = |row: &TableRow| (table_key(&row.name), Some(encode_item(&row.to_attributes())));
         let changes: Vec<_> = rows.iter().map(put).collect();
-        self.partition.write_all(&changes, term.0).await?;
-        Ok(())
+        self.write_all(term, &changes).await
+    }
+
+    /// Writes the rows of related tables and a security row atomically.
+    pub(crate) async fn put_tables_with(
+        &self,
+        term: Term,
+        rows: &[TableRow],
+        setting: &SecurityRow,
+    ) -> Result<(), ControlError> {
+        let rows = rows.iter().map(|row| (table_key(&row.name), row.to_attributes()));
+        let rows = rows.chain([(security_key(&setting.name), setting.to_attributes())]);
+        let changes: Vec<_> = rows.map(|(key, row)| (key, Some(encode_item(&row)))).collect();
+        self.write_all(term, &changes).await
     }
 
     /// Writes the row of a partition.
@@ -138,8 +163,7 @@ impl Catalogue {
     ) -> Result<(), ControlError> {
         let put = |half: &PartitionRow| (partition_key(half.id), Some(encode_item(&half.to_attributes())));
         let changes = [put(&halves[0]), put(&halves[1]), (partition_key(whole), None)];
-        self.partition.write_all(&changes, term.0).await?;
-        Ok(())
+        self.write_all(term, &changes).await
     }
 
     /// Writes the highest id allocated so far.
@@ -197,15 +221,13 @@ impl Catalogue {
             changes.extend([put(&lost), (origin_key(lost.id), None)]);
             changes.push((table_key(&table.name), Some(encode_item(&table.to_attributes()))));
         }
-        self.partition.write_all(&changes, term.0).await?;
-        Ok(())
+        self.write_all(term, &changes).await
     }
 
     /// Atomically writes the row of a restored partition and deletes its origin row.
     pub async fn put_begun(&self, term: Term, row: &PartitionRow) -> Result<(), ControlError> {
         let put = (partition_key(row.id), Some(encode_item(&row.to_attributes())));
-        self.partition.write_all(&[put, (origin_key(row.id), None)], term.0).await?;
-        Ok(())
+        self.write_all(term, &[put, (origin_key(row.id), None)]).await
     }
 
     /// The row of a partition.
@@ -238,25 +260,60 @@ impl Catalogue {
         self.put(term, &user_key(&row.name), &row.to_attributes()).await.map(drop)
     }
 
-    /// Deletes the row of a user.
+    /// Atomically deletes a user and its security settings.
     pub async fn delete_user(&self, term: Term, name: &str) -> Result<(), ControlError> {
-        self.delete(term, user_key(name)).await
+        let settings = self.security_rows(&user_security_name(name, "")).await?;
+        if settings.is_empty() {
+            return self.delete(term, user_key(name)).await;
+        }
+        let keys = [user_key(name)].into_iter().chain(settings.iter().map(|row| security_key(&row.name)));
+        let changes: Vec<_> = keys.map(|key| (key, None)).collect();
+        self.write_all(term, &changes).await
+    }
+
+    /// The row of a security setting.
+    pub async fn security(&self, name: &str) -> Result<Option<SecurityRow>, ControlError> {
+        self.row(&security_key(name), SecurityRow::from_attributes).await
+    }
+
+    /// The security settings whose names begin with `start`.
+    pub async fn security_rows(&self, start: &str) -> Result<Vec<SecurityRow>, ControlError> {
+        self.rows(security_prefix_of(start), SecurityRow::from_attributes).await
+    }
+
+    /// Writes the row of a security setting.
+    pub async fn put_security(&self, term: Term, row: &SecurityRow) -> Result<(), ControlError> {
+        self.put(term, &security_key(&row.name), &row.to_attributes()).await.map(drop)
+    }
+
+    /// Fails while the catalogue can be rolled back to a release that would ignore `what`.
+    pub fn require_version_5(&self, what: &str) -> Result<(), ControlError> {
+        self.term()?;
+        if self.partition.has_version_5() {
+            return Ok(());
+        }
+        Err(ControlError::Invalid(format!(
+            "{what}: not available during an upgrade; upgrade all nodes, then run `evenkeel rollout --finish`"
+        )))
     }
 
     async fn put(&self, term: Term, key: &[u8], attributes: &Attributes) -> Result<Vec<u8>, ControlError> {
         let stored = encode_item(attributes);
-        self.write(term, key, Change::Put(&stored)).await?;
+        self.write(term, key, Some(&stored)).await?;
         Ok(stored)
     }
 
     /// Deletes a row.
     pub async fn delete(&self, term: Term, key: Vec<u8>) -> Result<(), ControlError> {
-        self.write(term, &key, Change::Delete).await
+        self.write(term, &key, None).await
     }
 
-    async fn write(&self, term: Term, key: &[u8], change: Change<'_>) -> Result<(), ControlError> {
+    async fn write(&self, term: Term, key: &[u8], row: Option<&[u8]>) -> Result<(), ControlError> {
+        if self.event_for(key).is_some() {
+            return Box::pin(self.write_all(term, &[(key.to_vec(), row.map(<[u8]>::to_vec))])).await;
+        }
         let terms = WriteOptions { term: Some(term.0), ..WriteOptions::default() };
-        self.partition.write(key, change, terms).await?;
+        self.partition.write(key, row.map_or(Change::Delete, Change::Put), terms).await?;
         Ok(())
     }
 

@@ -9,10 +9,26 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Response, StatusCode};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Authorises a user name and password.
-pub type Guard = Arc<dyn Fn(&str, &str) -> Result<(), AccessDenied> + Send + Sync>;
+/// Authorises a request.
+pub type Guard = Arc<dyn Fn(&Visit<'_>) -> Result<(), AccessDenied> + Send + Sync>;
+
+/// A request to a guarded site.
+#[derive(Default)]
+pub struct Visit<'a> {
+    /// The user name and password, if it has any.
+    pub credentials: Option<(&'a str, &'a str)>,
+    /// The client's address.
+    pub address: Option<SocketAddr>,
+    /// The site's name.
+    pub site: &'a str,
+    /// The requested path.
+    pub path: &'a str,
+    /// Whether the path's status is public.
+    pub is_probe: bool,
+}
 
 /// Why access is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -56,10 +72,14 @@ impl AccessDenied {
 ///
 /// # Errors
 /// Why access is denied.
-pub(crate) fn admit(guard: Option<&Guard>, headers: &HeaderMap) -> Result<(), AccessDenied> {
+pub(crate) fn admit(
+    guard: Option<&Guard>,
+    headers: &HeaderMap,
+    visit: Visit<'_>,
+) -> Result<(), AccessDenied> {
     let Some(guard) = guard else { return Ok(()) };
-    let (name, pass) = credentials(headers).ok_or(AccessDenied::Unknown)?;
-    guard(&name, &pass)
+    let credentials = credentials(headers);
+    guard(&Visit { credentials: credentials.as_ref().map(|(name, pass)| (&**name, &**pass)), ..visit })
 }
 
 /// Reduces a response to its status.
@@ -82,7 +102,7 @@ mod tests {
     use super::*;
 
     fn ask(authorization: Option<&str>) -> Result<(), AccessDenied> {
-        let guard: Guard = Arc::new(|name, pass| match (name, pass) {
+        let guard: Guard = Arc::new(|visit| match visit.credentials.unwrap_or_default() {
             ("ann", "open:sesame") => Ok(()),
             ("bob", "open") => Err(AccessDenied::Forbidden),
             ("new", _) => Err(AccessDenied::NotYet),
@@ -92,7 +112,7 @@ mod tests {
         if let Some(text) = authorization {
             headers.insert(AUTHORIZATION, HeaderValue::from_str(text).unwrap());
         }
-        admit(Some(&guard), &headers)
+        admit(Some(&guard), &headers, Visit::default())
     }
 
     fn basic(credentials: &str) -> String {
@@ -114,7 +134,7 @@ mod tests {
         for authorization in [None, Some("Basic"), Some("Basic ???"), Some("Bearer YTpi")] {
             assert_eq!(ask(authorization), Err(AccessDenied::Unknown), "{authorization:?}");
         }
-        assert_eq!(admit(None, &HeaderMap::new()), Ok(()), "nobody is asked");
+        assert_eq!(admit(None, &HeaderMap::new(), Visit::default()), Ok(()), "nobody is asked");
     }
 
     #[test]

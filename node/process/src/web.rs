@@ -1,7 +1,8 @@
 //! A web server for monitoring a process. It has its own thread, so it responds while the process is starting, stopping
 //! or busy.
 
-use crate::guard::{self, Guard};
+use crate::guard::{self, Guard, Visit};
+use crate::https::Https;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -15,7 +16,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, oneshot};
 
 /// Maximum concurrent connections; more wait in the accept queue.
@@ -48,6 +50,7 @@ pub struct RequestHead {
 /// A web server. It ends when this is dropped.
 pub struct WebServer {
     address: SocketAddr,
+    scheme: &'static str,
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -63,6 +66,7 @@ impl WebServer {
         address: SocketAddr,
         site: impl Site,
         guard: Option<Guard>,
+        https: Option<Https>,
         max_wait: Duration,
     ) -> io::Result<WebServer> {
         let listener = std::net::TcpListener::bind(address)?;
@@ -73,18 +77,29 @@ impl WebServer {
             let _entered = runtime.enter();
             TcpListener::from_std(listener)?
         };
-        let shown = Arc::new(GuardedSite { site, guard, max_wait });
+        if guard.is_some() && https.is_none() {
+            tracing::warn!(
+                "the {name} port {address} takes passwords over plain HTTP; for TLS, see docs/users.md"
+            );
+        }
+        let scheme = if https.is_some() { "https" } else { "http" };
+        let shown = Arc::new(GuardedSite { name: name.to_owned(), site, guard, max_wait });
         let (stop, stopped) = oneshot::channel();
         let run = move || {
             runtime.block_on(async {
                 tokio::select! {
-                    () = serve(listener, shown) => {}
+                    () = serve(listener, shown, https) => {}
                     _ = stopped => {}
                 }
             });
         };
         let thread = thread::Builder::new().name(name.to_owned()).spawn(run)?;
-        Ok(WebServer { address, stop: Some(stop), thread: Some(thread) })
+        Ok(WebServer { address, scheme, stop: Some(stop), thread: Some(thread) })
+    }
+
+    /// Its URL, without a path.
+    pub fn url(&self) -> String {
+        format!("{}://{}", self.scheme, self.address)
     }
 
     /// Where it listens.
@@ -103,35 +118,48 @@ impl Drop for WebServer {
 
 /// A site and its access control.
 struct GuardedSite<S> {
+    name: String,
     site: S,
     guard: Option<Guard>,
     max_wait: Duration,
 }
 
-async fn serve<S: Site>(listener: TcpListener, shown: Arc<GuardedSite<S>>) {
+async fn serve<S: Site>(listener: TcpListener, shown: Arc<GuardedSite<S>>, https: Option<Https>) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let place = room.clone().acquire_owned().await.expect("nobody closes it");
-        let Ok((stream, _)) = listener.accept().await else {
+        let Ok((stream, from)) = listener.accept().await else {
             // For example, too many open files. The connection stays queued, so an immediate retry would spin.
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let shown = shown.clone();
+        let (shown, https) = (shown.clone(), https.clone());
         tokio::spawn(async move {
-            converse(stream, shown).await;
+            match https {
+                None => converse(stream, from, shown).await,
+                Some(https) => {
+                    let handshake = https.greet(stream, |stream| stream);
+                    if let Ok(Ok(stream)) = tokio::time::timeout(shown.max_wait, handshake).await {
+                        converse(stream, from, shown).await;
+                    }
+                }
+            }
             drop(place);
         });
     }
 }
 
 /// Answers the requests of a connection until it ends.
-async fn converse<S: Site>(stream: TcpStream, shown: Arc<GuardedSite<S>>) {
+async fn converse<S: Site>(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    from: SocketAddr,
+    shown: Arc<GuardedSite<S>>,
+) {
     let max_wait = shown.max_wait;
     let service = service_fn(move |request: Request<Incoming>| {
         let (shown, (parts, _)) = (shown.clone(), request.into_parts());
         let asked = RequestHead { method: parts.method, uri: parts.uri, headers: parts.headers };
-        async move { Ok::<_, Infallible>(shown.answer(asked).await) }
+        async move { Ok::<_, Infallible>(shown.answer(asked, Some(from)).await) }
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(max_wait);
@@ -140,12 +168,12 @@ async fn converse<S: Site>(stream: TcpStream, shown: Arc<GuardedSite<S>>) {
 
 impl<S: Site> GuardedSite<S> {
     /// Serves the page to authorised callers, and only public information to others.
-    async fn answer(&self, asked: RequestHead) -> Response<Full<Bytes>> {
-        match guard::admit(self.guard.as_ref(), &asked.headers) {
+    async fn answer(&self, asked: RequestHead, address: Option<SocketAddr>) -> Response<Full<Bytes>> {
+        let (path, is_probe) = (asked.uri.path(), self.site.tells_status(asked.uri.path()));
+        let visit = Visit { credentials: None, address, site: &self.name, path, is_probe };
+        match guard::admit(self.guard.as_ref(), &asked.headers, visit) {
             Ok(()) => self.site.answer(asked).await,
-            Err(_) if self.site.tells_status(asked.uri.path()) => {
-                guard::only_status(self.site.answer(asked).await)
-            }
+            Err(_) if is_probe => guard::only_status(self.site.answer(asked).await),
             Err(refused) => refused.answer(),
         }
     }
@@ -175,16 +203,18 @@ mod tests {
 
     #[tokio::test]
     async fn who_may_not_look_learns_a_status_where_everybody_may_and_nothing_elsewhere() {
-        let guard: Guard = Arc::new(|_, pass| match pass {
-            "sesame" => Ok(()),
+        let guard: Guard = Arc::new(|visit| match visit.credentials {
+            Some((_, "sesame")) => Ok(()),
             _ => Err(crate::AccessDenied::Unknown),
         });
-        let shown = GuardedSite { site: Secret, guard: Some(guard), max_wait: Duration::ZERO };
+        let shown =
+            GuardedSite { name: String::new(), site: Secret, guard: Some(guard), max_wait: Duration::ZERO };
         let ask = async |path: &'static str, authorization: Option<&'static str>| {
             let authorization = authorization.map(HeaderValue::from_static);
             let headers = authorization.map(|value| (AUTHORIZATION, value)).into_iter().collect();
-            let response =
-                shown.answer(RequestHead { method: Method::GET, uri: Uri::from_static(path), headers }).await;
+            let response = shown
+                .answer(RequestHead { method: Method::GET, uri: Uri::from_static(path), headers }, None)
+                .await;
             let status = response.status().as_u16();
             (status, response.into_body().collect().await.expect("it is there").to_bytes())
         };

@@ -10,6 +10,7 @@ use crate::{
 };
 use evenkeel_congestion::ConnectionClass;
 use evenkeel_driver::{Core, UdpSocket};
+use evenkeel_trust::Trust;
 use evenkeel_wire::frame::Frame;
 use quinn_proto::ConnectionHandle;
 use std::{
@@ -38,6 +39,11 @@ pub trait Handler {
 
     /// A connection is established, whichever side opened it.
     fn opened(&self, connection: &Connection);
+
+    /// A connection is rejected instead, because the peer's certificate is revoked.
+    fn revoked(&self, connection: &Connection) {
+        let _ = connection;
+    }
 
     /// A lane ended before its connection: the peer wants no more answers on the lane.
     fn lane_closed(&self, lane: &Lane) {
@@ -132,6 +138,7 @@ pub struct EndpointState {
     pub spin: Duration,
     local: SocketAddr,
     client: RefCell<quinn_proto::ClientConfig>,
+    trust: RefCell<Option<Arc<Trust>>>,
     next_id: Cell<u64>,
     running: Cell<bool>,
     /// Tasks that wait for the end of a handshake or of the endpoint.
@@ -146,13 +153,15 @@ impl EndpointState {
 
     /// Corrects the declared class of an incoming connection by its certificate. Returns false if that class is full.
     ///
-    /// Operators have the same certificates as applications, so their declaration is trusted.
+    /// Canaries have their routers' certificates, so both those and administrators' may use the operators' reserve.
     pub fn confirm_class(&self, connection: &ConnectionState) -> bool {
         let (roles, declared) = (connection.roles.get(), connection.class.get());
         let class = match declared {
             _ if roles.contains(Role::Node) || roles.contains(Role::Metadata) => ConnectionClass::Peer,
-            ConnectionClass::Operator => ConnectionClass::Operator,
-            ConnectionClass::Client | ConnectionClass::Peer => ConnectionClass::Client,
+            ConnectionClass::Operator if roles.contains(Role::Admin) || roles.contains(Role::Router) => {
+                ConnectionClass::Operator
+            }
+            _ => ConnectionClass::Client,
         };
         if class != declared && self.is_full(class) {
             return false;
@@ -160,6 +169,16 @@ impl EndpointState {
         self.work.counters.connections_of(declared).update(|count| count - 1);
         self.work.counters.connections_of(class).update(|count| count + 1);
         connection.class.set(class);
+        true
+    }
+
+    /// Starts closing a connection if the peer's certificate is revoked, and returns whether it is.
+    pub fn close_if_revoked(&self, connection: &Rc<ConnectionState>) -> bool {
+        let trust = self.trust.borrow();
+        let is_revoked = |key: &_| trust.as_ref().is_some_and(|trust| trust.is_revoked(*key));
+        let Some(key) = connection.key.get().filter(is_revoked) else { return false };
+        let reason = format!("certificate {key} is revoked");
+        Connection { state: Rc::clone(connection) }.close(CloseCode::Refused, &reason);
         true
     }
 
@@ -182,6 +201,7 @@ impl EndpointState {
             phase: Cell::new(Phase::Handshake),
             roles: Cell::new(Roles::default()),
             node: Cell::new(None),
+            key: Cell::new(None),
             datagrams: RefCell::default(),
             lanes: RefCell::default(),
             readable: RefCell::default(),
@@ -247,6 +267,7 @@ impl Endpoint {
             spin: config.spin,
             local,
             client: RefCell::new(client),
+            trust: RefCell::default(),
             next_id: Cell::new(1),
             running: Cell::new(false),
             waiting: RefCell::default(),
@@ -277,6 +298,19 @@ impl Endpoint {
             self.state.proto.borrow_mut().set_server_config(server);
         }
         Ok(())
+    }
+
+    /// Closes the connections of revoked peers in both directions, and rejects new ones. Call it again when the list grows.
+    pub fn reject_revoked(&self, trust: &Arc<Trust>) {
+        self.state.trust.replace(Some(Arc::clone(trust)));
+        for connection in self.list_connections() {
+            self.state.close_if_revoked(&connection.state);
+        }
+    }
+
+    /// All connections, in any state.
+    pub fn list_connections(&self) -> Vec<Connection> {
+        self.state.connections.borrow().iter().flatten().cloned().map(|state| Connection { state }).collect()
     }
 
     /// The endpoint's counters.

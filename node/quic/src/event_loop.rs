@@ -22,6 +22,7 @@ use crate::{
 };
 use evenkeel_congestion::{ConnectionClass, Deadlines};
 use evenkeel_driver::{Readiness, ReceiveBatch, Received, Timer};
+use evenkeel_trust::Fingerprint;
 use evenkeel_wire::frame::{self, Frame, FrameError};
 use quinn_proto::{
     ConnectionError, DatagramEvent, Dir, EcnCodepoint, Event, Incoming, ReadError, StreamEvent, StreamId,
@@ -281,9 +282,15 @@ impl<H: Handler> EventLoop<H> {
             _ if connection.phase.get() == Phase::Lost => {}
             Event::Connected => {
                 let identity = connection.quic.borrow().crypto_session().peer_identity();
+                connection.key.set(Fingerprint::of_peer(identity.as_deref()));
                 let (roles, node) = identity_of_peer(identity);
                 connection.roles.set(roles);
                 connection.node.set(node);
+                if self.state.close_if_revoked(connection) {
+                    self.handler.revoked(&Connection { state: Rc::clone(connection) });
+                    self.close(connection, self.state.core.now());
+                    return;
+                }
                 if !connection.outgoing && !self.state.confirm_class(connection) {
                     return self.refuse(connection);
                 }

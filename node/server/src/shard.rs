@@ -2,12 +2,14 @@
 
 use crate::config::NodeConfig;
 use crate::dns::DnsCache;
+use crate::encryption::NodeKeys;
 use crate::health::Health;
 use crate::identity::Identity;
 use crate::links::Links;
 use crate::peers::Peers;
 use crate::quarantine::Quarantine;
 use crate::report::{Reporter, pause};
+use crate::revocations;
 use crate::sampler::{Measurements, Sampler};
 use crate::store::{ShardStore, Store};
 use crate::transport::{QuicTransport, ShardHandler};
@@ -92,6 +94,8 @@ pub struct ShardPlan {
     pub shard: ShardId,
     /// The node's drives.
     pub store: Arc<Store>,
+    /// The keys of an encrypted node.
+    pub keys: Option<Arc<NodeKeys>>,
     /// Where the shard reports its health.
     pub health: Arc<Health>,
     /// Where the shard reports its figures for the console.
@@ -115,6 +119,7 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     let runtime = core.runtime();
     let place = ShardAddr { node: NodeId(plan.config.node.id), shard: plan.shard };
     let endpoint = bind(&core, &plan)?;
+    endpoint.reject_revoked(&plan.node.trust);
     let founders = plan.config.catalogue();
     let holders = founders.iter().map(|founder| founder.place);
     let nodes = Rc::new(Nodes::new(plan.config.addresses(), holders.collect()));
@@ -157,6 +162,7 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     });
     let ended = work(&core, &plan, &service, &links, &endpoint, quarantine, ready).await;
     runtime.set_task_name("shutdown");
+    service.flush_audit().await;
     service.transfer_leaderships().await;
     links.close();
     service.drain().await;
@@ -183,9 +189,11 @@ async fn work(
     let (mut ready, mut was_full) = (Some(ready), false);
     let mut reporter = Reporter::new(core, plan.config.node.id, plan.shard, plan.config.stall_threshold());
     let mut sampler = Sampler::new(plan.measurements.clone());
-    let (mut stop, mut identity) = (plan.stop.clone(), plan.identity.clone());
+    let mut stop = plan.stop.clone();
     let on_round = async |has_joined: bool| {
-        renew_identity(endpoint, &mut identity);
+        if plan.shard == ShardId(0) {
+            revocations::copy_from_catalogue(service);
+        }
         reporter.report(service, links, endpoint.statistics(), room_bytes(plan, service)).await;
         pause(&service.runtime).await;
         sampler.tick(service, || room_bytes(plan, service));
@@ -193,6 +201,9 @@ async fn work(
         plan.health.set_catching_up(plan.shard.0.into(), service.health().health.is_catching_up);
         plan.health.look(plan.shard.0.into(), &service.shard, links);
         plan.health.look_at_map(plan.shard.0.into(), service.lacks_tables());
+        if let Some(keys) = &plan.keys {
+            keys.report(plan.shard, service.shard.oldest_key_id(), &service.identity.nodes.map());
+        }
         // A new node gets no requests before it has joined the cluster.
         if has_joined || !plan.store.is_fresh {
             ready.take().into_iter().for_each(|ready| ready());
@@ -206,6 +217,10 @@ async fn work(
     let running = unless(quarantine.watch(service), service.run(|| room_bytes(plan, service), on_round));
     // An error means that the node's handle is gone.
     let stopped = async { drop(stop.wait_for(|stop| *stop).await) };
+    let guard = revocations::guard(core, endpoint, &plan.identity, &plan.node.trust);
+    let stopped = async {
+        unless(guard, stopped).await;
+    };
     match unless(stopped, running).await.flatten() {
         Some(Halt::Rejected(rejected)) => Err(ShardError::Refused(rejected)),
         Some(Halt::Stopped(failure)) => Err(failure.into()),
@@ -220,18 +235,6 @@ fn room_bytes(plan: &ShardPlan, service: &CoreService) -> u64 {
     let ShardStore { directory, sharing_count, .. } = plan.storage();
     let free = free_bytes(directory).unwrap_or(u64::MAX) / sharing_count;
     disk.spare_bytes + growth.min(free)
-}
-
-/// Presents the newest certificates on new connections.
-pub fn renew_identity(endpoint: &Endpoint, identity: &mut watch::Receiver<Identity>) {
-    // An error means that the certificate watcher is gone because the node is stopping.
-    if !identity.has_changed().unwrap_or(false) {
-        return;
-    }
-    let Identity { server, client, .. } = identity.borrow_and_update().clone();
-    if let Err(error) = endpoint.renew(Some(server), client) {
-        tracing::error!("cannot load the renewed certificates: {error}");
-    }
 }
 
 fn tell_of_disk(plan: &ShardPlan, is_full: bool) {
@@ -265,7 +268,10 @@ async fn open_engine(
         cluster: plan.config.cluster_id().expect("checked when the configuration was read"),
         node: NodeId(plan.config.node.id),
         shard: plan.shard,
-        wal: WalConfig::new(storage.wal_segment_bytes, storage.wal_bytes_max),
+        wal: WalConfig {
+            keys: plan.keys.as_ref().map(|keys| keys.data.clone()),
+            ..WalConfig::new(storage.wal_segment_bytes, storage.wal_bytes_max)
+        },
         table_bytes_max: storage.table_bytes_max,
         pages: PageSettings {
             step_bytes: PAGE_FILE_STEP_BYTES,

@@ -48,14 +48,22 @@ impl QuicTransport {
     }
 
     fn opened(&self, connection: &Connection) {
+        self.channels.open(connection.id(), Self::session(connection));
+    }
+
+    fn session(connection: &Connection) -> Session {
         let has = |role| connection.roles().contains(role);
         let principal = Principal {
             is_node: has(Role::Node),
             is_router: has(Role::Router),
+            is_admin: has(Role::Admin),
+            is_metadata: has(Role::Metadata),
             is_client: has(Role::Client) || has(Role::Admin) || has(Role::Metadata),
             node: connection.node(),
         };
-        self.channels.open(connection.id(), Session::new(principal));
+        Session::new(principal)
+            .with_peer(connection.user(), connection.remote_address())
+            .with_fingerprint(connection.fingerprint())
     }
 
     /// Returns whether the connection had a session.
@@ -145,6 +153,10 @@ impl Handler for ShardHandler {
         }
     }
 
+    fn revoked(&self, connection: &Connection) {
+        self.service.audit_revoked(&QuicTransport::session(connection));
+    }
+
     fn lane_closed(&self, lane: &Lane) {
         self.transport.channels.close_lane(lane);
     }
@@ -180,6 +192,10 @@ impl Handler for MetadataHandler {
         if let Some(channel) = self.transport.channels.of(lane) {
             self.service.serve(&channel, &mut frames.filter_map(|frame| self.transport.accept(lane, frame)));
         }
+    }
+
+    fn revoked(&self, connection: &Connection) {
+        self.service.audit_revoked(&QuicTransport::session(connection));
     }
 
     fn lane_closed(&self, lane: &Lane) {

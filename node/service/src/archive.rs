@@ -148,6 +148,11 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
             .map(|parts| parts.archive.store_proxy.clone())
     }
 
+    /// The interval between uploads, if the node has an archive.
+    pub(crate) fn upload_interval(&self) -> Option<Duration> {
+        self.parts.as_ref().map(|parts| parts.archive.every)
+    }
+
     /// The archiving state reported to other nodes.
     ///
     /// # Errors

@@ -1,6 +1,7 @@
 //! A shard's background work: registration, heartbeats, repair, metering, split requests, the index, TTL and
 //! transaction workers, and archive maintenance.
 
+use crate::access::follower::follow_directory;
 use crate::archive::maintain;
 use crate::default_servers::probe_servers;
 use crate::heartbeat::report;
@@ -67,7 +68,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         mut on_round: impl AsyncFnMut(bool),
     ) -> Halt {
         let (registration, is_heard) = (Cell::new(None), Cell::new(false));
-        let jobs: Vec<NamedLoop<'_>> = vec![
+        let mut jobs: Vec<NamedLoop<'_>> = vec![
             ("registration", Box::pin(async { registration.set(Some(register(self).await)) })),
             ("rejoin", Box::pin(rejoin(self))),
             ("heartbeat", Box::pin(report(self, free_bytes, &is_heard))),
@@ -83,6 +84,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             ("worker_supervisor", Box::pin(run_workers(self))),
             ("archive_maintenance", Box::pin(maintain(self))),
         ];
+        if self.identity.place.shard.0 == 0 && self.node.directory.is_followed() {
+            jobs.push(("permissions", Box::pin(follow_directory(self))));
+        }
+        if self.node.directory.is_followed() {
+            jobs.push(("audit_delivery", Box::pin(self.keep_delivering_audit())));
+            jobs.push(("audit_upload", Box::pin(self.keep_archiving_audit())));
+        }
         let mut jobs = pin!(async {
             loops(&self.runtime, jobs).await;
             pending::<()>().await;

@@ -10,6 +10,7 @@ mod changes;
 mod comparison;
 mod control;
 mod data_loss;
+mod encryption;
 mod features;
 mod heat;
 mod inline;
@@ -17,15 +18,19 @@ mod items;
 mod local_indexes;
 mod members;
 mod metadata;
+mod ownership;
+mod policies;
 mod quotas;
 mod ranges;
 mod redirects;
+mod secrets;
 mod settings;
 mod trace;
 mod transactions;
 mod versions;
 
 pub use data_loss::{damage_message, quarantine_message};
+pub use encryption::{KeyFuture, KeyManager};
 pub(crate) use inline::WriteRecord;
 
 use crate::requests::{TIMED, timed_index};
@@ -75,8 +80,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let (service, kind) = (Rc::clone(self), Kind::from_number(frame.header.kind));
         self.runtime.spawn(async move {
             let _end = DropGuard(|| service.end_request(channel.session()));
+            let access = service.audited_access(channel.session(), &frame);
             // Boxed here, because spawning moves a future several times.
-            let result = Box::pin(service.dispatch(channel.session(), kind, &frame)).await;
+            let result = match service.is_management(kind) {
+                true => Box::pin(service.dispatch_management(channel.session(), &frame)).await,
+                false => Box::pin(service.dispatch(channel.session(), kind, &frame)).await,
+            };
+            service.audit_response(channel.session(), &frame, access, &result);
             channel.send(&frame.header, service.response(kind, &frame.header, result));
             service.counts.record_latency(kind, service.runtime.now_ns().saturating_sub(began_ns));
         });
@@ -96,7 +106,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     ) -> Bytes {
         let kind = Kind::from_number(header.kind);
         self.counts.begin(kind);
-        let result = session.check(kind).and_then(|()| handle());
+        let result =
+            session.check(kind).and_then(|()| self.require_role(session, kind)).and_then(|()| handle());
+        self.audit_response(session, &Frame { header: *header, body: Bytes::new() }, None, &result);
         self.counts.end();
         self.response(kind, header, result)
     }
@@ -108,13 +120,14 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         })
     }
 
-    /// Runs the handler of a request.
+    /// Authorizes a request and runs its handler.
     pub(crate) async fn dispatch(
         self: &Rc<Self>,
         session: &Session,
         kind: Option<Kind>,
         frame: &Frame,
     ) -> Result<Bytes, Rejection> {
+        self.authorize(session, kind, frame).await?;
         match kind {
             Some(Kind::Get) => self.get(session, frame).await,
             Some(Kind::Put | Kind::Delete | Kind::Update) => self.write(session, frame).await,
@@ -144,18 +157,20 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Some(Kind::CreateTableWith) => self.create_table_with(frame).await,
             Some(Kind::UpdateTableWith) => self.update_table_with(frame).await,
             Some(Kind::CreateFullTable) => self.create_full_table(frame).await,
+            Some(Kind::CreateTableWithPolicy) => self.create_table_with_policy(frame).await,
             Some(Kind::UpdateFullTable) => self.update_full_table(frame).await,
             Some(Kind::MakeLedger) => self.make_ledger(frame).await,
             Some(Kind::ChangeUser) => self.change_user(frame).await,
             Some(Kind::SetUser) => self.set_user(frame).await,
+            Some(Kind::ChangeSecurity) => self.change_security(frame).await,
             Some(Kind::DeleteTable) => self.delete_table(frame).await,
-            Some(Kind::CreatePartition) => self.create_partition(session, frame).await,
-            Some(Kind::DropPartition) => self.drop_partition(session, frame).await,
+            Some(Kind::CreatePartition) => self.create_partition(frame).await,
+            Some(Kind::DropPartition) => self.drop_partition(frame).await,
             Some(Kind::RegisterNode) => self.register_node(session, frame).await,
-            Some(Kind::ReplaceMember) => self.replace_member(session, frame),
-            Some(Kind::GrowGroup) => self.grow_group(session, frame),
-            Some(Kind::PassLead) => self.pass_lead(session, frame),
-            Some(Kind::SplitPartition) => self.split_partition(session, frame).await,
+            Some(Kind::ReplaceMember) => self.replace_member(frame),
+            Some(Kind::GrowGroup) => self.grow_group(frame),
+            Some(Kind::PassLead) => self.pass_lead(frame),
+            Some(Kind::SplitPartition) => self.split_partition(frame).await,
             Some(Kind::TakeBack) => self.take_back(session, frame),
             Some(Kind::Rejoin) => self.rejoin(session, frame).await,
             Some(Kind::AcceptLoss) => self.accept_loss(frame).await,
@@ -166,17 +181,17 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Some(Kind::ShardWishes) => self.shard_split_requests(session, frame),
             Some(Kind::ChangeNode) => self.change_node(frame).await,
             Some(Kind::DescribeCluster) => self.describe_cluster(frame).await,
-            Some(Kind::ArchiveUpTo) => self.archive_up_to(session, frame).await,
-            Some(Kind::BeginWithContent) => self.begin_with_content(session, frame),
+            Some(Kind::ArchiveUpTo) => self.archive_up_to(frame).await,
+            Some(Kind::BeginWithContent) => self.begin_with_content(frame),
             Some(Kind::AskArchive) => self.archive_state(frame),
             Some(Kind::ChangeRecovery) => self.change_recovery(frame).await,
             Some(Kind::CutTable) => self.cut_table(frame).await,
             Some(Kind::RestoreTable) => self.restore_table(frame).await,
             Some(Kind::AskRestore) => self.restoring(frame).await,
             Some(Kind::CompareReference) => self.compare_reference(frame),
-            Some(Kind::RenewSettings) => self.renew_settings(session, frame).await,
+            Some(Kind::RenewSettings) => self.renew_settings(frame).await,
             Some(Kind::AskSettings) => self.known_settings(frame),
-            Some(Kind::RenewDuties) => self.renew_features(session, frame).await,
+            Some(Kind::RenewDuties) => self.renew_features(frame).await,
             Some(Kind::AskClock) => self.clock(frame),
             Some(Kind::AskFeed) => self.feed_state(frame),
             Some(Kind::ReadChanges) => self.read_changes(frame).await,
@@ -185,19 +200,27 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Some(Kind::Prepare) => self.prepare(session, frame).await,
             Some(Kind::Finish) => self.finish(session, frame).await,
             Some(Kind::GetTogether) => self.get_together(session, frame).await,
-            Some(Kind::TakeShares) => self.take_shares(session, frame),
+            Some(Kind::TakeShares) => self.take_shares(frame),
             Some(Kind::AskVersions) => self.versions(frame),
             Some(Kind::AdoptFormats) => self.adopt_formats(frame).await,
+            Some(Kind::AskEncryption) => self.encryption_state(frame).await,
+            Some(Kind::ChangeKeys) => self.change_keys(frame).await,
             Some(Kind::AskHeat) => self.heat(frame),
             Some(Kind::Traced) => self.traced(session, frame).await,
             Some(Kind::KeepTrace) => self.keep_trace(frame),
             Some(Kind::FindTrace) => self.find_trace(frame),
             Some(Kind::AskSlowest) => self.slowest(frame),
-            Some(Kind::RecordSample) => self.record_sample(session, frame),
+            Some(Kind::RecordSample) => self.record_sample(frame),
             Some(Kind::ReadSamples) => self.read_samples(frame),
+            Some(Kind::OnBehalf) => self.on_behalf(session, frame).await,
+            Some(Kind::AppendAudit) => self.append_audit(session, frame).await,
+            Some(Kind::ReadAudit) => self.read_audit(frame).await,
             Some(Kind::AskLed) => self.led_groups(frame),
             Some(Kind::CompareMaps) => self.compare_maps(frame).await,
             Some(Kind::AskMetadata) => self.metadata_state(frame),
+            Some(Kind::ReadRevocations) => self.read_revocations(frame),
+            Some(Kind::ListCredentials) => self.list_credentials(frame),
+            Some(Kind::ResealSecret) => self.reseal_secret(frame).await,
             _ => {
                 let message = format!("unknown request kind {:#06x}", frame.header.kind);
                 Err(Rejection::new(RefusalCode::Unsupported, message))
@@ -208,6 +231,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     fn hello(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let own = self.identity.cluster;
         let version = session.negotiate(own, frame)?;
+        self.admit_router(session)?;
         let welcome = Welcome {
             cluster: own,
             version,

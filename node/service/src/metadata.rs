@@ -1,20 +1,27 @@
 //! The service of a dedicated metadata server, which has a partition map and no disk.
 
+use crate::access::rules::rule;
+use crate::audit::{is_denial, request_event, revoked_event, with_outcome};
 use crate::lookups;
 use crate::response::{Rejection, malformed, reply};
 use crate::rpc::MapClient;
 use crate::service::DRAIN_TIMEOUT;
-use crate::session::{Channel, detach};
+use crate::session::{Channel, Session, detach};
 use crate::transport::Transport;
 use bytes::Bytes;
+use evenkeel_audit::Queue;
 use evenkeel_control::metadata::MapUpdater;
 use evenkeel_control::{DropGuard, Nodes};
 use evenkeel_host::{Disk, Histogram, Runtime};
+use evenkeel_model::catalogue::{SecurityRow, SecurityRows, security_prefix};
 use evenkeel_model::{ClusterId, ShardAddr, ShardId};
-use evenkeel_wire::message::{AskMetadata, MetadataServer, MetadataState, NodeAddress, Welcome};
+use evenkeel_wire::message::{
+    AppendAudit, AskMetadata, AuditAck, MetadataServer, MetadataState, NodeAddress, Welcome,
+};
 use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode, decode};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Interval at which nodes are polled, round-robin, for cluster information.
@@ -41,6 +48,7 @@ pub struct MetadataService<R: Runtime> {
     servers: RefCell<Vec<MetadataServer>>,
     /// Requests in flight, plus one while the keeper runs.
     tasks: Cell<u64>,
+    denials: Queue,
 }
 
 impl<R: Runtime> MetadataService<R> {
@@ -66,6 +74,7 @@ impl<R: Runtime> MetadataService<R> {
             transport,
             servers,
             tasks,
+            denials: Queue::default(),
         });
         let own = Rc::clone(&service);
         service.runtime.spawn(async move {
@@ -81,8 +90,13 @@ impl<R: Runtime> MetadataService<R> {
         for frame in batch {
             session.begin();
             let began_ns = self.runtime.now_ns();
-            if let Err(rejection) = session.check(Kind::from_number(frame.header.kind)) {
-                channel.send(&frame.header, rejection.reply(&frame.header));
+            if let Err(rejection) = check(session, Kind::from_number(frame.header.kind)) {
+                let response = Err(rejection);
+                if is_denial(&response) {
+                    self.denials
+                        .push(with_outcome(request_event(self.now_ms(), session, &frame.header), &response));
+                }
+                respond(&**channel, &frame.header, response);
             } else if lookups::look_up_inline(&self.map_updater, &**channel, &frame, &self.look_ups) {
                 self.latency.record(self.runtime.now_ns().saturating_sub(began_ns));
             } else if frame.header.kind == Kind::Hello as u16 {
@@ -119,6 +133,15 @@ impl<R: Runtime> MetadataService<R> {
         self.runtime.within(DRAIN_TIMEOUT, idle).await;
     }
 
+    /// The security settings, once the map is complete.
+    pub fn security_rows(&self) -> Option<Arc<SecurityRows>> {
+        self.map_updater.is_whole().then(|| {
+            Arc::new(self.map_updater.read(|map| {
+                map.rows(&security_prefix()).filter_map(|(_, row)| SecurityRow::from_item(row)).collect()
+            }))
+        })
+    }
+
     /// Describes what the server is waiting for.
     pub fn awaited(&self) -> String {
         let first = |node: &NodeAddress| ShardAddr { node: node.id, shard: ShardId(0) };
@@ -139,9 +162,28 @@ impl<R: Runtime> MetadataService<R> {
             turn += 1;
             let servers = self.ask_node(ShardAddr { node: node.id, shard: ShardId(0) }).await;
             servers.into_iter().for_each(|servers| drop(self.servers.replace(servers)));
+            self.denials.deliver(self.now_ms(), |events| self.append_audit(AppendAudit { events })).await;
             let is_told = !self.servers.borrow().is_empty();
             self.runtime.sleep(if is_told { ASKED_EVERY } else { INITIAL_POLL_INTERVAL }).await;
         }
+    }
+
+    /// Records a connection attempt with a revoked certificate.
+    pub fn audit_revoked(&self, session: &Session) {
+        self.denials.push(revoked_event(self.now_ms(), session));
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.runtime.wall_ns() / 1_000_000
+    }
+
+    async fn append_audit(&self, request: AppendAudit) -> Option<u64> {
+        for replica in self.nodes.holders() {
+            if let Ok(response) = self.transport.call(replica, &request, Kind::AuditAck).await {
+                return Some(decode::<AuditAck>(&response).ok()?.backlog_ms.into());
+            }
+        }
+        None
     }
 
     async fn ask_node(&self, place: ShardAddr) -> Option<Vec<MetadataServer>> {
@@ -181,6 +223,15 @@ impl<R: Runtime> MetadataService<R> {
             nodes: self.nodes.all(),
             catalogue: self.nodes.holders(),
         }
+    }
+}
+
+/// A metadata server serves nothing that depends on a user's permissions, so roles suffice.
+fn check(session: &Session, kind: Option<Kind>) -> Result<(), Rejection> {
+    session.check(kind)?;
+    match kind.filter(|&kind| !rule(kind).admits(session.principal)) {
+        Some(kind) => Err(Rejection::new(RefusalCode::Forbidden, rule(kind).denial(session, kind))),
+        None => Ok(()),
     }
 }
 

@@ -6,7 +6,7 @@ use evenkeel_wire::Kind;
 use std::cell::Cell;
 
 /// The request kinds counted individually. Searched linearly, so the most frequent come first.
-pub const COUNTED: [Kind; 72] = [
+pub const COUNTED: [Kind; 82] = [
     Kind::Get,
     Kind::LookUps,
     Kind::Put,
@@ -23,7 +23,9 @@ pub const COUNTED: [Kind; 72] = [
     Kind::DeleteTable,
     Kind::ChangeUser,
     Kind::SetUser,
+    Kind::ChangeSecurity,
     Kind::CreateFullTable,
+    Kind::CreateTableWithPolicy,
     Kind::UpdateFullTable,
     Kind::MakeLedger,
     Kind::CreatePartition,
@@ -79,6 +81,14 @@ pub const COUNTED: [Kind; 72] = [
     Kind::AskLed,
     Kind::CompareMaps,
     Kind::AskMetadata,
+    Kind::AskEncryption,
+    Kind::ChangeKeys,
+    Kind::ReadRevocations,
+    Kind::ListCredentials,
+    Kind::ResealSecret,
+    Kind::OnBehalf,
+    Kind::AppendAudit,
+    Kind::ReadAudit,
 ];
 
 /// The request kinds with a latency histogram, the most frequent first. Control requests and long polls have none.
@@ -109,6 +119,10 @@ pub struct RequestCounts {
     pub latencies: [Histogram; TIMED.len()],
     /// Look-ups served.
     pub look_ups: Cell<u64>,
+    /// Requests denied for lack of a role or permission.
+    pub denied: Cell<u64>,
+    /// Requests that enforcement would have denied.
+    pub unenforced: Cell<u64>,
 }
 
 impl Default for RequestCounts {
@@ -122,6 +136,8 @@ impl Default for RequestCounts {
             items: Cell::default(),
             latencies: Default::default(),
             look_ups: Cell::default(),
+            denied: Cell::default(),
+            unenforced: Cell::default(),
         }
     }
 }

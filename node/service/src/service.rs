@@ -1,8 +1,10 @@
 //! The state of one shard's service, with its start and shutdown.
 
+use crate::access::directory::{Directory, DirectoryCache};
 use crate::archive::ShardArchive;
+use crate::audit::Audit;
 use crate::default_servers::ConfirmedServers;
-use crate::handlers::WriteRecord;
+use crate::handlers::{KeyManager, WriteRecord};
 use crate::headroom::NodeHeadroom;
 use crate::limits::HAND_OVER_TIMEOUT;
 use crate::meters::Meters;
@@ -21,6 +23,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{ClusterId, Generation, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, encode_item};
 use evenkeel_partition::{CoreMessage, CreateError, PendingWrites, Shard};
+use evenkeel_trust::{Registry, Trust};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -56,6 +59,13 @@ pub struct NodeState {
     pub incarnation: u64,
     /// The reloadable settings.
     pub settings: Arc<LiveSettings>,
+    /// Users, table names and security settings.
+    pub directory: Arc<Directory>,
+    /// The keys of an encrypted node.
+    pub keys: Option<Arc<dyn KeyManager>>,
+    /// The node's revocation list.
+    pub trust: Arc<Trust>,
+    pub(crate) reports: Arc<Registry>,
     pub(crate) headroom: Arc<NodeHeadroom>,
     pub(crate) traces: Arc<Traces>,
     pub(crate) led: Arc<LedGroups>,
@@ -69,12 +79,22 @@ impl NodeState {
         NodeState {
             incarnation,
             settings: Arc::new(LiveSettings::new(settings)),
+            trust: Trust::new(None),
+            reports: Arc::default(),
+            keys: None,
             headroom: Arc::new(NodeHeadroom::new(shards)),
             traces: Arc::default(),
+            directory: Arc::default(),
             led: Arc::new(LedGroups::new(incarnation)),
             inboxes: (0..shards).map(|_| Inbox::default()).collect(),
             servers: Arc::default(),
         }
+    }
+
+    /// For simulations: the node loads no users and no security settings, as if there were none.
+    #[must_use]
+    pub fn without_users(self) -> NodeState {
+        NodeState { directory: Arc::new(Directory::empty()), ..self }
     }
 }
 
@@ -100,7 +120,9 @@ pub struct Service<D: Disk, R: Runtime> {
     pub changes: Rc<Counts>,
     /// The executor of its tasks.
     pub runtime: R,
+    pub(crate) audit: Audit,
     pub(crate) transport: Rc<dyn Transport>,
+    pub(crate) directory: DirectoryCache,
     /// The writes that wait to be chosen without a task.
     pub(crate) pending_writes: PendingWrites<D, R, WriteRecord>,
     /// Changes the members of the groups that are led here.
@@ -113,6 +135,8 @@ pub struct Service<D: Disk, R: Runtime> {
     pub(crate) keeping: Rc<()>,
     /// Global admission control, and the catalogue leader's term that it belongs to.
     pub(crate) global_admission: RefCell<(Option<u64>, GlobalAdmission)>,
+    /// Referenced by each session of a router that does not know IAM policies.
+    pub(crate) old_routers: Arc<()>,
     /// Samples the health of replicas and background jobs.
     pub(crate) monitor: RefCell<Monitor>,
     /// The summaries and details of monitoring samples.
@@ -173,12 +197,15 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             ),
             monitor: RefCell::new(Monitor::new(own, &shard, runtime.now_ns())),
             samples: RefCell::default(),
+            audit: Audit::default(),
+            directory: DirectoryCache::new(&node.directory),
             control: RefCell::default(),
             map_updater: RefCell::default(),
             answers_lookups: Cell::new(false),
             keeping: Rc::default(),
             pending_writes: PendingWrites::default(),
             global_admission: RefCell::new((None, GlobalAdmission::new(0))),
+            old_routers: Arc::default(),
             counts: RequestCounts::default(),
             changes: Rc::default(),
             identity,

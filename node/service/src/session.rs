@@ -11,6 +11,8 @@ use evenkeel_wire::{
     encode_into, encode_with,
 };
 use std::cell::Cell;
+use std::net::SocketAddr;
+use std::sync::Arc;
 
 /// What a peer's certificate proves. It may have several roles.
 #[derive(Clone, Copy, Debug, Default)]
@@ -19,6 +21,10 @@ pub struct Principal {
     pub is_node: bool,
     /// It is a router, which enforces table throughput itself.
     pub is_router: bool,
+    /// It is an administrator.
+    pub is_admin: bool,
+    /// It is a dedicated metadata server.
+    pub is_metadata: bool,
     /// It is an application, an operator's tool or a metadata server.
     pub is_client: bool,
     /// The node that the certificate names.
@@ -60,17 +66,69 @@ pub struct Session {
     /// The negotiated protocol version; 0 before the handshake.
     pub(crate) version: Cell<u16>,
     in_flight: Cell<u32>,
+    /// Its reference to `Service::old_routers`, if the peer is one.
+    pub(crate) old_router: Cell<Option<Arc<()>>>,
+    user: Option<String>,
+    address: Option<SocketAddr>,
+    /// The hash of the peer's public key.
+    pub(crate) fingerprint: Option<[u8; 32]>,
+    /// Whether the log says that enforcement would deny this peer.
+    pub(crate) is_reported: Cell<bool>,
 }
 
 impl Session {
     /// A session that must begin with a handshake.
     pub fn new(principal: Principal) -> Session {
-        Session { principal, version: Cell::new(0), in_flight: Cell::new(0) }
+        Session {
+            principal,
+            version: Cell::new(0),
+            in_flight: Cell::new(0),
+            old_router: Cell::new(None),
+            user: None,
+            address: None,
+            fingerprint: None,
+            is_reported: Cell::new(false),
+        }
     }
 
     /// A session within one program, which needs no handshake.
     pub fn established(principal: Principal) -> Session {
         Session { version: Cell::new(PROTOCOL_VERSION), ..Session::new(principal) }
+    }
+
+    /// Sets the user to which the peer's certificate is bound, and the peer's address.
+    #[must_use]
+    pub fn with_peer(self, user: Option<String>, address: SocketAddr) -> Session {
+        Session { user, address: Some(address), ..self }
+    }
+
+    /// Sets the hash of the peer's public key.
+    #[must_use]
+    pub fn with_fingerprint(self, fingerprint: Option<[u8; 32]>) -> Session {
+        Session { fingerprint, ..self }
+    }
+
+    /// The user of an application's certificate.
+    #[inline]
+    pub fn user(&self) -> Option<&str> {
+        self.user.as_deref()
+    }
+
+    /// The peer's address, unless it is in this process.
+    pub fn address(&self) -> Option<SocketAddr> {
+        self.address
+    }
+
+    /// Names the peer in messages.
+    pub fn caller(&self) -> String {
+        match (&self.user, self.principal) {
+            (Some(user), _) => format!("user {user}"),
+            (_, Principal { is_admin: true, .. }) => "admin".to_owned(),
+            (_, Principal { is_node: true, node, .. }) => format!("node {}", node.unwrap_or_default()),
+            (_, Principal { is_router: true, .. }) => "router".to_owned(),
+            (_, Principal { is_metadata: true, .. }) => "metadata server".to_owned(),
+            _ => "unbound client".to_owned(),
+        }
     }
 
     /// Whether no router has charged its requests to their table.

@@ -1,7 +1,9 @@
 //! The client's shared state, startup and shutdown.
 
+use crate::admin::secrets::poll_revocations;
 use crate::admin::user_cache::{UserCache, run_asker, run_follower};
 use crate::api::streams::FeedShard;
+use crate::audit::Delegation;
 use crate::config::ClientConfig;
 use crate::file::ClientFileError;
 use crate::limits::{CATALOGUE_READ_TIMEOUT, TIMEOUT_MAX};
@@ -45,6 +47,8 @@ pub struct Client {
     pub(crate) prefetched: Option<Arc<PrefetchedRoute>>,
     /// Whether table look-ups must be consistent.
     pub(crate) is_sure: bool,
+    /// The user for whom a router makes changes.
+    pub(crate) delegation: Option<Arc<Delegation>>,
 }
 
 /// An error from [`Client::from_file`].
@@ -143,7 +147,8 @@ impl Client {
             inner.close();
             return Err(error);
         }
-        let mut tasks = vec![tokio::spawn(run_finder(inner.clone()))];
+        let mut tasks =
+            vec![tokio::spawn(run_finder(inner.clone())), tokio::spawn(poll_revocations(inner.clone()))];
         if inner.config.follow_users {
             tasks.push(tokio::spawn(run_asker(inner.clone())));
             tasks.push(tokio::spawn(run_follower(inner.clone())));
@@ -157,7 +162,7 @@ impl Client {
     }
 
     fn of(owner: Arc<Owner>) -> Client {
-        Client { owner, trace: None, max_wait: None, prefetched: None, is_sure: false }
+        Client { owner, trace: None, max_wait: None, prefetched: None, is_sure: false, delegation: None }
     }
 
     /// A weak handle that returns the client while any clone exists.

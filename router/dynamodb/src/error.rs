@@ -1,7 +1,7 @@
 //! Errors as DynamoDB clients see them: type, status and message.
 
-use crate::operation::Operation;
-use crate::reply::{ACCOUNT, table_arn, write_string};
+use crate::reply::{ACCOUNT, write_string};
+use evenkeel_policy::Resource;
 
 /// The type of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,6 +130,11 @@ impl ErrorKind {
         }
     }
 
+    /// The exception's name, without its namespace.
+    pub fn name(self) -> &'static str {
+        self.full_name().1
+    }
+
     /// The error code for one transaction action or statement.
     pub(crate) fn code(self) -> &'static str {
         match self {
@@ -252,16 +257,24 @@ impl ApiError {
     /// The error for a user who lacks a permission on a table.
     pub fn access_denied(
         user: &str,
-        operation: Operation,
+        action: &str,
         region: &str,
-        table: &str,
-        lacks: &str,
+        resource: Resource<'_>,
+        reason: &str,
     ) -> ApiError {
         let text = format!(
-            "User: arn:aws:iam::{ACCOUNT}:user/{user} is not authorized to perform: dynamodb:{} on resource: {} because \
-             the user lacks {lacks}",
-            operation.name(),
-            table_arn(region, table)
+            "User: arn:aws:iam::{ACCOUNT}:user/{user} is not authorized to perform: dynamodb:{action} on resource: \
+             arn:aws:dynamodb:{region}:{ACCOUNT}:{} {reason}",
+            resource.path()
+        );
+        ApiError::new(ErrorKind::AccessDenied, text)
+    }
+
+    /// The denial of an import or export; `objects` is `BUCKET/PREFIX*`.
+    pub fn bucket_denied(user: &str, action: &str, objects: &str, reason: &str) -> ApiError {
+        let text = format!(
+            "User: arn:aws:iam::{ACCOUNT}:user/{user} is not authorized to perform: s3:{action} on resource: \
+             arn:aws:s3:::{objects} because {reason}"
         );
         ApiError::new(ErrorKind::AccessDenied, text)
     }

@@ -10,7 +10,7 @@ use crate::metric_table as metric;
 use crate::sampler::WorkerActivity;
 use evenkeel_admission::AccessKind;
 use evenkeel_availability::{BUCKETS, Tally, Window, Windows};
-use evenkeel_dynamodb::{ErrorKind, Operation};
+use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
 use evenkeel_model::catalogue::{TableRow, is_hidden};
 use metrics::{Counter, Label};
 use smallvec::SmallVec;
@@ -35,6 +35,8 @@ pub struct RequestTarget {
     pub writes: Cell<bool>,
     /// Whether it was throttled, where the error kind does not show that.
     pub throttled: Cell<bool>,
+    /// The denials of single statements, which do not fail their batch.
+    pub denials: RefCell<Vec<ApiError>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

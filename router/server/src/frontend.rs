@@ -3,6 +3,7 @@
 use crate::access::Access;
 use crate::admission::Admission;
 use crate::archive::Archive;
+use crate::audit::{Audit, AuditedRequest};
 use crate::availability::{InFlight, RequestOutcome, RequestTarget};
 use crate::connection::{Content, Handler};
 use crate::counts::Counts;
@@ -59,6 +60,7 @@ pub struct Frontend {
     /// The cached `Date` header.
     pub date: Date,
     pub archive: Option<Archive>,
+    pub audit: Audit,
 }
 
 /// A request whose head has arrived.
@@ -146,7 +148,14 @@ impl Frontend {
             InFlight::begin(self.throughput.consumption(), &asked, operation, attempts, received)
         });
         let result = match operation {
-            Ok(operation) => self.run(operation, request, &body, received, &asked, scratch).await,
+            Ok(operation) => {
+                let (audit, address, progress) = (&self.audit, peer.address, Default::default());
+                let mut audited =
+                    AuditedRequest { audit, operation, head, id, address, target: &asked, progress };
+                let result = self.run(&mut audited, request, &body, received, scratch).await;
+                audited.end(&body, result.as_ref().err()).await;
+                result
+            }
             Err(unknown) => Err(unknown),
         };
         let error = result.as_ref().err().map(|error| error.kind);
@@ -176,13 +185,13 @@ impl Frontend {
 
     async fn run(
         &self,
-        operation: Operation,
+        audited: &mut AuditedRequest<'_>,
         request: &Request<'_>,
         body: &Bytes,
         received: Instant,
-        asked: &RequestTarget,
         scratch: &mut Scratch,
     ) -> Result<ApiResponse, ApiError> {
+        let (operation, asked) = (audited.operation, audited.target);
         let (head, followed) = (request.head, request.followed.as_ref());
         let client = followed.map(|TracedRequest { trace, .. }| {
             trace.note(format_args!("{} has arrived, {} bytes", operation.name(), body.len()));
@@ -195,6 +204,7 @@ impl Frontend {
         let _room = self.admission.request(body.len()).await?;
         followed.into_iter().for_each(|followed| followed.trace.note("admitted"));
         let region = claimed_region(head).unwrap_or(Cow::Borrowed(&self.region));
+        let client = audited.begin(&caller, body, client.as_ref().unwrap_or(&self.client)).or(client);
         let call = Call {
             operation,
             began: request.began,

@@ -3,9 +3,7 @@
 use crate::admin_access::{self, UserSource};
 use crate::admission::Admission;
 use crate::archive::Archive;
-use crate::config::{
-    AuthenticationMode, AuthenticationSection, ConfigError, HttpSection, HttpTlsSection, RouterConfig,
-};
+use crate::config::{AuthenticationMode, AuthenticationSection, ConfigError, HttpSection, RouterConfig};
 use crate::connection::ConnectionSlots;
 use crate::consumption::LabelledTables;
 use crate::https::{self, Https, HttpsError};
@@ -19,8 +17,9 @@ use evenkeel_objects::StoreError;
 use evenkeel_process::certificate::{check, now_s};
 use evenkeel_process::config::fault;
 use evenkeel_process::{
-    Admin, AdminEndpoint, Changes, Liveness, MetricsRenderer, Pem, PemError, Renewal, Status, TlsSection,
+    Admin, AdminEndpoint, Changes, Liveness, MetricsRenderer, Pem, PemError, Renewal, Status,
 };
+use evenkeel_trust::{Fingerprint, Trust, default_path};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::mpsc;
@@ -42,7 +41,7 @@ pub enum StartError {
     #[error("certificates: {0}")]
     Tls(#[from] tls::TlsError),
     /// Certificate and key of the API cannot be used.
-    #[error(transparent)]
+    #[error("http.tls.{0}")]
     Https(#[from] HttpsError),
     /// The key file for user secrets is unusable.
     #[error("authentication.{0}")]
@@ -96,6 +95,7 @@ pub struct RouterHandle {
 /// The first one that cannot.
 pub fn check_files(config: &RouterConfig) -> Result<(), StartError> {
     sealing_key(&config.authentication)?;
+    config.admin.check_files()?;
     if let Some(section) = &config.http.tls {
         https::check(&https::read(section)?)?;
     }
@@ -112,8 +112,9 @@ pub fn check_files(config: &RouterConfig) -> Result<(), StartError> {
 pub fn start(config: RouterConfig, metrics: MetricsRenderer) -> Result<RouterHandle, StartError> {
     config.check()?;
     let key = sealing_key(&config.authentication)?;
-    let (tls, renewal) = identity(&config.tls)?;
+    let (tls, renewal) = identity(&config, key.clone())?;
     let client = client_config(&config, tls)?;
+    let front = |section| Https::watch(section, https::PROTOCOLS);
     let (https, front_renewal) = config.http.tls.as_ref().map(front).transpose()?.unzip();
     let (http_address, listeners) = listen(&config.http)?;
     let (stop, stopped) = watch::channel(false);
@@ -123,8 +124,14 @@ pub fn start(config: RouterConfig, metrics: MetricsRenderer) -> Result<RouterHan
     let (status, users) = (Arc::new(status_of(&config, http_address)), UserSource::default());
     let guard = admin_access::guard(config.admin.listen, users.clone());
     let legacy_metrics = config.admin.exports_legacy_metrics();
-    let admin =
-        Admin { metrics, legacy_metrics, readiness: health.readiness.clone(), status: status.clone(), guard };
+    let admin = Admin {
+        metrics,
+        legacy_metrics,
+        readiness: health.readiness.clone(),
+        status: status.clone(),
+        guard,
+        https: config.admin.https()?,
+    };
     let admin = AdminEndpoint::open(config.admin.listen, admin)
         .map_err(unheard("admin.listen", config.admin.listen))?;
     let (teller, archive) = (teller(&config, http_address), archive(&config, stopped.clone())?);
@@ -188,7 +195,9 @@ pub fn start(config: RouterConfig, metrics: MetricsRenderer) -> Result<RouterHan
 /// Opens the archive, if configured.
 fn archive(config: &RouterConfig, stop: watch::Receiver<bool>) -> Result<Option<Archive>, StartError> {
     let Some(section) = config.archive.clone() else { return Ok(None) };
-    Ok(Some(Archive::open(config.cluster_id()?, section, stop)?))
+    let archive = Archive::open(config.cluster_id()?, section, config.root_key(), stop)?;
+    archive.watch_keys()?;
+    Ok(Some(archive))
 }
 
 /// The router's identity in availability reports.
@@ -329,33 +338,36 @@ fn sealing_key(section: &AuthenticationSection) -> Result<Option<Arc<SealingKey>
     }
 }
 
-/// The router's TLS identity towards nodes, and its reloader.
-fn identity(section: &TlsSection) -> Result<(ClientTls, Renewal), StartError> {
+/// The router's TLS identity towards nodes, and the reloader of that and the key file.
+fn identity(config: &RouterConfig, key: Option<Arc<SealingKey>>) -> Result<(ClientTls, Renewal), StartError> {
+    let section = &config.tls;
     let configured = |Pem { ca, certificate, key }: &Pem| tls::client_config(ca, certificate, key);
     let pem = section.read()?;
-    let identity = ClientTls::from(configured(&pem)?);
-    let (files, renewed) = (section.clone(), identity.clone());
-    let read = move || files.read().map_err(|error| error.to_string());
+    let trust = Trust::new(Some(default_path(&section.certificate)));
+    trust.set_role(&format!("the router at {}", config.http.listen));
+    trust.loaded(&pem.ca, &pem.certificate);
+    let identity = ClientTls::with_trust(configured(&pem)?, Arc::clone(&trust));
+    let renewed = identity.clone();
     let file = section.certificate.display().to_string();
     let take = move |pem: &Pem| {
         check(&pem.ca, &pem.certificate, now_s())
             .map_err(|error| format!("tls.certificate = {file}: {error}"))?;
         renewed.renew(configured(pem).map_err(|error| error.to_string())?);
+        renewed.trust().loaded(&pem.ca, &pem.certificate);
         Ok(())
     };
-    let renewal = Renewal::start(&section.certificate, pem, read, take).map_err(StartError::Thread)?;
+    let (key_file, https) = (key.zip(config.authentication.key_file.clone()), config.http.tls.clone());
+    let reload = move |trust: &Trust| {
+        if let Some(Ok(certificate)) = https.as_ref().map(|section| std::fs::read(&section.certificate)) {
+            trust.describe(|credentials| credentials.https_issuer = Fingerprint::of_issuer(&certificate));
+        }
+        let Some((key, file)) = &key_file else { return Ok(()) };
+        key.reload(file).map_err(|error| error.to_string())?;
+        trust.describe(|credentials| credentials.sealing_keys = key.ids());
+        Ok(())
+    };
+    let renewal = Renewal::start_with_trust(section, pem, trust, take, reload).map_err(StartError::Thread)?;
     Ok((identity, renewal))
-}
-
-/// The API's certificate, and its reloader.
-fn front(section: &HttpTlsSection) -> Result<(Https, Renewal), StartError> {
-    let pem = https::read(section)?;
-    let https = Https::new(&pem)?;
-    let (files, renewed) = (section.clone(), https.clone());
-    let read = move || https::read(&files).map_err(|error| error.to_string());
-    let take = move |pem: &Pem| renewed.renew(pem).map_err(|error| error.to_string());
-    let renewal = Renewal::start(&section.certificate, pem, read, take).map_err(StartError::Thread)?;
-    Ok((https, renewal))
 }
 
 fn client_config(config: &RouterConfig, tls: ClientTls) -> Result<ClientConfig, StartError> {
@@ -363,7 +375,7 @@ fn client_config(config: &RouterConfig, tls: ClientTls) -> Result<ClientConfig, 
     client.cluster = Some(config.cluster_id()?);
     client.zone.clone_from(&config.cluster.zone);
     client.cached_routes = config.cluster.cached_routes;
-    client.follow_users =
-        config.authentication.mode != AuthenticationMode::Off || admin_access::are_asked(config.admin.listen);
+    // Even without authentication, the audit settings come with the users.
+    client.follow_users = true;
     Ok(client)
 }

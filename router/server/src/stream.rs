@@ -4,6 +4,7 @@ use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -22,6 +23,8 @@ pub struct Peer {
     socket: RefCell<TcpStream>,
     /// Set whenever bytes are read from the socket.
     pub has_sent: Cell<bool>,
+    /// The client's address.
+    pub address: Option<SocketAddr>,
 }
 
 impl Peer {
@@ -52,8 +55,9 @@ impl TimeoutStream {
     /// A stream to which nothing has been written yet.
     pub fn new(stream: TcpStream, unread_timeout: Duration) -> TimeoutStream {
         let timer = Box::pin(sleep(unread_timeout));
+        let address = stream.peer_addr().ok();
         TimeoutStream {
-            peer: Rc::new(Peer { socket: stream.into(), has_sent: false.into() }),
+            peer: Rc::new(Peer { socket: stream.into(), has_sent: false.into(), address }),
             unread_timeout,
             timer,
             waits: false,

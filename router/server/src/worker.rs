@@ -4,6 +4,7 @@ use crate::access::Access;
 use crate::admin_access::UserSource;
 use crate::admission::Admission;
 use crate::archive::Archive;
+use crate::audit::{self, Audit};
 use crate::config::AuthenticationMode;
 use crate::connection::{self, ConnectionSlots};
 use crate::consumption::LabelledTables;
@@ -141,6 +142,7 @@ impl Worker {
             follower: TraceSampler::new(self.name, self.trace_every),
             date: Date::new(),
             archive: self.archive,
+            audit: Audit::default(),
         });
         tokio::task::spawn_local(report(
             self.index,
@@ -151,6 +153,7 @@ impl Worker {
         ));
         tokio::task::spawn_local(watch_stalls(self.index));
         tokio::task::spawn_local(follow_shares(front.clone()));
+        tokio::task::spawn_local(run_audit(front.clone()));
         if let Some(teller) = self.teller.clone() {
             tokio::task::spawn_local(sampler::run(front.clone(), teller.name.clone(), self.activity));
             let (front, windows) = (front.clone(), self.windows.clone());
@@ -186,6 +189,7 @@ impl Worker {
             let telling = front.client.tell_ended(&self.windows, teller, u64::MAX);
             let _ = tokio::time::timeout(LAST_WORD, telling).await;
         }
+        let _ = tokio::time::timeout(LAST_WORD, audit::deliver(&front.audit.queue, &front.client)).await;
         front.client.close().await;
     }
 }
@@ -213,6 +217,10 @@ async fn accept(listener: TcpListener, mut stop: watch::Receiver<bool>, serve: i
 /// Keeps the worker's shares of throughput up to date.
 async fn follow_shares(front: Rc<Frontend>) {
     front.throughput.follow_shares(&front.client).await;
+}
+
+async fn run_audit(front: Rc<Frontend>) {
+    front.audit.run(&front.client).await;
 }
 
 async fn report(

@@ -1,5 +1,6 @@
 //! The control plane, on one node and on clusters.
 
+mod audit;
 mod cluster;
 mod features;
 mod healing;

@@ -5,20 +5,21 @@ use crate::response::{Rejection, malformed, reply};
 use crate::service::{CATALOGUE_GENERATION, Service};
 use crate::session::Session;
 use bytes::Bytes;
-use evenkeel_control::Control;
+use evenkeel_control::{Control, ControlError};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::SettingsChange;
 use evenkeel_model::{NodeId, PartitionId};
 use evenkeel_wire::message::{
-    ChangeNode, ChangeUser, CreateTable, CreateTableWith, DeleteTable, DescribeCluster, DescribeHealth, Done,
-    RegisterNode, SetUser, ShardReport, ShardWishes, Table, UpdateTable, UpdateTableWith,
+    ArchivedRegisterNode, ChangeNode, ChangeSecurity, ChangeUser, CreateTable, CreateTableWith, DeleteTable,
+    DescribeCluster, DescribeHealth, Done, RegisterNode, SetUser, ShardReport, ShardWishes, Table,
+    UpdateTable, UpdateTableWith,
 };
 use evenkeel_wire::{Frame, FrameHeader, RefusalCode, decode};
 use std::rc::Rc;
 use std::time::Duration;
 
 impl<D: Disk, R: Runtime> Service<D, R> {
-    pub(super) fn control(&self) -> Result<Rc<Control>, Rejection> {
+    pub(crate) fn control(&self) -> Result<Rc<Control>, Rejection> {
         let elsewhere = || {
             let text = "the control plane runs on the catalogue leader (partition 0), not on this shard";
             Rejection::new(RefusalCode::WrongPartition, text)
@@ -78,10 +79,28 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(reply(&frame.header, &Done {}))
     }
 
+    pub(super) async fn change_security(&self, frame: &Frame) -> Result<Bytes, Rejection> {
+        let request = decode::<ChangeSecurity>(frame).map_err(malformed)?;
+        self.check_policy_support(request.value.as_deref().unwrap_or_default())?;
+        Ok(reply(&frame.header, &self.control()?.change_security(request).await?))
+    }
+
+    /// Registers a node. A new cluster switches enforcement on before its first node.
+    pub(crate) async fn register_in(
+        &self,
+        control: &Rc<Control>,
+        request: &ArchivedRegisterNode,
+    ) -> Result<(), ControlError> {
+        if self.node.directory.is_followed() {
+            control.enforce_if_new().await?;
+        }
+        control.register_node(request).await
+    }
+
     pub(super) async fn register_node(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<RegisterNode>(frame).map_err(malformed)?;
         only_from(session, (&asked.node.id).into())?;
-        self.control()?.register_node(asked).await?;
+        self.register_in(&self.control()?, asked).await?;
         Ok(reply(&frame.header, &Done {}))
     }
 

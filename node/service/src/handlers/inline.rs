@@ -1,7 +1,7 @@
 //! Requests that run to completion as they arrive: look-ups, gets of items in memory, and writes up to their proposal.
 //!
 //! Each handler first checks, without any effect, that it will not have to wait. Otherwise it returns `None`, and the
-//! request starts over as a task (`items.rs`). So do malformed and misrouted requests, whose errors are built there.
+//! request starts over as a task (`items.rs`). So do malformed, misrouted and unauthorized requests.
 
 use super::admission::{RequestCharge, cost};
 use super::items::{KeyRequest, WriteRequest};
@@ -52,6 +52,12 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             return Some(Served::Rejected(rejection));
         }
         match kind? {
+            kind @ (Kind::Get | Kind::Put | Kind::Delete | Kind::Update)
+                if !self.is_allowed(channel.session(), kind, frame) =>
+            {
+                None
+            }
+            _ if self.audited_access(channel.session(), frame).is_some() => None,
             Kind::Get => self.get_inline(&**channel, frame),
             Kind::Put | Kind::Delete | Kind::Update => self.write_inline(channel, frame, began_ns),
             Kind::LookUps => {

@@ -63,7 +63,10 @@ impl Client {
     /// from a cluster without an archive.
     pub async fn recovery(&self, table: &str, change: Option<RecoveryChange>) -> Result<Recovery, Error> {
         let request = message::ChangeRecovery { table: name_of(table).to_owned(), change };
-        self.inner().call(&Control(&request), self.deadline()).await
+        match request.change {
+            Some(_) => self.manage(&request).await,
+            None => self.inner().call(&Control(&request), self.deadline()).await,
+        }
     }
 
     /// Creates a restore point of a table at this time, or now. Waits until its data is archived.
@@ -93,7 +96,7 @@ impl Client {
         let RestoreTable { table, settings, duties, restored, parts } = order;
         let request =
             message::RestoreTable { table: table.into_message(), settings, duties, restored, parts };
-        table_row(&self.inner().call(&Control(&request), self.deadline()).await?)
+        table_row(&self.manage(&request).await?)
     }
 
     /// Returns the progress of a restore.

@@ -1,6 +1,6 @@
 //! Table operations: changes go to the control plane, and reads to the catalogue.
 
-use crate::admin::control::{Control, ControlMessage, control_requests};
+use crate::admin::control::{ControlMessage, control_requests};
 use crate::api::attributes::Bounds;
 use crate::api::encoded::RangeRequest;
 use crate::api::table_lookup::name_of;
@@ -131,13 +131,11 @@ impl Client {
         table: CreateTable,
         settings: SettingsChange,
     ) -> Result<TableRow, Error> {
-        let (table, deadline) = (table.into_message(), self.deadline());
+        let table = table.into_message();
         // Nodes of earlier builds know the plain request only.
         let row = match settings == SettingsChange::default() {
-            true => self.inner().call(&Control(&table), deadline).await?,
-            false => {
-                self.inner().call(&Control(&message::CreateTableWith { table, settings }), deadline).await?
-            }
+            true => self.manage(&table).await?,
+            false => self.manage(&message::CreateTableWith { table, settings }).await?,
         };
         table_row(&row)
     }
@@ -226,7 +224,7 @@ impl Client {
     where
         R: ControlMessage<Answer = Bytes>,
     {
-        let result = self.inner().call(&Control(request), self.deadline()).await;
+        let result = self.manage(request).await;
         let row = result.map_err(|error| match error {
             Error::TableNotFound { .. } => Error::TableNotFound { table: name.to_owned() },
             other => other,

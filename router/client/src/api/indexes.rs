@@ -1,6 +1,6 @@
 //! Tables with indexes, streams and TTL, and requests specific to local indexes.
 
-use crate::admin::control::{Control, control_requests};
+use crate::admin::control::control_requests;
 use crate::admin::tables::{CreateTable, TableChange, answered_row, billing, table_row};
 use crate::api::encoded::{LocalRows, RangeRequest};
 use crate::api::page::ItemPage;
@@ -47,7 +47,22 @@ impl Client {
     ) -> Result<TableRow, Error> {
         let (table, duties, billings) = (table.into_message(), duties.encode(), billings(throughputs));
         let asked = message::CreateFullTable { table, settings, duties: &duties, billings };
-        table_row(&self.inner().call(&Control(&asked), self.deadline()).await?)
+        table_row(&self.manage(&asked).await?)
+    }
+
+    /// Like [`Client::create_full_table`], with an encoded resource policy. For routers.
+    #[doc(hidden)]
+    pub async fn create_table_with_policy(
+        &self,
+        table: CreateTable,
+        settings: SettingsChange,
+        features: &TableFeatures,
+        throughputs: Vec<(String, Option<Throughput>)>,
+        policy: Vec<u8>,
+    ) -> Result<TableRow, Error> {
+        let (table, duties, billings) = (table.into_message(), features.encode(), billings(throughputs));
+        let table = message::CreateFullTable { table, settings, duties: &duties, billings };
+        table_row(&self.manage(&message::CreateTableWithPolicy { table, policy }).await?)
     }
 
     /// Updates a table, its settings and its features, and returns its row.
@@ -153,6 +168,7 @@ impl Request for GetCollectionSize<'_> {
 }
 
 control_requests!(
+    message::CreateTableWithPolicy<'_> => Bytes, answered_row;
     message::CreateFullTable<'_> => Bytes, answered_row;
     message::UpdateFullTable => Bytes, answered_row;
 );

@@ -83,7 +83,8 @@ impl IncomingRequest {
             Some(Kind::Finish) => self.finish(),
             Some(Kind::GetTogether) => self.get_together(),
             Some(kind) => {
-                let message = format!("the in-memory cluster does not support {kind:?}");
+                let message =
+                    format!("the in-memory cluster does not support {kind:?} ({:#06x})", kind as u16);
                 Err(Refusal::new(RefusalCode::Unsupported, message))
             }
             None => Err(Refusal::new(RefusalCode::Unsupported, "unknown request kind")),

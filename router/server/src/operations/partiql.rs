@@ -45,7 +45,7 @@ pub async fn execute(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 /// Checks permissions and opens a statement's table.
 async fn open(call: &Call<'_>, asked: &RequestedStatement) -> Result<OpenTable, ApiError> {
     let statement = &asked.statement;
-    call.caller.check(statement.operation(), call.region, asked)?;
+    call.authorize(statement.operation(), asked).await?;
     if !statement.is_select() {
         call.asked.writes.set(true);
     }
@@ -237,6 +237,10 @@ pub async fn execute_batch(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = parsed(call.body, BatchExecuteStatement::parse).await?;
     let statements: Vec<_> = request.statements.iter().map(Result::as_ref).collect();
     let planned = plan_all(call, &statements).await;
+    let errors = planned.iter().filter_map(|planned| planned.as_ref().err());
+    call.asked
+        .denials
+        .replace(errors.filter(|error| error.kind == ErrorKind::AccessDenied).cloned().collect());
     check_batch(planned.iter().flatten())?;
     let name = xxh3_128(call.body);
     let each = planned.into_iter().zip(&statements).enumerate();

@@ -1,0 +1,15 @@
+//! The audit log: events, the queues that carry them to the catalogue's leader, and the hash chain.
+//!
+//! The leader appends each event to one of three [trails](Trail) in the catalogue, and copies the trails to the archive.
+//! This crate does no I/O. `docs/audit.md` describes the formats.
+
+mod chain;
+mod event;
+mod queue;
+mod rows;
+mod selection;
+
+pub use chain::{Head, Link, ObjectName, Trail, Verifier};
+pub use event::{Category, Event, Identity, Outcome, Resource, Source, escape};
+pub use queue::{BATCH_BYTES_MAX, BATCH_EVENTS_MAX, Budget, Queue};
+pub use selection::{SELECTION_PREFIX, Selection};

@@ -1,0 +1,230 @@
+//! The audit trails in the catalogue.
+//!
+//! | pk | sk | `text` |
+//! |---|---|---|
+//! | `audit` | trail | its [`Head`] |
+//! | `audit` | trail, `/`, number of the row's last event in 20 digits | lines |
+//!
+//! The entry that appends events also updates the head and deletes the oldest rows, so a trail is always bounded. A
+//! request that runs in [`Control::audited`] gets its event into the entry of its change, whichever rows that writes.
+
+use super::{Catalogue, Term};
+use crate::host::Fallible;
+use crate::{Control, ControlError};
+use evenkeel_audit::{Event, Head, Trail};
+use evenkeel_host::Runtime;
+use evenkeel_model::catalogue::{RowError, origins_prefix, partitions_prefix, sequence_key, told_prefix};
+use evenkeel_model::key::encode_key;
+use evenkeel_model::{AttributeValue, Attributes, KeyValue, encode_item};
+use evenkeel_partition::RangeRequest;
+use evenkeel_wire::message::AuditPage;
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use tokio::sync::{Mutex, MutexGuard};
+
+/// The size of each trail's events in the catalogue.
+pub const TRAIL_BYTES_MAX: u64 = 16 << 20;
+/// Bytes per read, and so per archive object.
+const PAGE_BYTES: u64 = 512 << 10;
+const AUDIT: &str = "audit";
+
+/// A key, and its new row unless it is deleted.
+type RowChange = (Vec<u8>, Option<Vec<u8>>);
+/// A request's event, until it is stored.
+type Pending = Rc<RefCell<Option<Event>>>;
+
+#[derive(Default)]
+pub(super) struct Trails {
+    /// The event of the request that is being polled.
+    current: RefCell<Option<Pending>>,
+    /// One writer per trail. The flag is set while the outcome of its last write is unknown.
+    writers: [Mutex<bool>; Trail::ALL.len()],
+}
+
+impl Control {
+    /// Runs a request, and stores `event` atomically with its first change to the catalogue. Returns the event if it
+    /// made none.
+    pub async fn audited<T>(&self, event: Event, request: impl Future<Output = T>) -> (T, Option<Event>) {
+        let (pending, current) = (Rc::new(RefCell::new(Some(event))), &self.catalogue.trails.current);
+        let mut request = pin!(request);
+        let scoped = poll_fn(|context| {
+            let outer = current.replace(Some(Rc::clone(&pending)));
+            let polled = request.as_mut().poll(context);
+            current.replace(outer);
+            polled
+        });
+        (scoped.await, pending.take())
+    }
+
+    /// Stores a batch of events; durable on return.
+    pub fn append_audit(&self, mut events: Vec<Event>) -> Fallible<'_, (), ControlError> {
+        Box::pin(async move {
+            let term = self.catalogue.term()?;
+            for trail in Trail::ALL {
+                let events: Vec<Event> = events.extract_if(.., |event| event.trail() == trail).collect();
+                if !events.is_empty() {
+                    self.catalogue.append(term, trail, events, Vec::new()).await?;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// The state of a trail.
+    pub fn audit_head(&self, trail: Trail) -> Fallible<'_, Head, ControlError> {
+        Box::pin(self.catalogue.head(trail))
+    }
+
+    /// Consecutive events, from the first row that has one after this number.
+    pub fn audit_events(&self, trail: Trail, after: u64) -> Fallible<'_, AuditPage, ControlError> {
+        Box::pin(async move {
+            let rows = self.catalogue.event_rows(trail, after, PAGE_BYTES).await?;
+            let first =
+                rows.first().map_or(0, |(last, text)| last.saturating_sub(text.lines().count() as u64) + 1);
+            let last = rows.last().map_or(0, |(last, _)| *last);
+            Ok(AuditPage {
+                text: rows.into_iter().map(|(_, text)| text).collect(),
+                first,
+                last,
+                has_archive: false,
+            })
+        })
+    }
+
+    /// Records that a trail is archived up to this event.
+    pub fn set_audit_archived(&self, trail: Trail, last: u64) -> Fallible<'_, (), ControlError> {
+        Box::pin(async move {
+            let term = self.catalogue.term()?;
+            let (writer, head) = self.catalogue.lock_trail(term, trail).await?;
+            let head = Head { archived: head.archived.max(last), ..head };
+            self.catalogue.commit(term, writer, &[put(&trail.to_string(), head.encode())]).await
+        })
+    }
+}
+
+impl Catalogue {
+    /// The running request's event, if a write of this key is the change that it asks for. Ids and partition rows are
+    /// written before a table's commit point.
+    pub(super) fn event_for(&self, key: &[u8]) -> Option<(Pending, Event)> {
+        let pending = self.trails.current.borrow().clone()?;
+        let internal = [sequence_key(), partitions_prefix(), origins_prefix(), told_prefix()];
+        if internal.iter().any(|prefix| key.starts_with(prefix)) {
+            return None;
+        }
+        let event = pending.borrow().clone()?;
+        Some((pending, event))
+    }
+
+    /// Writes or deletes rows atomically, together with the running request's event.
+    pub(crate) async fn write_all(&self, term: Term, changes: &[RowChange]) -> Result<(), ControlError> {
+        // A table's row follows those of its indexes.
+        let audited = changes.iter().rev().find_map(|change| Some((change, self.event_for(&change.0)?)));
+        let Some(((key, new), (pending, mut event))) = audited else {
+            return Ok(self.partition.write_all(changes, term.0).await?);
+        };
+        let attributes = |stored: Option<&[u8]>| {
+            stored.and_then(|stored| self.decode(key, stored, |row| Ok(row.clone())).ok()).unwrap_or_default()
+        };
+        event.add_change(&attributes(self.partition.get(key).await?.as_deref()), &attributes(new.as_deref()));
+        Box::pin(self.append(term, Trail::Management, vec![event], changes.to_vec())).await?;
+        pending.take();
+        Ok(())
+    }
+
+    async fn append(
+        &self,
+        term: Term,
+        trail: Trail,
+        events: Vec<Event>,
+        mut changes: Vec<RowChange>,
+    ) -> Result<(), ControlError> {
+        let ((writer, mut head), mut lines) = (self.lock_trail(term, trail).await?, String::new());
+        for event in events {
+            lines += &head.append(trail, &event.encode());
+            self.runtime.yield_if_due().await;
+        }
+        while head.bytes > TRAIL_BYTES_MAX {
+            // An unreadable old row must not block changes. A later append trims it.
+            let oldest =
+                self.event_rows(trail, head.trimmed, PAGE_BYTES.min(head.bytes - TRAIL_BYTES_MAX)).await;
+            let Some(oldest) = oldest.ok().filter(|rows| !rows.is_empty()) else { break };
+            for (last, text) in oldest {
+                changes.push((key(&row_name(trail, last)), None));
+                (head.trimmed, head.bytes) = (last, head.bytes.saturating_sub(text.len() as u64));
+            }
+        }
+        changes.extend([put(&row_name(trail, head.last), lines), put(&trail.to_string(), head.encode())]);
+        self.commit(term, writer, &changes).await
+    }
+
+    async fn lock_trail(
+        &self,
+        term: Term,
+        trail: Trail,
+    ) -> Result<(MutexGuard<'_, bool>, Head), ControlError> {
+        let writer = self.trails.writers[trail as usize].lock().await;
+        if *writer {
+            // A cancelled write may still be chosen. Once this one is, the head is final.
+            self.partition.write_all(&[(key(&row_name(trail, 0)), None)], term.0).await?;
+        }
+        Ok((writer, self.head(trail).await?))
+    }
+
+    async fn commit(
+        &self,
+        term: Term,
+        mut writer: MutexGuard<'_, bool>,
+        changes: &[RowChange],
+    ) -> Result<(), ControlError> {
+        *writer = true;
+        self.partition.write_all(changes, term.0).await?;
+        *writer = false;
+        Ok(())
+    }
+
+    async fn head(&self, trail: Trail) -> Result<Head, ControlError> {
+        let parse = |row: &Attributes| Head::decode(text(row, "text")?).ok_or(RowError { attribute: "text" });
+        Ok(self.row(&key(&trail.to_string()), parse).await?.unwrap_or_default())
+    }
+
+    /// The last event and the lines of each row after an event.
+    async fn event_rows(
+        &self,
+        trail: Trail,
+        after: u64,
+        bytes: u64,
+    ) -> Result<Vec<(u64, String)>, ControlError> {
+        let [lower, upper] = [after.saturating_add(1), u64::MAX].map(|last| key(&row_name(trail, last)));
+        let request =
+            RangeRequest { lower: &lower, upper: Some(&upper), bytes_max: bytes as _, ..RangeRequest::all() };
+        let parse = |row: &Attributes| {
+            let last = text(row, "sk")?.split_once('/').and_then(|(_, last)| last.parse().ok());
+            Ok((last.ok_or(RowError { attribute: "sk" })?, text(row, "text")?.to_owned()))
+        };
+        let page = self.partition.range(request).await?;
+        page.items.iter().map(|(key, stored)| self.decode(key, stored, parse)).collect()
+    }
+}
+
+fn row_name(trail: Trail, last: u64) -> String {
+    format!("{trail}/{last:020}")
+}
+
+fn key(name: &str) -> Vec<u8> {
+    encode_key(&KeyValue::S(AUDIT.to_owned()), Some(&KeyValue::S(name.to_owned())))
+}
+
+fn put(name: &str, text: String) -> RowChange {
+    let pairs = [("pk", AUDIT.to_owned()), ("sk", name.to_owned()), ("text", text)];
+    let row: Attributes = pairs.into_iter().map(|(name, value)| (name, AttributeValue::S(value))).collect();
+    (key(name), Some(encode_item(&row)))
+}
+
+fn text<'a>(row: &'a Attributes, attribute: &'static str) -> Result<&'a str, RowError> {
+    match row.get(attribute) {
+        Some(AttributeValue::S(text)) => Ok(text),
+        _ => Err(RowError { attribute }),
+    }
+}

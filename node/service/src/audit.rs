@@ -1,0 +1,242 @@
+//! Audit events of native requests.
+//!
+//! Every kind that needs a manager's role is recorded, unless `actions.rs` lists it as read-only, and so is every
+//! `Forbidden` response. Item requests are recorded if their table has opted in and no router has sent them.
+
+mod actions;
+mod trails;
+
+use crate::access::rules::{Rule, rule};
+use crate::response::{Rejection, malformed};
+use crate::service::Service;
+use crate::session::Session;
+use actions::{ItemAccess, describe, is_action, item_access, unmet_condition};
+use bytes::Bytes;
+use evenkeel_audit::{Budget, Category, Event, Identity, Outcome, Queue, Source, Trail};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::split_table_security_name;
+use evenkeel_model::hex::Hex;
+use evenkeel_model::{ShardAddr, TableId};
+use evenkeel_wire::frame::open_whole;
+use evenkeel_wire::message::{ChangeSecurity, OnBehalf};
+use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode, decode};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// The catalogue stores events once its leader has adopted this WAL version. Until then they wait in the queues.
+const AUDIT_FROM: u16 = 5;
+
+type Response = Result<Bytes, Rejection>;
+
+/// A shard's audit state.
+#[derive(Default)]
+pub(crate) struct Audit {
+    queue: Queue,
+    leader: Cell<Option<ShardAddr>>,
+    /// Used on the catalogue's leader.
+    budget: RefCell<Budget>,
+}
+
+fn identity(session: &Session) -> Identity {
+    let sender = session.user().map_or_else(|| Identity::certificate(&session.caller()), Identity::user);
+    Identity { principal_id: session.fingerprint.map(|key| Hex(&key).to_string()), ..sender }
+}
+
+pub(crate) fn revoked_event(now_ms: u64, session: &Session) -> Event {
+    let mut event = Event::new(now_ms, Source::Native, "Connect", identity(session), session.address());
+    event.set_error(Outcome::Denied, "CertificateRevoked", None);
+    event
+}
+
+/// The event of a request, named after its kind.
+pub(crate) fn request_event(now_ms: u64, session: &Session, header: &FrameHeader) -> Event {
+    let name = Kind::from_number(header.kind).map(|kind| format!("{kind:?}")).unwrap_or_default();
+    let port = session.address().map_or(0, |address| address.port());
+    let request_id = Some(format!("{now_ms:x}-{port:04x}-{:x}", header.request_id));
+    Event { request_id, ..Event::new(now_ms, Source::Native, &name, identity(session), session.address()) }
+}
+
+/// The error code and message of a response that is not a redirect.
+fn refusal(response: &Response) -> Option<(RefusalCode, &str)> {
+    let Err(Rejection::Refusal(refusal)) = response else { return None };
+    Some((RefusalCode::from_number(refusal.code)?, &refusal.message))
+}
+
+/// Sets an event's outcome. A message about items may quote them, and is left out.
+pub(crate) fn with_outcome(mut event: Event, response: &Response) -> Event {
+    if let Some((RefusalCode::Forbidden, message)) = refusal(response) {
+        event.set_error(Outcome::Denied, "AccessDeniedException", Some(message));
+    } else if let Some((code, message)) = refusal(response) {
+        let message = (event.event_category == Category::Management).then_some(message);
+        event.set_error(Outcome::Failure, &format!("{code:?}"), message);
+    } else if let Some(code) = response.as_ref().ok().and_then(unmet_condition) {
+        event.set_error(Outcome::Failure, code, None);
+    }
+    event
+}
+
+/// Whether the client will repeat the request, which has had no effect.
+fn is_repeated(response: &Response) -> bool {
+    response.as_ref().is_err_and(Rejection::is_elsewhere)
+        || refusal(response).is_some_and(|(code, _)| code.is_retryable())
+}
+
+pub(crate) fn is_denial(response: &Response) -> bool {
+    matches!(refusal(response), Some((RefusalCode::Forbidden, _)))
+}
+
+fn is_management(kind: Kind) -> bool {
+    matches!(rule(kind), Rule::Tables | Rule::Router | Rule::Admin)
+}
+
+/// Names the process that has sent an event.
+fn reporter(session: &Session) -> String {
+    session
+        .address()
+        .map_or_else(|| session.caller(), |address| format!("{} at {}", session.caller(), address.ip()))
+}
+
+impl<D: Disk, R: Runtime> Service<D, R> {
+    /// Whether a request must run in [`Self::dispatch_management`].
+    #[inline]
+    pub(crate) fn is_management(&self, kind: Option<Kind>) -> bool {
+        kind.is_some_and(is_management) && self.node.directory.is_followed()
+    }
+
+    /// Runs and records a management request.
+    pub(crate) async fn dispatch_management(self: &Rc<Self>, session: &Session, frame: &Frame) -> Response {
+        if !is_action(frame, self.identity.place.shard) {
+            return self.dispatch(session, Kind::from_number(frame.header.kind), frame).await;
+        }
+        let (response, event) = self.dispatch_as(self.event(session, frame), session, frame).await;
+        if let Some(event) = event.filter(|_| !is_repeated(&response) && !is_denial(&response)) {
+            self.audit.queue.push(with_outcome(event, &response));
+        }
+        response
+    }
+
+    /// Runs a management request for a router's user. The router records failures itself.
+    pub(crate) async fn on_behalf(self: &Rc<Self>, session: &Session, frame: &Frame) -> Response {
+        let request = decode::<OnBehalf>(frame).map_err(malformed)?;
+        let inner = open_whole(frame.body.slice_ref(&request.frame)).ok();
+        let inner = inner.filter(|inner| Kind::from_number(inner.header.kind).is_some_and(is_management));
+        let inner = inner.ok_or_else(|| invalid("OnBehalf must contain a management request"))?;
+        let (claimed, own) = (trails::decode_event(&request.event)?, self.event(session, &inner));
+        let mut event = Event {
+            event_time: own.event_time,
+            event_category: own.event_category,
+            outcome: own.outcome,
+            reported_by: Some(reporter(session)),
+            ..claimed
+        };
+        own.resources.iter().for_each(|resource| event.add_resource(&resource.kind, &resource.name));
+        if own.event_name != event.event_name {
+            event.response_elements.insert("nativeAction".to_owned(), own.event_name.into());
+        }
+        let (response, event) = self.dispatch_as(event, session, &inner).await;
+        if let Some(event) =
+            event.filter(|_| response.as_ref().is_ok_and(|frame| unmet_condition(frame).is_none()))
+        {
+            self.audit.queue.push(event);
+        }
+        response
+    }
+
+    /// Runs a request, and returns its event unless the catalogue has stored it with a change.
+    async fn dispatch_as(
+        self: &Rc<Self>,
+        event: Event,
+        session: &Session,
+        frame: &Frame,
+    ) -> (Response, Option<Event>) {
+        let request = Box::pin(self.dispatch(session, Kind::from_number(frame.header.kind), frame));
+        match self.audit_control() {
+            Ok(control) => control.audited(event, request).await,
+            Err(_) => (request.await, Some(event)),
+        }
+    }
+
+    /// What a request accesses, if that is a data event. Such a request runs as a task.
+    #[inline]
+    pub(crate) fn audited_access(&self, session: &Session, frame: &Frame) -> Option<(ItemAccess, Arc<str>)> {
+        if !session.is_native() || self.directory.get()?.audited.is_empty() {
+            return None;
+        }
+        let access = item_access(frame)?;
+        let (table, snapshot) = (self.table_of(&access)?, self.directory.get()?);
+        let name = &snapshot.tables.get(&table)?.name;
+        snapshot.audited.includes(name.split(':').next()?, access.is_write).then(|| (access, name.clone()))
+    }
+
+    fn table_of(&self, &ItemAccess { partition, generation, .. }: &ItemAccess) -> Option<TableId> {
+        let replica =
+            self.shard.serving(partition, generation).or_else(|| self.shard.children(partition).pop());
+        Some(replica?.row().table)
+    }
+
+    /// Records a denial or a data event, if the request is one. `access` was determined before it ran.
+    #[inline]
+    pub(crate) fn audit_response(
+        &self,
+        session: &Session,
+        frame: &Frame,
+        access: Option<(ItemAccess, Arc<str>)>,
+        response: &Response,
+    ) {
+        if is_denial(response) {
+            self.audit.queue.push(with_outcome(self.event(session, frame), response));
+        } else if let Some((access, table)) = access.filter(|_| !is_repeated(response)) {
+            let sender = (session.fingerprint, session.user(), session.address().map(|address| address.ip()));
+            let outcome =
+                (refusal(response).map(|(code, _)| code), response.as_ref().ok().and_then(unmet_condition));
+            self.audit.queue.record(Trail::Data, (sender, access.action, &table, outcome), || {
+                let mut event = self.event(session, frame);
+                add_table(&mut event, &table);
+                with_outcome(event, response)
+            });
+        }
+    }
+
+    /// Records a connection attempt with a revoked certificate.
+    pub fn audit_revoked(&self, session: &Session) {
+        self.audit.queue.push(revoked_event(self.now_ms(), session));
+    }
+
+    fn event(&self, session: &Session, frame: &Frame) -> Event {
+        let mut event = request_event(self.now_ms(), session, &frame.header);
+        if let Some(access) = item_access(frame) {
+            (event.event_name, event.event_category) = (access.action.to_owned(), Category::Data);
+            match self.table_of(&access).and_then(|table| self.table_name(table)) {
+                Some(table) => add_table(&mut event, &table),
+                None => event.add_resource("partition", access.partition),
+            }
+        }
+        if let Ok(change) = decode::<ChangeSecurity>(frame)
+            && let Some(table) =
+                split_table_security_name(&change.name).and_then(|(id, _)| self.table_name(id))
+        {
+            add_table(&mut event, &table);
+        }
+        // A malformed request keeps the name of its kind.
+        let _ = describe(&mut event, frame, self.identity.place.node);
+        event
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.runtime.wall_ns() / 1_000_000
+    }
+}
+
+/// Adds a table, or the table and name of a global index.
+fn add_table(event: &mut Event, name: &str) {
+    let index = name.split_once(':').filter(|(table, _)| !table.is_empty());
+    let table = format!("{:.255}", index.map_or(name, |(table, _)| table));
+    event.add_resource("table", &table);
+    event.add_parameter("tableName", table);
+    index.into_iter().for_each(|(_, index)| event.add_parameter("indexName", format!("{index:.255}")));
+}
+
+fn invalid(message: impl Into<String>) -> Rejection {
+    Rejection::new(RefusalCode::Invalid, message)
+}

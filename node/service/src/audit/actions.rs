@@ -1,0 +1,200 @@
+//! The names, resources and parameters under which native requests are recorded. Names are those of DynamoDB and IAM
+//! where they exist.
+
+use super::add_table;
+use crate::access::users::range_action;
+use bytes::Bytes;
+use evenkeel_audit::{Event, SELECTION_PREFIX};
+use evenkeel_model::catalogue::{ENFORCEMENT, split_user_security_name};
+use evenkeel_model::{Generation, NodeId, PartitionId, ShardId};
+use evenkeel_policy::StoredPolicy;
+use evenkeel_wire::frame::{open_whole, parse_header};
+use evenkeel_wire::message::{self as wire, ArchivedNodeChange, ArchivedUserAction};
+use evenkeel_wire::{DecodeError, Frame, Kind, decode};
+
+/// A longer request is recorded without its documents and lists.
+const DETAIL_BYTES_MAX: usize = 32 * 1024;
+
+/// What an item request does.
+pub(crate) struct ItemAccess {
+    pub action: &'static str,
+    pub is_write: bool,
+    pub partition: PartitionId,
+    pub generation: Generation,
+}
+
+pub(super) fn item_access(frame: &Frame) -> Option<ItemAccess> {
+    let mut frame = frame;
+    let traced;
+    if let Ok(request) = decode::<wire::Traced>(frame) {
+        traced = open_whole(frame.body.slice_ref(&request.frame)).ok()?;
+        frame = &traced;
+    }
+    macro_rules! access {
+        ($message:ident $(.$field:ident)?, $is_write:expr, $action:expr) => {{
+            let request = decode::<wire::$message>(frame).ok()?;
+            $(let request = &request.$field;)?
+            let (partition, generation) = ((&request.partition).into(), (&request.generation).into());
+            let access = |action| ItemAccess { action, is_write: $is_write, partition, generation };
+            Some(request).map($action).map(access)
+        }};
+    }
+    match Kind::from_number(frame.header.kind)? {
+        Kind::Get => access!(Get, false, |_| "GetItem"),
+        Kind::Put => access!(Put, true, |_| "PutItem"),
+        Kind::Delete => access!(Delete, true, |_| "DeleteItem"),
+        Kind::Update => access!(Update, true, |_| "UpdateItem"),
+        Kind::Range => access!(Range, false, range_action),
+        Kind::RangeOfIndex => access!(RangeOfIndex.range, false, range_action),
+        Kind::ReadChanges => access!(ReadChanges, false, |_| "GetRecords"),
+        Kind::GetTogether => access!(GetTogether, false, |_| "TransactGetItems"),
+        Kind::Prepare => access!(Prepare, true, |_| "TransactWriteItems"),
+        _ => None,
+    }
+}
+
+/// Whether a management request is recorded even if it is permitted. A new kind is.
+pub(super) fn is_action(frame: &Frame, shard: ShardId) -> bool {
+    use Kind::*;
+    match Kind::from_number(frame.header.kind) {
+        Some(AskRestore | ReadAudit | ListCredentials | ComparePartition | CompareReference | MakeLedger) => {
+            false
+        }
+        Some(ChangeRecovery) => {
+            decode::<wire::ChangeRecovery>(frame).is_ok_and(|request| request.change.is_some())
+        }
+        // Every shard of a node gets one.
+        Some(AdoptFormats) => shard == ShardId(0),
+        _ => true,
+    }
+}
+
+/// Names a management request that this node has received.
+pub(super) fn describe(event: &mut Event, frame: &Frame, node: NodeId) -> Result<(), DecodeError> {
+    let Some(kind) = Kind::from_number(frame.header.kind) else { return Ok(()) };
+    let (action, table) = match kind {
+        Kind::CreateTable => ("CreateTable", &decode::<wire::CreateTable>(frame)?.name),
+        Kind::CreateTableWith => ("CreateTable", &decode::<wire::CreateTableWith>(frame)?.table.name),
+        Kind::CreateFullTable => ("CreateTable", &decode::<wire::CreateFullTable>(frame)?.table.name),
+        Kind::CreateTableWithPolicy => {
+            ("CreateTable", &decode::<wire::CreateTableWithPolicy>(frame)?.table.table.name)
+        }
+        Kind::UpdateTable => ("UpdateTable", &decode::<wire::UpdateTable>(frame)?.name),
+        Kind::UpdateTableWith => ("UpdateTable", &decode::<wire::UpdateTableWith>(frame)?.change.name),
+        Kind::UpdateFullTable => ("UpdateTable", &decode::<wire::UpdateFullTable>(frame)?.change.name),
+        Kind::DeleteTable => ("DeleteTable", &decode::<wire::DeleteTable>(frame)?.name),
+        Kind::RestoreTable => ("RestoreTable", &decode::<wire::RestoreTable>(frame)?.table.name),
+        Kind::CutTable => ("CreateRestorePoint", &decode::<wire::CutTable>(frame)?.table),
+        Kind::ChangeRecovery => match decode::<wire::ChangeRecovery>(frame)? {
+            request if request.change.is_some() => ("UpdateContinuousBackups", &request.table),
+            request => ("DescribeContinuousBackups", &request.table),
+        },
+        _ => return describe_administration(event, kind, frame, node),
+    };
+    action.clone_into(&mut event.event_name);
+    add_table(event, table);
+    Ok(())
+}
+
+fn describe_administration(
+    event: &mut Event,
+    kind: Kind,
+    frame: &Frame,
+    node: NodeId,
+) -> Result<(), DecodeError> {
+    let has_details = frame.body.len() <= DETAIL_BYTES_MAX;
+    let (action, resource, name) = match kind {
+        Kind::ChangeUser => {
+            let request = decode::<wire::ChangeUser>(frame)?;
+            let action = match request.action {
+                ArchivedUserAction::Create(_) => "CreateUser",
+                ArchivedUserAction::Rotate(_) => "RotateAccessKey",
+                ArchivedUserAction::Replace(_) => "ReplaceAccessKeys",
+                ArchivedUserAction::Delete => "DeleteUser",
+            };
+            (action, "user", request.name.to_string())
+        }
+        Kind::SetUser => {
+            let request = decode::<wire::SetUser>(frame)?;
+            if let Some(words) = request.rights.as_ref().filter(|_| has_details) {
+                event
+                    .add_parameter("permissions", words.iter().map(|word| word.as_str()).collect::<Vec<_>>());
+            }
+            (
+                if request.create.is_some() { "CreateUser" } else { "UpdateUser" },
+                "user",
+                request.name.to_string(),
+            )
+        }
+        Kind::ResealSecret => {
+            ("ReencryptAccessKey", "user", decode::<wire::ResealSecret>(frame)?.name.to_string())
+        }
+        Kind::ChangeSecurity => {
+            let request = decode::<wire::ChangeSecurity>(frame)?;
+            let value = request.value.as_deref().filter(|value| has_details && !value.is_empty());
+            event.add_parameter("setting", format!("{:.512}", request.name.as_str()));
+            if let Some(policy) = value.and_then(StoredPolicy::decode) {
+                event.add_parameter("policy", policy.document);
+            } else if let Some(Ok(value)) = value.map(str::from_utf8) {
+                event.add_parameter("value", value);
+            }
+            let (actions, resource, name) = setting(&request.name);
+            (actions[usize::from(request.value.is_none())], resource, name.to_owned())
+        }
+        Kind::ChangeNode => {
+            let request = decode::<wire::ChangeNode>(frame)?;
+            let action = match request.change {
+                ArchivedNodeChange::Drain => "DrainNode",
+                ArchivedNodeChange::KeepOn => "CancelNodeDrain",
+                ArchivedNodeChange::Remove => "RemoveNode",
+            };
+            (action, "node", NodeId::from(&request.node).to_string())
+        }
+        Kind::ChangeKeys => match decode::<wire::ChangeKeys>(frame)?.into() {
+            wire::ChangeKeys::RewrapNode => ("RotateRootKey", "node", node.to_string()),
+            wire::ChangeKeys::RewrapArchive => ("RotateRootKey", "archive", "keys".to_owned()),
+            wire::ChangeKeys::RotateNode => ("RotateDataKey", "node", node.to_string()),
+            wire::ChangeKeys::RotateArchive => ("RotateDataKey", "archive", "keys".to_owned()),
+        },
+        Kind::AdoptFormats => ("AdoptFormats", "node", node.to_string()),
+        Kind::AcceptLoss => (
+            "AcceptLoss",
+            "partition",
+            PartitionId::from(&decode::<wire::AcceptLoss>(frame)?.partition).to_string(),
+        ),
+        _ => return Ok(()),
+    };
+    action.clone_into(&mut event.event_name);
+    event.add_resource(resource, name);
+    Ok(())
+}
+
+/// The actions that write and delete a security setting, and the type and name of its resource.
+fn setting(name: &str) -> ([&'static str; 2], &'static str, &str) {
+    if let Some(table) = name.strip_prefix(SELECTION_PREFIX) {
+        (["EnableDataEvents", "DisableDataEvents"], "table", table)
+    } else if let Some(key) = name.strip_prefix("revoked/") {
+        (["RevokeCertificate", "DeleteRevocation"], "certificate", key)
+    } else if let Some((user, _)) =
+        split_user_security_name(name).filter(|(_, part)| part.starts_with("policy/"))
+    {
+        (["PutUserPolicy", "DeleteUserPolicy"], "user", user)
+    } else if name.starts_with("table/") && name.ends_with("policy") {
+        (["PutResourcePolicy", "DeleteResourcePolicy"], "setting", name)
+    } else if name == ENFORCEMENT {
+        (["EnableEnforcement", "DisableEnforcement"], "setting", name)
+    } else {
+        (["PutSecuritySetting", "DeleteSecuritySetting"], "setting", name)
+    }
+}
+
+/// The error code, if a regular response says that the request had no effect.
+pub(super) fn unmet_condition(response: &Bytes) -> Option<&'static str> {
+    let frame = || open_whole(response.clone()).ok();
+    let is_applied = match Kind::from_number(parse_header(response.first_chunk()?).ok()?.kind)? {
+        Kind::ConditionFailed => false,
+        Kind::SecurityChanged => decode::<wire::SecurityChanged>(&frame()?).ok()?.is_applied,
+        _ => true,
+    };
+    (!is_applied).then_some("ConditionalCheckFailedException")
+}

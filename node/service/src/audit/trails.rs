@@ -1,0 +1,170 @@
+//! Moves events from a shard's queue to the catalogue, and from there to the archive and to readers.
+
+use super::{AUDIT_FROM, Response, invalid, reporter};
+use crate::response::{Rejection, malformed, reply};
+use crate::service::Service;
+use crate::session::Session;
+use evenkeel_archive::StoreProxy;
+use evenkeel_audit::{BATCH_BYTES_MAX, BATCH_EVENTS_MAX, Event, ObjectName, Source, Trail};
+use evenkeel_control::Control;
+use evenkeel_host::{Disk, ObjectError, Runtime};
+use evenkeel_partition::Job;
+use evenkeel_wire::message::{AppendAudit, ArchivedAuditPart, AuditAck, AuditPage, ReadAudit};
+use evenkeel_wire::{BODY_BYTES_MAX, Frame, Kind, decode};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a stopping shard tries to deliver its events.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+/// Longest interval between uploads, in which a trail must not outgrow the catalogue.
+const UPLOAD_INTERVAL_MAX: Duration = Duration::from_secs(10);
+
+pub(super) fn decode_event(line: &str) -> Result<Event, Rejection> {
+    if line.len() > BATCH_BYTES_MAX {
+        return Err(invalid(format!("an audit event exceeds {BATCH_BYTES_MAX} bytes")));
+    }
+    Event::decode(line).map_err(invalid)
+}
+
+impl<D: Disk, R: Runtime> Service<D, R> {
+    /// Delivers this shard's events as they arrive. Never returns.
+    pub(crate) async fn keep_delivering_audit(self: &Rc<Self>) {
+        loop {
+            self.audit.queue.filled().await;
+            self.runtime.sleep(self.deliver_audit().await).await;
+        }
+    }
+
+    /// Delivers the remaining events before a shutdown.
+    pub async fn flush_audit(self: &Rc<Self>) {
+        self.runtime.within(FLUSH_TIMEOUT, self.deliver_audit()).await;
+    }
+
+    async fn deliver_audit(self: &Rc<Self>) -> Duration {
+        let send = |events| async move {
+            let mut leader = self.audit.leader.get();
+            let response = self.ask_leader(&mut leader, &AppendAudit { events }, Kind::AuditAck).await;
+            self.audit.leader.set(leader);
+            Some(decode::<AuditAck>(&response?).ok()?.backlog_ms.into())
+        };
+        self.audit.queue.deliver(self.now_ms(), send).await
+    }
+
+    /// The control plane, if it may store events.
+    pub(super) fn audit_control(&self) -> Result<Rc<Control>, Rejection> {
+        let control = self.control()?;
+        if self.shard.log_version() < AUDIT_FROM {
+            return Err(invalid(
+                "the audit log starts once the upgrade is complete; run `evenkeel rollout --finish`",
+            ));
+        }
+        Ok(control)
+    }
+
+    pub(crate) async fn append_audit(&self, session: &Session, frame: &Frame) -> Response {
+        let (lines, control) =
+            (&decode::<AppendAudit>(frame).map_err(malformed)?.events, self.audit_control()?);
+        if lines.len() > BATCH_EVENTS_MAX
+            || lines.iter().map(|line| line.len()).sum::<usize>() > BATCH_BYTES_MAX
+        {
+            return Err(invalid(format!(
+                "a batch is limited to {BATCH_EVENTS_MAX} events and {BATCH_BYTES_MAX} bytes"
+            )));
+        }
+        let (mut events, reporter) = (Vec::new(), reporter(session));
+        for line in lines.iter() {
+            let mut event = Event { reported_by: Some(reporter.clone()), ..decode_event(line)? };
+            // A command reports only its own actions.
+            if event.event_source == Source::Native
+                && !session.principal.is_node
+                && !session.principal.is_metadata
+            {
+                let Event { user_identity, address, request_id, .. } = self.event(session, frame);
+                event = Event { user_identity, address, request_id, ..event };
+            }
+            events.push(event);
+            self.runtime.yield_if_due().await;
+        }
+        control.append_audit(events).await?;
+        // Large events count by their size.
+        let cost = lines.len().max(frame.body.len() / 1024);
+        let backlog_ms = self.audit.budget.borrow_mut().charge(self.runtime.now_ns() / 1_000_000, cost);
+        Ok(reply(&frame.header, &AuditAck { backlog_ms }))
+    }
+
+    pub(crate) async fn read_audit(&self, frame: &Frame) -> Response {
+        let (request, control) = (decode::<ReadAudit>(frame).map_err(malformed)?, self.audit_control()?);
+        let trail =
+            *Trail::ALL.get(usize::from(request.trail)).ok_or_else(|| invalid("unknown audit trail"))?;
+        let (folder, store) = (trail.folder(self.identity.cluster), self.archive.store_proxy());
+        let failed =
+            |error: ObjectError| invalid(format!("cannot read the audit log in the archive: {error}"));
+        let text = |text| AuditPage { text, ..AuditPage::default() };
+        let page = match (&request.part, &store) {
+            (ArchivedAuditPart::Head, _) => text(control.audit_head(trail).await?.encode()),
+            (ArchivedAuditPart::Events(after), _) => control.audit_events(trail, after.into()).await?,
+            (_, None) => return Err(invalid("the catalogue's leader has no [archive] section")),
+            (ArchivedAuditPart::Names(after), Some(store)) => {
+                let after = if after.is_empty() { String::new() } else { format!("{folder}{after}") };
+                let objects = store.list(folder.clone(), after).await.map_err(failed)?.objects;
+                text(
+                    objects
+                        .iter()
+                        .filter_map(|object| Some(format!("{}\n", object.name.strip_prefix(&folder)?)))
+                        .collect(),
+                )
+            }
+            (ArchivedAuditPart::Object(name), Some(store)) => {
+                let name =
+                    ObjectName::parse(name).ok_or_else(|| invalid("not the name of an audit object"))?;
+                let mut content = store.get(format!("{folder}{name}")).await.map_err(failed)?;
+                // Only a damaged object is this long, and each of its bytes may become three.
+                content.truncate(BODY_BYTES_MAX / 4);
+                text(String::from_utf8_lossy(&content).into_owned())
+            }
+        };
+        Ok(reply(&frame.header, &AuditPage { has_archive: store.is_some(), ..page }))
+    }
+
+    /// Copies new events to the archive whenever this shard leads the catalogue.
+    pub(crate) async fn keep_archiving_audit(&self) {
+        let Some(interval) = self.archive.upload_interval() else { return };
+        let retry = self.shard.health().retry(Job::Archive, None);
+        loop {
+            self.runtime.until_round(interval.min(UPLOAD_INTERVAL_MAX)).await;
+            let mut result = Ok(());
+            if let Some((control, store)) = self.audit_control().ok().zip(self.archive.store_proxy()) {
+                for trail in Trail::ALL {
+                    result = result.and(self.upload_trail(&control, &store, trail).await);
+                }
+            }
+            retry.record(&result.map_err(|error| format!("uploading the audit log: {error}")));
+        }
+    }
+
+    /// After a catalogue error, the next round or the next leader continues.
+    async fn upload_trail(
+        &self,
+        control: &Control,
+        store: &StoreProxy,
+        trail: Trail,
+    ) -> Result<(), ObjectError> {
+        let Ok(mut head) = control.audit_head(trail).await else { return Ok(()) };
+        while head.archived < head.last
+            && let Ok(AuditPage { text, first, last, .. }) = control.audit_events(trail, head.archived).await
+            && last > head.archived
+        {
+            let name = ObjectName { first, last, written_ms: self.now_ms() };
+            store.put(format!("{}{name}", trail.folder(self.identity.cluster)), text.into()).await?;
+            if first > head.archived + 1 {
+                let events = first - head.archived - 1;
+                tracing::warn!(%trail, events, "audit events were trimmed before they could be archived");
+            }
+            if control.set_audit_archived(trail, last).await.is_err() {
+                break;
+            }
+            head.archived = last;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,100 @@
+//! The audit log, for routers and the `evenkeel` command. Not part of the stable API.
+
+use crate::admin::control::{Control, ControlMessage, control_requests};
+use crate::client::Client;
+use bytes::BytesMut;
+use evenkeel_caller::{Destination, Effect, Error, Request, RequestWriter, Route};
+use evenkeel_wire::message::{AppendAudit, AuditAck, OnBehalf, ReadAudit};
+pub use evenkeel_wire::message::{AuditPage, AuditPart};
+use evenkeel_wire::{DecodeError, Frame, Kind, decode};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// A user's management request that a router carries out.
+pub(crate) struct Delegation {
+    event: String,
+    is_recorded: AtomicBool,
+}
+
+/// A clone whose changes are recorded as this event.
+pub fn on_behalf(client: &Client, event: String) -> Client {
+    let mut client = client.clone();
+    client.delegation = Some(Arc::new(Delegation { event, is_recorded: AtomicBool::new(false) }));
+    client
+}
+
+/// Whether the cluster has recorded the event given to [`on_behalf`].
+pub fn is_recorded(client: &Client) -> bool {
+    client.delegation.as_ref().is_some_and(|delegation| delegation.is_recorded.load(Ordering::Relaxed))
+}
+
+/// Stores events, and returns the leader's backlog in milliseconds.
+///
+/// # Errors
+/// The catalogue is unavailable, or has not adopted the current formats.
+pub async fn append(client: &Client, events: Vec<String>) -> Result<u64, Error> {
+    client.inner().call(&Control(&AppendAudit { events }), client.deadline()).await
+}
+
+/// Reads a part of a trail.
+///
+/// # Errors
+/// As [`append`], and those of the archive.
+pub async fn read(client: &Client, trail: u8, part: AuditPart) -> Result<AuditPage, Error> {
+    match client.inner().call(&Control(&ReadAudit { trail, part }), client.deadline()).await {
+        Err(error) if is_unsupported(&error, Kind::ReadAudit) => Err(Error::invalid(
+            "the nodes' release has no audit log; upgrade them, then run `evenkeel rollout --finish`",
+        )),
+        result => result,
+    }
+}
+
+/// Whether an earlier release has rejected the request, which names the kind's number.
+fn is_unsupported(error: &Error, kind: Kind) -> bool {
+    matches!(error, Error::Internal { message } if message.contains(&format!("{:#06x}", kind as u16)))
+}
+
+control_requests!(AppendAudit => u64, |frame| decode::<AuditAck>(frame).map(|ack| ack.backlog_ms.into()));
+control_requests!(as Read: ReadAudit => AuditPage, read_page);
+
+fn read_page(frame: &Frame) -> Result<AuditPage, DecodeError> {
+    let page = decode::<AuditPage>(frame)?;
+    let (first, last) = (page.first.into(), page.last.into());
+    Ok(AuditPage { text: page.text.to_string(), first, last, has_archive: page.has_archive })
+}
+
+impl Client {
+    /// Sends a change to the control plane, together with the user that it is made for.
+    pub(crate) async fn manage<M: ControlMessage>(&self, message: &M) -> Result<M::Answer, Error> {
+        let deadline = self.deadline();
+        if let Some(Delegation { event, is_recorded }) = self.delegation.as_deref() {
+            match self.inner().call(&Delegated(event, Control(message)), deadline).await {
+                Err(error) if is_unsupported(&error, Kind::OnBehalf) => {}
+                result => return result.inspect(|_| is_recorded.store(true, Ordering::Relaxed)),
+            }
+        }
+        self.inner().call(&Control(message), deadline).await
+    }
+}
+
+/// A request wrapped with its event.
+struct Delegated<'a, Q>(&'a str, Q);
+
+impl<Q: Request> Request for Delegated<'_, Q> {
+    type Answer = Q::Answer;
+    const EFFECT: Effect = Q::EFFECT;
+
+    fn destination(&self) -> Destination<'_> {
+        self.1.destination()
+    }
+
+    fn encode(&self, route: &Route, out: RequestWriter<'_>) {
+        let mut frame = BytesMut::new();
+        self.1.encode(route, RequestWriter { buffer: &mut frame, ..out });
+        out.write(&OnBehalf { event: self.0.to_owned(), frame: frame.into() });
+    }
+
+    fn read(&self, route: &Route, frame: &Frame) -> Result<Q::Answer, DecodeError> {
+        self.1.read(route, frame)
+    }
+}
