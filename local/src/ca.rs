@@ -6,7 +6,7 @@ use crate::layout::random_u64;
 use evenkeel_model::NodeId;
 use evenkeel_process::Certificate;
 use evenkeel_process::certificate::UnusableCertificate;
-use evenkeel_quic::{Role, SERVER_NAME, node_name};
+use evenkeel_quic::{Role, SERVER_NAME, node_name, user_name};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PublicKeyData, SerialNumber, SubjectPublicKeyInfo,
@@ -31,10 +31,14 @@ pub enum Owner {
     Router,
     /// A dedicated metadata server.
     Metadata,
-    /// An application with the client library, or an operator's commands.
+    /// An application with the permissions of this user.
+    User(String),
+    /// A client without a user, which works only while enforcement is off.
     Client,
-    /// An operator's tool.
+    /// An administrator.
     Admin,
+    /// The administrator of a new cluster, under the file names that `client.toml` has always had.
+    Operator,
     /// A router's API, served under these host names and addresses.
     Front(Vec<String>),
 }
@@ -46,7 +50,7 @@ impl Owner {
             Owner::Node(_) => "node",
             Owner::Router => "router",
             Owner::Metadata => "metadata",
-            Owner::Client => "client",
+            Owner::User(_) | Owner::Client | Owner::Operator => "client",
             Owner::Admin => "admin",
             Owner::Front(_) => "http",
         }
@@ -58,7 +62,8 @@ impl Owner {
             Owner::Router => vec![Role::Router.name().to_owned()],
             Owner::Metadata => vec![Role::Metadata.name().to_owned()],
             Owner::Client => vec![Role::Client.name().to_owned()],
-            Owner::Admin => vec![Role::Admin.name().to_owned()],
+            Owner::User(user) => vec![Role::Client.name().to_owned(), user_name(user)],
+            Owner::Admin | Owner::Operator => vec![Role::Admin.name().to_owned()],
             Owner::Front(hosts) => match hosts.iter().find(|host| !is_host(host)) {
                 Some(host) => return Err(AuthorityError::Host { host: host.clone() }),
                 None => hosts.clone(),
@@ -131,10 +136,32 @@ impl CertificateAuthority {
     /// If there is no randomness.
     pub fn make(term: Validity) -> Result<CertificateAuthority, AuthorityError> {
         let key = KeyPair::generate()?;
-        let mut params = params("evenkeel authority", Vec::new(), term)?;
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+        let params = authority_params("evenkeel authority", term)?;
         CertificateAuthority::open(params.self_signed(&key)?.pem(), &key.serialize_pem())
+    }
+
+    /// Creates the CA that replaces this one, and trusts both. Also returns its cross-certificate, with which peers that
+    /// trust only this CA accept the new one's certificates.
+    pub fn successor(&self, term: Validity) -> Result<(CertificateAuthority, String), AuthorityError> {
+        let key = KeyPair::generate()?;
+        let params = authority_params(&format!("evenkeel authority {:016x}", random_u64()), term)?;
+        let trusted = params.self_signed(&key)?.pem() + &self.certificates;
+        let cross = params.signed_by(&key, &self.issuer)?.pem();
+        Ok((CertificateAuthority::open(trusted, &key.serialize_pem())?, cross))
+    }
+
+    /// Whether a certificate is for this CA's key.
+    pub fn is_subject_of(&self, certificate: &Certificate) -> bool {
+        certificate.public_key == self.own.public_key
+    }
+
+    /// Issues a certificate for the same names, with a new key.
+    pub fn reissue(&self, certificate: &Certificate, term: Validity) -> Result<Identity, AuthorityError> {
+        let key = KeyPair::generate()?;
+        Ok(Identity {
+            certificate: self.sign(certificate.names.clone(), &key, term)?,
+            key: key.serialize_pem(),
+        })
     }
 
     /// Opens an existing CA from PEM. `certificates` may also contain other trusted CAs.
@@ -203,6 +230,13 @@ impl CertificateAuthority {
     }
 }
 
+fn authority_params(subject: &str, term: Validity) -> Result<CertificateParams, rcgen::Error> {
+    let mut params = params(subject, Vec::new(), term)?;
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    Ok(params)
+}
+
 fn params(subject: &str, names: Vec<String>, term: Validity) -> Result<CertificateParams, rcgen::Error> {
     let mut params = CertificateParams::new(names)?;
     params.distinguished_name.push(DnType::CommonName, subject);
@@ -236,6 +270,8 @@ mod tests {
             (Owner::Metadata, Role::Metadata, None),
             (Owner::Client, Role::Client, None),
             (Owner::Admin, Role::Admin, None),
+            (Owner::Operator, Role::Admin, None),
+            (Owner::User("Bob".to_owned()), Role::Client, None),
         ];
         for (owner, role, node) in cases {
             let made = authority.issue(&owner, Validity::Days(10)).unwrap();

@@ -1,7 +1,7 @@
-//! Throw-away identities for a local cluster: one certificate per node and role, from an ephemeral CA.
+//! Throw-away identities for a local cluster: one certificate per node and role.
 //!
-//! The CA key is never stored, so it cannot sign later. All identities, including those of future nodes, are created
-//! with the cluster directory.
+//! All identities, including those of future nodes, are created with the cluster directory. The CA key is kept, so that
+//! `evenkeel certs` can issue certificates for users.
 
 use crate::ca::{AuthorityError, CertificateAuthority, Identity, Owner, Validity};
 use evenkeel_driver::{make_directory, write_file};
@@ -83,7 +83,7 @@ pub fn make(directory: &Path, nodes: u32) -> Result<(), CertificateError> {
         _ => {}
     }
     let authority = CertificateAuthority::make(Validity::Always)?;
-    let roles = [Owner::Router, Owner::Metadata, Owner::Client, Owner::Admin];
+    let roles = [Owner::Router, Owner::Metadata, Owner::Operator, Owner::Admin];
     let roles = roles.map(|owner| (owner.file().to_owned(), owner));
     let nodes = (1..=nodes).map(|id| (node(id), Owner::Node(NodeId(id))));
     for (name, owner) in roles.into_iter().chain(nodes) {
@@ -92,6 +92,7 @@ pub fn make(directory: &Path, nodes: u32) -> Result<(), CertificateError> {
         write(&paths.certificate, &certificate, 0o644)?;
         write(&paths.key, &key, 0o600)?;
     }
+    write(&directory.join("ca.key"), &authority.key(), 0o600)?;
     write(&of_authority, authority.certificates(), 0o644)
 }
 

@@ -2,10 +2,12 @@
 
 use crate::certificates::{self, IdentityFiles};
 use crate::client_keys::CLIENT_KEYS;
+use crate::encryption::{self, ROOT_KEY_FILE};
 use crate::routers::{self, Addresses};
 use crate::{LocalConfig, LocalError, metadata};
 use evenkeel_client::{ClientFile, TlsFiles};
 use evenkeel_driver::{Requirements, make_directory, write_file};
+use evenkeel_keys::EncryptionSection;
 use evenkeel_node::NodeConfig;
 use evenkeel_node::config::{
     AdmissionSection, ArchiveMode, ArchiveSection, ClusterSection, LogFormat, NodeEntry, NodeSection,
@@ -69,6 +71,9 @@ pub struct StoredSettings {
     /// Whether all nodes have been ready once; the cluster is then never bootstrapped again.
     #[serde(default)]
     pub formed: bool,
+    /// Where the root key is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<EncryptionSection>,
 }
 
 impl StoredSettings {
@@ -139,7 +144,7 @@ pub fn refuse_foreign(data: &Path) -> Result<(), LocalError> {
     }
     // Files that a crash may leave before the file with the directory's settings is written, and the key file of a
     // cluster that is to be restored here.
-    let ours = [LOCK_FILE, CERTIFICATES, MADE_TEMPORARY_FILE, KEY_FILE];
+    let ours = [LOCK_FILE, CERTIFICATES, MADE_TEMPORARY_FILE, KEY_FILE, ROOT_KEY_FILE];
     let mut entries = fs::read_dir(data).map_err(unusable)?;
     if entries.any(|entry| entry.is_ok_and(|entry| !ours.iter().any(|ours| entry.file_name() == *ours))) {
         return Err(LocalError::Foreign { data: data.to_owned() });
@@ -168,7 +173,7 @@ pub fn prepare(config: &LocalConfig) -> Result<StoredSettings, LocalError> {
     if !file.exists() {
         return make(config);
     }
-    let made: StoredSettings = read_toml(&file)?;
+    let mut made: StoredSettings = read_toml(&file)?;
     for (flag, asked, made) in [
         ("--nodes", config.nodes, made.nodes),
         ("--zones", config.zones, made.zones.unwrap_or(made.nodes)),
@@ -177,6 +182,11 @@ pub fn prepare(config: &LocalConfig) -> Result<StoredSettings, LocalError> {
         if let Some(asked) = asked.filter(|asked| *asked != made) {
             return Err(LocalError::Made { data: config.data.clone(), flag, made, asked });
         }
+    }
+    let encryption = encryption::reopen(config, &made)?;
+    if encryption != made.encryption {
+        made.encryption = encryption;
+        write_toml(&file, &made)?;
     }
     Ok(made)
 }
@@ -188,6 +198,7 @@ fn make(config: &LocalConfig) -> Result<StoredSettings, LocalError> {
         zones: config.zones,
         cores_per_node: config.cores_per_node.unwrap_or(CORES_PER_NODE_DEFAULT),
         formed: false,
+        encryption: encryption::create(config)?,
     };
     write_toml(&config.data.join(MADE_FILE), &made)?;
     Ok(made)
@@ -321,6 +332,7 @@ fn node_config(
             every_seconds: ARCHIVED_EVERY_SECONDS,
             ..ArchiveSection::new(directory_url(&config.data.join(ARCHIVE)))
         }),
+        encryption: made.encryption.as_ref().map(|section| encryption::located(section, Path::new(".."))),
         admin: None,
     }
 }
@@ -376,7 +388,7 @@ pub fn write_clients(
     entries: &[NodeEntry],
     routers: &[Addresses],
 ) -> Result<Vec<PathBuf>, LocalError> {
-    let IdentityFiles { ca, certificate, key } = certificates::files(Path::new(CERTIFICATES), "client");
+    let IdentityFiles { ca, certificate, key } = certificates::files(Path::new(CERTIFICATES), "admin");
     let client = ClientFile {
         seeds: seeds(entries),
         cluster: Some(made.cluster.clone()),
@@ -416,6 +428,7 @@ fn router_config(config: &LocalConfig, made: &StoredSettings, entries: &[NodeEnt
         admission: router::AdmissionSection { throttle: false },
         admin: AdminSection {
             listen: config.admin,
+            tls: None,
             legacy_metrics: (!config.legacy_metrics).then_some(false),
         },
         cluster: router::ClusterSection {
@@ -431,6 +444,7 @@ fn router_config(config: &LocalConfig, made: &StoredSettings, entries: &[NodeEnt
             instance_credentials: false,
             buckets: Some(format!("{}/{{bucket}}", directory_url(&config.data.join(BUCKETS)))),
         }),
+        encryption: made.encryption.clone(),
         authentication: router::AuthenticationSection {
             mode: config.authentication,
             key_file: Some(KEY_FILE.into()),
@@ -481,8 +495,14 @@ mod tests {
     #[test]
     fn nodes_are_spread_over_the_zones_or_have_one_each() {
         let zones = |nodes, zones| {
-            let made =
-                StoredSettings { cluster: String::new(), nodes, zones, cores_per_node: 1, formed: false };
+            let made = StoredSettings {
+                cluster: String::new(),
+                nodes,
+                zones,
+                cores_per_node: 1,
+                formed: false,
+                encryption: None,
+            };
             (0..nodes).map(|index| made.zone_of(index)).collect::<String>()
         };
         assert_eq!(zones(6, Some(3)), "abcabc");
@@ -493,8 +513,14 @@ mod tests {
     #[test]
     fn no_two_nodes_of_one_zone_hold_the_catalogue() {
         let copies = |nodes, zones| {
-            let made =
-                StoredSettings { cluster: String::new(), nodes, zones, cores_per_node: 1, formed: false };
+            let made = StoredSettings {
+                cluster: String::new(),
+                nodes,
+                zones,
+                cores_per_node: 1,
+                formed: false,
+                encryption: None,
+            };
             catalogue_copies(&choose_entries(&made, 0).unwrap())
         };
         assert_eq!((copies(4, Some(2)), copies(2, None)), (1, 1));

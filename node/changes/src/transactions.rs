@@ -87,15 +87,15 @@ pub async fn prepare<D: Disk, R: Runtime>(
     let (id, generation) = ((&asked.partition).into(), (&asked.generation).into());
     let owner = shard.owner(id, generation, first_key(asked)?);
     let owner = owner.ok_or(WriteError::NotOwned(id))?;
-    prepare_in(&owner, asked).await
+    prepare_in(&owner, asked, (&asked.request).into()).await
 }
 
-/// Prepares actions in this partition.
+/// Prepares actions in this partition, under this request name.
 pub async fn prepare_in<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     asked: &ArchivedPrepare<'_>,
+    RequestName { token, hash }: RequestName,
 ) -> Result<Outcome, WriteError> {
-    let RequestName { token, hash } = (&asked.request).into();
     let preparation = Preparation {
         transaction: asked.transaction.into(),
         time: Timestamp(asked.time.into()),

@@ -17,6 +17,7 @@ use crate::registry::rejoin::{RejoinController, RejoinProgress};
 use crate::repair::RepairController;
 use crate::repair::survey::Survey;
 use crate::restores::{RestoreController, Restores};
+use crate::security::SecurityController;
 use crate::splits::{SplitController, Splits};
 use crate::tables::TableController;
 use crate::tables::deletion::CleanupController;
@@ -233,6 +234,10 @@ impl Control {
 
     pub(crate) fn health(self: &Rc<Self>) -> HealthController<'_> {
         HealthController::new(self, &self.health, &self.counted)
+    }
+
+    fn security(self: &Rc<Self>) -> SecurityController<'_> {
+        SecurityController::new(self)
     }
 
     fn users(self: &Rc<Self>) -> UserController<'_> {

@@ -37,6 +37,7 @@ pub(crate) trait CatalogueReplica {
     fn confirm_lease(&self) -> Fallible<'_, (), ReadError>;
     fn reads_features(&self) -> bool;
     fn reads_splits(&self) -> bool;
+    fn has_version_5(&self) -> bool;
     fn until_leading(&self, leads: bool) -> BoxFuture<'_, bool>;
     fn get<'a>(&'a self, key: &'a [u8]) -> Fallible<'a, Option<Rc<[u8]>>, ReadError>;
     fn range<'a>(&'a self, request: RangeRequest<'a>) -> Fallible<'a, Page, ReadError>;
@@ -113,6 +114,10 @@ impl<D: Disk, R: Runtime> CatalogueReplica for Partition<D, R> {
 
     fn reads_features(&self) -> bool {
         self.changelog().reads_features()
+    }
+
+    fn has_version_5(&self) -> bool {
+        self.changelog().has_version_5()
     }
 
     fn reads_splits(&self) -> bool {

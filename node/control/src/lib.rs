@@ -46,6 +46,7 @@ mod registry;
 mod repair;
 mod restores;
 mod resume;
+mod security;
 pub mod simulation;
 mod slices;
 mod splits;
@@ -56,6 +57,7 @@ pub use agent::log_replicas::replace_failed_members;
 pub use agent::orphans::clean_up_orphans;
 pub use agent::reconfiguration::{Reconfigurator, ReconfigureError};
 pub use backups::earliest_ms;
+pub use catalogue::audit::TRAIL_BYTES_MAX;
 pub use control::{Control, ControlParts};
 pub use drop_guard::DropGuard;
 pub use health::census::Overview;
@@ -108,6 +110,12 @@ pub enum ControlError {
          id, an empty directory and `replaces = {0}`"
     )]
     OtherDisk(NodeId),
+    /// A node without encryption tries to join an encrypted cluster.
+    #[error(
+        "the cluster is encrypted, but node {0} is not. Give it the [encryption] section of the other nodes, and an \
+         empty data directory"
+    )]
+    PlaintextNode(NodeId),
     /// There is no such node.
     #[error("node {0} does not exist; see `evenkeel node list`")]
     NodeNotFound(NodeId),

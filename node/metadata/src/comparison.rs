@@ -7,6 +7,7 @@ use crate::map::{Map, is_same, route_key, whereabouts};
 use crate::route::{self, PARTITION_HASH, ROUTE_HASH};
 use crate::tree::Tree;
 use evenkeel_model::Slot;
+use evenkeel_model::key::successor;
 use evenkeel_model::limits::{ENCODED_KEY_BYTES_MAX, STORED_ITEM_BYTES_MAX};
 use evenkeel_wire::BODY_BYTES_MAX;
 use evenkeel_wire::message::{
@@ -49,6 +50,12 @@ impl Comparison {
     /// Compares a range: of keys in the catalogue if the part is [`MapPart::Rows`].
     pub fn within(part: MapPart, lower: Vec<u8>, upper: Option<Vec<u8>>) -> Comparison {
         Comparison { part, pending: vec![(lower, upper)] }
+    }
+
+    /// Compares the catalogue rows with these key prefixes.
+    pub fn of_rows(prefixes: &[Vec<u8>]) -> Comparison {
+        let pending = prefixes.iter().map(|prefix| (prefix.clone(), successor(prefix))).collect();
+        Comparison { part: MapPart::Rows, pending }
     }
 
     /// The next request, if any. With `waits` it is a long poll that may block until something differs.

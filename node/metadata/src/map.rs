@@ -8,7 +8,8 @@ use crate::page::Entry;
 use crate::route;
 use crate::tree::{SearchResult, Tree};
 use evenkeel_model::catalogue::{
-    NodeRow, PartitionRow, RowError, TableRow, nodes_prefix, partitions_prefix, tables_prefix, users_prefix,
+    NodeRow, PartitionRow, RowError, TableRow, nodes_prefix, partitions_prefix, security_prefix,
+    tables_prefix, users_prefix,
 };
 use evenkeel_model::key::{collection_prefix, decode_key, encode_item_key};
 use evenkeel_model::{
@@ -30,7 +31,7 @@ const TABLE_BYTES: usize = 8;
 /// The tables, partitions, nodes and users of a cluster, and the partitions' locations.
 #[derive(Debug)]
 pub struct Map {
-    /// Rows of tables, nodes and users, by their keys in the catalogue.
+    /// Rows of tables, nodes, users and security settings, by their keys in the catalogue.
     pub(crate) rows: BTreeMap<Vec<u8>, Arc<[u8]>>,
     /// Their hashes, by the same keys.
     pub(crate) row_hashes: Tree,
@@ -46,7 +47,7 @@ pub struct Map {
     /// Partitions without a table, by their keys in the catalogue. A table's row is written after those of its
     /// partitions.
     waiting: BTreeMap<Vec<u8>, PartitionRow>,
-    kinds: [(Kind, Vec<u8>); 4],
+    kinds: [(Kind, Vec<u8>); 5],
 }
 
 /// Why a catalogue row is invalid.
@@ -75,6 +76,7 @@ enum Kind {
     Partition,
     Node,
     User,
+    Security,
 }
 
 /// The table's id, and then the encoded key.
@@ -101,6 +103,7 @@ impl Map {
             (Kind::Partition, partitions_prefix()),
             (Kind::Node, nodes_prefix()),
             (Kind::User, users_prefix()),
+            (Kind::Security, security_prefix()),
         ];
         Map {
             rows: BTreeMap::new(),
@@ -155,7 +158,7 @@ impl Map {
                 self.addresses.insert(node.id, address_of(&node));
                 self.nodes.insert(node.id, node);
             }
-            Kind::Partition | Kind::User => {}
+            Kind::Partition | Kind::User | Kind::Security => {}
         }
         Ok(())
     }
@@ -197,7 +200,7 @@ impl Map {
                     self.addresses.remove(&NodeId(id));
                 }
             }
-            Some(Kind::Partition | Kind::User) | None => {}
+            Some(Kind::Partition | Kind::User | Kind::Security) | None => {}
         }
     }
 

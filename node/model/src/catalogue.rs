@@ -10,6 +10,7 @@
 //! | `sequence` | `id` | the highest allocated id, [`SequenceRow`] |
 //! | `told` | table id, 20 digits | the settings version that all its partitions have, [`SettingsAckRow`] |
 //! | `user` | user name | [`UserRow`] |
+//! | `security` | setting name | [`SecurityRow`] |
 //! | `recovery` | table id, 20 digits | point-in-time recovery settings, [`RecoveryRow`] |
 //! | `origin` | partition id, 20 digits | the source of a partition being restored, [`OriginRow`] |
 //!
@@ -30,6 +31,7 @@ mod partition_settings;
 mod permissions;
 mod reader;
 mod recovery;
+mod security;
 mod settings;
 mod splits;
 mod users;
@@ -39,6 +41,7 @@ pub use nodes::*;
 pub use partition_settings::*;
 pub use permissions::*;
 pub use recovery::*;
+pub use security::*;
 pub use settings::*;
 pub use splits::*;
 pub use users::*;

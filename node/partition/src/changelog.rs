@@ -136,6 +136,16 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         self.partition.redirect().members.places.iter().all(reads)
     }
 
+    /// Whether this core and most members are known to have adopted WAL version 5, and no member is known not to have.
+    pub fn has_version_5(self) -> bool {
+        let (own, outbox) = (self.hub().config.place, &self.hub().config.outbox);
+        let places = self.partition.redirect().members.places;
+        let has = |place: ShardAddr| place == own || outbox.reads_deltas(place);
+        self.engine().log_version() >= 5
+            && 2 * places.iter().filter(|&&place| has(place)).count() > places.len()
+            && places.iter().all(|&place| has(place) || !outbox.reads_splits(place))
+    }
+
     /// An upper bound on the slot of the last change, as known to this leader.
     pub fn feed_end(self) -> Slot {
         self.work.feed_end()

@@ -143,6 +143,16 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         Ok(TransactionalRead { is_steady, items })
     }
 
+    /// The request token with which a transaction is prepared here, if it is.
+    ///
+    /// # Errors
+    /// See [`WriteError`]; all are retryable.
+    pub async fn token_of(self, transaction: u128) -> Result<Option<u128>, WriteError> {
+        self.partition.lead().await?;
+        self.know_locks().await.map_err(WriteError::from_read)?;
+        Ok(self.locks.token_of(transaction))
+    }
+
     /// A key's version and its item, if any. `shown_bytes` is the running size of the transactional read.
     async fn get_versioned(
         self,

@@ -11,6 +11,7 @@ use crate::{
 use bytes::Bytes;
 use evenkeel_congestion::ConnectionClass;
 use evenkeel_model::NodeId;
+use evenkeel_trust::Fingerprint;
 use evenkeel_wire::{FrameDecoder, SendBuffer};
 use quinn_proto::{ConnectionHandle, Dir, StreamId};
 use rustc_hash::FxHashMap;
@@ -56,6 +57,8 @@ pub struct ConnectionState {
     pub roles: Cell<Roles>,
     /// The node named in the peer's certificate.
     pub node: Cell<Option<NodeId>>,
+    /// The key of the peer's certificate.
+    pub key: Cell<Option<Fingerprint>>,
     /// Datagrams to be sent.
     pub datagrams: RefCell<Vec<Bytes>>,
     pub lanes: RefCell<FxHashMap<StreamId, Lane>>,
@@ -124,6 +127,16 @@ impl Connection {
     /// The node named in the peer's certificate.
     pub fn node(&self) -> Option<NodeId> {
         self.state.node.get()
+    }
+
+    /// SHA-256 of the peer's public key, once the handshake is complete.
+    pub fn fingerprint(&self) -> Option<[u8; 32]> {
+        self.state.key.get().map(|key| key.0)
+    }
+
+    /// The user named in the peer's certificate.
+    pub fn user(&self) -> Option<String> {
+        crate::tls::user_of_peer(self.state.quic.borrow().crypto_session().peer_identity()?)
     }
 
     /// Maximum size of a datagram in bytes; `None` if the peer takes none.

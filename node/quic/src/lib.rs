@@ -22,6 +22,7 @@ mod send_queue;
 mod shared;
 mod tls;
 mod transport;
+mod user_name;
 
 pub use connection::{Closed, Connection, ConnectionId, Lane, LaneId};
 pub use echo::EchoHandler;
@@ -35,3 +36,4 @@ pub use tls::{
     ALPN, Role, Roles, SERVER_NAME, TlsError, certificate_identity, client_tls, node_name, server_tls,
 };
 pub use transport::CloseCode;
+pub use user_name::user_name;

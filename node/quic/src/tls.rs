@@ -5,6 +5,7 @@
 //! `router.evenkeel`, `client.evenkeel`, `admin.evenkeel`. A node's certificate also carries its id (`3.node.evenkeel`
 //! for node 3), so one node cannot impersonate another.
 
+use crate::user_name::user_in;
 use evenkeel_model::NodeId;
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
@@ -99,9 +100,19 @@ pub(crate) fn identity_of_peer(identity: Option<Box<dyn Any>>) -> (Roles, Option
     certificates.and_then(|chain| chain.first().map(identity_in)).unwrap_or_default()
 }
 
+/// The user to which a peer's certificate is bound.
+pub(crate) fn user_of_peer(identity: Box<dyn Any>) -> Option<String> {
+    let chain = identity.downcast::<Vec<CertificateDer<'static>>>().ok()?;
+    user_in(webpki::EndEntityCert::try_from(chain.first()?).ok()?.valid_dns_names())
+}
+
 /// Roles and node in a certificate; one that cannot be read has neither.
 fn identity_in(certificate: &CertificateDer<'_>) -> (Roles, Option<NodeId>) {
     match webpki::EndEntityCert::try_from(certificate) {
+        // A user's certificate has no other role, whatever else it names.
+        Ok(certificate) if user_in(certificate.valid_dns_names()).is_some() => {
+            (Roles::from_iter([Role::Client]), None)
+        }
         Ok(certificate) => (Roles::of(&certificate), node_of(&certificate)),
         Err(_) => Default::default(),
     }
@@ -228,7 +239,8 @@ mod tests {
     #[test]
     fn roles_and_node_are_the_names_in_a_certificate() {
         type Case = (&'static [&'static str], &'static [Role], Option<u32>);
-        let cases: [Case; 10] = [
+        let cases: [Case; 11] = [
+            (&["admin.evenkeel", "bob.user.evenkeel"], &[Role::Client], None),
             (&["node.evenkeel"], &[Role::Node], None),
             (&["node.evenkeel", "12.node.evenkeel"], &[Role::Node], Some(12)),
             (&["12.node.evenkeel"], &[], Some(12)),

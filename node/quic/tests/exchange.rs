@@ -464,21 +464,21 @@ fn a_closed_connection_reports_the_reason_given_and_leaves_others_alone() {
     });
 }
 
-/// A node that admits two connections of each class, and an endpoint each with a node's and a client's certificate.
-fn limited(core: &Core, recorder: &Recorder) -> [Endpoint; 3] {
+/// A node that admits two connections of each class, and an endpoint each with a node's certificate and one of `role`.
+fn limited(core: &Core, recorder: &Recorder, role: Role) -> [Endpoint; 3] {
     let authority = Authority::new();
     let config = |role: Role| authority.issue(&[role.name()]).config();
     let mut server = config(Role::Node);
     server.limits.client_connections_max = 2;
     server.limits.operator_connections_max = 2;
     server.limits.peer_connections_max = 2;
-    [server, config(Role::Node), config(Role::Client)].map(|config| serve(core, config, recorder))
+    [server, config(Role::Node), config(role)].map(|config| serve(core, config, recorder))
 }
 
 #[test]
 fn each_class_of_connections_has_its_own_limit() {
     on_a_core(|core| async move {
-        let [server, node, client] = limited(&core, &Recorder::silent());
+        let [server, node, client] = limited(&core, &Recorder::silent(), Role::Admin);
         for (class, from) in [
             (ConnectionClass::Client, &client),
             (ConnectionClass::Operator, &client),
@@ -505,7 +505,7 @@ fn each_class_of_connections_has_its_own_limit() {
 #[test]
 fn concurrent_handshakes_of_clients_leave_the_reserves_free() {
     on_a_core(|core| async move {
-        let [server, node, client] = limited(&core, &Recorder::silent());
+        let [server, node, client] = limited(&core, &Recorder::silent(), Role::Admin);
         let connect_as = |class| client.connect_as(class, server.local_addr(), SERVER_NAME);
         let mut handshakes = [ConnectionClass::Client; 20].map(|class| Box::pin(connect_as(class)));
         for handshake in &mut handshakes {
@@ -525,7 +525,7 @@ fn concurrent_handshakes_of_clients_leave_the_reserves_free() {
 fn the_certificate_decides_what_counts_as_a_peer() {
     on_a_core(|core| async move {
         let recorder = Recorder::silent();
-        let [server, node, client] = limited(&core, &recorder);
+        let [server, node, client] = limited(&core, &recorder, Role::Client);
         // Nodes of earlier releases declare no class.
         node.connect_as(ConnectionClass::Client, server.local_addr(), SERVER_NAME).await.unwrap();
         for opened in [4, 6] {
@@ -538,6 +538,18 @@ fn the_certificate_decides_what_counts_as_a_peer() {
         recorder.until(|log| log.closed.pop()).await;
         assert!(excess.lost().unwrap().contains("too many connections"), "{:?}", excess.lost());
         assert_eq!(server.statistics().connections_opened, 3);
+    });
+}
+
+#[test]
+fn an_application_cannot_declare_itself_an_operator() {
+    on_a_core(|core| async move {
+        let recorder = Recorder::silent();
+        let [server, _, client] = limited(&core, &recorder, Role::Client);
+        client.connect_as(ConnectionClass::Operator, server.local_addr(), SERVER_NAME).await.unwrap();
+        recorder.until(|log| (log.opened.len() == 2).then_some(())).await;
+        let counts = server.statistics();
+        assert_eq!((counts.client_connections, counts.operator_connections), (1, 0));
     });
 }
 

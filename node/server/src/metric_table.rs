@@ -160,6 +160,16 @@ pub const COUNTERS: &[(Metric, Read)] = &[
         "Requests of a kind that this version does not know.",
         |s| s.requests.unknown(),
     ),
+    counter(
+        "evenkeel_access_denied_total",
+        "Native requests denied for lack of a role or permission.",
+        |s| s.requests.denied.get(),
+    ),
+    counter(
+        "evenkeel_access_unenforced_total",
+        "Native requests allowed only because enforcement is off.",
+        |s| s.requests.unenforced.get(),
+    ),
     counter("evenkeel_wal_frames_total", "WAL frames written, one disk write each.", |s| s.engine.frames),
     counter(
         "evenkeel_wal_frames_empty_total",

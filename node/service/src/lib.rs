@@ -5,7 +5,9 @@
 //! (`node/server`) and the simulator (`tests/sim`) run the same code. A host opens a shard, calls [`Service::start`],
 //! polls [`Service::run`], and passes requests to [`Service::serve`] and replication messages to [`Service::receive`].
 
+mod access;
 pub mod archive;
+mod audit;
 mod background;
 mod default_servers;
 mod forwarding;
@@ -34,8 +36,9 @@ mod testing;
 mod traces;
 pub mod transport;
 
+pub use access::directory::{Directory, Snapshot};
 pub use background::Halt;
-pub use handlers::{damage_message, quarantine_message};
+pub use handlers::{KeyFuture, KeyManager, damage_message, quarantine_message};
 pub use metadata::MetadataService;
 pub use relay::Relay;
 pub use response::{Rejection, reply};

@@ -68,7 +68,7 @@ async fn register_here<D: Disk, R: Runtime>(service: &Service<D, R>, message: &R
     let Some(control) = control else { return Registration::Elsewhere(None) };
     let frame = frame::open(encode(message, 0, 0)).expect("sealed in the same expression");
     let message = decode::<RegisterNode>(&frame).expect("encoded on the line above");
-    control.register_node(message).await.into()
+    service.register_in(&control, message).await.into()
 }
 
 fn read(frame: Frame) -> Registration {

@@ -3,7 +3,6 @@
 
 use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;
-use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_wire::message::{Done, ReadSamples, RecordSample, Samples, StoredSample};
@@ -74,11 +73,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         details.push(detail, now_ms, DETAIL_RETENTION_MS);
     }
 
-    pub(crate) fn record_sample(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+    pub(crate) fn record_sample(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let sample = decode::<RecordSample>(frame).map_err(malformed)?;
-        if !session.principal.is_router {
-            return Err(Rejection::new(RefusalCode::Invalid, "only routers can record samples"));
-        }
         if sample.summary.len().max(sample.detail.len()) > SAMPLE_BYTES_MAX {
             return Err(Rejection::new(RefusalCode::Invalid, "the sample is too large"));
         }

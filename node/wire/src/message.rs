@@ -8,9 +8,11 @@ use rkyv::ser::allocator::ArenaHandle;
 use rkyv::{Archive, Portable, Serialize, rancor};
 
 mod admission;
+mod audit;
 mod batch;
 mod changes;
 mod control;
+mod encryption;
 mod features;
 mod handshake;
 mod health;
@@ -19,6 +21,8 @@ mod metadata;
 mod nodes;
 mod recovery;
 mod samples;
+mod secrets;
+mod security;
 mod settings;
 mod splits;
 mod state;
@@ -28,9 +32,11 @@ mod versions;
 
 pub use crate::encoder::encode;
 pub use admission::*;
+pub use audit::*;
 pub use batch::*;
 pub use changes::*;
 pub use control::*;
+pub use encryption::*;
 pub use features::*;
 pub use handshake::*;
 pub use health::*;
@@ -39,6 +45,8 @@ pub use metadata::*;
 pub use nodes::*;
 pub use recovery::*;
 pub use samples::*;
+pub use secrets::*;
+pub use security::*;
 pub use settings::*;
 pub use splits::*;
 pub use state::*;
@@ -215,6 +223,26 @@ numbered! {
         Finish = 0x00B1,
         /// [`GetTogether`].
         GetTogether = 0x00B2,
+        /// [`ChangeSecurity`].
+        ChangeSecurity = 0x00C8,
+        /// [`CreateTableWithPolicy`].
+        CreateTableWithPolicy = 0x00F8,
+        /// [`ReadRevocations`]
+        ReadRevocations = 0x00D4,
+        /// [`ListCredentials`]
+        ListCredentials = 0x00D5,
+        /// [`ResealSecret`]
+        ResealSecret = 0x00D6,
+        /// [`OnBehalf`].
+        OnBehalf = 0x00E0,
+        /// [`AppendAudit`].
+        AppendAudit = 0x00E1,
+        /// [`ReadAudit`].
+        ReadAudit = 0x00E2,
+        /// [`AskEncryption`].
+        AskEncryption = 0x00D8,
+        /// [`ChangeKeys`].
+        ChangeKeys = 0x00D9,
         /// [`Welcome`].
         Welcome = 0x8001,
         /// [`GetResponse`].
@@ -300,6 +328,18 @@ numbered! {
         Prepared = 0x80B0,
         /// [`TransactGetResponse`].
         TransactGetResponse = 0x80B2,
+        /// [`SecurityChanged`].
+        SecurityChanged = 0x80C8,
+        /// [`Revocations`]
+        Revocations = 0x80D4,
+        /// [`CredentialReports`]
+        CredentialReports = 0x80D5,
+        /// [`AuditAck`].
+        AuditAck = 0x80E1,
+        /// [`AuditPage`].
+        AuditPage = 0x80E2,
+        /// [`EncryptionState`].
+        EncryptionState = 0x80D8,
         /// [`Redirect`], to a request that only another member can answer.
         Redirect = 0xFFFE,
         /// [`crate::Refusal`], to anything.
@@ -337,10 +377,12 @@ kinds!(
     RegisterNode => RegisterNode, Rejoin => Rejoin,
     ReplaceMember => ReplaceMember, GrowGroup => GrowGroup, TakeBack => TakeBack,
     PassLead => PassLead,
+    ChangeSecurity => ChangeSecurity, SecurityChanged => SecurityChanged,
     AcceptLoss => AcceptLoss, LossAccepted => LossAccepted,
     CreateTable => CreateTable, UpdateTable => UpdateTable, DeleteTable => DeleteTable,
     CreateTableWith => CreateTableWith, UpdateTableWith => UpdateTableWith, ChangeUser => ChangeUser,
     SetUser => SetUser, Table<'_> => Table,
+    CreateTableWithPolicy<'_> => CreateTableWithPolicy,
     CreateFullTable<'_> => CreateFullTable, UpdateFullTable => UpdateFullTable, MakeLedger => MakeLedger,
     RenewDuties<'_> => RenewDuties, AskClock => AskClock, Clock => Clock,
     TakeChanges<'_> => TakeChanges, ChangesAck => ChangesAck, AskFeed => AskFeed, FeedState => FeedState,
@@ -368,6 +410,7 @@ kinds!(
     AskArchive => AskArchive, ArchiveState => ArchiveState,
     ChangeRecovery => ChangeRecovery, Recovery => Recovery, CutTable => CutTable, TableRestorePoint => TableRestorePoint,
     RestoreTable => RestoreTable, AskRestore => AskRestore, Restoring => Restoring,
+    AskEncryption => AskEncryption, ChangeKeys => ChangeKeys, EncryptionState => EncryptionState,
     CompareReference => CompareReference, ReferenceCompared => ReferenceCompared,
 );
 

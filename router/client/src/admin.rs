@@ -9,6 +9,8 @@ pub(crate) mod listing;
 pub(crate) mod metadata;
 pub(crate) mod nodes;
 pub(crate) mod partitions;
+pub(crate) mod secrets;
+pub(crate) mod security;
 pub(crate) mod shares;
 pub(crate) mod tables;
 pub(crate) mod user_cache;

@@ -12,6 +12,7 @@ use std::time::Duration;
 pub struct ClientConfig {
     /// Addresses (`host:port`) of shard 0 of one or more nodes; one reachable seed is enough. A router's admin endpoint
     /// also works: `http://host:port`, or `http://name:password@host:port` if it requires authentication.
+    /// Use `https://` if it has TLS.
     pub seeds: Vec<String>,
     /// The trusted CA and the client certificate.
     pub tls: ClientTls,
@@ -56,7 +57,7 @@ impl ClientConfig {
     }
 
     /// Uses the connections that nodes reserve for operators, which stay available at the client connection limit. Only
-    /// for administration and monitoring tools. Replacing [`tls`](Self::tls) undoes it.
+    /// for administrators' and routers' certificates. Replacing [`tls`](Self::tls) undoes it.
     #[must_use]
     pub fn for_operator(mut self) -> ClientConfig {
         self.tls.class = ConnectionClass::Operator;

@@ -2,8 +2,12 @@
 //!
 //! Tests that need the machine to themselves are in `exclusive`.
 
+mod access;
+mod admin_tls;
 mod archive;
+mod archive_encryption;
 mod archive_mount;
+mod audit;
 mod authentication;
 mod availability;
 mod budget;
@@ -16,6 +20,7 @@ mod damaged_log;
 mod diagnostics;
 mod disaster_recovery;
 mod drives;
+mod encryption;
 mod examples;
 mod http_cases;
 mod http_slice;
@@ -33,12 +38,14 @@ mod observability;
 mod output;
 mod pages;
 mod permissions;
+mod policies;
 mod quarantine;
 mod quotas;
 mod readiness;
 mod requests;
 mod restore_points;
 mod retries;
+mod runbooks;
 mod service_manager;
 mod stale_disk;
 mod startup_wait;

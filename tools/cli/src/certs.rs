@@ -2,7 +2,10 @@
 //!
 //! The output directory has one subdirectory per machine, to be copied there. The CA key is not distributed.
 
+mod clients;
+
 use crate::output::{Output, PrintError, columns, print, print_json, span, tell};
+use crate::secrets::{self, SecretsError};
 use clap::{Args, Subcommand};
 use evenkeel_local::bundles::{self, BundleError, Bundles};
 use evenkeel_local::ca::{AUTHORITY_DAYS, CERTIFICATE_DAYS, Owner, Validity};
@@ -54,13 +57,36 @@ enum CertsCommand {
         #[command(flatten)]
         wanted: CertificateOptions,
     },
+    /// Issue an HTTPS certificate for admin endpoints, the console or the API: http.pem and http.key.
+    Http {
+        /// Host name or address that clients use; may be repeated.
+        #[arg(long = "host", value_name = "HOST", required = true)]
+        hosts: Vec<String>,
+        #[command(flatten)]
+        wanted: CertificateOptions,
+    },
     /// Issue a certificate for a standalone metadata server: metadata.pem and metadata.key.
     Metadata {
         #[command(flatten)]
         wanted: CertificateOptions,
     },
-    /// Issue a certificate for the native client and for operator commands: client.pem and client.key.
+    /// Issue an administrator's certificate, for operator commands: admin.pem and admin.key.
+    ///
+    /// A client.toml in the machine's directory is switched to it.
+    Admin {
+        #[command(flatten)]
+        wanted: CertificateOptions,
+    },
+    /// Issue a certificate for an application with the native client: client.pem and client.key.
     Client {
+        /// The user whose permissions the application gets. Without one, the certificate has full access while
+        /// enforcement is off, and none otherwise (`evenkeel security`).
+        #[arg(long, value_name = "NAME", value_parser = clients::parse_user)]
+        user: Option<String>,
+        /// An administrator's client configuration, used to check the nodes' versions and to write the application's
+        /// client.toml [default: that of `init` or `dev`].
+        #[arg(long, value_name = "FILE", requires = "user", value_parser = crate::cluster::client_file())]
+        cluster: Option<PathBuf>,
         #[command(flatten)]
         wanted: CertificateOptions,
     },
@@ -74,6 +100,8 @@ enum CertsCommand {
         #[arg(value_parser = clap::value_parser!(u32).range(1..=DAYS_MAX))]
         days: u32,
     },
+    #[command(flatten)]
+    Retire(secrets::RetireCommand),
     /// Show the subjects and expiry dates of certificates.
     Show {
         /// Certificate files or directories [default: the CA directory].
@@ -103,6 +131,12 @@ pub enum CertsError {
     /// A certificate cannot be made, renewed or read.
     #[error(transparent)]
     Bundle(#[from] BundleError),
+    /// A certificate or the CA was not retired.
+    #[error(transparent)]
+    Retire(#[from] SecretsError),
+    /// The cluster would not limit a certificate to its user.
+    #[error("{0}")]
+    NotUpgraded(String),
     /// The result cannot be printed.
     #[error(transparent)]
     Print(#[from] PrintError),
@@ -121,12 +155,17 @@ pub fn run(arguments: &CertsArguments) -> Result<(), CertsError> {
             add(&Bundles::open(directory)?, wanted, &name, &[owner])
         }
         CertsCommand::Router { hosts, wanted } => add_router(&Bundles::open(directory)?, wanted, hosts),
+        CertsCommand::Http { hosts, wanted } => {
+            add(&Bundles::open(directory)?, wanted, "http", &[Owner::Front(hosts.clone())])
+        }
         CertsCommand::Metadata { wanted } => {
             add(&Bundles::open(directory)?, wanted, "metadata", &[Owner::Metadata])
         }
-        CertsCommand::Client { wanted } => {
-            add(&Bundles::open(directory)?, wanted, "client", &[Owner::Client])
+        CertsCommand::Admin { wanted } => clients::add_admin(&Bundles::open(directory)?, wanted),
+        CertsCommand::Client { user, cluster, wanted } => {
+            clients::add_client(directory, wanted, user.as_deref(), cluster.as_deref())
         }
+        CertsCommand::Retire(command) => Ok(secrets::run(command, directory)?),
         CertsCommand::Renew { machines, days } => renew(directory, machines, *days),
         CertsCommand::Show { paths, output } => {
             let paths = if paths.is_empty() { vec![directory.to_owned()] } else { paths.clone() };
@@ -159,8 +198,9 @@ fn add(
         print(&format!("{}\n{}\n", certificate.display(), key.display()))?;
     }
     let bundle = bundles.bundle(machine)?;
+    let section = if matches!(owners, [Owner::Front(_)]) { "[http.tls] or [admin.tls]" } else { "[tls]" };
     tell(format_args!(
-        "copy {} to the machine and set the paths in section [tls] of its configuration",
+        "copy {} to the machine and set the paths in section {section} of its configuration",
         bundle.display()
     ));
     warn_of_expiry(bundles, wanted.days);
@@ -172,7 +212,7 @@ fn warn_of_expiry(bundles: &Bundles, days: u32) {
     let ends_s = bundles.ends_s();
     if ends_s < now_s() + i64::from(days) * DAY_S {
         tell(format_args!(
-            "all certificates expire with their CA on {}; create a new CA before then (`evenkeel certs init`)",
+            "all certificates expire with their CA on {}; create a new CA before then (`evenkeel certs replace-ca`)",
             day(ends_s)
         ));
     }

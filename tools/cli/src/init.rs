@@ -10,9 +10,11 @@
 
 mod canaries;
 mod cluster;
+mod encryption;
 mod settings;
 mod steps;
 
+use crate::encryption::RootKeyOptions;
 use crate::output::{PrintError, print};
 use clap::Args;
 use cluster::{Cluster, ClusterFault, Machine};
@@ -80,8 +82,19 @@ pub struct InitArguments {
     /// Data directory on the nodes' machines. Repeat for several drives.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/evenkeel", conflicts_with = "add")]
     data: Vec<PathBuf>,
+    /// Serve the admin endpoints over HTTPS, with certificates from the cluster's CA.
+    #[arg(long, conflicts_with = "add")]
+    admin_tls: bool,
     #[command(flatten)]
     archive: ArchiveArguments,
+    /// Encrypt the nodes' data and the archive at rest.
+    ///
+    /// The root key is generated as DIR/operator/root.key, unless --root-key or --vault-address gives one. With --add,
+    /// this starts the conversion of an existing cluster: see docs/encryption.md.
+    #[arg(long, conflicts_with = "canaries")]
+    encrypt: bool,
+    #[command(flatten)]
+    root_key: RootKeyOptions,
 }
 
 /// Why the files were not written.
@@ -124,6 +137,9 @@ pub enum InitError {
     /// The key file was not made.
     #[error(transparent)]
     KeyFile(#[from] KeyFileError),
+    /// The root key cannot be used.
+    #[error(transparent)]
+    RootKey(#[from] evenkeel_keys::KeyError),
     /// The list of machines cannot be used.
     #[error(transparent)]
     Machines(#[from] FleetError),
@@ -168,9 +184,9 @@ pub fn run(arguments: &InitArguments) -> Result<(), InitError> {
     };
     before.data.check().map_err(InitError::Data)?;
     let list = canaries::List::read(directory)?;
-    let settings = match arguments.add {
+    let mut settings = match arguments.add {
         true => Settings::inherit(directory, &before)?,
-        false => Settings::new(&arguments.archive)?,
+        false => Settings::new(&arguments.archive)?.with_admin_tls(arguments.admin_tls),
     };
     if arguments.canaries {
         let hosts = canaries::missing(directory, &before);
@@ -180,12 +196,17 @@ pub fn run(arguments: &InitArguments) -> Result<(), InitError> {
     }
     let cluster = grown(&before, arguments)?;
     let added = cluster.since(&before);
+    let root_key = arguments.root_key.requested(arguments.encrypt);
+    root_key.iter().try_for_each(|requested| encryption::check(requested, directory))?;
     let bundles = match Bundles::open(directory) {
         Err(BundleError::NoAuthority { .. }) if !arguments.add => {
             Bundles::make(directory, Validity::Days(AUTHORITY_DAYS))
         }
         opened => opened,
     }?;
+    if let Some(requested) = root_key {
+        settings.encrypt(requested, directory, &before)?;
+    }
     let files = Files { directory, bundles, cluster: &cluster, settings: &settings };
     files.write_operator(!arguments.add)?;
     for machine in &added {
@@ -240,10 +261,15 @@ impl Files<'_> {
     fn write_operator(&self, is_new: bool) -> Result<(), InitError> {
         let directory = self.directory.join(OPERATOR);
         if is_new {
-            self.bundles.add(OPERATOR, &Owner::Client, Validity::Days(CERTIFICATE_DAYS))?;
+            self.bundles.add(OPERATOR, &Owner::Operator, Validity::Days(CERTIFICATE_DAYS))?;
             SealingKey::create(&directory.join(KEY_FILE))?;
         }
-        write(&directory.join("client.toml"), CLIENT_KEYS, &self.cluster.client_file())
+        let mut config = self.cluster.client_file();
+        // An upgraded cluster's operator has got this one since.
+        if self.bundles.has(OPERATOR, &Owner::Admin)? {
+            (config["tls"]["certificate"], config["tls"]["key"]) = ("admin.pem".into(), "admin.key".into());
+        }
+        write(&directory.join("client.toml"), CLIENT_KEYS, &config)
     }
 
     /// Writes the files of a machine's new roles; `joins` as for [`Cluster::node_file`].
@@ -269,10 +295,14 @@ impl Files<'_> {
             let config = self.cluster.metadata_file(machine);
             self.settings.write(&directory.join("metadata.toml"), metadata::KEYS, config)?;
         }
+        // The API and the admin endpoints share this certificate, and a machine may get a router later.
+        let https =
+            Owner::Front([host.to_owned()].into_iter().chain(self.cluster.http_names.clone()).collect());
+        if (machine.has_router || self.settings.has_admin_tls()) && !self.bundles.has(host, &https)? {
+            self.bundles.add(host, &https, term)?;
+        }
         if machine.has_router {
-            let names = [host.to_owned()].into_iter().chain(self.cluster.http_names.iter().cloned());
             self.bundles.add(host, &Owner::Router, term)?;
-            self.bundles.add(host, &Owner::Front(names.collect()), term)?;
             let (from, to) = (self.directory.join(OPERATOR).join(KEY_FILE), directory.join(KEY_FILE));
             fs::copy(&from, &to).map_err(file_error(&from))?;
             let config = self.cluster.router_file(machine);
@@ -376,6 +406,29 @@ mod tests {
         }
         assert!(!directory.exists());
         init(&directory, &["db1", "--http-name", "*.example.com"]).unwrap();
+    }
+
+    #[test]
+    fn the_current_root_key_reaches_new_nodes_and_all_routers() {
+        for is_converted in [false, true] {
+            let directory = tempfile::tempdir().unwrap();
+            let directory = directory.path().join("cluster");
+            assert!(init(&directory, &["db1", "--root-key", "absent"]).is_err() && !directory.exists());
+            init(&directory, if is_converted { &["db1"] } else { &["db1", "--encrypt"] }).unwrap();
+            init(&directory, &["db2", "--add", "--encrypt"]).unwrap();
+            let keys = |host: &str| {
+                let node = NodeConfig::load(&directory.join(host).join("node.toml")).unwrap();
+                let router = RouterConfig::load(&directory.join(host).join("router.toml")).unwrap();
+                [node.root_key(), router.root_key()].map(|root| root.map(|root| root.id().unwrap()))
+            };
+            let mut file = evenkeel_keys::KeyFile::read(&directory.join("operator/root.key")).unwrap();
+            let first = file.ids().pop();
+            assert_eq!(keys("db1"), [first.clone().filter(|_| !is_converted), first.clone()]);
+            assert_eq!(keys("db2"), [first.clone(), first]);
+            file.add_key().unwrap();
+            init(&directory, &["db3", "--add"]).unwrap();
+            assert_eq!(keys("db3"), [(); 2].map(|()| file.ids().first().cloned()));
+        }
     }
 
     #[test]
@@ -564,5 +617,21 @@ mod tests {
         }
         assert!(init(directory.path(), &["db1", "db1"]).unwrap_err().contains("db1 already has a node"));
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn added_machines_inherit_admin_tls_and_only_routers_get_the_key_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path().join("cluster");
+        init(&directory, &["db1", "--router", "app", "--admin-tls"]).unwrap();
+        init(&directory, &["db2", "--add", "--metadata", "m1"]).unwrap();
+        let nodes = ["db1/node.toml", "db2/node.toml"]
+            .map(|file| NodeConfig::load(&directory.join(file)).unwrap().admin);
+        let metadata = MetadataConfig::load(&directory.join("m1/metadata.toml")).unwrap().admin;
+        for admin in nodes.into_iter().chain([metadata]) {
+            assert!(admin.unwrap().https().unwrap().is_some());
+        }
+        let has_key = ["db1", "db2", "m1", "app"].map(|host| directory.join(host).join(KEY_FILE).exists());
+        assert_eq!(has_key, [false, false, false, true]);
     }
 }

@@ -5,6 +5,7 @@
 //! discarded and the command completes, unless all that remains is reading.
 
 mod archive;
+mod audit;
 mod availability;
 mod canary;
 mod certs;
@@ -21,6 +22,7 @@ mod debug;
 mod demo;
 mod dev;
 mod doctor;
+mod encryption;
 mod exit;
 mod gameday;
 mod health;
@@ -34,11 +36,14 @@ mod node;
 mod nodes;
 mod output;
 mod partition;
+mod policy;
 mod recover;
 mod reload;
 mod restore;
 mod rollout;
 mod router;
+mod secrets;
+mod security;
 mod server;
 mod service_manager;
 mod signals;
@@ -93,9 +98,22 @@ enum Command {
     /// Validate configuration files and show their effective values.
     Config(config::ConfigArguments),
     /// Manage users of the DynamoDB API, their access keys and permissions.
+    ///
+    /// `evenkeel policy` attaches IAM policies to users.
     User(user::UserArguments),
+    /// Manage the IAM policies of users, tables and streams.
+    ///
+    /// An explicit Deny wins, then any Allow or permission. Policies apply only to authenticated requests. The reference is
+    /// docs/policies.md.
+    Policy(policy::PolicyArguments),
     /// Issue, renew and show the TLS certificates of servers and clients.
     Certs(certs::CertsArguments),
+    /// Show the state of encryption at rest, and rotate its keys.
+    Encryption(encryption::EncryptionArguments),
+    /// Read and verify the audit log of management actions, denials and data access.
+    Audit(audit::AuditArguments),
+    /// Show or switch the enforcement of certificate roles and bucket permissions.
+    Security(security::SecurityArguments),
     /// Show cluster health: nodes by zone, under-replicated partitions and repair progress.
     Status(status::StatusArguments),
     /// Check that a server is ready to serve requests, for container health checks and scripts.
@@ -179,7 +197,11 @@ fn main() -> ExitCode {
         Command::Init(arguments) => init::run(&arguments).map_err(Into::into),
         Command::Config(arguments) => config::run(&arguments).map_err(Into::into),
         Command::User(arguments) => user::run(&arguments).map_err(Into::into),
+        Command::Policy(arguments) => policy::run(&arguments).map_err(Into::into),
         Command::Certs(arguments) => certs::run(&arguments).map_err(Into::into),
+        Command::Encryption(arguments) => encryption::run(&arguments).map_err(Into::into),
+        Command::Audit(arguments) => audit::run(&arguments).map_err(Into::into),
+        Command::Security(arguments) => security::run(&arguments).map_err(Into::into),
         Command::Status(arguments) => status::run(&arguments).map_err(Into::into),
         Command::Health(arguments) => health::run(&arguments).map_err(Into::into),
         Command::Availability(arguments) => availability::run(&arguments).map_err(Into::into),

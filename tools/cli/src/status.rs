@@ -6,8 +6,10 @@ mod outage;
 
 use crate::clock::now_ms;
 use crate::cluster::{ClusterArguments, ClusterError};
+use crate::encryption::EncryptionReport;
 use crate::nodes::life;
 use crate::output::{Output, columns, print, print_json, span};
+use crate::security;
 use clap::Args;
 use evenkeel_client::health::{self, ClusterHealth, Problems};
 use evenkeel_client::{
@@ -54,7 +56,9 @@ pub struct Report {
     pub problems: Problems,
     servers: Vec<MetadataReport>,
     archive: Vec<CoreArchive>,
+    encryption: EncryptionReport,
     now_ms: u64,
+    is_enforced: bool,
 }
 
 impl Report {
@@ -63,7 +67,10 @@ impl Report {
         let ClusterHealth { state, problems, .. } = health::describe(client).await?;
         // Nodes of an earlier version know of none.
         let servers = client.metadata_servers().await.unwrap_or_default();
-        Ok(Report { state, problems, servers, archive: client.archive_states().await?, now_ms: now_ms() })
+        let is_enforced = client.security_rows().await?.is_enforced();
+        let (archive, encryption) =
+            tokio::try_join!(client.archive_states(), EncryptionReport::read(client))?;
+        Ok(Report { is_enforced, state, problems, servers, archive, encryption, now_ms: now_ms() })
     }
 
     /// The status and the result of the check.
@@ -71,13 +78,19 @@ impl Report {
         let mut shown = json_view::cluster(&self.state, &self.servers);
         shown["archive"] = archive::as_json(&self.archive);
         shown["problems"] = problems::as_json(&self.problems);
+        shown["security"] = security::as_json(self.is_enforced);
+        shown["encryption"] = self.encryption.as_json();
         shown["check"] = check::as_json(&check::reasons(self));
         shown
     }
 
     fn as_text(&self) -> String {
-        let Report { state, problems, servers, archive, now_ms } = self;
-        text(state, problems) + &faulty(state, servers) + &archive::text(archive, state, *now_ms)
+        let Report { state, problems, servers, archive, now_ms, .. } = self;
+        text(state, problems)
+            + &faulty(state, servers)
+            + &archive::text(archive, state, *now_ms)
+            + &self.encryption.summary()
+            + if self.is_enforced { "" } else { security::WARNING }
     }
 }
 

@@ -7,10 +7,11 @@ use crate::{Control, ControlError, Overview};
 use evenkeel_model::catalogue::SettingsChange;
 use evenkeel_model::{NodeId, ShardAddr, Timestamp};
 use evenkeel_wire::message::{
-    ArchivedChangeUser, ArchivedCreateFullTable, ArchivedCreateTable, ArchivedRegisterNode,
-    ArchivedRestoreTable, ArchivedSetUser, ArchivedUpdateFullTable, ArchivedUpdateTable, ClusterHealth,
-    ClusterState, HealthReport, HealthReportAck, NodeChange, Recovery, RecoveryChange, Restoring,
-    ShardReport, ShardReportAck, ShardWishes, TableRestorePoint,
+    ArchivedChangeSecurity, ArchivedChangeUser, ArchivedCreateFullTable, ArchivedCreateTable,
+    ArchivedCreateTableWithPolicy, ArchivedRegisterNode, ArchivedResealSecret, ArchivedRestoreTable,
+    ArchivedSetUser, ArchivedUpdateFullTable, ArchivedUpdateTable, ClusterHealth, ClusterState, HealthReport,
+    HealthReportAck, NodeChange, Recovery, RecoveryChange, Restoring, SecurityChanged, ShardReport,
+    ShardReportAck, ShardWishes, TableRestorePoint,
 };
 use std::rc::Rc;
 use std::time::Duration;
@@ -44,6 +45,9 @@ requests! {
     /// Like [`Control::create_table`], with table features.
     tables.create_full_table(asked: &'a ArchivedCreateFullTable<'_>, max_wait: Duration) -> Vec<u8>;
 
+    /// Like [`Control::create_full_table`], with a resource policy.
+    tables.create_table_with_policy(request: &'a ArchivedCreateTableWithPolicy<'_>, max_wait: Duration) -> Vec<u8>;
+
     /// Like [`Control::update_table`], with table features. Waits up to `max_wait` for the partitions to acknowledge,
     /// except for index changes.
     tables.update_full_table(asked: &'a ArchivedUpdateFullTable, max_wait: Duration) -> Vec<u8>;
@@ -57,6 +61,12 @@ requests! {
     /// [`ControlError::OtherDisk`] if the node's disk has changed, [`ControlError::Removed`] if it was removed, and
     /// [`ControlError::Replaced`] if another node has replaced it.
     registry.register_node(asked: &'a ArchivedRegisterNode) -> ();
+
+    /// The ids of the current nodes, and whether each is encrypted.
+    ///
+    /// # Errors
+    /// This member does not lead.
+    registry.node_encryption() -> Vec<(u32, bool)>;
 
     /// Handles a shard's heartbeat. A joining node is up once its last shard's heartbeat is acknowledged.
     ///
@@ -116,6 +126,15 @@ requests! {
 
     /// Sets a user's additional attributes, or creates a user with them; durable on return.
     users.set_user(asked: &'a ArchivedSetUser) -> ();
+
+    /// Writes or deletes a security setting; durable on return.
+    security.change_security(request: &'a ArchivedChangeSecurity) -> SecurityChanged;
+
+    /// Switches enforcement on if no node has ever registered.
+    security.enforce_if_new() -> ();
+
+    /// Replaces the encrypted secret of an access key, if it still exists; durable on return.
+    users.reseal_secret(asked: &'a ArchivedResealSecret) -> ();
 }
 
 impl Control {

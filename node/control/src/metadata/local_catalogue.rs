@@ -5,7 +5,9 @@ use crate::catalogue::{catalogue_name, prefix_end};
 use crate::limits::{COPY_READ_BYTES_MAX, KEYS_NOTED_MAX, REPLICA_CHECK_INTERVAL, RETRY_PAUSE, TURN_PAUSE};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_metadata::{Comparison, Map};
-use evenkeel_model::catalogue::{nodes_prefix, partitions_prefix, tables_prefix, users_prefix};
+use evenkeel_model::catalogue::{
+    nodes_prefix, partitions_prefix, security_prefix, tables_prefix, users_prefix,
+};
 use evenkeel_partition::{Partition, RangeRequest, ReadError};
 use evenkeel_wire::message::MapPart;
 use std::rc::Rc;
@@ -48,7 +50,9 @@ impl<R: Runtime> MapUpdater<R> {
     async fn read_whole<D: Disk>(&self, copy: &Partition<D, R>) -> Result<Map, ReadError> {
         let mut map = Map::new();
         // A partition without its table would only wait for it.
-        for prefix in [tables_prefix(), nodes_prefix(), users_prefix(), partitions_prefix()] {
+        for prefix in
+            [tables_prefix(), nodes_prefix(), users_prefix(), security_prefix(), partitions_prefix()]
+        {
             let (upper, mut lower) = (prefix_end(&prefix), prefix);
             loop {
                 let request = RangeRequest {

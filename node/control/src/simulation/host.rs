@@ -143,6 +143,10 @@ impl CatalogueReplica for Host {
         Box::pin(ready(Ok(())))
     }
 
+    fn has_version_5(&self) -> bool {
+        true
+    }
+
     fn reads_features(&self) -> bool {
         true
     }

@@ -19,7 +19,10 @@ use crate::limits::GROUPS_AT_ONCE;
 use crate::placement::NodeView;
 use crate::{Control, ControlError, StepError};
 use evenkeel_host::join::all;
-use evenkeel_model::catalogue::{PartitionRow, TableRow, partition_key, recovery_key, table_key, told_key};
+use evenkeel_model::catalogue::{
+    PartitionRow, TableRow, partition_key, recovery_key, security_key, table_key, table_security_name,
+    told_key,
+};
 use evenkeel_model::{MemberId, NodeId, NodeStatus, PartitionId};
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -50,6 +53,10 @@ impl CleanupController<'_> {
         let is_left = dropped.left.is_some();
         if let Some(error) = dropped.left.filter(|_| dropped.is_alive) {
             return Err(error);
+        }
+        // First, because a policy would apply to the next table of this name.
+        for setting in self.catalogue.security_rows(&table_security_name(table.id, "")).await? {
+            self.catalogue.delete(term, security_key(&setting.name)).await?;
         }
         let partitions = dropped.whole.iter().map(|&id| partition_key(id));
         let recovery = self.control.backups().need_archive().await.ok().map(|()| recovery_key(table.id));

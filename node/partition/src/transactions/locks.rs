@@ -188,6 +188,11 @@ impl Locks {
         self.held.borrow().transactions.get(&transaction).map_or_else(Vec::new, |open| open.items.clone())
     }
 
+    /// The request token of an open transaction.
+    pub fn token_of(&self, transaction: u128) -> Option<u128> {
+        self.held.borrow().transactions.get(&transaction).map(|open| open.token)
+    }
+
     /// The next row number for a transaction that locks `items` more items. `None` if it cannot lock them now.
     pub fn next_row(&self, transaction: u128, items: usize, now_ns: u64) -> Option<u16> {
         let held = self.held.borrow();

@@ -123,12 +123,12 @@ impl Cluster {
         evenkeel_node::start(self.node(further), &AtomicBool::new(false)).unwrap()
     }
 
-    /// Runs requests with a client certificate.
+    /// Runs requests with an administrator's certificate.
     pub fn ask<T: Send + 'static, Asking: Future<Output = T> + 'static>(
         &self,
         ask: impl FnOnce(TestClient) -> Asking + Send + 'static,
     ) -> T {
-        self.ask_as(Role::Client, ask)
+        self.ask_as(Role::Admin, ask)
     }
 
     /// Runs requests with a certificate of this role.

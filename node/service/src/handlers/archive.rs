@@ -1,11 +1,10 @@
 //! Archive requests: commands to this core's archiver, and control plane operations on archived tables.
 
 use super::control::table_timeout;
-use super::members::{for_this_disk, from_a_node};
+use super::members::for_this_disk;
 use crate::archive::NoArchive;
 use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;
-use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_archive::{Archiver, ArchiverError};
 use evenkeel_host::{Disk, Runtime};
@@ -44,15 +43,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(self.archive.archiver()?)
     }
 
-    pub(super) async fn archive_up_to(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        from_a_node(session)?;
+    pub(super) async fn archive_up_to(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let order = ArchiveUpTo::from(decode::<ArchiveUpTo>(frame).map_err(malformed)?);
         self.archiver()?.archive_up_to(&order).await?;
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) fn begin_with_content(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        from_a_node(session)?;
+    pub(super) fn begin_with_content(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<BeginWithContent>(frame).map_err(malformed)?;
         // A permanent error would abort the restore. This core may soon archive again, or its node be replaced.
         let not_yet = |reason: String| Rejection::new(RefusalCode::Overloaded, reason);

@@ -11,9 +11,6 @@ use evenkeel_wire::{BODY_BYTES_MAX, Frame, Kind, RefusalCode, decode, frame};
 
 impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) async fn request_batch(&self, session: &Session, batch: &Frame) -> Result<Bytes, Rejection> {
-        if !session.principal.is_node {
-            return Err(Rejection::new(RefusalCode::Forbidden, "request batches require a node certificate"));
-        }
         let invalid = |reason: &str| Rejection::new(RefusalCode::Invalid, format!("request batch: {reason}"));
         let (mut frames, mut bytes, mut map_sent) = (Vec::new(), 0, None);
         for request in decode::<RequestBatch>(batch).map_err(malformed)?.frames.iter() {
@@ -21,7 +18,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 .map_err(|error| invalid(&error.to_string()))?;
             let result = match Kind::from_number(request.header.kind) {
                 Some(Kind::HealthReport) => self.health_report(session, &request, &mut map_sent).await,
-                Some(Kind::TakeShares) => self.take_shares(session, &request),
+                Some(Kind::TakeShares) => self.take_shares(&request),
                 _ => Err(Rejection::new(RefusalCode::Unsupported, "this request cannot be batched")),
             };
             let response = result.unwrap_or_else(|rejection| rejection.reply(&request.header));

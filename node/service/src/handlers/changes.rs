@@ -1,7 +1,6 @@
 //! Change feed requests: index updates from a table's partitions, and stream reads.
 
 use super::items::KeyRequest;
-use super::members::from_a_node;
 use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;
 use crate::session::Session;
@@ -17,7 +16,6 @@ use evenkeel_wire::{Frame, decode};
 
 impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) async fn take_changes(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        from_a_node(session)?;
         let batch = decode::<TakeChanges>(frame).map_err(malformed)?;
         let key = handlers::first_key(batch);
         let asked = KeyRequest::new(&frame.header, &batch.partition, &batch.generation, key);

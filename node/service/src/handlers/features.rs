@@ -2,10 +2,8 @@
 
 use super::control::table_timeout;
 use super::items::leader_timeout;
-use super::members::from_a_node;
 use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;
-use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_control::commands::renew_features;
 use evenkeel_host::{Disk, Runtime};
@@ -31,8 +29,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(reply(&frame.header, &Table { row: &row }))
     }
 
-    pub(super) async fn renew_features(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        from_a_node(session)?;
+    pub(super) async fn renew_features(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let order = RenewDuties::from(decode::<RenewDuties>(frame).map_err(malformed)?);
         renew_features(&self.shard, &order, leader_timeout(&frame.header)).await?;
         Ok(reply(&frame.header, &Done {}))

@@ -81,6 +81,12 @@ impl<'a> WriteRequest<'a> {
                 (&update.partition, &update.generation, &update.key, &update.terms, change)
             }
         };
+        if PartitionId::from(partition) == PartitionId::CATALOGUE {
+            return Err(Rejection::new(
+                RefusalCode::Forbidden,
+                "only the control plane writes the catalogue",
+            ));
+        }
         Ok(WriteRequest {
             target: KeyRequest::new(&frame.header, partition, generation, key),
             change,
@@ -132,7 +138,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 
     /// The rejection for a partition that is not served here.
-    pub(super) fn missing(&self, id: PartitionId, generation: Generation) -> Rejection {
+    pub(crate) fn missing(&self, id: PartitionId, generation: Generation) -> Rejection {
         match self.shard.broken_copy(id) {
             Some(copy) => {
                 let code = if copy.is_only { RefusalCode::Damaged } else { RefusalCode::WrongPartition };
@@ -214,7 +220,11 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             true => owner.get(asked.key).await,
             false => owner.get_eventual(asked.key).await,
         };
+        let is_guarded = self.is_user_in_ledger(session, &owner);
         let image = self.ask_owner(session, &asked, owner, read).await?;
+        if let Some(row) = image.as_deref().filter(|_| is_guarded) {
+            self.check_ledger_read(session, row)?;
+        }
         if let Some(bill) = bill {
             let bytes = image.as_deref().map_or(0, stored_item_bytes);
             bill.pay(asked.key, read_units(bytes, asked.of_leader));
@@ -227,6 +237,14 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let (asked, change) = (&request.target, request.change);
         self.counts.items_wanted(asked.id);
         let (owner, terms) = (self.owner(asked)?, request.options()?);
+        let stamped = match self.is_user_in_ledger(session, &owner) {
+            true => {
+                Box::pin(self.check_ledger_write(session, Kind::from_number(frame.header.kind), &request))
+                    .await?
+            }
+            false => None,
+        };
+        let change = stamped.as_deref().map_or(change, Change::Put);
         let bill = match self.admit(session, &owner, AccessKind::Write, request.units_min()).await {
             // A retry may have been applied before a leader change. Rejecting it would leave its outcome unknown.
             Err(_) if terms.is_repeated && !session.is_native() => None,

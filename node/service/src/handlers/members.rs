@@ -30,12 +30,7 @@ impl From<ReconfigureError> for Rejection {
 }
 
 impl<D: Disk, R: Runtime> Service<D, R> {
-    pub(super) async fn create_partition(
-        self: &Rc<Self>,
-        session: &Session,
-        frame: &Frame,
-    ) -> Result<Bytes, Rejection> {
-        from_a_node(session)?;
+    pub(super) async fn create_partition(self: &Rc<Self>, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<CreatePartition>(frame).map_err(malformed)?;
         for_this_disk(&self.identity, asked.store.into())?;
         let id = PartitionId::from(&asked.partition);
@@ -47,8 +42,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) async fn drop_partition(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        from_a_node(session)?;
+    pub(super) async fn drop_partition(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<DropPartition>(frame).map_err(malformed)?;
         let member = asked.member.as_ref().map(|member| member.into());
         let dropped =
@@ -57,8 +51,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) fn replace_member(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        from_a_node(session)?;
+    pub(super) fn replace_member(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<ReplaceMember>(frame).map_err(malformed)?;
         self.reconfigurator.replace(&ReplaceMember {
             partition: (&asked.partition).into(),
@@ -70,8 +63,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) fn grow_group(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        from_a_node(session)?;
+    pub(super) fn grow_group(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<GrowGroup>(frame).map_err(malformed)?;
         self.reconfigurator.grow(&GrowGroup {
             partition: (&asked.partition).into(),
@@ -81,8 +73,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) fn pass_lead(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        from_a_node(session)?;
+    pub(super) fn pass_lead(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<PassLead>(frame).map_err(malformed)?;
         self.reconfigurator.pass_lead(&PassLead {
             partition: (&asked.partition).into(),
@@ -92,8 +83,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) async fn split_partition(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        from_a_node(session)?;
+    pub(super) async fn split_partition(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let order = SplitPartition::from(decode::<SplitPartition>(frame).map_err(malformed)?);
         let parted = split_partition(&self.shard, &order, leader_timeout(&frame.header)).await?;
         Ok(reply(&frame.header, &parted))
@@ -120,11 +110,4 @@ pub(super) fn for_this_disk(identity: &Identity, store: u128) -> Result<(), Reje
         return Ok(());
     }
     Err(Rejection::new(RefusalCode::Forbidden, "this node is registered with a different disk"))
-}
-
-pub(super) fn from_a_node(session: &Session) -> Result<(), Rejection> {
-    if session.principal.is_node {
-        return Ok(());
-    }
-    Err(Rejection::new(RefusalCode::Forbidden, "this request requires a node certificate"))
 }

@@ -3,20 +3,15 @@
 
 use crate::response::{Rejection, malformed, reply};
 use crate::service::{CATALOGUE_GENERATION, Service};
-use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_admission::GlobalAdmission;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 use evenkeel_wire::message::{TableUse, TakeShares};
-use evenkeel_wire::{Frame, RefusalCode, decode};
+use evenkeel_wire::{Frame, decode};
 
 impl<D: Disk, R: Runtime> Service<D, R> {
-    pub(super) fn take_shares(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        if !session.principal.is_router && !session.principal.is_node {
-            let text = "throughput quota requests require a router or node certificate";
-            return Err(Rejection::new(RefusalCode::Forbidden, text));
-        }
+    pub(super) fn take_shares(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = TakeShares::from(decode::<TakeShares>(frame).map_err(malformed)?);
         let catalogue = self.partition(PartitionId::CATALOGUE, CATALOGUE_GENERATION)?;
         let Some(term) = catalogue.term().filter(|_| catalogue.serves()) else {

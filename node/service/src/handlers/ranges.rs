@@ -79,7 +79,10 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 break;
             }
         }
-        let page = span.page.ok_or_else(|| self.missing(id, generation))?;
+        let mut page = span.page.ok_or_else(|| self.missing(id, generation))?;
+        if id == PartitionId::CATALOGUE {
+            self.hide_rows(session, &mut page);
+        }
         if let Some(bill) = bill {
             // What follows the last item is read next.
             let key = page.last.as_deref().unwrap_or(&range.lower);

@@ -1,10 +1,8 @@
 //! Requests that set and report the table settings of this shard's partitions.
 
 use super::items::leader_timeout;
-use super::members::from_a_node;
 use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;
-use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_control::commands::renew_settings;
 use evenkeel_host::{Disk, Runtime};
@@ -12,8 +10,7 @@ use evenkeel_wire::message::{AskSettings, Done, KnownSettings, RenewSettings};
 use evenkeel_wire::{Frame, decode};
 
 impl<D: Disk, R: Runtime> Service<D, R> {
-    pub(super) async fn renew_settings(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        from_a_node(session)?;
+    pub(super) async fn renew_settings(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         let order = RenewSettings::from(decode::<RenewSettings>(frame).map_err(malformed)?);
         renew_settings(&self.shard, &order, leader_timeout(&frame.header)).await?;
         Ok(reply(&frame.header, &Done {}))

@@ -32,6 +32,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let traced = decode::<Traced>(frame).map_err(malformed)?;
         let request = open_whole(frame.body.slice_ref(&traced.frame))
             .map_err(|error| Rejection::new(RefusalCode::Invalid, error.to_string()))?;
+        self.authorize(session, Kind::from_number(request.header.kind), &request).await?;
         let (began_us, began_ns) = (self.runtime.wall_ns() / 1000, self.runtime.now_ns());
         let reads_before = self.shard.cache_counts().device_reads;
         let (answer, seen) = match self.written(&request) {

@@ -3,6 +3,7 @@
 //! A transaction costs twice as much as its items alone. The prepare is charged in full; commit and abort are free.
 
 use super::items::KeyRequest;
+use super::ownership::owned_name;
 use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;
 use crate::session::Session;
@@ -16,7 +17,7 @@ use evenkeel_model::limits::TRANSACTION_ITEMS_MAX;
 use evenkeel_model::units::{read_units, write_units};
 use evenkeel_partition::Partition;
 use evenkeel_wire::message::{Done, Finish, GetTogether, Prepare};
-use evenkeel_wire::{Frame, RefusalCode, decode};
+use evenkeel_wire::{Frame, Kind, RefusalCode, decode};
 
 fn twice(units: impl Iterator<Item = Units>) -> Units {
     let units: Units = units.sum();
@@ -32,7 +33,11 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let owner = self.owner(&asked)?;
         let least = twice(prepare.actions.iter().map(|_| write_units(0)));
         let bill = self.admit(session, &owner, AccessKind::Write, least).await?;
-        let ask = async |owner: &Partition<D, R>| transactions::prepare_in(owner, prepare).await;
+        let ask = async |owner: &Partition<D, R>| {
+            self.check_prepared(session, Kind::Prepare, owner, prepare.transaction.into()).await?;
+            let name = owned_name(session, (&prepare.request).into());
+            Ok::<_, Rejection>(transactions::prepare_in(owner, prepare, name).await?)
+        };
         let outcome = self.ask_owner(session, &asked, owner, ask).await?;
         let sizes = outcome.sizes();
         // No sizes means that it was already charged.
@@ -46,7 +51,10 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let finish = Finish::from(decode::<Finish>(frame).map_err(malformed)?);
         let asked = KeyRequest::new(&frame.header, finish.partition, finish.generation, finish.key);
         let owner = self.owner(&asked)?;
-        let ask = async |owner: &Partition<D, R>| transactions::finish_in(owner, &finish).await;
+        let ask = async |owner: &Partition<D, R>| {
+            self.check_prepared(session, Kind::Finish, owner, finish.transaction).await?;
+            Ok::<_, Rejection>(transactions::finish_in(owner, &finish).await?)
+        };
         self.ask_owner(session, &asked, owner, ask).await?;
         Ok(reply(&frame.header, &Done {}))
     }

@@ -15,10 +15,9 @@ use arc_swap::{ArcSwap, Guard};
 use evenkeel_caller::{Deadline, Error, LaneChoice, Outcome, Target, Transport, lock, refusal};
 use evenkeel_metadata::{Comparison, Map};
 use evenkeel_model::Slot;
-use evenkeel_model::catalogue::users_prefix;
-use evenkeel_model::key::successor;
+use evenkeel_model::catalogue::{SecurityRow, SecurityRows, security_prefix, users_prefix};
 use evenkeel_wire::decode;
-use evenkeel_wire::message::{CompareMaps, MapPart, MapsCompared};
+use evenkeel_wire::message::{CompareMaps, MapsCompared};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -29,6 +28,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 pub(crate) struct UserCache {
     kept: Mutex<UserRows>,
     users: ArcSwap<Users>,
+    pub(super) security: ArcSwap<SecurityRows>,
+    pub(super) security_changes: watch::Sender<Arc<SecurityRows>>,
     wanted: Notify,
     begun: AtomicU64,
     ended: watch::Sender<RefreshOutcome>,
@@ -40,6 +41,8 @@ struct UserRows {
     map: Map,
     /// The catalogue slot that they reflect.
     slot: Slot,
+    /// When the last response was applied.
+    confirmed: Option<Instant>,
 }
 
 /// The result of a requested refresh.
@@ -49,11 +52,9 @@ struct RefreshOutcome {
     error: Option<Error>,
 }
 
-/// Compares the rows of all users.
+/// Compares the rows of all users and security settings.
 fn of_users() -> Comparison {
-    let prefix = users_prefix();
-    let upper = successor(&prefix);
-    Comparison::within(MapPart::Rows, prefix, upper)
+    Comparison::of_rows(&[security_prefix(), users_prefix()])
 }
 
 impl UserCache {
@@ -61,6 +62,8 @@ impl UserCache {
         UserCache {
             kept: Mutex::default(),
             users: ArcSwap::default(),
+            security: ArcSwap::default(),
+            security_changes: watch::Sender::default(),
             wanted: Notify::new(),
             begun: AtomicU64::new(0),
             ended: watch::Sender::new(RefreshOutcome::default()),
@@ -70,6 +73,10 @@ impl UserCache {
     /// The users that are known.
     pub(crate) fn users(&self) -> Guard<Arc<Users>> {
         self.users.load()
+    }
+
+    pub(super) fn age(&self) -> Option<Duration> {
+        lock(&self.kept).confirmed.map(|confirmed| confirmed.elapsed())
     }
 
     /// Waits for a comparison that begins after this call.
@@ -102,7 +109,18 @@ impl UserCache {
             return;
         }
         kept.slot = answer.slot;
+        kept.confirmed = Some(Instant::now());
         if comparison.take(&mut kept.map, answer) > 0 {
+            let security: Arc<SecurityRows> = Arc::new(
+                kept.map
+                    .rows(&security_prefix())
+                    .filter_map(|(_, row)| SecurityRow::from_item(row))
+                    .collect(),
+            );
+            if *self.security.load() != security {
+                self.security.store(security.clone());
+                self.security_changes.send_replace(security);
+            }
             self.users.store(Arc::new(Users::read(kept.map.rows(&users_prefix()))));
         }
     }
@@ -255,6 +273,7 @@ mod tests {
     use super::*;
     use evenkeel_model::catalogue::{AccessKeyRow, UserRow, user_key};
     use evenkeel_model::encode_item;
+    use evenkeel_model::key::successor;
     use evenkeel_wire::message::{MapRange, MapRow};
 
     /// A response with these users at this slot.

@@ -197,7 +197,7 @@ impl<C: Core> World<C> {
             has_corrupt_frames && self.harm != Some(DiskDamage { node, kind: DiskDamageKind::Disk });
         let shape = Rc::clone(&self.shape);
         let shards: Vec<u16> = self.machines.iter().map(|machine| machine.shards).collect();
-        let state = NodeState::new(self.random.bits(), shards[node], &settings(&shape, None));
+        let state = NodeState::new(self.random.bits(), shards[node], &settings(&shape, None)).without_users();
         for index in self.slots_of(node) {
             self.slots[index].start(&BootParameters {
                 shape: &shape,

@@ -24,7 +24,7 @@ pub fn as_json(reasons: &[Reason]) -> Value {
 }
 
 /// All reasons; none if the cluster is healthy.
-pub fn reasons(Report { state, problems, servers, archive, now_ms }: &Report) -> Vec<Reason> {
+pub fn reasons(Report { state, problems, servers, archive, now_ms, .. }: &Report) -> Vec<Reason> {
     let mut reasons = Vec::new();
     let mut add = |kind, message: &str| reasons.push(Reason { kind, message: message.trim().to_owned() });
     if state.without_quorum() > 0 {
@@ -68,9 +68,10 @@ mod tests {
     use evenkeel_model::{NodeId, PartitionId};
 
     fn kinds(change: impl FnOnce(&mut Report)) -> String {
-        let (problems, servers, archive) = Default::default();
+        let (problems, servers, archive, encryption) = Default::default();
         let state = state(vec![node(1, "a", NodeStatus::Up, 7)]);
-        let mut report = Report { state, problems, servers, archive, now_ms: 1_000_000 };
+        let mut report =
+            Report { state, problems, servers, archive, encryption, now_ms: 1_000_000, is_enforced: true };
         change(&mut report);
         reasons(&report).iter().map(|reason| reason.kind).collect::<Vec<_>>().join(" ")
     }

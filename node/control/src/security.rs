@@ -1,0 +1,85 @@
+//! Changes to security settings.
+
+use crate::ControlError;
+use crate::catalogue::Term;
+use crate::control::controller;
+use evenkeel_model::catalogue::{
+    ENFORCEMENT, SecurityRow, TableStatus, security_key, split_table_security_name, split_user_security_name,
+};
+use evenkeel_wire::message::{ArchivedChangeSecurity, SecurityChanged};
+
+const NAME_BYTES_MAX: usize = 512;
+const VALUE_BYTES_MAX: usize = 128 * 1024;
+
+controller! {
+    /// Writes and deletes security settings.
+    struct SecurityController {}
+}
+
+impl SecurityController<'_> {
+    /// See [`crate::Control::change_security`].
+    pub(crate) async fn change_security(
+        self,
+        request: &ArchivedChangeSecurity,
+    ) -> Result<SecurityChanged, ControlError> {
+        let (name, value) = (request.name.as_str(), request.value.as_deref());
+        if !(1..=NAME_BYTES_MAX).contains(&name.len())
+            || value.is_some_and(|value| value.len() > VALUE_BYTES_MAX)
+        {
+            return Err(ControlError::Invalid(format!(
+                "a security setting needs a name of 1 to {NAME_BYTES_MAX} bytes and a value of at most \
+                 {VALUE_BYTES_MAX} bytes"
+            )));
+        }
+        let turn = self.catalogue.turn().await?;
+        let present = self.catalogue.security(name).await?;
+        let revision = present.as_ref().map_or(0, |row| row.revision);
+        if present.as_ref().map(|row| row.value.as_slice()) == value {
+            return Ok(SecurityChanged { is_applied: true, revision });
+        }
+        if request.expected_revision.as_ref().is_some_and(|expected| u64::from(expected) != revision) {
+            return Ok(SecurityChanged { is_applied: false, revision });
+        }
+        let Some(value) = value else {
+            self.catalogue.delete(turn.term, security_key(name)).await?;
+            return Ok(SecurityChanged { is_applied: true, revision: 0 });
+        };
+        self.catalogue.require_version_5("security settings")?;
+        self.check_scope(name).await?;
+        Ok(SecurityChanged { is_applied: true, revision: self.put(turn.term, name, value, revision).await? })
+    }
+
+    /// See [`crate::Control::enforce_if_new`].
+    pub(crate) async fn enforce_if_new(self) -> Result<(), ControlError> {
+        let turn = self.catalogue.turn().await?;
+        if self.catalogue.security(ENFORCEMENT).await?.is_none()
+            && self.catalogue.nodes().await?.is_empty()
+            && self.catalogue.partition().has_version_5()
+        {
+            self.put(turn.term, ENFORCEMENT, &[], 0).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the setting's user or table does not exist.
+    async fn check_scope(self, name: &str) -> Result<(), ControlError> {
+        if let Some((user, _)) = split_user_security_name(name)
+            && self.catalogue.user(user).await?.is_none()
+        {
+            return Err(ControlError::UserNotFound(user.to_owned()));
+        }
+        if let Some((table, _)) = split_table_security_name(name)
+            && self.catalogue.view().await?.table(table).is_none_or(|row| row.status == TableStatus::Deleting)
+        {
+            return Err(ControlError::Invalid(format!("there is no table with id {}", table.0)));
+        }
+        Ok(())
+    }
+
+    async fn put(self, term: Term, name: &str, value: &[u8], previous: u64) -> Result<u64, ControlError> {
+        let revision = self.control.now_ms().max(previous + 1);
+        let row = SecurityRow { name: name.to_owned(), revision, value: value.to_vec() };
+        self.catalogue.put_security(term, &row).await?;
+        Ok(revision)
+    }
+}

@@ -1,0 +1,141 @@
+//! Security settings: named values that nodes and routers watch, like users.
+//!
+//! | name | scope |
+//! |---|---|
+//! | `user/NAME/…` | a user; deleted with it |
+//! | `table/ID/…` | a table; deleted with it |
+//! | any other | the cluster |
+
+use super::{Reader, RowError, integer, row_key, text};
+use crate::ids::TableId;
+use crate::item::ItemView;
+use crate::key::{KeyValue, collection_prefix, sort_prefix};
+use crate::value::{AttributeValue, Attributes};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+const SECURITY: &str = "security";
+/// The row whose presence switches enforcement on.
+pub const ENFORCEMENT: &str = "enforcement";
+
+/// A security setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SecurityRow {
+    /// Its name.
+    pub name: String,
+    /// Increases with each change; close to its time in Unix milliseconds.
+    pub revision: u64,
+    /// Its value, whose encoding depends on the name.
+    pub value: Vec<u8>,
+}
+
+/// A snapshot of all security settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SecurityRows(BTreeMap<String, SecurityRow>);
+
+/// Key of a setting's row.
+pub fn security_key(name: &str) -> Vec<u8> {
+    row_key(SECURITY, name)
+}
+
+/// The common prefix of the keys of all settings.
+pub fn security_prefix() -> Vec<u8> {
+    collection_prefix(&KeyValue::S(SECURITY.to_owned()))
+}
+
+/// The common prefix of the keys of the settings whose names begin with `start`.
+pub fn security_prefix_of(start: &str) -> Vec<u8> {
+    sort_prefix(&KeyValue::S(SECURITY.to_owned()), &KeyValue::S(start.to_owned()))
+}
+
+/// The name of a user's setting.
+pub fn user_security_name(user: &str, part: &str) -> String {
+    format!("user/{user}/{part}")
+}
+
+/// The name of a table's setting.
+pub fn table_security_name(table: TableId, part: &str) -> String {
+    format!("table/{}/{part}", table.0)
+}
+
+/// The user and the part in a setting's name.
+pub fn split_user_security_name(name: &str) -> Option<(&str, &str)> {
+    name.strip_prefix("user/")?.split_once('/')
+}
+
+/// The table and the part in a setting's name.
+pub fn split_table_security_name(name: &str) -> Option<(TableId, &str)> {
+    let (id, part) = name.strip_prefix("table/")?.split_once('/')?;
+    Some((TableId(id.parse().ok()?), part))
+}
+
+impl SecurityRow {
+    /// Encodes the row as an item.
+    pub fn to_attributes(&self) -> Attributes {
+        Attributes::from_iter([
+            ("pk", text(SECURITY)),
+            ("sk", text(&self.name)),
+            ("revision", integer(self.revision)),
+            ("value", AttributeValue::B(self.value.clone())),
+        ])
+    }
+
+    /// Decodes the row.
+    ///
+    /// # Errors
+    /// The first attribute that is absent or malformed.
+    pub fn from_attributes(attributes: &Attributes) -> Result<SecurityRow, RowError> {
+        let row = Reader(attributes);
+        Ok(SecurityRow {
+            name: row.text("sk")?,
+            revision: row.integer("revision")?,
+            value: row.binary("value")?,
+        })
+    }
+
+    /// Decodes the row from a stored item.
+    pub fn from_item(item: &[u8]) -> Option<SecurityRow> {
+        SecurityRow::from_attributes(&ItemView::parse(item).ok()?.to_attributes()).ok()
+    }
+}
+
+impl SecurityRows {
+    /// The setting of this name.
+    pub fn get(&self, name: &str) -> Option<&SecurityRow> {
+        self.0.get(name)
+    }
+
+    /// The settings whose names have this prefix, by name.
+    pub fn with_prefix<'a>(&'a self, prefix: &str) -> impl Iterator<Item = &'a SecurityRow> {
+        let rest = self.0.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        rest.map(|(_, row)| row).take_while(move |row| row.name.starts_with(prefix))
+    }
+
+    /// Whether certificate roles and bucket permissions are enforced.
+    pub fn is_enforced(&self) -> bool {
+        self.0.contains_key(ENFORCEMENT)
+    }
+}
+
+impl FromIterator<SecurityRow> for SecurityRows {
+    fn from_iter<I: IntoIterator<Item = SecurityRow>>(rows: I) -> SecurityRows {
+        SecurityRows(rows.into_iter().map(|row| (row.name.clone(), row)).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::item::encode_item;
+
+    #[test]
+    fn a_users_prefix_excludes_users_with_longer_names() {
+        let row = |user| SecurityRow { name: user_security_name(user, "a/b"), revision: 7, value: vec![0] };
+        let (rows, start) =
+            (SecurityRows::from_iter(["an", "ann", "anna"].map(row)), user_security_name("ann", ""));
+        assert!(rows.with_prefix(&start).eq([&row("ann")]));
+        let is_within = |user| security_key(&row(user).name).starts_with(&security_prefix_of(&start));
+        assert_eq!(["an", "ann", "anna"].map(is_within), [false, true, false]);
+        assert_eq!(SecurityRow::from_item(&encode_item(&row("ann").to_attributes())), Some(row("ann")));
+    }
+}

@@ -1,0 +1,350 @@
+//! Checks an application's request against the permissions and policies of its user, under the name of the equivalent
+//! DynamoDB action.
+
+use super::directory::{KnownTable, Snapshot};
+use super::{Denial, Grant};
+use evenkeel_model::catalogue::Permission::{self, Manage, Read, Write};
+use evenkeel_model::catalogue::features::LEDGER;
+use evenkeel_model::catalogue::features::ledger::LedgerRow;
+use evenkeel_model::catalogue::{
+    PartitionRow, Permissions, SettingsChange, is_hidden, nodes_prefix, partitions_prefix, tables_prefix,
+};
+use evenkeel_model::item::ReturnContent;
+use evenkeel_model::key::{decode_key, successor};
+use evenkeel_model::system_rows::collection_of;
+use evenkeel_model::{Generation, ItemView, KeyValue, PartitionId, TableId};
+use evenkeel_policy::Resource;
+use evenkeel_wire::message::{
+    self as wire, ActionKind, ArchivedRange, ArchivedUpdateTable, ArchivedWriteOptions,
+};
+use evenkeel_wire::{Frame, Kind, decode};
+
+/// Finds the table of a local partition.
+type TableOf<'a> = &'a dyn Fn(PartitionId, Generation) -> Option<TableId>;
+type Decision = Result<Grant, Denial>;
+
+/// What a partition holds.
+#[derive(Clone, Copy)]
+enum Target<'a> {
+    Catalogue,
+    Ledger,
+    Table(&'a KnownTable),
+    /// A table's global index.
+    Index(&'a str, &'a str),
+}
+
+/// An existing user.
+pub(super) struct User<'a> {
+    snapshot: &'a Snapshot,
+    name: &'a str,
+    permissions: &'a Permissions,
+}
+
+impl<'a> User<'a> {
+    pub(super) fn find(snapshot: &'a Snapshot, name: &'a str) -> Result<User<'a>, Denial> {
+        let permissions = snapshot.users.get(name).ok_or_else(|| Denial::Permission {
+            table: None,
+            message: format!(
+                "access denied: the certificate's user {name:?} does not exist; see `evenkeel user create`"
+            ),
+        })?;
+        Ok(User { snapshot, name, permissions })
+    }
+
+    /// Decides on a request. A kind that is not listed is denied.
+    pub(super) fn check(&self, kind: Kind, frame: &Frame, table_of: TableOf<'_>) -> Decision {
+        macro_rules! target {
+            ($request:expr) => {{
+                let request = $request;
+                self.target((&request.partition).into(), (&request.generation).into(), table_of)?
+            }};
+        }
+        match kind {
+            Kind::Get => {
+                let get = decode::<wire::Get>(frame)?;
+                match (target!(get), &*get.key) {
+                    (Target::Catalogue, key) => self.describe(&table_in(key).ok_or_else(|| self.internal())?),
+                    (Target::Ledger, _) => Ok(Grant::OwnRows),
+                    (target, _) => self.on_table("GetItem", &[Read], target),
+                }
+            }
+            Kind::Put => {
+                let put = decode::<wire::Put>(frame)?;
+                match target!(put) {
+                    Target::Ledger => self.open_transaction(&put.item),
+                    target => self.write("PutItem", target, &put.terms),
+                }
+            }
+            Kind::Delete => {
+                let delete = decode::<wire::Delete>(frame)?;
+                self.write("DeleteItem", target!(delete), &delete.terms)
+            }
+            Kind::Update => {
+                let update = decode::<wire::Update>(frame)?;
+                self.write("UpdateItem", target!(update), &update.terms)
+            }
+            Kind::Range => {
+                let range = decode::<wire::Range>(frame)?;
+                match target!(range) {
+                    Target::Catalogue if is_listing(range) => Ok(Grant::Full),
+                    Target::Index(table, index) => self.read_index(range, table, index),
+                    target => self.on_table(range_action(range), &[Read], target),
+                }
+            }
+            Kind::RangeOfIndex => {
+                let request = decode::<wire::RangeOfIndex>(frame)?;
+                let table = self.visible(target!(&request.range))?;
+                let index = table.indexes.iter().find(|(id, _)| *id == request.index);
+                self.read_index(&request.range, &table.name, &index.ok_or_else(|| self.internal())?.1)
+            }
+            Kind::GetTogether => {
+                self.on_table("GetItem", &[Read], target!(decode::<wire::GetTogether>(frame)?))
+            }
+            Kind::Prepare => {
+                let prepare = decode::<wire::Prepare>(frame)?;
+                let target = target!(prepare);
+                prepare.actions.iter().try_fold(Grant::Full, |_, action| {
+                    self.on_table(
+                        action_name((&action.kind).into()),
+                        for_write(action.return_old_on_failure),
+                        target,
+                    )
+                })
+            }
+            Kind::Finish => self.any_write(&self.visible(target!(decode::<wire::Finish>(frame)?))?.name),
+            Kind::WeighCollection => {
+                let table = &self.visible(target!(decode::<wire::WeighCollection>(frame)?))?.name;
+                self.any_write(table).or_else(|_| self.on_name("Query", &[Read], table))
+            }
+            Kind::PartitionStatistics => match target!(decode::<wire::PartitionStatistics>(frame)?) {
+                Target::Index(table, _) => self.describe(table),
+                target => self.on_table("DescribeTable", &[], target),
+            },
+            Kind::AskFeed => self.on_stream("DescribeStream", &[], target!(decode::<wire::AskFeed>(frame)?)),
+            Kind::ReadChanges => {
+                self.on_stream("GetRecords", &[Read], target!(decode::<wire::ReadChanges>(frame)?))
+            }
+            // The request inside a traced one is authorized by itself.
+            Kind::Traced | Kind::KeepTrace | Kind::MakeLedger => Ok(Grant::Full),
+            _ => self.check_management(kind, frame),
+        }
+    }
+
+    fn check_management(&self, kind: Kind, frame: &Frame) -> Decision {
+        let manage = |action, table: &str| self.on_name(action, &[Manage], table);
+        let is_set = |settings: SettingsChange| settings != SettingsChange::default();
+        match kind {
+            Kind::CreateTable => manage("CreateTable", &decode::<wire::CreateTable>(frame)?.name),
+            Kind::CreateTableWith => {
+                manage("CreateTable", &decode::<wire::CreateTableWith>(frame)?.table.name)
+            }
+            Kind::CreateFullTable => {
+                manage("CreateTable", &decode::<wire::CreateFullTable>(frame)?.table.name)
+            }
+            Kind::DeleteTable => manage("DeleteTable", &decode::<wire::DeleteTable>(frame)?.name),
+            Kind::UpdateTable => self.update_table(decode::<wire::UpdateTable>(frame)?, false, false),
+            Kind::UpdateTableWith => {
+                self.update_table(&decode::<wire::UpdateTableWith>(frame)?.change, true, false)
+            }
+            Kind::UpdateFullTable => {
+                let update = decode::<wire::UpdateFullTable>(frame)?;
+                let has_features =
+                    update.index.is_some() || update.stream.is_some() || !update.billings.is_empty();
+                self.update_table(
+                    &update.change,
+                    has_features || is_set((&update.settings).into()),
+                    update.expiry.is_some(),
+                )
+            }
+            Kind::ChangeRecovery => match decode::<wire::ChangeRecovery>(frame)? {
+                request if request.change.is_some() => manage("UpdateContinuousBackups", &request.table),
+                request => self.on_name("DescribeContinuousBackups", &[], &request.table),
+            },
+            Kind::CutTable => self.on_name("CreateBackup", &[Read], &decode::<wire::CutTable>(frame)?.table),
+            Kind::AskRestore => self.describe(&decode::<wire::AskRestore>(frame)?.table),
+            _ => Err(Denial::Role),
+        }
+    }
+
+    /// Whether a catalogue row is listed for this user.
+    pub(super) fn sees_row(&self, key: &[u8], row: &[u8]) -> bool {
+        if !key.starts_with(&partitions_prefix()) {
+            return key.starts_with(&nodes_prefix())
+                || table_in(key).is_some_and(|table| self.describe(&table).is_ok());
+        }
+        let row = ItemView::parse(row)
+            .ok()
+            .and_then(|row| PartitionRow::from_attributes(&row.to_attributes()).ok());
+        row.and_then(|row| self.snapshot.tables.get(&row.table))
+            .is_some_and(|table| self.describe(&table.name).is_ok())
+    }
+
+    fn target(
+        &self,
+        id: PartitionId,
+        generation: Generation,
+        table_of: TableOf<'_>,
+    ) -> Result<Target<'a>, Denial> {
+        if id == PartitionId::CATALOGUE {
+            return Ok(Target::Catalogue);
+        }
+        let table = table_of(id, generation).ok_or(Denial::Missing(id, generation))?;
+        let table = self.snapshot.tables.get(&table).ok_or(Denial::Unknown)?;
+        match table.name.split_once(':') {
+            None => Ok(Target::Table(table)),
+            Some(_) if &*table.name == LEDGER => Ok(Target::Ledger),
+            Some(("", _)) => Err(self.internal()),
+            Some((table, index)) => Ok(Target::Index(table, index)),
+        }
+    }
+
+    /// The target, if it is an ordinary table.
+    fn visible(&self, target: Target<'a>) -> Result<&'a KnownTable, Denial> {
+        match target {
+            Target::Table(table) => Ok(table),
+            Target::Catalogue | Target::Ledger | Target::Index(..) => Err(self.internal()),
+        }
+    }
+
+    fn write(&self, action: &str, target: Target<'a>, options: &ArchivedWriteOptions<'_>) -> Decision {
+        if matches!(target, Target::Ledger) {
+            return Ok(Grant::OwnRows);
+        }
+        let returned: [ReturnContent; 2] = [options.return_old.into(), options.return_new.into()];
+        self.on_table(
+            action,
+            for_write(options.return_old_on_failure || returned.contains(&ReturnContent::Item)),
+            target,
+        )
+    }
+
+    /// Nodes deliver a transaction's decision to the tables that its ledger row lists.
+    fn open_transaction(&self, item: &[u8]) -> Decision {
+        let row =
+            ItemView::check(item).ok().and_then(|row| LedgerRow::from_attributes(&row.to_attributes()).ok());
+        row.iter().flat_map(|row| &row.groups).try_for_each(|(table, _)| self.any_write(table).map(drop))?;
+        Ok(Grant::OwnRows)
+    }
+
+    fn any_write(&self, table: &str) -> Decision {
+        let check = |kind| self.on_name(action_name(kind), &[Write], table);
+        check(ActionKind::Put).or_else(|denial| {
+            [ActionKind::Update, ActionKind::Delete, ActionKind::Check]
+                .into_iter()
+                .find_map(|kind| check(kind).ok())
+                .ok_or(denial)
+        })
+    }
+
+    /// One message combines several of DynamoDB's actions.
+    fn update_table(&self, change: &ArchivedUpdateTable, has_settings: bool, has_ttl: bool) -> Decision {
+        let (tags, untags) = (!change.tags_set.is_empty(), !change.tags_removed.is_empty());
+        let updates = has_settings || change.billing.is_some() || change.deletion_protection.is_some();
+        let actions = [
+            ("UpdateTable", updates || !(tags || untags || has_ttl)),
+            ("TagResource", tags),
+            ("UntagResource", untags),
+            ("UpdateTimeToLive", has_ttl),
+        ];
+        let mut used = actions.into_iter().filter(|(_, is_used)| *is_used);
+        used.try_fold(Grant::Full, |_, (action, _)| self.on_name(action, &[Manage], &change.name))
+    }
+
+    /// An index is described with its table.
+    fn describe(&self, name: &str) -> Decision {
+        self.on_name("DescribeTable", &[], name.split_once(':').map_or(name, |(table, _)| table))
+    }
+
+    fn read_index(&self, range: &ArchivedRange<'_>, table: &str, index: &str) -> Decision {
+        self.require(range_action(range), &[Read], table, Resource::Index(table, index))
+    }
+
+    fn on_stream(&self, action: &str, needed: &[Permission], target: Target<'a>) -> Decision {
+        let table = self.visible(target)?;
+        self.require(action, needed, &table.name, Resource::Stream(&table.name, table.stream_ms))
+    }
+
+    fn on_table(&self, action: &str, needed: &[Permission], target: Target<'a>) -> Decision {
+        let table = &self.visible(target)?.name;
+        self.require(action, needed, table, Resource::Table(table))
+    }
+
+    fn on_name(&self, action: &str, needed: &[Permission], table: &str) -> Decision {
+        if is_hidden(table) {
+            return Err(self.internal());
+        }
+        self.require(action, needed, table, Resource::Table(table))
+    }
+
+    /// Requires all of `needed`, or any permission if it is empty, unless a policy decides.
+    fn require(&self, action: &str, needed: &[Permission], table: &str, resource: Resource<'_>) -> Decision {
+        let lacking = match needed {
+            [] => (!self.permissions.allow_any(table)).then_some("a"),
+            _ => needed.iter().find(|&&one| !self.permissions.allow(one, table)).map(|one| one.name()),
+        };
+        if self.snapshot.policies.decide(self.name, action, resource, None).permits(lacking.is_none()) {
+            return Ok(Grant::Full);
+        }
+        let reason =
+            lacking.map_or("is denied by a policy".to_owned(), |name| format!("requires {name} permission"));
+        let message =
+            format!("access denied for user {}: {action} on table {table:.255} {reason}", self.name);
+        Err(Denial::Permission { table: Some(format!("{table:.255}")), message })
+    }
+
+    fn internal(&self) -> Denial {
+        let message = format!(
+            "access denied for user {}: the cluster's internal data requires an administrator's certificate",
+            self.name
+        );
+        Denial::Permission { table: None, message }
+    }
+}
+
+/// A write that returns items also reads.
+fn for_write(returns_items: bool) -> &'static [Permission] {
+    if returns_items { &[Write, Read] } else { &[Write] }
+}
+
+fn action_name(kind: ActionKind) -> &'static str {
+    match kind {
+        ActionKind::Check => "ConditionCheckItem",
+        ActionKind::Put => "PutItem",
+        ActionKind::Delete => "DeleteItem",
+        ActionKind::Update => "UpdateItem",
+    }
+}
+
+/// A range is a query if it stays within one partition key.
+pub(crate) fn range_action(range: &ArchivedRange<'_>) -> &'static str {
+    match collection_of(&range.lower).zip(range.upper.as_deref()) {
+        Some((collection, upper)) if upper.starts_with(collection) => "Query",
+        _ => "Scan",
+    }
+}
+
+/// The name in the key of a table's catalogue row.
+fn table_in(key: &[u8]) -> Option<String> {
+    match decode_key(key)? {
+        (_, Some(KeyValue::S(name))) if key.starts_with(&tables_prefix()) => Some(name),
+        _ => None,
+    }
+}
+
+/// The prefix of the catalogue's list that has this key, if applications may read that list.
+fn list_of(key: &[u8]) -> Option<Vec<u8>> {
+    [tables_prefix(), partitions_prefix(), nodes_prefix()].into_iter().find(|prefix| key.starts_with(prefix))
+}
+
+pub(super) fn is_listable(key: &[u8]) -> bool {
+    list_of(key).is_some()
+}
+
+/// Whether a range stays within one such list, or is the one-row read by which clients find the leader.
+fn is_listing(range: &ArchivedRange<'_>) -> bool {
+    let end = list_of(&range.lower).and_then(|prefix| successor(&prefix));
+    match range.upper.as_deref() {
+        Some(upper) => end.is_some_and(|end| upper <= end.as_slice()),
+        None => range.lower.is_empty() && range.items_max == 1 && range.filter.is_none(),
+    }
+}

@@ -1,0 +1,120 @@
+//! Keeps applications out of each other's transactions.
+//!
+//! The node records the user: in an attribute of a ledger row, and in the request token that prepared items store.
+//! Clients need not know of either.
+
+use super::items::WriteRequest;
+use crate::response::Rejection;
+use crate::service::Service;
+use crate::session::Session;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::features::ledger::{GONE_AT, LedgerRow};
+use evenkeel_model::item::stored_item_bytes;
+use evenkeel_model::{Attribute, AttributeValue, Attributes, ItemView, encode_item};
+use evenkeel_partition::{Change, Partition};
+use evenkeel_wire::Kind;
+use evenkeel_wire::message::RequestName;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The attribute of a ledger row that names its user.
+const USER: &str = "user";
+/// Maximum size of a ledger row that only claims a request token.
+const CLAIM_BYTES_MAX: u64 = 256;
+
+/// The name under which a request is stored. The upper half of an application's token identifies its user.
+pub(super) fn owned_name(session: &Session, name: RequestName) -> RequestName {
+    let Some(user) = session.user() else { return name };
+    RequestName { token: tag(user) << 64 | u128::from(xxh3_64(&name.token.to_le_bytes())), ..name }
+}
+
+fn tag(user: &str) -> u128 {
+    xxh3_64(user.as_bytes()).into()
+}
+
+fn is_own(session: &Session, row: &Attributes) -> bool {
+    matches!(row.get(USER), Some(AttributeValue::S(user)) if session.user() == Some(user.as_str()))
+}
+
+/// Whether a row is the caller's, and a transaction or a claim.
+fn is_valid(session: &Session, row: &Attributes) -> bool {
+    let is_claim = || row.get(GONE_AT).is_some() && stored_item_bytes(&encode_item(row)) <= CLAIM_BYTES_MAX;
+    is_own(session, row)
+        && (LedgerRow::from_attributes(row).is_ok_and(|row| !row.groups.is_empty()) || is_claim())
+}
+
+fn stamp(user: &str, item: &[u8]) -> Option<Attributes> {
+    let mut attributes = ItemView::check(item).ok()?.to_attributes().into_vec();
+    attributes.retain(|attribute| attribute.name != USER);
+    attributes.push(Attribute { name: USER.to_owned(), value: AttributeValue::S(user.to_owned()) });
+    Some(Attributes::new(attributes))
+}
+
+impl<D: Disk, R: Runtime> Service<D, R> {
+    #[inline]
+    pub(super) fn is_user_in_ledger(&self, session: &Session, partition: &Partition<D, R>) -> bool {
+        session.user().is_some()
+            && self.directory.get().is_some_and(|snapshot| snapshot.ledger == Some(partition.row().table))
+    }
+
+    pub(super) fn check_ledger_read(&self, session: &Session, row: &[u8]) -> Result<(), Rejection> {
+        match ItemView::parse(row).is_ok_and(|row| is_own(session, &row.to_attributes())) {
+            true => Ok(()),
+            false => Err(self.not_owner(session, Some(Kind::Get))),
+        }
+    }
+
+    /// Checks that a row is the caller's before and after a write. Returns the item to store for a put.
+    pub(super) async fn check_ledger_write(
+        &self,
+        session: &Session,
+        kind: Option<Kind>,
+        request: &WriteRequest<'_>,
+    ) -> Result<Option<Vec<u8>>, Rejection> {
+        let target = &request.target;
+        let read = async |owner: &Partition<D, R>| owner.get(target.key).await;
+        let stored = self.ask_owner(session, target, self.owner(target)?, read).await?;
+        let denied = || self.not_owner(session, kind);
+        let old = stored.as_deref().map(ItemView::parse).transpose().map_err(|_| denied())?;
+        if old.as_ref().is_some_and(|old| !is_own(session, &old.to_attributes())) {
+            return Err(denied());
+        }
+        match request.change {
+            Change::Put(item) => {
+                let new =
+                    session.user().and_then(|user| stamp(user, item)).filter(|new| is_valid(session, new));
+                Ok(Some(encode_item(&new.ok_or_else(denied)?)))
+            }
+            Change::Update { program, .. } => {
+                let is_allowed = match &old {
+                    Some(old) => {
+                        matches!(program.apply(Some(old), old), Ok(Some(new)) if is_valid(session, &new))
+                    }
+                    // It must not create the row.
+                    None => request.options()?.condition.is_some_and(|condition| !condition.holds(None)),
+                };
+                if is_allowed { Ok(None) } else { Err(denied()) }
+            }
+            Change::Delete => Ok(None),
+        }
+    }
+
+    /// Fails if an application names a transaction that another caller has prepared.
+    pub(super) async fn check_prepared(
+        &self,
+        session: &Session,
+        kind: Kind,
+        partition: &Partition<D, R>,
+        transaction: u128,
+    ) -> Result<(), Rejection> {
+        let Some(user) = session.user() else { return Ok(()) };
+        match partition.transactions().token_of(transaction).await? {
+            Some(token) if token >> 64 != tag(user) => Err(self.not_owner(session, Some(kind))),
+            _ => Ok(()),
+        }
+    }
+
+    fn not_owner(&self, session: &Session, kind: Option<Kind>) -> Rejection {
+        let message = format!("this transaction or request token does not belong to {}", session.caller());
+        self.denied(session, kind, None, &message)
+    }
+}

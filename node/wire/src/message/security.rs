@@ -1,0 +1,23 @@
+//! Security settings in the catalogue.
+
+use rkyv::{Archive, Serialize};
+
+/// Writes or deletes a security setting. Idempotent. Returns [`SecurityChanged`].
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct ChangeSecurity {
+    /// Its name.
+    pub name: String,
+    /// Its new value; `None` deletes it.
+    pub value: Option<Vec<u8>>,
+    /// The revision that it must have now; 0 if it must be absent.
+    pub expected_revision: Option<u64>,
+}
+
+/// The response to [`ChangeSecurity`].
+#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SecurityChanged {
+    /// False if the setting had another revision than expected.
+    pub is_applied: bool,
+    /// Its current revision; 0 if it is absent.
+    pub revision: u64,
+}

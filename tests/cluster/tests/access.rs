@@ -1,0 +1,235 @@
+//! Who may do what, through both APIs of a real cluster.
+
+#[path = "access/http_walk.rs"]
+mod http_walk;
+#[path = "access/native_walk.rs"]
+mod native_walk;
+#[path = "access/peer.rs"]
+mod peer;
+
+use evenkeel_client::expression::{Condition, Update as Program};
+use evenkeel_client::{
+    Client, ClientConfig, CreateTable, Error, KeyType, KeyValue, TransactionFailure, encode_key,
+};
+use evenkeel_cluster_tests::http::access_key;
+use evenkeel_cluster_tests::{Dev, binary, native};
+use evenkeel_model::catalogue::features::LEDGER;
+use evenkeel_model::catalogue::features::ledger::{self, LedgerRow, State};
+use evenkeel_model::{AttributeValue, Generation, PartitionId, encode_item};
+use evenkeel_wire::message::{
+    ActionKind, Delete, Finish, Get, Prepare, Prepared, PreparedState, Put, RequestName, TransactAction,
+    Update, WriteOptions,
+};
+use evenkeel_wire::{Kind, decode};
+use peer::{Peer, is_denied, request};
+use serde_json::json;
+use std::fs;
+use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// Users and their permissions.
+const USERS: [(&str, &str); 5] = [
+    ("all", "all"),
+    ("reader", "read:orders*,export:files"),
+    ("writer", "write:orders*"),
+    ("manager", "manage:orders*,import:files"),
+    ("other", "read:others,write:others,manage:others"),
+];
+const ONE_SHARD: [&str; 6] = ["--nodes", "1", "--zones", "1", "--cores-per-node", "1"];
+
+/// Writes a client configuration for an identity in the cluster's certificate directory.
+fn client_file(dev: &Dev, identity: &str) -> PathBuf {
+    let file = dev.client_file().with_file_name(format!("as-{}.toml", identity.replace('/', "-")));
+    let text = fs::read_to_string(dev.client_file()).unwrap();
+    fs::write(&file, text.replace("certs/admin.", &format!("certs/{identity}."))).unwrap();
+    file
+}
+
+/// Issues an application's certificate, and returns its client configuration.
+async fn issue(dev: &Dev, user: Option<&str>) -> PathBuf {
+    let (directory, machine) = (dev.client_file().with_file_name("certs"), user.unwrap_or("unbound"));
+    let mut arguments = vec!["certs", "client", "--machine", machine, "--dir", directory.to_str().unwrap()];
+    arguments.extend(user.into_iter().flat_map(|user| ["--user", user]));
+    binary::printed(&arguments).await;
+    match user {
+        Some(user) => directory.join(user).join("client.toml"),
+        None => client_file(dev, "unbound/client"),
+    }
+}
+
+/// Waits until the nodes have seen a change.
+async fn eventually(holds: impl AsyncFn() -> bool) {
+    let poll = async {
+        while !holds().await {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), poll).await.expect("the change takes effect");
+}
+
+fn is_forbidden<T>(result: Result<T, Error>) -> bool {
+    matches!(result, Err(Error::Forbidden { .. }))
+}
+
+async fn create_table(client: &Client, name: &str) {
+    client.create_table_if_missing(CreateTable::with_keys(name, ("pk", KeyType::S), None)).await.unwrap();
+}
+
+/// A transaction part that deletes one item.
+fn prepare((partition, generation): (PartitionId, Generation), key: &[u8], is_alone: bool) -> Prepare<'_> {
+    let action = TransactAction {
+        kind: ActionKind::Delete,
+        return_old_on_failure: false,
+        key,
+        item: None,
+        program: None,
+        condition: None,
+    };
+    let (time, request) = (UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64, RequestName::default());
+    Prepare {
+        partition,
+        generation,
+        transaction: time.into(),
+        time,
+        is_alone,
+        request,
+        has_first: true,
+        actions: vec![action],
+    }
+}
+
+#[tokio::test]
+async fn every_operation_and_message_kind_has_a_rule_for_every_role() {
+    let dev = Dev::temporary(&[&ONE_SHARD[..], &["--authentication", "enforce"]].concat());
+    let keys = USERS
+        .map(|(user, words)| (user, access_key(&dev.json_of(&["user", "create", user, "--allow", words]))));
+    http_walk::run(&dev, &keys).await;
+    native_walk::run(&dev).await;
+    dev.stop();
+}
+
+#[tokio::test]
+async fn an_application_has_the_current_permissions_of_its_user() {
+    let dev = Dev::temporary(&["--cores-per-node", "2"]);
+    create_table(&native::connect(&dev.client_file()).await, "secrets").await;
+    dev.json_of(&["user", "create", "Bob@web", "--allow", "read:t-*,write:t-*,manage:t-*"]);
+    let file = issue(&dev, Some("Bob@web")).await;
+    let (bob, item) = (Client::from_file(&file).await.unwrap(), json!({ "pk": "a" }));
+    for table in ["t-one", "t-two"] {
+        create_table(&bob, table).await;
+    }
+    let both = |second: &str| {
+        bob.within(Duration::from_secs(60)).transaction().put("t-one", &item).put(second, &item)
+    };
+    for _ in 0..2 {
+        both("t-two").named(7).await.unwrap();
+    }
+    assert!(bob.items("t-two").get("a").await.unwrap().is_some());
+    assert!(matches!(both("secrets").await, Err(TransactionFailure::Failed(Error::Forbidden { .. }))));
+    assert!(is_forbidden(bob.items("secrets").get("a").await));
+    assert_eq!(bob.list_tables(None, 1).await.unwrap(), (vec!["t-one".to_owned()], true));
+    let output = binary::run(&["user", "allow", "Bob@web", "all", "--cluster", file.to_str().unwrap()]).await;
+    assert!(
+        !output.status.success() && String::from_utf8_lossy(&output.stderr).contains("administrator"),
+        "{output:?}"
+    );
+
+    dev.json_of(&["user", "allow", "Bob@web", "read:secrets"]);
+    eventually(async || is_forbidden(bob.items("t-two").get("a").await)).await;
+    eventually(async || bob.items("secrets").get("a").await.is_ok()).await;
+    let statements = json!([
+        { "Effect": "Allow", "Action": "dynamodb:Query", "Resource": "*" },
+        { "Effect": "Allow", "Action": "dynamodb:PutItem", "Resource": "*", "Condition": { "Null": { "dynamodb:LeadingKeys": "false" } } },
+        { "Effect": "Deny", "Action": "dynamodb:GetItem", "Resource": "*", "Condition": { "Null": { "dynamodb:LeadingKeys": "true" } } },
+    ]);
+    let policy = file.with_file_name("policy.json");
+    fs::write(&policy, json!({ "Version": "2012-10-17", "Statement": statements }).to_string()).unwrap();
+    dev.text_of(&["policy", "put", "--user", "Bob@web", "--name", "queries", policy.to_str().unwrap()]);
+    eventually(async || is_forbidden(bob.items("secrets").get("a").await)).await;
+    eventually(async || bob.items("t-two").query("a").await.is_ok()).await;
+    assert!(
+        is_forbidden(bob.items("t-two").scan().await) && is_forbidden(bob.items("t-two").put(&item).await)
+    );
+    dev.text_of(&["user", "delete", "Bob@web"]);
+    eventually(async || is_forbidden(bob.items("t-two").query("a").await)).await;
+
+    let unbound = issue(&dev, None).await;
+    let connect = async || Client::connect(ClientConfig::from_file(&unbound).unwrap()).await;
+    assert!(is_forbidden(connect().await) && !dev.text_of(&["status"]).contains("enforcement"));
+    dev.text_of(&["security", "warn"]);
+    assert!(dev.text_of(&["status"]).contains("warning: security enforcement is off"));
+    eventually(async || connect().await.is_ok()).await;
+    let old = connect().await.unwrap();
+    assert_eq!(
+        old.security_rows().await.unwrap().with_prefix("user/").count(),
+        0,
+        "policies go with their user"
+    );
+    let output = binary::run(&["security", "enforce", "--cluster", unbound.to_str().unwrap()]).await;
+    assert!(!output.status.success(), "it would lock itself out");
+    assert_eq!(dev.json_of(&["security", "enforce"])["enforcement"], "enforce");
+    eventually(async || is_forbidden(old.items("secrets").get("a").await)).await;
+    dev.stop();
+}
+
+#[tokio::test]
+async fn a_transaction_belongs_to_its_user() {
+    let dev = Dev::temporary(&ONE_SHARD);
+    let admin = native::connect(&dev.client_file()).await.within(Duration::from_secs(60));
+    create_table(&admin, "orders").await;
+    admin.transaction().delete("orders", "b").named(1).await.unwrap();
+    let connect = async |user| {
+        dev.json_of(&["user", "create", user]);
+        Peer::connect(&issue(&dev, Some(user)).await).await
+    };
+    let (ann, bob) = (connect("ann").await, connect("bob").await);
+    let item_key = encode_key(&KeyValue::S("a".to_owned()), None);
+
+    let groups = vec![("orders".to_owned(), item_key.clone())];
+    let row = LedgerRow { id: 7, state: State::Pending, groups, time: 1, gone_at: 1 << 33 };
+    let (key, item, key_item) =
+        (&ledger::key(7), &encode_item(&row.to_attributes()), &encode_item(&ledger::key_attributes(7)));
+    let ((partition, generation), terms) = (ann.route(LEDGER, key).await, WriteOptions::default());
+    let is_pending = Condition::equals(ledger::STATE, State::Pending.value()).encode();
+    let set = |name, value| {
+        let (terms, program) =
+            (WriteOptions { condition: Some(&is_pending), ..terms }, &Program::set(name, value).encode());
+        request(&Update { partition, generation, terms, key, key_item, program })
+    };
+    let put = request(&Put { partition, generation, terms, key, item });
+    assert_eq!(ann.call(&put).await.header.kind, Kind::Written as u16);
+    assert!(is_denied(&ann.call(&set("user", AttributeValue::S("bob".to_owned()))).await));
+    let get = request(&Get { partition, generation, consistent: true, key });
+    for step in [
+        put,
+        get,
+        set(ledger::STATE, State::Committed.value()),
+        request(&Delete { partition, generation, terms, key }),
+    ] {
+        assert!(is_denied(&bob.call(&step).await));
+        assert_ne!(ann.call(&step).await.header.kind, Kind::Refusal as u16);
+    }
+
+    // The node cancels a prepared transaction after a few seconds, so a slow machine needs another one.
+    let (partition, generation) = ann.route("orders", &item_key).await;
+    eventually(async || {
+        let part = prepare((partition, generation), &item_key, false);
+        let prepared = ann.call(&request(&part)).await;
+        let is_ready =
+            PreparedState::from(&decode::<Prepared>(&prepared).unwrap().state) == PreparedState::Ready;
+        let Prepare { transaction, time, .. } = part;
+        let finish = request(&Finish {
+            partition,
+            generation,
+            transaction,
+            commits: true,
+            decided: time + 1,
+            key: &item_key,
+        });
+        let is_protected = is_denied(&bob.call(&finish).await) && is_denied(&bob.call(&request(&part)).await);
+        assert_eq!(ann.call(&finish).await.header.kind, Kind::Done as u16);
+        is_ready && is_protected
+    })
+    .await;
+    dev.stop();
+}

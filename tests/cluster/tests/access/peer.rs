@@ -1,0 +1,75 @@
+//! A bare connection to the first shard of a test cluster, for requests that the client library never sends.
+
+use bytes::Bytes;
+use evenkeel_client::{ClientFile, tls};
+use evenkeel_model::{Generation, PartitionId};
+use evenkeel_wire::message::{Hello, LookUps, Lookup, LookupResponse, LookupTarget, PartitionLocation};
+use evenkeel_wire::{
+    Frame, HEADER_BYTES, Kind, Message, PROTOCOL_VERSION, Refusal, RefusalCode, decode, encode, frame,
+};
+use quinn::crypto::rustls::QuicClientConfig;
+use quinn::{ClientConfig, Endpoint, RecvStream, SendStream, TransportConfig};
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+pub struct Peer(Mutex<(SendStream, RecvStream)>);
+
+pub fn request(message: &impl Message) -> Bytes {
+    encode(message, 1, 10_000_000)
+}
+
+pub fn is_denied(response: &Frame) -> bool {
+    decode::<Refusal>(response).is_ok_and(|refusal| refusal.code == RefusalCode::Forbidden as u16)
+}
+
+impl Peer {
+    pub async fn connect(path: &Path) -> Peer {
+        let file: ClientFile = toml::from_str(&fs::read_to_string(path).unwrap()).unwrap();
+        let [ca, certificate, key] = [file.tls.ca, file.tls.certificate, file.tls.key]
+            .map(|name| fs::read(path.with_file_name(name)).unwrap());
+        let crypto =
+            QuicClientConfig::try_from(tls::client_config(&ca, &certificate, &key).unwrap()).unwrap();
+        let (mut config, mut transport) = (ClientConfig::new(Arc::new(crypto)), TransportConfig::default());
+        transport.keep_alive_interval(Some(Duration::from_secs(1)));
+        config.transport_config(Arc::new(transport));
+        let endpoint = Endpoint::client((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let connecting =
+            endpoint.connect_with(config, file.seeds[0].parse().unwrap(), tls::SERVER_NAME).unwrap();
+        let peer = Peer(Mutex::new(connecting.await.unwrap().open_bi().await.unwrap()));
+        let hello = Hello {
+            cluster: None,
+            version_min: PROTOCOL_VERSION,
+            version_max: PROTOCOL_VERSION,
+            incarnation: 1,
+        };
+        assert_eq!(peer.call(&request(&hello)).await.header.kind, Kind::Welcome as u16);
+        peer
+    }
+
+    pub async fn send(&self, request: &[u8]) {
+        self.0.lock().await.0.write_all(request).await.unwrap();
+    }
+
+    pub async fn call(&self, request: &[u8]) -> Frame {
+        self.send(request).await;
+        let (receiver, mut header) = (&mut self.0.lock().await.1, [0; HEADER_BYTES]);
+        receiver.read_exact(&mut header).await.unwrap();
+        let mut body = vec![0; frame::parse_header(&header).unwrap().body_bytes as usize];
+        receiver.read_exact(&mut body).await.unwrap();
+        frame::open([&header[..], &body].concat().into()).unwrap()
+    }
+
+    /// The partition that owns a key.
+    pub async fn route(&self, table: &str, key: &[u8]) -> (PartitionId, Generation) {
+        let asked = vec![Lookup { table, sought: LookupTarget::Owner, key }];
+        let response = self.call(&request(&LookUps { is_sure: true, asked })).await;
+        let route = PartitionLocation::from(
+            decode::<LookupResponse>(&response).unwrap().answers[0].route.as_ref().unwrap(),
+        );
+        (route.word.partition, route.word.generation)
+    }
+}
