@@ -16,6 +16,8 @@ pub mod key;
 pub mod limits;
 pub mod number;
 pub mod place;
+#[doc(hidden)]
+pub mod redact;
 pub mod system_rows;
 pub mod time;
 pub mod units;

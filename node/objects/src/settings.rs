@@ -139,7 +139,9 @@ fn setting<Key: FromStr>(option: &str) -> Result<(Key, String), SettingsError> {
     let (name, value) =
         pair.ok_or_else(|| SettingsError::Option("each option must be name=value".to_owned()))?;
     let key = name.trim().to_ascii_lowercase().parse();
-    let key = key.map_err(|_| SettingsError::Option(format!("unknown option {}", name.trim())))?;
+    // After a wrong separator, the name runs up to the padding of a base64 secret.
+    let shown = name.trim().split([':', ' ']).next().unwrap_or_default();
+    let key = key.map_err(|_| SettingsError::Option(format!("unknown option {shown}")))?;
     Ok((key, value.trim().to_owned()))
 }
 

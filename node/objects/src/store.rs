@@ -97,7 +97,10 @@ impl Store {
         environment: impl Fn(&str) -> Option<String>,
         retry: RetryConfig,
     ) -> Result<Store, StoreError> {
-        let url = || section.url.clone();
+        let url = || match (section.url.split_once("://"), section.url.rsplit_once('@')) {
+            (Some((scheme, _)), Some((_, rest))) => format!("{scheme}://REDACTED@{rest}"),
+            _ => section.url.clone(),
+        };
         let invalid = |reason: String| StoreError::Invalid { url: url(), reason };
         let (scheme, rest) = section.url.split_once("://").unwrap_or_default();
         if scheme == "file" && rest.starts_with('/') {

@@ -2,7 +2,9 @@
 
 use crate::aliases::{with_legacy_metrics, without_legacy_metrics};
 use crate::guard::Guard;
+use crate::https::Https;
 use crate::readiness::Readiness;
+use crate::renewal::Renewal;
 use crate::status::Status;
 use crate::usage;
 use crate::web::{RequestHead, Site, WebServer};
@@ -36,6 +38,8 @@ pub struct Admin {
     pub status: Arc<Status>,
     /// Access control; `None` allows all requests.
     pub guard: Option<Guard>,
+    /// The certificate and its reloader; `None` serves plain HTTP.
+    pub https: Option<(Https, Renewal)>,
 }
 
 /// The admin endpoint of a process. It has a thread of its own, so it also answers while the process starts and stops.
@@ -53,7 +57,14 @@ impl AdminEndpoint {
 
     fn open_with(address: SocketAddr, admin: Admin, max_wait: Duration) -> io::Result<AdminEndpoint> {
         let guard = admin.guard.clone();
-        WebServer::open("admin", address, admin, guard, max_wait).map(AdminEndpoint)
+        admin.https.iter().for_each(|(_, renewal)| admin.readiness.show(renewal.remark()));
+        let https = admin.https.as_ref().map(|(https, _)| https.clone());
+        WebServer::open("admin", address, admin, guard, https, max_wait).map(AdminEndpoint)
+    }
+
+    /// Its URL, without a path.
+    pub fn url(&self) -> String {
+        self.0.url()
     }
 
     /// Where it listens.
@@ -134,6 +145,7 @@ mod tests {
             status: status.clone(),
             legacy_metrics: true,
             guard: None,
+            https: None,
         };
         let endpoint = AdminEndpoint::open(SocketAddr::from(([127, 0, 0, 1], 0)), admin()).unwrap();
         let address = endpoint.address();
@@ -163,6 +175,7 @@ mod tests {
             status: Arc::new(Status::new("node")),
             legacy_metrics: true,
             guard: None,
+            https: None,
         };
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let endpoint = AdminEndpoint::open_with(any, admin, Duration::from_millis(50)).unwrap();
@@ -185,6 +198,7 @@ mod tests {
             status: status.clone(),
             legacy_metrics: true,
             guard: None,
+            https: None,
         };
         let endpoint = AdminEndpoint::open(SocketAddr::from(([127, 0, 0, 1], 0)), admin).unwrap();
         status.set("zone", "a");

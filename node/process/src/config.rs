@@ -2,9 +2,12 @@
 
 use crate::aliases::{self, both_names, standard_path};
 use crate::config_writer::at;
+use crate::https::{self, HTTP1, HttpTlsSection, Https, HttpsError};
 use crate::keys::{Section, hint};
 use crate::overrides::Overrides;
+use crate::renewal::Renewal;
 use evenkeel_model::ClusterId;
+use evenkeel_model::redact::toml_error;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fs;
@@ -31,9 +34,38 @@ pub struct AdminSection {
     pub listen: SocketAddr,
     /// Whether to export legacy series too. Generated files omit it, because earlier releases reject the key.
     pub legacy_metrics: Option<bool>,
+    /// Its certificate; without one, it serves plain HTTP.
+    pub tls: Option<HttpTlsSection>,
+}
+
+fn admin_tls_fault(error: HttpsError) -> ConfigError {
+    fault("admin.tls", error.to_string())
 }
 
 impl AdminSection {
+    /// Makes relative paths relative to a directory.
+    pub fn locate(&mut self, directory: &Path) {
+        for file in self.tls.iter_mut().flat_map(|tls| [&mut tls.certificate, &mut tls.key]) {
+            *file = directory.join(&*file);
+        }
+    }
+
+    /// Checks its certificate, if it has one.
+    ///
+    /// # Errors
+    /// The files cannot be used, or the certificate has expired.
+    pub fn check_files(&self) -> Result<(), ConfigError> {
+        self.tls.iter().try_for_each(|tls| https::check(&https::read(tls)?)).map_err(admin_tls_fault)
+    }
+
+    /// Loads and watches its certificate, if it has one.
+    ///
+    /// # Errors
+    /// The files cannot be used. An expired certificate only causes a warning.
+    pub fn https(&self) -> Result<Option<(Https, Renewal)>, ConfigError> {
+        self.tls.as_ref().map(|tls| Https::watch(tls, HTTP1)).transpose().map_err(admin_tls_fault)
+    }
+
     /// Whether `/metrics` includes the legacy series.
     pub fn exports_legacy_metrics(&self) -> bool {
         self.legacy_metrics.unwrap_or(true)
@@ -145,7 +177,7 @@ pub fn read<C: DeserializeOwned>(
         fs::read_to_string(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
     let malformed = |error: toml::de::Error| {
         let hint = hint(sections, error.message()).map(|name| format!("\ndid you mean `{name}`?"));
-        let reason = format!("{}{}", error.to_string().trim_end(), hint.unwrap_or_default());
+        let reason = format!("{}{}", toml_error(&error), hint.unwrap_or_default());
         ConfigError::Parse { path: path.to_owned(), reason }
     };
     let mut given: toml::Table = toml::from_str(&text).map_err(malformed)?;

@@ -38,6 +38,17 @@ pub const ADMIN: &[Key] = &[
     )
     .defaults_to("true"),
 ];
+/// The shared `[admin.tls]` section.
+pub const ADMIN_TLS: Section = Section {
+    name: "admin.tls",
+    is_list: false,
+    text: "With this section the admin endpoint serves only HTTPS. PEM files, relative to this file; reloaded when they \
+           change.",
+    keys: &[
+        Key::required("certificate", ValueKind::Text, "A certificate for this host, followed by its chain."),
+        Key::required("key", ValueKind::Text, "The certificate's private key."),
+    ],
+};
 
 /// The store URL in the shared `[archive]` section.
 pub const STORE_URL: Key = Key::required(
@@ -61,6 +72,42 @@ pub const STORE_CREDENTIALS: Key = Key::usually(
     "false",
     "Fetch credentials from the cloud's instance metadata service.",
 );
+
+/// The shared `[encryption]` section.
+pub const ENCRYPTION: &[Key] = &[
+    Key::optional(
+        "key_file",
+        ValueKind::Text,
+        "\"root.key\"",
+        "The root key file, relative to this file. Keep it off the data drives. If Vault is also set, it only decrypts.",
+    ),
+    Key::optional(
+        "vault_address",
+        ValueKind::Text,
+        "\"https://vault.example.com:8200\"",
+        "The Vault or OpenBao server whose transit engine holds the root key.",
+    ),
+    Key::optional("vault_key", ValueKind::Text, "\"evenkeel\"", "The name of the transit key."),
+    Key::optional(
+        "vault_mount",
+        ValueKind::Text,
+        "\"transit\"",
+        "The transit engine's path, if not `transit`.",
+    ),
+    Key::optional("vault_namespace", ValueKind::Text, "\"team\"", "The Vault namespace."),
+    Key::optional(
+        "vault_token_file",
+        ValueKind::Text,
+        "\"vault.token\"",
+        "A file with the token, read for each request. If omitted, `VAULT_TOKEN` is used.",
+    ),
+    Key::optional(
+        "vault_ca_file",
+        ValueKind::Text,
+        "\"vault-ca.pem\"",
+        "The CA of Vault's certificate. If omitted, the system's CAs are used.",
+    ),
+];
 
 /// The section `[tls]` of any process; the text says which certificate it needs.
 pub const fn tls(certificate: &'static str) -> [Key; 3] {

@@ -13,6 +13,7 @@ pub use entries::NodeEntry;
 pub(crate) use entries::{check_nodes, check_servers};
 use evenkeel_control::NODE_DOWN_AFTER;
 use evenkeel_driver::IoBackend;
+use evenkeel_keys::{EncryptionSection, RootKey};
 use evenkeel_model::{ClusterId, MemberId, MemberKind, NodeId, ReplicaDescriptor, ShardAddr, ShardId};
 use evenkeel_process::config::{cluster_id, fault};
 pub use evenkeel_process::{AdminSection, ConfigError, LogFormat, TlsSection};
@@ -57,6 +58,9 @@ pub struct NodeConfig {
     /// The archive, if one is kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveSection>,
+    /// The root key, if the node is encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<EncryptionSection>,
     /// The optional admin endpoint, served by the host process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admin: Option<AdminSection>,
@@ -215,6 +219,8 @@ impl NodeConfig {
         let base = path.parent().unwrap_or(Path::new(""));
         config.node.data.locate(base);
         config.tls.locate(base);
+        config.encryption.iter_mut().for_each(|section| section.locate(base));
+        config.admin.iter_mut().for_each(|admin| admin.locate(base));
         config.check()?;
         config.fit(&given, config.resources())?;
         // The shard count determines the ports.
@@ -234,6 +240,10 @@ impl NodeConfig {
     /// # Errors
     /// The first value found wrong.
     pub fn check(&self) -> Result<(), ConfigError> {
+        self.encryption
+            .iter()
+            .try_for_each(EncryptionSection::check)
+            .map_err(|(key, reason)| fault(&key, reason))?;
         self.cluster_id()?;
         self.node.data.check()?;
         check_nodes(&self.cluster.nodes)?;
@@ -357,6 +367,14 @@ impl NodeConfig {
     pub fn listen(&self) -> IpAddr {
         let host = || self.own().host.parse().ok();
         self.node.listen.or_else(host).unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED))
+    }
+
+    /// The root key, if one is configured.
+    ///
+    /// # Panics
+    /// If [`Self::check`] was not passed.
+    pub fn root_key(&self) -> Option<RootKey> {
+        RootKey::new(self.encryption.as_ref()?).expect("checked when the configuration was read")
     }
 
     /// Applies the reloadable values. Returns which changes took effect and which need a restart.

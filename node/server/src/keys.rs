@@ -1,7 +1,8 @@
 //! The keys of a node's configuration file, `node.toml`.
 
 use evenkeel_process::keys::{
-    ADMIN, Key, LOG, STORE_CREDENTIALS, STORE_OPTIONS, STORE_URL, Section, ValueKind, tls,
+    ADMIN, ADMIN_TLS, ENCRYPTION, Key, LOG, STORE_CREDENTIALS, STORE_OPTIONS, STORE_URL, Section, ValueKind,
+    tls,
 };
 
 /// All keys, by section.
@@ -37,11 +38,19 @@ pub const KEYS: &[Section] = &[
         keys: ARCHIVE,
     },
     Section {
+        name: "encryption",
+        is_list: false,
+        text: "The root key for encryption at rest; use the same key on all nodes. A node is encrypted if it has \
+             this section at its first start.",
+        keys: ENCRYPTION,
+    },
+    Section {
         name: "admin",
         is_list: false,
         text: "The node's HTTP endpoint for metrics and health. Omit the section to disable it.",
         keys: ADMIN,
     },
+    ADMIN_TLS,
 ];
 
 /// The I/O backend key, shared with metadata servers.

@@ -134,7 +134,7 @@ impl ClientConfig {
 fn parse(path: &Path, text: &str) -> Result<ClientFile, ClientFileError> {
     let file: ClientFile = toml::from_str(text).map_err(|error| ClientFileError::Syntax {
         path: path.to_owned(),
-        reason: error.to_string().trim_end().to_owned(),
+        reason: evenkeel_model::redact::toml_error(&error),
     })?;
     if file.seeds.is_empty() {
         return Err(ClientFileError::NoSeeds { path: path.to_owned() });

@@ -11,6 +11,7 @@ use evenkeel_availability::is_own;
 use evenkeel_client::health::{self, ClusterHealth};
 use evenkeel_client::{Client, ClientConfig, Error, NodeVersions, TableRow, now_s};
 use evenkeel_model::catalogue::is_hidden;
+use evenkeel_process::https::Https;
 use evenkeel_process::{Guard, RequestHead, Site, WebServer};
 use http_body_util::Full;
 use hyper::header::{
@@ -91,6 +92,7 @@ impl Console {
         config: ClientConfig,
         address: SocketAddr,
         guard: Option<Guard>,
+        https: Option<Https>,
     ) -> io::Result<WebServer> {
         let seconds = Duration::from_secs;
         let console = Console {
@@ -111,7 +113,7 @@ impl Console {
             availability: CachedByKey::new(seconds(60)),
             days: Days::default(),
         };
-        WebServer::open("console", address, console, guard, REQUEST_TIMEOUT)
+        WebServer::open("console", address, console, guard, https, REQUEST_TIMEOUT)
     }
 
     async fn data(&self, uri: &Uri) -> Result<Bytes, DataError> {

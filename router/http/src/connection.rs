@@ -9,6 +9,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::io::{Error, Result};
+use std::path::Path;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
@@ -68,7 +69,16 @@ pub async fn get(url: &str, credentials: Option<&str>, bytes_max: usize) -> Resu
 
 /// Sends a request to its absolute URL on a new connection. Redirects are not followed. Credentials in the URL are sent
 /// as Basic authentication, unless the request has an Authorization header.
-pub async fn fetch(mut request: Request<Full<Bytes>>, bytes_max: usize) -> Result<Response<Bytes>> {
+pub async fn fetch(request: Request<Full<Bytes>>, bytes_max: usize) -> Result<Response<Bytes>> {
+    fetch_trusting(request, None, bytes_max).await
+}
+
+/// As [`fetch`], but trusts the CAs in this file, if one is given.
+pub async fn fetch_trusting(
+    mut request: Request<Full<Bytes>>,
+    ca: Option<&Path>,
+    bytes_max: usize,
+) -> Result<Response<Bytes>> {
     let url = request.uri().clone();
     let authority = url.authority().ok_or_else(|| Error::other("the URL has no host"))?;
     let is_https = url.scheme_str() == Some("https");
@@ -81,18 +91,20 @@ pub async fn fetch(mut request: Request<Full<Bytes>>, bytes_max: usize) -> Resul
     // Credentials in the URL stay out of the Host header.
     let host = authority.as_str().rsplit('@').next().unwrap_or_default();
     request.headers_mut().insert(HOST, HeaderValue::from_str(host).map_err(Error::other)?);
-    let tls = is_https.then(|| tls(authority.host(), None)).transpose().map_err(Error::other)?;
+    let tls = is_https.then(|| tls(authority.host(), ca)).transpose().map_err(Error::other)?;
     let mut connection = Connection::open(&format!("{}:{port}", authority.host()), tls.as_ref()).await?;
     connection.send(request, bytes_max).await
 }
 
-async fn connect(authority: &str) -> Result<TcpStream> {
+pub(crate) async fn connect(authority: &str) -> Result<TcpStream> {
     let stream = TcpStream::connect(authority).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
-async fn handshake(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Connection> {
+pub(crate) async fn handshake(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> Result<Connection> {
     let (sender, driver) = http1::handshake(TokioIo::new(stream)).await.map_err(Error::other)?;
     // The task ends with the sender, and reports its errors to the request in flight.
     tokio::spawn(driver);

@@ -200,6 +200,11 @@ pub fn attempt_headers(invocation: &str, number: u32, max: u32) -> HeaderMap {
 pub(crate) fn tls(host: &str, ca: Option<&Path>) -> Result<Tls, EndpointError> {
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
     let name = name.map_err(|_| EndpointError::Host(host.to_owned()))?;
+    Ok((Arc::new(client_config(roots(ca)?)).into(), name))
+}
+
+/// The CAs in a file; by default those of the environment or the system.
+pub(crate) fn roots(ca: Option<&Path>) -> Result<RootCertStore, EndpointError> {
     let named = || ["AWS_CA_BUNDLE", "SSL_CERT_FILE"].into_iter().find_map(std::env::var_os);
     let system = || named().map_or(PathBuf::from(AUTHORITIES), PathBuf::from);
     let file = ca.map_or_else(system, Path::to_owned);
@@ -211,10 +216,13 @@ pub(crate) fn tls(host: &str, ca: Option<&Path>) -> Result<Tls, EndpointError> {
     if usable == 0 {
         return Err(refuse("there is no certificate in it".to_owned()));
     }
+    Ok(roots)
+}
+
+pub(crate) fn client_config(roots: RootCertStore) -> ClientConfig {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| refuse(error.to_string()))?;
-    Ok((TlsConnector::from(Arc::new(builder.with_root_certificates(roots).with_no_client_auth())), name))
+    builder.expect("ring supports the default versions").with_root_certificates(roots).with_no_client_auth()
 }
 
 fn lost(error: &std::io::Error) -> Fault {

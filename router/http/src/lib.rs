@@ -3,13 +3,15 @@
 //! A [`Connection`] sends any request. [`Connections`] is a pool that signs and sends DynamoDB operations.
 
 mod address;
+mod admin;
 mod connection;
 mod credentials;
 mod endpoint;
 pub mod users;
 
 pub use address::{Address, Protocol};
-pub use connection::{Connection, fetch, get};
+pub use admin::AdminClient;
+pub use connection::{Connection, fetch, fetch_trusting, get};
 pub use credentials::{REDACTED, redact_url, url_credentials};
 pub use endpoint::{Answer, Connections, Endpoint, EndpointError, attempt_headers, is_throttled};
 pub use evenkeel_availability::{Fault, FaultKind};

@@ -6,8 +6,10 @@ mod archive;
 use crate::keys::KEYS;
 pub use archive::ArchiveSection;
 use evenkeel_client::limits::CACHED_ROUTES_DEFAULT;
+use evenkeel_keys::{EncryptionSection, RootKey};
 use evenkeel_model::ClusterId;
 use evenkeel_process::config::{cluster_id, fault, listen_address, number_or_auto};
+pub use evenkeel_process::https::HttpTlsSection;
 pub use evenkeel_process::{AdminSection, ConfigError, LogFormat, TlsSection};
 use evenkeel_process::{Changes, Overrides};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -40,6 +42,9 @@ pub struct RouterConfig {
     /// The archive of the cluster, if it keeps one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveSection>,
+    /// The root key, if the archive is encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<EncryptionSection>,
     /// API authentication.
     #[serde(default)]
     pub authentication: AuthenticationSection,
@@ -88,16 +93,6 @@ impl HttpSection {
     pub fn idle_timeout(&self) -> Duration {
         Duration::from_secs(self.idle_timeout_seconds.unwrap_or(IDLE_TIMEOUT_SECONDS_DEFAULT).into())
     }
-}
-
-/// The certificate that applications see, in PEM files.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct HttpTlsSection {
-    /// The certificate and its chain to a CA that applications trust.
-    pub certificate: PathBuf,
-    /// Its private key.
-    pub key: PathBuf,
 }
 
 /// Enforcement of table throughput limits.
@@ -219,6 +214,8 @@ impl RouterConfig {
         let (mut config, _): (RouterConfig, _) = evenkeel_process::config::read(path, KEYS, overrides)?;
         let base = path.parent().unwrap_or(Path::new(""));
         config.tls.locate(base);
+        config.encryption.iter_mut().for_each(|section| section.locate(base));
+        config.admin.locate(base);
         let https = config.http.tls.iter_mut().flat_map(|tls| [&mut tls.certificate, &mut tls.key]);
         for file in https.chain(&mut config.authentication.key_file) {
             *file = base.join(&*file);
@@ -232,6 +229,10 @@ impl RouterConfig {
     /// # Errors
     /// The first value found wrong.
     pub fn check(&self) -> Result<(), ConfigError> {
+        self.encryption
+            .iter()
+            .try_for_each(EncryptionSection::check)
+            .map_err(|(key, reason)| fault(&key, reason))?;
         let fault = |key, reason| Err(fault(key, reason));
         self.cluster_id()?;
         if self.cluster.seeds.is_empty() {
@@ -257,6 +258,14 @@ impl RouterConfig {
             return fault("http.region", "must be letters, digits and -");
         }
         self.archive.iter().try_for_each(ArchiveSection::check)
+    }
+
+    /// The root key, if one is configured.
+    ///
+    /// # Panics
+    /// If [`Self::check`] was not passed.
+    pub fn root_key(&self) -> Option<RootKey> {
+        RootKey::new(self.encryption.as_ref()?).expect("checked when the configuration was read")
     }
 
     /// Applies the reloadable values, and reports what changed and what needs a restart.

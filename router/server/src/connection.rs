@@ -190,7 +190,8 @@ pub async fn serve<A: Handler>(
         () = sleep(places.head_timeout) => return answerer.counts().ended(CloseReason::NoRequest),
         () = closing(&stop) => return,
     }
-    match timeout(places.head_timeout, https.greet(stream, places.unread_timeout)).await {
+    let handshake = https.greet(stream, |stream| TimeoutStream::new(stream, places.unread_timeout));
+    match timeout(places.head_timeout, handshake).await {
         Ok(Ok(stream)) => {
             let (socket, session) = stream.get_ref();
             let peer = socket.peer().clone();
@@ -401,6 +402,7 @@ fn reason(error: &(dyn Error + 'static)) -> Option<CloseReason> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::https::PROTOCOLS;
     use crate::https::tests::{connector, pem};
     use http_body_util::Full;
     use std::cell::RefCell;
@@ -542,7 +544,7 @@ mod tests {
         for framing in ["content-length: 2\r\n\r\n{}", "transfer-encoding: chunked\r\n\r\n0\r\n\r\n"] {
             let request = &format!("POST / HTTP/1.1\r\nhost: me\r\nx-await-close: 1\r\n{framing}");
             for (is_tls, sends_close_notify) in [(false, false), (true, false), (true, true)] {
-                let https = is_tls.then(|| Https::new(pem).unwrap());
+                let https = is_tls.then(|| Https::new(pem, PROTOCOLS).unwrap());
                 counted_with(ConnectionSlots::new(1, LONG), https, 1 << 20, |address| async move {
                     let mut stream = TcpStream::connect(address).await.unwrap();
                     let mut answer = Vec::new();
@@ -604,7 +606,7 @@ mod tests {
     #[test]
     fn requests_are_answered_over_tls() {
         let pem = pem();
-        let (https, connector) = (Https::new(&pem).unwrap(), connector(&pem));
+        let (https, connector) = (Https::new(&pem, PROTOCOLS).unwrap(), connector(&pem));
         let ended = counted(Some(https), 3, |address| async move {
             let stream = TcpStream::connect(address).await.unwrap();
             let mut stream = connector.connect("localhost".try_into().unwrap(), stream).await.unwrap();
@@ -621,7 +623,7 @@ mod tests {
 
     #[test]
     fn who_speaks_no_tls_is_told_so_and_counted() {
-        let https = Https::new(&pem()).unwrap();
+        let https = Https::new(&pem(), PROTOCOLS).unwrap();
         let ended = counted(Some(https.clone()), 1, |address| async move {
             let answer = talk(address, b"POST / HTTP/1.1\r\nhost: me\r\n\r\n").await;
             assert!(answer.starts_with("HTTP/1.1 400 ") && answer.ends_with("in the URL\n"), "{answer:?}");

@@ -1,7 +1,8 @@
 //! The keys of a router's configuration file, `router.toml`.
 
 use evenkeel_process::keys::{
-    ADMIN, Key, LOG, STORE_CREDENTIALS, STORE_OPTIONS, STORE_URL, Section, ValueKind, tls,
+    ADMIN, ADMIN_TLS, ENCRYPTION, Key, LOG, STORE_CREDENTIALS, STORE_OPTIONS, STORE_URL, Section, ValueKind,
+    tls,
 };
 
 /// All of them.
@@ -27,12 +28,19 @@ pub const KEYS: &[Section] = &[
         text: "The router's HTTP endpoint for metrics and health.",
         keys: ADMIN,
     },
+    ADMIN_TLS,
     Section { name: "cluster", is_list: false, text: "The cluster behind the router.", keys: CLUSTER },
     Section {
         name: "archive",
         is_list: false,
         text: "The nodes' archive; use the same values as on the nodes. Required for backups and restores.",
         keys: ARCHIVE,
+    },
+    Section {
+        name: "encryption",
+        is_list: false,
+        text: "The nodes' root key. Required if the archive is encrypted.",
+        keys: ENCRYPTION,
     },
     Section {
         name: "authentication",
@@ -95,7 +103,7 @@ const HTTP: &[Key] = &[
         "accept_without_effect",
         ValueKind::Switch,
         "false",
-        "Accept and ignore the unimplemented security settings SSESpecification and ResourcePolicy.",
+        "Accept and show an SSESpecification or resource policy that cannot take effect.",
     )
     .live(),
     Key::usually(

@@ -65,7 +65,8 @@ pub struct Export<R> {
 }
 
 impl ExportLocation {
-    fn exports(&self) -> String {
+    /// The folder that holds all files of the export, without a final slash.
+    pub fn exports(&self) -> String {
         // Object stores do not allow empty path segments.
         let prefix = self.prefix.as_deref().unwrap_or_default().trim_matches('/');
         if prefix.is_empty() { "AWSDynamoDB".to_owned() } else { format!("{prefix}/AWSDynamoDB") }

@@ -118,6 +118,7 @@ make_cluster() {
         on "$host" apt-get install --yes -qq /evenkeel.deb >/dev/null
         cp evenkeel-cluster/"$host"/* "$WORK/$host/etc/evenkeel/"
         on "$host" sh -c 'chown root:evenkeel /etc/evenkeel/* && chmod 640 /etc/evenkeel/*'
+        on "$host" chgrp evenkeel-router /etc/evenkeel/users.key
     done
     for role in node router canary; do
         # The nodes of a new cluster wait for each other.

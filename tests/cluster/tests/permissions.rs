@@ -2,7 +2,7 @@
 
 use evenkeel_authentication::AccessKey;
 use evenkeel_cluster_tests::http::{access_key, create_table, now_s, signed};
-use evenkeel_cluster_tests::{Dev, Http, data_directory};
+use evenkeel_cluster_tests::{Dev, Http, Router, data_directory};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -117,4 +117,68 @@ async fn users_do_what_their_rights_allow_and_nothing_else() {
         assert_eq!(outcome(http, &owner, (operation, &body)).await.as_deref(), expected, "{operation}");
     }
     dev.stop();
+}
+
+#[tokio::test]
+async fn imports_and_exports_need_a_bucket_permission_and_never_reach_the_archive() {
+    const DENIED: Option<&str> = Some("AccessDeniedException");
+    // The bucket is checked before the table.
+    const ALLOWED: Option<&str> = Some("TableNotFoundException");
+    const EXPORT: &str = "ExportTableToPointInTime";
+    let directory = data_directory();
+    let data = directory.path();
+    let dev = Dev::start_with(data, &["--nodes", "1", "--authentication", "enforce"]);
+    let buckets = format!("file://{}/{{bucket}}", data.display());
+    let router = Router::start_with(data, &[("EVENKEEL__ARCHIVE__BUCKETS", &buckets)]);
+    let http = &mut router.http().await;
+    let user = |name, allow| access_key(&dev.json_of(&["user", "create", name, "--allow", allow]));
+    let (owner, reader) = (user("owner", "all"), user("reader", "read"));
+    let team = user("team", "read:t-*,manage:t-*,import:files/team/,export:files/out/");
+    let arn = "arn:aws:dynamodb:us-east-1:000000000000:table/t-absent";
+    let export = |bucket, prefix| json!({ "TableArn": arn, "S3Bucket": bucket, "S3Prefix": prefix });
+    let import = |bucket, prefix| {
+        let source = json!({ "S3Bucket": bucket, "S3KeyPrefix": prefix });
+        let table = create_table("t-new", &[("pk", "S")]);
+        json!({ "S3BucketSource": source, "InputFormat": "CSV", "TableCreationParameters": table })
+    };
+    for (key, operation, body, expected) in [
+        (&owner, EXPORT, export("files", "any"), ALLOWED),
+        (&owner, EXPORT, export("archive", "any"), DENIED),
+        (&owner, "ImportTable", import("archive", ""), DENIED),
+        (&reader, EXPORT, export("files", "out"), DENIED),
+        (&team, EXPORT, export("files", "out"), ALLOWED),
+        (&team, EXPORT, export("files", "team"), DENIED),
+        (&team, "ImportTable", import("files", "out/"), DENIED),
+        (&team, "ImportTable", import("files", "team"), DENIED),
+    ] {
+        assert_eq!(outcome(http, key, (operation, &body)).await.as_deref(), expected, "{body}");
+    }
+
+    // A link below the prefix is found only by the job.
+    for folder in ["files/team", "archive"] {
+        std::fs::create_dir_all(data.join(folder)).unwrap();
+    }
+    std::fs::write(data.join("archive/object"), "pk\na\n").unwrap();
+    std::os::unix::fs::symlink("../../archive/object", data.join("files/team/link")).unwrap();
+    let mut job = signed(http, &team, None, "ImportTable", &import("files", "team/"), now_s()).await.json();
+    let describe = json!({ "ImportArn": job["ImportTableDescription"]["ImportArn"] });
+    while job["ImportTableDescription"]["ImportStatus"] == "IN_PROGRESS" {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        job = signed(http, &team, None, "DescribeImport", &describe, now_s()).await.json();
+    }
+    assert_eq!(job["ImportTableDescription"]["FailureCode"], "S3AccessDenied", "{job}");
+
+    dev.text_of(&["security", "warn"]);
+    until(http, &reader, (EXPORT, &export("files", "out")), ALLOWED).await;
+    assert_eq!(outcome(http, &reader, (EXPORT, &export("archive", "out"))).await.as_deref(), DENIED);
+    assert_eq!(outcome(http, &team, (EXPORT, &export("files", "team"))).await.as_deref(), DENIED);
+
+    let report =
+        String::from_utf8(dev.run(&["user", "allow", "reader", "read,write:orders"]).stderr).unwrap();
+    let shown = dev.text_of(&["user", "show", "reader"]);
+    assert!(
+        report.starts_with("warning: `read` applies to all tables") && report.ends_with(&shown),
+        "{report}"
+    );
+    assert!(shown.contains("  read    all tables\n  write   orders\n"), "{shown}");
 }

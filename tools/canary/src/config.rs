@@ -116,10 +116,10 @@ impl CanarySection {
 impl CanaryConfig {
     /// Loads a file, applies overrides, resolves paths against the file's directory, and validates the result.
     pub fn load_with(path: &Path, overrides: &Overrides) -> Result<CanaryConfig, ConfigError> {
-        let (mut config, _): (CanaryConfig, _) =
-            evenkeel_process::config::read(path, KEYS, overrides).map_err(without_credentials)?;
+        let (mut config, _): (CanaryConfig, _) = evenkeel_process::config::read(path, KEYS, overrides)?;
         let base = path.parent().unwrap_or(Path::new(""));
         config.tls.locate(base);
+        config.admin.iter_mut().for_each(|admin| admin.locate(base));
         let CanarySection { authorities, untold, .. } = &mut config.canary;
         let AlarmsSection { pass_file, webhook_token_file, .. } = &mut config.alarms;
         let key_file = &mut config.authentication.key_file;
@@ -160,7 +160,7 @@ impl CanaryConfig {
             return fault("canary.per_second", format!("must be between 1 and {PER_SECOND_MAX}"));
         }
         if let Some(watched) = self.alarms.watch.iter().find(|watched| !is_place(watched)) {
-            return fault("alarms.watch", format!("{watched:?} is not a host:port"));
+            return fault("alarms.watch", format!("{:?} is not a host:port", redact_url(watched)));
         }
         if self.alarms.webhook.as_ref().is_some_and(|webhook| !is_url(webhook)) {
             let reason =
@@ -212,17 +212,9 @@ impl CanaryConfig {
     }
 }
 
-/// A parse error quotes the offending line, which may be the webhook's.
-fn without_credentials(mut error: ConfigError) -> ConfigError {
-    if let ConfigError::Parse { reason, .. } = &mut error {
-        *reason = reason.lines().map(redact_url).collect::<Vec<_>>().join("\n");
-    }
-    error
-}
-
-/// Whether a text is a host with a port.
+/// Whether a text is a host with a port, optionally after `https://`.
 fn is_place(text: &str) -> bool {
-    text.rsplit_once(':').is_some_and(|(host, port)| {
+    text.strip_prefix("https://").unwrap_or(text).rsplit_once(':').is_some_and(|(host, port)| {
         is_host(host.trim_start_matches('[').trim_end_matches(']')) && port.parse::<u16>().is_ok()
     })
 }

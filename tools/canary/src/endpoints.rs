@@ -6,15 +6,12 @@ use crate::config::AlarmsSection;
 use crate::legacy;
 use crate::scrape::Samples;
 use crate::web;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use bytes::Bytes;
-use http::header::AUTHORIZATION;
-use http::{Request, StatusCode};
-use http_body_util::Full;
+use evenkeel_http::AdminClient;
+use http::StatusCode;
 use std::collections::{BTreeMap, HashSet};
 use std::mem;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
@@ -33,10 +30,16 @@ pub struct Endpoints {
 impl Endpoints {
     /// Scrapes all endpoints concurrently and adds Prometheus target labels. `own` is this machine's name. A reachable
     /// cluster reports node liveness itself.
-    pub async fn ask(&mut self, settings: &AlarmsSection, own: &str, is_cluster_there: bool) -> Vec<Samples> {
+    pub async fn ask(
+        &mut self,
+        settings: &AlarmsSection,
+        authorities: &[PathBuf],
+        own: &str,
+        is_cluster_there: bool,
+    ) -> Vec<Samples> {
         let ask = |place: &String| {
-            let (place, settings) = (place.clone(), settings.clone());
-            tokio::spawn(async move { scrape(&place, &settings).await })
+            let (place, settings, authorities) = (place.clone(), settings.clone(), authorities.to_vec());
+            tokio::spawn(async move { scrape(&place, &settings, authorities).await })
         };
         let asked: Vec<_> = settings.watch.iter().map(ask).collect();
         let (mut seen, were_silent) = (Vec::new(), mem::take(&mut self.silent));
@@ -83,14 +86,13 @@ fn is_wanted(metric: &str) -> bool {
     metric == OF_NODES || is_looked_at(metric) && !cluster::tells(metric)
 }
 
-async fn scrape(place: &str, settings: &AlarmsSection) -> Result<Samples, String> {
-    let mut request = Request::get(format!("http://{place}/metrics"));
+async fn scrape(place: &str, settings: &AlarmsSection, authorities: Vec<PathBuf>) -> Result<Samples, String> {
+    let mut client = AdminClient { credentials: None, authorities, bytes_max: web::ANSWER_BYTES_MAX };
     if let Some(file) = &settings.pass_file {
         let pass = std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
-        request = request.header(AUTHORIZATION, format!("Basic {}", BASE64.encode(pass.trim())));
+        client.credentials = Some(pass.trim().to_owned());
     }
-    let request = request.body(Full::new(Bytes::new())).map_err(|error| error.to_string())?;
-    match web::ask(request, ANSWERED_WITHIN).await? {
+    match web::response(client.get(place, "/metrics"), ANSWERED_WITHIN).await? {
         (status, text) if status.is_success() => {
             Ok(legacy::parse(&String::from_utf8_lossy(&text), is_wanted))
         }
@@ -107,6 +109,7 @@ async fn scrape(place: &str, settings: &AlarmsSection) -> Result<Samples, String
 
 /// The externally meaningful name of a local address.
 fn instance(place: &str, own: &str) -> String {
+    let place = place.trim_start_matches("https://");
     let (host, port) = place.rsplit_once(':').unwrap_or((place, ""));
     let address = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
     match host == "localhost" || address.is_ok_and(|address| address.is_loopback()) {
@@ -134,12 +137,15 @@ mod tests {
         let text =
             "evenkeel_partitions 3\nevenkeel_ready 1\nevenkeel_cluster_nodes{life=\"up\"} 0\nother 1\n";
         let serve = async {
+            let (mut probe, _) = listener.accept().await.unwrap();
+            assert!(!testing::head(&mut probe).await.contains("Basic"), "the port might need TLS");
+            testing::answer(&mut probe, 200, "alive").await;
             let (mut stream, _) = listener.accept().await.unwrap();
             let head = testing::head(&mut stream).await;
             testing::answer(&mut stream, 200, text).await;
             head
         };
-        let (head, seen) = tokio::join!(serve, watched.ask(&settings, "db1", false));
+        let (head, seen) = tokio::join!(serve, watched.ask(&settings, &[], "db1", false));
         assert!(head.starts_with("GET /metrics HTTP/1.1") && head.contains("Basic YW5uOm9wZW4="), "{head}");
         let instance = format!("db1:{port}");
         let labels = [("job", "evenkeel"), ("instance", &*instance)];
@@ -150,9 +156,9 @@ mod tests {
         assert!(!seen[1].has("evenkeel_cluster_nodes"), "that is for the cluster to say");
         assert!(!seen[1].has("other"), "no alarm looks at it");
         drop(listener);
-        let seen = watched.ask(&settings, "db1", false).await;
+        let seen = watched.ask(&settings, &[], "db1", false).await;
         assert!(seen.len() == 1 && seen[0].has("up") && seen[0].sum("up", &labels) == 0.0);
-        assert!(watched.ask(&settings, "db1", true).await.is_empty());
+        assert!(watched.ask(&settings, &[], "db1", true).await.is_empty());
     }
 
     #[tokio::test]
@@ -172,7 +178,7 @@ mod tests {
             }
         };
         let mut watched = Endpoints::default();
-        let ((), seen) = tokio::join!(serve, watched.ask(&settings, "db1", false));
+        let ((), seen) = tokio::join!(serve, watched.ask(&settings, &[], "db1", false));
         assert_eq!(seen.iter().map(|samples| samples.sum("evenkeel_ready", &[])).sum::<f64>(), 2.0);
     }
 
@@ -194,7 +200,7 @@ mod tests {
                 testing::head(&mut stream).await;
                 testing::answer(&mut stream, status, text).await;
             };
-            tokio::join!(serve, watched.ask(&settings, "db1", false));
+            tokio::join!(serve, watched.ask(&settings, &[], "db1", false));
             assert_eq!(watched.silent().next(), expected);
         }
     }

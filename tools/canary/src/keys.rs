@@ -1,6 +1,6 @@
 //! The keys of a canary's configuration file, `canary.toml`.
 
-use evenkeel_process::keys::{ADMIN, Key, LOG, Section, ValueKind};
+use evenkeel_process::keys::{ADMIN, ADMIN_TLS, Key, LOG, Section, ValueKind};
 
 /// All keys.
 pub const KEYS: &[Section] = &[
@@ -18,6 +18,7 @@ pub const KEYS: &[Section] = &[
         text: "The canary's HTTP endpoint for metrics and health. Omit the section to disable it.",
         keys: ADMIN,
     },
+    ADMIN_TLS,
     Section { name: "cluster", is_list: false, text: "The cluster that the canary watches.", keys: CLUSTER },
     Section {
         name: "authentication",
@@ -73,7 +74,8 @@ const ALARMS: &[Key] = &[
         "watch",
         ValueKind::Texts,
         "[]",
-        "`host:port` of the admin endpoints of this machine's processes.",
+        "`host:port` of the admin endpoints of this machine's processes. TLS is detected; `https://host:port` \
+         requires it.",
     )
     .live(),
     Key::optional(

@@ -183,7 +183,8 @@ impl Poller {
         self.evaluator.take(now_s, of_cluster, true);
         let own = canary.state.numbers.borrow().samples(canary.name());
         self.evaluator.take(now_s, own, false);
-        for seen in self.watched.ask(&settings.alarms, canary.name(), said.state.is_some()).await {
+        let trusted: Vec<_> = settings.canary.authorities.iter().chain([&settings.tls.ca]).cloned().collect();
+        for seen in self.watched.ask(&settings.alarms, &trusted, canary.name(), said.state.is_some()).await {
             self.evaluator.take(now_s, seen, false);
         }
         let stored = self.adopt(canary, &said, now_s);

@@ -1,13 +1,13 @@
 //! HTTP requests to admin endpoints and webhooks.
 
 use bytes::Bytes;
-use http::{Request, StatusCode};
+use http::{Request, Response, StatusCode};
 use http_body_util::Full;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// Response size limit. A router with 1,000 tables exports 1 MB of metrics, or 5 MB with maximum-length names.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+pub const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// How much of an error body is shown.
 const SAID_CHARACTERS_MAX: usize = 200;
 
@@ -16,7 +16,18 @@ const SAID_CHARACTERS_MAX: usize = 200;
 /// # Errors
 /// If no complete response arrives in time.
 pub async fn ask(request: Request<Full<Bytes>>, within: Duration) -> Result<(StatusCode, Bytes), String> {
-    match timeout(within, evenkeel_http::fetch(request, ANSWER_BYTES_MAX)).await {
+    response(evenkeel_http::fetch(request, ANSWER_BYTES_MAX), within).await
+}
+
+/// Waits for the response to a request.
+///
+/// # Errors
+/// If none arrives in time.
+pub async fn response(
+    request: impl Future<Output = std::io::Result<Response<Bytes>>>,
+    within: Duration,
+) -> Result<(StatusCode, Bytes), String> {
+    match timeout(within, request).await {
         Ok(Ok(response)) => Ok((response.status(), response.into_body())),
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err(format!("no response within {within:?}")),

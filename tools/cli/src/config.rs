@@ -4,12 +4,13 @@ use crate::output::{self, Output, PrintError, columns, tell};
 use clap::{Args, Subcommand};
 use evenkeel_canary::CanaryConfig;
 use evenkeel_client::{ClientConfig, ClientFile, ClientFileError};
+use evenkeel_keys::{EncryptionSection, KeyError, KeyFile};
 use evenkeel_local::CLIENT_KEYS;
 use evenkeel_model::ClusterId;
 use evenkeel_node::metadata::{self, MetadataConfig};
 use evenkeel_node::{NodeConfig, NodeError};
 use evenkeel_process::keys::{Key, Section};
-use evenkeel_process::{ConfigError, Overrides, aliases, at};
+use evenkeel_process::{AdminSection, ConfigError, Overrides, aliases, at};
 use evenkeel_router::{RouterConfig, StartError};
 use serde_json::{Value, json};
 use std::fs;
@@ -34,19 +35,25 @@ enum ConfigCommand {
         #[arg(value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
     },
-    /// Show the effective value of each key and its source.
+    /// Show the effective value of each key and its source, without secrets.
     Show {
         /// Configuration file.
         file: PathBuf,
         /// Output format.
         #[arg(short, long, value_enum, default_value_t = Output::Table)]
         output: Output,
+        /// Also print secrets, such as object store credentials.
+        #[arg(long)]
+        show_secrets: bool,
     },
 }
 
 /// Why the command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigCommandError {
+    /// The root key file cannot be used.
+    #[error(transparent)]
+    RootKey(#[from] KeyError),
     /// A server configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
@@ -118,8 +125,11 @@ pub fn run(arguments: &ConfigArguments) -> Result<(), ConfigCommandError> {
     let overrides = Overrides::among(std::env::vars_os());
     match &arguments.command {
         ConfigCommand::Check { files } => check_all(files, &overrides),
-        ConfigCommand::Show { file, output } => {
-            let shown = show(file, &overrides)?;
+        ConfigCommand::Show { file, output, show_secrets } => {
+            let mut shown = show(file, &overrides)?;
+            if !show_secrets {
+                shown.iter_mut().for_each(ConfigEntry::redact);
+            }
             let rows: Vec<_> = shown.iter().map(ConfigEntry::row).collect();
             Ok(match output {
                 Output::Json => {
@@ -148,12 +158,19 @@ fn check_all(files: &[PathBuf], overrides: &Overrides) -> Result<(), ConfigComma
     }
 }
 
+/// Vault is not contacted: the file may be another machine's.
+fn check_root_key_file(section: &EncryptionSection) -> Result<(), KeyError> {
+    section.key_file.iter().try_for_each(|path| KeyFile::read(path).map(drop))
+}
+
 /// Validates a file and those it refers to. Returns a description of it.
 fn check(file: &Path, overrides: &Overrides) -> Result<String, ConfigCommandError> {
     let path = || file.to_owned();
     match kind_of(file, overrides)? {
         Kind::Node => {
             let config = NodeConfig::load_with(file, overrides)?;
+            config.admin.iter().try_for_each(AdminSection::check_files)?;
+            config.encryption.iter().try_for_each(check_root_key_file)?;
             evenkeel_node::check_identity(&config)
                 .map_err(|source| ConfigCommandError::Node { path: path(), source })?;
             let forming =
@@ -162,18 +179,21 @@ fn check(file: &Path, overrides: &Overrides) -> Result<String, ConfigCommandErro
         }
         Kind::Metadata => {
             let config = MetadataConfig::load_with(file, overrides)?;
+            config.admin.iter().try_for_each(AdminSection::check_files)?;
             metadata::check_identity(&config)
                 .map_err(|source| ConfigCommandError::Node { path: path(), source })?;
             Ok(format!("a metadata server of cluster {}", config.cluster.id))
         }
         Kind::Router => {
             let config = RouterConfig::load_with(file, overrides)?;
+            config.encryption.iter().try_for_each(check_root_key_file)?;
             evenkeel_router::check_files(&config)
                 .map_err(|source| ConfigCommandError::Router { path: path(), source })?;
             Ok(format!("a router of cluster {}", config.cluster.id))
         }
         Kind::Canary => {
             let config = CanaryConfig::load_with(file, overrides)?;
+            config.admin.iter().try_for_each(AdminSection::check_files)?;
             evenkeel_canary::check_files(&config)
                 .map_err(|error| ConfigCommandError::Node { path: path(), source: error.into() })?;
             Ok(format!("a canary of {}", named(config.cluster_id()?)))
@@ -194,7 +214,7 @@ fn read(file: &Path) -> Result<Table, ConfigCommandError> {
     let text =
         fs::read_to_string(file).map_err(|source| ConfigCommandError::Read { path: path(), source })?;
     text.parse().map_err(|error: toml::de::Error| {
-        let reason = error.to_string().trim_end().to_owned();
+        let reason = evenkeel_model::redact::toml_error(&error);
         ConfigCommandError::Foreign { path: path(), reason }
     })
 }
@@ -244,11 +264,13 @@ pub struct ConfigEntry {
 }
 
 impl ConfigEntry {
-    /// Hides secrets, because people paste tables into reports. Scripts need the true values, so JSON has them.
+    fn redact(&mut self) {
+        let redacted = crate::debug::redact::setting(&self.path, json!(self.value));
+        self.value = toml::Value::try_from(redacted).ok();
+    }
+
     fn row(&self) -> [String; 3] {
-        let redacted =
-            |value| toml::Value::try_from(crate::debug::redact::setting(&self.path, json!(value))).ok();
-        let value = self.value.as_ref().and_then(redacted).map(|value| value.to_string());
+        let value = self.value.as_ref().map(ToString::to_string);
         [self.path.clone(), self.from.to_owned(), value.unwrap_or_default()]
     }
 
@@ -340,9 +362,11 @@ mod tests {
     }
 
     #[test]
-    fn the_table_hides_secrets() {
+    fn both_formats_hide_secrets() {
         let value = Some(vec!["region=eu", "secret_access_key=s"].into());
-        let entry = ConfigEntry { path: "archive.options".to_owned(), from: "file", value };
+        let mut entry = ConfigEntry { path: "archive.options".to_owned(), from: "file", value };
+        entry.redact();
+        assert_eq!(entry.json()["value"][1], "secret_access_key=REDACTED");
         assert_eq!(entry.row()[2], r#"["region=eu", "secret_access_key=REDACTED"]"#);
     }
 
@@ -386,5 +410,23 @@ mod tests {
         assert!(check("[node]\nid = 1").contains("missing field"));
         assert!(check("[package]\nname = \"x\"").contains("not an Evenkeel configuration"));
         assert!(check("[node").contains("TOML parse error"));
+    }
+
+    #[test]
+    fn parse_errors_do_not_quote_secrets() {
+        let archives = [
+            "options = [\"secret_access_key=sesame]",
+            "options = \"secret_access_key=sesame\"",
+            "option = [\"secret_access_key=sesame\"]",
+            "options = [\n\"region=eu\"\n\"secret_access_key=sesame\"]",
+            "secret_access_key = \"sesame\"",
+            "sesame",
+        ];
+        let routers = archives.map(|line| format!("{ROUTER}\n[archive]\nurl = \"file:///a\"\n{line}"));
+        let client = CLIENT.replace("[\"db1:7101\"]", "\"http://ann:sesame@db1:9102\"");
+        for text in routers.iter().chain([&client]) {
+            let error = with(text, |file| check(file, &Overrides::default())).unwrap_err().to_string();
+            assert!(error.contains("at line") && !error.contains("sesame"), "{error}");
+        }
     }
 }

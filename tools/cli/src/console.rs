@@ -6,6 +6,7 @@ use crate::signals::{StopSignals, waiting_runtime};
 use clap::Args;
 use evenkeel_client::{Blame, Client, ClientConfig, ClientFileError};
 use evenkeel_console::Console;
+use evenkeel_process::https::{HTTP1, HttpTlsSection, Https, HttpsError};
 use evenkeel_router::admin_access::{self, UserSource};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -29,6 +30,12 @@ pub struct ConsoleArguments {
     /// all tables.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
     listen: IpAddr,
+    /// Serve only HTTPS, with this PEM certificate and its chain. It is reloaded when it changes.
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    tls_certificate: Option<PathBuf>,
+    /// Private key of --tls-certificate.
+    #[arg(long, value_name = "FILE", requires = "tls_certificate")]
+    tls_key: Option<PathBuf>,
 }
 
 /// Why the console ended.
@@ -40,6 +47,9 @@ pub enum ConsoleError {
     /// A permanent connection error.
     #[error(transparent)]
     Cluster(#[from] evenkeel_client::Error),
+    /// The certificate or its key cannot be used.
+    #[error("--tls-{0}")]
+    Https(#[from] HttpsError),
     /// The address cannot be bound.
     #[error("cannot listen on {address}: {source}")]
     Listen {
@@ -63,11 +73,14 @@ pub fn run(arguments: &ConsoleArguments) -> Result<(), ConsoleError> {
     let guard = admin_access::guard(address, connected.clone());
     let mut config = ClientConfig::from_file(&arguments.cluster)?.for_operator();
     config.follow_users = guard.is_some();
+    let files = arguments.tls_certificate.clone().zip(arguments.tls_key.clone());
+    let https = files.map(|(certificate, key)| Https::watch(&HttpTlsSection { certificate, key }, HTTP1));
+    let (https, _renewal) = https.transpose()?.unzip();
     runtime.block_on(async {
         let mut signals = StopSignals::catch()?;
-        let server = Console::open(connected.clone(), config.clone(), address, guard);
+        let server = Console::open(connected.clone(), config.clone(), address, guard, https);
         let server = server.map_err(|source| ConsoleError::Listen { address, source })?;
-        announce(format_args!("console: http://{}", server.address()));
+        announce(format_args!("console: {}", server.url()));
         tokio::select! {
             () = signals.received() => return Ok(()),
             result = connect(config, &connected) => result?,

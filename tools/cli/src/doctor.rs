@@ -3,6 +3,8 @@
 //! The checks and messages are in `evenkeel_driver::diagnostics`. Exit status 1 means a fatal finding; performance
 //! warnings do not count.
 
+mod key_file;
+
 use crate::config::{ConfigCommandError, Kind, kind_of};
 use crate::dev::{DATA_DEFAULT, default_backend};
 use crate::output::{self, Output, PrintError};
@@ -74,6 +76,7 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), DoctorError> {
         try_core(data, needs.backend).map(|found| findings.extend(found.into_iter().skip(index.min(1))))
     });
     findings.extend(drives);
+    findings.extend(arguments.config.as_deref().and_then(key_file::check));
     match arguments.output {
         Output::Table => output::print(&findings.iter().map(shown).collect::<String>())?,
         Output::Json => output::print_json(&findings.iter().map(as_json).collect())?,

@@ -3,7 +3,9 @@
 use crate::output::announce;
 use crate::signals::waiting_runtime;
 use clap::Args;
+use evenkeel_http::{fetch_trusting, redact_url};
 use hyper::{Request, StatusCode, Uri};
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
@@ -19,6 +21,9 @@ pub struct HealthArguments {
     /// Keep trying for this many seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     wait: u64,
+    /// CA certificates for an https URL [default: `AWS_CA_BUNDLE`, `SSL_CERT_FILE`, or those of the system].
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
 }
 
 /// Why the check failed.
@@ -38,11 +43,11 @@ pub enum HealthError {
 }
 
 /// Probes until the server is ready or the time is up.
-pub fn run(HealthArguments { url, wait }: &HealthArguments) -> Result<(), HealthError> {
+pub fn run(HealthArguments { url, wait, ca }: &HealthArguments) -> Result<(), HealthError> {
     let (runtime, began) = (waiting_runtime()?, Instant::now());
-    while let Err(reason) = runtime.block_on(probe(url)) {
+    while let Err(reason) = runtime.block_on(probe(url, ca.as_deref())) {
         if began.elapsed().as_secs() >= *wait {
-            return Err(HealthError::NotReady { url: url.to_string(), reason });
+            return Err(HealthError::NotReady { url: redact_url(&url.to_string()), reason });
         }
         std::thread::sleep(RETRY_PAUSE);
     }
@@ -56,9 +61,9 @@ fn readiness_url(text: &str) -> Result<Uri, &'static str> {
     url.ok_or("expected a URL such as http://127.0.0.1:8000")
 }
 
-async fn probe(url: &Uri) -> Result<(), String> {
+async fn probe(url: &Uri, ca: Option<&Path>) -> Result<(), String> {
     let request = Request::get(url).body("".into()).map_err(|error| error.to_string())?;
-    let response = tokio::time::timeout(ATTEMPT_TIMEOUT, evenkeel_http::fetch(request, RESPONSE_BYTES_MAX))
+    let response = tokio::time::timeout(ATTEMPT_TIMEOUT, fetch_trusting(request, ca, RESPONSE_BYTES_MAX))
         .await
         .map_err(|_| format!("no response within {} s", ATTEMPT_TIMEOUT.as_secs()))?
         .map_err(|error| error.to_string())?;

@@ -115,12 +115,13 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
     telemetry::log_as(log);
     let (readiness, status, known) = (Arc::<Readiness>::default(), Arc::new(status), UserSource::default());
     let legacy_metrics = admin.as_ref().is_some_and(AdminSection::exports_legacy_metrics);
+    let metrics = telemetry::collect_metrics();
+    let https = admin.as_ref().map_or(Ok(None), AdminSection::https).map_err(NodeError::from)?;
     let admin = admin.map(|section| section.listen);
     let guard = admin.and_then(|listen| admin_access::guard(listen, known.clone()));
     let following = guard.is_some().then(|| users::follow(file.to_owned(), cluster, known));
-    let metrics = telemetry::collect_metrics();
     let shown =
-        Admin { metrics, legacy_metrics, readiness: readiness.clone(), status: status.clone(), guard };
+        Admin { metrics, legacy_metrics, readiness: readiness.clone(), status: status.clone(), guard, https };
     // Created before the endpoint, so that it outlives the guard's client.
     let runtime = waiting_runtime()?;
     let admin = admin.map(|listen| open_admin(listen, shown)).transpose()?;
@@ -147,7 +148,7 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
         manager.ready();
         announce("ready");
         if let Some(admin) = &admin {
-            announce(format_args!("admin: http://{}/metrics", admin.address()));
+            announce(format_args!("admin: {}/metrics", admin.url()));
         }
         if !attached {
             // Fatal findings were reported at startup.

@@ -3,8 +3,11 @@
 //! Secrets are generated locally and encrypted with the key file before they are sent. They are shown once and never
 //! stored in plaintext.
 
+mod permissions;
+
 use crate::cluster::client_file;
 use crate::output::{self, Output, PrintError};
+use crate::secrets::{self, Delivery, SecretsError};
 use clap::{Args, Subcommand};
 use evenkeel_authentication::access_key::open_secret;
 use evenkeel_authentication::{AccessKey, KeyFileError, SealingKey, Session, hash_of_pass, new_pass};
@@ -30,7 +33,7 @@ pub struct UserArguments {
     /// Key file that encrypts secret access keys, if the client configuration names none.
     #[arg(long, global = true, value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// Accept a key file that decrypts none of the existing secrets, to replace one that is lost or leaked.
+    /// Accept a key file that decrypts none of the existing secrets, to replace one that is lost.
     #[arg(long, global = true)]
     new_key_file: bool,
     /// Output format.
@@ -44,7 +47,7 @@ enum UserCommand {
     Create {
         /// User name: 1 to 64 characters from a-z, A-Z, 0-9 and +=,.@_-
         name: String,
-        /// Permissions, as for `user allow` [default: all].
+        /// Permissions, as for `user allow`. Each names its own table: `read:orders,write:orders` [default: all].
         #[arg(long, value_name = "PERMISSION[:TABLE]", value_delimiter = ',', value_parser = right)]
         allow: Vec<String>,
     },
@@ -52,7 +55,10 @@ enum UserCommand {
     ///
     /// `read` allows reading items; `write` putting, updating and deleting items; `manage` creating, updating and
     /// deleting tables. Each applies to all tables, to one (`read:orders`) or to a name prefix (`write:logs-*`). `all`
-    /// grants everything.
+    /// grants everything. Note that `read,write:orders` allows reading ALL tables.
+    ///
+    /// `import:BUCKET` allows importing from a bucket, and `export:BUCKET` exporting to it. Each applies to a bucket, a
+    /// folder (`export:files/daily/`) or a prefix (`import:files/day-*`, `import:*`), but never to the archive.
     Allow {
         /// User name.
         name: String,
@@ -70,6 +76,11 @@ enum UserCommand {
     },
     /// List users with their access keys and permissions.
     List,
+    /// Show a user's effective permissions on tables and buckets.
+    Show {
+        /// User name.
+        name: String,
+    },
     /// Delete a user, its access keys and its sessions.
     Delete {
         /// User name.
@@ -91,6 +102,11 @@ enum UserCommand {
         #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=2160))]
         minutes: u32,
     },
+    /// Replace the key in the key file, users.key, without downtime. Access keys stay valid; sessions end.
+    ///
+    /// Adds a new key to the file, waits until all routers and canaries have loaded it, re-encrypts the secrets, and
+    /// removes the old key. Repeat the command to resume it.
+    RotateKeyFile(Delivery),
     /// Create the key file with which operators and routers encrypt secrets. Keep it secret and apart from backups.
     Key {
         /// File to create; must not exist.
@@ -129,6 +145,9 @@ pub enum UserError {
     /// A local OS error.
     #[error("cannot initialize the process: {0}")]
     Process(#[from] std::io::Error),
+    /// The key file was not rotated.
+    #[error(transparent)]
+    Rotation(#[from] SecretsError),
     /// The result cannot be printed.
     #[error(transparent)]
     Print(#[from] PrintError),
@@ -144,10 +163,31 @@ pub fn run(arguments: &UserArguments) -> Result<(), UserError> {
     let printed = runtime.block_on(async {
         let client = Client::connect(ClientConfig::from_file(&arguments.cluster)?.for_operator()).await?;
         let printed = carry_out(arguments, &client).await;
+        if printed.is_ok() {
+            report_change(arguments, &client).await;
+        }
         client.close().await;
         printed
     })?;
-    Ok(print(arguments.output, &printed)?)
+    match (&arguments.command, arguments.output) {
+        (UserCommand::Show { .. }, Output::Table) => Ok(output::print(&permissions::text(&printed[0]))?),
+        _ => Ok(print(arguments.output, &printed)?),
+    }
+}
+
+/// Explains new permissions on standard error, because scripts parse standard output.
+async fn report_change(arguments: &UserArguments, client: &Client) {
+    let (UserCommand::Create { name, allow: words } | UserCommand::Allow { name, rights: words }) =
+        &arguments.command
+    else {
+        return;
+    };
+    permissions::warnings(words).into_iter().for_each(output::tell);
+    if arguments.output == Output::Table
+        && let Ok(effective) = permissions::effective(client, name).await
+    {
+        output::tell(permissions::text(&effective).trim_end());
+    }
 }
 
 async fn carry_out(arguments: &UserArguments, client: &Client) -> Result<Vec<Value>, UserError> {
@@ -182,19 +222,26 @@ async fn carry_out(arguments: &UserArguments, client: &Client) -> Result<Vec<Val
             client.change_user(name, UserAction::Delete).await?;
             Ok(Vec::new())
         }
+        UserCommand::Show { name } => Ok(vec![permissions::effective(client, name).await?]),
         UserCommand::List => Ok(client.users().await?.iter().flat_map(listed).collect()),
         UserCommand::Session { name, minutes } => {
             if !client.users().await?.iter().any(|user| user.name == *name) {
                 return Err(UserError::NotFound(name.clone()));
             }
             let session = Session::begin(name, now_s() + i64::from(*minutes) * 60);
+            let token = session.token(&key().await?);
+            crate::audit::record_session(client, &session).await;
             Ok(vec![json!({
                 "UserName": name,
                 "AccessKeyId": session.key.id,
                 "SecretAccessKey": session.key.secret.as_str(),
-                "SessionToken": session.token(&key().await?),
+                "SessionToken": token,
                 "Expiration": session.ends_s,
             })])
+        }
+        UserCommand::RotateKeyFile(delivery) => {
+            let (file, _) = read_key_file(arguments.key_file.as_deref(), &arguments.cluster)?;
+            Ok(vec![secrets::rotate_key_file(client, &file, &key().await?, delivery).await?])
         }
         UserCommand::Key { .. } => Ok(Vec::new()),
     }

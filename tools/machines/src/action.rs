@@ -10,6 +10,8 @@ pub enum Action {
     Bring,
     /// Installs it.
     Install,
+    /// Replaces a certificate or key with standard input.
+    PutFile,
     /// Restarts a service.
     Restart,
     /// Checks whether a service is ready.
@@ -63,6 +65,7 @@ impl Action {
     pub(crate) const ALL: [Action; Action::PowerOn as usize + 1] = [
         Action::Bring,
         Action::Install,
+        Action::PutFile,
         Action::Restart,
         Action::Ready,
         Action::Status,
@@ -92,11 +95,22 @@ impl Action {
                 "DEBIAN_FRONTEND=noninteractive apt-get install --yes --allow-downgrades \
                  -o DPkg::Options::=--force-confold /var/cache/evenkeel.deb",
             ),
+            // Keeps the owner and mode, and gives a machine no secret that it does not have.
+            Action::PutFile => (
+                "put_file",
+                "cd /etc/evenkeel && if [ -e {file} ]; then cp -p {file} {file}.new && cat > {file}.new && \
+                 [ -s {file}.new ] && sync {file}.new && mv {file}.new {file} && sync .; fi",
+            ),
             Action::Restart => ("restart", "systemctl restart {unit}"),
             Action::Ready => ("ready", "systemctl is-active {unit}"),
             Action::Status => ("status", "systemctl status --no-pager --full --lines=10 {unit} || true"),
             Action::RouterMetrics => {
-                ("router_metrics", "curl --silent --show-error --fail http://127.0.0.1:9102/metrics")
+                // With TLS, the certificate does not name the loopback address.
+                (
+                    "router_metrics",
+                    "curl --silent --fail --insecure https://127.0.0.1:9102/metrics \
+                     || curl --silent --show-error --fail http://127.0.0.1:9102/metrics",
+                )
             }
             Action::Kill => ("kill", "systemctl kill --signal=KILL {units}"),
             Action::Stop => ("stop", "systemctl stop {units}"),

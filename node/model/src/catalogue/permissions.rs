@@ -2,6 +2,9 @@
 //!
 //! A permission is `read`, `write` or `manage`. Alone it applies to all tables; `read:orders` applies to one, and
 //! `write:logs-*` to a name prefix. User rows, messages and command lines all use this syntax.
+//!
+//! `import:BUCKET` and `export:BUCKET` apply to objects: a bucket, a folder (`files/daily/`) or a prefix (`files/day-*`).
+//! Earlier releases ignore these words in user rows.
 
 use crate::limits::{TABLE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MIN};
 use std::collections::BTreeSet;
@@ -16,6 +19,8 @@ const EVERYTHING: &str = "all";
 const NOTHING: &str = "nothing";
 /// The wildcard at the end of a table name.
 const ANY: &str = "*";
+/// Maximum length of a bucket name, a slash and an object key.
+const LOCATION_BYTES_MAX: usize = 255 + 1 + 1024;
 
 /// A permission on a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,12 +33,26 @@ pub enum Permission {
     Manage,
 }
 
-/// A permission and the tables it applies to.
+/// A permission on objects in a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Transfer {
+    /// Reading them into a table.
+    Import,
+    /// Writing a table to them.
+    Export,
+}
+
+/// A permission and the tables or objects it applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Grant {
-    right: Permission,
-    /// A name, or a prefix followed by `*`.
-    tables: String,
+pub struct Grant(Scope);
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Scope {
+    /// A table name, or a prefix followed by `*`.
+    Tables(Permission, String),
+    /// A prefix of `BUCKET/KEY`.
+    Objects(Transfer, String),
 }
 
 /// A user's permissions.
@@ -50,7 +69,8 @@ pub enum Permissions {
 pub enum PermissionsError {
     /// An unknown permission.
     #[error(
-        "{0:?} is not a permission: use read, write or manage, alone for all tables or as in read:orders"
+        "{0:?} is not a permission: use read, write or manage, alone for all tables or as in read:orders; \
+         for buckets, use import:BUCKET or export:BUCKET, optionally with /FOLDER/ or a final *"
     )]
     Unknown(String),
     /// No table can have such a name.
@@ -82,39 +102,100 @@ impl Permission {
     }
 }
 
-impl Grant {
-    fn covers(&self, table: &str) -> bool {
-        match self.tables.strip_suffix(ANY) {
-            Some(beginning) => table.starts_with(beginning),
-            None => table == self.tables,
+impl Transfer {
+    /// Its keyword.
+    pub fn name(self) -> &'static str {
+        match self {
+            Transfer::Import => "import",
+            Transfer::Export => "export",
         }
     }
+}
+
+impl Grant {
+    /// For a grant on tables: the permission, and a table name or a prefix followed by `*`.
+    pub fn tables(&self) -> Option<(Permission, &str)> {
+        match &self.0 {
+            Scope::Tables(right, tables) => Some((*right, tables)),
+            Scope::Objects(..) => None,
+        }
+    }
+
+    /// For a grant on objects: the permission, and a prefix of `BUCKET/KEY`.
+    pub fn objects(&self) -> Option<(Transfer, &str)> {
+        match &self.0 {
+            Scope::Objects(transfer, prefix) => Some((*transfer, prefix)),
+            Scope::Tables(..) => None,
+        }
+    }
+
+    /// The permission that it grants on a table.
+    fn on(&self, table: &str) -> Option<Permission> {
+        let (right, tables) = self.tables()?;
+        tables.strip_suffix(ANY).map_or(table == tables, |prefix| table.starts_with(prefix)).then_some(right)
+    }
+}
+
+fn is_of_name(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"_.-".contains(&byte)
+}
+
+/// Whether a store might resolve a path to one outside its parent folders.
+fn leaves_folder(path: &str) -> bool {
+    path.split(['/', '\\']).any(|segment| segment == "..")
+}
+
+/// The prefix of `BUCKET/KEY` that a location stands for. Without `*` it is a folder, so `a` never includes `ab`.
+fn object_prefix(location: &str) -> Option<String> {
+    let location = location.strip_prefix("s3://").unwrap_or(location);
+    let prefix = match location.strip_suffix(ANY) {
+        Some(prefix) => prefix.to_owned(),
+        None => format!("{}/", location.strip_suffix('/').unwrap_or(location)),
+    };
+    let is_valid = prefix.bytes().take_while(|byte| *byte != b'/').all(is_of_name)
+        && !prefix.starts_with('/')
+        && !prefix.contains("//")
+        && !prefix.contains(|character: char| character == '*' || character.is_control())
+        && !leaves_folder(&prefix)
+        && prefix.len() <= LOCATION_BYTES_MAX;
+    is_valid.then_some(prefix)
 }
 
 impl FromStr for Grant {
     type Err = PermissionsError;
 
     fn from_str(text: &str) -> Result<Grant, PermissionsError> {
+        let unknown = || PermissionsError::Unknown(text.to_owned());
+        // These words never stand alone, or `import,export:files` would open every bucket.
+        for transfer in [Transfer::Import, Transfer::Export] {
+            if let Some((_, location)) = text.split_once(':').filter(|(word, _)| *word == transfer.name()) {
+                return Ok(Grant(Scope::Objects(transfer, object_prefix(location).ok_or_else(unknown)?)));
+            }
+        }
         let (word, tables) = text.split_once(':').unwrap_or((text, ANY));
         let right = Permission::ALL.into_iter().find(|right| right.name() == word);
-        let right = right.ok_or_else(|| PermissionsError::Unknown(text.to_owned()))?;
+        let right = right.ok_or_else(unknown)?;
         let (name, bytes_min) = match tables.strip_suffix(ANY) {
             Some(beginning) => (beginning, 0),
             None => (tables, TABLE_NAME_BYTES_MIN),
         };
-        let is_of_name = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
         if !(bytes_min..=TABLE_NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_of_name) {
             return Err(PermissionsError::Tables(tables.to_owned()));
         }
-        Ok(Grant { right, tables: tables.to_owned() })
+        Ok(Grant(Scope::Tables(right, tables.to_owned())))
     }
 }
 
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.tables.as_str() {
-            ANY => f.write_str(self.right.name()),
-            tables => write!(f, "{}:{tables}", self.right.name()),
+        match &self.0 {
+            Scope::Tables(right, tables) if tables == ANY => f.write_str(right.name()),
+            Scope::Tables(right, tables) => write!(f, "{}:{tables}", right.name()),
+            Scope::Objects(transfer, prefix) => match prefix.strip_suffix('/') {
+                Some(bucket) if !bucket.contains('/') => write!(f, "{}:{bucket}", transfer.name()),
+                Some(_) => write!(f, "{}:{prefix}", transfer.name()),
+                None => write!(f, "{}:{prefix}{ANY}", transfer.name()),
+            },
         }
     }
 }
@@ -151,17 +232,29 @@ impl Permissions {
 
     /// Whether they include this permission on a table.
     pub fn allow(&self, right: Permission, table: &str) -> bool {
-        self.hold(|grant| grant.right == right && grant.covers(table))
+        self.hold(|grant| grant.on(table) == Some(right))
     }
 
     /// Whether they include any permission on a table.
     pub fn allow_any(&self, table: &str) -> bool {
-        self.hold(|grant| grant.covers(table))
+        self.hold(|grant| grant.on(table).is_some())
     }
 
     /// Whether they include this permission on all tables, including future ones.
     pub fn allow_everywhere(&self, right: Permission) -> bool {
-        self.hold(|grant| grant.right == right && grant.tables == ANY)
+        self.hold(|grant| grant.tables() == Some((right, ANY)))
+    }
+
+    /// Whether they include this permission on every object of a bucket whose key begins with `prefix`.
+    pub fn allow_bucket(&self, transfer: Transfer, bucket: &str, prefix: &str) -> bool {
+        let path = format!("{bucket}/{prefix}");
+        let covers = |(granted, start): (Transfer, &str)| granted == transfer && path.starts_with(start);
+        self.hold(|grant| grant.objects().is_some_and(covers) && !leaves_folder(&path))
+    }
+
+    /// Whether they include any permission on a bucket.
+    pub fn names_buckets(&self) -> bool {
+        self.hold(|grant| grant.objects().is_some())
     }
 
     fn hold(&self, is_enough: impl Fn(&Grant) -> bool) -> bool {
@@ -224,5 +317,27 @@ mod tests {
             assert!(error.starts_with(expected), "{words}: {error}");
         }
         assert_eq!(rights(&["read"; 101].join(" ")), Err(PermissionsError::TooMany(101)));
+    }
+
+    #[test]
+    fn a_bucket_permission_covers_only_prefixes_inside_it() {
+        let some = rights("import:files/team import:logs-* import:s3://whole/* export:out/day-*").unwrap();
+        assert_eq!(some.words(), ["import:files/team/", "import:logs-*", "import:whole", "export:out/day-*"]);
+        assert_eq!(rights(&some.words().join(" ")).unwrap(), some);
+        let imports = |path: &str| {
+            let (bucket, prefix) = path.split_once('/').unwrap();
+            some.allow_bucket(Transfer::Import, bucket, prefix)
+        };
+        for inside in ["files/team/", "files/team/a", "logs-1/", "whole/", "whole/a/b"] {
+            assert!(imports(inside), "{inside}");
+        }
+        for outside in ["files/", "files/team", "files/team2/", "files/team/../a", "whole2/", "out/day-1"] {
+            assert!(!imports(outside), "{outside}");
+        }
+        assert!(some.allow_bucket(Transfer::Export, "out", "day-1/") && !some.allow_any("logs-1"));
+        assert!(!rights("read write manage").unwrap().names_buckets());
+        for invalid in ["import", "export:", "import:/a", "import:a/../b", "import:a/*/b", "import:gs://a"] {
+            assert_eq!(rights(invalid), Err(PermissionsError::Unknown(invalid.to_owned())));
+        }
     }
 }

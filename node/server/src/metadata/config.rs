@@ -76,7 +76,9 @@ impl MetadataConfig {
     /// The same, with overrides applied.
     pub fn load_with(path: &Path, overrides: &Overrides) -> Result<MetadataConfig, ConfigError> {
         let (mut config, _): (MetadataConfig, _) = evenkeel_process::config::read(path, KEYS, overrides)?;
-        config.tls.locate(path.parent().unwrap_or(Path::new("")));
+        let base = path.parent().unwrap_or(Path::new(""));
+        config.tls.locate(base);
+        config.admin.iter_mut().for_each(|admin| admin.locate(base));
         config.check()?;
         Ok(config)
     }

@@ -1,7 +1,7 @@
 //! The keys of a metadata server's configuration file, `metadata.toml`.
 
 use crate::keys::NODES;
-use evenkeel_process::keys::{ADMIN, Key, LOG, Section, ValueKind, tls};
+use evenkeel_process::keys::{ADMIN, ADMIN_TLS, Key, LOG, Section, ValueKind, tls};
 
 /// All keys, by section.
 pub const KEYS: &[Section] = &[
@@ -26,6 +26,7 @@ pub const KEYS: &[Section] = &[
         text: "The server's HTTP endpoint for metrics and health. Omit the section to disable it.",
         keys: ADMIN,
     },
+    ADMIN_TLS,
 ];
 
 const METADATA: &[Key] = &[

@@ -20,7 +20,7 @@ pub async fn accept_loss(config: ClientConfig, partition: PartitionId) -> Result
     let dialer = dialer(&config, Arc::default())?;
     let mut seeds = Vec::new();
     'seeds: for seed in &config.seeds {
-        let addresses = router_seed::nodes(seed).await.unwrap_or_else(|failure| {
+        let addresses = router_seed::nodes(seed, &config.tls).await.unwrap_or_else(|failure| {
             seeds.push(failure);
             Vec::new()
         });

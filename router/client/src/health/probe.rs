@@ -30,7 +30,9 @@ pub struct ProbedNode {
 pub async fn probe(config: &ClientConfig) -> Result<Vec<ProbedNode>, Error> {
     let dialer = dialer(config, Default::default())?;
     let (mut greetings, mut errors, mut pending) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
-    for seed in join_all(config.seeds.iter().map(|seed| router_seed::nodes(seed)).collect()).await {
+    for seed in
+        join_all(config.seeds.iter().map(|seed| router_seed::nodes(seed, &config.tls)).collect()).await
+    {
         match seed {
             Ok(addresses) => pending.extend(addresses),
             Err(failure) => drop(errors.insert(failure.address, failure.reason)),

@@ -74,7 +74,7 @@ impl SampleReader {
         let known =
             known.and_then(|node| Target::of(node, ShardId(0))).map(|target| target.address.to_string());
         let greet = |seed: String| async move {
-            let addresses = router_seed::nodes(&seed).await.unwrap_or_default();
+            let addresses = router_seed::nodes(&seed, &dialer.tls).await.unwrap_or_default();
             join_all(addresses.iter().map(|address| dialer.dial(address)).collect()).await;
         };
         join_all(self.seeds.iter().cloned().chain(known).map(greet).collect()).await;

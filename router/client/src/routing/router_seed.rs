@@ -1,20 +1,24 @@
 //! Router seeds: node discovery through a router's admin endpoint.
 //!
 //! API callers must not learn node addresses, so only the admin endpoint lists them, and it requires a user name and
-//! password from remote callers. Both are sent in plain text, as for metrics.
+//! password from remote callers. With `https://`, its certificate must be from a CA that the client trusts.
 
+use crate::ClientTls;
 use crate::limits::{CONNECT_TIMEOUT, ROUTER_ANSWER_BYTES_MAX};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use evenkeel_caller::SeedFailure;
+use rustls::pki_types::ServerName;
 use serde::Deserialize;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
 
 /// The expected seed format, for error messages.
 const FORM: &str =
-    "a seed must be HOST:PORT of a node, or http://NAME:PASSWORD@HOST:PORT of a router's admin endpoint";
+    "a seed must be HOST:PORT of a node, or http[s]://NAME:PASSWORD@HOST:PORT of a router's admin endpoint";
 /// Maximum characters quoted from a router's error response.
 const SHOWN_CHARACTERS_MAX: usize = 200;
 
@@ -32,7 +36,7 @@ struct Router<'a> {
 }
 
 /// Resolves a seed to node addresses: the seed itself, or those listed by its router.
-pub(crate) async fn nodes(seed: &str) -> Result<Vec<String>, SeedFailure> {
+pub(crate) async fn nodes(seed: &str, tls: &ClientTls) -> Result<Vec<String>, SeedFailure> {
     let Some((scheme, rest)) = seed.split_once("://") else { return Ok(vec![seed.to_owned()]) };
     let (credentials, address) = match rest.rsplit_once('@') {
         Some((credentials, address)) => (Some(credentials), address),
@@ -41,7 +45,11 @@ pub(crate) async fn nodes(seed: &str) -> Result<Vec<String>, SeedFailure> {
     let router = Router { address: address.trim_end_matches('/'), credentials };
     let late = |_| Err(format!("no response within {CONNECT_TIMEOUT:?}"));
     let told = match scheme {
-        "http" => timeout(CONNECT_TIMEOUT, router.ask()).await.unwrap_or_else(late),
+        "http" | "https" => {
+            timeout(CONNECT_TIMEOUT, Box::pin(router.ask((scheme == "https").then_some(tls))))
+                .await
+                .unwrap_or_else(late)
+        }
         _ => Err(FORM.to_owned()),
     };
     // Keep the password out of logs.
@@ -49,12 +57,22 @@ pub(crate) async fn nodes(seed: &str) -> Result<Vec<String>, SeedFailure> {
 }
 
 impl Router<'_> {
-    async fn ask(&self) -> Result<Vec<String>, String> {
+    async fn ask(&self, tls: Option<&ClientTls>) -> Result<Vec<String>, String> {
         if self.address.contains('/') || !self.address.contains(':') {
             return Err(FORM.to_owned());
         }
         let unreachable = |error| format!("the router cannot be reached: {error}");
-        let mut stream = TcpStream::connect(self.address).await.map_err(unreachable)?;
+        let stream = TcpStream::connect(self.address).await.map_err(unreachable)?;
+        let Some(tls) = tls else { return self.exchange(stream).await };
+        let (host, _) = self.address.rsplit_once(':').unwrap_or_default();
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(|_| FORM)?;
+        let mut config = Arc::unwrap_or_clone(tls.get());
+        config.alpn_protocols.clear();
+        let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
+        self.exchange(stream.map_err(|error| format!("the TLS handshake failed: {error}"))?).await
+    }
+
+    async fn exchange(&self, mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Result<Vec<String>, String> {
         // HTTP/1.0 responses are never chunked, and end when the connection closes.
         let mut question = format!("GET /status HTTP/1.0\r\nHost: {}\r\n", self.address);
         if let Some(credentials) = self.credentials {
@@ -63,6 +81,7 @@ impl Router<'_> {
         question += "\r\n";
         let broken = |error| format!("the connection to the router broke: {error}");
         stream.write_all(question.as_bytes()).await.map_err(broken)?;
+        stream.flush().await.map_err(broken)?;
         let mut answer = Vec::new();
         // Read one extra byte to detect an oversized response.
         let most = ROUTER_ANSWER_BYTES_MAX as u64 + 1;
@@ -108,6 +127,13 @@ mod tests {
     use std::net::SocketAddr;
     use tokio::net::TcpListener;
     use tokio::task::JoinHandle;
+
+    async fn nodes(seed: &str) -> Result<Vec<String>, SeedFailure> {
+        let made = rcgen::generate_simple_self_signed(Vec::new()).unwrap();
+        let (pem, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+        let tls = crate::tls::client_config(pem.as_bytes(), pem.as_bytes(), key.as_bytes()).unwrap();
+        super::nodes(seed, &tls.into()).await
+    }
 
     /// A server that sends one response and returns the request it received.
     async fn answering(answer: String) -> (SocketAddr, JoinHandle<String>) {
@@ -157,7 +183,7 @@ mod tests {
             assert_eq!(failure.address, format!("http://{address}"));
             assert!(failure.reason.contains(expected), "{failure}");
         }
-        for address in ["http://router", "http://router:9100/status", "http://", "https://router:9100"] {
+        for address in ["http://router", "http://router:9100/status", "http://", "ftp://router:9100"] {
             let seed = address.replace("://", "://ann:sesame@");
             assert_eq!(
                 nodes(&seed).await,

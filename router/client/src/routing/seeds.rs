@@ -22,7 +22,7 @@ impl Inner {
 
     /// Tries the nodes that a seed resolves to.
     async fn ask_seed(&self, seed: String) -> Result<Replicas, Vec<SeedFailure>> {
-        let nodes = router_seed::nodes(&seed).await.map_err(|failure| vec![failure])?;
+        let nodes = router_seed::nodes(&seed, &self.config.tls).await.map_err(|failure| vec![failure])?;
         let asked = nodes.into_iter().map(|address| self.ask_node(address)).collect();
         first(asked, CONNECT_HEAD_START).await
     }

@@ -13,6 +13,7 @@ use crate::transport::race::first;
 use bytes::Bytes;
 use evenkeel_caller::{Counters, LaneChoice, RequestWriter, Target, lock};
 use evenkeel_model::{ClusterId, ShardAddr};
+use evenkeel_trust::Trust;
 use evenkeel_wire::message::{ArchivedWelcome, Hello, NodeAddress, Ping, Welcome};
 use evenkeel_wire::{Frame, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, decode, encode};
 use quinn::crypto::rustls::QuicClientConfig;
@@ -96,7 +97,7 @@ impl ConnectFailure {
 /// Makes connections.
 pub(crate) struct Dialer {
     endpoint: Endpoint,
-    tls: ClientTls,
+    pub(crate) tls: ClientTls,
     cluster: Option<ClusterId>,
     incarnation: u64,
     counters: Arc<Counters>,
@@ -189,11 +190,27 @@ impl Dialer {
     }
 
     async fn dial_one(&self, address: SocketAddr, name: &str) -> Result<Connection, ConnectFailure> {
+        let trust = Arc::clone(self.tls.trust());
+        let mut changes = trust.changes();
+        let epoch = *changes.borrow_and_update();
         let mut config = quic_config(self.tls.get()).map_err(ConnectFailure::new)?;
         self.tls.class.declare(&mut config);
         let line = OpenConnection(self.endpoint.connect(config, address, name));
         let greeting = self.greet(&line).await?;
-        tokio::spawn(watch(line.clone(), self.started));
+        check_revocation(&trust, &line)?;
+        let (watched, started) = (line.clone(), self.started);
+        tokio::spawn(async move {
+            let distrusted = async {
+                while changes.changed().await.is_ok() && *changes.borrow() == epoch {
+                    check_revocation(&trust, &watched)?;
+                }
+                Err::<(), _>(ConnectFailure::new("a CA is no longer trusted"))
+            };
+            tokio::select! {
+                () = watch(watched.clone(), started) => {}
+                Err(reason) = distrusted => watched.lose(&reason),
+            }
+        });
         Ok(Connection { line, in_flight: Semaphore::new(REQUESTS_IN_FLIGHT_MAX), greeting })
     }
 
@@ -226,6 +243,13 @@ impl Dialer {
             }
             _ => Ok(greeting),
         }
+    }
+}
+
+fn check_revocation(trust: &Trust, line: &SharedConnection) -> Result<(), ConnectFailure> {
+    match line.key.get().filter(|key| trust.is_revoked(**key)) {
+        Some(key) => Err(ConnectFailure::new(format_args!("the server's certificate {key} is revoked"))),
+        None => Ok(()),
     }
 }
 

@@ -3,7 +3,8 @@
 use super::recovery::{backing_up, look, timestamp};
 use super::restores::need_recovery;
 use super::{Call, respond, tables};
-use crate::archive::{new_id, now_ms};
+use crate::archive::{Archive, new_id, now_ms};
+use crate::buckets::{ARCHIVE_DENIED, reaches_archive};
 use crate::response::ApiResponse;
 use crate::transfers::{ExportJob, ImportJob, Jobs, begin};
 use evenkeel_archive_format::gaps::Gap;
@@ -17,6 +18,7 @@ use evenkeel_dynamodb::request::{
 };
 use evenkeel_dynamodb::{ApiError, ArnKind, ErrorKind};
 use evenkeel_model::Timestamp;
+use evenkeel_model::catalogue::Transfer;
 use evenkeel_transfer::export::{ExportInfo, ExportLocation};
 use serde_json::Value;
 use std::ops::RangeInclusive;
@@ -28,6 +30,11 @@ const PERIOD_MS: RangeInclusive<u64> = 15 * 60 * 1000..=24 * 3600 * 1000;
 pub async fn export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(ExportTable::parse).await?;
     let (archive, name) = (call.mounted_archive().await?, &*request.table);
+    let id = new_id();
+    let place =
+        ExportLocation { prefix: request.prefix.clone(), id, is_incremental: request.period.is_some() };
+    authorize_bucket(call, archive, (Transfer::Export, name), &request.bucket, &(place.exports() + "/"))
+        .await?;
     if let Some(known) = Jobs::new(archive, JobKind::Export).repeated(&request.asked).await? {
         return Ok(described(JobKind::Export, known));
     }
@@ -36,7 +43,7 @@ pub async fn export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let row = row.map_err(|error| backing_up(request.table.as_asked(), error))?;
     let backups = look(call, archive, name, None).await?;
     need_recovery(&backups, name)?;
-    let (id, times) = (new_id(), Times::of(&request, &backups, row.created_ms, now_ms())?);
+    let times = Times::of(&request, &backups, row.created_ms, now_ms())?;
     let state = ExportState {
         export_arn: ArnKind::Export.arn(call.region, name, id),
         export_status: JobStatus::InProgress,
@@ -59,13 +66,49 @@ pub async fn export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         time: times.last,
         since: times.since.map(|(from_ms, has_old)| (before(from_ms), has_old)),
         bucket: request.bucket,
-        place: ExportLocation { prefix: request.prefix, id, is_incremental: times.since.is_some() },
+        place,
         format: request.format,
     };
     let place = archive.place_for_job()?;
     let begun =
         begin((archive, place), id, request.asked, state, async move |running| order.run(running).await);
     Ok(described(JobKind::Export, begun.await?))
+}
+
+/// Checks that the caller may use the router's credentials for all objects under a prefix.
+async fn authorize_bucket(
+    call: &Call<'_>,
+    archive: &Archive,
+    (transfer, table): (Transfer, &str),
+    bucket: &str,
+    prefix: &str,
+) -> Result<(), ApiError> {
+    let caller = &call.caller;
+    let denied = |reason: &str| {
+        let user = caller.signer.as_ref().map_or("anonymous", |signer| &signer.user);
+        let action = if transfer == Transfer::Import { "GetObject" } else { "PutObject" };
+        ApiError::bucket_denied(user, action, &format!("{bucket}/{prefix}*"), reason)
+    };
+    if reaches_archive(archive, bucket, vec![prefix.to_owned()]).await {
+        // Unlike permissions, this holds in every authentication mode.
+        caller.forbidden.set(caller.forbidden.get() + 1);
+        return Err(denied(ARCHIVE_DENIED));
+    }
+    let Some(signer) = &caller.signer else { return Ok(()) };
+    if signer.rights.allow_bucket(transfer, bucket, prefix) {
+        return Ok(());
+    }
+    let name = transfer.name();
+    if !signer.rights.names_buckets() && !call.client.known_security().is_enforced() {
+        let user = &*signer.user;
+        tracing::warn!(user, bucket, "after `evenkeel security enforce`, this user needs {name}:{bucket}");
+        return Ok(());
+    }
+    let error = match signer.rights.allow_bucket(transfer, bucket, &format!("{prefix}/")) {
+        true => denied("the prefix also matches objects outside the permitted folder; end it with /"),
+        false => denied(&format!("the user lacks {name} permission on this bucket and prefix")),
+    };
+    caller.deny(table, error)
 }
 
 /// The export's summary manifest.
@@ -158,6 +201,7 @@ fn period_fault((from_ms, to_ms): (u64, u64), created_ms: u64, now_ms: u64) -> O
 pub async fn import(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let ImportTable { table, bucket, prefix, format, asked } = call.read(ImportTable::parse).await?;
     let archive = call.mounted_archive().await?;
+    authorize_bucket(call, archive, (Transfer::Import, &table.table), &bucket, &prefix).await?;
     if let Some(known) = Jobs::new(archive, JobKind::Import).repeated(&asked).await? {
         return Ok(described(JobKind::Import, known));
     }
@@ -215,7 +259,7 @@ async fn describe(
 pub async fn list_exports(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(ListJobs::parse_exports).await?;
     let jobs = Jobs::new(call.mounted_archive().await?, JobKind::Export);
-    let (found, last) = jobs.list(&request, |table| call.caller.sees(table)).await?;
+    let (found, last) = jobs.list(&request, |table| call.sees(table)).await?;
     Ok(respond(|out| reply::write_exports(out, &found, last.map(|id| id.to_string()))))
 }
 
@@ -223,7 +267,7 @@ pub async fn list_exports(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 pub async fn list_imports(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(ListJobs::parse_imports).await?;
     let jobs = Jobs::new(call.mounted_archive().await?, JobKind::Import);
-    let (found, last) = jobs.list(&request, |table| call.caller.sees(table)).await?;
+    let (found, last) = jobs.list(&request, |table| call.sees(table)).await?;
     Ok(respond(|out| reply::write_imports(out, &found, last.map(import_token))))
 }
 

@@ -6,6 +6,7 @@ mod tally;
 use super::export::failure;
 use super::job::{RunningJob, calm};
 use super::remote::Remote;
+use crate::buckets::{ARCHIVE_DENIED, reaches_archive};
 use evenkeel_client::{Client, Error, Lanes, TableRow, TableStatus};
 use evenkeel_dynamodb::reply::{Failure, ImportState};
 use evenkeel_dynamodb::request::ImportFormat;
@@ -69,6 +70,9 @@ impl ImportJob {
         let bucket = bucket.map_err(|error| failure("BucketFailed", error.message))?;
         let Files { data, faults } =
             Files::find(&calm(bucket.clone(), running.runtime), &self.prefix).await?;
+        if reaches_archive(&running.archive, &self.bucket, data.keys().cloned().collect()).await {
+            return Err(failure("S3AccessDenied", ARCHIVE_DENIED));
+        }
         if data.is_empty() && faults.is_empty() {
             let text = format!(
                 "Bucket {} has no non-empty files whose names begin with '{}'",

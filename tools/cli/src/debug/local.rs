@@ -3,7 +3,7 @@
 use super::{ADMIN_ADDRESS_FILE, BundleArguments, CONCURRENCY, Missing, redact};
 use crate::config::{self, ConfigEntry};
 use evenkeel_host::join::at_most;
-use evenkeel_http::redact_url;
+use evenkeel_http::{AdminClient, redact_url};
 use evenkeel_process::Overrides;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +35,7 @@ pub async fn collect(arguments: &BundleArguments, missing: &Missing) -> Value {
     addresses
         .extend(fs::read_to_string(directory.join(ADMIN_ADDRESS_FILE)).ok().and_then(|text| dialable(&text)));
     let (mut configuration, mut password_file) = (BTreeMap::new(), arguments.password_file.clone());
+    let mut authorities = Vec::new();
     for file in own.iter().chain(&others) {
         // The environment may override keys that only another kind of server has.
         let entries = config::show(file, &Overrides::among(std::env::vars_os()));
@@ -42,8 +43,10 @@ pub async fn collect(arguments: &BundleArguments, missing: &Missing) -> Value {
             missing.add(file.display(), redact::config_error(file));
             continue;
         };
-        if own.contains(file) {
-            let text = |key| entries.iter().find(|entry| entry.path == key)?.value.as_ref()?.as_str();
+        let text = |key| entries.iter().find(|entry| entry.path == key)?.value.as_ref()?.as_str();
+        if own.contains(file) || *file == arguments.cluster {
+            authorities
+                .extend(["tls.ca", "canary.authorities"].into_iter().filter_map(text).map(PathBuf::from));
             addresses.extend(text("admin.listen").and_then(dialable));
             password_file = password_file.or_else(|| text("alarms.pass_file").map(PathBuf::from));
         }
@@ -51,8 +54,9 @@ pub async fn collect(arguments: &BundleArguments, missing: &Missing) -> Value {
     }
     let password = async { password_file.map(fs::read_to_string).transpose() };
     let password = missing.collect("admin password", password).await.flatten();
-    let scrapes =
-        addresses.iter().map(|address| scrape(address, password.as_deref().map(str::trim), missing));
+    let credentials = password.map(|text| text.trim().to_owned());
+    let client = AdminClient { credentials, authorities, bytes_max: RESPONSE_BYTES_MAX };
+    let scrapes = addresses.iter().map(|address| scrape(address, &client, missing));
     json!({
         "version": crate::VERSION,
         "system": {
@@ -106,11 +110,11 @@ fn dialable(listen: &str) -> Option<String> {
 }
 
 /// An endpoint's name, with its status and metrics.
-async fn scrape(address: &str, password: Option<&str>, missing: &Missing) -> (String, Value) {
+async fn scrape(address: &str, client: &AdminClient, missing: &Missing) -> (String, Value) {
     let scheme = if address.contains("://") { "" } else { "http://" };
-    let base = format!("{scheme}{}", address.trim_end_matches("/metrics").trim_end_matches('/'));
+    let base = address.trim_end_matches("/metrics").trim_end_matches('/');
     let get = async |path: &str| -> Result<String, Box<dyn Error>> {
-        let response = evenkeel_http::get(&format!("{base}/{path}"), password, RESPONSE_BYTES_MAX).await?;
+        let response = client.get(base, path).await?;
         match response.status().as_u16() {
             200 => Ok(String::from_utf8_lossy(response.body()).into_owned()),
             401 | 403 => Err("access denied; see --password-file".into()),
@@ -118,12 +122,12 @@ async fn scrape(address: &str, password: Option<&str>, missing: &Missing) -> (St
         }
     };
     let both = async {
-        let mut status: Value = serde_json::from_str(&get("status").await?)?;
+        let mut status: Value = serde_json::from_str(&get("/status").await?)?;
         redact::messages(&mut status);
-        let metrics: Value = get("metrics").await?.lines().collect();
+        let metrics: Value = get("/metrics").await?.lines().collect();
         Ok::<_, Box<dyn Error>>(json!({ "status": status, "metrics": metrics }))
     };
-    let name = redact_url(&base);
+    let name = redact_url(&format!("{scheme}{base}"));
     let collected = missing.collect(&format!("metrics of {name}"), both).await;
     (name, collected.unwrap_or_default())
 }

@@ -5,8 +5,19 @@ use serde_json::Value;
 use std::path::Path;
 
 /// The object store options whose values are kept. Any other may be a credential.
-const PUBLIC_OPTIONS: [&str; 5] =
-    ["region", "endpoint", "allow_http", "timeout", "virtual_hosted_style_request"];
+const PUBLIC_OPTIONS: [&str; 9] = [
+    "region",
+    "default_region",
+    "endpoint",
+    "endpoint_url",
+    "allow_http",
+    "timeout",
+    "connect_timeout",
+    "skip_signature",
+    "virtual_hosted_style_request",
+];
+/// How the names of keys with secret values end.
+const SECRET_KEYS: [&str; 4] = ["token", "secret", "secret_id", "password"];
 /// Hexadecimal digits from which a word may be an encoded key, which begins with an 8-byte hash.
 const KEY_DIGITS_MIN: usize = 16;
 
@@ -17,6 +28,9 @@ pub fn setting(key: &str, value: Value) -> Value {
         // Receivers put tokens in the path, and even in the host name.
         ("alarms.webhook", Value::String(_)) => REDACTED.into(),
         ("archive.options", Value::String(text)) => option(&text).into(),
+        (_, Value::String(_)) if SECRET_KEYS.iter().any(|end| key.ends_with(end)) => REDACTED.into(),
+        // A path may contain `@`.
+        (_, Value::String(text)) if text.starts_with('/') || text.starts_with("file://") => text.into(),
         (_, Value::String(text)) => redact_url(&text).into(),
         (_, value) => value,
     }

@@ -101,7 +101,7 @@ async fn console(port: u16, cluster: &LocalCluster) -> Result<(WebServer, Client
     config.follow_users = admin_access::are_asked(address);
     let client = Client::connect(config.clone()).await?;
     let users = UserSource::new(client.clone().into());
-    match Console::open(users.clone(), config, address, admin_access::guard(address, users)) {
+    match Console::open(users.clone(), config, address, admin_access::guard(address, users), None) {
         Ok(server) => Ok((server, client)),
         Err(source) => {
             client.close().await;

@@ -1,8 +1,10 @@
 //! The settings of new machines: those of `--archive`, or with `--add` those in the files of the existing machines.
 
 use super::cluster::Cluster;
-use super::{InitError, file_error, malformed, write};
+use super::{InitError, OPERATOR, encryption, file_error, malformed, write};
 use clap::Args;
+use evenkeel_keys::EncryptionSection;
+use evenkeel_model::redact::toml_error;
 use evenkeel_objects::{Store, StoreError, StoreSection};
 use evenkeel_process::aliases;
 use evenkeel_process::config::AUTO;
@@ -99,6 +101,20 @@ impl Settings {
         Ok(Settings { settings: ["node.toml", "router.toml"].map(setting).into(), notes: notes.to_owned() })
     }
 
+    /// Turns on TLS for all admin endpoints that inherit no certificate, if `is_on`.
+    pub fn with_admin_tls(mut self, is_on: bool) -> Settings {
+        let value = json!({ "tls": { "certificate": "http.pem", "key": "http.key" } });
+        let setting =
+            |file| Setting { file, name: "admin".to_owned(), value: value.clone(), source: PathBuf::new() };
+        self.settings.extend(FILES.into_iter().filter(|_| is_on).map(setting));
+        self
+    }
+
+    /// Whether any admin endpoint uses TLS.
+    pub fn has_admin_tls(&self) -> bool {
+        self.settings.iter().any(|setting| setting.name == "admin" && !setting.value["tls"].is_null())
+    }
+
     /// The settings of an existing cluster. Where machines differ in a section, its most common non-empty version wins.
     pub fn inherit(directory: &Path, cluster: &Cluster) -> Result<Settings, InitError> {
         let mut inherited = Settings::default();
@@ -122,7 +138,34 @@ impl Settings {
                 inherited.settings.push(Setting { file, name, value, source: directory.join(host) });
             }
         }
-        Ok(inherited)
+        // This may be the cluster's first server of its kind.
+        let mut admins = inherited.settings.iter().filter(|setting| setting.name == "admin");
+        let is_tls = inherited.has_admin_tls() && admins.all(|setting| !setting.value["tls"].is_null());
+        Ok(inherited.with_admin_tls(is_tls))
+    }
+
+    /// Encrypts the new nodes. Unless a root key is named, an inherited one is kept.
+    pub fn encrypt(
+        &mut self,
+        requested: EncryptionSection,
+        directory: &Path,
+        before: &Cluster,
+    ) -> Result<(), InitError> {
+        let is_encryption = |setting: &Setting| setting.name == encryption::SECTION;
+        let (value, source) = match self.settings.iter().find(|setting| is_encryption(setting)) {
+            Some(kept) if requested == EncryptionSection::default() => {
+                (kept.value.clone(), kept.source.clone())
+            }
+            _ => (encryption::prepare(requested, directory)?, directory.join(OPERATOR)),
+        };
+        self.notes += "# Back up the root key: without it, neither the disks nor the archive can be read.\n";
+        self.notes += &encryption::update_routers(&value, &source, before)?;
+        self.settings.retain(|setting| !is_encryption(setting));
+        for file in ["node.toml", "router.toml"] {
+            let name = encryption::SECTION.to_owned();
+            self.settings.push(Setting { file, name, value: value.clone(), source: source.clone() });
+        }
+        Ok(())
     }
 
     /// Writes a generated configuration with these settings, and copies the files that they name.
@@ -140,6 +183,9 @@ impl Settings {
                     *generated = value.clone();
                 }
             }
+            if setting.name == encryption::SECTION {
+                encryption::copy_files(&setting.value, &setting.source, path)?;
+            }
             for name in FILE_KEYS.iter().filter_map(|key| section.get(*key)?.as_str()) {
                 let (from, to) = (setting.source.join(name), path.with_file_name(name));
                 if !name.contains('/') && from.exists() && !to.exists() {
@@ -153,7 +199,8 @@ impl Settings {
 
 fn read_inheritable(path: &Path) -> Result<Map<String, Value>, InitError> {
     let text = fs::read_to_string(path).map_err(file_error(path))?;
-    let mut config: Map<String, Value> = toml::from_str(&text).map_err(malformed(path))?;
+    let mut config: Map<String, Value> =
+        toml::from_str(&text).map_err(|error| malformed(path)(toml_error(&error)))?;
     config.retain(|name, value| {
         let Some(section) = value.as_object_mut() else { return true };
         // Files are written with the original name of a renamed key.

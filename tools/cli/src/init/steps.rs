@@ -42,7 +42,7 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
     if zones.len() < 3 {
         list.say("# The nodes are in fewer than three zones, so there is only ONE REPLICA of all data.");
     }
-    prepare(&mut list, added, &at);
+    prepare(&mut list, cluster, added, &at);
     let with_node: Vec<&str> =
         added.iter().filter(|machine| machine.node.is_some()).map(|machine| machine.host.as_str()).collect();
     if !with_node.is_empty() {
@@ -107,19 +107,22 @@ fn start_canaries(list: &mut List, hosts: &[&str]) {
     hosts.iter().for_each(|host| list.say(&start(host, "canary")));
 }
 
-/// Copies files to a machine, readable only by root and the services.
+/// Copies files to a machine, readable only by root and the services; users.key not by nodes.
 fn bring(list: &mut List, files: &str, host: &str) {
     list.say(&format!("scp {files} root@{}:{ON_MACHINE}/", in_url(host)));
-    let own = format!("chown root:evenkeel {ON_MACHINE}/* && chmod 640 {ON_MACHINE}/*");
+    let groups = "-name users.key -exec chgrp evenkeel-router {} + -o -exec chgrp evenkeel {} +";
+    let own =
+        format!("chown root {ON_MACHINE}/* && find {ON_MACHINE}/* {groups} && chmod 640 {ON_MACHINE}/*");
     list.say(&format!("ssh -n root@{host} '{own}'"));
 }
 
 /// Copies each machine's files and runs the preflight checks.
-fn prepare(list: &mut List, added: &[Machine], at: &str) {
+fn prepare(list: &mut List, cluster: &Cluster, added: &[Machine], at: &str) {
     list.step("Install Evenkeel on these machines and copy their files");
     for machine in added {
         let host = &machine.host;
-        let files = match machine.gets_all_files() {
+        let is_shared = cluster.machines.iter().any(|known| known.host == *host && known.gets_all_files());
+        let files = match machine.gets_all_files() || !is_shared {
             true => format!("{at}/{host}/*"),
             // The others may have been changed on the machine.
             false => format!("{at}/{host}/ca.pem {at}/{host}/metadata.*"),

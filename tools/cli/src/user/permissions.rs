@@ -1,0 +1,112 @@
+//! Explains what a user's permissions allow.
+
+use super::UserError;
+use evenkeel_client::Client;
+use evenkeel_model::catalogue::{Grant, Permission, Permissions, Transfer, user_security_name};
+use serde_json::{Value, json};
+
+const ON_TABLES: [Permission; 3] = [Permission::Read, Permission::Write, Permission::Manage];
+const ON_BUCKETS: [Transfer; 2] = [Transfer::Import, Transfer::Export];
+
+/// A warning for each permission without a table beside one with a table, as in `read,write:orders`.
+pub fn warnings(words: &[String]) -> Vec<String> {
+    let grants: Vec<Grant> = words.iter().flat_map(|word| word.parse()).collect();
+    let Some((_, table)) = grants.iter().filter_map(Grant::tables).find(|(_, tables)| *tables != "*") else {
+        return Vec::new();
+    };
+    let warning = |word| {
+        format!(
+            "warning: `{word}` applies to all tables, not only to {table}; write `{word}:{table}` to limit it, or \
+             `{word}:*` to confirm"
+        )
+    };
+    words.iter().filter(|word| !word.contains(':')).map(warning).collect()
+}
+
+/// The tables or objects that each permission of a user covers, as patterns.
+pub async fn effective(client: &Client, name: &str) -> Result<Value, UserError> {
+    let user = client.users().await?.into_iter().find(|user| user.name == name);
+    let rights = user.ok_or_else(|| UserError::NotFound(name.to_owned()))?.rights;
+    let (security, prefix) = (client.security_rows().await?, user_security_name(name, "policy/"));
+    let policies: Vec<&str> = security.with_prefix(&prefix).map(|row| &row.name[prefix.len()..]).collect();
+    Ok(json!({
+        "UserName": name,
+        "Rights": rights.words(),
+        "Effective": patterns(&rights, security.is_enforced()),
+        "AllBucketsUntilEnforced": !security.is_enforced() && !rights.names_buckets(),
+        "Policies": policies,
+    }))
+}
+
+fn patterns(rights: &Permissions, is_enforced: bool) -> Value {
+    let grants: Vec<&Grant> = match rights {
+        Permissions::All => Vec::new(),
+        Permissions::Only(grants) => grants.iter().collect(),
+    };
+    let mut patterns = json!({});
+    for right in ON_TABLES {
+        let granted = grants.iter().filter_map(|grant| grant.tables().filter(|(kind, _)| *kind == right));
+        patterns[right.name()] = match rights.allow_everywhere(right) {
+            true => json!(["*"]),
+            false => granted.map(|(_, tables)| tables).collect(),
+        };
+    }
+    for transfer in ON_BUCKETS {
+        let granted = grants.iter().filter_map(|grant| grant.objects().filter(|(kind, _)| *kind == transfer));
+        patterns[transfer.name()] =
+            match *rights == Permissions::All || !is_enforced && !rights.names_buckets() {
+                true => json!(["*"]),
+                false => granted.map(|(_, prefix)| format!("{prefix}*")).collect(),
+            };
+    }
+    patterns
+}
+
+/// Formats the result of [`effective`].
+pub fn text(user: &Value) -> String {
+    let all_buckets = match user["AllBucketsUntilEnforced"] == true {
+        true => "all buckets except the archive's, until `evenkeel security enforce`",
+        false => "all buckets except the archive's",
+    };
+    let tables = ON_TABLES.map(|right| (right.name(), "all tables"));
+    let mut text = format!("effective permissions of {}:\n", super::shown(&user["UserName"]));
+    for (name, all) in tables.into_iter().chain(ON_BUCKETS.map(|transfer| (transfer.name(), all_buckets))) {
+        let patterns = super::shown(&user["Effective"][name]);
+        let scope = match patterns.as_str() {
+            "" => "none",
+            "*" => all,
+            some => some,
+        };
+        text += &format!("  {name:<8}{scope}\n");
+    }
+    match super::shown(&user["Policies"]).as_str() {
+        "" => text,
+        policies => format!("{text}  these policies also apply: {policies}\n"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_mix_of_bare_and_limited_permissions_gets_a_warning() {
+        let warned = |words: &str| warnings(&words.split(',').map(str::to_owned).collect::<Vec<_>>());
+        assert!(warned("read,write:orders")[0].contains("write `read:orders`"));
+        assert_eq!(warned("read:orders,write,manage").len(), 2);
+        for clear in ["all", "read,write", "read:*,write:orders", "read:orders", "read,export:files"] {
+            assert!(warned(clear).is_empty(), "{clear}");
+        }
+    }
+
+    #[test]
+    fn the_widest_grant_is_the_effective_one() {
+        let of =
+            |words: &str, is_enforced| patterns(&Permissions::parse(words.split(',')).unwrap(), is_enforced);
+        assert_eq!(
+            of("read,read:orders,write:orders,export:files/a", false),
+            json!({ "read": ["*"], "write": ["orders"], "manage": [], "import": [], "export": ["files/a/*"] })
+        );
+        assert_eq!([false, true].map(|is_on| of("read", is_on)["export"].take()), [json!(["*"]), json!([])]);
+    }
+}
