@@ -181,7 +181,7 @@ impl RestoreController<'_> {
         let content = Content { parts, hosts };
         let waited = Duration::from_nanos(self.runtime.now_ns() - began_ns);
         let max_wait = max_wait.saturating_sub(waited);
-        self.control.tables().make_table(table, &Throughputs::new(), Some(&content), max_wait).await
+        self.control.tables().make_table(table, &Throughputs::new(), Some(&content), None, max_wait).await
     }
 
     /// See [`crate::Control::ask_restore`].

@@ -22,10 +22,11 @@ use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::features::{IndexStatus, index_table};
 use evenkeel_model::catalogue::{
-    FIRST_VERSION, PartitionRow, SettingsAckRow, SettingsChange, TableFeatures, TableRow, TableSettings,
-    TableStatus, Throughput,
+    FIRST_VERSION, PartitionRow, SecurityRow, SettingsAckRow, SettingsChange, TableFeatures, TableRow,
+    TableSettings, TableStatus, Throughput,
 };
 use evenkeel_model::{Generation, KeySchema, NodeStatus, TableId, encode_item};
+use evenkeel_policy::StoredPolicy;
 use evenkeel_wire::message::{ArchivedCreateTable, ArchivedUpdateFullTable, ArchivedUpdateTable};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +48,7 @@ impl TableController<'_> {
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let table = self.requested_table(asked, settings)?;
-        self.make_table(table, &Throughputs::new(), None, max_wait).await
+        self.make_table(table, &Throughputs::new(), None, None, max_wait).await
     }
 
     /// The row of a requested table, without an id yet.
@@ -72,6 +73,7 @@ impl TableController<'_> {
         mut table: TableRow,
         throughputs: &Throughputs,
         content: Option<&Content>,
+        policy: Option<&StoredPolicy>,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let began_ns = self.runtime.now_ns();
@@ -95,7 +97,14 @@ impl TableController<'_> {
                 None => self.lay_out(term, table, None).await?,
             };
             rows.push(table.clone());
-            self.catalogue.put_tables(term, &rows).await?;
+            match policy {
+                None => self.catalogue.put_tables(term, &rows).await?,
+                Some(policy) => {
+                    let (name, value) = (policy.holder.row_name(table.id), policy.encode());
+                    let policy = SecurityRow { name, revision: table.created_ms, value };
+                    self.catalogue.put_tables_with(term, &rows, &policy).await?;
+                }
+            }
             Ok((table, partitions))
         };
         let (table, partitions) = self.or_sweep(term, writes).await?;

@@ -1,6 +1,7 @@
 //! Which operation a request is for: one that is supported, one that only DynamoDB has, or an unknown one.
 
 use crate::error::{ApiError, ErrorKind};
+use evenkeel_model::catalogue::Permission;
 
 /// The version of the API that every target begins with.
 const API: &str = "DynamoDB_20120810.";
@@ -148,7 +149,73 @@ operations!(
     ListImports,
 );
 
+/// The permissions that allow an operation if no IAM policy statement applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rule {
+    /// This permission on each of its tables. A restore also needs read permission on its source.
+    Requires(Permission),
+    /// Any permission on its table.
+    AnyPermission,
+    /// Each PartiQL statement needs that of the equivalent operation.
+    PerStatement,
+    /// A listing, which shows only tables on which the user has a permission, and may name only those.
+    Filtered,
+    /// None.
+    AnyUser,
+}
+
 impl Operation {
+    /// Its authorization rule.
+    pub fn rule(self) -> Rule {
+        match self {
+            Operation::GetItem
+            | Operation::BatchGetItem
+            | Operation::TransactGetItems
+            | Operation::Query
+            | Operation::Scan
+            | Operation::GetShardIterator
+            | Operation::GetRecords
+            | Operation::CreateBackup
+            | Operation::ExportTableToPointInTime => Rule::Requires(Permission::Read),
+            Operation::PutItem
+            | Operation::UpdateItem
+            | Operation::DeleteItem
+            | Operation::BatchWriteItem
+            | Operation::TransactWriteItems => Rule::Requires(Permission::Write),
+            Operation::CreateTable
+            | Operation::UpdateTable
+            | Operation::DeleteTable
+            | Operation::TagResource
+            | Operation::UntagResource
+            | Operation::UpdateTimeToLive
+            | Operation::PutResourcePolicy
+            | Operation::DeleteResourcePolicy
+            | Operation::UpdateContinuousBackups
+            | Operation::DeleteBackup
+            | Operation::ImportTable
+            | Operation::RestoreTableFromBackup
+            | Operation::RestoreTableToPointInTime => Rule::Requires(Permission::Manage),
+            Operation::ExecuteStatement
+            | Operation::BatchExecuteStatement
+            | Operation::ExecuteTransaction => Rule::PerStatement,
+            Operation::DescribeTable
+            | Operation::ListTagsOfResource
+            | Operation::GetResourcePolicy
+            | Operation::DescribeTimeToLive
+            | Operation::DescribeContinuousBackups
+            | Operation::DescribeStream
+            | Operation::DescribeBackup
+            | Operation::DescribeExport
+            | Operation::DescribeImport => Rule::AnyPermission,
+            Operation::ListTables
+            | Operation::ListStreams
+            | Operation::ListBackups
+            | Operation::ListExports
+            | Operation::ListImports => Rule::Filtered,
+            Operation::DescribeLimits | Operation::DescribeEndpoints => Rule::AnyUser,
+        }
+    }
+
     /// Whether it changes no items, and so can still be rejected after it has run.
     pub fn only_reads(self) -> bool {
         matches!(

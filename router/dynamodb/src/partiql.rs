@@ -15,6 +15,7 @@
 //! full key from the condition, and uses the rest as the write's condition.
 
 mod condition;
+mod iam;
 mod key_ranges;
 mod lexer;
 mod next_token;

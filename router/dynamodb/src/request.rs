@@ -4,6 +4,7 @@
 mod backups;
 mod batch;
 mod indexes;
+mod policies;
 mod reads;
 mod resources;
 mod restores;
@@ -24,12 +25,11 @@ use crate::error::ApiError;
 pub use backups::{CreateBackup, ListBackups, OneBackup, UpdateContinuousBackups};
 pub use batch::{BatchGetItem, BatchKeys, BatchWrite, BatchWriteItem, RequestedProjection};
 pub use indexes::*;
+pub use policies::PolicyOfTable;
 pub use reads::{GetItem, Query, ReadPage, Scan, Segment};
-pub use resources::{
-    DescribeOfTable, ListTagsOfResource, PolicyOfTable, TagResource, UntagResource, too_many_tags,
-};
+pub use resources::{DescribeOfTable, ListTagsOfResource, TagResource, UntagResource, too_many_tags};
 pub use restores::{Overrides, RestoreTableFromBackup, RestoreTableToPointInTime, RestoredTable};
-pub use settings::{IgnoredParameter, OnDemandThroughput, WarmThroughput};
+pub use settings::{OnDemandThroughput, SseSpecification, WarmThroughput};
 pub use simple::{SimpleParser, SimpleRequest};
 pub use streams::*;
 pub use table_access::TableAccess;

@@ -119,7 +119,7 @@ pub(crate) fn table_of_resource(arn: Option<&str>) -> Result<String, ApiError> {
         Some((_, part)) if part.starts_with("index/") => Err(ApiError::invalid_values(format_args!(
             "Invalid resource arn provided, only table or stream is accepted. Provided resource arn: {arn}"
         ))),
-        // Streams have no tags, nor policies of their own.
+        // Streams have no tags.
         Some((_, part)) if part.starts_with("stream/") => Err(resource_not_found(arn)),
         _ => Err(no_resource()),
     }

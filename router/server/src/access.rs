@@ -14,6 +14,8 @@ use evenkeel_authentication::access_key::open_secret;
 use evenkeel_authentication::{AuthenticationError, BodyHash, DayKeys, SealingKey, Session, SignedRequest};
 use evenkeel_client::{Client, KnownKey};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
+use evenkeel_model::catalogue::SecurityRows;
+use evenkeel_policy::Policies;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -52,9 +54,13 @@ pub struct Access {
     /// Determines whether invalid signatures are rejected, unless the mode is off.
     live: Arc<LiveSettings>,
     key: Option<Arc<SealingKey>>,
+    /// The key file's generation when the caches below were last cleared.
+    generation: Cell<u64>,
     days: RefCell<DayKeys>,
     /// By token. Cleared when full.
     sessions: RefCell<HashMap<Box<str>, KnownSession>>,
+    /// The latest security rows, and the policies compiled from them.
+    policies: RefCell<(Arc<SecurityRows>, Arc<Policies>)>,
     verdicts: [Cell<u64>; Verdict::ALL.len()],
 }
 
@@ -87,8 +93,10 @@ impl Access {
             mode,
             live,
             key,
+            generation: Cell::new(0),
             days: RefCell::default(),
             sessions: RefCell::default(),
+            policies: RefCell::default(),
             verdicts: Default::default(),
         }
     }
@@ -153,6 +161,11 @@ impl Access {
         body: &Bytes,
         now_s: i64,
     ) -> Result<Signer, Refused> {
+        let generation = key.generation();
+        if self.generation.replace(generation) != generation {
+            self.sessions.take();
+            self.days.take();
+        }
         let signed = SignedRequest::read(head)?;
         signed.check(now_s)?;
         let id = signed.access_key_id();
@@ -161,7 +174,7 @@ impl Access {
                 let user = self.session_user(key, id, token, now_s)?;
                 let known = client.user(&user).await.map_err(Refused::Cluster)?;
                 let rights = known.ok_or(AuthenticationError::Unrecognized)?.rights;
-                Owner::Session(token, Signer { user, rights })
+                Owner::Session(token, Signer { user, rights, policies: None })
             }
             None => match client.access_key(id).await {
                 Ok(Some(known)) => Owner::User(known),
@@ -169,6 +182,8 @@ impl Access {
                 Err(error) => return Err(Refused::Cluster(error)),
             },
         };
+        // Before the next await, during which the user may be deleted with its policies.
+        let policies = self.policies(client);
         let secret = || match &owner {
             Owner::Session(token, _) => Ok(open_session(key, token)?.key.secret),
             Owner::User(known) => open_secret(key, &known.user, id, &known.sealed_secret)
@@ -180,9 +195,19 @@ impl Access {
         let day = days.get(id, signed.date(), signed.region(), secret)?;
         signed.verify(day, &hash)?;
         Ok(match owner {
-            Owner::User(known) => Signer { user: known.user.clone(), rights: known.rights.clone() },
-            Owner::Session(_, signer) => signer,
+            Owner::User(known) => Signer { user: known.user.clone(), rights: known.rights.clone(), policies },
+            Owner::Session(_, signer) => Signer { policies, ..signer },
         })
+    }
+
+    /// The cluster's policies, if it has any.
+    fn policies(&self, client: &Client) -> Option<Arc<Policies>> {
+        let (rows, policies) = &mut *self.policies.borrow_mut();
+        let latest = client.known_security();
+        if !Arc::ptr_eq(rows, &latest) {
+            (*policies, *rows) = (Arc::new(policies.updated(&latest)), latest);
+        }
+        (!policies.is_empty()).then(|| Arc::clone(policies))
     }
 
     /// The user of an unexpired session with this access key.

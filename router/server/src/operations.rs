@@ -1,7 +1,9 @@
 //! Operation handlers, which turn validated requests into native client calls and build the responses.
 
+mod authorization;
 mod backups;
 mod batch;
+mod encryption;
 mod items;
 mod partiql;
 mod policies;
@@ -25,7 +27,7 @@ use crate::scratch::Scratch;
 use crate::throughput::{SHARE_USED, Throughput};
 use bytes::Bytes;
 use evenkeel_client::{Blame, Client, Consistency, Error, KeyHint, Quota};
-use evenkeel_dynamodb::request::TableAccess;
+use evenkeel_dynamodb::iam::IamRequest;
 use evenkeel_dynamodb::{ApiError, ErrorKind, ExceededLimit, Operation, reply};
 use evenkeel_model::catalogue::{TableRow, TableStatus};
 use std::future::ready;
@@ -69,13 +71,13 @@ struct OpenTable {
 }
 
 impl Call<'_> {
-    /// Parses the request and checks the caller's permissions on its tables.
-    async fn read<T: TableAccess + Send + 'static>(
+    /// Parses and authorizes the request.
+    async fn read<T: IamRequest + Send + 'static>(
         &self,
         parse: fn(&[u8]) -> Result<T, ApiError>,
     ) -> Result<T, ApiError> {
         let request = parsed(self.body, parse).await?;
-        self.caller.check(self.operation, self.region, &request)?;
+        self.authorize(self.operation, &request).await?;
         Ok(request)
     }
 
@@ -175,12 +177,18 @@ fn is_by_tables(error: &ApiError) -> bool {
 
 async fn carry_out(call: &Call<'_>, scratch: &mut Scratch) -> Result<ApiResponse, ApiError> {
     let Scratch { parser, key, send } = scratch;
+    call.authorize_account()?;
+    let is_simple = |table: &str| call.caller.policies(table).is_none();
     match call.operation {
         _ if call.body.len() > AT_ONCE_BYTES_MAX => general(call).await,
-        Operation::GetItem if let Some(request) = parser.get_item(call.body) => {
+        Operation::GetItem
+            if let Some(request) = parser.get_item(call.body).filter(|one| is_simple(one.table)) =>
+        {
             items::simple::get(call, &request, key, send).await
         }
-        Operation::PutItem if let Some(request) = parser.put_item(call.body) => {
+        Operation::PutItem
+            if let Some(request) = parser.put_item(call.body).filter(|one| is_simple(one.table)) =>
+        {
             items::simple::put(call, &request, key, send).await
         }
         _ => general(call).await,

@@ -1,8 +1,9 @@
 //! Authorization: checks the caller's permissions on a request's tables.
 
 use evenkeel_dynamodb::request::TableAccess;
-use evenkeel_dynamodb::{ApiError, Operation};
+use evenkeel_dynamodb::{ApiError, Operation, Rule};
 use evenkeel_model::catalogue::{Permission, Permissions};
+use evenkeel_policy::{Policies, Resource};
 use std::cell::Cell;
 use std::sync::Arc;
 
@@ -12,6 +13,8 @@ pub struct Signer {
     pub user: Arc<str>,
     /// The user's permissions.
     pub rights: Arc<Permissions>,
+    /// The cluster's IAM policies, if it has any.
+    pub policies: Option<Arc<Policies>>,
 }
 
 /// The sender of a request.
@@ -24,86 +27,26 @@ pub struct Caller<'a> {
     pub forbidden: &'a Cell<u64>,
 }
 
-/// The permission that an operation requires. For some, any permission on the table suffices.
-fn needed(operation: Operation) -> Option<Permission> {
-    match operation {
-        Operation::GetItem
-        | Operation::BatchGetItem
-        | Operation::TransactGetItems
-        | Operation::Query
-        | Operation::Scan
-        | Operation::GetShardIterator
-        | Operation::GetRecords
-        | Operation::CreateBackup
-        | Operation::ExportTableToPointInTime => Some(Permission::Read),
-        Operation::PutItem
-        | Operation::UpdateItem
-        | Operation::DeleteItem
-        | Operation::BatchWriteItem
-        | Operation::TransactWriteItems => Some(Permission::Write),
-        Operation::CreateTable
-        | Operation::UpdateTable
-        | Operation::DeleteTable
-        | Operation::TagResource
-        | Operation::UntagResource
-        | Operation::UpdateTimeToLive
-        | Operation::PutResourcePolicy
-        | Operation::DeleteResourcePolicy
-        | Operation::UpdateContinuousBackups
-        | Operation::DeleteBackup
-        | Operation::ImportTable
-        | Operation::RestoreTableFromBackup
-        | Operation::RestoreTableToPointInTime => Some(Permission::Manage),
-        // Statements are authorized as the requests they compile to.
-        Operation::ExecuteStatement | Operation::BatchExecuteStatement | Operation::ExecuteTransaction => {
-            None
-        }
-        Operation::DescribeTable
-        | Operation::ListTables
-        | Operation::ListTagsOfResource
-        | Operation::GetResourcePolicy
-        | Operation::DescribeTimeToLive
-        | Operation::DescribeContinuousBackups
-        | Operation::ListStreams
-        | Operation::DescribeStream
-        | Operation::DescribeBackup
-        | Operation::ListBackups
-        | Operation::DescribeExport
-        | Operation::ListExports
-        | Operation::DescribeImport
-        | Operation::ListImports
-        | Operation::DescribeLimits
-        | Operation::DescribeEndpoints => None,
-    }
-}
-
-/// The missing permission, if any, for a request that needs this one on a table.
-fn lacking(
-    rights: &Permissions,
-    needed: Option<Permission>,
-    table: &str,
-    request: &impl TableAccess,
-) -> Option<&'static str> {
-    if !rights.allow_any(table) {
+/// The permission that is missing on a table, if any.
+pub fn lacking(rights: &Permissions, rule: Rule, table: &str, shows_written: bool) -> Option<&'static str> {
+    if rule != Rule::AnyUser && !rights.allow_any(table) {
         return Some("any permission on this table");
     }
     let allow = |right| rights.allow(right, table);
-    match needed {
-        Some(right) if !allow(right) => Some(match right {
+    match rule {
+        Rule::Requires(right) if !allow(right) => Some(match right {
             Permission::Read => "read permission",
             Permission::Write => "write permission",
             Permission::Manage => "manage permission",
         }),
         // Otherwise a write-only user could read any item with a no-op write.
-        _ if request.shows_written() && !allow(Permission::Read) => {
-            Some("read permission for the returned values")
-        }
+        _ if shows_written && !allow(Permission::Read) => Some("read permission for the returned values"),
         _ => None,
     }
 }
 
 impl Caller<'_> {
-    /// Checks the caller's permissions on all tables of a request.
+    /// Checks the caller's permissions on all tables of a request to which no policy applies.
     ///
     /// # Errors
     /// An AccessDeniedException that names the first denied table.
@@ -113,19 +56,32 @@ impl Caller<'_> {
         region: &str,
         request: &impl TableAccess,
     ) -> Result<(), ApiError> {
-        let Some(Signer { user, rights }) = &self.signer else { return Ok(()) };
-        let source = request.source().map(|table| (table, Some(Permission::Read)));
-        let mut named = source.into_iter().chain(request.tables().map(|table| (table, needed(operation))));
-        let lacks = |(table, needed)| Some((table, lacking(rights, needed, table, request)?));
+        let Some(Signer { user, rights, .. }) = &self.signer else { return Ok(()) };
+        let source = request.source().map(|table| (table, Rule::Requires(Permission::Read)));
+        let mut named = source.into_iter().chain(request.tables().map(|table| (table, operation.rule())));
+        let shows_written = request.shows_written();
+        let lacks = |(table, rule)| Some((table, lacking(rights, rule, table, shows_written)?));
         let Some((table, lacks)) = named.find_map(lacks) else { return Ok(()) };
-        self.forbidden.set(self.forbidden.get() + 1);
-        match self.is_held {
-            true => Err(ApiError::access_denied(user, operation, region, table, lacks)),
-            false => Ok(()),
-        }
+        let reason = format!("because the user lacks {lacks}");
+        self.deny(
+            table,
+            ApiError::access_denied(user, operation.name(), region, Resource::Table(table), &reason),
+        )
     }
 
-    /// Whether the caller may see that this table exists.
+    /// Counts a denial on a table, and returns it if permissions are enforced.
+    pub fn deny(&self, _table: &str, error: ApiError) -> Result<(), ApiError> {
+        self.forbidden.set(self.forbidden.get() + 1);
+        if self.is_held { Err(error) } else { Ok(()) }
+    }
+
+    /// The signer and the policies, if one of them applies to the signer or this table.
+    pub fn policies(&self, table: &str) -> Option<(&Signer, &Policies)> {
+        let signer = self.signer.as_ref()?;
+        Some((signer, signer.policies.as_deref().filter(|policies| policies.apply_to(&signer.user, table))?))
+    }
+
+    /// Whether the caller's permissions let it see that this table exists.
     pub fn sees(&self, table: &str) -> bool {
         let signer = self.signer.as_ref().filter(|_| self.is_held);
         signer.is_none_or(|signer| signer.rights.allow_any(table))
@@ -141,7 +97,7 @@ mod tests {
     /// The denial message under these permissions; `None` if allowed.
     fn denied(words: &str, operation: Operation, request: &impl TableAccess) -> Option<String> {
         let rights = Arc::new(Permissions::parse(words.split(' ')).unwrap());
-        let (signer, forbidden) = (Some(Signer { user: "ann".into(), rights }), Cell::new(0));
+        let (signer, forbidden) = (Some(Signer { user: "ann".into(), rights, policies: None }), Cell::new(0));
         let caller = Caller { signer, is_held: true, forbidden: &forbidden };
         let error = caller.check(operation, "eu-west-1", request).err();
         let warned = Caller { is_held: false, ..caller };
@@ -156,7 +112,7 @@ mod tests {
     #[test]
     fn each_operation_takes_its_right_to_the_table() {
         let request = DescribeTable::parse(br#"{"TableName":"orders"}"#).unwrap();
-        for &operation in Operation::ALL {
+        for &operation in Operation::ALL.iter().filter(|operation| operation.rule() != Rule::AnyUser) {
             let allowed = |words| denied(words, operation, &request).is_none();
             assert!(
                 allowed("all") && !allowed("nothing") && !allowed("read:others write:others manage:others")
@@ -165,11 +121,11 @@ mod tests {
                 .into_iter()
                 .filter(|words| allowed(*words))
                 .collect();
-            match needed(operation) {
-                Some(right) => {
+            match operation.rule() {
+                Rule::Requires(right) => {
                     assert!(enough.len() == 1 && enough[0].starts_with(right.name()), "{operation:?}")
                 }
-                None => assert_eq!(enough.len(), 3, "{operation:?}"),
+                _ => assert_eq!(enough.len(), 3, "{operation:?}"),
             }
         }
         assert_eq!(
@@ -212,6 +168,7 @@ mod tests {
             let signer = words.map(|words| Signer {
                 user: "ann".into(),
                 rights: Arc::new(Permissions::parse([words]).unwrap()),
+                policies: None,
             });
             let caller = Caller { signer, is_held, forbidden: &forbidden };
             ["orders", "logs-1"].map(|table| caller.sees(table))

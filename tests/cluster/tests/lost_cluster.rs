@@ -79,6 +79,10 @@ async fn a_lost_cluster_comes_back_even_if_that_is_interrupted() {
     let (client, config) = (cluster.client.clone(), node_file(directory.path()));
     create(&client, TABLE).await;
     switch(&client, true).await;
+    let (data, file) = (directory.path().to_str().unwrap(), directory.path().join("policy.json"));
+    let policy = r#"{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "*", "Resource": "*"}}"#;
+    std::fs::write(&file, policy).unwrap();
+    printed(&["policy", "put", "--table", TABLE, file.to_str().unwrap(), "--cluster", data]).await;
     let item: Attributes = [("name", AttributeValue::S("Meteor".to_owned()))].into_iter().collect();
     client.put(TABLE, item.clone()).await.expect("the table is ACTIVE");
     client.within(SENT_WITHIN).cut_table(TABLE, None).await.expect("the archive gets everything");
@@ -103,6 +107,7 @@ async fn a_lost_cluster_comes_back_even_if_that_is_interrupted() {
     assert!(said.ends_with(" 2 tables\n"), "{said}");
     assert_eq!((items(client, TABLE).await, items(client, NEW).await), (vec![item], vec![]));
     assert_eq!(are_on(client).await, (true, true));
+    assert_eq!(printed(&["policy", "get", "--table", TABLE, "--cluster", data]).await.trim_end(), policy);
 
     // The state after an interrupted restore.
     switch(client, false).await;

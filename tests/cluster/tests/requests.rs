@@ -122,7 +122,7 @@ async fn settings_of_tables_outlive_a_crash() {
 }
 
 #[tokio::test]
-async fn ineffective_protections_are_accepted_if_configured_and_never_shown() {
+async fn ineffective_protections_are_accepted_and_shown_if_configured() {
     let dev = Dev::temporary(&["--accept-without-effect"]);
     let http = &mut dev.http().await;
     let encryption = json!({ "Enabled": true, "SSEType": "KMS" });
@@ -133,9 +133,14 @@ async fn ineffective_protections_are_accepted_if_configured_and_never_shown() {
     http.wait_until_active("open").await;
     http.call("UpdateTable", json!({ "TableName": "open", "SSESpecification": encryption })).await;
     let described = http.call("DescribeTable", json!({ "TableName": "open" })).await["Table"].take();
-    assert_eq!(described.get("SSEDescription"), None, "{described}");
-    let resource = json!({ "ResourceArn": described["TableArn"], "Policy": "{}" });
-    assert_eq!(http.call("PutResourcePolicy", resource.clone()).await, json!({ "RevisionId": "0" }));
-    assert_eq!(http.refused("GetResourcePolicy", resource).await.0, "PolicyNotFoundException");
+    assert_eq!(described["SSEDescription"]["Status"], "ENABLED", "{described}");
+    let resource = json!({ "ResourceArn": described["TableArn"], "Policy": "{ }" });
+    assert_eq!(http.call("GetResourcePolicy", resource.clone()).await["Policy"], "{}");
+    let revision = http.call("PutResourcePolicy", resource.clone()).await["RevisionId"].take();
+    assert_eq!(
+        http.call("GetResourcePolicy", resource).await,
+        json!({ "Policy": "{ }", "RevisionId": revision })
+    );
+    assert_eq!(dev.json_of(&["policy", "list"])[0]["Enforced"], false);
     dev.stop();
 }

@@ -6,6 +6,7 @@
 mod listen;
 mod sidecars;
 
+use crate::encryption::RootKeyOptions;
 use crate::output::{announce, tell};
 use crate::signals::{StopSignals, waiting_runtime};
 use crate::{demo, telemetry};
@@ -68,10 +69,16 @@ pub struct DevArguments {
     /// Whether requests must be signed with an access key of the cluster: off, warn or enforce.
     #[arg(long, value_name = "MODE", default_value = "off")]
     authentication: AuthenticationMode,
-    /// Accept and ignore the unsupported security settings SSESpecification and ResourcePolicy, so that templates
-    /// written for DynamoDB work.
+    /// Accept and show an SSESpecification or resource policy that cannot take effect, so that templates written for
+    /// DynamoDB work.
     #[arg(long)]
     accept_without_effect: bool,
+    /// Encrypt the data and the archive at rest; fixed when the directory is created. The root key is generated as
+    /// DIR/root.key, unless --root-key or --vault-address gives one.
+    #[arg(long)]
+    encrypt: bool,
+    #[command(flatten)]
+    root_key: RootKeyOptions,
     /// Throttle requests over a table's throughput, as DynamoDB does. By default they are only counted, because most
     /// examples provision very few units.
     #[arg(long)]
@@ -177,6 +184,7 @@ impl DevArguments {
             throttle: self.throttle,
             partition_units: None,
             archives: true,
+            encryption: self.root_key.requested(self.encrypt),
             io_backend: self.io_backend()?,
             busy_poll_microseconds: self.busy_poll_microseconds,
             sparse_files: !self.preallocate,

@@ -17,9 +17,12 @@ mod transactions;
 
 use crate::archive::{Archive, ArchiveError, optional_section_of};
 use crate::cluster::{ClusterArguments, client_file};
+use crate::encryption::RootKeyOptions;
 use crate::inspect::InspectError;
 use crate::output::{Output, PrintError, print, print_json, tell};
-use crate::restore::{RestoreError, TargetArguments, UserArguments, restore_user};
+use crate::restore::{
+    RestoreError, TargetArguments, UserArguments, restore_table_policies, restore_user, restore_user_policies,
+};
 use clap::Args;
 use evenkeel_archive::RebuildError;
 use evenkeel_client::{Client, ClientConfig, ClientFileError};
@@ -60,6 +63,8 @@ pub struct RecoverArguments {
     /// Output format.
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
+    #[command(flatten)]
+    root_key: RootKeyOptions,
 }
 
 /// Why a recovery or an offline export failed.
@@ -129,8 +134,9 @@ pub fn run(arguments: &RecoverArguments) -> Result<(), RecoverError> {
 impl RecoverArguments {
     async fn run(&self) -> Result<(), RecoverError> {
         let section = self.config.as_deref().map(optional_section_of).transpose()?.flatten();
-        let survivors = Survivors::open(&self.data).await?;
-        let archive = section.map(|section| Archive::open(section, survivors.cluster)).transpose()?;
+        let root = self.root_key.or_config(self.config.as_deref()).map_err(InspectError::RootKey)?;
+        let survivors = Survivors::open(&self.data, root.as_ref()).await?;
+        let archive = section.map(|section| Archive::open(section, survivors.cluster, root)).transpose()?;
         let plan = Plan::build(survivors, archive, self.accept_loss || self.into.is_none()).await?;
         match self.output {
             Output::Table => print(&report::text(&plan))?,
@@ -179,10 +185,14 @@ impl RecoverArguments {
         if failed > 0 {
             return Err(RecoverError::Unfinished(failed));
         }
+        for table in &plan.tables {
+            restore_table_policies(&client, &plan.catalogue, &table.row).await?;
+        }
         // Users come after the tables, so that applications cannot use a partly loaded one.
         for user in &users {
             restore_user(&client, user).await?;
         }
+        restore_user_policies(&client, &plan.catalogue).await?;
         let backups = match target {
             Some(target) => target.adopt_backups(None).await.map_err(RestoreError::from)?,
             None => 0,

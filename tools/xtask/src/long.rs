@@ -61,6 +61,10 @@ enum Part {
     Clients,
     /// The documented nginx and haproxy configurations, with a router stopped under load
     Proxies,
+    /// OpenTofu applies encryption and resource policies without drift
+    Opentofu,
+    /// Encryption at rest with the root key in a real Vault or OpenBao
+    Vault,
     /// The Python package over the native client, built and installed into a temporary directory
     Python,
     /// Random requests compared with an emulator that is checked against the real service
@@ -161,6 +165,8 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
         }
         Part::Clients => on_program(Call::new("bash tests/cluster/clients/run.sh")),
         Part::Proxies => on_program(Call::new("bash tests/cluster/proxies/run.sh")),
+        Part::Opentofu => on_program(Call::new("bash tests/cluster/opentofu/run.sh")),
+        Part::Vault => on_program(Call::new("bash tests/cluster/vault/run.sh")),
         Part::Python => on_program(Call::new("bash router/client/python/run.sh")),
         Part::Oracle => on_program(Call::new("bash tests/cluster/oracle/run.sh")),
         Part::Fuzz => vec![arguments.configure(Call::new("bash tests/fuzz/run.sh"))],
@@ -324,6 +330,8 @@ mod tests {
                 "chaos",
                 "clients",
                 "proxies",
+                "opentofu",
+                "vault",
                 "python",
                 "oracle",
                 "upgrade",

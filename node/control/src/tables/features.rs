@@ -13,9 +13,10 @@ use evenkeel_model::TableId;
 use evenkeel_model::catalogue::features::{Expiry, GlobalIndex, IndexStatus, Stream};
 use evenkeel_model::catalogue::{FIRST_VERSION, RowError, TableFeatures, TableRow, Throughput};
 use evenkeel_model::encode_item;
+use evenkeel_policy::{Holder, StoredPolicy};
 use evenkeel_wire::message::{
-    ArchivedBillings, ArchivedCreateFullTable, ArchivedExpiryChange, ArchivedIndexChange,
-    ArchivedStreamChange, ArchivedUpdateFullTable,
+    ArchivedBillings, ArchivedCreateFullTable, ArchivedCreateTableWithPolicy, ArchivedExpiryChange,
+    ArchivedIndexChange, ArchivedStreamChange, ArchivedUpdateFullTable,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,6 +31,28 @@ impl TableController<'_> {
         asked: &ArchivedCreateFullTable<'_>,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
+        self.create_with(asked, None, max_wait).await
+    }
+
+    /// See [`crate::Control::create_table_with_policy`].
+    pub(crate) async fn create_table_with_policy(
+        self,
+        request: &ArchivedCreateTableWithPolicy<'_>,
+        max_wait: Duration,
+    ) -> Result<Vec<u8>, ControlError> {
+        let holder = Holder::Table(request.table.table.name.to_string());
+        let policy = StoredPolicy::decode(&request.policy).filter(|policy| policy.holder == holder);
+        let policy = policy.ok_or_else(|| ControlError::Invalid(format!("{holder} is malformed")))?;
+        self.catalogue.require_version_5("policies")?;
+        self.create_with(&request.table, Some(&policy), max_wait).await
+    }
+
+    async fn create_with(
+        self,
+        asked: &ArchivedCreateFullTable<'_>,
+        policy: Option<&StoredPolicy>,
+        max_wait: Duration,
+    ) -> Result<Vec<u8>, ControlError> {
         let mut table = self.requested_table(&asked.table, (&asked.settings).into())?;
         table.duties =
             first_features(TableFeatures::decode(&asked.duties).map_err(malformed)?, table.created_ms);
@@ -38,7 +61,7 @@ impl TableController<'_> {
         if !table.duties.is_none() {
             self.until_features_are_read(max_wait).await?;
         }
-        self.make_table(table, &throughputs, None, max_wait).await
+        self.make_table(table, &throughputs, None, policy, max_wait).await
     }
 
     /// See [`crate::Control::update_full_table`].

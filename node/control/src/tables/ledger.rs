@@ -17,7 +17,8 @@ impl TableController<'_> {
         let duties =
             TableFeatures { version: FIRST_VERSION, role: Role::Ledger, expiry, ..TableFeatures::default() };
         let row = new_table(LEDGER.to_owned(), ledger::schema(), None, self.control.now_ms());
-        let made = self.make_table(TableRow { duties, ..row }, &Throughputs::new(), None, max_wait).await;
+        let made =
+            self.make_table(TableRow { duties, ..row }, &Throughputs::new(), None, None, max_wait).await;
         if !matches!(made, Err(ControlError::Exists(_) | ControlError::InUse { .. })) {
             return made;
         }

@@ -25,6 +25,15 @@ pub struct CreateFullTable<'a> {
     pub billings: Vec<(String, Billing)>,
 }
 
+/// Creates a table and its resource policy in one catalogue entry.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct CreateTableWithPolicy<'a> {
+    /// The table.
+    pub table: CreateFullTable<'a>,
+    /// The policy, encoded by `policy::StoredPolicy::encode`.
+    pub policy: Vec<u8>,
+}
+
 /// [`UpdateTable`](super::UpdateTable) with feature changes. Unset fields are unchanged.
 #[derive(Archive, Serialize, Clone, Debug, Default)]
 pub struct UpdateFullTable {

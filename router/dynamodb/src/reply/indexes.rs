@@ -6,6 +6,7 @@ use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, LocalIndex, 
 use evenkeel_model::catalogue::{TableRow, TableStatus, Throughput};
 use evenkeel_model::index::Projection;
 use evenkeel_model::{Attributes, KeyAttribute};
+use evenkeel_policy::stream_label;
 
 pub use evenkeel_model::time::time_text;
 
@@ -140,16 +141,9 @@ pub(super) fn write_stream(out: &mut Vec<u8>, region: &str, table: &TableRow) {
 
 /// The label and the ARN of a table's stream.
 pub(super) fn stream_names(region: &str, table: &TableRow, stream: &Stream) -> [String; 2] {
-    let label = label_of(stream.made_ms);
+    let label = stream_label(stream.made_ms);
     let arn = format!("{}/stream/{label}", table_arn(region, &table.name));
     [label, arn]
-}
-
-/// The label of a stream: when it was switched on, such as `2026-01-02T03:04:05.678`.
-pub(super) fn label_of(made_ms: u64) -> String {
-    let mut label = time_text(made_ms);
-    label.truncate(label.len() - "Z".len());
-    label
 }
 
 /// Writes the size of a collection, as DynamoDB rounds it.
@@ -217,7 +211,8 @@ mod tests {
     fn described(table: &TableRow) -> Value {
         let figures = IndexStatistics { items: 3, bytes: 40, warm: Some(WARM_ON_DEMAND), throughput: None };
         let source = RestoreSource { table: Some("the old one"), backup: None };
-        let described = TableDescription { row: table, items: 5, bytes: 60, indexes: &[figures], source };
+        let described =
+            TableDescription { row: table, items: 5, bytes: 60, indexes: &[figures], source, sse_key: None };
         let mut out = Vec::new();
         write_table(&mut out, "Table", "eu-west-1", &described);
         serde_json::from_slice::<Value>(&out).unwrap()["Table"].take()
@@ -295,8 +290,8 @@ mod tests {
 
     #[test]
     fn a_stream_is_called_by_the_time_when_it_was_switched_on() {
-        assert_eq!(label_of(1_767_323_045_678), "2026-01-02T03:04:05.678");
-        assert_eq!(label_of(1_709_251_199_000), "2024-02-29T23:59:59.000");
+        assert_eq!(stream_label(1_767_323_045_678), "2026-01-02T03:04:05.678");
+        assert_eq!(stream_label(1_709_251_199_000), "2024-02-29T23:59:59.000");
         let mut table = indexed_table();
         let made_ms = 1_767_323_045_678;
         for is_on in [true, false] {

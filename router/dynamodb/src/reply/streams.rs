@@ -1,6 +1,6 @@
 //! Stream responses and records.
 
-use super::indexes::{label_of, stream_names, write_key_schema};
+use super::indexes::{stream_names, write_key_schema};
 use super::tables::write_time;
 use super::{member, push, write_attributes, write_list, write_model, write_string};
 use crate::request::sequence_number;
@@ -10,6 +10,7 @@ use evenkeel_model::changes::{Cause, Change, FeedPosition};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::key::decode_key;
 use evenkeel_model::{Attributes, ItemError, ItemView, KeySchema, PartitionId, Slot};
+use evenkeel_policy::stream_label;
 use std::ops::Deref;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -54,7 +55,7 @@ pub fn partition_of_shard(id: &str) -> Option<PartitionId> {
 
 /// The last stream of a table, if this is its label.
 pub fn stream_labelled(table: &TableRow, label: &str) -> Option<Stream> {
-    table.duties.stream.filter(|stream| label_of(stream.made_ms) == label)
+    table.duties.stream.filter(|stream| stream_label(stream.made_ms) == label)
 }
 
 /// Writes the names of a table's stream: its ARN, its label and the table.

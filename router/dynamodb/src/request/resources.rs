@@ -1,4 +1,4 @@
-//! Requests about a table as a resource: its tags, its policy, its time to live and its backups.
+//! Requests about a table as a resource: its tags, its time to live and its backups.
 
 use crate::constraint::Constraints;
 use crate::decode::decode;
@@ -23,8 +23,6 @@ struct ResourceJson {
     tags: Option<Vec<TagJson>>,
     tag_keys: Option<Vec<String>>,
     next_token: Option<String>,
-    policy: Option<String>,
-    expected_revision_id: Option<String>,
 }
 
 /// Checks tags, in order, and turns them into pairs of key and value.
@@ -151,45 +149,6 @@ impl ListTagsOfResource {
             return Err(ApiError::validation("Invalid NextToken: it was not returned by a previous request"));
         }
         Ok(ListTagsOfResource { arn: json.resource_arn.unwrap_or_default(), table })
-    }
-}
-
-/// Gets or deletes a table's policy.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PolicyOfTable {
-    /// The table's ARN as it was given.
-    pub arn: String,
-    /// The table's name.
-    pub table: String,
-    /// Whether the request names a certain revision of the policy.
-    pub expects_revision: bool,
-}
-
-impl PolicyOfTable {
-    /// Decodes and checks a body.
-    ///
-    /// # Errors
-    /// See [`decode`].
-    pub fn parse(body: &[u8]) -> Result<PolicyOfTable, ApiError> {
-        PolicyOfTable::read(decode(body)?)
-    }
-
-    /// Decodes and checks a body that includes a policy.
-    ///
-    /// # Errors
-    /// See [`decode`].
-    pub fn parse_put(body: &[u8]) -> Result<PolicyOfTable, ApiError> {
-        let json: ResourceJson = decode(body)?;
-        let mut constraints = Constraints::default();
-        constraints.required("policy", json.policy.as_ref());
-        constraints.check()?;
-        PolicyOfTable::read(json)
-    }
-
-    fn read(json: ResourceJson) -> Result<PolicyOfTable, ApiError> {
-        let table = table_of_resource(json.resource_arn.as_deref())?;
-        let expects_revision = json.expected_revision_id.is_some();
-        Ok(PolicyOfTable { arn: json.resource_arn.unwrap_or_default(), table, expects_revision })
     }
 }
 

@@ -8,7 +8,7 @@ use crate::request::indexes::keys::{
 };
 use crate::request::indexes::{NewIndexes, RequestedIndex, RequestedIndexes};
 use crate::request::resources::{TagJson, tags};
-use crate::request::settings::{EncryptionJson, IgnoredParameter, OnDemandThroughput, WarmThroughput};
+use crate::request::settings::{EncryptionJson, OnDemandThroughput, SseSpecification, WarmThroughput};
 use crate::table_name::TableName;
 use evenkeel_model::KeySchema;
 use evenkeel_model::catalogue::features::{Stream, StreamView};
@@ -38,7 +38,7 @@ struct CreateJson {
     stream_specification: Option<StreamJson>,
     table_class: Option<String>,
     tags: Option<Vec<TagJson>>,
-    resource_policy: Option<IgnoredAny>,
+    resource_policy: Option<String>,
     on_demand_throughput: Option<OnDemandThroughput>,
     warm_throughput: Option<WarmThroughput>,
     #[serde(rename = "SSESpecification")]
@@ -75,14 +75,16 @@ pub struct CreateTable {
     pub deletion_protection: bool,
     /// Keys and values of its tags.
     pub tags: Vec<(String, String)>,
+    /// Its resource policy.
+    pub policy: Option<String>,
     /// Its other settings.
     pub settings: SettingsChange,
     /// Its indexes and its stream.
     pub duties: TableFeatures,
     /// Provisioned throughput by global index name; other indexes are billed like the table.
     pub throughputs: Vec<(String, Option<Throughput>)>,
-    /// A data protection parameter that has no effect.
-    pub without_effect: Option<IgnoredParameter>,
+    /// The requested encryption.
+    pub encryption: Option<SseSpecification>,
 }
 
 impl CreateTable {
@@ -143,7 +145,8 @@ impl CreateTable {
             settings,
             duties: TableFeatures { local, global, stream, ..TableFeatures::default() },
             throughputs,
-            without_effect: without_effect(json.encryption.as_ref(), json.resource_policy.is_some())?,
+            encryption: SseSpecification::parse(json.encryption.as_ref())?,
+            policy: json.resource_policy,
             tags: tags(&json.tags.unwrap_or_default())?,
         })
     }
@@ -179,16 +182,6 @@ fn new_stream(asked: (bool, Option<StreamView>)) -> Result<Option<Stream>, ApiEr
 pub(super) fn table_class(constraints: &mut Constraints, name: Option<&str>) -> Option<TableClass> {
     constraints.one_of("tableClass", name, &TableClass::ALL.map(TableClass::name));
     name.and_then(TableClass::from_name)
-}
-
-/// The first data protection parameter present.
-pub(super) fn without_effect(
-    encryption: Option<&EncryptionJson>,
-    policy: bool,
-) -> Result<Option<IgnoredParameter>, ApiError> {
-    let encrypted = encryption.map(EncryptionJson::is_wanted).transpose()? == Some(true);
-    let parameters = [("SSESpecification", encrypted), ("ResourcePolicy", policy)];
-    Ok(parameters.into_iter().find(|(_, given)| *given).map(|(name, _)| IgnoredParameter(name)))
 }
 
 fn refuse_unsupported(json: &CreateJson) -> Result<(), ApiError> {

@@ -177,7 +177,7 @@ pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let is_wanted = |kept: &StoredBackup| {
         let is_of_table = request.table.as_ref().is_none_or(|table| **table == *kept.table.name);
         let is_of_kind = request.kind.is_none_or(|kind| kind == kept.backup.kind) && !request.is_of_others;
-        is_of_table && is_of_kind && call.caller.sees(&kept.table.name)
+        is_of_table && is_of_kind && call.sees(&kept.table.name)
     };
     let folder = backups(archive.cluster);
     let request::ListBackups { after, from_ms, to_ms, limit, .. } = request;

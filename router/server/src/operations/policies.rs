@@ -1,38 +1,182 @@
-//! Policies of tables. There are none yet, and requests about them are answered accordingly.
+//! Resource policies of tables and streams.
 
 use super::Call;
-use super::tables::named_row;
-use crate::response::ApiResponse;
+use super::tables::{changing, named_row};
+use crate::permissions::lacking;
+use crate::response::{ApiResponse, api_error};
+use evenkeel_client::Error;
 use evenkeel_dynamodb::request::PolicyOfTable;
-use evenkeel_dynamodb::{ApiError, ErrorKind};
+use evenkeel_dynamodb::{ApiError, ErrorKind, Operation, Rule, resource_not_found};
+use evenkeel_model::catalogue::Permission;
+use evenkeel_policy::{Decision, Holder, Policy, PolicyError, Scope, StoredPolicy};
+use serde_json::json;
 
-/// PutResourcePolicy: rejected, unless the router's configuration accepts settings without effect.
-pub async fn put(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    if !call.accept_without_effect {
-        let text = "The operation PutResourcePolicy is not supported yet: policies are not enforced. Set \
-             accept_without_effect = true in the router's configuration to accept it anyway";
-        return Err(ApiError::new(ErrorKind::UnknownOperation, text));
+/// The actions on items that are not operations, and their permissions.
+const ITEM_ACTIONS: [(&str, Permission); 5] = [
+    ("PartiQLSelect", Permission::Read),
+    ("PartiQLInsert", Permission::Write),
+    ("PartiQLUpdate", Permission::Write),
+    ("PartiQLDelete", Permission::Write),
+    ("ConditionCheckItem", Permission::Write),
+];
+
+/// The current policy of a table or stream.
+struct Attachment {
+    holder: Holder,
+    row_name: String,
+    /// The row's revision, or 0. The row may still hold the policy of an earlier stream.
+    revision: u64,
+    document: Option<String>,
+}
+
+impl Attachment {
+    async fn read(call: &Call<'_>, request: &PolicyOfTable) -> Result<Attachment, ApiError> {
+        let table = named_row(call.client, &request.table).await?;
+        let holder = match request.stream_ms {
+            None => Holder::Table(table.name),
+            Some(ms) if table.duties.stream.is_some_and(|stream| stream.made_ms == ms) => {
+                Holder::Stream(table.name, ms)
+            }
+            Some(_) => return Err(resource_not_found(&request.arn)),
+        };
+        let row_name = holder.row_name(table.id);
+        let row = call.client.security_row(&row_name).await.map_err(api_error)?;
+        let stored = row.as_ref().and_then(StoredPolicy::from_row).filter(|stored| stored.holder == holder);
+        let (revision, document) = (row.map_or(0, |row| row.revision), stored.map(|stored| stored.document));
+        Ok(Attachment { holder, row_name, revision, document })
     }
+
+    /// The revision that the row must still have when it is changed.
+    fn precondition(&self, request: &PolicyOfTable) -> Result<Option<u64>, ApiError> {
+        let shown = if self.document.is_some() { self.revision } else { 0 };
+        match request.expected_revision {
+            Some(expected) if expected != shown => Err(not_found(request)),
+            expected => Ok(expected.map(|_| self.revision)),
+        }
+    }
+}
+
+/// PutResourcePolicy.
+pub async fn put(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(PolicyOfTable::parse_put).await?;
-    named_row(call.client, &request.table).await?;
-    Ok(ApiResponse::done(br#"{"RevisionId":"0"}"#.to_vec()))
+    let current = Attachment::read(call, &request).await?;
+    let stored = validate(call, current.holder.clone(), request.policy.clone(), request.confirms_lockout)?;
+    let expected = current.precondition(&request)?;
+    let revision = match call.client.change_security(&current.row_name, Some(stored.encode()), expected).await
+    {
+        Ok(revision) => revision.ok_or_else(|| not_found(&request))?,
+        Err(error) if current.document.is_none() && is_discarded(call, &error) => 0,
+        Err(error) => return Err(changing(&request.table, error)),
+    };
+    Ok(respond(json!({ "RevisionId": revision.to_string() })))
 }
 
 /// GetResourcePolicy.
 pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(PolicyOfTable::parse).await?;
-    named_row(call.client, &request.table).await?;
-    Err(not_found(&request))
+    let Attachment { document, revision, .. } = Attachment::read(call, &request).await?;
+    let document = document.ok_or_else(|| not_found(&request))?;
+    Ok(respond(json!({ "Policy": document, "RevisionId": revision.to_string() })))
 }
 
-/// DeleteResourcePolicy: succeeds, because there is no policy, unless the request names a revision.
+/// DeleteResourcePolicy. Without a policy it succeeds, unless the request expects a revision.
 pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(PolicyOfTable::parse).await?;
-    named_row(call.client, &request.table).await?;
-    match request.expects_revision {
-        true => Err(not_found(&request)),
-        false => Ok(ApiResponse::done(b"{}".to_vec())),
+    let current = Attachment::read(call, &request).await?;
+    let expected = current.precondition(&request)?;
+    if current.document.is_none() {
+        return if expected.is_some() { Err(not_found(&request)) } else { Ok(respond(json!({}))) };
     }
+    let deleted = call.client.change_security(&current.row_name, None, expected).await;
+    deleted.map_err(|error| changing(&request.table, error))?.ok_or_else(|| not_found(&request))?;
+    Ok(respond(json!({ "RevisionId": current.revision.to_string() })))
+}
+
+/// Checks a document that the caller wants to attach.
+pub(super) fn validate(
+    call: &Call<'_>,
+    holder: Holder,
+    document: String,
+    confirms_lockout: bool,
+) -> Result<StoredPolicy, ApiError> {
+    let stored = StoredPolicy { holder, is_enforced: true, document };
+    let policy = match stored.compile() {
+        Ok(policy) => policy,
+        Err(error) if call.accept_without_effect && !matches!(error, PolicyError::TooLarge(_)) => {
+            tracing::warn!(reason = error.to_string(), "{} is accepted without effect", stored.holder);
+            return Ok(StoredPolicy { is_enforced: false, ..stored });
+        }
+        Err(error) => return Err(ApiError::invalid_values(format_args!("Invalid policy document: {error}"))),
+    };
+    check_own_access(call, &stored.holder, &policy, confirms_lockout)?;
+    for warning in policy.warnings(stored.holder.scope()) {
+        tracing::warn!(warning, "{} may not do what is intended", stored.holder);
+    }
+    Ok(stored)
+}
+
+/// Whether a policy is dropped because the cluster's upgrade is unfinished, as release 564a2dec did if so configured.
+pub(super) fn is_discarded(call: &Call<'_>, error: &Error) -> bool {
+    let is_discarded = call.accept_without_effect
+        && match error {
+            Error::Invalid { message } => message.contains("upgrade"),
+            Error::Internal { message } => message.contains("unknown request kind"),
+            _ => false,
+        };
+    if is_discarded {
+        tracing::warn!(%error, "a resource policy is accepted without effect");
+    }
+    is_discarded
+}
+
+/// Rejects a policy that locks the caller out by accident, or turns its manage permission into access to items.
+fn check_own_access(
+    call: &Call<'_>,
+    holder: &Holder,
+    new: &Policy,
+    confirms_lockout: bool,
+) -> Result<(), ApiError> {
+    let Scope::Resource(resource) = holder.scope() else { return Ok(()) };
+    let (put, table, context) = (Operation::PutResourcePolicy.name(), resource.table(), call.context());
+    let signer = call.caller.signer.as_ref();
+    let user = signer.map_or("", |signer| &signer.user);
+    let has = |needed, shows| {
+        signer.is_none_or(|signer| lacking(&signer.rights, Rule::Requires(needed), table, shows).is_none())
+    };
+    let decide = |is_included: &dyn Fn(&Holder) -> bool| match call.caller.policies(table) {
+        Some((_, policies)) => policies.decide_among(is_included, user, put, resource, Some(&context)),
+        None => Decision::Unspecified,
+    };
+    let afterwards = decide(&|other| other != holder).max(new.decide(user, put, resource, Some(&context)));
+    if !confirms_lockout && !afterwards.permits(has(Permission::Manage, false) || !call.caller.is_held) {
+        let text = "The new resource policy will not allow you to update the resource policy in the future.";
+        return Err(ApiError::new(ErrorKind::AccessDenied, text));
+    }
+    // As in IAM, an explicit Allow of PutResourcePolicy may grant anything.
+    if decide(&|_| true) == Decision::Allow {
+        return Ok(());
+    }
+    let operations = Operation::ALL.iter().filter_map(|&operation| match operation.rule() {
+        Rule::Requires(needed) if needed != Permission::Manage => Some((operation.name(), needed)),
+        _ => None,
+    });
+    let indirect =
+        [(put, Permission::Write), (Operation::RestoreTableToPointInTime.name(), Permission::Read)];
+    // A write that a policy allows can return the item, so it also needs read permission.
+    let mut actions = operations.chain(ITEM_ACTIONS).chain(indirect);
+    let Some((gained, _)) =
+        actions.find(|&(action, needed)| new.may_allow(user, action) && !has(needed, true))
+    else {
+        return Ok(());
+    };
+    let reason = format!(
+        "because allowing itself dynamodb:{gained} would exceed the user's read and write permissions"
+    );
+    call.caller.deny(table, ApiError::access_denied(user, put, call.region, resource, &reason))
+}
+
+fn respond(body: serde_json::Value) -> ApiResponse {
+    ApiResponse::done(body.to_string().into_bytes())
 }
 
 fn not_found(request: &PolicyOfTable) -> ApiError {

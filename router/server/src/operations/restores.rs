@@ -1,15 +1,15 @@
 //! Restores tables from a point in time or a backup.
 
-use super::Call;
 use super::backups::{self, CUT_WITHIN};
 use super::recovery::{self, backing_up, exists, ms_of, timestamp};
 use super::tables::created;
+use super::{Call, encryption};
 use crate::archive::unavailable;
 use crate::response::{ApiResponse, api_error};
 use evenkeel_archive_format::gaps::{Gap, Span};
 use evenkeel_client::{CreateTable, Error, RestoreTable};
 use evenkeel_dynamodb::reply::{ContinuousBackups, RestoreSource, table_arn, time_text};
-use evenkeel_dynamodb::request::{self, IgnoredParameter, Overrides, RestoredTable};
+use evenkeel_dynamodb::request::{self, Overrides, RestoredTable};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::catalogue::{Restored, TableFeatures, TableRow, TableStatus};
 use evenkeel_model::{Part, Timestamp};
@@ -17,7 +17,7 @@ use evenkeel_model::{Part, Timestamp};
 /// RestoreTableToPointInTime.
 pub async fn to_point_in_time(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::RestoreTableToPointInTime::parse).await?;
-    IgnoredParameter::check(request.overrides.without_effect, call.accept_without_effect)?;
+    encryption::check(call, request.overrides.encryption.as_ref()).await?;
     let (archive, source) = (call.archive()?, &*request.source);
     let backups = recovery::look(call, archive, source, None).await?;
     need_recovery(&backups, source)?;
@@ -37,7 +37,7 @@ pub async fn to_point_in_time(call: &Call<'_>) -> Result<ApiResponse, ApiError> 
 /// RestoreTableFromBackup.
 pub async fn from_backup(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::RestoreTableFromBackup::parse).await?;
-    IgnoredParameter::check(request.overrides.without_effect, call.accept_without_effect)?;
+    encryption::check(call, request.overrides.encryption.as_ref()).await?;
     let found = backups::find(call.mounted_archive().await?, &request.backup).await?;
     is_free(call, &request.target).await?;
     let arn = table_arn(call.region, &found.table.name);
@@ -141,6 +141,7 @@ async fn restore(
         Error::Internal { message } => unavailable(&message),
         other => api_error(other),
     })?;
+    encryption::store(call, &made, overrides.encryption.as_ref()).await?;
     // A small table may already be active, but clients expect CREATING.
     let begun = TableRow { status: TableStatus::Creating, ..made };
     created(call, &begun, RestoreSource { table: Some(table), backup }).await
@@ -152,7 +153,7 @@ pub(super) async fn source_arn(call: &Call<'_>, row: &TableRow) -> Result<Option
         return Ok(None);
     };
     let tables = call.client.tables().await.map_err(api_error)?;
-    let source = tables.iter().find(|table| table.id == restored.source && call.caller.sees(&table.name));
+    let source = tables.iter().find(|table| table.id == restored.source && call.sees(&table.name));
     Ok(source.map(|table| table_arn(call.region, &table.name)))
 }
 

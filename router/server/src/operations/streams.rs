@@ -35,7 +35,7 @@ pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     tables.retain(|table| {
         let is_behind = |after: &StreamName| *table.name > *after.table;
         let is_there = table.duties.stream.is_some() && table.status == TableStatus::Active;
-        is_there && request.after.as_ref().is_none_or(is_behind) && call.caller.sees(&table.name)
+        is_there && request.after.as_ref().is_none_or(is_behind) && call.sees(&table.name)
     });
     let more = tables.len() > request.limit;
     tables.truncate(request.limit);

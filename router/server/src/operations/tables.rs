@@ -1,14 +1,15 @@
 //! Operations on tables: the control plane changes them, the catalogue describes them.
 
 use super::batch::all;
-use super::{Call, backups, respond, restores};
+use super::{Call, backups, encryption, policies, respond, restores};
 use crate::response::{ApiResponse, api_error};
 use evenkeel_client::{Client, CreateTable, Error, FeaturesChange, IndexChange, StreamChange, TableChange};
 use evenkeel_dynamodb::reply::{self, IndexStatistics, RestoreSource, TableDescription};
-use evenkeel_dynamodb::request::{self, IgnoredParameter, IndexChanges};
+use evenkeel_dynamodb::request::{self, IndexChanges};
 use evenkeel_dynamodb::{ApiError, ErrorKind, resource_not_found};
 use evenkeel_model::catalogue::features::index_table;
 use evenkeel_model::catalogue::{TableFeatures, TableRow, TableStatus};
+use evenkeel_policy::Holder;
 
 /// Names read per page when filtering tables by permission.
 const NAMES_AT_ONCE: usize = 100;
@@ -21,7 +22,7 @@ pub async fn create(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 
 /// Creates a table and returns its row.
 pub(super) async fn make(call: &Call<'_>, request: request::CreateTable) -> Result<TableRow, ApiError> {
-    IgnoredParameter::check(request.without_effect, call.accept_without_effect)?;
+    encryption::check(call, request.encryption.as_ref()).await?;
     let name = request.table.to_string();
     let table = CreateTable {
         name: name.clone(),
@@ -31,14 +32,26 @@ pub(super) async fn make(call: &Call<'_>, request: request::CreateTable) -> Resu
         tags: request.tags,
     };
     let (settings, duties) = (request.settings, request.duties);
-    let made = match duties == TableFeatures::default() {
-        true => call.client.create_table_with(table, settings).await,
-        false => call.client.create_full_table(table, settings, &duties, request.throughputs).await,
+    let mut made = None;
+    if let Some(document) = request.policy {
+        let policy = policies::validate(call, Holder::Table(name.clone()), document, true)?.encode();
+        let (table, throughputs) = (table.clone(), request.throughputs.clone());
+        made =
+            Some(call.client.create_table_with_policy(table, settings, &duties, throughputs, policy).await);
+    }
+    let made = match made
+        .filter(|made| !made.as_ref().is_err_and(|error| policies::is_discarded(call, error)))
+    {
+        Some(made) => made,
+        None if duties == TableFeatures::default() => call.client.create_table_with(table, settings).await,
+        None => call.client.create_full_table(table, settings, &duties, request.throughputs).await,
     };
-    made.map_err(|error| match error {
+    let row = made.map_err(|error| match error {
         Error::TableExists { .. } => in_use(format!("Table already exists: {name}")),
         other => changing(&name, other),
-    })
+    })?;
+    encryption::store(call, &row, request.encryption.as_ref()).await?;
+    Ok(row)
 }
 
 /// The response for a newly created table.
@@ -48,7 +61,8 @@ pub(super) async fn created(
     source: RestoreSource<'_>,
 ) -> Result<ApiResponse, ApiError> {
     let indexes = figures(call.client, row).await?;
-    Ok(table_answer("TableDescription", call.region, row, (0, 0), &indexes, source))
+    let sse_key = encryption::key_of(call, row).await?;
+    Ok(table_answer("TableDescription", call.region, row, (0, 0), &indexes, source, sse_key.as_deref()))
 }
 
 /// DeleteTable.
@@ -64,13 +78,13 @@ pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         ),
         other => changing(name, other),
     })?;
-    Ok(table_answer("TableDescription", call.region, &row, (0, 0), &[], RestoreSource::default()))
+    Ok(table_answer("TableDescription", call.region, &row, (0, 0), &[], RestoreSource::default(), None))
 }
 
 /// UpdateTable.
 pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::UpdateTable::parse).await?;
-    IgnoredParameter::check(request.without_effect, call.accept_without_effect)?;
+    encryption::check(call, request.encryption.as_ref()).await?;
     let name = &request.table;
     let before = named_row(call.client, name).await?;
     let change = TableChange {
@@ -92,6 +106,7 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         }
         error => changing(name, error),
     })?;
+    encryption::store(call, &row, request.encryption.as_ref()).await?;
     describe_as("TableDescription", call, &row).await
 }
 
@@ -156,7 +171,8 @@ async fn describe_as(name: &str, call: &Call<'_>, row: &TableRow) -> Result<ApiR
     let (counts, indexes) = (counts(call.client, row).await?, figures(call.client, row).await?);
     let source = restores::source_arn(call, row).await?;
     let source = RestoreSource { table: source.as_deref(), backup: None };
-    Ok(table_answer(name, call.region, row, counts, &indexes, source))
+    let sse_key = encryption::key_of(call, row).await?;
+    Ok(table_answer(name, call.region, row, counts, &indexes, source, sse_key.as_deref()))
 }
 
 /// The error of a change to the table of this name.
@@ -241,7 +257,7 @@ pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         let (found, more) = call.client.list_tables(after.as_deref(), wanted).await.map_err(api_error)?;
         wanted = NAMES_AT_ONCE;
         after = found.last().cloned();
-        names.extend(found.into_iter().filter(|name| call.caller.sees(name)));
+        names.extend(found.into_iter().filter(|name| call.sees(name)));
         if names.len() >= request.limit || !more {
             break more || names.len() > request.limit;
         }
@@ -257,9 +273,15 @@ fn table_answer(
     (items, bytes): (u64, u64),
     indexes: &[IndexStatistics],
     source: RestoreSource<'_>,
+    sse_key: Option<&str>,
 ) -> ApiResponse {
     respond(|out| {
-        reply::write_table(out, member, region, &TableDescription { row, items, bytes, indexes, source })
+        reply::write_table(
+            out,
+            member,
+            region,
+            &TableDescription { row, items, bytes, indexes, source, sse_key },
+        )
     })
 }
 

@@ -4,6 +4,7 @@
 //! their remaining features. The next run finds them by their source table.
 
 use super::point::{RestorePoint, check_resolved, gap_at};
+use super::policies::{restore_table_policies, restore_user_policies};
 use super::target::{Target, TargetArguments};
 use super::users::{UserArguments, restore_user};
 use super::{NS_PER_MS, RestoreError, kept_features, like, order, until_active};
@@ -201,6 +202,21 @@ impl ClusterRestore {
         for user in &users {
             restore_user(client, user).await?;
         }
+        if self.table.is_none() {
+            restore_user_policies(client, catalogue).await?;
+        }
+        // An earlier run may have stopped between a table and its policy.
+        for table in
+            catalogue.tables.iter().filter(|table| self.table.as_ref().is_none_or(|name| *name == table.name))
+        {
+            if there
+                .get(&table.name)
+                .and_then(|now| now.settings.restored)
+                .is_some_and(|from| from.source == table.id)
+            {
+                restore_table_policies(client, catalogue, table).await?;
+            }
+        }
         let mut failed = Vec::new();
         for PendingTable { table, is_begun } in &due {
             match self.restore(client, (&archive, &target), &snapshot, table, *is_begun).await {
@@ -274,6 +290,7 @@ impl ClusterRestore {
         is_begun: bool,
     ) -> Result<(), RestoreError> {
         let parts = if is_begun { Vec::new() } else { self.make(client, stores, snapshot, table).await? };
+        restore_table_policies(client, &snapshot.catalogue, table).await?;
         // Enable features that act on items only after all items are restored.
         let now = until_active(client, &table.name).await?;
         if snapshot.time.is_some() && has_grown(stores.0, &parts, snapshot).await? {
@@ -286,7 +303,9 @@ impl ClusterRestore {
             Ok(Some(rest)) => rest.give(client, &table.name).await,
             rest => rest.map(drop),
         };
-        given.map_err(RestoreError::Bare)
+        given.map_err(RestoreError::Bare)?;
+        // Now its stream exists too.
+        Ok(restore_table_policies(client, &snapshot.catalogue, table).await?)
     }
 
     /// Starts restoring a table and returns its sources.

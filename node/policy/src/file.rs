@@ -1,0 +1,68 @@
+//! Finds the document in a file, as editors, shells and the AWS CLI write it.
+
+use crate::json::Object;
+use crate::policy::{DOCUMENT_BYTES_MAX, PolicyError};
+
+/// The members under which `aws iam get-policy-version`, `get-user-policy` and `aws dynamodb get-resource-policy` print a
+/// document.
+const WRAPPERS: [&str; 4] = ["PolicyVersion", "Document", "PolicyDocument", "Policy"];
+const WRAPPERS_MAX: usize = 8;
+
+/// The policy document in a UTF-8 or UTF-16 file. It may be quoted, URL-encoded or wrapped in an AWS response.
+///
+/// # Errors
+/// The file is not text, or only describes a policy.
+pub fn document_in_file(bytes: &[u8]) -> Result<String, PolicyError> {
+    let invalid = |reason: &str| PolicyError::Document(reason.to_owned());
+    let mut text = decode(bytes).ok_or_else(|| invalid("the file is neither UTF-8 nor UTF-16"))?;
+    for _ in 0..WRAPPERS_MAX {
+        let Some(inner) = unwrap(text.trim()) else { break };
+        text = inner;
+    }
+    let text = text.trim();
+    if Object::parse(text).is_ok_and(|object| object.0.contains_key("DefaultVersionId")) {
+        return Err(invalid("`aws iam get-policy` prints no document; use `aws iam get-policy-version`"));
+    }
+    // The AWS CLI's indentation can triple the size. JSON strings contain no line breaks.
+    let is_padded = text.len() > DOCUMENT_BYTES_MAX && Object::parse(text).is_ok();
+    Ok(if is_padded { text.lines().map(str::trim).collect() } else { text.to_owned() })
+}
+
+fn decode(bytes: &[u8]) -> Option<String> {
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        let (pairs, []) = bytes.as_chunks() else { return None };
+        char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>().ok()
+    };
+    let text = match bytes {
+        [0xFF, 0xFE, ..] | [_, 0, ..] => utf16(u16::from_le_bytes)?,
+        [0xFE, 0xFF, ..] | [0, ..] => utf16(u16::from_be_bytes)?,
+        _ => String::from_utf8(bytes.to_vec()).ok()?,
+    };
+    Some(text.trim_start_matches('\u{FEFF}').to_owned())
+}
+
+/// Removes one layer, if there is one.
+fn unwrap(text: &str) -> Option<String> {
+    match text.as_bytes() {
+        [b'"', ..] => serde_json::from_str(text).ok(),
+        [b'%', ..] => percent_decode(text),
+        // `--output text` appends the revision.
+        [b'{', .., b'0'..=b'9'] => {
+            text.trim_end_matches(|one: char| one.is_ascii_digit()).strip_suffix('\t').map(str::to_owned)
+        }
+        _ => {
+            let mut object = Object::parse(text).ok().filter(|object| !object.0.contains_key("Statement"))?;
+            WRAPPERS.iter().find_map(|name| object.take(name)).map(str::to_owned)
+        }
+    }
+}
+
+fn percent_decode(text: &str) -> Option<String> {
+    let mut bytes = Vec::with_capacity(text.len());
+    for part in text.split('%').skip(1) {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend(rest.bytes());
+    }
+    String::from_utf8(bytes).ok()
+}

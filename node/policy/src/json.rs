@@ -1,0 +1,81 @@
+//! Strict JSON access. `serde_json::Value` would drop repeated members and round numbers.
+
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// The members of an object, as JSON text.
+pub(crate) struct Object<'a>(pub BTreeMap<String, &'a str>);
+
+impl<'a> Object<'a> {
+    pub fn parse(json: &'a str) -> Result<Object<'a>, String> {
+        serde_json::from_str(json).map_err(|error| error.to_string())
+    }
+
+    pub fn take(&mut self, name: &str) -> Option<&'a str> {
+        self.0.remove(name)
+    }
+
+    /// Takes a string member.
+    pub fn text(&mut self, name: &str) -> Result<Option<String>, String> {
+        self.take(name).map(serde_json::from_str).transpose().map_err(|_| format!("{name} must be a string"))
+    }
+
+    /// Takes `NAME` or `NotNAME`, and returns whether it is the latter.
+    pub fn either(&mut self, name: &str) -> Result<Option<(&'a str, bool)>, String> {
+        match (self.take(name), self.take(&format!("Not{name}"))) {
+            (Some(_), Some(_)) => Err(format!("{name} and Not{name} cannot be combined")),
+            (plain, negated) => Ok(plain.or(negated).map(|json| (json, negated.is_some()))),
+        }
+    }
+
+    /// Rejects members that were not taken.
+    pub fn finish(self) -> Result<(), String> {
+        self.0.keys().next().map_or(Ok(()), |name| Err(format!("unknown element {name:?}")))
+    }
+}
+
+/// The elements of a non-empty array, or a single value.
+pub(crate) fn list<'a>(name: &str, json: &'a str) -> Result<Vec<&'a str>, String> {
+    match serde_json::from_str::<Vec<&RawValue>>(json) {
+        Ok(elements) if elements.is_empty() => Err(format!("{name} is empty")),
+        Ok(elements) => Ok(elements.into_iter().map(RawValue::get).collect()),
+        Err(_) => Ok(vec![json]),
+    }
+}
+
+/// One or more strings, numbers or booleans, as text.
+pub(crate) fn texts(name: &str, json: &str) -> Result<Vec<String>, String> {
+    let text = |json: &str| match json.starts_with(['"', '{', '[', 'n']) {
+        true => {
+            serde_json::from_str(json).map_err(|_| format!("{name} must be a string or a list of strings"))
+        }
+        false => Ok(json.to_owned()),
+    };
+    list(name, json)?.into_iter().map(text).collect()
+}
+
+impl<'de> Deserialize<'de> for Object<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Object(BTreeMap::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Object<'de> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut members: A) -> Result<Self, A::Error> {
+        while let Some((name, value)) = members.next_entry::<String, &RawValue>()? {
+            if self.0.contains_key(&name) {
+                return Err(A::Error::custom(format_args!("duplicate element {name:?}")));
+            }
+            self.0.insert(name, value.get());
+        }
+        Ok(self)
+    }
+}

@@ -1,0 +1,26 @@
+//! IAM policies on users, tables and streams: parsing, storage format and evaluation, without I/O.
+//!
+//! An explicit Deny wins, then any Allow or the user's permissions; everything else is denied. The parser rejects whatever
+//! the evaluator does not understand, because a skipped Deny is a grant.
+//!
+//! A cluster has one set of users and tables, so the partition, region and account of every ARN are ignored.
+
+mod action;
+mod condition;
+mod file;
+mod json;
+mod pattern;
+mod policies;
+mod policy;
+mod resource;
+mod statement;
+mod stored;
+#[cfg(test)]
+mod tests;
+
+pub use condition::Context;
+pub use file::document_in_file;
+pub use policies::Policies;
+pub use policy::{DOCUMENT_BYTES_MAX, Decision, Policy, PolicyError, Scope};
+pub use resource::{Resource, stream_label, stream_time};
+pub use stored::{Holder, StoredPolicy, is_policy_name};

@@ -1,0 +1,133 @@
+//! A policy document.
+
+use crate::condition::{Context, Key};
+use crate::json::{Object, list};
+use crate::resource::Resource;
+use crate::statement::Statement;
+
+/// Maximum size of a document, including whitespace.
+pub const DOCUMENT_BYTES_MAX: usize = 20 * 1024;
+
+/// What policies say about an action. Decisions combine by their maximum.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Decision {
+    /// No statement applies.
+    #[default]
+    Unspecified,
+    /// An Allow applies, and no Deny.
+    Allow,
+    /// A Deny applies.
+    Deny,
+}
+
+impl Decision {
+    /// The final result. A user's permissions count as one more Allow statement.
+    pub fn permits(self, by_permissions: bool) -> bool {
+        self == Decision::Allow || (self == Decision::Unspecified && by_permissions)
+    }
+}
+
+/// What a document is written for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope<'a> {
+    /// A user.
+    User,
+    /// This table or stream.
+    Resource(Resource<'a>),
+}
+
+/// Why a document is rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PolicyError {
+    /// It has this many bytes.
+    #[error("its {0} bytes exceed the maximum policy size of {DOCUMENT_BYTES_MAX} bytes")]
+    TooLarge(usize),
+    /// Its syntax or top level is invalid.
+    #[error("{0}")]
+    Document(String),
+    /// The statement with this number, counted from 1, is invalid or unsupported.
+    #[error("statement {0}: {1}")]
+    Statement(usize, String),
+}
+
+/// A compiled policy.
+#[derive(Debug)]
+pub struct Policy {
+    statements: Vec<Statement>,
+}
+
+impl Policy {
+    /// Compiles a document.
+    ///
+    /// # Errors
+    /// The first element that is invalid or cannot be enforced.
+    pub fn parse(document: &str, scope: Scope<'_>) -> Result<Policy, PolicyError> {
+        if document.len() > DOCUMENT_BYTES_MAX {
+            return Err(PolicyError::TooLarge(document.len()));
+        }
+        let parse = |(json, number)| {
+            Statement::parse(json, scope).map_err(|reason| PolicyError::Statement(number, reason))
+        };
+        let statements = statements(document).map_err(PolicyError::Document)?;
+        Ok(Policy { statements: statements.into_iter().zip(1..).map(parse).collect::<Result<_, _>>()? })
+    }
+
+    /// The substitute for a stored policy that only a later release understands.
+    pub(crate) fn deny_all() -> Policy {
+        let document = r#"{"Statement": {"Effect": "Deny", "Action": "*", "Resource": "*"}}"#;
+        Policy::parse(document, Scope::User).expect("the document is valid")
+    }
+
+    /// Evaluates an action. Without a context, a conditional Allow grants nothing and a conditional Deny applies.
+    pub fn decide(
+        &self,
+        user: &str,
+        action: &str,
+        resource: Resource<'_>,
+        context: Option<&Context>,
+    ) -> Decision {
+        let decisions = self.statements.iter().map(|one| one.decide(user, action, resource, context));
+        decisions.max().unwrap_or_default()
+    }
+
+    /// Whether it allows a user this action on some resource, under some condition.
+    pub fn may_allow(&self, user: &str, action: &str) -> bool {
+        self.allows(user).any(|statement| statement.actions.contains(action))
+    }
+
+    /// Whether it has an Allow statement for a user.
+    pub fn has_allow(&self, user: &str) -> bool {
+        self.allows(user).next().is_some()
+    }
+
+    /// Where it probably does not do what its author intends.
+    pub fn warnings(&self, scope: Scope<'_>) -> Vec<String> {
+        let numbered = |(statement, number): (&Statement, usize)| {
+            statement.warnings(scope).into_iter().map(move |text| format!("statement {number}: {text}"))
+        };
+        self.statements.iter().zip(1..).flat_map(numbered).collect()
+    }
+
+    pub(crate) fn allows(&self, user: &str) -> impl Iterator<Item = &Statement> {
+        self.statements.iter().filter(move |one| !one.is_deny && !one.actions.is_empty() && one.names(user))
+    }
+
+    pub(crate) fn needs_keys(&self) -> bool {
+        self.statements.iter().any(|one| one.tests(Key::LeadingKeys) || one.tests(Key::FullTableScan))
+    }
+}
+
+fn statements(document: &str) -> Result<Vec<&str>, String> {
+    let mut object = Object::parse(document).map_err(|reason| format!("invalid JSON: {reason}"))?;
+    object.text("Id")?;
+    let (version, statements) = (object.text("Version")?, object.take("Statement"));
+    object.finish()?;
+    match version.as_deref() {
+        Some("2012-10-17") => {}
+        None | Some("2008-10-17") if !document.contains("${") => {}
+        // IAM would compare them as plain text.
+        None | Some("2008-10-17") => return Err("variables require \"Version\": \"2012-10-17\"".to_owned()),
+        Some(other) => return Err(format!("unknown Version {other:?}: use \"2012-10-17\"")),
+    }
+    list("Statement", statements.ok_or("Statement is required")?)
+}

@@ -1,0 +1,212 @@
+//! One statement of a policy.
+
+use crate::action::Actions;
+use crate::condition::{Condition, Context, Key, principal_path};
+use crate::json::{Object, texts};
+use crate::pattern::Pattern;
+use crate::policy::{Decision, Scope};
+use crate::resource::{Resource, parse_arn};
+use evenkeel_model::catalogue::is_user_name;
+
+const ACCOUNT_DIGITS: usize = 12;
+
+#[derive(Debug, Default)]
+pub(crate) struct Statement {
+    pub is_deny: bool,
+    principals: Principals,
+    pub actions: Actions,
+    resources: Vec<Pattern>,
+    is_not_resource: bool,
+    conditions: Vec<Condition>,
+}
+
+/// The value of `Principal` or `NotPrincipal`.
+#[derive(Debug, Default)]
+struct Principals {
+    users: Vec<String>,
+    has_everyone: bool,
+    has_account: bool,
+    is_negated: bool,
+}
+
+impl Principals {
+    fn parse(json: &str, is_negated: bool) -> Result<Principals, String> {
+        let unsupported = |name: &str| {
+            format!(
+                "unsupported principal {name:?}: use \"*\" or {{\"AWS\": \"arn:aws:iam::ACCOUNT:user/NAME\"}}"
+            )
+        };
+        let mut principals = Principals { is_negated, ..Principals::default() };
+        if json == "\"*\"" {
+            return Ok(Principals { has_everyone: true, ..principals });
+        }
+        let mut types = Object::parse(json).map_err(|_| unsupported(json))?;
+        let names = types.take("AWS");
+        let names = names.filter(|_| types.0.is_empty());
+        let names = names.ok_or_else(|| unsupported(types.0.keys().next().map_or(json, String::as_str)))?;
+        for name in texts("Principal", names)? {
+            let path = principal_path(&name).ok().filter(|path| *path != name).unwrap_or_default();
+            let is_account = name.len() == ACCOUNT_DIGITS && name.bytes().all(|byte| byte.is_ascii_digit());
+            match path.strip_prefix("user/") {
+                Some(user) if is_user_name(user) => principals.users.push(user.to_owned()),
+                _ if name == "*" => principals.has_everyone = true,
+                _ if is_account || path == "root" => principals.has_account = true,
+                _ => return Err(unsupported(&name)),
+            }
+        }
+        Ok(principals)
+    }
+}
+
+impl Statement {
+    pub fn parse(json: &str, scope: Scope<'_>) -> Result<Statement, String> {
+        let mut object = Object::parse(json)?;
+        object.text("Sid")?;
+        let (effect, condition) = (object.text("Effect")?, object.take("Condition"));
+        let (principal, action) = (object.either("Principal")?, object.either("Action")?);
+        let resource = object.either("Resource")?;
+        object.finish()?;
+        let is_deny = match effect.as_deref() {
+            Some("Allow") => false,
+            Some("Deny") => true,
+            _ => return Err("Effect must be \"Allow\" or \"Deny\"".to_owned()),
+        };
+        let principals = match (scope, principal) {
+            (Scope::User, None) => Principals { has_everyone: true, ..Principals::default() },
+            (Scope::User, Some(_)) => return Err("a user's policy cannot have a Principal".to_owned()),
+            (_, None) => return Err("a resource policy requires a Principal".to_owned()),
+            (_, Some((_, true))) if !is_deny => return Err("NotPrincipal requires Deny".to_owned()),
+            (_, Some((json, is_negated))) => Principals::parse(json, is_negated)?,
+        };
+        let (action, is_not_action) = action.ok_or("Action is required")?;
+        let (resource, is_not_resource) = resource.ok_or("Resource is required")?;
+        let actions = Actions::parse(texts("Action", action)?)?;
+        // Other services can be ignored only where that grants nothing, since a name may be a typing error.
+        if let Some(name) =
+            actions.foreign.first().filter(|_| scope != Scope::User || is_deny != is_not_action)
+        {
+            return Err(format!("action {name:?} cannot be enforced: only dynamodb actions are supported"));
+        }
+        if let Some(name) = actions.operations.first().filter(|_| is_not_action && !is_deny) {
+            return Err(format!("{name} is not an IAM action, so NotAction cannot exclude it: use a Deny"));
+        }
+        let actions = if is_not_action { actions.complement() } else { actions };
+        let mut statement =
+            Statement { is_deny, principals, actions, is_not_resource, ..Statement::default() };
+        if statement.actions.is_empty() && !is_not_action {
+            return Ok(statement);
+        }
+        for arn in texts("Resource", resource)? {
+            match parse_arn(&arn)? {
+                None if is_deny != is_not_resource => {
+                    return Err(format!(
+                        "resource {arn:?} cannot be enforced: only dynamodb ARNs are supported"
+                    ));
+                }
+                pattern => statement.resources.extend(pattern),
+            }
+        }
+        if let Some(json) = condition {
+            statement.conditions = Condition::parse_all(json, is_deny)?;
+        }
+        statement.misses(scope).filter(|_| is_deny).map_or(Ok(statement), Err)
+    }
+
+    /// An explanation if a resource policy's statement cannot match its own resource.
+    fn misses(&self, scope: Scope<'_>) -> Option<String> {
+        let Scope::Resource(own) = scope else { return None };
+        let path = own.path();
+        let covers = |pattern| own.matches(pattern, "") || pattern.may_start_with(&format!("{path}/"));
+        let is_covered = self.is_not_resource || self.resources.iter().any(covers);
+        (!is_covered).then(|| format!("Resource does not match {path}, to which the policy is attached"))
+    }
+
+    pub fn names(&self, user: &str) -> bool {
+        let Principals { users, has_everyone, has_account, is_negated } = &self.principals;
+        let is_listed = *has_everyone || users.iter().any(|name| name == user);
+        // As in IAM, an Allow for the account leaves the decision to its users' own policies.
+        if *is_negated { !is_listed } else { is_listed || (*has_account && self.is_deny) }
+    }
+
+    fn covers(&self, user: &str, resource: Resource<'_>) -> bool {
+        self.resources.iter().any(|pattern| resource.matches(pattern, user)) != self.is_not_resource
+    }
+
+    /// Whether it covers a table or one of its parts.
+    pub fn concerns(&self, user: &str, table: &str) -> bool {
+        let table = Resource::Table(table);
+        let mut parents = self.resources.iter().filter_map(Pattern::parent);
+        self.covers(user, table)
+            || (!self.is_not_resource && parents.any(|parent| table.matches(&parent, user)))
+    }
+
+    pub fn decide(
+        &self,
+        user: &str,
+        action: &str,
+        resource: Resource<'_>,
+        context: Option<&Context>,
+    ) -> Decision {
+        let operation = context.map_or(action, |context| context.operation);
+        let holds =
+            |condition: &Condition| context.map_or(self.is_deny, |context| condition.holds(user, context));
+        let applies = (self.actions.contains(action)
+            || (self.is_deny && self.actions.operations.contains(&operation)))
+            && self.names(user)
+            && self.covers(user, resource)
+            && self.conditions.iter().all(holds);
+        match (applies, self.is_deny) {
+            (false, _) => Decision::Unspecified,
+            (true, false) => Decision::Allow,
+            (true, true) => Decision::Deny,
+        }
+    }
+
+    pub fn tests(&self, key: Key) -> bool {
+        self.conditions.iter().any(|condition| condition.key == key)
+    }
+
+    /// Where it probably does not do what its author intends.
+    pub fn warnings(&self, scope: Scope<'_>) -> Vec<String> {
+        let mut warnings = Vec::from_iter(self.misses(scope));
+        let mut warn = |applies: bool, actions: &[&str], text: &str| {
+            let named: Vec<&str> =
+                actions.iter().copied().filter(|action| self.actions.contains(action)).collect();
+            if applies && !named.is_empty() {
+                warnings.push(format!("{} {text}", named.join(", ")));
+            }
+        };
+        let mut on_keys = self.conditions.iter().filter(|condition| condition.key == Key::LeadingKeys);
+        let is_keyless_free =
+            self.tests(Key::LeadingKeys) && on_keys.all(|one| one.if_absent) != self.is_deny;
+        let keyless = ["Scan", "PartiQLSelect", "GetRecords", "ExportTableToPointInTime"];
+        warn(
+            is_keyless_free,
+            if self.tests(Key::FullTableScan) { &keyless[2..] } else { &keyless },
+            "can read all items despite dynamodb:LeadingKeys, which is absent from requests without a key",
+        );
+        warn(
+            self.tests(Key::Attributes) && !self.tests(Key::Select),
+            &["GetItem", "BatchGetItem", "Query", "Scan", "PartiQLSelect"],
+            "can return all attributes despite dynamodb:Attributes; require dynamodb:Select to be SPECIFIC_ATTRIBUTES",
+        );
+        warn(
+            self.tests(Key::Attributes) && !self.tests(Key::ReturnValues),
+            &["PutItem", "UpdateItem", "DeleteItem", "ConditionCheckItem", "PartiQLUpdate", "PartiQLDelete"],
+            "can return all attributes despite dynamodb:Attributes; also restrict dynamodb:ReturnValues",
+        );
+        if !self.actions.foreign.is_empty() {
+            warnings.push(format!("actions of other services have no effect: {:?}", self.actions.foreign));
+        }
+        if let Some(name) = self.actions.operations.first().filter(|_| !self.is_deny) {
+            warnings.push(format!(
+                "{name} is not an IAM action and grants nothing; allow the actions of its parts"
+            ));
+        }
+        if self.principals.has_account && !self.is_deny {
+            warnings
+                .push("an Allow for an account grants nothing by itself; name users, or \"*\"".to_owned());
+        }
+        warnings
+    }
+}

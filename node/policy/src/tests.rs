@@ -1,0 +1,247 @@
+use crate::pattern::Pattern;
+use crate::*;
+use Decision::{Allow, Deny, Unspecified};
+use evenkeel_model::TableId;
+use evenkeel_model::catalogue::{SecurityRow, SecurityRows};
+use serde_json::{Value, json};
+
+const ORDERS: Resource<'_> = Resource::Table("orders");
+const ARN: &str = "arn:aws:dynamodb:us-west-2:123456789012";
+
+/// A document that allows everything, with these elements replaced, or removed if null.
+fn document(changes: Value) -> String {
+    let mut statement = json!({ "Effect": "Allow", "Action": "dynamodb:*", "Resource": "*" });
+    let elements = statement.as_object_mut().unwrap();
+    elements.extend(changes.as_object().unwrap().clone());
+    elements.retain(|_, value| !value.is_null());
+    json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string()
+}
+
+fn parse(changes: Value) -> Result<Policy, PolicyError> {
+    let has_principal = changes.get("Principal").or(changes.get("NotPrincipal")).is_some();
+    Policy::parse(&document(changes), if has_principal { Scope::Resource(ORDERS) } else { Scope::User })
+}
+
+#[test]
+fn patterns_agree_with_a_recursive_matcher() {
+    fn expected(pattern: &[u8], text: &[u8]) -> bool {
+        match (pattern, text) {
+            ([b'*', rest @ ..], _) => (0..=text.len()).any(|skip| expected(rest, &text[skip..])),
+            ([one, rest @ ..], [first, text @ ..]) => (*one == b'?' || one == first) && expected(rest, text),
+            _ => pattern.is_empty() && text.is_empty(),
+        }
+    }
+    let words = |parts: &[&str], length| {
+        (0..length).fold(vec![String::new()], |words, _| {
+            let longer = words.iter().flat_map(|word| parts.iter().map(move |part| format!("{word}{part}")));
+            longer.chain([String::new()]).collect()
+        })
+    };
+    let texts = words(&["a", "b"], 5);
+    for source in words(&["a", "b", "*", "?", "${aws:username}"], 4) {
+        let (pattern, plain) =
+            (Pattern::parse(&source, true).unwrap(), source.replace("${aws:username}", "ab"));
+        for text in &texts {
+            let expected = expected(plain.as_bytes(), text.as_bytes());
+            assert_eq!(pattern.matches(text.chars(), "ab"), expected, "{source} {text}");
+        }
+    }
+}
+
+#[test]
+fn statements_match_actions_resources_and_principals() {
+    assert!(action::ACTIONS.is_sorted());
+    let (index, table) = (Resource::Index("orders", "by-date"), format!("{ARN}:table/orders"));
+    let iam = |path: &str| json!({ "AWS": format!("arn:aws:iam::111122223333:{path}") });
+    let stream = format!("{table}/stream/1970-01-01T00:00:01.000");
+    let cases = [
+        (json!({ "Action": ["logs:*", "DynamoDB:qu?r*"] }), ORDERS, Allow),
+        (json!({ "Action": "dynamodb:Scan" }), ORDERS, Unspecified),
+        (json!({ "Action": null, "NotAction": "dynamodb:Scan" }), ORDERS, Allow),
+        (
+            json!({ "Action": "iam:PassRole", "Condition": { "Bool": { "iam:X": true } } }),
+            ORDERS,
+            Unspecified,
+        ),
+        (json!({ "Resource": table }), ORDERS, Allow),
+        (json!({ "Resource": table }), index, Unspecified),
+        (json!({ "Resource": table }), Resource::Table("Orders"), Unspecified),
+        (json!({ "Resource": format!("{table}/index/*") }), index, Allow),
+        (json!({ "Resource": stream }), Resource::Stream("orders", 1000), Allow),
+        (json!({ "Resource": "arn:aws:dynamodb:*" }), index, Allow),
+        (json!({ "Resource": "arn:aws:s3:::*" }), ORDERS, Unspecified),
+        (json!({ "Resource": format!("{ARN}:table/${{aws:username}}-*") }), Resource::Table("ann-1"), Allow),
+        (json!({ "Effect": "Deny", "Resource": null, "NotResource": table }), index, Deny),
+        (json!({ "Principal": iam("user/team/ann") }), ORDERS, Allow),
+        (json!({ "Principal": iam("user/bob") }), ORDERS, Unspecified),
+        (json!({ "Principal": iam("root") }), ORDERS, Unspecified),
+        (json!({ "Effect": "Deny", "Principal": { "AWS": "111122223333" } }), ORDERS, Deny),
+        (json!({ "Effect": "Deny", "NotPrincipal": iam("root") }), ORDERS, Deny),
+        (json!({ "Effect": "Deny", "NotPrincipal": iam("user/ann") }), ORDERS, Unspecified),
+    ];
+    for (changes, resource, expected) in cases {
+        assert_eq!(
+            parse(changes.clone()).unwrap().decide("ann", "Query", resource, None),
+            expected,
+            "{changes}"
+        );
+    }
+}
+
+#[test]
+fn conditions_follow_iam_and_fail_closed_without_a_context() {
+    const KEYS: &str = "dynamodb:leadingkeys";
+    // The last column says whether the condition holds in an Allow and in a Deny.
+    let cases = [
+        ("ForAllValues:StringEquals", KEYS, json!("${aws:username}"), "ann", [true; 2]),
+        ("ForAllValues:StringEquals", KEYS, json!("${aws:username}"), "ann bob", [false; 2]),
+        ("ForAllValues:StringEquals", KEYS, json!("ann"), "", [true; 2]),
+        ("ForAnyValue:StringNotEquals", KEYS, json!(["ann", "bob"]), "ann eve", [true; 2]),
+        ("ForAnyValue:StringNotEquals", KEYS, json!("ann"), "", [false; 2]),
+        ("StringEquals", KEYS, json!("ann"), "ann bob", [false, true]),
+        ("StringNotEquals", KEYS, json!("ann"), "ann bob", [false, true]),
+        ("StringEquals", KEYS, json!("a*"), "ann", [false; 2]),
+        ("StringEquals", KEYS, json!("ann"), "", [false; 2]),
+        ("StringNotLike", KEYS, json!("ann"), "", [true; 2]),
+        ("StringEqualsIfExists", KEYS, json!("ann"), "", [true; 2]),
+        ("StringLike", KEYS, json!("a${*}"), "ann", [false; 2]),
+        ("StringEqualsIgnoreCase", KEYS, json!("É${aws:username}"), "éANN", [true; 2]),
+        ("NumericGreaterThan", KEYS, json!(9_007_199_254_740_992_u64), "9007199254740993", [true; 2]),
+        ("Null", KEYS, json!(false), "", [false; 2]),
+        ("Null", KEYS, json!("false"), "ann", [true; 2]),
+        ("Null", KEYS, json!(true), "", [true; 2]),
+        ("ArnLike", "aws:PrincipalArn", json!("arn:aws:iam::111122223333:user/a*"), "", [true; 2]),
+        ("DateLessThan", "aws:CurrentTime", json!("1970-01-01T00:01:00Z"), "", [false; 2]),
+        ("DateLessThan", "aws:CurrentTime", json!("1970-01-02"), "", [true; 2]),
+    ];
+    for (operator, key, values, keys, holds) in cases {
+        let leading_keys = keys.split_whitespace().map(str::to_owned).collect();
+        let context = Context { leading_keys, now_s: 60, ..Context::default() };
+        for (effect, holds) in [Allow, Deny].into_iter().zip(holds) {
+            let changes =
+                json!({ "Effect": format!("{effect:?}"), "Condition": { operator: { key: values } } });
+            let policy = parse(changes.clone()).unwrap();
+            assert_eq!(
+                policy.decide("ann", "Query", ORDERS, Some(&context)) == effect,
+                holds,
+                "{changes} {keys}"
+            );
+            assert_eq!(policy.decide("ann", "Query", ORDERS, None) == effect, effect == Deny);
+        }
+    }
+}
+
+#[test]
+fn everything_that_cannot_be_enforced_is_rejected_by_name() {
+    let condition = |operator: &str, key: &str, value| json!({ "Condition": { operator: { key: value } } });
+    let cases = [
+        (json!({ "Effect": "deny" }), "Effect"),
+        (json!({ "Conditions": {} }), "Conditions"),
+        (json!({ "Action": "dynamodb:GetItems" }), "GetItems"),
+        (json!({ "Action": "dynamodb:" }), "unknown action"),
+        (json!({ "Action": [] }), "Action is empty"),
+        (json!({ "NotAction": "*" }), "cannot be combined"),
+        (json!({ "Effect": "Deny", "Action": "dynamdb:Scan" }), "dynamdb"),
+        (json!({ "Effect": "Deny", "Resource": "arn:aws:s3:::bucket" }), "s3"),
+        (json!({ "Resource": null }), "Resource is required"),
+        (json!({ "Resource": "orders" }), "invalid resource"),
+        (json!({ "Resource": format!("{ARN}:orders") }), "invalid resource"),
+        (json!({ "Resource": "arn:aws:dynamodb:${AWS::Region}:*:table/a" }), "invalid resource"),
+        (json!({ "Principal": null }), "requires a Principal"),
+        (json!({ "Principal": { "AWS": "*", "Service": "lambda" } }), "Service"),
+        (json!({ "Principal": { "AWS": "arn:aws:iam::111122223333:role/app" } }), "role/app"),
+        (
+            json!({ "Effect": "Deny", "Principal": "*", "Resource": format!("{ARN}:table/orders2") }),
+            "attached",
+        ),
+        (condition("IpAddress", "aws:SourceIp", json!("::1")), "IpAddress"),
+        (condition("StringEquals", "aws:SourceVpc", json!("a")), "aws:SourceVpc"),
+        (condition("StringEquals", "aws:username", json!("${saml:sub}")), "saml:sub"),
+        (condition("StringEquals", "aws:username", json!([null])), "must be a string"),
+        (condition("Bool", "aws:username", json!(true)), "does not apply"),
+        (condition("Bool", "dynamodb:FullTableScan", json!("yes")), "yes"),
+    ];
+    for (changes, text) in cases {
+        let error = parse(changes).unwrap_err().to_string();
+        assert!(error.starts_with("statement 1: ") && error.contains(text), "{error}");
+    }
+    let valid = document(json!({ "Resource": format!("{ARN}:table/${{aws:username}}") }));
+    for (document, text) in [
+        (valid.replace("\"Effect\"", "\"Effect\":\"Deny\",\"Effect\""), "duplicate"),
+        (valid.replace("2012", "2008"), "variables require"),
+        (valid.replace("2012", "2030"), "unknown Version"),
+        (valid.repeat(2), "invalid JSON"),
+        (format!("{valid:20481}"), "20480 bytes"),
+    ] {
+        let error = Policy::parse(&document, Scope::User).unwrap_err().to_string();
+        assert!(error.contains(text), "{error}");
+    }
+    Policy::parse(&format!("{valid:20480}"), Scope::User).unwrap();
+}
+
+#[test]
+fn conditions_that_requests_can_avoid_get_warnings() {
+    let warnings = |action: &str, operator: &str, key: &str| {
+        let policy = parse(json!({ "Action": action, "Condition": { operator: { key: "a" } } })).unwrap();
+        policy.warnings(Scope::User).concat()
+    };
+    let (all, keys) = ("ForAllValues:StringEquals", "dynamodb:LeadingKeys");
+    assert!(warnings("dynamodb:Scan", all, keys).contains("Scan can read all items"));
+    assert_eq!(warnings("dynamodb:Query", all, keys) + &warnings("*", "StringEquals", keys), "");
+    assert!(warnings("dynamodb:GetItem", all, "dynamodb:Attributes").contains("dynamodb:Select"));
+    assert!(warnings("dynamodb:PutItem", all, "dynamodb:Attributes").contains("dynamodb:ReturnValues"));
+}
+
+#[test]
+fn stored_policies_apply_to_their_holders_and_a_deny_wins() {
+    let user = |name: &str| Holder::User(name.into(), "main".into());
+    let row = |holder: Holder, is_enforced, changes| {
+        let name = holder.row_name(TableId(7));
+        let value = StoredPolicy { holder, is_enforced, document: document(changes) }.encode();
+        SecurityRow { name, revision: 1, value }
+    };
+    let rows = SecurityRows::from_iter([
+        row(Holder::Table("orders".into()), true, json!({ "Principal": "*" })),
+        row(Holder::Stream("orders".into(), 5), true, json!({ "Principal": "*" })),
+        row(user("ann"), true, json!({ "Effect": "Deny" })),
+        row(user("bob"), false, json!({ "Effect": "Deny" })),
+        row(user("eve"), true, json!({ "FromALaterRelease": 1 })),
+        SecurityRow { name: "table/8/policy".into(), ..row(user("bob"), true, json!({})) },
+    ]);
+    let policies = Policies::default().updated(&rows).updated(&rows);
+    for (user, resource, expected) in [
+        ("ann", ORDERS, Deny),
+        ("eve", ORDERS, Deny),
+        ("bob", Resource::Index("orders", "by-date"), Allow),
+        ("bob", Resource::Stream("orders", 5), Allow),
+        ("bob", Resource::Stream("orders", 6), Unspecified),
+        ("bob", Resource::Other("orders", "backup/1"), Unspecified),
+        ("bob", Resource::Table("others"), Unspecified),
+    ] {
+        assert_eq!(policies.decide(user, "Query", resource, None), expected, "{user} {resource:?}");
+    }
+    assert!(policies.reveal("bob", "orders") && !policies.reveal("ann", "others"));
+    assert!(!policies.apply_to("bob", "others") && policies.updated(&SecurityRows::default()).is_empty());
+}
+
+#[test]
+fn documents_are_found_in_files_and_in_aws_output() {
+    let plain = document(json!({ "Sid": "é" }));
+    let encoded: String = plain.bytes().map(|byte| format!("%{byte:02X}")).collect();
+    for text in [
+        format!("{plain}\r\n"),
+        format!("{plain}\t1712345678901\n"),
+        format!(r#"{{"PolicyVersion": {{"Document": {plain}, "VersionId": "v2"}}}}"#),
+        json!({ "UserName": "ann", "PolicyDocument": encoded }).to_string(),
+        json!({ "Policy": plain, "RevisionId": "1" }).to_string(),
+        plain.replacen('[', &format!("[\n{:30000}", ""), 1),
+    ] {
+        let marked = format!("\u{FEFF}{text}");
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
+        for bytes in [text.as_bytes(), marked.as_bytes(), &utf16(u16::to_le_bytes), &utf16(u16::to_be_bytes)]
+        {
+            assert_eq!(document_in_file(bytes).unwrap(), plain);
+        }
+    }
+    assert!(document_in_file(br#"{"Policy": {"DefaultVersionId": "v1"}}"#).is_err());
+}

@@ -1,0 +1,221 @@
+//! Requests as IAM policies see them: actions on resources, with the values of condition keys.
+//!
+//! Routers build these only if a policy applies to the request.
+
+mod requests;
+
+use crate::error::ApiError;
+use crate::expression::{KeyComparison, KeyCondition, Projection};
+use crate::key::{Index, Source, no_such_index};
+use crate::operation::{Operation, Rule};
+use crate::partiql::{Read, RequestedStatement};
+use crate::request::{Capacity, ReturnValues, ShardIterator, TableAccess};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use evenkeel_expression::{Condition, Path, SetOperand, Step, Update};
+use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::{AttributeValue, Attributes};
+use evenkeel_policy::{Context, Resource};
+use std::slice;
+
+/// A request that policies can authorize.
+pub trait IamRequest: TableAccess {
+    /// Its actions, all of which must be allowed.
+    fn actions(&self, operation: Operation) -> Vec<IamAction<'_>>;
+}
+
+/// One action on one resource.
+#[derive(Debug)]
+pub struct IamAction<'a> {
+    /// Its name in policies, without `dynamodb:`.
+    pub name: &'static str,
+    /// The permission that allows it if no statement applies.
+    pub rule: Rule,
+    /// Its condition keys.
+    pub context: Context,
+    table: &'a str,
+    part: Part<'a>,
+    /// The requests from which [`IamAction::resolve`] takes the partition keys.
+    pub(crate) keys: Vec<Keys<'a>>,
+}
+
+#[derive(Debug)]
+enum Part<'a> {
+    Table,
+    Index(&'a str),
+    Stream(u64),
+    /// A stream whose label only the table's row has.
+    Iterator(&'a ShardIterator),
+    Other(String),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Keys<'a> {
+    Item(&'a Attributes),
+    Conditions(&'a [KeyCondition]),
+    Statement(&'a RequestedStatement),
+}
+
+impl<'a> IamAction<'a> {
+    /// The action named after an operation.
+    pub fn new(operation: Operation, table: &'a str) -> IamAction<'a> {
+        let (name, rule, context) = (operation.name(), operation.rule(), Context::default());
+        IamAction { name, rule, context, table, part: Part::Table, keys: Vec::new() }
+    }
+
+    /// Its resource.
+    pub fn resource(&self) -> Resource<'_> {
+        match &self.part {
+            Part::Table => Resource::Table(self.table),
+            Part::Index(index) => Resource::Index(self.table, index),
+            Part::Stream(made_ms) => Resource::Stream(self.table, *made_ms),
+            Part::Iterator(_) => Resource::Stream(self.table, 0),
+            Part::Other(path) => Resource::Other(self.table, path),
+        }
+    }
+
+    /// Whether it is a write that returns item contents.
+    pub fn shows_written(&self) -> bool {
+        self.context.return_values.iter().any(|values| *values != "NONE")
+    }
+
+    /// Whether it is incomplete without [`IamAction::resolve`].
+    pub fn needs_table(&self, policies_need_keys: bool) -> bool {
+        matches!(self.part, Part::Iterator(_)) || (policies_need_keys && !self.keys.is_empty())
+    }
+
+    /// Adds what depends on the table's definition: partition keys, and a stream's label.
+    ///
+    /// # Errors
+    /// The request does not fit the table, and must not run.
+    pub fn resolve(&mut self, table: &TableRow) -> Result<(), ApiError> {
+        let partition = match self.part {
+            Part::Iterator(iterator) => {
+                let stream = table
+                    .duties
+                    .stream
+                    .filter(|stream| (table.id, stream.since) == (iterator.id, iterator.stream));
+                self.part = Part::Stream(stream.ok_or_else(ApiError::table_not_found)?.made_ms);
+                return Ok(());
+            }
+            Part::Index(name) => {
+                Source::of_index(table, Index::named(table, name).ok_or_else(|| no_such_index(name))?)
+                    .partition()
+            }
+            _ => slice::from_ref(&table.schema.partition),
+        };
+        self.keys.iter().try_for_each(|keys| keys.add_to(&mut self.context, table, &partition[0].name))
+    }
+
+    pub(crate) fn index(self, index: Option<&'a str>) -> Self {
+        IamAction { part: index.map_or(Part::Table, Part::Index), ..self }
+    }
+
+    pub(crate) fn names<'n>(mut self, names: impl IntoIterator<Item = &'n str>) -> Self {
+        self.context.attributes.extend(names.into_iter().map(str::to_owned));
+        self
+    }
+
+    /// Adds an item or its key.
+    pub(crate) fn item(mut self, item: &'a Attributes) -> Self {
+        self.keys.push(Keys::Item(item));
+        self.names(item.iter().map(|attribute| attribute.name.as_str()))
+    }
+
+    pub(crate) fn condition(self, condition: Option<&Condition>) -> Self {
+        self.names(condition.into_iter().flat_map(Condition::paths).map(Path::root))
+    }
+
+    pub(crate) fn update(self, update: &Update) -> Self {
+        let sources = update.operands.iter().filter_map(|operand| match operand {
+            SetOperand::Path(path) | SetOperand::IfNotExists(path, _) => Some(path),
+            SetOperand::Value(_)
+            | SetOperand::ListAppend(..)
+            | SetOperand::Plus(..)
+            | SetOperand::Minus(..) => None,
+        });
+        self.names(update.targets().chain(sources).map(Path::root))
+    }
+
+    /// Adds a read's projection, and the `Select` that it implies.
+    pub(crate) fn projection(mut self, projection: Option<&Projection>) -> Self {
+        self.context.select = Some(match (projection, &self.part) {
+            (Some(_), _) => "SPECIFIC_ATTRIBUTES",
+            (None, Part::Index(_)) => "ALL_PROJECTED_ATTRIBUTES",
+            (None, _) => "ALL_ATTRIBUTES",
+        });
+        let parts = projection.into_iter().flat_map(|projection| &projection.parts);
+        self.names(parts.filter_map(|(step, _)| match step {
+            Step::Name(name) => Some(name.as_str()),
+            Step::Index(_) => None,
+        }))
+    }
+
+    pub(crate) fn returning(mut self, values: ReturnValues, old_on_failure: bool) -> Self {
+        self.context.return_values.push(match values {
+            ReturnValues::None => "NONE",
+            ReturnValues::AllOld => "ALL_OLD",
+            ReturnValues::AllNew => "ALL_NEW",
+            ReturnValues::UpdatedOld => "UPDATED_OLD",
+            ReturnValues::UpdatedNew => "UPDATED_NEW",
+        });
+        self.context.return_values.extend(old_on_failure.then_some("ALL_OLD"));
+        self
+    }
+
+    pub(crate) fn capacity(mut self, capacity: Capacity) -> Self {
+        self.context.return_consumed_capacity = Some(match capacity {
+            Capacity::None => "NONE",
+            Capacity::Total => "TOTAL",
+            Capacity::Indexes => "INDEXES",
+        });
+        self
+    }
+
+    fn within(mut self, transaction: Operation) -> Self {
+        self.context.enclosing_operation = Some(transaction.name());
+        self
+    }
+}
+
+impl Keys<'_> {
+    /// Adds the values of the partition key with this name. A request without a valid one fails validation later.
+    fn add_to(self, context: &mut Context, table: &TableRow, name: &str) -> Result<(), ApiError> {
+        match self {
+            Keys::Item(item) => context.leading_keys.extend(item.get(name).and_then(key_text)),
+            Keys::Conditions(conditions) => {
+                context.leading_keys.extend(conditions.iter().filter_map(|condition| {
+                    match &condition.comparison {
+                        KeyComparison::Equal(value) if condition.name == name => key_text(value),
+                        _ => None,
+                    }
+                }));
+            }
+            // Keys come from the plan, so that they are exactly those that the statement accesses.
+            Keys::Statement(RequestedStatement { statement, terms }) if statement.is_select() => {
+                for read in statement.selection(table, *terms)?.reads {
+                    match read {
+                        Read::Get(get) => Keys::Item(&get.key).add_to(context, table, name)?,
+                        Read::Query(query) => {
+                            Keys::Conditions(&query.conditions).add_to(context, table, name)?
+                        }
+                        Read::Scan(_) => context.full_table_scan = Some(true),
+                    }
+                }
+            }
+            Keys::Statement(RequestedStatement { statement, terms }) => {
+                Keys::Item(statement.write(table, *terms)?.attributes()).add_to(context, table, name)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn key_text(value: &AttributeValue) -> Option<String> {
+    match value {
+        AttributeValue::S(text) => Some(text.clone()),
+        AttributeValue::N(number) => Some(number.to_string()),
+        AttributeValue::B(bytes) => Some(STANDARD.encode(bytes)),
+        _ => None,
+    }
+}

@@ -1,0 +1,77 @@
+//! Requests about the resource policy of a table or stream.
+
+use super::Outcome;
+use crate::constraint::Constraints;
+use crate::decode::{decode, flag};
+use crate::table_name::{resource_not_found, table_of_resource};
+use evenkeel_policy::stream_time;
+use serde::Deserialize;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct PolicyJson {
+    resource_arn: Option<String>,
+    policy: Option<String>,
+    expected_revision_id: Option<String>,
+    #[serde(default, deserialize_with = "flag")]
+    confirm_remove_self_resource_access: Option<bool>,
+}
+
+/// Puts, gets or deletes a resource policy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PolicyOfTable {
+    /// The ARN as it was given.
+    pub arn: String,
+    /// The table's name.
+    pub table: String,
+    /// For a stream's ARN, the time in its label, in Unix milliseconds.
+    pub stream_ms: Option<u64>,
+    /// The document to put.
+    pub policy: String,
+    /// The required revision: 0 for `NO_POLICY`, and `u64::MAX` for an ID that was never issued.
+    pub expected_revision: Option<u64>,
+    /// Whether the caller accepts being unable to change the policy again.
+    pub confirms_lockout: bool,
+}
+
+impl PolicyOfTable {
+    /// Decodes and checks a body.
+    ///
+    /// # Errors
+    /// See [`decode`].
+    pub fn parse(body: &[u8]) -> Outcome<PolicyOfTable> {
+        PolicyOfTable::read(decode(body)?)
+    }
+
+    /// Decodes and checks a body that includes a policy.
+    ///
+    /// # Errors
+    /// See [`decode`].
+    pub fn parse_put(body: &[u8]) -> Outcome<PolicyOfTable> {
+        let json: PolicyJson = decode(body)?;
+        let mut constraints = Constraints::default();
+        constraints.required("policy", json.policy.as_ref());
+        constraints.check()?;
+        PolicyOfTable::read(json)
+    }
+
+    fn read(json: PolicyJson) -> Outcome<PolicyOfTable> {
+        let arn = json.resource_arn.unwrap_or_default();
+        let (table, label) = arn.rsplit_once("/stream/").unzip();
+        let table = table_of_resource(table.or(Some(&arn)))?;
+        let stream_ms =
+            label.map(|label| stream_time(label).ok_or_else(|| resource_not_found(&arn))).transpose()?;
+        let revision = |id: String| match id.as_str() {
+            "NO_POLICY" => 0,
+            id => id.parse().ok().filter(|revision| *revision > 0).unwrap_or(u64::MAX),
+        };
+        Ok(PolicyOfTable {
+            arn,
+            table,
+            stream_ms,
+            policy: json.policy.unwrap_or_default(),
+            expected_revision: json.expected_revision_id.map(revision),
+            confirms_lockout: json.confirm_remove_self_resource_access.unwrap_or(false),
+        })
+    }
+}

@@ -1,0 +1,108 @@
+//! Authorizes requests to which an IAM policy applies. For all others, [`crate::permissions`] decides alone.
+
+use super::Call;
+use crate::permissions::{Signer, lacking};
+use evenkeel_client::{KeyHint, now_s};
+use evenkeel_dynamodb::iam::{IamAction, IamRequest};
+use evenkeel_dynamodb::{ApiError, Operation, Rule};
+use evenkeel_policy::{Context, Decision, Holder, Policies, Resource};
+use std::collections::HashMap;
+
+impl Call<'_> {
+    /// Authorizes a whole request. `checked_as` is the operation whose permission it needs.
+    pub(super) async fn authorize(
+        &self,
+        checked_as: Operation,
+        request: &impl IamRequest,
+    ) -> Result<(), ApiError> {
+        match request.tables().chain(request.source()).find_map(|table| self.caller.policies(table)) {
+            None => self.caller.check(checked_as, self.region, request),
+            Some((signer, policies)) => {
+                Box::pin(self.authorize_actions(signer, policies, request.actions(self.operation))).await
+            }
+        }
+    }
+
+    /// Applies a Deny to the operations that every user may otherwise call.
+    pub(super) fn authorize_account(&self) -> Result<(), ApiError> {
+        let is_open = matches!(self.operation.rule(), Rule::Filtered | Rule::AnyUser);
+        if is_open && let Some((signer, policies)) = self.caller.policies(Resource::Account.table()) {
+            let mut action = IamAction::new(self.operation, Resource::Account.table());
+            (action.rule, action.context) = (Rule::AnyUser, self.context());
+            return self.decide(signer, policies, &action);
+        }
+        Ok(())
+    }
+
+    /// Whether the response may show that this table exists.
+    pub(super) fn sees(&self, table: &str) -> bool {
+        self.caller.sees(table) || self.is_revealed(table)
+    }
+
+    fn is_revealed(&self, table: &str) -> bool {
+        self.caller.policies(table).is_some_and(|(Signer { user, .. }, policies)| {
+            let on_all =
+                policies.decide(user, self.operation.name(), Resource::Account, Some(&self.context()));
+            on_all == Decision::Allow || policies.reveal(user, table)
+        })
+    }
+
+    /// The condition keys that every request has.
+    pub(super) fn context(&self) -> Context {
+        Context { operation: self.operation.name(), now_s: now_s(), ..Context::default() }
+    }
+
+    async fn authorize_actions(
+        &self,
+        signer: &Signer,
+        policies: &Policies,
+        actions: Vec<IamAction<'_>>,
+    ) -> Result<(), ApiError> {
+        let (mut tables, mut resolved, now_s) = (HashMap::new(), Ok(()), now_s());
+        for mut action in actions {
+            let name = action.resource().table();
+            if action.needs_table(policies.need_keys(&signer.user, name)) {
+                if !tables.contains_key(name) {
+                    let table = self.open(name, || KeyHint::Nothing).await.map(|opened| opened.table);
+                    tables.insert(name.to_owned(), table);
+                }
+                match tables[name].clone().and_then(|table| action.resolve(&table)) {
+                    // An outage is not a denial, which clients would not retry.
+                    Err(error) if !super::is_by_tables(&error) => return Err(error),
+                    outcome => resolved = resolved.and(outcome),
+                }
+            }
+            (action.context.operation, action.context.now_s) = (self.operation.name(), now_s);
+            self.decide(signer, policies, &action)?;
+        }
+        // Denials come first, so that they reveal nothing about the table.
+        resolved
+    }
+
+    fn decide(&self, signer: &Signer, policies: &Policies, action: &IamAction<'_>) -> Result<(), ApiError> {
+        let (user, name, resource, context) =
+            (&*signer.user, action.name, action.resource(), Some(&action.context));
+        let table = resource.table();
+        let reason = match policies.decide(user, name, resource, context) {
+            Decision::Allow => return Ok(()),
+            Decision::Deny => {
+                let of_user = |holder: &Holder| matches!(holder, Holder::User(..));
+                let is_own = policies.decide_among(of_user, user, name, resource, context) == Decision::Deny;
+                format!(
+                    "with an explicit deny in {}-based policy",
+                    if is_own { "an identity" } else { "a resource" }
+                )
+            }
+            Decision::Unspecified if action.rule == Rule::Filtered && self.is_revealed(table) => {
+                return Ok(());
+            }
+            Decision::Unspecified => {
+                match lacking(&signer.rights, action.rule, table, action.shows_written()) {
+                    None => return Ok(()),
+                    Some(_) => format!("because no identity-based policy allows the dynamodb:{name} action"),
+                }
+            }
+        };
+        self.caller.deny(table, ApiError::access_denied(user, name, self.region, resource, &reason))
+    }
+}
