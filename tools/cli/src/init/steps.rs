@@ -196,7 +196,7 @@ mod tests {
         let commands: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
         let count = |part: &str| commands.iter().filter(|line| line.contains(part)).count();
         assert_eq!(
-            (count("scp 'my cluster'/"), count("evenkeel-node &"), count("evenkeel-router")),
+            (count("scp 'my cluster'/"), count("evenkeel-node &"), count("--now evenkeel-router")),
             (4, 3, 1)
         );
         assert_eq!(count("form = false"), 6, "{text}");
@@ -210,7 +210,7 @@ mod tests {
         let cluster = cluster(&["a", "b"]);
         let text = list(&cluster, &cluster.machines[1..2], Path::new("c"), false);
         assert!(text.contains("scp c/db1/* root@db1:") && !text.contains("db0"), "{text}");
-        assert!(!text.contains("form =") && !text.contains("evenkeel-router"), "{text}");
+        assert!(!text.contains("form =") && !text.contains("--now evenkeel-router"), "{text}");
         assert!(list(&cluster, &cluster.machines, Path::new("c"), true).contains("ONE REPLICA"));
         let back = Machine { has_router: false, ..cluster.machines[2].clone() };
         let text = list(&cluster, &[back], Path::new("c"), false);
