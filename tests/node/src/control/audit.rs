@@ -8,7 +8,8 @@ use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::SettingsChange;
 use evenkeel_wire::message::CreateTable;
 use evenkeel_wire::{decode, encode, frame};
-use std::task::{Context, Waker};
+use std::future::poll_fn;
+use std::task::Poll;
 
 fn named(name: &str) -> Event {
     Event { event_name: name.to_owned(), ..Event::default() }
@@ -65,7 +66,11 @@ fn concurrent_changes_get_their_own_events_and_failed_ones_none() {
 fn a_cancelled_append_does_not_fork_the_chain() {
     let world = World::new();
     let mut cancelled = world.control.append_audit(vec![named("a"), named("b")]);
-    assert!(cancelled.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    let end = world.catalogue.report().end;
+    world.run(poll_fn(|context| {
+        assert!(cancelled.as_mut().poll(context).is_pending());
+        if world.catalogue.report().end > end { Poll::Ready(()) } else { Poll::Pending }
+    }));
     drop(cancelled);
     world.run(world.control.append_audit(vec![named("c")])).unwrap();
     assert_eq!(world.audit_events(), ["a", "b", "c"].map(named));
