@@ -42,11 +42,15 @@
 
 mod admin;
 mod api;
+#[doc(hidden)]
+pub mod audit;
 #[cfg(feature = "blocking")]
 pub mod blocking;
 mod client;
 mod config;
 mod file;
+#[doc(hidden)]
+pub mod encryption;
 #[doc(hidden)]
 pub mod health;
 pub mod limits;
