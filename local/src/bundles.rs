@@ -3,9 +3,14 @@
 //! ```text
 //! DIR/ca.pem              the trusted CA certificates
 //! DIR/ca.key              the CA's private key, which allows impersonating any role
+//! DIR/ca.cross            while the CA is being replaced: the new CA's certificate, signed by the old one
 //! DIR/MACHINE/ca.pem      a copy
 //! DIR/MACHINE/node.pem    the node's certificate, and node.key; also metadata, router, client and http
 //! ```
+
+mod replacement;
+
+pub use replacement::{has_role, overwrite};
 
 use crate::ca::{AuthorityError, CertificateAuthority, Identity, Owner, Validity};
 use crate::certificates::{AUTHORITY, IdentityFiles, files};
@@ -141,7 +146,7 @@ impl Bundles {
         make_directory(&bundle).map_err(file_error(&bundle))?;
         write(&made.ca, self.authority.certificates(), 0o644)?;
         write(&made.key, &key, 0o600)?;
-        write(&made.certificate, &certificate, 0o644)?;
+        write(&made.certificate, &self.chained(certificate), 0o644)?;
         Ok(made)
     }
 
@@ -164,7 +169,7 @@ impl Bundles {
         let mut renewed = Vec::new();
         for (path, certificate) in self.signed(&bundle)? {
             let certificate = self.authority.renew(&certificate, term);
-            write(&path, &certificate.map_err(authority_error(&self.directory))?, 0o644)?;
+            write(&path, &self.chained(certificate.map_err(authority_error(&self.directory))?), 0o644)?;
             renewed.push(path);
         }
         write(&ca, self.authority.certificates(), 0o644)?;

@@ -8,7 +8,9 @@ use evenkeel_model::catalogue::{
     ACCESS_KEY_ID_BYTES_MAX, ACCESS_KEYS_MAX, AccessKeyRow, Permissions, SEALED_SECRET_BYTES_MAX, UserRow,
     is_user_name,
 };
-use evenkeel_wire::message::{ArchivedChangeUser, ArchivedNewAccessKey, ArchivedSetUser, ArchivedUserAction};
+use evenkeel_wire::message::{
+    ArchivedChangeUser, ArchivedNewAccessKey, ArchivedResealSecret, ArchivedSetUser, ArchivedUserAction,
+};
 
 controller! {
     /// Creates, updates and deletes users.
@@ -45,6 +47,16 @@ impl UserController<'_> {
                 None => Err(ControlError::UserNotFound(name.to_owned())),
             },
         }
+    }
+
+    /// See [`crate::Control::reseal_secret`].
+    pub(crate) async fn reseal_secret(self, asked: &ArchivedResealSecret) -> Result<(), ControlError> {
+        let (name, resealed) = (user_name(&asked.name)?, access_key(&asked.key, 0)?);
+        let turn = self.catalogue.turn().await?;
+        let Some(mut user) = self.catalogue.user(name).await? else { return Ok(()) };
+        let Some(key) = user.keys.iter_mut().find(|key| key.id == resealed.id) else { return Ok(()) };
+        key.sealed_secret = resealed.sealed_secret;
+        self.catalogue.put_user(turn.term, &user).await
     }
 
     /// See [`crate::Control::set_user`].

@@ -4,13 +4,16 @@
 //! stay in use.
 
 use crate::certificate::{Certificate, day, now_s};
-use crate::config::Pem;
+use crate::config::{Pem, TlsSection};
 use crate::readiness::Warning;
+use crate::revocations;
 use crate::usage::CERTIFICATE_EXPIRES;
+use evenkeel_trust::Trust;
 use metrics::{Gauge, Label};
 use std::convert::Infallible;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -42,7 +45,35 @@ impl Renewal {
         read: impl Fn() -> Result<Pem, String> + Send + 'static,
         take: impl FnMut(&Pem) -> Result<(), String> + Send + 'static,
     ) -> io::Result<Renewal> {
-        let mut watch = Watch::new(file, used, take);
+        Renewal::spawn(Watch::new(file, used, take), read)
+    }
+
+    /// Like [`Renewal::start`], for the certificate towards the cluster. Also reports on the revocation list, and calls
+    /// `reload` at each poll for other secrets; its error becomes a warning.
+    ///
+    /// # Errors
+    /// If the thread cannot be spawned.
+    pub fn start_with_trust(
+        section: &TlsSection,
+        used: Pem,
+        trust: Arc<Trust>,
+        take: impl FnMut(&Pem) -> Result<(), String> + Send + 'static,
+        reload: impl Fn(&Trust) -> Result<(), String> + Send + 'static,
+    ) -> io::Result<Renewal> {
+        trust.describe(|credentials| credentials.is_server = true);
+        let mut watch = Watch::new(&section.certificate, used, take);
+        let (file, files) = (watch.file.clone(), section.clone());
+        watch.other_warnings = Box::new(move |now_s| {
+            revocations::publish(&trust, &file, now_s);
+            revocations::warnings(&trust, &file, now_s).into_iter().chain(reload(&trust).err()).collect()
+        });
+        Renewal::spawn(watch, move || files.read().map_err(|error| error.to_string()))
+    }
+
+    fn spawn(
+        mut watch: Watch<impl FnMut(&Pem) -> Result<(), String> + Send + 'static>,
+        read: impl Fn() -> Result<Pem, String> + Send + 'static,
+    ) -> io::Result<Renewal> {
         let remark = watch.remark.clone();
         watch.look(read(), now_s());
         let (stop, stopped) = mpsc::channel();
@@ -83,6 +114,8 @@ struct Watch<Take> {
     /// The urgency level last reported.
     told: usize,
     left: Gauge,
+    /// Called at each poll, with the Unix time.
+    other_warnings: Box<dyn Fn(u64) -> Vec<String> + Send>,
     remark: Warning,
 }
 
@@ -91,7 +124,8 @@ impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
         let (file, ends_s) = (file.display().to_string(), first_end(&used));
         let left = CERTIFICATE_EXPIRES.moving(vec![Label::new("file", file.clone())]);
         let (fault, remark) = (None, Warning::default());
-        Watch { file, used, ends_s, take, fault, is_fault_told: false, told: 0, left, remark }
+        let other_warnings = Box::new(|_| Vec::new());
+        Watch { file, used, ends_s, take, fault, is_fault_told: false, told: 0, left, other_warnings, remark }
     }
 
     /// Processes the result of one poll.
@@ -106,7 +140,8 @@ impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
             tracing::error!("{text}");
         }
         (self.fault, self.is_fault_told) = (fault, lasts);
-        let lines: Vec<String> = fault_text.into_iter().chain(self.tell_of_end(now_s)).collect();
+        let mut lines: Vec<String> = fault_text.into_iter().chain(self.tell_of_end(now_s)).collect();
+        lines.extend((self.other_warnings)(now_s.unsigned_abs()));
         self.remark.set((!lines.is_empty()).then(|| lines.join("\n")));
     }
 

@@ -1,6 +1,7 @@
 //! Process resource usage and readiness metrics, sampled on each scrape.
 
 use crate::metric::Metric;
+use crate::revocations::{LIST_AGE, REVOKED};
 use std::fs;
 use std::time::Duration;
 
@@ -48,7 +49,7 @@ const USAGE: [(Metric, Read); 11] = [
 
 /// The metrics that every process with an admin endpoint has.
 pub fn process_metrics() -> impl Iterator<Item = Metric> {
-    [READY, CERTIFICATE_EXPIRES].into_iter().chain(USAGE.map(|(metric, _)| metric))
+    [READY, CERTIFICATE_EXPIRES, REVOKED, LIST_AGE].into_iter().chain(USAGE.map(|(metric, _)| metric))
 }
 
 /// The resources that this process uses.

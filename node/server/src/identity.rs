@@ -6,6 +6,7 @@ use evenkeel_process::{Pem, PemError, Renewal, TlsSection};
 use evenkeel_quic::{
     Role, SERVER_NAME, TlsError, certificate_identity, client_tls, node_name, reset_key, server_tls,
 };
+use evenkeel_trust::Trust;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
@@ -95,18 +96,24 @@ impl Identity {
     pub fn follow(
         owner: Owner,
         section: &TlsSection,
+        trust: &Arc<Trust>,
     ) -> Result<(watch::Receiver<Identity>, Renewal), IdentityError> {
         let pem = section.read()?;
         let (newest, identity) = watch::channel(Identity::new(owner, section, &pem)?);
-        let files = section.clone();
-        let read = move || files.read().map_err(|error| error.to_string());
-        let files = section.clone();
+        trust.set_role(&owner.to_string());
+        if let Owner::Node(node) = owner {
+            trust.describe(|credentials| credentials.node = Some(node.0));
+        }
+        trust.loaded(&pem.ca, &pem.certificate);
+        let (files, notified) = (section.clone(), Arc::clone(trust));
         let take = move |pem: &Pem| {
             let renewed = Identity::renewed(owner, &files, pem).map_err(|error| error.to_string())?;
             newest.send_replace(renewed);
+            notified.loaded(&pem.ca, &pem.certificate);
             Ok(())
         };
-        let renewal = Renewal::start(&section.certificate, pem, read, take).map_err(IdentityError::Thread)?;
+        let renewal = Renewal::start_with_trust(section, pem, Arc::clone(trust), take, |_| Ok(()))
+            .map_err(IdentityError::Thread)?;
         Ok((identity, renewal))
     }
 

@@ -17,6 +17,7 @@ use crate::shard::ShardError;
 use evenkeel_driver::{CoreConfig, CoreHandle, Placement, raise_limits, run_core};
 use evenkeel_model::ShardId;
 use evenkeel_process::{Changes, ConfigError, Liveness, Renewal, Warning};
+use evenkeel_trust::{Trust, default_path};
 use server::Plan;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, mpsc};
@@ -53,7 +54,8 @@ pub struct MetadataHandle {
 /// See [`NodeError`]; what had been started is stopped again.
 pub fn start(config: MetadataConfig, given_up: &AtomicBool) -> Result<MetadataHandle, NodeError> {
     config.check()?;
-    let (identity, renewal) = Identity::follow(Owner::Metadata, &config.tls)?;
+    let trust = Trust::new(Some(default_path(&config.tls.certificate)));
+    let (identity, renewal) = Identity::follow(Owner::Metadata, &config.tls, &trust)?;
     let limits = raise_limits();
     tracing::info!(listen = %config.metadata.listen, ?limits, "metadata server starting");
     let (stop, stopped) = watch::channel(false);
@@ -63,6 +65,7 @@ pub fn start(config: MetadataConfig, given_up: &AtomicBool) -> Result<MetadataHa
     let plan = Plan {
         config: config.clone(),
         identity,
+        trust,
         incarnation: random(),
         map: map.clone(),
         pulse: pulse.clone(),

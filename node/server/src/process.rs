@@ -3,9 +3,11 @@
 use crate::archive::{ArchiveError, ArchiveThread};
 use crate::config::{ConfigError, NodeConfig};
 use crate::dns::DnsCache;
+use crate::encryption::NodeKeys;
 use crate::health::Health;
 use crate::identity::{Identity, IdentityError, Owner};
 use crate::requirements::warn_of_shortage;
+use crate::revocations::LIST_FILE;
 use crate::sampler::Measurements;
 use crate::shard::{self, ShardError, ShardPlan};
 use crate::store::{Store, StoreError};
@@ -14,6 +16,7 @@ use evenkeel_model::{NodeId, ShardId};
 use evenkeel_node_service::{LiveSettings, NodeState, Settings};
 use evenkeel_process::{Changes, Liveness, Renewal, Warning};
 use evenkeel_quic::BindError;
+use evenkeel_trust::Trust;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -55,6 +58,9 @@ pub enum NodeError {
     /// Archiving cannot start.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
+    /// The key thread cannot be spawned.
+    #[error("cannot start the key thread: {0}")]
+    KeyThread(std::io::Error),
     /// A core could not be started, or panicked.
     #[error("{}: {source}", named(*.node, None))]
     Core {
@@ -126,8 +132,10 @@ pub struct NodeHandle {
 /// See [`NodeError`]; what had been started is stopped again.
 pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, NodeError> {
     config.check()?;
-    let (identity, renewal) = Identity::follow(Owner::Node(NodeId(config.node.id)), &config.tls)?;
-    let store = Arc::new(Store::open(&config)?);
+    let trust = Trust::new(config.node.data.first().map(|data| data.join(LIST_FILE)));
+    let (identity, renewal) = Identity::follow(Owner::Node(NodeId(config.node.id)), &config.tls, &trust)?;
+    let (store, keyring) = Store::open(&config)?;
+    let store = Arc::new(store);
     let limits = raise_limits();
     tracing::info!(
         node = config.node.id,
@@ -142,10 +150,15 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
     }
     let archive =
         config.archive.as_ref().map(|section| ArchiveThread::start(&config, section)).transpose()?;
-    let (node, names) =
+    let (mut node, names) =
         (NodeState::new(random(), config.own().shards, &settings(&config)), Arc::<DnsCache>::default());
+    node.trust = trust;
     let config = Arc::new(config);
     let (stop, stopped) = watch::channel(false);
+    let archive_keys = archive.as_ref().map(ArchiveThread::keys);
+    let keys = keyring.map(|keyring| NodeKeys::start(&config, keyring, archive_keys, stopped.clone()));
+    let keys = keys.transpose().map_err(NodeError::KeyThread)?;
+    node.keys = keys.clone().map(|keys| keys as _);
     let (end, ended) = tokio::sync::mpsc::channel(1);
     let health = Arc::new(Health::new(config.own().shards));
     let mut handle = NodeHandle {
@@ -169,6 +182,7 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
             names: names.clone(),
             shard,
             store: store.clone(),
+            keys: keys.clone(),
             health: health.clone(),
             measurements: measurements.clone(),
             archive: handle.archive.as_ref().map(ArchiveThread::archive),

@@ -62,7 +62,7 @@ pub fn open_secret(
     access_key_id: &str,
     sealed: &[u8],
 ) -> Result<Zeroizing<String>, SealError> {
-    let secret = key.open(&owner(user, access_key_id), sealed)?;
+    let secret = key.open_stored(&owner(user, access_key_id), sealed)?;
     let text = std::str::from_utf8(&secret).map_err(|_| SealError::Malformed)?;
     Ok(Zeroizing::new(text.to_owned()))
 }

@@ -2,6 +2,8 @@
 //!
 //! The format is `version (1) ‖ key ID (4) ‖ nonce (12) ‖ ciphertext ‖ tag (16)`. The key ID distinguishes a wrong key
 //! file from corruption. Nonces are random, which is safe for fewer than 2^32 messages per key.
+//!
+//! A key file has one key per line. The first encrypts; during a rotation, the next key follows it.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
@@ -10,6 +12,8 @@ use std::fs;
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 use zeroize::Zeroizing;
 
 const VERSION: u8 = 1;
@@ -17,15 +21,43 @@ const KEY_BYTES: usize = 32;
 const NAME_BYTES: usize = 4;
 const HEAD_BYTES: usize = 1 + NAME_BYTES + NONCE_LEN;
 
-/// A key for encrypting and decrypting secrets.
+/// The keys of a key file, for encrypting and decrypting secrets.
 pub struct SealingKey {
-    key: LessSafeKey,
-    name: [u8; NAME_BYTES],
+    keys: RwLock<Keys>,
+    generation: AtomicU64,
+}
+
+struct Keys {
+    /// Never empty.
+    current: Vec<Key>,
+    /// The keys before the last reload.
+    previous: Vec<Key>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+struct Key(Zeroizing<[u8; KEY_BYTES]>);
+
+impl Key {
+    fn generate() -> Key {
+        let mut key = Zeroizing::new([0; KEY_BYTES]);
+        random(&mut *key);
+        Key(key)
+    }
+
+    fn name(&self) -> [u8; NAME_BYTES] {
+        *digest(&SHA256, &*self.0).as_ref().first_chunk().expect("a digest is longer than a name")
+    }
+
+    fn cipher(&self) -> LessSafeKey {
+        LessSafeKey::new(
+            UnboundKey::new(&AES_256_GCM, &*self.0).expect("the key has the length that AES-256 needs"),
+        )
+    }
 }
 
 impl fmt::Debug for SealingKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SealingKey({})", crate::canonical::hex(&self.name))
+        write!(f, "SealingKey({:08x?})", self.ids())
     }
 }
 
@@ -71,11 +103,52 @@ pub enum SealError {
 }
 
 impl SealingKey {
-    fn new(bytes: &[u8; KEY_BYTES]) -> SealingKey {
-        let key = UnboundKey::new(&AES_256_GCM, bytes).expect("the key has the length that AES-256 needs");
-        let mut name = [0; NAME_BYTES];
-        name.copy_from_slice(&digest(&SHA256, bytes).as_ref()[..NAME_BYTES]);
-        SealingKey { key: LessSafeKey::new(key), name }
+    fn new(current: Vec<Key>) -> SealingKey {
+        SealingKey {
+            keys: RwLock::new(Keys { current, previous: Vec::new() }),
+            generation: AtomicU64::new(0),
+        }
+    }
+
+    fn keys(&self) -> RwLockReadGuard<'_, Keys> {
+        self.keys.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The IDs of the keys, in the file's order.
+    pub fn ids(&self) -> Vec<u32> {
+        self.keys().current.iter().map(|key| u32::from_be_bytes(key.name())).collect()
+    }
+
+    /// The content of a key file with these keys.
+    pub fn file_text(&self) -> Zeroizing<String> {
+        Zeroizing::new(self.keys().current.iter().map(|key| crate::canonical::hex(&*key.0) + "\n").collect())
+    }
+
+    /// The keys during and after a rotation. Resumes a rotation that has begun.
+    pub fn rotation(&self) -> (SealingKey, SealingKey) {
+        let mut keys = self.keys().current.clone();
+        if keys.len() == 1 {
+            keys.push(Key::generate());
+        }
+        let next = keys[keys.len() - 1..].to_vec();
+        (SealingKey::new(keys), SealingKey::new(next))
+    }
+
+    /// Switches to the keys that a file has now. An error changes nothing.
+    pub fn reload(&self, path: &Path) -> Result<(), KeyFileError> {
+        let found = SealingKey::read(path)?.keys().current.clone();
+        if self.keys().current != found {
+            let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
+            keys.previous = std::mem::replace(&mut keys.current, found);
+            self.generation.fetch_add(1, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    /// Rises when a reload changes the keys. Whatever was cached from session tokens is then invalid.
+    #[inline]
+    pub fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
     }
 
     /// Reads a key file. Only its owner may have read access, but a root-owned file may be group-readable, for
@@ -89,9 +162,11 @@ impl SealingKey {
             return Err(KeyFileError::Open { path: path.to_owned(), mode });
         }
         let bytes = Zeroizing::new(fs::read(path).map_err(fault)?);
-        let key = std::str::from_utf8(&bytes).ok().and_then(|text| crate::canonical::unhex(text.trim_end()));
-        match key.map(Zeroizing::new) {
-            Some(key) => Ok(SealingKey::new(&key)),
+        let lines = std::str::from_utf8(&bytes).unwrap_or_default().split_whitespace();
+        let keys: Option<Vec<Key>> =
+            lines.map(|line| crate::canonical::unhex(line).map(Zeroizing::new).map(Key)).collect();
+        match keys.filter(|keys| !keys.is_empty()) {
+            Some(keys) => Ok(SealingKey::new(keys)),
             None => Err(KeyFileError::Malformed { path: path.to_owned() }),
         }
     }
@@ -105,9 +180,8 @@ impl SealingKey {
         let fault = |source| KeyFileError::File { path: path.to_owned(), source };
         let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         let directory = directory.unwrap_or(Path::new("."));
-        let mut key = Zeroizing::new([0; KEY_BYTES]);
-        random(&mut *key);
-        let text = Zeroizing::new(crate::canonical::hex(&*key) + "\n");
+        let key = SealingKey::new(vec![Key::generate()]);
+        let text = key.file_text();
         let mut mark = [0; 8];
         random(&mut mark);
         let temporary = path.with_extension(format!("{}.tmp", crate::canonical::hex(&mark)));
@@ -121,7 +195,7 @@ impl SealingKey {
         let _ = fs::remove_file(&temporary);
         written.map_err(fault)?;
         fs::File::open(directory).and_then(|directory| directory.sync_all()).map_err(fault)?;
-        Ok(SealingKey::new(&key))
+        Ok(key)
     }
 
     /// Encrypts a secret, bound to `owner`.
@@ -129,27 +203,44 @@ impl SealingKey {
         let mut nonce = [0; NONCE_LEN];
         random(&mut nonce);
         let mut text = Zeroizing::new(secret.to_vec());
-        let tag = self
-            .key
+        let key = self.keys().current[0].clone();
+        let tag = key
+            .cipher()
             .seal_in_place_separate_tag(Nonce::assume_unique_for_key(nonce), Aad::from(owner), &mut text)
             .expect("a secret is far shorter than what AES-GCM can seal");
-        [&[VERSION], &self.name[..], &nonce, &text, tag.as_ref()].concat()
+        [&[VERSION], &key.name()[..], &nonce, &text, tag.as_ref()].concat()
     }
 
     /// Decrypts a secret bound to `owner`.
     pub fn open(&self, owner: &str, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealError> {
+        SealingKey::open_with(self.keys().current.iter(), owner, sealed)
+    }
+
+    /// Also accepts the keys that the last reload removed, because cached catalogue rows may lag behind a rotation. Never
+    /// use it for a caller's input: those keys may have leaked.
+    pub(crate) fn open_stored(&self, owner: &str, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealError> {
+        let keys = self.keys();
+        SealingKey::open_with(keys.current.iter().chain(&keys.previous), owner, sealed)
+    }
+
+    fn open_with<'a>(
+        mut keys: impl Iterator<Item = &'a Key>,
+        owner: &str,
+        sealed: &[u8],
+    ) -> Result<Zeroizing<Vec<u8>>, SealError> {
         let (head, text) = sealed.split_at_checked(HEAD_BYTES).ok_or(SealError::Malformed)?;
         if head[0] != VERSION {
             return Err(SealError::Malformed);
         }
-        if head[1..=NAME_BYTES] != self.name {
-            return Err(SealError::OtherKey);
-        }
+        let key = keys.find(|key| head[1..=NAME_BYTES] == key.name()).ok_or(SealError::OtherKey)?;
         let nonce =
             Nonce::try_assume_unique_for_key(&head[1 + NAME_BYTES..]).expect("the head is as long as it is");
         let mut text = Zeroizing::new(text.to_vec());
-        let opened =
-            self.key.open_in_place(nonce, Aad::from(owner), &mut text).map_err(|_| SealError::Forged)?.len();
+        let opened = key
+            .cipher()
+            .open_in_place(nonce, Aad::from(owner), &mut text)
+            .map_err(|_| SealError::Forged)?
+            .len();
         text.truncate(opened);
         Ok(text)
     }
@@ -164,9 +255,33 @@ pub(crate) fn random(bytes: &mut [u8]) {
 mod tests {
     use super::*;
 
+    fn new_key() -> SealingKey {
+        SealingKey::new(vec![Key::generate()])
+    }
+
+    #[test]
+    fn a_removed_key_opens_stored_secrets_but_no_tokens() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("users.key");
+        let key = SealingKey::create(&path).unwrap();
+        let (both, next) = key.rotation();
+        assert_eq!(both.rotation().1.ids(), next.ids(), "a rotation resumes");
+        let (old, new) = (both.seal("ann", b"old"), next.seal("ann", b"new"));
+        let opens = |text: &str| {
+            fs::write(&path, text).unwrap();
+            assert_eq!(key.reload(&path).is_err(), text.is_empty());
+            (key.generation(), key.open("ann", &old).is_ok(), key.open("ann", &new).is_ok())
+        };
+        assert_eq!(opens(""), (0, true, false));
+        assert_eq!(opens(&both.file_text()), (1, true, true));
+        assert_eq!(opens(&next.file_text()), (2, false, true));
+        assert_eq!(opens(&next.file_text()), (2, false, true));
+        assert!(key.open_stored("ann", &old).is_ok());
+    }
+
     #[test]
     fn what_is_sealed_opens_for_its_owner_only() {
-        let (key, other) = (SealingKey::new(&[1; 32]), SealingKey::new(&[2; 32]));
+        let (key, other) = (new_key(), new_key());
         let sealed = key.seal("ann", b"secret");
         assert_eq!(key.open("ann", &sealed).unwrap().as_slice(), b"secret");
         assert_eq!(key.open("bob", &sealed), Err(SealError::Forged));
@@ -176,7 +291,7 @@ mod tests {
 
     #[test]
     fn a_sealed_text_that_was_changed_anywhere_does_not_open() {
-        let key = SealingKey::new(&[1; 32]);
+        let key = new_key();
         let sealed = key.seal("ann", b"secret");
         for at in 0..sealed.len() {
             let mut changed = sealed.clone();

@@ -54,7 +54,7 @@ pub struct Canary {
     /// The identity under which windows are reported; has the canary's name.
     pub teller: Reporter,
     /// Decrypts the canary user's secret; `None` if routers do not verify signatures.
-    pub sealing: Option<SealingKey>,
+    pub sealing: Option<Arc<SealingKey>>,
     /// The TLS identity for connections to nodes.
     pub tls: ClientTls,
     /// The routers, and how requests are signed.
@@ -198,6 +198,7 @@ impl Canary {
 
     /// Executes the probe with this sequence number.
     async fn operate(self: Rc<Self>, number: u64) {
+        self.routers.reload_authorities();
         let mut routers = self.routers.known();
         let kind = Kind::of(number, routers.len());
         let asked = self.state.notes.borrow_mut().ask(kind);

@@ -85,10 +85,16 @@ pub fn check_files(config: &CanaryConfig) -> Result<(), ConfigError> {
 pub fn start(config: CanaryConfig) -> Result<CanaryHandle, ConfigError> {
     config.check()?;
     let Files { pem, tls, names, sealing, untold } = Files::read(&config)?;
-    let files = config.tls.clone();
-    let read = move || files.read().map_err(|error| error.to_string());
+    let (sealing, trust) = (sealing.map(Arc::new), Arc::clone(tls.trust()));
+    trust.set_role("a canary");
+    let key_file = sealing.clone().zip(config.authentication.key_file.clone());
     // The client reloads renewed files itself.
-    let renewal = Renewal::start(&config.tls.certificate, pem, read, check_identity);
+    let renewal = Renewal::start_with_trust(&config.tls, pem, trust, check_identity, move |trust| {
+        let Some((key, file)) = &key_file else { return Ok(()) };
+        key.reload(file).map_err(|error| error.to_string())?;
+        trust.describe(|credentials| credentials.sealing_keys = key.ids());
+        Ok(())
+    });
     let renewal = renewal.map_err(at("canary"))?;
     let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(at("canary"))?;
     let (live, settings) = watch::channel(config.clone());

@@ -19,6 +19,9 @@ const LOOKS_TO_FORGET: u32 = 2;
 pub struct Names {
     addresses: Vec<Address>,
     authorities: PathBuf,
+    /// The content of that file when it was last loaded.
+    trusted: Vec<u8>,
+    key: Option<AccessKey>,
     endpoints: Vec<Endpoint>,
 }
 
@@ -28,14 +31,15 @@ impl Names {
     /// # Errors
     /// If the file cannot be used.
     pub fn new(addresses: Vec<Address>, authorities: PathBuf) -> Result<Names, EndpointError> {
-        let mut names = Names { addresses, authorities, endpoints: Vec::new() };
-        names.sign(None)?;
+        let trusted = std::fs::read(&authorities).unwrap_or_default();
+        let mut names = Names { addresses, authorities, trusted, key: None, endpoints: Vec::new() };
+        names.rebuild()?;
         Ok(names)
     }
 
-    fn sign(&mut self, key: Option<&AccessKey>) -> Result<(), EndpointError> {
+    fn rebuild(&mut self) -> Result<(), EndpointError> {
         let endpoint = |address: &Address| {
-            Endpoint::with_key(address, key.map(|key| (key.clone(), REGION)), Some(&self.authorities))
+            Endpoint::with_key(address, self.key.clone().map(|key| (key, REGION)), Some(&self.authorities))
         };
         self.endpoints = self.addresses.iter().map(endpoint).collect::<Result<_, _>>()?;
         Ok(())
@@ -101,8 +105,25 @@ impl Routers {
     /// # Errors
     /// If the CA file has become unusable.
     pub fn sign(&self, key: &AccessKey) -> Result<(), EndpointError> {
+        self.names.borrow_mut().key = Some(key.clone());
+        self.reconnect()
+    }
+
+    /// Trusts the CAs that the file has now.
+    pub fn reload_authorities(&self) {
+        // A file that is being replaced may be missing for a moment.
+        let Ok(found) = std::fs::read(&self.names.borrow().authorities) else { return };
+        if self.names.borrow().trusted != found {
+            self.names.borrow_mut().trusted = found;
+            if let Err(error) = self.reconnect() {
+                tracing::warn!("{error}; the previous CAs stay in use");
+            }
+        }
+    }
+
+    fn reconnect(&self) -> Result<(), EndpointError> {
         let mut names = self.names.borrow_mut();
-        names.sign(Some(key))?;
+        names.rebuild()?;
         for router in self.known.borrow_mut().iter_mut() {
             let endpoint = &names.endpoints[router.name];
             *router = Router::new(router.address, router.name, endpoint, self.connections_max);
@@ -160,6 +181,8 @@ mod tests {
         let names = Names {
             addresses: vec![name("a:1"), name("b:1")],
             authorities: "none".into(),
+            trusted: Vec::new(),
+            key: None,
             endpoints: Vec::new(),
         };
         let routers = Routers::new(names, 1);

@@ -6,7 +6,7 @@ use clap::Args;
 use evenkeel_client::{ClusterState, NodeState};
 use evenkeel_machines::{Fleet, FleetError, Machine};
 use evenkeel_model::NodeStatus;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Which machines those are, and how they and the API are reached.
 #[derive(Args, Clone, Debug)]
@@ -33,26 +33,31 @@ impl MachinesArguments {
     /// # Errors
     /// The file cannot be used, or names none of them.
     pub fn fleet(&self, state: &ClusterState) -> Result<Fleet, FleetError> {
-        let mut fleet = Fleet::read(&self.machines)?;
-        fleet.retain(|machine| {
-            let is_member = is_member(state, machine);
-            if !is_member {
-                tell(format_args!("skipping {}: its node is no longer in the cluster", machine.host));
-            }
-            is_member
-        });
-        match fleet.machines().is_empty() {
-            true => {
-                let reason = "none of its machines belongs to this cluster".to_owned();
-                Err(FleetError::Malformed { path: self.machines.clone(), reason })
-            }
-            false => Ok(fleet),
-        }
+        members(&self.machines, state)
     }
 
     /// Where the API is.
     pub fn endpoints(&self, fleet: &Fleet) -> Vec<String> {
         if self.endpoints.is_empty() { fleet.endpoints() } else { self.endpoints.clone() }
+    }
+}
+
+/// See [`MachinesArguments::fleet`].
+pub fn members(path: &Path, state: &ClusterState) -> Result<Fleet, FleetError> {
+    let mut fleet = Fleet::read(path)?;
+    fleet.retain(|machine| {
+        let is_member = is_member(state, machine);
+        if !is_member {
+            tell(format_args!("skipping {}: its node is no longer in the cluster", machine.host));
+        }
+        is_member
+    });
+    match fleet.machines().is_empty() {
+        true => {
+            let reason = "none of its machines belongs to this cluster".to_owned();
+            Err(FleetError::Malformed { path: path.to_owned(), reason })
+        }
+        false => Ok(fleet),
     }
 }
 

@@ -19,7 +19,7 @@ reach = [\"ssh\", \"-oBatchMode=yes\", \"-oConnectTimeout=10\", \"-oServerAliveI
 /// The header of the commands.
 const COMMANDS: &str = "
 # Default commands for the Debian package; uncomment one to change it. Placeholders: {host}, {zone}, {node}, {data},
-# {units}, {peers} (addresses) and {unit}, which runs the command once per service.
+# {units}, {peers} (addresses), {file} (in put_file) and {unit}, which runs the command once per service.
 [commands]
 ";
 

@@ -8,7 +8,8 @@ use crate::latency::{LOOKUPS, StallReporter};
 use crate::map_metrics::MapReporter;
 use crate::metric_table::{CLIENT_CONNECTIONS, CLIENT_CONNECTIONS_MAX};
 use crate::peers::Peers;
-use crate::shard::{ShardError, renew_identity};
+use crate::revocations;
+use crate::shard::ShardError;
 use crate::stalls::{THRESHOLD_DEFAULT, report_stalls};
 use crate::transport::{MetadataHandler, QuicTransport};
 use evenkeel_control::Nodes;
@@ -18,6 +19,7 @@ use evenkeel_model::NodeId;
 use evenkeel_node_service::MetadataService;
 use evenkeel_process::{HistogramHandle, Liveness};
 use evenkeel_quic::{Endpoint, EndpointConfig, EndpointLimits};
+use evenkeel_trust::Trust;
 use metrics::Label;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -37,6 +39,8 @@ pub struct Plan {
     pub config: MetadataConfig,
     /// Its current certificates.
     pub identity: watch::Receiver<Identity>,
+    /// Its revocation list.
+    pub trust: Arc<Trust>,
     /// A random id chosen at startup.
     pub incarnation: u64,
     /// Where it reports whether its map is complete.
@@ -55,18 +59,25 @@ type Server = MetadataService<CoreRuntime>;
 /// [`ShardError::Bind`].
 pub async fn run(core: Core, plan: Plan, ready: impl FnOnce()) -> Result<(), ShardError> {
     let endpoint = bind(&core, &plan)?;
+    endpoint.reject_revoked(&plan.trust);
     let cluster = plan.config.cluster_id().expect("checked before the start");
     let nodes = Rc::new(Nodes::new(plan.config.addresses(), Vec::new()));
     // No node has this id.
     let (own, incarnation) = (NodeId::default(), plan.incarnation);
     let peers =
         Peers::new(core.clone(), endpoint.clone(), cluster, own, incarnation, nodes.clone(), Arc::default());
-    let transport = QuicTransport::new(core.runtime(), Rc::new(peers), None);
-    let server = Server::start::<CoreDisk>(cluster, incarnation, nodes, transport.clone(), core.runtime());
+    let peers = Rc::new(peers);
+    let transport = QuicTransport::new(core.runtime(), peers.clone(), None);
+    let server =
+        Server::start::<CoreDisk>(cluster, incarnation, nodes.clone(), transport.clone(), core.runtime());
     core.spawn(endpoint.run(MetadataHandler { service: server.clone(), transport }));
     let mut stop = plan.stop.clone();
     // An error means that the server's handle is gone.
     let stopped = async { drop(stop.wait_for(|stop| *stop).await) };
+    let stopped = async {
+        let guard = revocations::guard(&core, &endpoint, &plan.identity, &plan.trust);
+        unless(guard, unless(revocations::poll(&core, &peers, &nodes, &plan.trust), stopped)).await;
+    };
     unless(stopped, unless(server.poll_nodes(), report(&core, &server, &plan, &endpoint, ready))).await;
     server.drain().await;
     endpoint.shutdown().await;
@@ -97,10 +108,8 @@ async fn report(core: &Core, server: &Server, plan: &Plan, endpoint: &Endpoint, 
     let (latency, stalls) = (HistogramHandle::new(LOOKUPS, &labels), StallReporter::new(core, &labels));
     let connections = CLIENT_CONNECTIONS.moving(labels.to_vec());
     CLIENT_CONNECTIONS_MAX.moving(labels.to_vec()).set(endpoint.statistics().client_connections_max);
-    let mut identity = plan.identity.clone();
     let (mut ready, mut reminded) = (Some(ready), core.now());
     loop {
-        renew_identity(endpoint, &mut identity);
         plan.pulse.beat(0, Instant::now());
         reporter.report(Some(&server.map_updater), true, server.look_ups.get());
         latency.publish(server.latency.snapshot());

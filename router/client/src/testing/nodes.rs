@@ -112,6 +112,9 @@ impl Lane {
 
     fn take(&self, frame: Frame) {
         let arrived = IncomingRequest { lane: self.clone(), frame };
+        if arrived.kind() == Some(Kind::ReadRevocations) {
+            return arrived.send(arrived.reply(&evenkeel_wire::message::Revocations::default()));
+        }
         if arrived.request().is_some() {
             lock(&self.state.data).asked.entry(self.node).or_default().requests += 1;
         }

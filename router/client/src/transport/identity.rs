@@ -5,12 +5,14 @@ use crate::tls::{TlsError, client_config};
 use arc_swap::ArcSwap;
 use evenkeel_caller::lock;
 use evenkeel_congestion::ConnectionClass;
+use evenkeel_trust::{Trust, default_path};
 use std::fmt;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 /// A client TLS configuration, shared by its clones. New connections use the latest one; open connections are
-/// unaffected.
+/// unaffected, unless a CA is removed from the files.
 #[derive(Clone)]
 pub struct ClientTls {
     source: Arc<Source>,
@@ -21,6 +23,9 @@ pub struct ClientTls {
 struct Source {
     newest: ArcSwap<rustls::ClientConfig>,
     watched: Option<WatchedFiles>,
+    trust: Arc<Trust>,
+    /// The last round in which a client polled for revocations.
+    polled: AtomicU64,
 }
 
 /// Files that are read again for each new connection.
@@ -38,6 +43,11 @@ impl Contents {
         Ok(Contents([read(&files.ca)?, read(&files.certificate)?, read(&files.key)?]))
     }
 
+    fn record(&self, trust: &Trust) {
+        let Contents([ca, certificate, _]) = self;
+        trust.loaded(ca, certificate);
+    }
+
     fn config(&self) -> Result<Arc<rustls::ClientConfig>, TlsError> {
         let Contents([ca, certificate, key]) = self;
         client_config(ca, certificate, key)
@@ -46,12 +56,30 @@ impl Contents {
 
 impl From<Arc<rustls::ClientConfig>> for ClientTls {
     fn from(config: Arc<rustls::ClientConfig>) -> ClientTls {
-        ClientTls::of(Source { newest: ArcSwap::new(config), watched: None })
+        ClientTls::with_trust(config, Trust::new(None))
     }
 }
 
 impl ClientTls {
-    fn of(source: Source) -> ClientTls {
+    /// For servers, which reload their files themselves.
+    #[doc(hidden)]
+    pub fn with_trust(config: Arc<rustls::ClientConfig>, trust: Arc<Trust>) -> ClientTls {
+        ClientTls::of(config, None, trust)
+    }
+
+    /// The revocation list.
+    #[doc(hidden)]
+    pub fn trust(&self) -> &Arc<Trust> {
+        &self.source.trust
+    }
+
+    /// True for only one of the clients that share this configuration, in each round.
+    pub(crate) fn claim_poll(&self, round: u64) -> bool {
+        self.source.polled.swap(round, Ordering::Relaxed) != round
+    }
+
+    fn of(config: Arc<rustls::ClientConfig>, watched: Option<WatchedFiles>, trust: Arc<Trust>) -> ClientTls {
+        let source = Source { newest: ArcSwap::new(config), watched, trust, polled: AtomicU64::new(0) };
         ClientTls { source: Arc::new(source), class: ConnectionClass::Client }
     }
 
@@ -62,9 +90,12 @@ impl ClientTls {
     pub fn from_files(files: TlsFiles, named_in: &Path) -> Result<ClientTls, ClientFileError> {
         let contents = Contents::read(&files)?;
         let unusable = |source| ClientFileError::Tls { path: named_in.to_owned(), source };
-        let newest = ArcSwap::new(contents.config().map_err(unusable)?);
+        let config = contents.config().map_err(unusable)?;
+        let trust = Trust::new(Some(default_path(&files.certificate)));
+        trust.set_role(&format!("a client with {}", files.certificate.display()));
+        contents.record(&trust);
         let watched = Some(WatchedFiles { files, seen: Mutex::new(contents) });
-        Ok(ClientTls::of(Source { newest, watched }))
+        Ok(ClientTls::of(config, watched, trust))
     }
 
     /// From now on connections are made with this configuration.
@@ -76,7 +107,7 @@ impl ClientTls {
     pub(crate) fn get(&self) -> Arc<rustls::ClientConfig> {
         if let Some(watched) = &self.source.watched {
             // Reading three small files is much faster than the handshake that follows.
-            watched.look(&self.source.newest);
+            watched.look(&self.source);
         }
         self.source.newest.load_full()
     }
@@ -84,7 +115,7 @@ impl ClientTls {
 
 impl WatchedFiles {
     /// Reloads the files if they have changed and are valid.
-    fn look(&self, newest: &ArcSwap<rustls::ClientConfig>) {
+    fn look(&self, source: &Source) {
         // Lock first, or an earlier reader could overwrite newer contents.
         let mut seen = lock(&self.seen);
         // A file that is being replaced may be missing for a moment.
@@ -95,7 +126,8 @@ impl WatchedFiles {
         let file = self.files.certificate.display();
         match found.config() {
             Ok(config) => {
-                newest.store(config);
+                source.newest.store(config);
+                found.record(&source.trust);
                 tracing::info!(%file, "renewed certificates are in use");
             }
             Err(error) => tracing::warn!(%file, "cannot load the renewed certificates: {error}"),

@@ -62,6 +62,13 @@ impl Links {
         self.insert(target, None)
     }
 
+    /// One of the connected links, if there is any.
+    pub(crate) fn any_up(&self, random: u64) -> Option<Arc<Link>> {
+        let table = self.table.load();
+        let up = || table.values().filter(|link| link.is_up());
+        up().nth((random as usize).checked_rem(up().count())?).cloned()
+    }
+
     /// See [`Link::is_suspected`]. A shard with a new address is not suspected.
     pub(crate) fn is_suspected(&self, target: &Target) -> bool {
         let table = self.table.load();

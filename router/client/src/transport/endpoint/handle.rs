@@ -5,6 +5,7 @@ use super::frames::{append_small, drain_into};
 use crate::transport::pending::{InlineRequest, Pending};
 use bytes::{Bytes, BytesMut};
 use evenkeel_caller::{Counters, lock};
+use evenkeel_trust::Fingerprint;
 use evenkeel_wire::SendBuffer;
 use quinn_proto::ConnectionHandle;
 use std::collections::VecDeque;
@@ -35,6 +36,8 @@ pub(crate) struct SharedConnection {
     pub(super) counters: Arc<Counters>,
     /// The connection's index in the task. It may be reused after the connection ends.
     pub(super) handle: OnceLock<ConnectionHandle>,
+    /// The key of the peer's certificate.
+    pub(crate) key: OnceLock<Fingerprint>,
     /// Whether the handshake is complete.
     pub(super) is_made: AtomicBool,
     /// Datagrams received.
@@ -60,6 +63,7 @@ impl SharedConnection {
             orders,
             counters,
             handle: OnceLock::new(),
+            key: OnceLock::new(),
             is_made: AtomicBool::new(false),
             heard: AtomicU64::new(0),
             is_blocked: Default::default(),

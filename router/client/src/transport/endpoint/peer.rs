@@ -5,6 +5,7 @@ use super::handle::{Lane, SharedConnection};
 use crate::tls;
 use crate::transport::pending::WakeList;
 use bytes::{Bytes, BytesMut};
+use evenkeel_trust::Fingerprint;
 use evenkeel_wire::{Frame, FrameDecoder, FrameError, SendBuffer, frame};
 use quinn_proto::{Connection, Dir, Event, ReadError, StreamEvent, StreamId, VarInt, WriteError};
 use std::collections::VecDeque;
@@ -112,6 +113,9 @@ impl Peer {
     fn open_lanes(&mut self) -> Result<(), LaneError> {
         for stream in &mut self.streams {
             stream.id = Some(self.quic.streams().open(Dir::Bi).ok_or(LaneError::NotAllowed)?);
+        }
+        if let Some(key) = Fingerprint::of_peer(self.quic.crypto_session().peer_identity().as_deref()) {
+            self.line.key.get_or_init(|| key);
         }
         self.line.is_made.store(true, Ordering::Relaxed);
         Ok(())

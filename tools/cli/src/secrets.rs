@@ -1,0 +1,236 @@
+//! Commands that retire a leaked secret without downtime.
+//!
+//! Each writes new files, optionally installs them on the machines, and waits until the running processes report that
+//! they have loaded them. Only then does the old secret stop working. Progress is kept in the files, so repeating a
+//! command resumes it.
+
+mod authority;
+mod key_file;
+mod revocation;
+
+pub use key_file::rotate_key_file;
+
+use crate::cluster::client_file;
+use crate::machines::members;
+use crate::output::{Output, PrintError, tell};
+use clap::{Args, Subcommand};
+use evenkeel_client::{Client, ClientConfig, ClientFileError, NodeVersions};
+use evenkeel_local::bundles::BundleError;
+use evenkeel_machines::{Action, Fleet, FleetError, Machine, quoted};
+use evenkeel_trust::Credentials;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// The first format version whose nodes know these commands.
+const SINCE_VERSION: u16 = 5;
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The subcommands of `evenkeel certs` that need a running cluster.
+#[derive(Subcommand, Clone, Debug)]
+pub enum RetireCommand {
+    /// Revoke a certificate and its renewals, and close its open connections. This cannot be undone.
+    Revoke(revocation::RevokeArguments),
+    /// List the revoked certificates, and the age of each node's copy of the list.
+    Revoked {
+        #[command(flatten)]
+        target: Target,
+        /// Output format.
+        #[arg(short, long, value_enum, default_value_t = Output::Table)]
+        output: Output,
+    },
+    /// Replace the CA and all its certificates and keys, without downtime.
+    ///
+    /// The old CA stays trusted, so that applications keep working. Give them their new files, then repeat the command
+    /// with --finish.
+    ReplaceCa {
+        /// Switch HTTPS to the new CA, stop trusting the old one, and close the connections that rest on it.
+        #[arg(long)]
+        finish: bool,
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        delivery: Delivery,
+    },
+}
+
+/// The cluster of a CA directory.
+#[derive(Args, Clone, Debug)]
+pub struct Target {
+    /// An administrator's client configuration, or its directory [default: the one beside the CA, else ./evenkeel-data].
+    #[arg(long, value_name = "FILE", value_parser = client_file())]
+    cluster: Option<PathBuf>,
+}
+
+/// How new files reach the running processes.
+#[derive(Args, Clone, Debug)]
+pub struct Delivery {
+    /// Install the new files on the machines in this list, machines.toml from `evenkeel init`. Otherwise, copy them
+    /// yourself when asked.
+    #[arg(long, value_name = "FILE")]
+    machines: Option<PathBuf>,
+    /// How long to wait for running processes at each step.
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = evenkeel_units::duration::parse)]
+    timeout: Duration,
+    /// Continue despite unreachable machines, timeouts and safety checks. This may cause an outage.
+    #[arg(long)]
+    force: bool,
+}
+
+/// Why a secret was not retired.
+#[derive(Debug, thiserror::Error)]
+pub enum SecretsError {
+    /// The client's configuration cannot be used.
+    #[error(transparent)]
+    Config(#[from] ClientFileError),
+    /// The cluster rejected a request or did not respond.
+    #[error(transparent)]
+    Cluster(#[from] evenkeel_client::Error),
+    /// A certificate or key file cannot be read or written.
+    #[error(transparent)]
+    Files(#[from] BundleError),
+    /// The list of machines cannot be used.
+    #[error(transparent)]
+    Machines(#[from] FleetError),
+    /// The request makes no sense.
+    #[error("{0}")]
+    Invalid(String),
+    /// Continuing could cause an outage.
+    #[error("{0}; --force continues anyway")]
+    Unsafe(String),
+    /// A local OS error.
+    #[error("cannot initialize the process: {0}")]
+    Process(io::Error),
+    /// The result cannot be printed.
+    #[error(transparent)]
+    Print(#[from] PrintError),
+}
+
+/// Runs a command on the CA in this directory.
+pub fn run(command: &RetireCommand, directory: &Path) -> Result<(), SecretsError> {
+    match command {
+        RetireCommand::Revoke(arguments) => revocation::run(arguments, directory),
+        RetireCommand::Revoked { target, output } => {
+            with_client(&target.file(directory), async |client| revocation::list(client, *output).await)
+        }
+        RetireCommand::ReplaceCa { finish, target, delivery } => {
+            authority::run(directory, &target.file(directory), *finish, delivery)
+        }
+    }
+}
+
+impl Target {
+    fn file(&self, directory: &Path) -> PathBuf {
+        // The layouts of `init` and of `dev`.
+        let usual = ["operator/client.toml", "../client.toml"].map(|name| directory.join(name));
+        let found = self.cluster.clone().or_else(|| usual.into_iter().find(|file| file.exists()));
+        found.unwrap_or_else(|| "./evenkeel-data/client.toml".into())
+    }
+}
+
+fn with_client(
+    file: &Path,
+    work: impl AsyncFnOnce(&Client) -> Result<(), SecretsError>,
+) -> Result<(), SecretsError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let config = ClientConfig::from_file(file)?.for_operator();
+    // An unnamed process does not report, so the command never waits for itself.
+    config.tls.trust().describe(|credentials| credentials.process.clear());
+    runtime.map_err(SecretsError::Process)?.block_on(async {
+        let client = Client::connect(config).await?;
+        let result = work(&client).await;
+        client.close().await;
+        result
+    })
+}
+
+fn file_error(path: &Path) -> impl FnOnce(io::Error) -> BundleError {
+    |source| BundleError::File { path: path.to_owned(), source }
+}
+
+/// The names of these processes, as a list.
+fn names<'a>(processes: impl Iterator<Item = &'a Credentials>) -> String {
+    let names: BTreeSet<String> = processes.map(|report| report.process.escape_debug().to_string()).collect();
+    Vec::from_iter(names).join(", ")
+}
+
+impl Delivery {
+    /// Fails with this reason, or only warns under `--force`.
+    fn object(&self, reason: String) -> Result<(), SecretsError> {
+        if !self.force {
+            return Err(SecretsError::Unsafe(reason));
+        }
+        tell(format_args!("warning: {reason}"));
+        Ok(())
+    }
+
+    /// Checks, before any file changes, that the cluster supports these commands and the caller may use them.
+    async fn prepare(&self, client: &Client, replaces_files: bool) -> Result<Option<Fleet>, SecretsError> {
+        let is_old =
+            |node: &&NodeVersions| node.versions.as_ref().is_ok_and(|versions| versions.log < SINCE_VERSION);
+        if let Some(NodeVersions { node, .. }) = client.node_versions().await?.iter().find(is_old) {
+            return Err(SecretsError::Invalid(format!(
+                "node {node} still uses an earlier release's formats; complete the upgrade with `evenkeel rollout --finish`"
+            )));
+        }
+        let has_old_routers = client.loaded_credentials().await?.iter().any(|report| report.has_old_routers);
+        if has_old_routers && replaces_files {
+            self.object("routers or canaries of an earlier release are running: upgrade them first".into())?;
+        }
+        let Some(file) = &self.machines else { return Ok(None) };
+        Ok(Some(members(file, &client.cluster_state().await?)?))
+    }
+
+    /// Installs each machine's files, or else prints this instruction.
+    async fn install(
+        &self,
+        fleet: Option<&Fleet>,
+        instruction: &str,
+        files: impl Fn(&Machine) -> Result<Vec<PathBuf>, BundleError>,
+    ) -> Result<(), SecretsError> {
+        let Some(fleet) = fleet else {
+            tell(instruction);
+            return Ok(());
+        };
+        let mut failures = Vec::new();
+        for machine in fleet.machines() {
+            for file in files(machine)? {
+                let name = quoted(&file.file_name().unwrap_or_default().to_string_lossy());
+                let command = fleet.command(Action::PutFile, machine, &[])?.replace("{file}", &name);
+                if let Err(error) = fleet.run(machine, &command, Some(&file), INSTALL_TIMEOUT).await {
+                    failures.push(error.to_string());
+                    break;
+                }
+            }
+        }
+        match failures.is_empty() {
+            true => Ok(()),
+            false => self.object(format!("{}\nRepeat the command to resume", failures.join("\n"))),
+        }
+    }
+
+    /// Waits until no running process lacks `what`.
+    async fn wait(
+        &self,
+        client: &Client,
+        what: &str,
+        lacks: impl Fn(&Credentials) -> bool,
+    ) -> Result<(), SecretsError> {
+        let began = Instant::now();
+        loop {
+            let reports = client.loaded_credentials().await;
+            match reports.map(|reports| names(reports.iter().filter(|report| lacks(report)))) {
+                Ok(pending) if pending.is_empty() => return Ok(()),
+                _ if began.elapsed() < self.timeout => sleep(POLL_INTERVAL).await,
+                pending => {
+                    let remedy = "Copy the files there, and repeat the command";
+                    return self
+                        .object(format!("these processes have not loaded {what}: {}. {remedy}", pending?));
+                }
+            }
+        }
+    }
+}
