@@ -14,6 +14,7 @@
 //! DIR/metadata-1.toml            a dedicated metadata server's configuration, if any
 //! DIR/client.toml                connection settings for native clients
 //! DIR/users.key                  the key that encrypts user secrets
+//! DIR/root.key                   the root key, if the cluster is encrypted and none was given
 //! DIR/archive/                   the archive; empty until archiving is enabled
 //! DIR/buckets/                   the buckets of exports and imports, if any
 //! DIR/node-1.pid, router.pid     process ids, when run as separate processes
@@ -25,6 +26,7 @@ pub mod bundles;
 pub mod ca;
 pub mod certificates;
 mod client_keys;
+mod encryption;
 mod ephemeral;
 mod fallback;
 mod layout;
@@ -43,6 +45,7 @@ use certificates::CertificateError;
 use evenkeel_authentication::{KeyFileError, SealingKey};
 use evenkeel_driver::IoBackend;
 use evenkeel_driver::diagnostics::{self, Finding};
+use evenkeel_keys::{EncryptionSection, KeyError};
 use evenkeel_node::config::{NodeEntry, StorageSection};
 use evenkeel_node::{NodeError, memory_bytes};
 use evenkeel_process::MetricsRenderer;
@@ -94,6 +97,8 @@ pub struct LocalConfig {
     pub partition_units: Option<u32>,
     /// Whether tables can be archived and restored. Until used, this only costs some WAL space.
     pub archives: bool,
+    /// The root key, with absolute paths; an empty section generates one. Defaults to the creation setting, or none.
+    pub encryption: Option<EncryptionSection>,
     /// The I/O backend of nodes and metadata servers.
     pub io_backend: IoBackend,
     /// How long a shard polls after its last datagram.
@@ -141,6 +146,7 @@ impl LocalConfig {
             throttle: false,
             partition_units: None,
             archives: false,
+            encryption: None,
             io_backend: IoBackend::Auto,
             busy_poll_microseconds: 0,
             sparse_files: false,
@@ -241,6 +247,15 @@ pub enum LocalError {
     /// The key file could not be created.
     #[error(transparent)]
     KeyFile(#[from] KeyFileError),
+    /// The root key cannot be used.
+    #[error(transparent)]
+    RootKey(#[from] KeyError),
+    /// Encryption was requested for an unencrypted directory.
+    #[error("{} was created without --encrypt; omit the flag, or choose another directory", data.display())]
+    Plaintext {
+        /// The directory.
+        data: PathBuf,
+    },
     /// The identities could not be created.
     #[error(transparent)]
     Certificates(#[from] CertificateError),

@@ -37,7 +37,7 @@ impl From<Result<(), ControlError>> for Registration {
         let Err(error) = result else { return Registration::Done };
         let is_removed = match error {
             ControlError::Removed(_) | ControlError::Replaced { .. } => true,
-            ControlError::OtherDisk(_) => false,
+            ControlError::OtherDisk(_) | ControlError::PlaintextNode(_) => false,
             _ => return Registration::Elsewhere(None),
         };
         Registration::Refused(RegistrationError { reason: error.to_string(), is_removed })

@@ -14,7 +14,7 @@ use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::{NodeRow, PartitionRow};
 use evenkeel_model::{NodeId, NodeStatus, PartitionId, ShardAddr, ShardId};
-use evenkeel_wire::message::{ArchivedRegisterNode, NodeAddress};
+use evenkeel_wire::message::{ArchivedRegisterNode, NodeAddress, is_encrypted_store};
 use std::collections::HashSet;
 use std::rc::Rc;
 
@@ -41,6 +41,12 @@ impl NodeController<'_> {
         if present.is_some_and(|present| present.store != store || present.shards > shards) {
             return Err(ControlError::OtherDisk(id));
         }
+        if present.is_none() && !is_encrypted_store(store) {
+            let members = encryption_of(&rows);
+            if !members.is_empty() && members.iter().all(|&(_, is_encrypted)| is_encrypted) {
+                return Err(ControlError::PlaintextNode(id));
+            }
+        }
         let (life, since_ms) = match present {
             Some(present) => (present.life, present.since_ms),
             None if self.reports.is_heard(id, shards) => (NodeStatus::Up, self.control.now_ms()),
@@ -60,6 +66,11 @@ impl NodeController<'_> {
             }
         }
         Ok(())
+    }
+
+    /// See [`crate::Control::node_encryption`].
+    pub(crate) async fn node_encryption(self) -> Result<Vec<(u32, bool)>, ControlError> {
+        Ok(encryption_of(&self.catalogue.nodes().await?))
     }
 
     /// All nodes as they are now, for the placement of new partitions.
@@ -127,4 +138,11 @@ impl NodeController<'_> {
         let to = ShardAddr { node: node.id, shard: ShardId(lost.place.shard.0 % node.shards.max(1)) };
         self.control.groups().replace(term, row, lost, to).await
     }
+}
+
+/// The nodes that were neither removed nor replaced, and whether each is encrypted.
+fn encryption_of(rows: &[NodeRow]) -> Vec<(u32, bool)> {
+    let replaced: HashSet<NodeId> = rows.iter().filter_map(|row| row.replaces).collect();
+    let current = rows.iter().filter(|row| row.life != NodeStatus::Gone && !replaced.contains(&row.id));
+    current.map(|row| (row.id.0, is_encrypted_store(row.store))).collect()
 }

@@ -154,6 +154,11 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.engine.log_version()
     }
 
+    /// The oldest data key that this core's files need; `None` without encryption.
+    pub fn oldest_key_id(&self) -> Option<u32> {
+        self.core.engine.oldest_key_id()
+    }
+
     /// Permanently upgrades the WAL to the latest format version.
     ///
     /// # Errors

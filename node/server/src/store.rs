@@ -3,7 +3,7 @@
 //! Each drive has a label with the node's whole layout, so any one drive knows what the others held. At startup the node
 //! compares the labels with its configuration ([`plan`]), and applies a change in three steps:
 //!
-//! 1. All drives get the current layout. A new drive is now labelled, but not yet listed.
+//! 1. All drives get the current layout, and the keyring if there is one. A new drive is now labelled, but not yet listed.
 //! 2. New shard directories are created, and moving shards are copied.
 //! 3. All drives get the next layout. Then the originals of moved shards are deleted.
 //!
@@ -11,6 +11,7 @@
 //! runs before that.
 
 mod error;
+mod keyring;
 mod label;
 mod plan;
 #[cfg(test)]
@@ -21,6 +22,8 @@ pub use error::StoreError;
 use error::at;
 use evenkeel_driver::diagnostics::{Fault, Finding};
 use evenkeel_driver::make_directory;
+use evenkeel_keys::Keyring;
+pub use keyring::read_keys;
 use label::{Label, Layout, shard_directory};
 use plan::{Plan, REPLACED, Wanted};
 use std::collections::BTreeSet;
@@ -55,8 +58,8 @@ pub struct ShardStore {
 }
 
 impl Store {
-    /// Opens a node's drives, and adapts their layout to the configuration.
-    pub fn open(config: &NodeConfig) -> Result<Store, StoreError> {
+    /// Opens a node's drives, and adapts their layout to the configuration. Also returns the keyring of an encrypted node.
+    pub fn open(config: &NodeConfig) -> Result<(Store, Option<Keyring>), StoreError> {
         open(&Wanted::of(config))
     }
 }
@@ -87,7 +90,8 @@ pub fn omitted_drives(paths: &[PathBuf]) -> BTreeSet<String> {
 /// Checks whether the node can start with its drives, and reports what a start would change. Writes nothing.
 pub fn check_drives(config: &NodeConfig) -> Vec<Finding> {
     let finding = |measured, fault| Finding { subject: "drives", measured, fault };
-    match Plan::new(&Wanted::of(config)) {
+    let wanted = Wanted::of(config);
+    match Plan::new(&wanted).and_then(|plan| plan.keyring(&wanted).map(|_| plan)) {
         Ok(plan) => plan.notices.into_iter().map(|notice| finding(notice, None)).collect(),
         Err(error) => {
             let consequence = "The node does not start";
@@ -97,20 +101,23 @@ pub fn check_drives(config: &NodeConfig) -> Vec<Finding> {
     }
 }
 
-fn open(wanted: &Wanted<'_>) -> Result<Store, StoreError> {
+fn open(wanted: &Wanted<'_>) -> Result<(Store, Option<Keyring>), StoreError> {
     let mut plan = Plan::new(wanted)?;
+    let mut keyring = plan.keyring(wanted)?;
     if plan.has_work() {
         wanted.paths.iter().try_for_each(|path| make_directory(path).map_err(at(path)))?;
         plan::check_distinct(wanted.paths)?;
         let _drives = wanted.paths.iter().map(|path| lock(path)).collect::<Result<Vec<_>, _>>()?;
         // Another process may have changed them before they were locked.
         plan = Plan::new(wanted)?;
+        keyring = plan.keyring(wanted)?;
         // A running node locks only its shards.
         let shards = plan.drives.iter().flat_map(|drive| drive.shard_directories());
         let files = shards.map(|shard| shard.join(LOCK)).filter(|file| file.exists());
         let _shards = files.map(|file| lock(&file)).collect::<Result<Vec<_>, _>>()?;
         plan.notices.iter().for_each(|notice| tracing::warn!("{notice}"));
         plan.commit(&plan.current)?;
+        keyring.iter().try_for_each(|keyring| keyring.save(wanted.paths)).map_err(StoreError::SaveKeyring)?;
         plan.create_shards()?;
         plan.commit(&plan.next)?;
         for marker in
@@ -119,7 +126,7 @@ fn open(wanted: &Wanted<'_>) -> Result<Store, StoreError> {
             fs::remove_file(&marker).map_err(at(&marker))?;
         }
     }
-    plan.store()
+    Ok((plan.store()?, keyring))
 }
 
 /// Unlocks explicitly, because a child process that is being spawned briefly shares the descriptor.

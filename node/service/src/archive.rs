@@ -102,8 +102,14 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
 
     /// Starts the archiver if archiving is now enabled.
     pub fn start(&self, shard: &Rc<Shard<D, R>>, place: ShardAddr) {
-        let is_on = |parts: &&Parts<D, R>| parts.archive.attachment.is_on();
-        let Some(parts) = self.parts.as_ref().filter(is_on) else { return };
+        let Some(parts) = &self.parts else { return };
+        if !parts.archive.attachment.is_on() {
+            // Segments that are held for a future archiver would block the rotation of a data key.
+            if parts.engine.oldest_key_id().is_some() {
+                parts.engine.hold_log(parts.engine.next_frame());
+            }
+            return;
+        }
         if self.archiver.borrow().is_some() {
             return;
         }

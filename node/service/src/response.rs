@@ -236,7 +236,7 @@ impl From<ControlError> for Rejection {
             ControlError::Protected(_) => RefusalCode::Protected,
             ControlError::UserExists(_) => RefusalCode::UserExists,
             ControlError::UserNotFound(_) => RefusalCode::UserNotFound,
-            ControlError::OtherDisk(_) => RefusalCode::Forbidden,
+            ControlError::OtherDisk(_) | ControlError::PlaintextNode(_) => RefusalCode::Forbidden,
             ControlError::Removed(_) | ControlError::Replaced { .. } => RefusalCode::NodeRemoved,
             ControlError::NodeNotFound(_) => RefusalCode::NodeNotFound,
             ControlError::NodeInUse { .. } => RefusalCode::NodeInUse,

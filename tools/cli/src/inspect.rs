@@ -5,14 +5,17 @@
 
 mod disk;
 
+use crate::encryption::RootKeyOptions;
 use crate::output::{self, Output, PrintError};
 use clap::Args;
 use evenkeel_host::BLOCK_BYTES;
+use evenkeel_keys::{KeyError, RootKey};
 use evenkeel_node::config::DataDirectories;
-use evenkeel_storage::OpenError;
 use evenkeel_storage::engine::inspect::{Inspection, Progress, inspect};
+use evenkeel_storage::{DataKeys, OpenError};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -39,6 +42,8 @@ pub struct InspectArguments {
     /// Output format.
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
+    #[command(flatten)]
+    root_key: RootKeyOptions,
 }
 
 /// Why inspection failed, or what it found.
@@ -58,6 +63,12 @@ pub enum InspectError {
     /// A node runs on it.
     #[error("{} is in use by a running node; stop it first", .0.display())]
     InUse(PathBuf),
+    /// The root key's settings are invalid.
+    #[error(transparent)]
+    RootKey(#[from] KeyError),
+    /// The data keys cannot be read.
+    #[error(transparent)]
+    Keyring(#[from] evenkeel_node::StoreError),
     /// The device failed.
     #[error("{}: {source}", shard.display())]
     Device {
@@ -87,8 +98,9 @@ pub fn run(arguments: &InspectArguments) -> Result<(), InspectError> {
     let shards = all_shards(&arguments.data)?;
     let mut faults = 0;
     let mut found = Vec::new();
-    for shard in shards {
-        let inspection = look(&shard, arguments.verify)?;
+    let keys = keys_of(&shards, arguments.root_key.root_key()?.as_ref())?;
+    for (shard, keys) in shards.into_iter().zip(keys) {
+        let inspection = look(&shard, keys, arguments.verify)?;
         faults += inspection.faults.len();
         match arguments.output {
             Output::Table => output::print(&shown(&shard, &inspection, arguments))?,
@@ -117,6 +129,24 @@ pub(crate) fn all_shards(drives: &[PathBuf]) -> Result<Vec<PathBuf>, InspectErro
         }
     }
     Ok(found)
+}
+
+/// The data keys of each shard that is encrypted.
+pub(crate) fn keys_of(
+    shards: &[PathBuf],
+    root: Option<&RootKey>,
+) -> Result<Vec<Option<DataKeys>>, InspectError> {
+    let drive_of = |shard: &PathBuf| match shard.parent().filter(|drive| drive.join("store.toml").exists()) {
+        Some(drive) => drive.to_owned(),
+        None => shard.join(".."),
+    };
+    let drives: BTreeSet<PathBuf> = shards.iter().map(drive_of).collect();
+    let mut keys = BTreeMap::new();
+    for drive in &drives {
+        let searched: Vec<PathBuf> = [drive].into_iter().chain(&drives).cloned().collect();
+        keys.insert(drive.clone(), evenkeel_node::read_keys(&searched, root)?);
+    }
+    Ok(shards.iter().map(|shard| keys[&drive_of(shard)].clone()).collect())
 }
 
 /// The directories of shards at or below a directory, in order.
@@ -149,17 +179,18 @@ fn below(directory: &Path, prefix: &str) -> Result<Vec<PathBuf>, InspectError> {
     Ok(found)
 }
 
-fn look(shard: &Path, verify: bool) -> Result<Inspection, InspectError> {
+fn look(shard: &Path, keys: Option<DataKeys>, verify: bool) -> Result<Inspection, InspectError> {
     let _lock = lock(shard)?;
     let bar = progress_bar(shard);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let looking =
-        inspect(ReadOnlyDisk::new(shard), LocalRuntime(Instant::now()), verify, |progress| match progress {
+    let looking = inspect(ReadOnlyDisk::new(shard), LocalRuntime(Instant::now()), keys, verify, |progress| {
+        match progress {
             Progress::Pages(partition, bytes) => {
                 bar.set_message(format!("partition {partition}, {} MiB of pages", bytes >> 20));
             }
             Progress::Log => bar.set_message("log"),
-        });
+        }
+    });
     let found = tokio::task::LocalSet::new().block_on(&runtime, looking);
     bar.finish_and_clear();
     found.map_err(|source| InspectError::Device { shard: shard.to_owned(), source })

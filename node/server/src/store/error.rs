@@ -1,10 +1,12 @@
 //! Why a node cannot start with its drives.
 
+use evenkeel_keys::KeyError;
 use std::io;
 use std::path::{Path, PathBuf};
 
 /// Why the data directories cannot be used.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum StoreError {
     #[error("{path}: {source}")]
     File { path: PathBuf, source: io::Error },
@@ -68,6 +70,25 @@ pub enum StoreError {
     Shrunk { found: usize, configured: usize },
     #[error("shard {shard} has been recreated too often; replace the node")]
     Exhausted { shard: usize },
+    #[error("cannot open {data}: {source}. Nothing was changed")]
+    Key { data: PathBuf, source: KeyError },
+    #[error(transparent)]
+    SaveKeyring(KeyError),
+    #[error(
+        "{data} is encrypted, but no root key is given; nothing was changed. A node needs its [encryption] section, \
+         and a command --root-key or --vault-address"
+    )]
+    NoRootKey { data: PathBuf },
+    #[error(
+        "{data} is encrypted, but its keyring is missing; nothing was changed. Restore keyring-a or keyring-b, or \
+         replace the node"
+    )]
+    NoKeyring { data: PathBuf },
+    #[error(
+        "{data} holds plaintext data, which cannot be encrypted in place; nothing was changed. Remove [encryption], or \
+         replace the node with one on an empty disk: see docs/encryption.md"
+    )]
+    Plaintext { data: PathBuf },
 }
 
 /// Adds the path to an OS error.

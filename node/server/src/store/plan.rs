@@ -7,6 +7,8 @@ use super::error::StoreError;
 use super::label::{DriveEntry, DriveId, Label, Layout, ShardEntry, shard_directory, shards_in};
 use crate::config::NodeConfig;
 use crate::process::random;
+use evenkeel_keys::RootKey;
+use evenkeel_wire::message::encrypted_store_id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -20,12 +22,18 @@ pub struct Wanted<'a> {
     pub paths: &'a [PathBuf],
     pub shard_count: usize,
     pub owner: String,
+    pub root: Option<RootKey>,
 }
 
 impl Wanted<'_> {
     pub fn of(config: &NodeConfig) -> Wanted<'_> {
         let owner = format!("node {} of cluster {}", config.node.id, config.cluster.id.to_lowercase());
-        Wanted { paths: &config.node.data, shard_count: config.own().shards.into(), owner }
+        Wanted {
+            paths: &config.node.data,
+            shard_count: config.own().shards.into(),
+            owner,
+            root: config.root_key(),
+        }
     }
 }
 
@@ -92,6 +100,7 @@ impl Plan {
         })?;
         let (store, current) = match newest_label(&drives, &wanted.owner)? {
             Some(label) => (label.store, label.layout.clone()),
+            None if wanted.root.is_some() => (encrypted_store_id(random()), Layout::default()),
             None => (u128::from(random()) << 64 | u128::from(random()), Layout::default()),
         };
         if wanted.shard_count < current.shards.len() {

@@ -1,13 +1,18 @@
 //! Opening a node's drives after additions, losses and operator mistakes.
 
 use super::*;
+use evenkeel_keys::RootKey;
 use std::collections::BTreeMap;
 
 /// A machine whose drives are directories with one-letter names.
 struct Machine(tempfile::TempDir);
 
 fn wanted(paths: &[PathBuf], shard_count: usize) -> Wanted<'_> {
-    Wanted { paths, shard_count, owner: "node 1".to_owned() }
+    Wanted { paths, shard_count, owner: "node 1".to_owned(), root: None }
+}
+
+fn open(wanted: &Wanted<'_>) -> Result<Store, StoreError> {
+    super::open(wanted).map(|(store, _)| store)
 }
 
 fn content(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -200,4 +205,30 @@ fn a_change_that_is_interrupted_at_any_step_is_completed_by_the_next_start() {
             assert_eq!(machine.start(drives, shards), expected, "{drives} after {steps} steps");
         }
     }
+}
+
+#[test]
+fn the_keyring_survives_the_loss_of_a_drive_and_a_key_error_changes_nothing() {
+    let machine = Machine::new("p", 2);
+    ["right", "wrong"].into_iter().for_each(|name| drop(RootKey::create_file(&machine.path(name)).unwrap()));
+    let start = |drives: &str, key: Option<&str>| {
+        let (paths, root) = (machine.paths(drives), key.map(|name| RootKey::file(machine.path(name))));
+        let (_, keyring) = super::open(&Wanted { root, ..wanted(&paths, 2) })?;
+        Ok::<_, StoreError>(*keyring.unwrap().keys().next().unwrap().1)
+    };
+    let is_rejected = |drives, key, reason| {
+        let before = content(machine.0.path());
+        let error = start(drives, key).unwrap_err().to_string();
+        assert!(error.contains(reason) && before == content(machine.0.path()), "{error}");
+    };
+    is_rejected("a", Some("absent"), "cannot read the root key file");
+    let key = start("a", Some("right")).unwrap();
+    is_rejected("ab", Some("wrong"), "wrong root key");
+    is_rejected("ab", None, "no root key is given");
+    is_rejected("pb", Some("right"), "cannot be encrypted in place");
+    assert_eq!(start("ab", Some("right")).unwrap(), key);
+    machine.rename("a", "failed");
+    assert_eq!(start("b", Some("right")).unwrap(), key);
+    ["b/keyring-a", "b/keyring-b"].into_iter().for_each(|copy| machine.rename(copy, "lost"));
+    is_rejected("b", Some("right"), "its keyring is missing");
 }

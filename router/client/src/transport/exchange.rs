@@ -10,6 +10,7 @@ use crate::transport::links::Link;
 use evenkeel_caller::{Deadline, Failure, LaneChoice, RequestWriter, Target, refusal};
 use evenkeel_wire::{Frame, Kind, Message};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// A request with less time than this sets its timer at once, because the next liveness check may be too late.
@@ -79,13 +80,23 @@ pub(crate) async fn ask_once<M: Message>(
     question: &M,
     wanted: Kind,
 ) -> Result<Frame, String> {
-    let timeout_us = CONNECT_TIMEOUT.as_micros() as u64;
+    ask_within(link, question, wanted, CONNECT_TIMEOUT).await
+}
+
+/// Like [`ask_once`], with another time limit.
+pub(crate) async fn ask_within<M: Message>(
+    link: &Arc<Link>,
+    question: &M,
+    wanted: Kind,
+    limit: Duration,
+) -> Result<Frame, String> {
+    let timeout_us = limit.as_micros() as u64;
     let asking = async {
         let connection = link.connection().await.map_err(|failure| failure.to_string())?;
         connection.request(question, timeout_us).await.map_err(|lost| lost.to_string())
     };
-    let late = |_| format!("no answer within {CONNECT_TIMEOUT:?}");
-    let frame = timeout(CONNECT_TIMEOUT, asking).await.map_err(late)??;
+    let late = |_| format!("no answer within {limit:?}");
+    let frame = timeout(limit, asking).await.map_err(late)??;
     if frame.header.kind == wanted as u16 {
         return Ok(frame);
     }

@@ -29,6 +29,8 @@ pub struct TableDescription<'a> {
     pub indexes: &'a [IndexStatistics],
     /// What it was restored from.
     pub source: RestoreSource<'a>,
+    /// The KMS key that its SSESpecification named.
+    pub sse_key: Option<&'a str>,
 }
 
 /// ARNs of what a table was restored from, as far as they are known.
@@ -42,7 +44,7 @@ pub struct RestoreSource<'a> {
 
 /// Writes a table's description as the member `name`: `Table` of DescribeTable, `TableDescription` of the others.
 pub fn write_table(out: &mut Vec<u8>, name: &str, region: &str, described: &TableDescription<'_>) {
-    let TableDescription { row: table, items, bytes, indexes, source } = *described;
+    let TableDescription { row: table, items, bytes, indexes, source, sse_key } = *described;
     push(out, format_args!("{{\"{name}\":{{\"AttributeDefinitions\":"));
     let mut attributes = key_attributes(table);
     if !(table.duties.local.is_empty() && table.duties.global.is_empty()) {
@@ -75,7 +77,21 @@ pub fn write_table(out: &mut Vec<u8>, name: &str, region: &str, described: &Tabl
     write_stream(out, region, table);
     write_settings(out, table);
     write_restored(out, table, source);
+    if let Some(key) = sse_key {
+        out.extend_from_slice(br#","SSEDescription":{"Status":"ENABLED","SSEType":"KMS","KMSMasterKeyArn":"#);
+        // Tools compare an ARN with the one that they sent.
+        match key.starts_with("arn:") {
+            true => write_string(out, key),
+            false => write_string(out, &root_key_arn(region)),
+        }
+        out.push(b'}');
+    }
     push(out, format_args!(",\"DeletionProtectionEnabled\":{}}}}}", table.deletion_protection));
+}
+
+/// The ARN that stands for the cluster's root key. Rotation does not change it.
+pub fn root_key_arn(region: &str) -> String {
+    format!("arn:aws:kms:{region}:{ACCOUNT}:key/evenkeel")
 }
 
 /// A table's status in DynamoDB's terms. It also reflects indexes: the table cannot be changed while one is not yet

@@ -1,8 +1,8 @@
 //! Restore requests, from a point in time or a backup.
 
 use super::indexes::{RequestedIndex, check_kept, kept_global, kept_local};
-use super::settings::{EncryptionJson, IgnoredParameter, OnDemandThroughput};
-use super::tables::{BILLING_MODES, ThroughputJson, check_units_at, units, without_effect};
+use super::settings::{EncryptionJson, OnDemandThroughput, SseSpecification};
+use super::tables::{BILLING_MODES, ThroughputJson, check_units_at, units};
 use super::{Outcome, TableAccess};
 use crate::constraint::Constraints;
 use crate::decode::{decode, flag, time};
@@ -67,8 +67,8 @@ pub struct Overrides {
     on_demand: OnDemandThroughput,
     local: Option<Vec<RequestedIndex>>,
     global: Option<Vec<RequestedIndex>>,
-    /// A data protection parameter that has no effect.
-    pub without_effect: Option<IgnoredParameter>,
+    /// The requested encryption.
+    pub encryption: Option<SseSpecification>,
 }
 
 /// A restored table's configuration, apart from its key schema.
@@ -151,7 +151,7 @@ impl RestoreJson {
             on_demand: self.on_demand_throughput_override.unwrap_or_default(),
             local: self.local_secondary_index_override,
             global: self.global_secondary_index_override,
-            without_effect: without_effect(self.encryption_override.as_ref(), false)?,
+            encryption: SseSpecification::parse(self.encryption_override.as_ref())?,
         })
     }
 }

@@ -159,23 +159,26 @@ impl EncryptionJson {
     }
 }
 
-/// A data protection parameter that has no effect in Evenkeel.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct IgnoredParameter(pub(super) &'static str);
+/// A checked SSESpecification.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SseSpecification {
+    /// The requested KMS key; `None` if `Enabled` is false.
+    pub key: Option<String>,
+}
 
-impl IgnoredParameter {
-    /// Rejects such a parameter, unless the router is configured to accept them.
-    ///
-    /// # Errors
-    /// A ValidationException that names it.
-    pub fn check(parameter: Option<IgnoredParameter>, is_accepted: bool) -> Result<(), ApiError> {
-        match parameter {
-            Some(IgnoredParameter(name)) if !is_accepted => Err(ApiError::validation(format!(
-                "The parameter {name} is not supported yet: it is not enforced. Set accept_without_effect = \
-                 true in the router's configuration to accept it anyway"
-            ))),
-            _ => Ok(()),
+impl SseSpecification {
+    /// The key of a request that names none.
+    pub const DEFAULT_KEY: &str = "alias/aws/dynamodb";
+    /// The limit of KMS.
+    const KEY_BYTES_MAX: usize = 2048;
+
+    pub(super) fn parse(json: Option<&EncryptionJson>) -> Result<Option<SseSpecification>, ApiError> {
+        let Some(json) = json else { return Ok(None) };
+        let key = json.key.as_deref().filter(|key| !key.is_empty()).unwrap_or(Self::DEFAULT_KEY);
+        if key.len() > Self::KEY_BYTES_MAX {
+            return Err(invalid(format_args!("KMSMasterKeyId is longer than {} bytes", Self::KEY_BYTES_MAX)));
         }
+        Ok(Some(SseSpecification { key: json.is_wanted()?.then(|| key.to_owned()) }))
     }
 }
 

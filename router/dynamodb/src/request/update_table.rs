@@ -2,10 +2,8 @@
 
 use super::indexes::keys::{Definition, check_definitions};
 use super::indexes::{Changed, IndexChanges, IndexUpdate, IndexUpdateJson, check_updates, read_updates};
-use super::settings::{EncryptionJson, IgnoredParameter, OnDemandThroughput, WarmThroughput};
-use super::tables::{
-    BILLING_MODES, StreamJson, ThroughputJson, check_units, table_class, units, without_effect,
-};
+use super::settings::{EncryptionJson, OnDemandThroughput, SseSpecification, WarmThroughput};
+use super::tables::{BILLING_MODES, StreamJson, ThroughputJson, check_units, table_class, units};
 use crate::constraint::Constraints;
 use crate::decode::decode;
 use crate::error::ApiError;
@@ -58,8 +56,8 @@ pub struct UpdateTable {
     pub indexes: Vec<IndexUpdate>,
     /// The view type of a new stream, or `Some(None)` to disable the stream.
     pub stream: Option<Option<StreamView>>,
-    /// A data protection parameter that has no effect.
-    pub without_effect: Option<IgnoredParameter>,
+    /// The requested encryption.
+    pub encryption: Option<SseSpecification>,
 }
 
 const NOTHING_TO_CHANGE: &str = "At least one of ProvisionedThroughput, BillingMode, UpdateStreamEnabled, GlobalSecondaryIndexUpdates or SSESpecification or ReplicaUpdates is required";
@@ -114,7 +112,7 @@ impl UpdateTable {
         {
             return Err(ApiError::validation(NOTHING_TO_CHANGE));
         }
-        let without_effect = without_effect(json.encryption.as_ref(), false)?;
+        let encryption = SseSpecification::parse(json.encryption.as_ref())?;
         Ok(UpdateTable {
             table,
             provisioned,
@@ -125,7 +123,7 @@ impl UpdateTable {
             warm,
             indexes: read_updates(index_updates, definitions)?,
             stream: stream.map(new_view).transpose()?,
-            without_effect,
+            encryption,
         })
     }
 

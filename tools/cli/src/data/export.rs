@@ -7,6 +7,7 @@ mod folder;
 use super::display::write_json;
 use super::{DataError, ask};
 use crate::cluster::ClusterArguments;
+use crate::encryption::RootKeyOptions;
 use crate::output::{Output, print, print_json, print_part, tell};
 use crate::recover::{self, Plan, Survivors};
 use clap::Args;
@@ -49,6 +50,8 @@ pub struct ExportArguments {
     accept_loss: bool,
     #[command(flatten)]
     cluster: ClusterArguments,
+    #[command(flatten)]
+    root_key: RootKeyOptions,
 }
 
 /// An export in progress.
@@ -106,7 +109,10 @@ async fn export_online(arguments: &ExportArguments, client: &Client) -> Result<(
 
 /// Exports the items that `evenkeel recover` would copy.
 async fn export_offline(arguments: &ExportArguments) -> Result<(), DataError> {
-    let plan = Plan::build(Survivors::open(&arguments.data).await?, None, arguments.accept_loss).await?;
+    let root =
+        arguments.root_key.root_key().map_err(|error| recover::RecoverError::Directory(error.into()))?;
+    let survivors = Survivors::open(&arguments.data, root.as_ref()).await?;
+    let plan = Plan::build(survivors, None, arguments.accept_loss).await?;
     let table = plan.table(&arguments.table)?;
     table.losses().into_iter().try_for_each(|loss| plan.scanner.report_loss(loss))?;
     for transaction in &plan.transactions {

@@ -2,8 +2,9 @@
 
 use super::RecoverError;
 use super::transactions::History;
-use crate::inspect::{InspectError, LocalRuntime, ReadOnlyDisk, all_shards, lock};
+use crate::inspect::{InspectError, LocalRuntime, ReadOnlyDisk, all_shards, keys_of, lock};
 use crate::output::tell;
+use evenkeel_keys::RootKey;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{ClusterId, ShardAddr, TableId};
 use evenkeel_partition::row_of;
@@ -43,19 +44,20 @@ pub struct Replica {
 
 impl Survivors {
     /// Opens every shard in the directories. An unreadable one is reported and treated as lost.
-    pub async fn open(directories: &[PathBuf]) -> Result<Survivors, RecoverError> {
-        let mut locked = Vec::new();
-        for path in all_shards(directories)? {
-            check_format(&path)?;
-            locked.push((lock(&path)?, path));
+    pub async fn open(directories: &[PathBuf], root: Option<&RootKey>) -> Result<Survivors, RecoverError> {
+        let (paths, mut locked) = (all_shards(directories)?, Vec::new());
+        for path in &paths {
+            check_format(path)?;
+            locked.push((lock(path)?, path.clone()));
         }
         let (mut shards, mut history) = (Vec::<Shard>::new(), History::default());
         let mut replicas = BTreeMap::<_, Vec<_>>::new();
-        for (lock, path) in locked {
+        for ((lock, path), keys) in locked.into_iter().zip(keys_of(&paths, root)?) {
             let (disk, runtime) = (ReadOnlyDisk::new(&path), LocalRuntime(Instant::now()));
-            let opened =
-                OfflineShard::open(disk, runtime, &mut |header, payload| history.observe(header, payload))
-                    .await;
+            let opened = OfflineShard::open(disk, runtime, keys, &mut |header, payload| {
+                history.observe(header, payload)
+            })
+            .await;
             let (files, recovery) = match opened {
                 Err(error @ OpenError::Corrupt { .. }) => {
                     tell(format_args!("warning: skipping {}: {error}", path.display()));

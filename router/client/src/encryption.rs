@@ -1,0 +1,65 @@
+//! Encryption at rest, for Evenkeel's own tools. This module is not part of the stable API.
+
+pub use evenkeel_wire::message::{ArchiveKeyState, ChangeKeys, EncryptionState, NodeKeyState};
+
+use crate::admin::control::{Control, control_requests};
+use crate::client::Client;
+use crate::limits::CONNECT_TIMEOUT;
+use crate::transport::exchange::ask_within;
+use evenkeel_caller::{Error, join_all};
+use evenkeel_model::{NodeId, ShardId};
+use evenkeel_wire::message::AskEncryption;
+use evenkeel_wire::{Kind, Message, decode};
+use std::time::Duration;
+
+/// The prefix of the security rows that name the root key for `KMSMasterKeyId`.
+pub const ALIAS_PREFIX: &str = "key-alias/";
+
+/// A change may take several requests to Vault and the object store.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Each node's keyring, or why its request failed.
+pub type NodeKeys = Vec<(NodeId, Result<NodeKeyState, String>)>;
+
+control_requests! {
+    as Read: AskEncryption => EncryptionState, |frame| decode::<EncryptionState>(frame).map(Into::into);
+}
+
+/// Which nodes are encrypted, and the state of the archive.
+pub async fn describe(client: &Client) -> Result<EncryptionState, Error> {
+    match client.inner().call(&Control(&AskEncryption { is_cluster_wide: true }), client.deadline()).await {
+        // The catalogue's leader does not know the request.
+        Err(Error::Internal { .. }) => Ok(EncryptionState::default()),
+        answer => answer,
+    }
+}
+
+/// The keyrings of these nodes.
+pub async fn node_keys(client: &Client, nodes: &[NodeId]) -> Result<NodeKeys, Error> {
+    ask_all(client, nodes, &AskEncryption { is_cluster_wide: false }, CONNECT_TIMEOUT).await
+}
+
+/// Sends a change to each of these nodes.
+pub async fn change_keys(client: &Client, nodes: &[NodeId], change: ChangeKeys) -> Result<NodeKeys, Error> {
+    ask_all(client, nodes, &change, CHANGE_TIMEOUT).await
+}
+
+async fn ask_all(
+    client: &Client,
+    nodes: &[NodeId],
+    request: &impl Message,
+    timeout: Duration,
+) -> Result<NodeKeys, Error> {
+    let mut targets = if nodes.is_empty() { Vec::new() } else { client.cores().await? };
+    targets.retain(|target| target.place.shard == ShardId(0));
+    let ask = async |node: NodeId| {
+        let target =
+            targets.iter().find(|target| target.place.node == node).ok_or("it has left the cluster")?;
+        let frame =
+            ask_within(&client.inner().links.link(target), request, Kind::EncryptionState, timeout).await?;
+        let state = decode::<EncryptionState>(&frame).map_err(|error| error.to_string())?;
+        EncryptionState::from(state).node.ok_or_else(|| "it is not encrypted".to_owned())
+    };
+    let asking: Vec<_> = nodes.iter().map(|&node| ask(node)).collect();
+    Ok(nodes.iter().copied().zip(join_all(asking).await).collect())
+}

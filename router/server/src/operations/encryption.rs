@@ -1,0 +1,65 @@
+//! SSESpecification. A cluster encrypts all tables or none, so a request only asserts that it does. The key that it
+//! names is kept in a security row of the table, for SSEDescription.
+
+use super::Call;
+use crate::response::api_error;
+use evenkeel_client::Error;
+use evenkeel_client::encryption::{self, ALIAS_PREFIX};
+use evenkeel_dynamodb::ApiError;
+use evenkeel_dynamodb::reply::root_key_arn;
+use evenkeel_dynamodb::request::SseSpecification;
+use evenkeel_model::catalogue::{TableRow, table_security_name};
+
+const ROW: &str = "sse";
+/// The released response of a cluster without encryption.
+const NOT_ENCRYPTED: &str = "The parameter SSESpecification is not supported yet: it is not enforced. Set \
+     accept_without_effect = true in the router's configuration to accept it anyway";
+
+/// Rejects a specification that would not take effect, unless the router accepts such settings.
+pub async fn check(call: &Call<'_>, requested: Option<&SseSpecification>) -> Result<(), ApiError> {
+    let key = requested.and_then(|requested| requested.key.as_deref());
+    let Some(key) = key.filter(|_| !call.accept_without_effect) else { return Ok(()) };
+    let state = encryption::describe(call.client).await.map_err(api_error)?;
+    if state.nodes(true).is_empty() {
+        return Err(ApiError::validation(NOT_ENCRYPTED));
+    }
+    if !state.is_complete() {
+        return Err(ApiError::validation(
+            "SSESpecification requires that all nodes and the archive are encrypted; see `evenkeel encryption status`",
+        ));
+    }
+    let is_known = key == SseSpecification::DEFAULT_KEY
+        || key == root_key_arn(call.region)
+        || call.client.security_row(&format!("{ALIAS_PREFIX}{key}")).await.map_err(api_error)?.is_some();
+    match is_known {
+        true => Ok(()),
+        false => Err(ApiError::validation(format!(
+            "KMSMasterKeyId {key} is not an alias of the cluster's root key; omit it, or add it with `evenkeel \
+             encryption alias`"
+        ))),
+    }
+}
+
+/// Records a checked specification.
+pub async fn store(
+    call: &Call<'_>,
+    table: &TableRow,
+    requested: Option<&SseSpecification>,
+) -> Result<(), ApiError> {
+    let Some(SseSpecification { key }) = requested else { return Ok(()) };
+    if *key == key_of(call, table).await? {
+        return Ok(());
+    }
+    let (name, value) = (table_security_name(table.id, ROW), key.clone().map(String::into_bytes));
+    match call.client.change_security(&name, value, None).await {
+        // During an upgrade there are no security rows yet, and the setting is ignored as before.
+        Err(Error::Invalid { .. } | Error::Internal { .. }) if call.accept_without_effect => Ok(()),
+        stored => stored.map(drop).map_err(api_error),
+    }
+}
+
+/// The key that a table's specification named, if it is enabled.
+pub async fn key_of(call: &Call<'_>, table: &TableRow) -> Result<Option<String>, ApiError> {
+    let row = call.client.security_row(&table_security_name(table.id, ROW)).await.map_err(api_error)?;
+    Ok(row.map(|row| String::from_utf8_lossy(&row.value).into_owned()))
+}

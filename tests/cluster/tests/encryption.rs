@@ -1,0 +1,233 @@
+//! Encryption at rest, from outside: what files hold, key errors, rotation, restores and conversion.
+
+use evenkeel_cluster_tests::binary::{self, printed};
+use evenkeel_cluster_tests::cluster::{change_file, cluster_id, node_file, read_toml};
+use evenkeel_cluster_tests::http::{Http, create_table};
+use evenkeel_cluster_tests::processes::ChildGuard;
+use evenkeel_cluster_tests::{Dev, data_directory};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::UdpSocket;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+/// Part of every table name, backup name, attribute name, key and value.
+const SECRET: &str = "confidential";
+const TABLE: &str = "confidential-orders";
+const ITEMS: u64 = 40;
+const ALIAS: &str = "arn:aws:kms:eu-west-1:111122223333:key/from-a-template";
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+fn text(path: &Path) -> String {
+    path.display().to_string()
+}
+
+fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().flat_map(|entry| files(&entry.path())).collect(),
+        Err(_) => [(path.to_owned(), fs::read(path).unwrap_or_default())].into(),
+    }
+}
+
+/// The files that have the secret in their name or content.
+fn leaks(directory: &Path) -> Vec<PathBuf> {
+    let has_secret = |bytes: &[u8]| {
+        // Most of each file is empty, and searching is slow in a debug build.
+        let used: Vec<&[u8]> = bytes.chunks(4096).filter(|block| *block != [0; 4096]).collect();
+        String::from_utf8_lossy(&used.concat()).contains(SECRET)
+    };
+    let leaking =
+        files(directory).into_iter().filter(|(path, bytes)| text(path).contains(SECRET) || has_secret(bytes));
+    leaking.map(|(path, _)| path).collect()
+}
+
+async fn fails(arguments: &[&str], reason: &str) {
+    let output = binary::run(arguments).await;
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && said.contains(reason), "{arguments:?}: {output:?}");
+}
+
+/// Writes small and large items, and returns the ARN of their backup.
+async fn fill_and_back_up(http: &mut Http) -> Value {
+    let item =
+        |n| json!({ "k": { "S": format!("{SECRET}{n}") }, SECRET: { "S": SECRET.repeat((n * n) as usize) } });
+    http.put_all(TABLE, (0..ITEMS).map(item)).await;
+    let backup = http.call("CreateBackup", json!({ "TableName": TABLE, "BackupName": SECRET })).await;
+    backup["BackupDetails"]["BackupArn"].clone()
+}
+
+fn update_sse(specification: Value) -> Value {
+    json!({ "TableName": TABLE, "SSESpecification": specification })
+}
+
+async fn create_with_sse(dev: &Dev, http: &mut Http) {
+    let mut table = create_table(TABLE, &[("k", "S")]);
+    table["SSESpecification"] = json!({ "Enabled": true, "SSEType": "KMS", "KMSMasterKeyId": ALIAS });
+    assert!(http.refused("CreateTable", table.clone()).await.1.contains("is not an alias"));
+    assert_eq!(dev.json_of(&["encryption", "alias", ALIAS]), json!([ALIAS]));
+    let enabled = |arn| json!({ "Status": "ENABLED", "SSEType": "KMS", "KMSMasterKeyArn": arn });
+    assert_eq!(http.call("CreateTable", table).await["TableDescription"]["SSEDescription"], enabled(ALIAS));
+    http.wait_until_active(TABLE).await;
+    for (is_on, shown) in
+        [(false, Value::Null), (true, enabled("arn:aws:kms:us-east-1:000000000000:key/evenkeel"))]
+    {
+        http.call("UpdateTable", update_sse(json!({ "Enabled": is_on }))).await;
+        assert_eq!(
+            http.call("DescribeTable", json!({ "TableName": TABLE })).await["Table"]["SSEDescription"],
+            shown
+        );
+    }
+}
+
+#[tokio::test]
+async fn nothing_is_stored_in_plaintext_and_the_bucket_and_the_rotated_root_key_restore_the_cluster() {
+    let [old, new, safe] = [(); 3].map(|()| data_directory());
+    let (data, key) = (text(old.path()), text(&old.path().join("root.key")));
+    let dev = Dev::start_with(old.path(), &["--encrypt"]);
+    let mut http = dev.http().await;
+    create_with_sse(&dev, &mut http).await;
+    let backup = fill_and_back_up(&mut http).await;
+    assert_eq!(leaks(old.path()), Vec::<PathBuf>::new());
+
+    let retired = text(&safe.path().join("retired.key"));
+    fs::copy(&key, &retired).unwrap();
+    printed(&["encryption", "new-key", &key]).await;
+    fails(&["encryption", "retire-key", &key, "--cluster", &data], "rotate-root-key` first").await;
+    dev.text_of(&["encryption", "rotate-root-key"]);
+    dev.text_of(&["encryption", "retire-key", &key]);
+    // Dropping the old data key takes a flush of every memtable.
+    finish(&dev, &["encryption", "rotate-data-key", "--wait"]);
+    let state = dev.json_of(&["encryption", "status"]);
+    assert!((0..3).all(|node| state["nodes"][node]["data_keys"] == json!([2])), "{state}");
+    assert!(dev.text_of(&["status"]).contains("encryption at rest is on"));
+    dev.kill();
+
+    let before = files(old.path());
+    fails(&["dev", "--port", "0", "--data", &data, "--root-key", &retired], "wrong root key").await;
+    fails(&["inspect", "--data", &data], "no root key is given").await;
+    printed(&["inspect", "--verify", "--data", &data, "--root-key", &key]).await;
+    let exported = printed(&["export", "--table", TABLE, "--data", &data, "--root-key", &key]).await;
+    assert_eq!(exported.lines().count() as u64, ITEMS);
+    let plan = printed(&["recover", "--data", &data, "--config", &text(&node_file(old.path(), 1))]).await;
+    assert!(plan.contains(TABLE) && before == files(old.path()), "{plan}");
+
+    let dev = Dev::start(old.path());
+    let mut http = dev.http().await;
+    http.call("RestoreTableFromBackup", json!({ "BackupArn": backup, "TargetTableName": "copy" })).await;
+    http.wait_until_active("copy").await;
+    assert_eq!((http.count(TABLE).await, http.count("copy").await), (ITEMS, ITEMS));
+    http.call("CreateBackup", json!({ "TableName": "copy", "BackupName": SECRET })).await;
+    dev.stop();
+    assert_eq!(leaks(old.path()), Vec::<PathBuf>::new());
+
+    let (lost, kept) = (cluster_id(old.path()), text(&safe.path().join("root.key")));
+    fs::rename(&key, &kept).unwrap();
+    fs::rename(old.path().join("archive"), safe.path().join("bucket")).unwrap();
+    drop(old);
+    let dev = Dev::start_with(new.path(), &["--root-key", &kept]);
+    let (url, target) = (format!("file://{}/bucket", text(safe.path())), text(&node_file(new.path(), 1)));
+    let restore =
+        ["restore", "cluster", "--from", &lost, "--url", &url, "--target-config", &target, "--without-users"];
+    let into = text(new.path());
+    fails(&[&restore[..], &["--cluster", &into, "--root-key", &retired]].concat(), "wrong root key").await;
+    // The last complete time may fall inside the restore of the copy.
+    dev.text_of(&[&restore[..], &["--root-key", &kept, "--salvage"]].concat());
+    assert_eq!(dev.http().await.count(TABLE).await, ITEMS);
+    dev.stop();
+    assert_eq!(leaks(new.path()), Vec::<PathBuf>::new());
+}
+
+#[tokio::test]
+async fn a_data_key_rotation_resumes_after_a_crash_and_needs_no_archiver() {
+    let directory = data_directory();
+    let dev = Dev::start_with(directory.path(), &["--encrypt", "--nodes", "1", "--cores-per-node", "2"]);
+    dev.http().await.create_table(TABLE, &[("k", "S")]).await;
+    dev.text_of(&["encryption", "rotate-data-key"]);
+    dev.kill();
+    let dev = Dev::start(directory.path());
+    finish(&dev, &["encryption", "rotate-data-key", "--wait"]);
+    assert_eq!(dev.json_of(&["encryption", "status"])["nodes"][0]["data_keys"], json!([3]));
+    fill_and_back_up(&mut dev.http().await).await;
+    printed(&["archive", "verify", "--content", "--config", &text(&node_file(directory.path(), 1))]).await;
+}
+
+/// Writes the configuration of a plaintext node that joins through the node before it.
+fn next_node(data: &Path, id: u32) -> PathBuf {
+    let mut config = read_toml(&node_file(data, id - 1));
+    config.remove("encryption");
+    config["node"]["id"] = id.into();
+    config["tls"]["certificate"] = format!("../certs/node-{id}.pem").into();
+    config["tls"]["key"] = format!("../certs/node-{id}.key").into();
+    config["cluster"].as_table_mut().expect("a section").remove("catalogue_nodes");
+    let nodes = config["cluster"]["nodes"].as_array_mut().expect("a list");
+    let seed = nodes.pop().expect("a node lists itself");
+    let port =
+        UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("a free port").port();
+    *nodes = vec![seed.clone(), seed];
+    (nodes[1]["id"], nodes[1]["port"]) = (id.into(), u32::from(port).into());
+    nodes[1]["zone"] = ["c", "a", "b"][id as usize % 3].into();
+    let file = node_file(data, id);
+    fs::create_dir(data.join(format!("node-{id}")))
+        .and_then(|()| fs::write(&file, config.to_string()))
+        .expect("ours");
+    file
+}
+
+fn start_encrypted(data: &Path, id: u32) -> ChildGuard {
+    let config = next_node(data, id);
+    let section = toml::Table::from_iter([("key_file".to_owned(), "../root.key".into())]);
+    change_file(&config, |config| drop(config.insert("encryption".to_owned(), section.into())));
+    let mut node =
+        ChildGuard::spawn(binary::command(&["node", "--config"]).arg(config).stderr(Stdio::inherit()));
+    assert_eq!(node.first_line(), "ready\n");
+    node
+}
+
+/// Runs a command that waits for the cluster, with a time limit.
+fn finish(dev: &Dev, arguments: &[&str]) {
+    let status = ChildGuard::spawn(dev.command(arguments).stderr(Stdio::inherit())).wait_within(TIMEOUT);
+    assert!(status.success(), "{arguments:?}");
+}
+
+#[tokio::test]
+async fn a_cluster_is_converted_by_replacing_its_nodes_and_then_rejects_plaintext_ones() {
+    let directory = data_directory();
+    let (data, dev) = (directory.path(), Dev::start(directory.path()));
+    let mut http = dev.http().await;
+    http.create_table(TABLE, &[("k", "S")]).await;
+    fill_and_back_up(&mut http).await;
+    assert!(!leaks(&data.join("node-1")).is_empty() && !leaks(&data.join("archive")).is_empty());
+    assert_eq!(dev.json_of(&["status"])["encryption"]["state"], "off");
+
+    printed(&["encryption", "new-key", &text(&data.join("root.key"))]).await;
+    let (_nodes, config) = ([4, 5, 6].map(|id| start_encrypted(data, id)), node_file(data, 4));
+    assert!(dev.text_of(&["status"]).contains("nodes still in plaintext: 1, 2, 3"));
+    let (_, reason) = http.refused("UpdateTable", update_sse(json!({ "Enabled": true }))).await;
+    assert!(reason.contains("requires that all nodes"), "{reason}");
+    let port = &read_toml(&config)["cluster"]["nodes"][1]["port"];
+    change_file(&dev.client_file(), |client| client["seeds"] = vec![format!("127.0.0.1:{port}")].into());
+    for node in ["1", "2", "3"] {
+        finish(&dev, &["node", "drain", node, "--wait"]);
+        dev.text_of(&["node", "remove", node]);
+    }
+
+    let began = Instant::now();
+    loop {
+        let status = dev.text_of(&["encryption", "status"]);
+        if status.contains("is on") && status.contains(&format!("backups still in plaintext: {SECRET}")) {
+            break;
+        }
+        assert!(began.elapsed() < TIMEOUT, "{status}");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    fails(&["node", "--config", &text(&next_node(data, 7))], "the cluster is encrypted, but node 7 is not")
+        .await;
+    printed(&["archive", "reencrypt", "--config", &text(&config)]).await;
+    assert_eq!(dev.text_of(&["export", "--table", TABLE]).lines().count() as u64, ITEMS);
+    assert_eq!(
+        ["node-4", "node-5", "node-6", "node-7", "archive"].map(|name| leaks(&data.join(name))).concat(),
+        Vec::<PathBuf>::new()
+    );
+}

@@ -1,0 +1,249 @@
+//! `evenkeel encryption`: the state of encryption at rest, and key rotation.
+
+mod options;
+mod report;
+
+pub use options::RootKeyOptions;
+pub use report::EncryptionReport;
+
+use crate::cluster::{ClusterArguments, ClusterError};
+use crate::output::{Output, PrintError, print, print_json, tell};
+use clap::{Args, Subcommand};
+use evenkeel_client::Client;
+use evenkeel_client::encryption::{ALIAS_PREFIX, ChangeKeys, NodeKeys, change_keys};
+use evenkeel_keys::{KeyError, KeyFile};
+use evenkeel_model::NodeId;
+use report::{list, node_failures};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Arguments of `evenkeel encryption`.
+#[derive(Args, Clone, Debug)]
+pub struct EncryptionArguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand, Clone, Debug)]
+enum Command {
+    /// Show the keys of each node and of the archive, and what is still in plaintext.
+    Status(ClusterArguments),
+    /// Create a root key file, or add a new current key to one. Its older keys still decrypt.
+    NewKey {
+        /// The root key file.
+        file: PathBuf,
+    },
+    /// Wrap the data keys of all nodes and the archive with the current root key, online.
+    ///
+    /// First add a key with `new-key` and copy the file to every node and router, or rotate the key in Vault.
+    RotateRootKey(ClusterArguments),
+    /// Remove the old keys from a root key file, if no node and no archive key needs them.
+    RetireKey {
+        /// The root key file.
+        file: PathBuf,
+        #[command(flatten)]
+        cluster: ClusterArguments,
+    },
+    /// Give every node and the archive a new data key, online. Nodes rewrite their data in the background.
+    RotateDataKey {
+        /// Wait until the nodes have rewritten their data and dropped the old keys.
+        #[arg(long)]
+        wait: bool,
+        #[command(flatten)]
+        cluster: ClusterArguments,
+    },
+    /// List, add or remove the names of the root key that SSESpecification accepts as KMSMasterKeyId.
+    Alias {
+        /// A key ARN, key id or alias to add, exactly as requests give it.
+        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        name: Option<String>,
+        /// Remove the name instead. Tables that use it are unaffected.
+        #[arg(long, requires = "name")]
+        remove: bool,
+        #[command(flatten)]
+        cluster: ClusterArguments,
+    },
+}
+
+/// Why the command failed.
+#[derive(Debug, thiserror::Error)]
+pub enum EncryptionError {
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    #[error(transparent)]
+    Request(#[from] evenkeel_client::Error),
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    #[error(transparent)]
+    Print(#[from] PrintError),
+    #[error("the cluster is not encrypted; see docs/encryption.md")]
+    Off,
+    #[error("not all keyrings have confirmed; keep the old keys, fix this and repeat the command:\n  {}", .0.join("\n  "))]
+    Unconfirmed(Vec<String>),
+    #[error(
+        "the nodes have different current root keys ({0}); give all the same key, and repeat the command"
+    )]
+    Different(String),
+    #[error(
+        "the file's current key is {current}, but the cluster uses {used}; copy the file to every node and router, and \
+         run `evenkeel encryption rotate-root-key` first"
+    )]
+    InUse { current: String, used: String },
+}
+
+/// Runs the command.
+pub fn run(arguments: &EncryptionArguments) -> Result<(), EncryptionError> {
+    match &arguments.command {
+        Command::NewKey { file } => new_key(file),
+        Command::Status(cluster) => ask(cluster, async |client| show(client, cluster.output).await),
+        Command::RotateRootKey(cluster) => change(cluster, rotate_root_key),
+        Command::RetireKey { file, cluster } => change(cluster, async |_, report| retire_key(file, report)),
+        Command::RotateDataKey { wait, cluster } => {
+            change(cluster, async |client, report| rotate_data_key(client, report, *wait).await)
+        }
+        Command::Alias { name, remove, cluster } => {
+            ask(cluster, async |client| alias(client, name.as_deref(), *remove, cluster.output).await)
+        }
+    }
+}
+
+fn ask(
+    cluster: &ClusterArguments,
+    work: impl AsyncFnOnce(&Client) -> Result<(), EncryptionError>,
+) -> Result<(), EncryptionError> {
+    let mut result = Ok(());
+    cluster.ask(async |client| {
+        result = work(client).await;
+        Ok(())
+    })?;
+    result
+}
+
+/// Runs a change on an encrypted cluster, and shows the new state.
+fn change(
+    cluster: &ClusterArguments,
+    work: impl AsyncFnOnce(&Client, &EncryptionReport) -> Result<(), EncryptionError>,
+) -> Result<(), EncryptionError> {
+    ask(cluster, async |client| {
+        let report = EncryptionReport::read(client).await?;
+        if report.nodes.is_empty() {
+            return Err(EncryptionError::Off);
+        }
+        work(client, &report).await?;
+        show(client, cluster.output).await
+    })
+}
+
+async fn show(client: &Client, output: Output) -> Result<(), EncryptionError> {
+    let report = EncryptionReport::read(client).await?;
+    match output {
+        Output::Table => Ok(print(&report.as_text())?),
+        Output::Json => Ok(print_json(&report.as_json())?),
+    }
+}
+
+fn new_key(path: &Path) -> Result<(), EncryptionError> {
+    let (file, next) = if path.exists() {
+        let mut file = KeyFile::read(path)?;
+        file.add_key()?;
+        (file, "Back it up, copy it to every node and router, and run `evenkeel encryption rotate-root-key`.")
+    } else {
+        (KeyFile::create(path)?, "Back it up: without it, neither the disks nor the archive can be read.")
+    };
+    Ok(print(&format!("{} has the new root key {}.\n{next}\n", path.display(), file.ids()[0]))?)
+}
+
+async fn rotate_root_key(client: &Client, before: &EncryptionReport) -> Result<(), EncryptionError> {
+    let root = change_all(client, before, ChangeKeys::RewrapNode, ChangeKeys::RewrapArchive).await?;
+    if before.root_keys() == BTreeSet::from([&root]) {
+        tell(
+            "warning: the root key is unchanged; first add one with `evenkeel encryption new-key`, or in Vault",
+        );
+    }
+    Ok(())
+}
+
+fn retire_key(path: &Path, report: &EncryptionReport) -> Result<(), EncryptionError> {
+    let mut file = KeyFile::read(path)?;
+    confirm(report.failures())?;
+    let ids = file.ids();
+    if report.root_keys() != BTreeSet::from([&ids[0]]) {
+        return Err(EncryptionError::InUse { current: ids[0].clone(), used: list(report.root_keys()) });
+    }
+    if ids.len() > 1 {
+        file.retire_old_keys()?;
+        tell(format_args!(
+            "removed {} from {}; copy it to every node and router",
+            list(&ids[1..]),
+            path.display()
+        ));
+    }
+    Ok(())
+}
+
+async fn rotate_data_key(
+    client: &Client,
+    before: &EncryptionReport,
+    wait: bool,
+) -> Result<(), EncryptionError> {
+    change_all(client, before, ChangeKeys::RotateNode, ChangeKeys::RotateArchive).await?;
+    let (mut is_pending, mut shown) = (wait, String::new());
+    while is_pending {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let report = EncryptionReport::read(client).await?;
+        is_pending = !report.rewriting().is_empty() || node_failures(&report.nodes).next().is_some();
+        if is_pending && shown != report.summary() {
+            shown = report.summary();
+            tell(shown.trim_end());
+        }
+    }
+    Ok(())
+}
+
+async fn alias(
+    client: &Client,
+    name: Option<&str>,
+    remove: bool,
+    output: Output,
+) -> Result<(), EncryptionError> {
+    if let Some(name) = name {
+        client.change_security(&format!("{ALIAS_PREFIX}{name}"), (!remove).then(Vec::new), None).await?;
+    }
+    let rows = client.security_rows().await?;
+    let names = rows.with_prefix(ALIAS_PREFIX).map(|row| &row.name[ALIAS_PREFIX.len()..]);
+    match output {
+        Output::Table => Ok(print(&names.map(|name| format!("{name}\n")).collect::<String>())?),
+        Output::Json => Ok(print_json(&names.collect())?),
+    }
+}
+
+/// Changes the keyrings of all nodes, and then the archive's. Returns the root key that they now use.
+async fn change_all(
+    client: &Client,
+    before: &EncryptionReport,
+    of_nodes: ChangeKeys,
+    of_archive: ChangeKeys,
+) -> Result<String, EncryptionError> {
+    let nodes = send(client, &before.cluster.nodes(true), of_nodes).await?;
+    let roots: BTreeSet<&String> =
+        nodes.iter().flat_map(|(_, keys)| keys).map(|keys| &keys.root_key).collect();
+    // Every node must be able to unwrap the archive's keys.
+    if roots.len() > 1 {
+        return Err(EncryptionError::Different(list(roots)));
+    }
+    send(client, &[nodes[0].0], of_archive).await?;
+    Ok(list(roots))
+}
+
+/// Sends a change that all these nodes must confirm.
+async fn send(client: &Client, nodes: &[NodeId], change: ChangeKeys) -> Result<NodeKeys, EncryptionError> {
+    let nodes = change_keys(client, nodes, change).await?;
+    confirm(node_failures(&nodes).collect()).map(|()| nodes)
+}
+
+fn confirm(failures: Vec<String>) -> Result<(), EncryptionError> {
+    if failures.is_empty() { Ok(()) } else { Err(EncryptionError::Unconfirmed(failures)) }
+}
