@@ -63,14 +63,11 @@ impl Caller<'_> {
         let lacks = |(table, rule)| Some((table, lacking(rights, rule, table, shows_written)?));
         let Some((table, lacks)) = named.find_map(lacks) else { return Ok(()) };
         let reason = format!("because the user lacks {lacks}");
-        self.deny(
-            table,
-            ApiError::access_denied(user, operation.name(), region, Resource::Table(table), &reason),
-        )
+        self.deny(ApiError::access_denied(user, operation.name(), region, Resource::Table(table), &reason))
     }
 
-    /// Counts a denial on a table, and returns it if permissions are enforced.
-    pub fn deny(&self, _table: &str, error: ApiError) -> Result<(), ApiError> {
+    /// Counts a denial, and returns it if permissions are enforced.
+    pub fn deny(&self, error: ApiError) -> Result<(), ApiError> {
         self.forbidden.set(self.forbidden.get() + 1);
         if self.is_held { Err(error) } else { Ok(()) }
     }

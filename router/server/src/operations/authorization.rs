@@ -103,6 +103,6 @@ impl Call<'_> {
                 }
             }
         };
-        self.caller.deny(table, ApiError::access_denied(user, name, self.region, resource, &reason))
+        self.caller.deny(ApiError::access_denied(user, name, self.region, resource, &reason))
     }
 }

@@ -172,7 +172,7 @@ fn check_own_access(
     let reason = format!(
         "because allowing itself dynamodb:{gained} would exceed the user's read and write permissions"
     );
-    call.caller.deny(table, ApiError::access_denied(user, put, call.region, resource, &reason))
+    call.caller.deny(ApiError::access_denied(user, put, call.region, resource, &reason))
 }
 
 fn respond(body: serde_json::Value) -> ApiResponse {

@@ -33,8 +33,7 @@ pub async fn export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let id = new_id();
     let place =
         ExportLocation { prefix: request.prefix.clone(), id, is_incremental: request.period.is_some() };
-    authorize_bucket(call, archive, (Transfer::Export, name), &request.bucket, &(place.exports() + "/"))
-        .await?;
+    authorize_bucket(call, archive, Transfer::Export, &request.bucket, &(place.exports() + "/")).await?;
     if let Some(known) = Jobs::new(archive, JobKind::Export).repeated(&request.asked).await? {
         return Ok(described(JobKind::Export, known));
     }
@@ -79,7 +78,7 @@ pub async fn export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 async fn authorize_bucket(
     call: &Call<'_>,
     archive: &Archive,
-    (transfer, table): (Transfer, &str),
+    transfer: Transfer,
     bucket: &str,
     prefix: &str,
 ) -> Result<(), ApiError> {
@@ -108,7 +107,7 @@ async fn authorize_bucket(
         true => denied("the prefix also matches objects outside the permitted folder; end it with /"),
         false => denied(&format!("the user lacks {name} permission on this bucket and prefix")),
     };
-    caller.deny(table, error)
+    caller.deny(error)
 }
 
 /// The export's summary manifest.
@@ -201,7 +200,7 @@ fn period_fault((from_ms, to_ms): (u64, u64), created_ms: u64, now_ms: u64) -> O
 pub async fn import(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let ImportTable { table, bucket, prefix, format, asked } = call.read(ImportTable::parse).await?;
     let archive = call.mounted_archive().await?;
-    authorize_bucket(call, archive, (Transfer::Import, &table.table), &bucket, &prefix).await?;
+    authorize_bucket(call, archive, Transfer::Import, &bucket, &prefix).await?;
     if let Some(known) = Jobs::new(archive, JobKind::Import).repeated(&asked).await? {
         return Ok(described(JobKind::Import, known));
     }
