@@ -57,7 +57,7 @@ impl World {
             buckets: Some(url("{bucket}")),
         };
         let (stop, stopped) = watch::channel(false);
-        let archive = Archive::open(ClusterId(7), section, stopped).unwrap();
+        let archive = Archive::open(ClusterId(7), section, None, stopped).unwrap();
         let cluster = Cluster::start().await;
         let client = cluster.client().await;
         let table = CreateTable::with_keys("ships", ("name", KeyType::S), None);
