@@ -61,8 +61,10 @@ impl NodeController<'_> {
         if present != Some(&row) {
             self.put_node(turn.term, row.clone()).await?;
             self.control.nodes.learn(address_of(&row));
-            if row.replaces.is_some() {
-                self.take_over_in_background(turn.term, row);
+            self.take_over_in_background(turn.term, row.clone());
+            // A heartbeat during that write found no row. The node is about to report ready, so new tables must use it.
+            if life == NodeStatus::Joining && self.reports.is_heard(id, shards) {
+                self.put_node(turn.term, NodeRow { life: NodeStatus::Up, ..row }).await?;
             }
         }
         Ok(())

@@ -11,8 +11,8 @@ use evenkeel_model::catalogue::{
 };
 use evenkeel_model::{Generation, MemberId, NodeId, NodeStatus, PartitionId, ShardAddr, TableId};
 use evenkeel_wire::message::{
-    Billing, ChangeUser, CreateTable, NewAccessKey, NodeAddress, NodeChange, SetUser, ShardLoad, ShardReport,
-    ShardReportAck, ShardWishes, SplitReason, SplitRequest, UpdateTable, UserAction,
+    Billing, ChangeUser, CreateTable, NewAccessKey, NodeAddress, NodeChange, RegisterNode, SetUser,
+    ShardLoad, ShardReport, ShardReportAck, ShardWishes, SplitReason, SplitRequest, UpdateTable, UserAction,
 };
 use evenkeel_wire::{decode, encode, frame};
 use std::cell::{Cell, RefCell};
@@ -172,6 +172,22 @@ fn a_node_is_up_while_all_its_shards_report_and_down_when_they_have_long_been_si
     (0..2).for_each(|shard| drop(hear(shard, 0)));
     runtime.pass(disk, Duration::from_secs(2));
     assert_eq!(world.life(), NodeStatus::Up);
+}
+
+#[test]
+fn a_node_whose_heartbeat_arrives_during_its_registration_is_up_at_once() {
+    let World { runtime, disk, control, nodes, .. } = &World::new();
+    let id = NodeId(2);
+    let node = NodeAddress { id, shards: 1, ..nodes.all().remove(0) };
+    let request = frame::open(encode(&RegisterNode { node, store: 8, replaces: None }, 0, 0)).unwrap();
+    let heartbeat = ShardReport { place: ShardAddr { node: id, ..place(0) }, ..word(0, 0) };
+    let step = async |registers| match registers {
+        true => control.register_node(decode::<RegisterNode>(&request).unwrap()).await.unwrap(),
+        false => drop(control.hear(&heartbeat).await.unwrap()),
+    };
+    runtime.block_on(disk, evenkeel_host::join::all([step(true), step(false)]));
+    let map = runtime.block_on(disk, control.hear(&word(0, 0))).unwrap().map.unwrap();
+    assert_eq!(map.nodes[1].life, NodeStatus::Up);
 }
 
 #[test]
