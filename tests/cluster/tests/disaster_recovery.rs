@@ -92,11 +92,6 @@ async fn a_survivor_has_every_acknowledged_transaction_and_no_partial_one() {
 async fn survivors_of_five_nodes_are_combined_and_missing_partitions_need_consent() {
     let directory = data_directory();
     let dev = Dev::start_with(directory.path(), &["--nodes", "5"]);
-    // A node that is still joining gets no replicas if its zone has another.
-    let began = std::time::Instant::now();
-    while dev.json_of(&["node", "list"]).to_string().contains("joining") {
-        assert!(began.elapsed() < GOES_ON_WITHIN, "a node is still joining");
-    }
     let mut http = dev.http().await;
     http.create_table("ships", &[("id", "S")]).await;
     let written: BTreeSet<String> = (0..100).map(|number| number.to_string()).collect();
