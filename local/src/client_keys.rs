@@ -44,7 +44,7 @@ const TOP: &[Key] = &[
     ),
 ];
 
-const TLS: &[Key] = &tls("Certificate of the client, with the name client.evenkeel.");
+const TLS: &[Key] = &tls("Certificate of an administrator or of a user.");
 
 #[cfg(test)]
 mod tests {
