@@ -218,7 +218,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Some(Kind::AskLed) => self.led_groups(frame),
             Some(Kind::CompareMaps) => self.compare_maps(frame).await,
             Some(Kind::AskMetadata) => self.metadata_state(frame),
-            Some(Kind::ReadRevocations) => self.read_revocations(frame),
+            Some(Kind::ReadRevocations) => self.read_revocations(session, frame),
             Some(Kind::ListCredentials) => self.list_credentials(frame),
             Some(Kind::ResealSecret) => self.reseal_secret(frame).await,
             _ => {

@@ -7,8 +7,10 @@ use std::sync::Mutex;
 
 /// A process that has not reported for this long is presumed to have exited.
 const REPORT_LIFETIME_MS: u64 = 15_000;
-/// Reports kept per node.
-const REPORTS_MAX: usize = 2048;
+/// Dropping expired reports visits all of them, which is too slow for every poll.
+const SWEEP_INTERVAL_MS: u64 = 1000;
+/// Reports kept per node, of servers and of applications each. Together they must fit in a frame of 16 MiB.
+const REPORTS_MAX: usize = 2000;
 const REPORT_BYTES_MAX: usize = 4096;
 
 /// What one process has loaded. Contains no secrets.
@@ -49,26 +51,39 @@ impl Credentials {
     }
 }
 
-/// The latest report that a node has from each process, with its time.
+/// The latest report that a node has from each process. Servers have their own limit, so applications cannot hide them.
 #[derive(Default)]
-pub struct Registry(Mutex<BTreeMap<u64, (u64, Vec<u8>)>>);
+pub struct Registry {
+    servers: Mutex<Reports>,
+    applications: Mutex<Reports>,
+}
+
+#[derive(Default)]
+struct Reports {
+    /// The time and the report, by process.
+    latest: BTreeMap<u64, (u64, Vec<u8>)>,
+    swept_ms: u64,
+}
 
 impl Registry {
-    /// Keeps a report, unless it is empty or exceeds a limit.
-    pub fn record(&self, process: u64, report: &[u8], now_ms: u64) {
-        let mut reports = lock(&self.0);
-        if reports.remove(&process).is_none() {
-            reports.retain(|_, (at_ms, _)| now_ms.abs_diff(*at_ms) < REPORT_LIFETIME_MS);
+    /// Keeps a report, unless it is empty or exceeds a limit. `is_server` must come from the sender's certificate.
+    pub fn record(&self, process: u64, is_server: bool, report: &[u8], now_ms: u64) {
+        let mut reports = lock(if is_server { &self.servers } else { &self.applications });
+        if now_ms.abs_diff(reports.swept_ms) >= SWEEP_INTERVAL_MS {
+            reports.swept_ms = now_ms;
+            reports.latest.retain(|_, (at_ms, _)| now_ms.abs_diff(*at_ms) < REPORT_LIFETIME_MS);
         }
-        if reports.len() < REPORTS_MAX && (1..=REPORT_BYTES_MAX).contains(&report.len()) {
-            reports.insert(process, (now_ms, report.to_vec()));
+        reports.latest.remove(&process);
+        if reports.latest.len() < REPORTS_MAX && (1..=REPORT_BYTES_MAX).contains(&report.len()) {
+            reports.latest.insert(process, (now_ms, report.to_vec()));
         }
     }
 
     /// The id, the age in milliseconds and the report of each running process.
     pub fn list(&self, now_ms: u64) -> Vec<(u64, u64, Vec<u8>)> {
-        let reports = lock(&self.0);
-        let all = reports.iter().map(|(id, (at_ms, report))| (*id, now_ms.abs_diff(*at_ms), report.clone()));
+        let (servers, applications) = (lock(&self.servers), lock(&self.applications));
+        let all = servers.latest.iter().chain(&applications.latest);
+        let all = all.map(|(id, (at_ms, report))| (*id, now_ms.abs_diff(*at_ms), report.clone()));
         all.filter(|(_, age_ms, _)| *age_ms < REPORT_LIFETIME_MS).collect()
     }
 }
@@ -80,10 +95,21 @@ mod tests {
     #[test]
     fn reports_are_bounded_and_expire() {
         let registry = Registry::default();
-        (0..=REPORTS_MAX as u64).for_each(|process| registry.record(process, b"old", 0));
+        (0..=REPORTS_MAX as u64).for_each(|process| registry.record(process, false, b"old", 0));
         assert_eq!(registry.list(0).len(), REPORTS_MAX);
-        registry.record(7, b"new", REPORT_LIFETIME_MS - 1);
-        registry.record(8, &[0; REPORT_BYTES_MAX + 1], REPORT_LIFETIME_MS);
+        registry.record(7, false, b"new", REPORT_LIFETIME_MS - 1);
+        registry.record(8, false, &[0; REPORT_BYTES_MAX + 1], REPORT_LIFETIME_MS);
         assert_eq!(registry.list(REPORT_LIFETIME_MS), [(7, 1, b"new".to_vec())]);
+        let later_ms = 2 * REPORT_LIFETIME_MS;
+        (10_000..10_003).for_each(|process| registry.record(process, false, b"new", later_ms));
+        assert_eq!(registry.list(later_ms).len(), 3, "expired reports free their space");
+    }
+
+    #[test]
+    fn many_applications_do_not_hide_a_router() {
+        let registry = Registry::default();
+        (0..10_000).for_each(|process| registry.record(process, false, b"application", 0));
+        registry.record(10_000, true, b"router", 0);
+        assert!(registry.list(0).contains(&(10_000, 0, b"router".to_vec())));
     }
 }

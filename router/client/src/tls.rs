@@ -60,6 +60,8 @@ pub fn client_config(ca_pem: &[u8], cert_pem: &[u8], key_pem: &[u8]) -> Result<A
 
 /// TLS alert 45, `certificate_expired` (RFC 8446, section 6.2), also sent for a certificate that is not yet valid.
 const CERTIFICATE_EXPIRED: u8 = 45;
+/// TLS alert 48, `unknown_ca`.
+const UNKNOWN_CA: u8 = 48;
 
 /// A readable description of a connection error.
 pub(crate) fn reason(error: &ConnectionError) -> String {
@@ -70,6 +72,9 @@ pub(crate) fn reason(error: &ConnectionError) -> String {
         }
         ConnectionError::ConnectionClosed(close) if close.error_code == expired => {
             "the node rejected this client's certificate: it has expired, or a clock is wrong".to_owned()
+        }
+        ConnectionError::ConnectionClosed(close) if close.error_code == TransportErrorCode::crypto(UNKNOWN_CA) => {
+            "the node does not trust the CA of this client's certificate (UnknownIssuer); get a new certificate".to_owned()
         }
         ConnectionError::ConnectionClosed(close)
             if close.error_code == TransportErrorCode::CONNECTION_REFUSED =>

@@ -100,7 +100,8 @@ impl Traffic {
 
 #[test]
 fn every_leaked_secret_is_retired_under_traffic() {
-    assert_eq!(PAGE.matches("\n### ").count(), 7, "every runbook is tested");
+    // That of a Vault token needs a Vault, so tests/cluster/vault/check.py runs it.
+    assert_eq!(PAGE.matches("\n### ").count(), 8, "every runbook is tested");
     let (address, bucket) = bucket::start("OLD");
     let mut site = Site::start(address);
     site.run("evenkeel table create orders --partition-key id; cp evenkeel-cluster/ca.pem sdk.pem");
@@ -115,9 +116,11 @@ fn every_leaked_secret_is_retired_under_traffic() {
     retire_access_keys(&site);
     retire_certificates(&site);
     retire_ca(&site);
-    site.run("cp db1/root.key leaked.key");
-    site.run(runbook::<1>("The root key")[0]);
-    site.fails("evenkeel archive verify --content --config db1/node.toml --root-key leaked.key", "root key");
+    // These mostly wait. They come late, because a long command counts as a user of its certificate for 15 s more.
+    thread::scope(|scope| {
+        scope.spawn(|| retire_key_file(&site));
+        retire_root_key(&site);
+    });
     https.finish();
 
     bucket.lock().unwrap().key_id = "NEW";
@@ -131,23 +134,47 @@ fn every_leaked_secret_is_retired_under_traffic() {
     until(|| bucket.lock().unwrap().uploads > uploads);
     site.run(verify);
 
+    regain_access(&site);
     cut_off_a_node(&site);
     native.finish();
 
     // Without a quorum, only the disk knows the list.
     HOSTS.into_iter().for_each(|host| site.stop(host, "node"));
     site.spawn("db1", "node");
-    until(|| site.metric("node", "evenkeel_revoked_certificates{") == 6);
+    until(|| site.metric("node", "evenkeel_revoked_certificates{") == 7);
     until(|| site.metric("node", "evenkeel_revocation_list_age_seconds{") > 1);
 }
 
+fn is_rejected(result: Result<(), Fault>) -> bool {
+    result.is_err_and(|fault| fault.code == "UnrecognizedClientException")
+}
+
 fn retire_access_keys(site: &Site) {
-    let is_rejected =
-        |result: Result<(), Fault>| result.is_err_and(|fault| fault.code == "UnrecognizedClientException");
+    let [rotate, password] = runbook("An access key");
     let leaked = sdk(site, "create shop");
-    site.run(&runbook::<2>("An access key").concat());
+    site.run(rotate);
     until(|| is_rejected(leaked()));
 
+    // Admin ports compare with this hash, but take no passwords on loopback.
+    let admin = Native::start(native::config(&site.path("evenkeel-data/client.toml")), GOES_ON_WITHIN);
+    let [old, new] = [(); 2].map(|()| {
+        site.run(password);
+        let users = admin.runtime.block_on(admin.client.users()).expect("the catalogue is up");
+        users.into_iter().find(|user| user.name == "shop").and_then(|user| user.pass).expect("it has one")
+    });
+    assert_ne!(old, new);
+}
+
+fn retire_root_key(site: &Site) {
+    site.run("cp db1/root.key old-root.key");
+    site.run(runbook::<1>("The root key")[0]);
+    site.fails(
+        "evenkeel archive verify --content --config db1/node.toml --root-key old-root.key",
+        "root key",
+    );
+}
+
+fn retire_key_file(site: &Site) {
     let session = sdk(site, "session shop");
     site.run("cp db1/users.key leaked.key");
     site.fails("evenkeel user rotate-key-file --timeout 1s", "the router at");
@@ -155,6 +182,7 @@ fn retire_access_keys(site: &Site) {
     site.run(runbook::<1>("users.key")[0]);
     assert!(is_rejected(session()));
     site.fails("evenkeel user session shop --key-file leaked.key", "is not this cluster's");
+    site.fails("evenkeel user rotate-key-file --key-file leaked.key --new-key-file", "cannot decrypt");
     site.run("cmp db1/users.key evenkeel-cluster/db1/users.key; test ! -e db2/users.key");
     drop(sdk(site, "session shop"));
 }
@@ -169,7 +197,7 @@ fn retire_certificates(site: &Site) {
     site.fails("evenkeel get orders sdk --cluster app1", "is revoked");
 
     site.fails("evenkeel certs revoke evenkeel-cluster/db1/node.pem --replace --timeout 1s", "node 1 on");
-    site.run(&runbook::<2>("A cluster certificate").concat());
+    site.run(&runbook::<3>("A cluster certificate")[..2].concat());
     site.fails("evenkeel user list --cluster leaked", "is revoked");
     for role in ["node", "router", "metadata", "canary"] {
         until(|| site.metric(role, "evenkeel_revoked_certificates{") == 5);
@@ -183,6 +211,8 @@ fn retire_ca(site: &Site) {
     site.fails(finish, "no replacement has begun");
     site.run("cp -r evenkeel-cluster/operator old");
     site.run(begin);
+    let warns = || site.run("evenkeel status").contains("the old CA is still trusted");
+    assert!(warns());
     site.fails(&format!("{} --timeout 2s", finish.trim()), "app2/client.pem");
     // It loads no files, so the command does not wait for it.
     let leaked = Native::start(native::config(&site.path("old/client.toml")), Duration::from_secs(1));
@@ -191,9 +221,18 @@ fn retire_ca(site: &Site) {
     site.run("cp evenkeel-cluster/ca.pem app2; cp evenkeel-cluster/ca.pem new.pem; mv new.pem sdk.pem");
     until(|| leaked.put().is_err());
     site.fails("evenkeel user list --cluster old", "certificate");
+    assert!(!warns());
     // Its pooled connections were closed with the change of CAs.
     let done = site.metric("canary", "outcome=\"done\"");
     until(|| site.metric("canary", "outcome=\"done\"") > done);
+}
+
+fn regain_access(site: &Site) {
+    // It may be disconnected before it gets the response.
+    site.try_run("evenkeel certs revoke evenkeel-data/client.pem --force --timeout 1ms");
+    until(|| site.metric("node", "evenkeel_revoked_certificates{") == 6);
+    site.run(runbook::<3>("A cluster certificate")[2]);
+    site.run("evenkeel user list");
 }
 
 fn cut_off_a_node(site: &Site) {

@@ -66,6 +66,23 @@ def checksums() -> dict[Path, bytes]:
     return {path: hashlib.sha256(path.read_bytes()).digest() for path in files}
 
 
+def replace_token(address: str, leaked: str) -> str:
+    """Follows the runbook for a leaked token, and returns the new one."""
+    section = MANUAL.with_name("security.md").read_text().split("### A Vault token")[1].split("\n### ")[0]
+    script = 'vault() { "$CLIENT" "$@"; }; evenkeel() { "$BINARY" "$@"; }\n'
+    script += "".join(re.findall(r"```sh\n(.*?)```", section, re.DOTALL))
+    command = ["sh", "-ec", script.replace("evenkeel-cluster/db1", "evenkeel-data/node-1")]
+    environment = {**ENVIRONMENT, "CLIENT": VAULT, "BINARY": BINARY, "LEAKED": leaked}
+    environment |= {"VAULT_ADDR": address, "VAULT_TOKEN": "root", "VAULT_CACERT": "vault-ca.pem"}
+    done = subprocess.run(command, capture_output=True, text=True, env=environment, timeout=240, check=False)
+    check("a leaked token is replaced, and data keys rotate", done.returncode == 0 and "is on" in done.stdout, done)
+    token = Path("token").read_text()
+    Path("token").write_text(leaked)
+    expect("the leaked token is rejected", ["encryption", "rotate-root-key"], 1, "permission denied")
+    Path("token").write_text(token)
+    return token.strip()
+
+
 def scenario(address: str, unseal_key: str) -> None:
     def vault(path: str, **body: Any) -> Any:
         return post(f"{address}/v1/{path}", {"X-Vault-Token": "root"}, body)
@@ -91,7 +108,7 @@ def scenario(address: str, unseal_key: str) -> None:
         vault("transit/keys/evenkeel/config", min_decryption_version=2)
 
     with server([BINARY, *DEV, *flags], "ready: ") as endpoint:
-        expect("data keys rotate", ["encryption", "rotate-data-key", "--wait"], 0, "is on")
+        token = replace_token(address, token)
         api(endpoint, "CreateBackup", **TABLE, BackupName="second")
         vault("sys/seal")
         api(endpoint, "PutItem", **TABLE, Item={"id": {"S": "second"}})

@@ -24,6 +24,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
+/// The security row that exists between the two runs of `certs replace-ca`.
+pub const CA_REPLACEMENT: &str = "ca-replacement";
+/// What `status` says meanwhile.
+pub const CA_WARNING: &str =
+    "warning: the old CA is still trusted; run `evenkeel certs replace-ca --finish`\n";
+
 /// The first format version whose nodes know these commands.
 const SINCE_VERSION: u16 = 5;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -157,6 +163,22 @@ fn names<'a>(processes: impl Iterator<Item = &'a Credentials>) -> String {
     Vec::from_iter(names).join(", ")
 }
 
+/// Names the processes that lack something, and those of `nodes` that have not reported.
+fn pending_names(
+    mut reports: Vec<Credentials>,
+    nodes: &[u32],
+    lacks: impl Fn(&Credentials) -> bool,
+) -> String {
+    let reported: BTreeSet<u32> = reports.iter().filter_map(|report| report.node).collect();
+    reports.retain(lacks);
+    for node in nodes.iter().filter(|node| !reported.contains(node)) {
+        let mut report = Credentials::default();
+        report.process = format!("node {node} (unreachable)");
+        reports.push(report);
+    }
+    names(reports.iter())
+}
+
 impl Delivery {
     /// Fails with this reason, or only warns under `--force`.
     fn object(&self, reason: String) -> Result<(), SecretsError> {
@@ -212,17 +234,18 @@ impl Delivery {
         }
     }
 
-    /// Waits until no running process lacks `what`.
+    /// Waits until no running process lacks `what`, and these nodes have all reported.
     async fn wait(
         &self,
         client: &Client,
+        nodes: &[u32],
         what: &str,
         lacks: impl Fn(&Credentials) -> bool,
     ) -> Result<(), SecretsError> {
         let began = Instant::now();
         loop {
             let reports = client.loaded_credentials().await;
-            match reports.map(|reports| names(reports.iter().filter(|report| lacks(report)))) {
+            match reports.map(|reports| pending_names(reports, nodes, &lacks)) {
                 Ok(pending) if pending.is_empty() => return Ok(()),
                 _ if began.elapsed() < self.timeout => sleep(POLL_INTERVAL).await,
                 pending => {
@@ -232,5 +255,18 @@ impl Delivery {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreachable_node_has_not_loaded_its_files() {
+        let reports = || vec![Credentials::decode(br#"{"process": "node 1 on a", "node": 1}"#).unwrap()];
+        assert_eq!(pending_names(reports(), &[1], |_| false), "");
+        assert_eq!(pending_names(reports(), &[1, 2], |_| false), "node 2 (unreachable)");
+        assert_eq!(pending_names(reports(), &[1, 2], |_| true), "node 1 on a, node 2 (unreachable)");
     }
 }

@@ -9,6 +9,7 @@ use crate::cluster::{ClusterArguments, ClusterError};
 use crate::encryption::EncryptionReport;
 use crate::nodes::life;
 use crate::output::{Output, columns, print, print_json, span};
+use crate::secrets::{CA_REPLACEMENT, CA_WARNING};
 use crate::security;
 use clap::Args;
 use evenkeel_client::health::{self, ClusterHealth, Problems};
@@ -59,6 +60,7 @@ pub struct Report {
     encryption: EncryptionReport,
     now_ms: u64,
     is_enforced: bool,
+    trusts_old_ca: bool,
 }
 
 impl Report {
@@ -67,10 +69,20 @@ impl Report {
         let ClusterHealth { state, problems, .. } = health::describe(client).await?;
         // Nodes of an earlier version know of none.
         let servers = client.metadata_servers().await.unwrap_or_default();
-        let is_enforced = client.security_rows().await?.is_enforced();
+        let rows = client.security_rows().await?;
+        let (is_enforced, trusts_old_ca) = (rows.is_enforced(), rows.get(CA_REPLACEMENT).is_some());
         let (archive, encryption) =
             tokio::try_join!(client.archive_states(), EncryptionReport::read(client))?;
-        Ok(Report { is_enforced, state, problems, servers, archive, encryption, now_ms: now_ms() })
+        Ok(Report {
+            is_enforced,
+            trusts_old_ca,
+            state,
+            problems,
+            servers,
+            archive,
+            encryption,
+            now_ms: now_ms(),
+        })
     }
 
     /// The status and the result of the check.
@@ -79,6 +91,7 @@ impl Report {
         shown["archive"] = archive::as_json(&self.archive);
         shown["problems"] = problems::as_json(&self.problems);
         shown["security"] = security::as_json(self.is_enforced);
+        shown["security"]["trusts_old_ca"] = self.trusts_old_ca.into();
         shown["encryption"] = self.encryption.as_json();
         shown["check"] = check::as_json(&check::reasons(self));
         shown
@@ -91,6 +104,7 @@ impl Report {
             + &archive::text(archive, state, *now_ms)
             + &self.encryption.summary()
             + if self.is_enforced { "" } else { security::WARNING }
+            + if self.trusts_old_ca { CA_WARNING } else { "" }
     }
 }
 

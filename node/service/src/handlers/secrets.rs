@@ -2,6 +2,7 @@
 
 use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;
+use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_wire::message::{
@@ -11,10 +12,11 @@ use evenkeel_wire::{Frame, decode};
 use std::sync::Arc;
 
 impl<D: Disk, R: Runtime> Service<D, R> {
-    pub(super) fn read_revocations(&self, frame: &Frame) -> Result<Bytes, Rejection> {
+    pub(super) fn read_revocations(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let request = decode::<ReadRevocations>(frame).map_err(malformed)?;
         let (trust, now_ms) = (&self.node.trust, self.runtime.wall_ns() / 1_000_000);
-        self.node.reports.record(request.process.into(), &request.report, now_ms);
+        let is_server = session.principal.is_router || session.principal.is_metadata;
+        self.node.reports.record(request.process.into(), is_server, &request.report, now_ms);
         // In this order, a concurrent revocation cannot be missing from a list that claims to have it.
         let (age_s, digest) = (trust.age_s(now_ms / 1000), trust.digest());
         let keys = if request.digest == digest { Vec::new() } else { trust.revoked() };

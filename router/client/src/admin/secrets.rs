@@ -5,7 +5,6 @@ use crate::client::{Client, Inner, random};
 use crate::now_s;
 use crate::transport::exchange::ask_once;
 use evenkeel_caller::{Error, Target, join_all};
-use evenkeel_congestion::ConnectionClass;
 use evenkeel_model::{NodeId, ShardId};
 use evenkeel_trust::{Credentials, Fingerprint};
 use evenkeel_wire::message::{
@@ -24,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) async fn poll_revocations(inner: Arc<Inner>) {
     let (tls, mut digest) = (&inner.config.tls, 0);
     // Most commands exit before their second poll, and would then be listed as running.
-    let mut is_reporting = tls.class != ConnectionClass::Operator;
+    let mut is_reporting = tls.trust().credentials().is_server;
     loop {
         if tls.claim_poll(now_s() / POLL_INTERVAL.as_secs()) {
             // Reloads changed files.

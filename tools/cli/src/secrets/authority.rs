@@ -4,11 +4,12 @@
 //! order. HTTPS certificates change only at `--finish`, because SDKs must trust the new CA first.
 
 use super::revocation::revoked;
-use super::{Delivery, SecretsError, file_error, with_client};
+use super::{CA_REPLACEMENT, Delivery, SecretsError, file_error, with_client};
 use crate::output::{print, tell};
 use evenkeel_client::{Client, ClientFile};
 use evenkeel_local::bundles::{Bundles, find, has_role};
 use evenkeel_machines::{Fleet, Machine};
+use evenkeel_model::NodeStatus;
 use evenkeel_trust::{Credentials, Fingerprint};
 use std::path::Path;
 use std::time::Duration;
@@ -56,6 +57,7 @@ pub(super) fn run(
 impl Replacement<'_> {
     async fn begin(mut self) -> Result<(), SecretsError> {
         self.bundles.begin_replacement()?;
+        self.client.change_security(CA_REPLACEMENT, Some(Vec::new()), None).await?;
         self.reissue(false).await?;
         self.install("ca.pem, certificates and keys").await?;
         tell(format_args!(
@@ -73,18 +75,25 @@ impl Replacement<'_> {
                 "no replacement has begun; run the command without --finish".into(),
             ));
         };
+        // A node that misses a step would be cut off, or go on trusting the old CA.
+        let members =
+            client.cluster_state().await?.nodes.into_iter().filter(|node| node.life != NodeStatus::Gone);
+        let nodes: Vec<u32> = members.map(|node| node.address.id.0).collect();
         let needs_old =
             |report: &Credentials| report.issuer == Some(old) || !report.authorities.contains(&new);
-        delivery.wait(client, "the new ca.pem and their new certificate", needs_old).await?;
+        delivery.wait(client, &nodes, "the new ca.pem and their new certificate", needs_old).await?;
         self.reissue(true).await?;
         self.install("http.pem and http.key").await?;
-        delivery.wait(client, "the new http.pem", |report| report.https_issuer == Some(old)).await?;
+        delivery.wait(client, &nodes, "the new http.pem", |report| report.https_issuer == Some(old)).await?;
         tokio::time::sleep(HTTPS_RELOAD_INTERVAL).await;
         self.bundles.distrust_old()?;
         self.install("ca.pem").await?;
         delivery
-            .wait(client, "the final ca.pem", |report| report.is_server && report.authorities.contains(&old))
+            .wait(client, &nodes, "the final ca.pem", |report| {
+                report.is_server && report.authorities.contains(&old)
+            })
             .await?;
+        client.change_security(CA_REPLACEMENT, None, None).await?;
         self.bundles.end_replacement()?;
         tell(format_args!(
             "the cluster no longer trusts the old CA. Applications do until they get the final {}",

@@ -19,6 +19,16 @@ pub async fn rotate_key_file(
     delivery: &Delivery,
 ) -> Result<Value, SecretsError> {
     let fleet = delivery.prepare(client, true).await?;
+    // The routers' file is about to be overwritten, and may hold the only copy of another key.
+    for user in client.users().await? {
+        if user.keys.iter().any(|row| open_secret(old, &user.name, &row.id, &row.sealed_secret).is_err()) {
+            let (file, name) = (file.display(), &user.name);
+            delivery.object(format!(
+                "{file} cannot decrypt an access key of {name}: use the routers' file, or run `evenkeel user rotate \
+                 {name} --replace`"
+            ))?;
+        }
+    }
     let (both, new) = old.rotation();
     let (old_id, new_id) = (old.ids()[0], new.ids()[0]);
     let instruction = format!("copy {} to all routers, canaries and administrators", file.display());
@@ -35,16 +45,20 @@ pub async fn rotate_key_file(
     distribute(&both).await?;
     let lacks_new =
         |report: &Credentials| !report.sealing_keys.is_empty() && !report.sealing_keys.contains(&new_id);
-    delivery.wait(client, "the new key", lacks_new).await?;
+    delivery.wait(client, &[], "the new key", lacks_new).await?;
     let mut count = reseal(client, &both, &new).await?;
     let installed = distribute(&new).await;
     // A user may have been created with the old key meanwhile.
     count += reseal(client, &both, &new).await?;
     let has_old = |report: &Credentials| report.sealing_keys.contains(&old_id);
     installed?;
-    delivery.wait(client, "the final key file", has_old).await.inspect_err(|_| {
+    delivery.wait(client, &[], "the final key file", has_old).await.inspect_err(|_| {
         tell("all secrets are re-encrypted: copying the file completes the rotation, and repeating starts another");
     })?;
+    tell(format_args!(
+        "access keys stay valid, and all sessions have ended. Keep {} to restore users from earlier backups",
+        retired.display()
+    ));
     Ok(
         json!({ "KeyId": format!("{new_id:08x}"), "Secrets": count, "OldKeyFile": retired.display().to_string() }),
     )

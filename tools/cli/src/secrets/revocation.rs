@@ -66,7 +66,7 @@ pub(super) fn run(arguments: &RevokeArguments, directory: &Path) -> Result<(), S
             let instruction = format!("copy the new {} and its key to where they are used", file.display());
             let files = |machine: &Machine| Ok(if is_owner(machine) { pair.to_vec() } else { Vec::new() });
             delivery.install(fleet.as_ref(), &instruction, files).await?;
-            delivery.wait(client, "the new certificate", |report| report.key == Some(key)).await?;
+            delivery.wait(client, &[], "the new certificate", |report| report.key == Some(key)).await?;
         }
         if Fingerprint::of_key(&read(&own.certificate)?) == Some(key) {
             delivery

@@ -70,8 +70,16 @@ mod tests {
     fn kinds(change: impl FnOnce(&mut Report)) -> String {
         let (problems, servers, archive, encryption) = Default::default();
         let state = state(vec![node(1, "a", NodeStatus::Up, 7)]);
-        let mut report =
-            Report { state, problems, servers, archive, encryption, now_ms: 1_000_000, is_enforced: true };
+        let mut report = Report {
+            state,
+            problems,
+            servers,
+            archive,
+            encryption,
+            now_ms: 1_000_000,
+            is_enforced: true,
+            trusts_old_ca: false,
+        };
         change(&mut report);
         reasons(&report).iter().map(|reason| reason.kind).collect::<Vec<_>>().join(" ")
     }
