@@ -17,4 +17,5 @@ mod store;
 pub use marker::Marker;
 pub use runtime::{TokioRuntime, apart};
 pub use section::StoreSection;
+pub use settings::is_store_option;
 pub use store::{Store, StoreError};

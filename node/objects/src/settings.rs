@@ -4,6 +4,9 @@
 //! configuration allows that.
 
 use crate::StoreSection;
+use object_store::aws::AmazonS3ConfigKey;
+use object_store::azure::AzureConfigKey;
+use object_store::gcp::GoogleConfigKey;
 use std::str::FromStr;
 
 /// Default timeouts for a connection and for a response.
@@ -133,6 +136,14 @@ pub fn settings<Key: FromStr + AsRef<str>>(
     Ok(settings)
 }
 
+/// Whether any kind of store has an option of this name.
+pub fn is_store_option(name: &str) -> bool {
+    let name = name.trim().to_ascii_lowercase();
+    name.parse::<AmazonS3ConfigKey>().is_ok()
+        || name.parse::<AzureConfigKey>().is_ok()
+        || name.parse::<GoogleConfigKey>().is_ok()
+}
+
 fn setting<Key: FromStr>(option: &str) -> Result<(Key, String), SettingsError> {
     // Options may hold secrets, so only the name is repeated.
     let pair = option.split_once('=');
@@ -171,9 +182,6 @@ fn say_who_asks<Key: AsRef<str>>(cloud: &Cloud, settings: &[(Key, String)]) -> b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use object_store::aws::AmazonS3ConfigKey;
-    use object_store::azure::AzureConfigKey;
-    use object_store::gcp::GoogleConfigKey;
 
     fn section(options: &[&str]) -> StoreSection {
         let options = options.iter().map(ToString::to_string).collect();

@@ -35,7 +35,21 @@ const COMPOUND_OPERATIONS: &[&str] = &[
     "TransactWriteItems",
 ];
 
-const _: () = assert!(ACTIONS.len() <= u128::BITS as usize);
+/// Common AWS services that take no part in DynamoDB's requests. `s3` and `kms` do, in exports and encryption.
+#[rustfmt::skip]
+const UNRELATED_SERVICES: &[&str] = &[
+    "account", "apigateway", "application-autoscaling", "autoscaling", "aws-portal", "billing", "budgets",
+    "cloudformation", "cloudfront", "cloudtrail", "cloudwatch", "config", "datapipeline", "dax", "ec2", "ecr",
+    "ecs", "eks", "elasticache", "events", "glue", "iam", "kinesis", "lambda", "logs", "organizations", "rds",
+    "redshift", "route53", "secretsmanager", "ses", "sns", "sqs", "ssm", "states", "sts", "support", "xray",
+];
+
+/// Whether a restriction on this service can be ignored. An unknown name may be a misspelling of `dynamodb`.
+pub(crate) fn is_unrelated(service: &str) -> bool {
+    UNRELATED_SERVICES.iter().any(|known| known.eq_ignore_ascii_case(service))
+}
+
+const _: () = assert!(ACTIONS.len() < u128::BITS as usize);
 
 /// The value of `Action` or `NotAction`.
 #[derive(Debug, Default)]
@@ -84,7 +98,7 @@ impl Actions {
 
     /// All other actions.
     pub fn complement(self) -> Actions {
-        Actions { bits: !self.bits, operations: Vec::new(), ..self }
+        Actions { bits: !self.bits & ((1 << ACTIONS.len()) - 1), operations: Vec::new(), ..self }
     }
 
     /// Whether it names nothing of DynamoDB.

@@ -92,6 +92,11 @@ impl Pattern {
         true
     }
 
+    /// Whether it is like `table/orders`, which matches none of the table's parts.
+    pub fn is_one_table(&self) -> bool {
+        !self.0.contains(&Token::Any) && self.parent().is_none()
+    }
+
     /// For a pattern such as `table/orders/index/by-date`, the pattern of the table.
     pub fn parent(&self) -> Option<Pattern> {
         let mut slashes = self.0.iter().enumerate().filter(|(_, token)| **token == Token::Literal('/'));

@@ -118,7 +118,8 @@ impl Policy {
 }
 
 fn statements(document: &str) -> Result<Vec<&str>, String> {
-    let mut object = Object::parse(document).map_err(|reason| format!("invalid JSON: {reason}"))?;
+    let mut object = Object::parse(document.trim_start_matches('\u{FEFF}'))
+        .map_err(|reason| format!("invalid JSON: {reason}"))?;
     object.text("Id")?;
     let (version, statements) = (object.text("Version")?, object.take("Statement"));
     object.finish()?;

@@ -1,6 +1,6 @@
 //! One statement of a policy.
 
-use crate::action::Actions;
+use crate::action::{Actions, is_unrelated};
 use crate::condition::{Condition, Context, Key, principal_path};
 use crate::json::{Object, texts};
 use crate::pattern::Pattern;
@@ -81,10 +81,10 @@ impl Statement {
         let (action, is_not_action) = action.ok_or("Action is required")?;
         let (resource, is_not_resource) = resource.ok_or("Resource is required")?;
         let actions = Actions::parse(texts("Action", action)?)?;
-        // Other services can be ignored only where that grants nothing, since a name may be a typing error.
-        if let Some(name) =
-            actions.foreign.first().filter(|_| scope != Scope::User || is_deny != is_not_action)
-        {
+        // Other services can be ignored only where that grants nothing.
+        let restricts =
+            |name: &str| is_deny != is_not_action && !name.split(':').next().is_some_and(is_unrelated);
+        if let Some(name) = actions.foreign.iter().find(|name| scope != Scope::User || restricts(name)) {
             return Err(format!("action {name:?} cannot be enforced: only dynamodb actions are supported"));
         }
         if let Some(name) = actions.operations.first().filter(|_| is_not_action && !is_deny) {
@@ -98,7 +98,7 @@ impl Statement {
         }
         for arn in texts("Resource", resource)? {
             match parse_arn(&arn)? {
-                None if is_deny != is_not_resource => {
+                None if is_deny != is_not_resource && !arn.split(':').nth(2).is_some_and(is_unrelated) => {
                     return Err(format!(
                         "resource {arn:?} cannot be enforced: only dynamodb ARNs are supported"
                     ));
@@ -194,6 +194,11 @@ impl Statement {
             self.tests(Key::Attributes) && !self.tests(Key::ReturnValues),
             &["PutItem", "UpdateItem", "DeleteItem", "ConditionCheckItem", "PartiQLUpdate", "PartiQLDelete"],
             "can return all attributes despite dynamodb:Attributes; also restrict dynamodb:ReturnValues",
+        );
+        warn(
+            self.is_deny && !self.is_not_resource && self.resources.iter().all(Pattern::is_one_table),
+            &["Query", "Scan", "PartiQLSelect", "GetRecords", "RestoreTableFromBackup"],
+            "can still read the table's indexes, stream or backups; add table/NAME/* to Resource",
         );
         if !self.actions.foreign.is_empty() {
             warnings.push(format!("actions of other services have no effect: {:?}", self.actions.foreign));

@@ -1,3 +1,5 @@
+//! Parsing and evaluation of whole documents.
+
 use crate::pattern::Pattern;
 use crate::*;
 use Decision::{Allow, Deny, Unspecified};
@@ -193,6 +195,28 @@ fn conditions_that_requests_can_avoid_get_warnings() {
 }
 
 #[test]
+fn a_deny_that_omits_the_parts_of_a_table_gets_a_warning() {
+    for (path, expected) in [("orders", 1), ("orders*", 0), ("orders/index/by-date", 0)] {
+        let policy = parse(json!({ "Effect": "Deny", "Resource": format!("{ARN}:table/{path}") })).unwrap();
+        assert_eq!(policy.warnings(Scope::User).len(), expected, "{path}");
+    }
+}
+
+#[test]
+fn restrictions_on_unrelated_services_are_ignored() {
+    let decide = |changes| parse(changes).map(|policy| policy.decide("ann", "Query", ORDERS, None));
+    let all_but = |actions| json!({ "Action": null, "NotAction": actions });
+    assert_eq!(decide(all_but(json!(["iam:*", "organizations:*", "account:*"]))), Ok(Allow));
+    assert!(decide(all_but(json!(["iam:*", "dynamo:*"]))).is_err());
+    assert!(!parse(all_but(json!("dynamodb:*"))).unwrap().has_allow("ann"));
+    let resources = ["arn:aws:sqs:*:*:jobs", "arn:aws:dynamodb:*:*:table/orders"];
+    let deny = |actions| decide(json!({ "Effect": "Deny", "Action": actions, "Resource": resources }));
+    assert_eq!(deny(json!(["sqs:*", "dynamodb:Query"])), Ok(Deny));
+    assert_eq!(deny(json!("sqs:*")), Ok(Unspecified));
+    assert!(deny(json!("s3:PutObject")).is_err());
+}
+
+#[test]
 fn stored_policies_apply_to_their_holders_and_a_deny_wins() {
     let user = |name: &str| Holder::User(name.into(), "main".into());
     let row = |holder: Holder, is_enforced, changes| {
@@ -227,6 +251,8 @@ fn stored_policies_apply_to_their_holders_and_a_deny_wins() {
 #[test]
 fn documents_are_found_in_files_and_in_aws_output() {
     let plain = document(json!({ "Sid": "é" }));
+    // The AWS CLI sends a file as it is.
+    Policy::parse(&format!("\u{FEFF}{plain}\r\n"), Scope::User).unwrap();
     let encoded: String = plain.bytes().map(|byte| format!("%{byte:02X}")).collect();
     for text in [
         format!("{plain}\r\n"),

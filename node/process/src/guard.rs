@@ -26,6 +26,8 @@ pub struct Visit<'a> {
     pub site: &'a str,
     /// The requested path.
     pub path: &'a str,
+    /// The query string.
+    pub query: &'a str,
     /// Whether the path's status is public.
     pub is_probe: bool,
 }

@@ -170,7 +170,8 @@ impl<S: Site> GuardedSite<S> {
     /// Serves the page to authorised callers, and only public information to others.
     async fn answer(&self, asked: RequestHead, address: Option<SocketAddr>) -> Response<Full<Bytes>> {
         let (path, is_probe) = (asked.uri.path(), self.site.tells_status(asked.uri.path()));
-        let visit = Visit { credentials: None, address, site: &self.name, path, is_probe };
+        let query = asked.uri.query().unwrap_or_default();
+        let visit = Visit { credentials: None, address, site: &self.name, path, query, is_probe };
         match guard::admit(self.guard.as_ref(), &asked.headers, visit) {
             Ok(()) => self.site.answer(asked).await,
             Err(_) if is_probe => guard::only_status(self.site.answer(asked).await),

@@ -5,7 +5,8 @@ use crate::audit::{keep_delivering, now_ms};
 use evenkeel_audit::{Event, Identity, Outcome, Queue, Source};
 use evenkeel_authentication::hash_of_pass;
 use evenkeel_client::Client;
-use evenkeel_model::catalogue::Permission;
+use evenkeel_model::catalogue::{Permission, SecurityRows};
+use evenkeel_policy::{Decision, Policies, Resource};
 use evenkeel_process::{AccessDenied, Guard, Visit};
 use std::net::SocketAddr;
 use std::sync::{Arc, Once, OnceLock};
@@ -36,12 +37,31 @@ pub fn guard(listen: SocketAddr, users: UserSource) -> Option<Guard> {
 
 fn authorize(users: &UserSource, visit: &Visit<'_>) -> Result<(), AccessDenied> {
     let (name, pass) = visit.credentials.ok_or(AccessDenied::Unknown)?;
-    let user = users.get().ok_or(AccessDenied::NotYet)?.known_user(name);
+    let client = users.get().ok_or(AccessDenied::NotYet)?;
+    let user = client.known_user(name);
     let user = user.filter(|user| user.pass == Some(hash_of_pass(pass))).ok_or(AccessDenied::Unknown)?;
-    match user.rights.allow_everywhere(Permission::Read) {
+    match user.rights.allow_everywhere(Permission::Read)
+        && !shows_denied_keys(&client.known_security(), name, visit)
+    {
         true => Ok(()),
         false => Err(AccessDenied::Forbidden),
     }
+}
+
+/// Whether the request is for the console's heat map, with its hot keys, of a table that a policy forbids the user to read.
+fn shows_denied_keys(rows: &SecurityRows, user: &str, visit: &Visit<'_>) -> bool {
+    if visit.path != "/data/heat" {
+        return false;
+    }
+    let policies = Policies::default().updated(rows);
+    let is_denied = |table: &str| {
+        let denies = |action| policies.decide(user, action, Resource::Table(table), None) == Decision::Deny;
+        // An ARN or an index's internal name would match no policy.
+        let is_name = table.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
+        !is_name || ["GetItem", "Query", "Scan"].into_iter().any(denies)
+    };
+    !policies.is_empty()
+        && visit.query.split('&').filter_map(|pair| pair.strip_prefix("table=")).any(is_denied)
 }
 
 /// The audit event of a rejected request. An anonymous health probe gets its answer, and has none.
@@ -72,6 +92,28 @@ async fn deliver(queue: Arc<Queue>, users: UserSource) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use evenkeel_model::TableId;
+    use evenkeel_model::catalogue::SecurityRow;
+    use evenkeel_policy::{Holder, StoredPolicy};
+
+    #[test]
+    fn a_deny_hides_the_hot_keys_of_its_table() {
+        let document =
+            r#"{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "*", "Resource": "*"}}"#;
+        let holder = Holder::Table("orders".into());
+        let name = holder.row_name(TableId(7));
+        let value = StoredPolicy { holder, is_enforced: true, document: document.into() }.encode();
+        let rows = SecurityRows::from_iter([SecurityRow { name, revision: 1, value }]);
+        for (path, query, expected) in [
+            ("/data/heat", "a=1&table=orders", true),
+            ("/data/heat", "table=arn::table/orders", true),
+            ("/data/heat", "table=others", false),
+            ("/data/copies", "table=orders", false),
+        ] {
+            let visit = Visit { path, query, ..Visit::default() };
+            assert_eq!(shows_denied_keys(&rows, "ann", &visit), expected, "{path} {query}");
+        }
+    }
 
     #[test]
     fn denials_are_recorded_without_the_password_except_anonymous_probes() {

@@ -147,7 +147,7 @@ impl Call<'_> {
 /// Executes an operation.
 pub async fn run(call: &Call<'_>, scratch: &mut Scratch) -> Result<ApiResponse, ApiError> {
     match carry_out(call, scratch).await {
-        Err(error) if is_by_tables(&error) && Box::pin(call.is_outdated()).await => {
+        Err(error) if may_be_stale(&error) && Box::pin(call.is_outdated()).await => {
             let client = call.client.surely();
             carry_out(&Call { client: &client, ..*call }, scratch).await
         }
@@ -163,7 +163,12 @@ fn unopened(error: Error) -> ApiError {
     }
 }
 
-/// Whether the error may be due to stale table definitions.
+/// Whether the error may be due to stale table definitions. Policies take the names of partition keys from them.
+fn may_be_stale(error: &ApiError) -> bool {
+    is_by_tables(error) || error.kind == ErrorKind::AccessDenied
+}
+
+/// Whether the error may mean that the request does not fit its tables.
 fn is_by_tables(error: &ApiError) -> bool {
     match error.kind {
         ErrorKind::Validation | ErrorKind::ResourceNotFound => true,

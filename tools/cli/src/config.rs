@@ -265,7 +265,7 @@ pub struct ConfigEntry {
 
 impl ConfigEntry {
     fn redact(&mut self) {
-        let redacted = crate::debug::redact::setting(&self.path, json!(self.value));
+        let redacted = crate::debug::redact::secrets(&self.path, json!(self.value));
         self.value = toml::Value::try_from(redacted).ok();
     }
 

@@ -66,7 +66,10 @@ async fn probe(url: &Uri, ca: Option<&Path>) -> Result<(), String> {
     let response = tokio::time::timeout(ATTEMPT_TIMEOUT, fetch_trusting(request, ca, RESPONSE_BYTES_MAX))
         .await
         .map_err(|_| format!("no response within {} s", ATTEMPT_TIMEOUT.as_secs()))?
-        .map_err(|error| error.to_string())?;
+        .map_err(|error| match error.to_string() {
+            text if text.contains("UnknownIssuer") => format!("{text}; give the server's CA with --ca"),
+            text => text,
+        })?;
     match response.status() {
         StatusCode::OK => Ok(()),
         status => {

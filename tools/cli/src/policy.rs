@@ -86,6 +86,10 @@ pub enum PolicyCommandError {
     Invalid(PathBuf, PolicyError),
     #[error("{0} does not exist")]
     NotFound(String),
+    #[error(
+        "{0} does not exist; `evenkeel policy list` shows all policies, and --name selects one of a user's"
+    )]
+    NoPolicy(Holder),
     #[error(transparent)]
     Connect(#[from] ClusterError),
     #[error(transparent)]
@@ -241,7 +245,8 @@ impl FileArgument {
     }
 
     fn invalid(&self, error: PolicyError) -> PolicyCommandError {
-        PolicyCommandError::Invalid(self.file.clone(), error)
+        let source = if self.file == Path::new("-") { "standard input".into() } else { self.file.clone() };
+        PolicyCommandError::Invalid(source, error)
     }
 }
 
@@ -272,6 +277,6 @@ impl Target {
         let (holder, row_name) = self.resolve(client).await?;
         let row = client.security_row(&row_name).await?;
         let stored = row.as_ref().and_then(StoredPolicy::from_row).filter(|stored| stored.holder == holder);
-        row.zip(stored).ok_or_else(|| PolicyCommandError::NotFound(holder.to_string()))
+        row.zip(stored).ok_or(PolicyCommandError::NoPolicy(holder))
     }
 }

@@ -3,7 +3,7 @@
 use super::batch::all;
 use super::items::{self, GetResult, PageResult, Written};
 use super::transactions::{self, TransactResult};
-use super::{ANSWER_BYTES, Call, OpenTable, is_by_tables, respond};
+use super::{ANSWER_BYTES, Call, OpenTable, is_by_tables, may_be_stale, respond};
 use crate::offload::{parsed, sized};
 use crate::response::{ApiResponse, malformed};
 use bytes::Bytes;
@@ -223,7 +223,7 @@ async fn plan_all(
     statements: &[Result<&RequestedStatement, &ApiError>],
 ) -> Vec<Result<Planned, ApiError>> {
     let planned = all(statements.iter().map(|asked| plan(call, *asked))).await;
-    let is_unsuited = planned.iter().any(|planned| planned.as_ref().is_err_and(is_by_tables));
+    let is_unsuited = planned.iter().any(|planned| planned.as_ref().is_err_and(may_be_stale));
     if !is_unsuited || !call.is_outdated().await {
         return planned;
     }

@@ -8,7 +8,7 @@ use crate::availability::{InFlight, RequestOutcome, RequestTarget};
 use crate::consumption::LabelledTables;
 use crate::invocation::Attempts;
 use crate::latency::Latency;
-use crate::permissions::Caller;
+use crate::permissions::{Caller, Signer};
 use crate::response::ApiResponse;
 use crate::scratch::Scratch;
 use crate::settings::LiveSettings;
@@ -18,6 +18,9 @@ use evenkeel_availability::{READS, Tally, WRITES, Window, Windows};
 use evenkeel_client::testing::Cluster;
 use evenkeel_client::{Client, CreateTable, Error, KeyType, Quota};
 use evenkeel_dynamodb::{ExceededLimit, Operation};
+use evenkeel_model::TableId;
+use evenkeel_model::catalogue::{Permissions, SecurityRow, SecurityRows};
+use evenkeel_policy::{Holder, Policies, StoredPolicy};
 use evenkeel_wire::Kind;
 use std::cell::Cell;
 use std::sync::{Arc, Mutex};
@@ -39,6 +42,16 @@ async fn create_table(client: &Client, name: &str, key: &str) {
 /// Runs a request with an optional archive, and counts its outcome like the HTTP front end.
 async fn carried_out(
     throughput: &Throughput,
+    through: (&Client, Option<&Archive>),
+    operation: Operation,
+    body: &str,
+) -> (u16, String) {
+    run_as(None, throughput, through, operation, body).await
+}
+
+async fn run_as(
+    signer: Option<Signer>,
+    throughput: &Throughput,
     (client, archive): (&Client, Option<&Archive>),
     operation: Operation,
     body: &str,
@@ -50,7 +63,7 @@ async fn carried_out(
         began,
         client,
         throughput,
-        caller: &Caller { signer: None, is_held: true, forbidden: &forbidden },
+        caller: &Caller { signer, is_held: true, forbidden: &forbidden },
         region: "eu-west-1",
         host: "localhost",
         body: &Bytes::copy_from_slice(body.as_bytes()),
@@ -68,6 +81,31 @@ async fn carried_out(
         in_flight.end(RequestOutcome::of(answer.status, error), Latency::of(began.elapsed()));
     }
     (answer.status, String::from_utf8(scratch.send.body_or(&answer.body).to_vec()).unwrap())
+}
+
+#[tokio::test]
+async fn a_stale_table_definition_causes_no_denial() {
+    let document = r#"{"Statement": {"Effect": "Allow", "Action": "*", "Resource": "*",
+        "Condition": {"StringEquals": {"dynamodb:LeadingKeys": "ann"}}}}"#;
+    let holder = Holder::User("ann".into(), "own".into());
+    let name = holder.row_name(TableId(0));
+    let value = StoredPolicy { holder, is_enforced: true, document: document.into() }.encode();
+    let rows = SecurityRows::from_iter([SecurityRow { name, revision: 1, value }]);
+    let policies = Some(Arc::new(Policies::default().updated(&rows)));
+    let cluster = Cluster::start().await;
+    let (client, other) = (cluster.client().await, cluster.client().await);
+    for key in ["name", "id"] {
+        create_table(&other, "ships", key).await;
+        for (owner, expected) in [("ann", 200), ("bob", 400)] {
+            let rights = Arc::new(Permissions::Only([].into()));
+            let signer = Some(Signer { user: "ann".into(), rights, policies: policies.clone() });
+            let body = format!(r#"{{"TableName":"ships","Key":{{"{key}":{{"S":"{owner}"}}}}}}"#);
+            let (status, text) =
+                run_as(signer, &throughput(), (&client, None), Operation::GetItem, &body).await;
+            assert_eq!(status, expected, "{body}: {text}");
+        }
+        other.delete_table("ships").await.unwrap();
+    }
 }
 
 #[tokio::test]

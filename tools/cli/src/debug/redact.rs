@@ -1,6 +1,7 @@
 //! Removes secrets from settings, and quoted data from error messages.
 
 use evenkeel_http::{REDACTED, redact_url};
+use evenkeel_objects::is_store_option;
 use serde_json::Value;
 use std::path::Path;
 
@@ -18,6 +19,8 @@ const PUBLIC_OPTIONS: [&str; 9] = [
 ];
 /// How the names of keys with secret values end.
 const SECRET_KEYS: [&str; 4] = ["token", "secret", "secret_id", "password"];
+/// The same for object store options. Conditional requests may have headers.
+const SECRET_OPTIONS: [&str; 6] = ["key", "key_base64", "secret", "token", "password", "copy_if_not_exists"];
 /// Hexadecimal digits from which a word may be an encoded key, which begins with an 8-byte hash.
 const KEY_DIGITS_MIN: usize = 16;
 
@@ -25,15 +28,37 @@ const KEY_DIGITS_MIN: usize = 16;
 pub fn setting(key: &str, value: Value) -> Value {
     match (key, value) {
         (_, Value::Array(values)) => values.into_iter().map(|value| setting(key, value)).collect(),
-        // Receivers put tokens in the path, and even in the host name.
-        ("alarms.webhook", Value::String(_)) => REDACTED.into(),
         ("archive.options", Value::String(text)) => option(&text).into(),
-        (_, Value::String(_)) if SECRET_KEYS.iter().any(|end| key.ends_with(end)) => REDACTED.into(),
+        (_, Value::String(_)) if is_secret_key(key) => REDACTED.into(),
         // A path may contain `@`.
         (_, Value::String(text)) if text.starts_with('/') || text.starts_with("file://") => text.into(),
         (_, Value::String(text)) => redact_url(&text).into(),
         (_, value) => value,
     }
+}
+
+/// Like [`setting`], but for the operator's own scripts: it keeps names, paths and the options that are not secret.
+pub fn secrets(key: &str, value: Value) -> Value {
+    match (key, value) {
+        (_, Value::Array(values)) => values.into_iter().map(|value| secrets(key, value)).collect(),
+        ("archive.options", Value::String(text)) => match text.split_once('=') {
+            Some((name, value)) if is_store_option(name) => {
+                let lowercase = name.trim().to_ascii_lowercase();
+                let is_secret =
+                    SECRET_OPTIONS.iter().any(|end| lowercase.ends_with(end)) || value.contains('{');
+                format!("{name}={}", if is_secret { REDACTED.to_owned() } else { redact_url(value) }).into()
+            }
+            _ => option(&text).into(),
+        },
+        // Without a colon, `@` belongs to a name or a path.
+        (_, Value::String(text)) if !text.contains(':') && !is_secret_key(key) => text.into(),
+        (_, value) => setting(key, value),
+    }
+}
+
+fn is_secret_key(key: &str) -> bool {
+    // Receivers put tokens in the path, and even in the host name.
+    key == "alarms.webhook" || SECRET_KEYS.iter().any(|end| key.ends_with(end))
 }
 
 fn option(text: &str) -> String {
@@ -85,6 +110,19 @@ mod tests {
         let kept =
             ["region=eu", "endpoint=https://REDACTED@s3?REDACTED", "new_token=REDACTED", REDACTED, REDACTED];
         assert_eq!(setting("archive.options", given), json!(kept));
+    }
+
+    #[test]
+    fn config_show_hides_only_secrets() {
+        let public = json!(["AWS_REGION = eu", "access_key_id=id", "account_name=a", "s3_express=true"]);
+        assert_eq!(secrets("archive.options", public.clone()), public);
+        assert_eq!(secrets("tells_as", json!("shop@app1")), "shop@app1");
+        for name in
+            ["AWS_SECRET_ACCESS_KEY ", "sas_token", "client_secret", "sse_customer_key_base64", "misspelt"]
+        {
+            assert_eq!(secrets("archive.options", json!(format!("{name}=x"))), format!("{name}=REDACTED"));
+        }
+        assert_eq!(secrets("seeds", json!("http://ann:x@db1:1")), "http://REDACTED@db1:1");
     }
 
     #[test]

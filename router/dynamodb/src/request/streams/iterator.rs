@@ -1,5 +1,6 @@
 //! Shard iterators. All reader state is in the iterator, which the client holds.
 
+use crate::table_name::is_name;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use evenkeel_model::changes::FeedPosition;
@@ -61,7 +62,8 @@ impl ShardIterator {
         let (from, rest) = rest.split_first_chunk::<10>()?;
         let (table, lower) = rest.split_at_checked(name_bytes.into())?;
         let iterator = ShardIterator {
-            table: String::from_utf8(table.to_vec()).ok()?,
+            // An ARN would be authorized as it is written, and then open the table that it names.
+            table: String::from_utf8(table.to_vec()).ok().filter(|table| is_name(table))?,
             id: TableId(id),
             stream,
             partition: PartitionId(partition),
@@ -98,6 +100,8 @@ mod tests {
             is_exact: true,
             made_ms: 6,
         };
+        let edited = ShardIterator { table: "arn::table/orders".to_owned(), ..iterator.clone() };
+        assert_eq!(ShardIterator::decode(&edited.encode()), None);
         let ended = ShardIterator { ends: Some(Slot(9)), lower: Vec::new(), ..iterator.clone() };
         for iterator in [iterator, ended] {
             let text = iterator.encode();
