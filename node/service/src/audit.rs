@@ -7,10 +7,11 @@ mod actions;
 mod trails;
 
 use crate::access::rules::{Rule, rule};
+use crate::access::users::table_in;
 use crate::response::{Rejection, malformed};
 use crate::service::Service;
 use crate::session::Session;
-use actions::{ItemAccess, describe, is_action, item_access, unmet_condition};
+use actions::{ItemAccess, catalogue_read, describe, is_action, item_access, unmet_condition};
 use bytes::Bytes;
 use evenkeel_audit::{Budget, Category, Event, Identity, Outcome, Queue, Source, Trail};
 use evenkeel_host::{Disk, Runtime};
@@ -18,7 +19,7 @@ use evenkeel_model::catalogue::split_table_security_name;
 use evenkeel_model::hex::Hex;
 use evenkeel_model::{ShardAddr, TableId};
 use evenkeel_wire::frame::open_whole;
-use evenkeel_wire::message::{ChangeSecurity, OnBehalf};
+use evenkeel_wire::message::{ChangeSecurity, Get, OnBehalf};
 use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode, decode};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -106,12 +107,19 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     /// Runs and records a management request.
     pub(crate) async fn dispatch_management(self: &Rc<Self>, session: &Session, frame: &Frame) -> Response {
+        let kind = Kind::from_number(frame.header.kind);
         if !is_action(frame, self.identity.place.shard) {
-            return self.dispatch(session, Kind::from_number(frame.header.kind), frame).await;
+            return self.dispatch(session, kind, frame).await;
         }
         let (response, event) = self.dispatch_as(self.event(session, frame), session, frame).await;
         if let Some(event) = event.filter(|_| !is_repeated(&response) && !is_denial(&response)) {
-            self.audit.queue.push(with_outcome(event, &response));
+            match kind {
+                // These change a node, so no catalogue entry carries their event.
+                Some(Kind::ChangeKeys | Kind::AcceptLoss) if response.is_ok() => {
+                    self.store_event(event).await
+                }
+                _ => self.audit.queue.push(with_outcome(event, &response)),
+            }
         }
         response
     }
@@ -131,7 +139,10 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             ..claimed
         };
         own.resources.iter().for_each(|resource| event.add_resource(&resource.kind, &resource.name));
-        if own.event_name != event.event_name {
+        if own.event_name == "PutSecuritySetting" && event.event_name != "UpdateTable" {
+            // A second step of the user's action, which has its event already.
+            event.event_name = own.event_name;
+        } else if own.event_name != event.event_name {
             event.response_elements.insert("nativeAction".to_owned(), own.event_name.into());
         }
         let (response, event) = self.dispatch_as(event, session, &inner).await;
@@ -175,7 +186,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Some(replica?.row().table)
     }
 
-    /// Records a denial or a data event, if the request is one. `access` was determined before it ran.
+    /// Records a denial or a data event, if the request is one. `access` was determined before it ran, when the
+    /// directory may still have lacked the table.
     #[inline]
     pub(crate) fn audit_response(
         &self,
@@ -186,7 +198,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     ) {
         if is_denial(response) {
             self.audit.queue.push(with_outcome(self.event(session, frame), response));
-        } else if let Some((access, table)) = access.filter(|_| !is_repeated(response)) {
+        } else if let Some((access, table)) =
+            access.or_else(|| self.audited_access(session, frame)).filter(|_| !is_repeated(response))
+        {
             let sender = (session.fingerprint, session.user(), session.address().map(|address| address.ip()));
             let outcome =
                 (refusal(response).map(|(code, _)| code), response.as_ref().ok().and_then(unmet_condition));
@@ -205,7 +219,14 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     fn event(&self, session: &Session, frame: &Frame) -> Event {
         let mut event = request_event(self.now_ms(), session, &frame.header);
-        if let Some(access) = item_access(frame) {
+        if let Some(action) = catalogue_read(frame) {
+            action.clone_into(&mut event.event_name);
+            decode::<Get>(frame)
+                .ok()
+                .and_then(|get| table_in(&get.key))
+                .iter()
+                .for_each(|table| add_table(&mut event, table));
+        } else if let Some(access) = item_access(frame) {
             (event.event_name, event.event_category) = (access.action.to_owned(), Category::Data);
             match self.table_of(&access).and_then(|table| self.table_name(table)) {
                 Some(table) => add_table(&mut event, &table),

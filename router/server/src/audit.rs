@@ -112,6 +112,14 @@ impl AuditedRequest<'_> {
         }
         let (mut event, parameters) = (self.event(), parameters(body));
         add_tables(&mut event, &parameters);
+        let bucket = parameters
+            .get("S3BucketSource")
+            .and_then(Value::as_object)
+            .unwrap_or(&parameters)
+            .get("S3Bucket");
+        if let Some(bucket) = bucket.and_then(Value::as_str) {
+            event.add_resource("bucket", bucket);
+        }
         for (mut name, value) in parameters {
             name.get_mut(..1).into_iter().for_each(str::make_ascii_lowercase);
             event.add_parameter(&name, value);

@@ -1,5 +1,7 @@
 //! Who may do what, through both APIs of a real cluster.
 
+#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
+
 #[path = "access/http_walk.rs"]
 mod http_walk;
 #[path = "access/native_walk.rs"]
@@ -12,13 +14,14 @@ use evenkeel_client::{
     Client, ClientConfig, CreateTable, Error, KeyType, KeyValue, TransactionFailure, encode_key,
 };
 use evenkeel_cluster_tests::http::access_key;
-use evenkeel_cluster_tests::{Dev, binary, native};
+use evenkeel_cluster_tests::processes::{KeptDown, pid, signal};
+use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::features::ledger::{self, LedgerRow, State};
 use evenkeel_model::{AttributeValue, Generation, PartitionId, encode_item};
 use evenkeel_wire::message::{
-    ActionKind, Delete, Finish, Get, Prepare, Prepared, PreparedState, Put, RequestName, TransactAction,
-    Update, WriteOptions,
+    ActionKind, AskMetadata, Delete, DeleteTable, Finish, Get, MetadataState, Prepare, Prepared,
+    PreparedState, Put, RequestName, TransactAction, Update, WriteOptions,
 };
 use evenkeel_wire::{Kind, decode};
 use peer::{Peer, is_denied, request};
@@ -170,6 +173,31 @@ async fn an_application_has_the_current_permissions_of_its_user() {
     assert_eq!(dev.json_of(&["security", "enforce"])["enforcement"], "enforce");
     eventually(async || is_forbidden(old.items("secrets").get("a").await)).await;
     dev.stop();
+}
+
+#[tokio::test]
+async fn a_restarted_node_loads_permissions_without_the_catalogue() {
+    let directory = data_directory();
+    let data = directory.path();
+    let dev = Dev::start_with(data, &["--processes", "--nodes", "5", "--cores-per-node", "1"]);
+    let file = issue(&dev, Some("ghost")).await;
+    let source = Peer::connect_to(&file, 5).await.unwrap();
+    create_table(&native::connect(&dev.client_file()).await, "orders").await;
+    eventually(async || {
+        let response = source.call(&request(&AskMetadata {})).await;
+        decode::<MetadataState>(&response).is_ok_and(|state| state.is_whole && state.tables > 0)
+    })
+    .await;
+    let _catalogue = KeptDown::new(data, &["node-1", "node-2", "node-3"]);
+    let before = pid(data, "node-4").unwrap();
+    signal("KILL", before);
+    eventually(async || pid(data, "node-4").is_some_and(|pid| pid != before)).await;
+    // Until it has the permissions, a node responds with a retryable error.
+    eventually(async || {
+        let Some(node) = Peer::connect_to(&file, 4).await else { return false };
+        is_denied(&node.call(&request(&DeleteTable { name: "orders".to_owned() })).await)
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! The audit log with real processes.
 
+#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
+
 use evenkeel_cluster_tests::http::{access_key, create_table, now_s, signed};
 use evenkeel_cluster_tests::{Dev, binary, data_directory};
 use serde_json::{Value, json};
@@ -80,7 +82,7 @@ async fn actions_denials_and_selected_data_access_are_recorded_through_both_apis
     let data = dev.client_file().with_file_name("certs");
     dev.text_of(&["certs", "client", "--user", "bob", "--machine", "app", "--dir", data.to_str().unwrap()]);
     let app = data.join("app/client.toml");
-    for command in ["user delete ann", "table delete others"] {
+    for command in ["user delete ann", "user list", "table delete others"] {
         binary::command(&words(command)).arg("--cluster").arg(&app).output().unwrap();
     }
     for filter in [
@@ -89,6 +91,7 @@ async fn actions_denials_and_selected_data_access_are_recorded_through_both_apis
         "--outcome denied --user bob --action BatchExecuteStatement --table orders",
         "--outcome denied --action DeleteTable --table orders",
         "--outcome denied --user bob --action DeleteUser",
+        "--outcome denied --user bob --action ListUsers",
         "--outcome denied --user bob --action DeleteTable --table others",
     ] {
         event(dev, filter).await;
@@ -97,6 +100,20 @@ async fn actions_denials_and_selected_data_access_are_recorded_through_both_apis
     assert!(all.is_ascii() && !all.contains(VALUE) && !all.contains(ann.secret.as_str()), "{all}");
     assert!(events(dev, "--until 1h").is_empty());
     dev.text_of(&words("audit verify"));
+}
+
+#[tokio::test]
+async fn encryption_changes_are_recorded_before_their_response() {
+    let data = data_directory();
+    let dev = Dev::start_with(data.path(), &words("--encrypt --nodes 1 --cores-per-node 1"));
+    let mut create = create_table("orders", &[("pk", "S")]);
+    create["SSESpecification"] = json!({ "Enabled": true });
+    dev.http().await.call("CreateTable", create).await;
+    dev.text_of(&words("encryption rotate-data-key"));
+    dev.kill();
+    let dev = Dev::start(data.path());
+    assert!(!events(&dev, "--action RotateDataKey").is_empty());
+    assert_eq!(events(&dev, "--action CreateTable --table orders").len(), 1);
 }
 
 #[tokio::test]

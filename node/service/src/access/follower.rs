@@ -1,12 +1,13 @@
 //! Keeps a node's directory current with a long poll to the catalogue's leader.
 //!
-//! Without a leader any replica serves, and without any replica the last snapshot stays in force.
+//! Without a leader any replica serves, and without any replica the last snapshot stays in force. A node that has none
+//! yet copies the map of another node.
 
 use crate::service::{CATALOGUE_GENERATION, Service};
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_metadata::{Comparison, Map};
-use evenkeel_model::{PartitionId, ShardAddr, Slot};
+use evenkeel_model::{PartitionId, ShardAddr, ShardId, Slot};
 use evenkeel_wire::message::{MapPart, MapsCompared, Page, Range};
 use evenkeel_wire::{Kind, decode};
 use std::rc::Rc;
@@ -22,6 +23,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Attempts to read from a leader whose map lags behind its log.
 const ATTEMPTS_MAX: usize = 10;
+/// Other nodes to try per refresh. Each unreachable one delays the next attempt at the catalogue.
+const PEERS_MAX: usize = 2;
 
 struct Follower<'a, D: Disk, R: Runtime> {
     service: &'a Rc<Service<D, R>>,
@@ -43,6 +46,7 @@ pub(crate) async fn follow_directory<D: Disk, R: Runtime>(service: &Rc<Service<D
     loop {
         let number = directory.begun.fetch_add(1, Ordering::SeqCst) + 1;
         let source = follower.refresh().await;
+        follower.load_from_peers(number).await;
         let refreshed_ns = runtime.now_ns();
         directory.ended.send_replace(number);
         directory.age_s.store((refreshed_ns - follower.confirmed_ns) / 1_000_000_000, Ordering::Relaxed);
@@ -79,13 +83,29 @@ impl<D: Disk, R: Runtime> Follower<'_, D, R> {
                 self.service.runtime.sleep(PAUSE).await;
             }
         }
-        let mut source = None;
-        for replica in self.service.catalogue() {
+        let (mut source, mut replicas) = (None, self.service.catalogue());
+        replicas.sort_by_key(|&replica| self.service.transport.failure(replica).is_some());
+        for replica in replicas {
             if self.compare(replica, latest.unwrap_or(self.slot), false).await.is_some() {
                 source = Some(replica);
             }
         }
         source
+    }
+
+    /// While there is no snapshot, tries other nodes in turn. By default their first shards are metadata servers.
+    async fn load_from_peers(&mut self, round: u64) {
+        let service = self.service;
+        if service.directory.get().is_some() {
+            return;
+        }
+        let (nodes, replicas) = (service.identity.nodes.all(), service.catalogue());
+        let peers = nodes.iter().map(|node| ShardAddr { node: node.id, shard: ShardId(0) });
+        let peers: Vec<_> =
+            peers.filter(|peer| *peer != service.identity.place && !replicas.contains(peer)).collect();
+        for turn in 0..PEERS_MAX.min(peers.len()) {
+            self.compare(peers[(round as usize * PEERS_MAX + turn) % peers.len()], self.slot, false).await;
+        }
     }
 
     /// The leader's applied slot.

@@ -324,7 +324,7 @@ pub(crate) fn range_action(range: &ArchivedRange<'_>) -> &'static str {
 }
 
 /// The name in the key of a table's catalogue row.
-fn table_in(key: &[u8]) -> Option<String> {
+pub(crate) fn table_in(key: &[u8]) -> Option<String> {
     match decode_key(key)? {
         (_, Some(KeyValue::S(name))) if key.starts_with(&tables_prefix()) => Some(name),
         _ => None,

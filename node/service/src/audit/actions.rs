@@ -5,7 +5,9 @@ use super::add_table;
 use crate::access::users::range_action;
 use bytes::Bytes;
 use evenkeel_audit::{Event, SELECTION_PREFIX};
-use evenkeel_model::catalogue::{ENFORCEMENT, split_user_security_name};
+use evenkeel_model::catalogue::{
+    ENFORCEMENT, security_prefix, split_user_security_name, tables_prefix, users_prefix,
+};
 use evenkeel_model::{Generation, NodeId, PartitionId, ShardId};
 use evenkeel_policy::StoredPolicy;
 use evenkeel_wire::frame::{open_whole, parse_header};
@@ -51,6 +53,23 @@ pub(super) fn item_access(frame: &Frame) -> Option<ItemAccess> {
         Kind::Prepare => access!(Prepare, true, |_| "TransactWriteItems"),
         _ => None,
     }
+}
+
+/// The action, if a request reads the catalogue.
+pub(super) fn catalogue_read(frame: &Frame) -> Option<&'static str> {
+    let get = decode::<wire::Get>(frame).map(|get| (&get.partition, &*get.key, false));
+    let range = |_| decode::<wire::Range>(frame).map(|range| (&range.partition, &*range.lower, true));
+    let (partition, key, is_list) = get.or_else(range).ok()?;
+    if PartitionId::from(partition) != PartitionId::CATALOGUE {
+        return None;
+    }
+    let actions = [
+        (tables_prefix(), ["DescribeTable", "ListTables"]),
+        (users_prefix(), ["GetUser", "ListUsers"]),
+        (security_prefix(), ["GetSecuritySetting", "ListSecuritySettings"]),
+    ];
+    let found = actions.into_iter().find(|(prefix, _)| key.starts_with(prefix));
+    Some(found.map_or("ReadCatalogue", |(_, actions)| actions[usize::from(is_list)]))
 }
 
 /// Whether a management request is recorded even if it is permitted. A new kind is.
@@ -120,11 +139,9 @@ fn describe_administration(
                 event
                     .add_parameter("permissions", words.iter().map(|word| word.as_str()).collect::<Vec<_>>());
             }
-            (
-                if request.create.is_some() { "CreateUser" } else { "UpdateUser" },
-                "user",
-                request.name.to_string(),
-            )
+            let is_password = request.pass.is_some() && request.rights.is_none();
+            let update = if is_password { "ChangePassword" } else { "UpdateUser" };
+            (if request.create.is_some() { "CreateUser" } else { update }, "user", request.name.to_string())
         }
         Kind::ResealSecret => {
             ("ReencryptAccessKey", "user", decode::<wire::ResealSecret>(frame)?.name.to_string())
@@ -156,6 +173,7 @@ fn describe_administration(
             wire::ChangeKeys::RotateNode => ("RotateDataKey", "node", node.to_string()),
             wire::ChangeKeys::RotateArchive => ("RotateDataKey", "archive", "keys".to_owned()),
         },
+        Kind::AskEncryption => ("DescribeEncryption", "node", node.to_string()),
         Kind::AdoptFormats => ("AdoptFormats", "node", node.to_string()),
         Kind::AcceptLoss => (
             "AcceptLoss",

@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// How long a stopping shard tries to deliver its events.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a response waits for its event to be stored.
+const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest interval between uploads, in which a trail must not outgrow the catalogue.
 const UPLOAD_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
@@ -41,13 +43,23 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 
     async fn deliver_audit(self: &Rc<Self>) -> Duration {
-        let send = |events| async move {
-            let mut leader = self.audit.leader.get();
-            let response = self.ask_leader(&mut leader, &AppendAudit { events }, Kind::AuditAck).await;
-            self.audit.leader.set(leader);
-            Some(decode::<AuditAck>(&response?).ok()?.backlog_ms.into())
-        };
-        self.audit.queue.deliver(self.now_ms(), send).await
+        self.audit.queue.deliver(self.now_ms(), |events| self.send_events(events)).await
+    }
+
+    /// Stores an event now, or queues it if the catalogue is unavailable.
+    pub(super) async fn store_event(self: &Rc<Self>, event: Event) {
+        let sent = Box::pin(self.send_events(vec![event.clone().encode()]));
+        if self.runtime.within(STORE_TIMEOUT, sent).await.flatten().is_none() {
+            self.audit.queue.push(event);
+        }
+    }
+
+    /// Returns the leader's backlog if it has stored the events.
+    async fn send_events(self: &Rc<Self>, events: Vec<String>) -> Option<u64> {
+        let mut leader = self.audit.leader.get();
+        let response = self.ask_leader(&mut leader, &AppendAudit { events }, Kind::AuditAck).await;
+        self.audit.leader.set(leader);
+        Some(decode::<AuditAck>(&response?).ok()?.backlog_ms.into())
     }
 
     /// The control plane, if it may store events.
@@ -70,6 +82,10 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             return Err(invalid(format!(
                 "a batch is limited to {BATCH_EVENTS_MAX} events and {BATCH_BYTES_MAX} bytes"
             )));
+        }
+        // Catalogue entries may use the reserve that is kept for deleting tables. A flood would exhaust it.
+        if self.shard.is_disk_full() {
+            return Err(invalid("the disk of the catalogue's leader is full"));
         }
         let (mut events, reporter) = (Vec::new(), reporter(session));
         for line in lines.iter() {

@@ -28,6 +28,11 @@ pub fn is_denied(response: &Frame) -> bool {
 
 impl Peer {
     pub async fn connect(path: &Path) -> Peer {
+        Peer::connect_to(path, 1).await.unwrap()
+    }
+
+    /// Connects to the node with this id, if it is up.
+    pub async fn connect_to(path: &Path, node: usize) -> Option<Peer> {
         let file: ClientFile = toml::from_str(&fs::read_to_string(path).unwrap()).unwrap();
         let [ca, certificate, key] = [file.tls.ca, file.tls.certificate, file.tls.key]
             .map(|name| fs::read(path.with_file_name(name)).unwrap());
@@ -38,8 +43,8 @@ impl Peer {
         config.transport_config(Arc::new(transport));
         let endpoint = Endpoint::client((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
         let connecting =
-            endpoint.connect_with(config, file.seeds[0].parse().unwrap(), tls::SERVER_NAME).unwrap();
-        let peer = Peer(Mutex::new(connecting.await.unwrap().open_bi().await.unwrap()));
+            endpoint.connect_with(config, file.seeds[node - 1].parse().unwrap(), tls::SERVER_NAME).unwrap();
+        let peer = Peer(Mutex::new(connecting.await.ok()?.open_bi().await.unwrap()));
         let hello = Hello {
             cluster: None,
             version_min: PROTOCOL_VERSION,
@@ -47,7 +52,7 @@ impl Peer {
             incarnation: 1,
         };
         assert_eq!(peer.call(&request(&hello)).await.header.kind, Kind::Welcome as u16);
-        peer
+        Some(peer)
     }
 
     pub async fn send(&self, request: &[u8]) {
