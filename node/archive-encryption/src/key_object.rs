@@ -112,8 +112,7 @@ impl KeyName {
         key: &Arc<DataKey>,
     ) -> Result<(), ObjectError> {
         let (root, key) = (root.clone(), key.clone());
-        // Vault may permit wrapping but not unwrapping, which must not show only after a restart.
-        let wrap = move || root.wrap(key.secret()).and_then(|wrapped| root.unwrap(&wrapped).map(|_| wrapped));
+        let wrap = move || root.wrap(key.secret());
         let wrapped = blocking(wrap).await?.map_err(|error| self.error("wrap", &error))?;
         let text = format!("{HEADER}{wrapped}");
         let content = format!("{text}\n{:032x}\n", xxh3_128(text.as_bytes()));

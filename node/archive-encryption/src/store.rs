@@ -5,7 +5,7 @@ use crate::key_object::KeyListing;
 use crate::keyring::Keyring;
 use bytes::Bytes;
 use evenkeel_archive_format::names::{
-    DataKeyId, Folder, LogName, PartName, SnapshotName, split_key, table_folder, with_key,
+    DataKeyId, Folder, LogName, PartName, SnapshotName, split_key, table_folder, tables, with_key,
 };
 use evenkeel_archive_format::plan::Archive;
 use evenkeel_host::{ObjectError, ObjectListing, Objects};
@@ -162,6 +162,10 @@ impl<O: Objects> EncryptedStore<O> {
 impl<O: Objects> Objects for EncryptedStore<O> {
     async fn put(&self, name: &str, content: Bytes) -> Result<(), ObjectError> {
         if content.is_empty() && !has_checksums(name) {
+            // A gap or a parent link that preceded the keyring would make a new archive count as plaintext.
+            if name.starts_with(&tables(self.keyring.cluster)) {
+                self.encrypts().await?;
+            }
             return self.inner.put(name, content).await;
         }
         let Some(key) = self.keyring.write_key(&self.inner).await? else {

@@ -175,6 +175,14 @@ async fn the_bucket_shows_nothing_and_the_root_key_restores_it_across_rotations(
 }
 
 #[tokio::test]
+async fn an_archive_that_begins_with_an_empty_marker_is_encrypted() {
+    let mut fixture = Fixture::new();
+    fixture.open().put(&FOLDER.parent(PartitionId(1)), Bytes::new()).await.unwrap();
+    fixture.append(&fixture.open()).await;
+    assert!(!fixture.leaks("").await);
+}
+
+#[tokio::test]
 async fn a_wrong_or_missing_key_is_a_key_error_and_changes_nothing() {
     let mut fixture = Fixture::new();
     for _ in 0..3 {

@@ -45,7 +45,11 @@ impl SecurityController<'_> {
             return Ok(SecurityChanged { is_applied: true, revision: 0 });
         };
         self.catalogue.require_version_5("security settings")?;
-        self.check_scope(name).await?;
+        // A restore stores a user's policies before the user. Only it expects them to be absent.
+        let expects_absent = request.expected_revision.is_some() && present.is_none();
+        if !expects_absent || split_user_security_name(name).is_none() {
+            self.check_scope(name).await?;
+        }
         Ok(SecurityChanged { is_applied: true, revision: self.put(turn.term, name, value, revision).await? })
     }
 

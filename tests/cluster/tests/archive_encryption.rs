@@ -3,9 +3,11 @@
 use crate::archive::{export, import, read, restorable, restore_backup, write};
 use crate::disaster_recovery::assert_fails;
 use evenkeel_cluster_tests::binary::printed;
+use evenkeel_cluster_tests::cluster::cluster_id;
 use evenkeel_cluster_tests::{Dev, data_directory};
 use serde_json::json;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 const SECRET: &str = "confidential";
 
@@ -18,6 +20,58 @@ fn assert_hidden(path: &Path) -> usize {
     let text = String::from_utf8_lossy(&content);
     assert!(![SECRET, "orders", "order-"].iter().any(|secret| text.contains(secret)), "{}", path.display());
     1
+}
+
+#[tokio::test]
+async fn a_restored_cluster_has_its_security_settings_and_a_table_that_was_just_restored() {
+    let (lost, new) = (data_directory(), data_directory());
+    let dev = Dev::start_with(lost.path(), &["--encrypt", "--nodes", "1"]);
+    let http = &mut dev.http().await;
+    http.create_table("orders", &[("id", "S")]).await;
+    write(http, SECRET).await;
+    http.call("UpdateTable", json!({ "TableName": "orders", "SSESpecification": { "Enabled": true } })).await;
+    let policy = lost.path().join("policy.json");
+    std::fs::write(&policy, r#"{"Statement": {"Effect": "Deny", "Action": "*", "Resource": "*"}}"#).unwrap();
+    dev.text_of(&["user", "create", "ann", "--allow", "read:orders,export:files"]);
+    dev.text_of(&["policy", "put", "--user", "ann", policy.to_str().unwrap()]);
+    dev.text_of(&["encryption", "alias", "alias/app"]);
+    dev.text_of(&["audit", "enable", "orders"]);
+    let settings = |dev: &Dev| {
+        let audited = dev.text_of(&["audit", "status"]).contains("data events of table orders");
+        (dev.json_of(&["user", "show", "ann"]), dev.json_of(&["encryption", "alias"]), audited)
+    };
+    let (items, expected) = (read(http, "orders").await, settings(&dev));
+    let back_up = |table| json!({ "TableName": table, "BackupName": SECRET });
+    let created = http.call("CreateBackup", back_up("orders")).await;
+
+    // The watermarks from before the copy hold the restore point back.
+    let (archive, began) = (lost.path().join("archive"), Instant::now());
+    let watermarks = archive.join(format!("{}/watermark/{:016x}-{:016x}", cluster_id(lost.path()), 1, 0));
+    let wait = async |what: &str| {
+        assert!(began.elapsed() < Duration::from_secs(120), "the archive lacks {what}");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    };
+    while !watermarks.exists() {
+        wait("watermarks").await;
+    }
+    let early = std::fs::read(&watermarks).unwrap();
+    restore_backup(http, &created["BackupDetails"]["BackupArn"], "copy").await;
+    http.call("CreateBackup", back_up("copy")).await;
+    let url = format!("--url=file://{}", archive.display());
+    let key = format!("--root-key={}/root.key", lost.path().display());
+    while !printed(&["archive", "list", &url, &key]).await.contains("copy") {
+        wait("the copy").await;
+    }
+    dev.kill();
+    std::fs::write(watermarks, early).unwrap();
+
+    std::fs::copy(lost.path().join("users.key"), new.path().join("users.key")).unwrap();
+    let dev = Dev::start_with(new.path(), &["--encrypt", "--nodes", "1"]);
+    dev.text_of(&["restore", "cluster", &url, &key]);
+    let http = &mut dev.http().await;
+    assert_eq!((read(http, "copy").await, settings(&dev)), (items, expected));
+    let table = http.call("DescribeTable", json!({ "TableName": "orders" })).await;
+    assert_eq!(table["Table"]["SSEDescription"]["Status"], "ENABLED");
 }
 
 #[tokio::test]

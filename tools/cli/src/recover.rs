@@ -21,7 +21,8 @@ use crate::encryption::RootKeyOptions;
 use crate::inspect::InspectError;
 use crate::output::{Output, PrintError, print, print_json, tell};
 use crate::restore::{
-    RestoreError, TargetArguments, UserArguments, restore_table_policies, restore_user, restore_user_policies,
+    RestoreError, TargetArguments, UserArguments, restore_cluster_settings, restore_table_policies,
+    restore_user,
 };
 use clap::Args;
 use evenkeel_archive::RebuildError;
@@ -188,11 +189,11 @@ impl RecoverArguments {
         for table in &plan.tables {
             restore_table_policies(&client, &plan.catalogue, &table.row).await?;
         }
+        restore_cluster_settings(&client, &plan.catalogue).await?;
         // Users come after the tables, so that applications cannot use a partly loaded one.
         for user in &users {
-            restore_user(&client, user).await?;
+            restore_user(&client, &plan.catalogue, user).await?;
         }
-        restore_user_policies(&client, &plan.catalogue).await?;
         let backups = match target {
             Some(target) => target.adopt_backups(None).await.map_err(RestoreError::from)?,
             None => 0,

@@ -28,7 +28,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 pub use cluster::lacks;
-pub use policies::{restore_table_policies, restore_user_policies};
+pub use policies::{restore_cluster_settings, restore_table_policies};
 pub use target::TargetArguments;
 pub use users::{UserArguments, restore_user};
 

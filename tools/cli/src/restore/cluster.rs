@@ -4,7 +4,7 @@
 //! their remaining features. The next run finds them by their source table.
 
 use super::point::{RestorePoint, check_resolved, gap_at};
-use super::policies::{restore_table_policies, restore_user_policies};
+use super::policies::{restore_cluster_settings, restore_table_policies};
 use super::target::{Target, TargetArguments};
 use super::users::{UserArguments, restore_user};
 use super::{NS_PER_MS, RestoreError, kept_features, like, order, until_active};
@@ -190,7 +190,7 @@ impl ClusterRestore {
         there.retain(|table| table.status != TableStatus::Deleting && !is_hidden(&table.name));
         let there: BTreeMap<String, TableRow> =
             there.into_iter().map(|table| (table.name.clone(), table)).collect();
-        let due = self.tables_due(client, catalogue, &there).await?;
+        let due = self.tables_due(client, &archive, &snapshot, &there).await?;
         tell(format_args!(
             "cluster {}, {}: {} users and {} tables to restore; {} tables already exist",
             archive.cluster,
@@ -199,11 +199,8 @@ impl ClusterRestore {
             due.len(),
             there.len() - due.iter().filter(|due| due.is_begun).count(),
         ));
-        for user in &users {
-            restore_user(client, user).await?;
-        }
         if self.table.is_none() {
-            restore_user_policies(client, catalogue).await?;
+            restore_cluster_settings(client, catalogue).await?;
         }
         // An earlier run may have stopped between a table and its policy.
         for table in
@@ -216,6 +213,9 @@ impl ClusterRestore {
             {
                 restore_table_policies(client, catalogue, table).await?;
             }
+        }
+        for user in &users {
+            restore_user(client, catalogue, user).await?;
         }
         let mut failed = Vec::new();
         for PendingTable { table, is_begun } in &due {
@@ -254,17 +254,26 @@ impl ClusterRestore {
     async fn tables_due<'a>(
         &self,
         client: &Client,
-        catalogue: &'a Catalogue,
+        archive: &Archive,
+        snapshot: &'a Snapshot,
         there: &BTreeMap<String, TableRow>,
     ) -> Result<Vec<PendingTable<'a>>, RestoreError> {
         let is_wanted = |table: &&TableRow| {
             let is_named = self.table.as_ref().is_none_or(|name| *name == table.name);
             is_named && table.status != TableStatus::Deleting && !is_hidden(&table.name)
         };
-        let mut due = Vec::new();
+        let (catalogue, mut due) = (&snapshot.catalogue, Vec::new());
         for table in catalogue.tables.iter().filter(is_wanted) {
             let Some(now) = there.get(&table.name) else {
-                due.push(PendingTable { table, is_begun: false });
+                // Other errors recur in the table's own restore, where they stop no other table.
+                if matches!(is_unfinished_copy(archive, snapshot, table, self.at).await, Ok(true)) {
+                    tell(format_args!(
+                        "warning: table {} is skipped: it was still being restored; restore it from its source again",
+                        table.name
+                    ));
+                } else {
+                    due.push(PendingTable { table, is_begun: false });
+                }
                 continue;
             };
             let lacks_some = DeferredFeatures::of(client, catalogue, now, table).await?.is_some();
@@ -329,6 +338,7 @@ impl ClusterRestore {
             )));
         }
         let mut found: Vec<LostPartition> = Vec::new();
+        let mut first_snapshot = None;
         for row in catalogue.partitions_of(table.id) {
             for successor in children(&archive.store, archive.cluster, row.clone()).await? {
                 if point.as_ref().is_some_and(|point| point.vanished.contains(&successor.id)) {
@@ -339,6 +349,13 @@ impl ClusterRestore {
                 }
                 let source = match source_of(archive, table, &successor, snapshot.time_in(successor.id)).await
                 {
+                    // The archive of a restored table begins with a snapshot, which idle tables may not have reached.
+                    Err(RebuildError::Lacking(MissingData::Earlier { from: Some(from), .. }))
+                        if self.at.is_none() && table.settings.restored.is_some() =>
+                    {
+                        first_snapshot = first_snapshot.max(Some(from));
+                        source_of(archive, table, &successor, Some(from)).await?
+                    }
                     Err(RebuildError::Lacking(early @ MissingData::Earlier { from: Some(_), .. })) => {
                         return Err(failed(format!(
                             "{early}; --salvage without --at restores its newest state"
@@ -351,6 +368,14 @@ impl ClusterRestore {
         }
         if !are_all_keys(&found) {
             return Err(failed("some of its partitions are missing from the archive".to_owned()));
+        }
+        if let Some(time) = first_snapshot {
+            tell(format_args!(
+                "warning: table {} was first archived after the restore point; it may include writes up to {}, with \
+                 parts of transactions",
+                table.name,
+                exact_moment(time)
+            ));
         }
         let (new, all) = (found.iter().filter(|(_, source)| source.is_none()).count(), found.len());
         if new > 0 {
@@ -388,6 +413,28 @@ impl ClusterRestore {
         }
         Ok(parts)
     }
+}
+
+/// Whether the archive lacks a table because the lost cluster was still restoring it, so that it had no writes of its own.
+async fn is_unfinished_copy(
+    archive: &Archive,
+    snapshot: &Snapshot,
+    table: &TableRow,
+    at: Option<Timestamp>,
+) -> Result<bool, ArchiveError> {
+    if table.settings.restored.is_none() {
+        return Ok(false);
+    }
+    for row in snapshot.catalogue.partitions_of(table.id) {
+        if let Err(RebuildError::Lacking(MissingData::Earlier { .. })) =
+            source_of(archive, table, row, at).await
+        {
+            let until = as_of(archive, TableId::CATALOGUE, PartitionId::CATALOGUE, snapshot.time).await?;
+            let then = Catalogue::read(archive, until).await?.tables;
+            return Ok(then.iter().all(|row| row.id != table.id || row.status == TableStatus::Creating));
+        }
+    }
+    Ok(false)
 }
 
 /// Reads the catalogue. Its archive may be several splits ahead of a table's, and a row names only its direct parent. Such a
@@ -434,10 +481,9 @@ async fn has_unarchived_parent(archive: &Archive, rows: Vec<&PartitionRow>) -> R
 /// Whether a partition that was read to its end has entries after the restore's time by now.
 async fn has_grown(archive: &Archive, parts: &[Part], snapshot: &Snapshot) -> Result<bool, RebuildError> {
     for Part { source, .. } in parts.iter().filter(|part| part.source.time == Source::NEWEST) {
-        if as_of(archive, source.table, source.partition, snapshot.time_in(source.partition)).await?
-            != RebuildLimit::End
-        {
-            return Ok(true);
+        match as_of(archive, source.table, source.partition, snapshot.time_in(source.partition)).await {
+            Ok(RebuildLimit::End) | Err(RebuildError::Lacking(MissingData::Earlier { .. })) => {}
+            until => return until.map(|_| true),
         }
     }
     Ok(false)

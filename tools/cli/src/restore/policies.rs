@@ -1,30 +1,32 @@
 //! Copies the policies of a lost cluster into a new one. Existing policies stay, so an interrupted run can be repeated.
 
 use crate::archive::Catalogue;
+use evenkeel_audit::SELECTION_PREFIX;
+use evenkeel_client::encryption::{self, ALIAS_PREFIX};
 use evenkeel_client::{Client, Error};
-use evenkeel_model::catalogue::{TableRow, UserRow, table_security_name, user_security_name};
+use evenkeel_model::catalogue::{TableRow, table_security_name, user_security_name};
 use evenkeel_policy::{Holder, StoredPolicy, stream_label};
 
 /// The expected revision of a row that does not exist.
 const ABSENT: Option<u64> = Some(0);
 
-/// Restores revocations, and the policies of all restored users, which differ from others of the same name by their
-/// access keys.
-pub async fn restore_user_policies(client: &Client, lost: &Catalogue) -> Result<(), Error> {
-    // The new cluster may have the same CA.
-    for row in lost.security.iter().filter(|row| row.name.starts_with(evenkeel_trust::REVOKED_PREFIX)) {
-        client.change_security(&row.name, Some(row.value.clone()), ABSENT).await?;
+/// Restores revocations, since the new cluster may have the same CA, and key aliases and audit settings.
+pub async fn restore_cluster_settings(client: &Client, lost: &Catalogue) -> Result<(), Error> {
+    for prefix in [evenkeel_trust::REVOKED_PREFIX, ALIAS_PREFIX, SELECTION_PREFIX] {
+        copy(client, lost, |name| name.starts_with(prefix)).await?;
     }
-    for user in client.users().await? {
-        let shares_key =
-            |old: &UserRow| old.keys.iter().any(|old| user.keys.iter().any(|key| key.id == old.id));
-        if !lost.users.iter().any(|old| old.name == user.name && shares_key(old)) {
-            continue;
-        }
-        let prefix = user_security_name(&user.name, "");
-        for row in lost.security.iter().filter(|row| row.name.starts_with(&prefix)) {
-            client.change_security(&row.name, Some(row.value.clone()), ABSENT).await?;
-        }
+    Ok(())
+}
+
+/// Restores the policies of a user that is about to be created.
+pub async fn restore_user_policies(client: &Client, lost: &Catalogue, user: &str) -> Result<(), Error> {
+    let prefix = user_security_name(user, "");
+    copy(client, lost, |name| name.starts_with(&prefix)).await
+}
+
+async fn copy(client: &Client, lost: &Catalogue, is_wanted: impl Fn(&str) -> bool) -> Result<(), Error> {
+    for row in lost.security.iter().filter(|row| is_wanted(&row.name)) {
+        client.change_security(&row.name, Some(row.value.clone()), ABSENT).await?;
     }
     Ok(())
 }
@@ -38,6 +40,10 @@ pub async fn restore_table_policies(
     let prefix = table_security_name(table.id, "");
     let rows = lost.security.iter().filter(|row| row.name.starts_with(&prefix));
     for row in rows {
+        // SSEDescription must not claim encryption that the new cluster lacks.
+        if row.name.ends_with("/sse") && encryption::describe(client).await?.nodes(true).is_empty() {
+            continue;
+        }
         let new = client.describe_table(&table.name).await?;
         let name = table_security_name(new.id, &row.name[prefix.len()..]);
         let Some(mut stored) = StoredPolicy::from_row(row) else {
@@ -52,5 +58,5 @@ pub async fn restore_table_policies(
         }
         client.change_security(&name, Some(stored.encode()), ABSENT).await?;
     }
-    Ok(())
+    copy(client, lost, |name| name.strip_prefix(SELECTION_PREFIX) == Some(table.name.as_str())).await
 }

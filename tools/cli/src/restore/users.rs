@@ -1,6 +1,7 @@
 //! Copies the users of a lost cluster into a new one.
 
 use super::RestoreError;
+use super::policies::restore_user_policies;
 use crate::archive::Catalogue;
 use crate::output::tell;
 use crate::user::{UserError, is_key_of, read_key_file};
@@ -55,7 +56,7 @@ impl UserArguments {
 }
 
 /// Makes a user with its former access keys, the oldest first.
-pub async fn restore_user(client: &Client, user: &UserRow) -> Result<(), RestoreError> {
+pub async fn restore_user(client: &Client, lost: &Catalogue, user: &UserRow) -> Result<(), RestoreError> {
     let known = user.keys.iter().rev();
     let mut keys =
         known.map(|key| NewAccessKey { id: key.id.clone(), sealed_secret: key.sealed_secret.clone() });
@@ -63,6 +64,8 @@ pub async fn restore_user(client: &Client, user: &UserRow) -> Result<(), Restore
         tell(format_args!("user {} had no access key and is skipped", user.name));
         return Ok(());
     };
+    // First, so that the user never exists without a Deny, even if the run is interrupted.
+    restore_user_policies(client, lost, &user.name).await?;
     let (rights, pass) = (Some(user.rights.clone()), user.pass);
     client.set_user(&user.name, UserSettings { create: Some(first), rights, pass }).await?;
     for key in keys {

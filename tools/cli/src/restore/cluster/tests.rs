@@ -6,6 +6,7 @@ use clap::Parser;
 use evenkeel_archive::format;
 use evenkeel_archive::names::{LogName, SnapshotName};
 use evenkeel_model::catalogue::features::StreamView;
+use evenkeel_model::catalogue::{Restored, partition_key, table_key};
 use evenkeel_model::{ClusterId, Slot, encode_item};
 use evenkeel_storage::wal::record;
 use evenkeel_storage::{Operation, Position};
@@ -66,15 +67,68 @@ fn what_the_archive_does_not_have_yet_begins_empty_beside_what_it_has() {
     assert!(parts_of(vec![found(b"", None, None)]).is_empty(), "such a table is made without the archive");
 }
 
+/// Archives the next entry of the catalogue. Slot N is written in second N.
+async fn append(archive: &Archive, before: Position, operations: &[Operation]) -> Position {
+    let (cluster, id) = (archive.cluster, before.slot.0 + 1);
+    let folder = Folder { cluster, table: TableId::CATALOGUE, partition: PartitionId::CATALOGUE };
+    let header = record::RecordHeader {
+        partition: folder.partition,
+        generation: Generation(1),
+        kind: record::RecordKind::Entry,
+        lasting: false,
+        has_kind: false,
+        again: false,
+        ballot: Default::default(),
+        slot: Slot(id),
+        chosen: Slot(0),
+        timestamp: Timestamp(id * 1000 * NS_PER_MS),
+    };
+    let (mut records, mut payload) = (Vec::new(), vec![0; record::payload_bytes(operations, &[])]);
+    record::write_payload(&mut payload, operations, &[]);
+    let checksum = record::stored_checksum(&header, before.checksum, &payload);
+    format::add_record(&mut records, &record::RecordView { header, checksum, payload: &payload });
+    let (name, object) = format::encode_log(folder, Generation(1), before, &records);
+    archive.store.put(&name.in_folder(folder), object).await.unwrap();
+    Position { slot: Slot(id), checksum }
+}
+
+#[tokio::test]
+async fn an_unarchived_copy_is_skipped_only_if_it_was_not_active_at_the_restore_point() {
+    let directory = tempfile::tempdir().unwrap();
+    let (cluster, url) = (ClusterId(1), format!("file://{}", directory.path().display()));
+    let command = Command::parse_from(["restore", "--url", &url, "--from", &cluster.to_string()]);
+    let (archive, mut table) =
+        (command.place.open().await.unwrap(), TableRow { duties: TableFeatures::default(), ..table() });
+    table.settings.restored = Some(Restored { source: TableId(1), at_ms: 1 });
+    let mut before = Position::default();
+    for status in [TableStatus::Creating, TableStatus::Active] {
+        let image = encode_item(&TableRow { status, ..table.clone() }.to_attributes()).into();
+        before =
+            append(&archive, before, &[Operation::Put { key: table_key(&table.name).into(), image }]).await;
+    }
+    let (id, generation) = (PartitionId(8), Generation::WITH_CONTENT);
+    let is_skipped = async |time_ms: u64| {
+        let row = PartitionRow { id, table: table.id, generation, ..PartitionRow::catalogue(Vec::new()) };
+        let catalogue = Catalogue { partitions: vec![row], ..Catalogue::default() };
+        let time = Some(Timestamp(time_ms * NS_PER_MS));
+        let snapshot = Snapshot { catalogue, time, point: None, deleted: BTreeSet::new() };
+        is_unfinished_copy(&archive, &snapshot, &table, None).await.unwrap()
+    };
+    assert_eq!((is_skipped(1500).await, is_skipped(2500).await), (true, false));
+    let time = Timestamp(3000 * NS_PER_MS);
+    let base = SnapshotName { slot: Slot(5), time, checksum: 6, writer: 7, is_sure: false, key: None };
+    let name = base.in_folder(Folder { cluster, table: table.id, partition: id });
+    archive.store.put(&name, Default::default()).await.unwrap();
+    assert!(!is_skipped(1500).await, "its first snapshot is restored");
+}
+
 #[tokio::test]
 async fn a_catalogue_that_is_two_splits_ahead_yields_partitions_that_the_archive_reaches() {
-    use evenkeel_model::catalogue::{partition_key, table_key};
     let directory = tempfile::tempdir().unwrap();
     let (cluster, url) = (ClusterId(1), format!("file://{}", directory.path().display()));
     let command = Command::parse_from(["restore", "--url", &url, "--from", &cluster.to_string()]);
     let (archive, table) =
         (command.place.open().await.unwrap(), TableRow { duties: TableFeatures::default(), ..table() });
-    let folder = Folder { cluster, table: TableId::CATALOGUE, partition: PartitionId::CATALOGUE };
     // In second N, partition N replaces its parent.
     let mut before = Position::default();
     for id in 1..=3 {
@@ -91,25 +145,7 @@ async fn a_catalogue_that_is_two_splits_ahead_yields_partitions_that_the_archive
             put(partition_key(row.id), row.to_attributes()),
             Operation::Delete { key: partition_key(PartitionId(id - 1)).into() },
         ];
-        let header = record::RecordHeader {
-            partition: folder.partition,
-            generation: Generation(1),
-            kind: record::RecordKind::Entry,
-            lasting: false,
-            has_kind: false,
-            again: false,
-            ballot: Default::default(),
-            slot: Slot(id),
-            chosen: Slot(0),
-            timestamp: Timestamp(id * 1000 * NS_PER_MS),
-        };
-        let (mut records, mut payload) = (Vec::new(), vec![0; record::payload_bytes(&operations, &[])]);
-        record::write_payload(&mut payload, &operations, &[]);
-        let checksum = record::stored_checksum(&header, before.checksum, &payload);
-        format::add_record(&mut records, &record::RecordView { header, checksum, payload: &payload });
-        let (name, object) = format::encode_log(folder, Generation(1), before, &records);
-        archive.store.put(&name.in_folder(folder), object).await.unwrap();
-        before = Position { slot: Slot(id), checksum };
+        before = append(&archive, before, &operations).await;
     }
     for (archived, expected) in [(1, 2), (2, 3)] {
         let logs = Folder { cluster, table: table.id, partition: PartitionId(archived) }.logs();
