@@ -85,7 +85,7 @@ pub fn render_histograms() -> String {
 }
 
 /// A label with a trailing comma.
-fn render_label(label: &Label) -> String {
+pub(crate) fn render_label(label: &Label) -> String {
     let value = label.value().replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
     format!("{}=\"{value}\",", label.key())
 }

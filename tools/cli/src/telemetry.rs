@@ -1,8 +1,7 @@
 //! One-time setup of the process's logging and metrics.
 
 use crate::output;
-use evenkeel_process::{LogFormat, MetricsRenderer, render_histograms};
-use metrics_exporter_prometheus::PrometheusBuilder;
+use evenkeel_process::{LogFormat, MetricsRecorder, MetricsRenderer, render_histograms};
 use serde_json::json;
 use std::fmt;
 use std::io::IsTerminal;
@@ -96,11 +95,7 @@ pub fn tell(level: Level, text: impl fmt::Display) {
 /// # Panics
 /// If called twice: there is one recorder per process.
 pub fn collect_metrics() -> MetricsRenderer {
-    let recorder = PrometheusBuilder::new().build_recorder();
-    let handle = recorder.handle();
-    metrics::set_global_recorder(recorder).expect("the recorder is installed once, at the start");
-    Arc::new(move || {
-        handle.run_upkeep();
-        handle.render() + &render_histograms()
-    })
+    let recorder = MetricsRecorder::default();
+    metrics::set_global_recorder(recorder.clone()).expect("the recorder is installed once, at the start");
+    Arc::new(move || recorder.render() + &render_histograms())
 }

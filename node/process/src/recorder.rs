@@ -1,0 +1,113 @@
+//! Exports counters and gauges as Prometheus text.
+
+use crate::histogram::render_label;
+use crate::metric::MetricKind;
+use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// Stores the counters and gauges of the `metrics` facade. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct MetricsRecorder {
+    /// Locked only to register and to list series.
+    families: Arc<Mutex<BTreeMap<String, Family>>>,
+}
+
+#[derive(Clone, Debug)]
+struct Family {
+    kind: MetricKind,
+    help: SharedString,
+    /// By rendered labels. A gauge holds the bits of an `f64`. Copied on write, so that a scrape holds the lock briefly.
+    series: Arc<BTreeMap<String, Arc<AtomicU64>>>,
+}
+
+impl MetricsRecorder {
+    /// Renders all series, ordered by name and labels.
+    pub fn render(&self) -> String {
+        let families = self.families.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut text = String::new();
+        for (name, Family { kind, help, series }) in families {
+            text.push_str(&format!("# HELP {name} {help}\n# TYPE {name} {}\n", kind.name()));
+            for (labels, value) in series.iter() {
+                let value = value.load(Relaxed);
+                text.push_str(&match kind {
+                    MetricKind::Gauge => format!("{name}{labels} {}\n", f64::from_bits(value)),
+                    _ => format!("{name}{labels} {value}\n"),
+                });
+            }
+            text.push('\n');
+        }
+        text
+    }
+
+    fn with_family<T>(&self, name: &str, kind: MetricKind, change: impl FnOnce(&mut Family) -> T) -> T {
+        let mut families = self.families.lock().unwrap_or_else(PoisonError::into_inner);
+        let empty = || Family { kind, help: "".into(), series: Arc::default() };
+        change(families.entry(name.to_owned()).or_insert_with(empty))
+    }
+
+    fn register(&self, key: &Key, kind: MetricKind) -> Arc<AtomicU64> {
+        let labels: String = key.labels().map(render_label).collect();
+        let labels = labels.strip_suffix(',').map_or_else(String::new, |labels| format!("{{{labels}}}"));
+        self.with_family(key.name(), kind, |family| match family.series.get(&labels) {
+            Some(value) => value.clone(),
+            None => Arc::make_mut(&mut family.series).entry(labels).or_default().clone(),
+        })
+    }
+}
+
+impl Recorder for MetricsRecorder {
+    fn describe_counter(&self, name: KeyName, _: Option<Unit>, help: SharedString) {
+        self.with_family(name.as_str(), MetricKind::Counter, |family| family.help = help);
+    }
+
+    fn describe_gauge(&self, name: KeyName, _: Option<Unit>, help: SharedString) {
+        self.with_family(name.as_str(), MetricKind::Gauge, |family| family.help = help);
+    }
+
+    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
+        Counter::from_arc(self.register(key, MetricKind::Counter))
+    }
+
+    fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
+        Gauge::from_arc(self.register(key, MetricKind::Gauge))
+    }
+
+    /// Histograms are published through [`HistogramHandle`](crate::HistogramHandle) instead.
+    fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
+        Histogram::noop()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Metric;
+    use metrics::Label;
+
+    #[test]
+    fn handles_share_their_series_and_labels_are_escaped() {
+        let recorder = MetricsRecorder::default();
+        metrics::with_local_recorder(&recorder, || {
+            let puts = Metric::counter("puts_total", "Puts.");
+            for table in ["b", "a\\\"\n", "b"] {
+                puts.rising(vec![Label::new("table", table), Label::new("core", "0")]).increment(2);
+            }
+            Metric::gauge("offset_seconds", "Offset.").moving(Vec::new()).set(-0.5);
+        });
+        let expected = r#"# HELP offset_seconds Offset.
+# TYPE offset_seconds gauge
+offset_seconds -0.5
+
+# HELP puts_total Puts.
+# TYPE puts_total counter
+puts_total{table="a\\\"\n",core="0"} 2
+puts_total{table="b",core="0"} 4
+
+"#;
+        assert_eq!(recorder.render(), expected);
+    }
+}
