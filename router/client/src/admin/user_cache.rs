@@ -43,6 +43,8 @@ struct UserRows {
     slot: Slot,
     /// When the last response was applied.
     confirmed: Option<Instant>,
+    /// Whether the map has changes that are not published.
+    has_changed: bool,
 }
 
 /// The result of a requested refresh.
@@ -110,7 +112,13 @@ impl UserCache {
         }
         kept.slot = answer.slot;
         kept.confirmed = Some(Instant::now());
-        if comparison.take(&mut kept.map, answer) > 0 {
+        kept.has_changed |= comparison.take(&mut kept.map, answer) > 0;
+    }
+
+    /// Makes the rows visible after a complete comparison. Midway, a deleted user may have a key but no Deny policy.
+    fn publish(&self) {
+        let mut kept = lock(&self.kept);
+        if std::mem::take(&mut kept.has_changed) {
             let security: Arc<SecurityRows> = Arc::new(
                 kept.map
                     .rows(&security_prefix())
@@ -180,6 +188,7 @@ impl Inner {
             self.mirror.take(&mut comparison, &answer, known);
             waits = false;
         }
+        self.mirror.publish();
         Ok(as_of)
     }
 
