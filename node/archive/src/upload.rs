@@ -17,6 +17,7 @@ use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::{Generation, PartitionId, Slot, Timestamp};
 use evenkeel_partition::Job;
+use evenkeel_storage::limits::ROTATION_INTERVAL;
 use evenkeel_storage::wal::record::read_record;
 use evenkeel_storage::{LogRead, Position};
 use std::cell::Cell;
@@ -97,10 +98,18 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     /// Whether there are new WAL records or due uploads. Free on an idle core.
     pub(crate) fn has_something_to_do(&self) -> bool {
         let now_ns = self.runtime.now_ns();
-        let is_due = |stretch: &LogRun| stretch.due_ns <= now_ns || self.has_advanced(stretch);
+        let is_due = |stretch: &LogRun| {
+            stretch.due_ns <= now_ns || self.has_advanced(stretch) || self.delays_rotation(stretch)
+        };
         self.engine.next_frame() != self.reader.upto()
             || self.waiters.has_any()
             || self.log.borrow().stretches().any(is_due)
+    }
+
+    /// Whether a key rotation would wait more than one of its steps for the run's regular upload.
+    fn delays_rotation(&self, run: &LogRun) -> bool {
+        let end = self.engine.rotation_frame().filter(|_| self.settings.every > ROTATION_INTERVAL);
+        end.is_some_and(|end| run.frame().is_some_and(|frame| frame < end))
     }
 
     /// The last applied entry of a partition, if it is here.
@@ -221,6 +230,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         let held_max = self.reader.log_bytes_max / if is_at_hand { LATE_PART } else { LATE_COPY_PART };
         let is_old = |frame| self.engine.log_bytes_from(frame) > held_max;
         if self.waiters.has(stretch.partition)
+            || self.delays_rotation(stretch)
             || urgent.longest.contains(&stretch.partition)
             || urgent.is_log_long && stretch.frame().is_some_and(is_old)
         {

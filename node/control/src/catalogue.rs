@@ -136,15 +136,15 @@ impl Catalogue {
         self.write_all(term, &changes).await
     }
 
-    /// Writes the rows of related tables and a security row atomically.
+    /// Writes the rows of related tables and their security rows atomically.
     pub(crate) async fn put_tables_with(
         &self,
         term: Term,
         rows: &[TableRow],
-        setting: &SecurityRow,
+        settings: &[SecurityRow],
     ) -> Result<(), ControlError> {
         let rows = rows.iter().map(|row| (table_key(&row.name), row.to_attributes()));
-        let rows = rows.chain([(security_key(&setting.name), setting.to_attributes())]);
+        let rows = rows.chain(settings.iter().map(|row| (security_key(&row.name), row.to_attributes())));
         let changes: Vec<_> = rows.map(|(key, row)| (key, Some(encode_item(&row)))).collect();
         self.write_all(term, &changes).await
     }

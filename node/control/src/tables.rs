@@ -22,11 +22,10 @@ use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::features::{IndexStatus, index_table};
 use evenkeel_model::catalogue::{
-    FIRST_VERSION, PartitionRow, SecurityRow, SettingsAckRow, SettingsChange, TableFeatures, TableRow,
-    TableSettings, TableStatus, Throughput,
+    FIRST_VERSION, PartitionRow, SettingsAckRow, SettingsChange, TableFeatures, TableRow, TableSettings,
+    TableStatus, Throughput,
 };
 use evenkeel_model::{Generation, KeySchema, NodeStatus, TableId, encode_item};
-use evenkeel_policy::StoredPolicy;
 use evenkeel_wire::message::{ArchivedCreateTable, ArchivedUpdateFullTable, ArchivedUpdateTable};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,7 +72,7 @@ impl TableController<'_> {
         mut table: TableRow,
         throughputs: &Throughputs,
         content: Option<&Content>,
-        policy: Option<&StoredPolicy>,
+        security: Option<&features::TableSecurity>,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let began_ns = self.runtime.now_ns();
@@ -97,13 +96,9 @@ impl TableController<'_> {
                 None => self.lay_out(term, table, None).await?,
             };
             rows.push(table.clone());
-            match policy {
+            match security {
                 None => self.catalogue.put_tables(term, &rows).await?,
-                Some(policy) => {
-                    let (name, value) = (policy.holder.row_name(table.id), policy.encode());
-                    let policy = SecurityRow { name, revision: table.created_ms, value };
-                    self.catalogue.put_tables_with(term, &rows, &policy).await?;
-                }
+                Some(security) => self.catalogue.put_tables_with(term, &rows, &security.rows(&table)).await?,
             }
             Ok((table, partitions))
         };

@@ -24,13 +24,15 @@ pub enum KeyError {
         "every copy of the keyring is damaged, such as {path}, so this node's data cannot be decrypted; replace the node"
     )]
     DamagedKeyring { path: PathBuf },
+    #[error("{path} is newer than the keyring that this process has loaded; restart the node")]
+    NewerKeyring { path: PathBuf },
     #[error("{path} was written by a later version of Evenkeel; start the later version")]
     Later { path: PathBuf },
     #[error(
         "the root key is unavailable: Vault at {url}: {reason}; check that Vault is running and unsealed"
     )]
     VaultUnavailable { url: String, reason: String },
-    #[error("Vault rejected {url}: {reason}; check the token, its policy and the root key")]
+    #[error("Vault rejected {url}: {reason}; check the transit mount, its key, the token and its policy")]
     VaultRejected { url: String, reason: String },
 }
 

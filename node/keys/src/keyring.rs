@@ -67,6 +67,12 @@ impl Keyring {
 
     /// Writes each copy that is missing, stale or damaged; durable on return. One failure does not stop the others.
     pub fn save(&self, drives: &[PathBuf]) -> Result<(), KeyError> {
+        // A second process, started by mistake, must not undo a key that the running node has added meanwhile.
+        let is_newer = |copy: Stored| copy.store == self.stored.store && copy.revision > self.stored.revision;
+        if let Some(path) = paths(drives).find(|path| Stored::read(path).ok().flatten().is_some_and(is_newer))
+        {
+            return Err(KeyError::NewerKeyring { path });
+        }
         let (line, mut result) = (self.stored.line(), Ok(()));
         for path in paths(drives) {
             let saved = match fs::read(&path) {
@@ -205,6 +211,17 @@ mod tests {
         assert!(matches!(load(), Err(KeyError::DamagedKeyring { .. })));
         fs::write(drives[0].join(COPIES[0]), checksum("2") + " 2").unwrap();
         assert!(matches!(load(), Err(KeyError::Later { .. })));
+    }
+
+    #[test]
+    fn a_stale_keyring_never_overwrites_a_newer_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let (mut running, drives) = saved(directory.path());
+        let stale = Keyring::load(&running.root, &drives, Some(7)).unwrap().unwrap();
+        running.add_key().unwrap();
+        running.save(&drives).unwrap();
+        assert!(matches!(stale.save(&drives), Err(KeyError::NewerKeyring { .. })));
+        assert!(paths(&drives).all(|path| fs::read_to_string(path).unwrap() == running.stored.line()));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Encryption at rest, for Evenkeel's own tools. This module is not part of the stable API.
 
-pub use evenkeel_wire::message::{ArchiveKeyState, ChangeKeys, EncryptionState, NodeKeyState};
+pub use evenkeel_wire::message::{ArchiveKeyState, ChangeKeys, EncryptionState, NodeKeyState, SSE_ROW};
 
 use crate::admin::control::{Control, control_requests};
 use crate::client::Client;

@@ -62,13 +62,29 @@ fn update_sse(specification: Value) -> Value {
     json!({ "TableName": TABLE, "SSESpecification": specification })
 }
 
+async fn until_status(dev: &Dev, expected: &str) {
+    let began = Instant::now();
+    loop {
+        let status = dev.text_of(&["encryption", "status"]);
+        if status.contains(expected) {
+            return;
+        }
+        assert!(began.elapsed() < TIMEOUT, "{status}");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
 async fn create_with_sse(dev: &Dev, http: &mut Http) {
     let mut table = create_table(TABLE, &[("k", "S")]);
     table["SSESpecification"] = json!({ "Enabled": true, "SSEType": "KMS", "KMSMasterKeyId": ALIAS });
+    // The first check of the archive may time out on a busy machine; this one fills the leader's cache.
+    until_status(dev, "is on").await;
     assert!(http.refused("CreateTable", table.clone()).await.1.contains("is not an alias"));
     assert_eq!(dev.json_of(&["encryption", "alias", ALIAS]), json!([ALIAS]));
     let enabled = |arn| json!({ "Status": "ENABLED", "SSEType": "KMS", "KMSMasterKeyArn": arn });
     assert_eq!(http.call("CreateTable", table).await["TableDescription"]["SSEDescription"], enabled(ALIAS));
+    let events = dev.text_of(&["audit", "show", "-o", "json", "--action", "CreateTable"]);
+    assert!(events.contains(TABLE) && !events.contains("/sse"), "one entry stores both: {events}");
     http.wait_until_active(TABLE).await;
     for (is_on, shown) in
         [(false, Value::Null), (true, enabled("arn:aws:kms:us-east-1:000000000000:key/evenkeel"))]
@@ -132,8 +148,7 @@ async fn nothing_is_stored_in_plaintext_and_the_bucket_and_the_rotated_root_key_
         ["restore", "cluster", "--from", &lost, "--url", &url, "--target-config", &target, "--without-users"];
     let into = text(new.path());
     fails(&[&restore[..], &["--cluster", &into, "--root-key", &retired]].concat(), "wrong root key").await;
-    // The last complete time may fall inside the restore of the copy.
-    dev.text_of(&[&restore[..], &["--root-key", &kept, "--salvage"]].concat());
+    dev.text_of(&[&restore[..], &["--root-key", &kept]].concat());
     assert_eq!(dev.http().await.count(TABLE).await, ITEMS);
     dev.stop();
     assert_eq!(leaks(new.path()), Vec::<PathBuf>::new());
@@ -213,15 +228,8 @@ async fn a_cluster_is_converted_by_replacing_its_nodes_and_then_rejects_plaintex
         dev.text_of(&["node", "remove", node]);
     }
 
-    let began = Instant::now();
-    loop {
-        let status = dev.text_of(&["encryption", "status"]);
-        if status.contains("is on") && status.contains(&format!("backups still in plaintext: {SECRET}")) {
-            break;
-        }
-        assert!(began.elapsed() < TIMEOUT, "{status}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    until_status(&dev, "is on").await;
+    until_status(&dev, &format!("backups still in plaintext: {SECRET}")).await;
     fails(&["node", "--config", &text(&next_node(data, 7))], "the cluster is encrypted, but node 7 is not")
         .await;
     printed(&["archive", "reencrypt", "--config", &text(&config)]).await;

@@ -160,7 +160,8 @@ async fn rotate_root_key(client: &Client, before: &EncryptionReport) -> Result<(
     let root = change_all(client, before, ChangeKeys::RewrapNode, ChangeKeys::RewrapArchive).await?;
     if before.root_keys() == BTreeSet::from([&root]) {
         tell(
-            "warning: the root key is unchanged; first add one with `evenkeel encryption new-key`, or in Vault",
+            "warning: the root key is unchanged; first copy the file from `evenkeel encryption new-key` to every \
+             node and router, or rotate the key in Vault",
         );
     }
     Ok(())
@@ -232,7 +233,8 @@ async fn change_all(
         nodes.iter().flat_map(|(_, keys)| keys).map(|keys| &keys.root_key).collect();
     // Every node must be able to unwrap the archive's keys.
     if roots.len() > 1 {
-        return Err(EncryptionError::Different(list(roots)));
+        let used = nodes.iter().filter_map(|(node, keys)| Some((node, &keys.as_ref().ok()?.root_key)));
+        return Err(EncryptionError::Different(list(used.map(|(node, key)| format!("node {node}: {key}")))));
     }
     send(client, &[nodes[0].0], of_archive).await?;
     Ok(list(roots))

@@ -11,18 +11,35 @@ use crate::tables::validation::{check_features, throughput};
 use evenkeel_host::Runtime;
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::features::{Expiry, GlobalIndex, IndexStatus, Stream};
-use evenkeel_model::catalogue::{FIRST_VERSION, RowError, TableFeatures, TableRow, Throughput};
+use evenkeel_model::catalogue::{
+    FIRST_VERSION, RowError, SecurityRow, TableFeatures, TableRow, Throughput, table_security_name,
+};
 use evenkeel_model::encode_item;
 use evenkeel_policy::{Holder, StoredPolicy};
 use evenkeel_wire::message::{
     ArchivedBillings, ArchivedCreateFullTable, ArchivedCreateTableWithPolicy, ArchivedExpiryChange,
-    ArchivedIndexChange, ArchivedStreamChange, ArchivedUpdateFullTable,
+    ArchivedIndexChange, ArchivedStreamChange, ArchivedUpdateFullTable, SSE_ROW,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The requested throughput of global indexes by name; `None` for on-demand.
 pub(crate) type Throughputs = BTreeMap<String, Option<Throughput>>;
+
+/// The security settings that a table is created with.
+pub(crate) struct TableSecurity {
+    policy: Option<StoredPolicy>,
+    sse_key: Option<Vec<u8>>,
+}
+
+impl TableSecurity {
+    pub(super) fn rows(&self, table: &TableRow) -> Vec<SecurityRow> {
+        let row = |name, value| SecurityRow { name, revision: table.created_ms, value };
+        let policy = self.policy.iter().map(|policy| row(policy.holder.row_name(table.id), policy.encode()));
+        let sse = self.sse_key.clone().map(|key| row(table_security_name(table.id, SSE_ROW), key));
+        policy.chain(sse).collect()
+    }
+}
 
 impl TableController<'_> {
     /// See [`crate::Control::create_full_table`].
@@ -42,15 +59,18 @@ impl TableController<'_> {
     ) -> Result<Vec<u8>, ControlError> {
         let holder = Holder::Table(request.table.table.name.to_string());
         let policy = StoredPolicy::decode(&request.policy).filter(|policy| policy.holder == holder);
-        let policy = policy.ok_or_else(|| ControlError::Invalid(format!("{holder} is malformed")))?;
-        self.catalogue.require_version_5("policies")?;
-        self.create_with(&request.table, Some(&policy), max_wait).await
+        if policy.is_none() && !request.policy.is_empty() {
+            return Err(ControlError::Invalid(format!("{holder} is malformed")));
+        }
+        self.catalogue.require_version_5(if policy.is_some() { "policies" } else { "SSESpecification" })?;
+        let sse_key = request.sse_key.as_ref().map(|key| key.as_bytes().to_vec());
+        self.create_with(&request.table, Some(&TableSecurity { policy, sse_key }), max_wait).await
     }
 
     async fn create_with(
         self,
         asked: &ArchivedCreateFullTable<'_>,
-        policy: Option<&StoredPolicy>,
+        security: Option<&TableSecurity>,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let mut table = self.requested_table(&asked.table, (&asked.settings).into())?;
@@ -61,7 +81,7 @@ impl TableController<'_> {
         if !table.duties.is_none() {
             self.until_features_are_read(max_wait).await?;
         }
-        self.make_table(table, &throughputs, None, policy, max_wait).await
+        self.make_table(table, &throughputs, None, security, max_wait).await
     }
 
     /// See [`crate::Control::update_full_table`].

@@ -138,6 +138,8 @@ pub(super) struct CheckpointState<D: Disk, R: Runtime> {
     /// Partitions that a key rotation wants flushed, and the bytes of leaves that its current step may still rewrite.
     rotated: RefCell<Vec<PartitionId>>,
     rewrite_bytes: Cell<u64>,
+    /// A key rotation waits for the release of the frames before this one.
+    rotation_frame: Cell<u64>,
     owner: RefCell<Option<Waker>>,
     /// A checkpoint commit is needed.
     is_checkpoint_wanted: Cell<bool>,
@@ -160,6 +162,7 @@ impl<D: Disk, R: Runtime> Default for CheckpointState<D, R> {
             requested: RefCell::default(),
             rotated: RefCell::default(),
             rewrite_bytes: Cell::new(0),
+            rotation_frame: Cell::new(0),
             owner: RefCell::default(),
             is_checkpoint_wanted: Cell::new(false),
             counts: Cell::default(),

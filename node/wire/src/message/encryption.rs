@@ -3,6 +3,9 @@
 use evenkeel_model::NodeId;
 use rkyv::{Archive, Deserialize, Serialize, rancor};
 
+/// A table's security row with the key that its SSESpecification names.
+pub const SSE_ROW: &str = "sse";
+
 /// The upper half of an encrypted node's store id.
 const ENCRYPTED_STORE: u128 = u64::from_be_bytes(*b"ENCRYPTD") as u128;
 

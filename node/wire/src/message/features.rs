@@ -25,13 +25,15 @@ pub struct CreateFullTable<'a> {
     pub billings: Vec<(String, Billing)>,
 }
 
-/// Creates a table and its resource policy in one catalogue entry.
+/// Creates a table, its resource policy and its SSESpecification in one catalogue entry.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct CreateTableWithPolicy<'a> {
     /// The table.
     pub table: CreateFullTable<'a>,
-    /// The policy, encoded by `policy::StoredPolicy::encode`.
+    /// The policy, encoded by `policy::StoredPolicy::encode`; empty for none.
     pub policy: Vec<u8>,
+    /// The value of the table's [`SSE_ROW`](super::SSE_ROW).
+    pub sse_key: Option<String>,
 }
 
 /// [`UpdateTable`](super::UpdateTable) with feature changes. Unset fields are unchanged.

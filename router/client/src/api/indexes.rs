@@ -50,7 +50,7 @@ impl Client {
         table_row(&self.manage(&asked).await?)
     }
 
-    /// Like [`Client::create_full_table`], with an encoded resource policy. For routers.
+    /// Like [`Client::create_full_table`], with an encoded resource policy, an SSE key or both. For routers.
     #[doc(hidden)]
     pub async fn create_table_with_policy(
         &self,
@@ -59,10 +59,11 @@ impl Client {
         features: &TableFeatures,
         throughputs: Vec<(String, Option<Throughput>)>,
         policy: Vec<u8>,
+        sse_key: Option<String>,
     ) -> Result<TableRow, Error> {
         let (table, duties, billings) = (table.into_message(), features.encode(), billings(throughputs));
         let table = message::CreateFullTable { table, settings, duties: &duties, billings };
-        table_row(&self.manage(&message::CreateTableWithPolicy { table, policy }).await?)
+        table_row(&self.manage(&message::CreateTableWithPolicy { table, policy, sse_key }).await?)
     }
 
     /// Updates a table, its settings and its features, and returns its row.

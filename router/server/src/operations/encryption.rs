@@ -4,30 +4,21 @@
 use super::Call;
 use crate::response::api_error;
 use evenkeel_client::Error;
-use evenkeel_client::encryption::{self, ALIAS_PREFIX};
-use evenkeel_dynamodb::ApiError;
+use evenkeel_client::encryption::{self, ALIAS_PREFIX, EncryptionState, SSE_ROW};
 use evenkeel_dynamodb::reply::root_key_arn;
 use evenkeel_dynamodb::request::SseSpecification;
+use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::catalogue::{TableRow, table_security_name};
 
-const ROW: &str = "sse";
-/// The released response of a cluster without encryption.
-const NOT_ENCRYPTED: &str = "The parameter SSESpecification is not supported yet: it is not enforced. Set \
-     accept_without_effect = true in the router's configuration to accept it anyway";
+/// The response of a cluster without encryption. It begins as in earlier releases.
+const NOT_ENCRYPTED: &str = "The parameter SSESpecification is not supported yet: this cluster is not encrypted \
+     (see docs/encryption.md). Set accept_without_effect = true in the router's configuration to accept it anyway";
 
 /// Rejects a specification that would not take effect, unless the router accepts such settings.
 pub async fn check(call: &Call<'_>, requested: Option<&SseSpecification>) -> Result<(), ApiError> {
     let key = requested.and_then(|requested| requested.key.as_deref());
     let Some(key) = key.filter(|_| !call.accept_without_effect) else { return Ok(()) };
-    let state = encryption::describe(call.client).await.map_err(api_error)?;
-    if state.nodes(true).is_empty() {
-        return Err(ApiError::validation(NOT_ENCRYPTED));
-    }
-    if !state.is_complete() {
-        return Err(ApiError::validation(
-            "SSESpecification requires that all nodes and the archive are encrypted; see `evenkeel encryption status`",
-        ));
-    }
+    check_cluster(&encryption::describe(call.client).await.map_err(api_error)?)?;
     let is_known = key == SseSpecification::DEFAULT_KEY
         || key == root_key_arn(call.region)
         || call.client.security_row(&format!("{ALIAS_PREFIX}{key}")).await.map_err(api_error)?.is_some();
@@ -40,6 +31,26 @@ pub async fn check(call: &Call<'_>, requested: Option<&SseSpecification>) -> Res
     }
 }
 
+fn check_cluster(state: &EncryptionState) -> Result<(), ApiError> {
+    if state.nodes(true).is_empty() {
+        return Err(ApiError::validation(NOT_ENCRYPTED));
+    }
+    if state.is_complete() {
+        return Ok(());
+    }
+    Err(match state.archive.as_ref().and_then(|archive| archive.failure.clone()) {
+        // Such as a new catalogue leader that has not read the bucket yet.
+        Some(reason) if state.nodes(false).is_empty() => {
+            let text =
+                "The archive's encryption cannot be checked; retry, or see `evenkeel encryption status`";
+            ApiError::new(ErrorKind::ServiceUnavailable, text.to_owned()).because(reason)
+        }
+        _ => ApiError::validation(
+            "SSESpecification requires that all nodes and the archive are encrypted; see `evenkeel encryption status`",
+        ),
+    })
+}
+
 /// Records a checked specification.
 pub async fn store(
     call: &Call<'_>,
@@ -50,7 +61,7 @@ pub async fn store(
     if *key == key_of(call, table).await? {
         return Ok(());
     }
-    let (name, value) = (table_security_name(table.id, ROW), key.clone().map(String::into_bytes));
+    let (name, value) = (table_security_name(table.id, SSE_ROW), key.clone().map(String::into_bytes));
     match call.client.change_security(&name, value, None).await {
         // During an upgrade there are no security rows yet, and the setting is ignored as before.
         Err(Error::Invalid { .. } | Error::Internal { .. }) if call.accept_without_effect => Ok(()),
@@ -60,6 +71,27 @@ pub async fn store(
 
 /// The key that a table's specification named, if it is enabled.
 pub async fn key_of(call: &Call<'_>, table: &TableRow) -> Result<Option<String>, ApiError> {
-    let row = call.client.security_row(&table_security_name(table.id, ROW)).await.map_err(api_error)?;
+    let row = call.client.security_row(&table_security_name(table.id, SSE_ROW)).await.map_err(api_error)?;
     Ok(row.map(|row| String::from_utf8_lossy(&row.value).into_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_client::encryption::{ArchiveKeyState, NodeKeyState};
+
+    #[test]
+    fn an_unknown_archive_state_is_retryable() {
+        let rejection = |is_encrypted, failure: Option<&str>| {
+            let archive =
+                ArchiveKeyState { is_encrypted, failure: failure.map(str::to_owned), ..Default::default() };
+            let (node, archive) = (Some(NodeKeyState::default()), Some(archive));
+            check_cluster(&EncryptionState { node, members: vec![(1, true)], archive })
+                .err()
+                .map(|error| error.kind)
+        };
+        assert_eq!(rejection(false, Some("not read yet")), Some(ErrorKind::ServiceUnavailable));
+        assert_eq!(rejection(false, None), Some(ErrorKind::Validation));
+        assert_eq!(rejection(true, Some("unreachable")), None);
+    }
 }

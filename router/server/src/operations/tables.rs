@@ -32,25 +32,29 @@ pub(super) async fn make(call: &Call<'_>, request: request::CreateTable) -> Resu
         tags: request.tags,
     };
     let (settings, duties) = (request.settings, request.duties);
-    let mut made = None;
-    if let Some(document) = request.policy {
-        let policy = policies::validate(call, Holder::Table(name.clone()), document, true)?.encode();
-        let (table, throughputs) = (table.clone(), request.throughputs.clone());
-        made =
-            Some(call.client.create_table_with_policy(table, settings, &duties, throughputs, policy).await);
-    }
-    let made = match made
-        .filter(|made| !made.as_ref().is_err_and(|error| policies::is_discarded(call, error)))
-    {
-        Some(made) => made,
-        None if duties == TableFeatures::default() => call.client.create_table_with(table, settings).await,
-        None => call.client.create_full_table(table, settings, &duties, request.throughputs).await,
-    };
-    let row = made.map_err(|error| match error {
+    let failure = |error| match error {
         Error::TableExists { .. } => in_use(format!("Table already exists: {name}")),
         other => changing(&name, other),
-    })?;
-    encryption::store(call, &row, request.encryption.as_ref()).await?;
+    };
+    let policy = match request.policy {
+        Some(document) => policies::validate(call, Holder::Table(name.clone()), document, true)?.encode(),
+        None => Vec::new(),
+    };
+    let sse = request.encryption.filter(|sse| sse.key.is_some());
+    if !policy.is_empty() || sse.is_some() {
+        let (table, throughputs) = (table.clone(), request.throughputs.clone());
+        let key = sse.as_ref().and_then(|sse| sse.key.clone());
+        match call.client.create_table_with_policy(table, settings, &duties, throughputs, policy, key).await {
+            Err(error) if policies::is_discarded(call, &error) => {}
+            made => return made.map_err(failure),
+        }
+    }
+    let made = match duties == TableFeatures::default() {
+        true => call.client.create_table_with(table, settings).await,
+        false => call.client.create_full_table(table, settings, &duties, request.throughputs).await,
+    };
+    let row = made.map_err(failure)?;
+    encryption::store(call, &row, sse.as_ref()).await?;
     Ok(row)
 }
 

@@ -60,7 +60,7 @@ impl EncryptionReport {
         let mut lines =
             vec![format!("encryption at rest is {}, with root key {}", self.state(), list(&roots))];
         if roots.len() > 1 {
-            lines.push("several root keys are in use: run `evenkeel encryption rotate-root-key`".to_owned());
+            lines.push("several root keys are in use: give all nodes the same one, and run `evenkeel encryption rotate-root-key`".to_owned());
         }
         if !plaintext.is_empty() {
             lines.push(format!(
@@ -92,9 +92,10 @@ impl EncryptionReport {
         if self.nodes.is_empty() {
             return "encryption at rest is off: see docs/encryption.md\n".to_owned();
         }
-        let nodes = self
-            .responses()
-            .map(|(node, keys)| [format!("node {node}"), keys.root_key.clone(), list(&keys.data_keys)]);
+        let nodes = self.responses().map(|(node, keys)| {
+            let ids = keys.data_keys.iter().map(|id| format!("id {id}"));
+            [format!("node {node}"), keys.root_key.clone(), list(ids)]
+        });
         let archive =
             self.cluster.archive.iter().filter(|archive| archive.data_key_count > 0).map(|archive| {
                 [

@@ -36,6 +36,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.inner.pages.cipher().map(|cipher| cipher.oldest_key_id.get())
     }
 
+    /// A key rotation waits while a tailing reader holds a frame before this one.
+    pub fn rotation_frame(&self) -> Option<u64> {
+        Some(self.inner.upkeep.rotation_frame.get()).filter(|frame| *frame > 0)
+    }
+
     /// Watches an encrypted shard's keys until the engine is closed.
     pub(in crate::engine) fn start_key_rotation(&self) {
         let Some(cipher) = self.inner.pages.cipher().cloned() else { return };
@@ -88,7 +93,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             log.ring.stop_retaining(last);
             log.announce_soon();
         }
-        log.ring.oldest() > Some(last)
+        let is_released = log.ring.oldest() > Some(last);
+        let next = log.ring.live().find(|segment| segment.sequence > last).filter(|_| !is_released);
+        self.inner.upkeep.rotation_frame.set(next.map_or(0, |segment| segment.first_frame));
+        is_released
     }
 
     /// Makes one step's flushes due.

@@ -10,9 +10,25 @@ use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{
     Generation, ItemView, MemberKind, PartitionId, ReplicaDescriptor, Source, TableId, encode_item,
 };
+use evenkeel_storage::{DataKey, DataKeys};
 use evenkeel_wire::message::ArchiveUpTo;
 use std::rc::Rc;
 use world::*;
+
+#[test]
+fn a_key_rotation_does_not_wait_for_the_upload_interval() {
+    let keys = DataKeys::new([DataKey::new(1, &[1; 32])]);
+    let world = World::encrypted(1, keys.clone());
+    world.store.set_faults(StoreFaults::default());
+    world.write_all("under the old key");
+    keys.add(DataKey::new(2, &[2; 32]));
+    world.until("the old key is retired", |world| {
+        (0..3).all(|core| world.core(core).engine.oldest_key_id() == Some(2))
+    });
+    keys.remove_below(2);
+    world.until_archived();
+    assert_eq!(world.gap_count(), 0);
+}
 
 #[test]
 fn a_conversion_takes_one_snapshot_of_each_idle_partition() {

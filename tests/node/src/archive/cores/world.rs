@@ -14,7 +14,7 @@ use evenkeel_host::memory::{CERTAIN_PPM, MemoryDisk, MemoryObjects, StoreFaults,
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
 use evenkeel_model::{ClusterId, PartitionId, ReplicaDescriptor, ShardAddr, TableId, Timestamp, encode_item};
 use evenkeel_partition::{CoreConfig, CoreMessage, Outbox, Shard, Verifier};
-use evenkeel_storage::{Engine, EngineConfig, Position, WalConfig, item_hash};
+use evenkeel_storage::{DataKeys, Engine, EngineConfig, Position, WalConfig, item_hash};
 use evenkeel_wire::message::ArchiveUpTo;
 use std::cell::RefCell;
 use std::ops::ControlFlow;
@@ -70,6 +70,8 @@ pub struct World {
     disks: Vec<MemoryDisk>,
     cores: Vec<Option<Core>>,
     mark_interval: Duration,
+    upload_interval: Duration,
+    keys: Option<DataKeys>,
 }
 
 impl Drop for World {
@@ -92,15 +94,20 @@ pub fn folder(id: PartitionId) -> Folder {
 impl World {
     /// A group of three, and a store of which half of the calls fail.
     pub fn new(seed: u64) -> World {
-        World::with_marks(seed, 4 * SECOND)
+        World::with(seed, 4 * SECOND, EVERY, None)
     }
 
     /// The same without consistency checks, which read the archive.
     pub fn without_marks(seed: u64) -> World {
-        World::with_marks(seed, 1_000_000 * SECOND)
+        World::with(seed, 1_000_000 * SECOND, EVERY, None)
     }
 
-    fn with_marks(seed: u64, mark_interval: Duration) -> World {
+    /// The same with encrypted disks, and an hour between uploads.
+    pub fn encrypted(seed: u64, keys: DataKeys) -> World {
+        World::with(seed, 1_000_000 * SECOND, 3600 * SECOND, Some(keys))
+    }
+
+    fn with(seed: u64, mark_interval: Duration, upload_interval: Duration, keys: Option<DataKeys>) -> World {
         println!("seed={seed}");
         let runtime = TestRuntime::new(seed);
         let network = Network { runtime: runtime.clone(), shards: RefCell::new(vec![None; CORES]) };
@@ -111,6 +118,8 @@ impl World {
             disks: (0..CORES).map(|_| MemoryDisk::automatic()).collect(),
             cores: (0..CORES).map(|_| None).collect(),
             mark_interval,
+            upload_interval,
+            keys,
         };
         world.fail_half();
         (0..3).for_each(|core| world.start(core));
@@ -136,7 +145,7 @@ impl World {
     /// Starts a core on what its disk holds.
     pub fn start(&mut self, core: usize) {
         let life = self.runtime.begin_incarnation();
-        let wal = WalConfig::new(8 << 20, 128 << 20);
+        let wal = WalConfig { keys: self.keys.clone(), ..WalConfig::new(8 << 20, 128 << 20) };
         let small = small_engine(place(core), 16 << 20);
         let config = EngineConfig { held_log_bytes: wal.wal_bytes_max / 4, wal, notes_ns: 0, ..small };
         let (engine, recovery) = open_engine(&life, &self.disks[core], config);
@@ -151,8 +160,11 @@ impl World {
         config.mark_interval_ns = self.mark_interval.as_nanos() as u64;
         config.verifier = Some(verifier.clone() as Rc<dyn Verifier>);
         let shard = Rc::new(Shard::open(engine.clone(), life.clone(), config, &recovery).unwrap());
-        let settings =
-            Settings { every: EVERY, kept_bytes: 1 << 20, reference_bytes_per_second: Box::new(|| 1 << 30) };
+        let settings = Settings {
+            every: self.upload_interval,
+            kept_bytes: 1 << 20,
+            reference_bytes_per_second: Box::new(|| 1 << 30),
+        };
         // One core reads everything from its disk, and one has little memory.
         engine.keep_fresh([64 << 10, 4 << 10, 0][core % 3]);
         let archiver = Archiver::new(
