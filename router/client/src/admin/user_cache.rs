@@ -298,6 +298,16 @@ mod tests {
     }
 
     #[test]
+    fn an_unfinished_comparison_is_not_visible() {
+        let cache = UserCache::new();
+        let before = cache.users.load_full();
+        cache.take(&mut of_users(), &told(9, &["ann"]), Slot(0));
+        assert!(Arc::ptr_eq(&before, &cache.users()));
+        cache.publish();
+        assert!(!Arc::ptr_eq(&before, &cache.users()));
+    }
+
+    #[test]
     fn an_older_response_counts_only_if_nothing_newer_arrived_since_the_request() {
         let mirror = UserCache::new();
         let count = || lock(&mirror.kept).map.rows(&users_prefix()).count();
