@@ -107,7 +107,9 @@ impl Inner {
         message: &M,
         deadline: Instant,
     ) -> Result<Frame, Error> {
-        let late = || Error::Expired { message: "the catalogue request timed out".to_owned() };
+        let late =
+            |cause: &str| Error::Expired { message: format!("the catalogue request timed out{cause}") };
+        let mut cause = String::new();
         let mut route = self.catalogue(None).await?;
         let (mut hint, mut failures, mut was_lost) = (Hint::default(), 0, false);
         loop {
@@ -123,6 +125,7 @@ impl Inner {
                 Outcome::Redirect { known: true } => {}
                 Outcome::Redirect { known: false } => sleep(CATALOGUE_PAUSE_FIRST).await,
                 Outcome::ConnectionLost { .. } | Outcome::Refusal(RefusalCode::WrongPartition) => {
+                    cause = format!("; an earlier attempt failed: {}", failure.message);
                     failures += 1;
                     if failures < route.replicas.targets().len() {
                         continue;
@@ -132,10 +135,10 @@ impl Inner {
                         return Err(Error::Unavailable { message });
                     }
                     let found = timeout_at(deadline, self.catalogue(Some(&route))).await;
-                    route = found.map_err(|_| late())??;
+                    route = found.map_err(|_| late(&cause))??;
                     (hint, failures, was_lost) = (Hint::default(), 0, true);
                 }
-                Outcome::Timeout { .. } => return Err(late()),
+                Outcome::Timeout { .. } => return Err(late(&cause)),
                 Outcome::Refusal(_) | Outcome::UnknownRefusal => {
                     return Err(Error::refused(failure.code(), failure.message));
                 }

@@ -1,6 +1,6 @@
 //! Tests of creating, changing and deleting tables, partitions and users.
 
-use crate::fake::{Cluster, table_row};
+use crate::fake::{Action, Cluster, table_row};
 use crate::{client_with, item, key, number, plain, text};
 use evenkeel_client::{Consistency, Error};
 use evenkeel_model::catalogue::{AccessKeyRow, TableRow, TableStatus, UserRow, user_key};
@@ -21,6 +21,16 @@ async fn a_flood_of_requests_for_absent_tables_does_not_reach_the_catalogue() {
     assert_eq!((cluster.seen(Kind::Range), cluster.seen(Kind::Get)), before);
     let (messages, look_ups) = (cluster.seen(Kind::LookUps) as u64, cluster.look_ups());
     assert!(messages * 10 < look_ups, "{look_ups} look-ups in {messages} messages");
+}
+
+#[tokio::test]
+async fn a_catalogue_timeout_reports_the_connection_failure_before_it() {
+    let (cluster, client) = plain().await;
+    cluster.next(Kind::Range, Action::CloseConnection);
+    let _held = cluster.hold(Kind::Range, 1);
+    let error = client.partitions().await.unwrap_err();
+    assert!(matches!(error, Error::Expired { .. }), "{error}");
+    assert!(error.to_string().contains("an earlier attempt failed: "), "{error}");
 }
 
 #[tokio::test]
