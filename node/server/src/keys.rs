@@ -168,7 +168,7 @@ const STORAGE: &[Key] = &[
         "wal_segment_bytes",
         ValueKind::Number,
         "67108864",
-        "Size of a WAL segment file. Fixed at the first start.",
+        "Size of a WAL segment file, at least 8 MiB. Fixed at the first start.",
     ),
     Key::usually(
         "wal_bytes_max",

@@ -158,7 +158,7 @@ fn start_nodes(list: &mut List, hosts: &[&str], data: &str) {
     list.step(&format!("Start the nodes; {data} must be empty. They wait for each other"));
     hosts.iter().for_each(|host| list.say(&format!("{} &", start(host, "node"))));
     list.say("wait");
-    list.step("Check that all nodes have started");
+    list.step("Repeat the start to show any failure; running nodes are unaffected");
     hosts.iter().for_each(|host| list.say(&format!("ssh -n root@{host} systemctl start evenkeel-node")));
 }
 
