@@ -32,6 +32,10 @@ pub const MOVED_BYTES_MAX: u64 = 64 * 1024;
 /// Entries that stay pending for a whole segment are rewritten up to 1/N of the WAL budget, and up to
 /// [`WAITING_BYTES_MAX`] per partition.
 pub const STALLED_PART: u64 = 8;
+/// Leaders pause while a shard's pending entries exceed 1/N of the WAL budget, except those within [`MOVED_BYTES_MAX`].
+pub const PROPOSED_PART: u64 = 16;
+/// Pending bytes that never pause a leader.
+pub const PROPOSED_BYTES_MIN: u64 = 2 * 1024 * 1024;
 /// Soft limit on a log replica's retained entries, also capped at the WAL budget divided by [`WAITING_PART`]. That much
 /// is rewritten to release old segments.
 pub const WAITING_BYTES_MAX: u64 = 16 * 1024 * 1024;

@@ -178,6 +178,11 @@ impl Partitions {
         self.totals.pending_bytes
     }
 
+    /// Approximate pending bytes without those of log replicas, which retain chosen entries too.
+    pub(crate) fn unapplied_bytes(&self) -> u64 {
+        self.totals.pending_bytes.saturating_sub(self.totals.waiting_bytes)
+    }
+
     /// Upper bound on the WAL that flushing every partition writes, by relocating pending entries. Each partition may take
     /// a frame and a covering frame for that.
     pub(crate) fn relocation_bytes(&self) -> u64 {

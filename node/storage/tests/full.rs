@@ -8,6 +8,7 @@ use evenkeel_host::{
     memory::{MemoryDisk, TestRuntime},
 };
 use evenkeel_model::{Ballot, Generation, Slot};
+use evenkeel_storage::limits::{MOVED_BYTES_MAX, PROPOSED_BYTES_MIN};
 use evenkeel_storage::{EngineConfig, PartitionError, Refused};
 use std::time::Duration;
 
@@ -138,6 +139,41 @@ fn fill(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine, mut slot:
         }
         slot += 1;
     }
+}
+
+#[test]
+fn a_wal_full_of_pending_entries_makes_room_to_resolve_them() {
+    let mut config = config();
+    config.wal.wal_bytes_max = 8 * config.wal.segment_bytes;
+    let (runtime, disk, engine) = started_with(config.clone());
+    let (slot, refused) = fill(&runtime, &disk, &engine, 0);
+    assert!(matches!(refused, Refused::LogFull { .. }), "{refused:?}");
+    assert!(engine.statistics().pending_bytes > MOVED_BYTES_MAX);
+    assert_eq!(runtime.block_on(&disk, engine.checkpoints_due()), Some(vec![P1]));
+    flush_and_commit(&runtime, &disk, &engine, P1, &[]);
+    runtime.pass(&disk, Duration::from_millis(30));
+    runtime.block_on(&disk, engine.append_next(P1, put(slot + 1, "k", &[1; 3000])).unwrap()).unwrap();
+    runtime.stop();
+    let (_, recovery) = open(&TestRuntime::new(2), &disk.cut_power(|_, _, _| false), config).unwrap();
+    assert_eq!(recovery.partitions[0].last_slot, Slot(slot + 1));
+}
+
+#[test]
+fn too_many_pending_entries_pause_only_busy_leaders() {
+    let mut config = config();
+    config.wal.wal_bytes_max = 4 * PROPOSED_BYTES_MIN;
+    let (runtime, disk, engine) = started_with(config);
+    runtime.block_on(&disk, engine.create_partition(P2, G1, b"")).unwrap();
+    let (entry, mut slot) = (|slot| put(slot, "k", &[1; 3000]), 1);
+    while engine.admits_proposal(P1, &entry(slot)).is_ok() {
+        runtime.block_on(&disk, engine.append_next(P1, entry(slot)).unwrap()).unwrap();
+        slot += 1;
+    }
+    assert!(engine.statistics().pending_bytes.abs_diff(PROPOSED_BYTES_MIN) < 4096);
+    assert_eq!(engine.admits(P1, [&entry(slot)]), Ok(()), "a follower still accepts it");
+    assert_eq!(engine.admits_proposal(P2, &entry(1)), Ok(()));
+    engine.apply_to(P1, Slot(1));
+    assert_eq!(engine.admits_proposal(P1, &entry(slot)), Ok(()));
 }
 
 #[test]

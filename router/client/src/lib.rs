@@ -48,9 +48,9 @@ pub mod audit;
 pub mod blocking;
 mod client;
 mod config;
-mod file;
 #[doc(hidden)]
 pub mod encryption;
+mod file;
 #[doc(hidden)]
 pub mod health;
 pub mod limits;

@@ -6,7 +6,7 @@
 use super::{Engine, Entry, Operation, Position, control_record};
 use crate::{
     error::Refused,
-    limits::{MOVED_BYTES_MAX, STALLED_PART, WAITING_BYTES_MAX},
+    limits::{MOVED_BYTES_MAX, PROPOSED_BYTES_MIN, PROPOSED_PART, STALLED_PART, WAITING_BYTES_MAX},
     mutants,
     partition::Partition,
     partitions::Partitions,
@@ -43,6 +43,19 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             self.wake_upkeep();
             self.refuse(refused)
         })
+    }
+
+    /// Like [`admits`](Self::admits), for a leader's new entry. Also bounds the shard's pending entries, because no flush
+    /// frees their WAL space. Followers cannot apply that bound: they need further entries to resolve the pending ones.
+    ///
+    /// # Errors
+    /// See [`Refused`]; nothing was done.
+    pub fn admits_proposal(&self, id: PartitionId, entry: &Entry) -> Result<(), Refused> {
+        self.admits(id, [entry])?;
+        let partitions = self.inner.partitions.borrow();
+        let limit = PROPOSED_BYTES_MIN.max(self.inner.log.borrow().config().wal_bytes_max / PROPOSED_PART);
+        let is_over = partitions.unapplied_bytes() > limit && !partitions.get(id).is_none_or(can_move);
+        if is_over { Err(self.refuse(Refused::Busy)) } else { Ok(()) }
     }
 
     fn check_space<'a>(
@@ -308,12 +321,16 @@ fn class_of(id: PartitionId, entry: &Entry) -> Class {
     if removes || id == PartitionId::CATALOGUE { Class::Relief } else { Class::Entry }
 }
 
-/// Rewrites pending entries if they are few and not in the newest segment, so that an idle partition does not block
+/// Rewrites pending entries of older segments if they are few or stalled, so that their partition does not block
 /// segment recycling. The original records must be kept until `moved_frame` is durable.
 pub(super) fn move_pending<D: Disk>(log: &mut Log<D>, id: PartitionId, partition: &mut Partition) {
     let current = log.ring.current();
     let is_old = partition.tail.pending().next().is_some_and(|(_, _, at)| at.segment < current);
-    if is_old && (can_move(partition) || can_move_stalled(log, partition)) {
+    let must_move = blocks_wal(log, partition);
+    if must_move {
+        log.make_room(pending_record_bytes(partition));
+    }
+    if is_old && (must_move || can_move(partition) || can_move_stalled(log, partition)) {
         // If not all fit, the original records stay valid.
         let _ = rewrite_pending(log, id, partition);
     }
@@ -352,10 +369,23 @@ pub(super) fn can_move(partition: &Partition) -> bool {
 /// waits for a snapshot or a quorum would let the WAL fill up, which stops all partitions of the shard.
 pub(super) fn can_move_stalled<D: Disk>(log: &Log<D>, partition: &Partition) -> bool {
     let (tail, config, current) = (&partition.tail, log.config(), log.ring.current());
-    let bytes = || tail.pending_bytes() as usize + tail.pending().count() * record_bytes(0);
     tail.needed_behind_applied(current) + 1 < current
         && tail.pending_bytes() <= WAITING_BYTES_MAX.min(config.wal_bytes_max / STALLED_PART)
-        && log.admit_together(Class::Entry, bytes() + config.frame_bytes).is_ok()
+        && log.admit_together(Class::Entry, pending_record_bytes(partition) + config.frame_bytes).is_ok()
+}
+
+/// Whether stalled entries pin the oldest segment of a nearly full WAL. They must move whatever their size: resolving them
+/// takes WAL space, so replicas with full WALs would wait for each other forever.
+pub(super) fn blocks_wal<D: Disk>(log: &Log<D>, partition: &Partition) -> bool {
+    let (ring, needed) = (&log.ring, partition.tail.needed_behind_applied(log.ring.current()));
+    ring.is_nearly_full()
+        && !ring.is_starved()
+        && ring.oldest() == Some(needed)
+        && needed + 1 < ring.current()
+}
+
+fn pending_record_bytes(partition: &Partition) -> usize {
+    partition.tail.pending_bytes() as usize + partition.tail.pending().count() * record_bytes(0)
 }
 
 /// Puts a record into the frame being built. Returns the frame and the earliest segment that it can be in.

@@ -274,15 +274,29 @@ impl<D: Disk> Log<D> {
             return Err(Refused::Busy);
         }
         let bytes = self.config.layout().stored_offset(bytes);
-        if bytes <= self.config.frame_bytes {
-            return Ok(());
+        if bytes <= self.config.frame_bytes || self.has_room(class, bytes) {
+            Ok(())
+        } else {
+            Err(self.full())
         }
+    }
+
+    /// Raises the WAL budget until admitted records totalling `bytes` fit, unless the disk is full.
+    pub(crate) fn make_room(&mut self, bytes: usize) {
+        let bytes = self.config.layout().stored_offset(bytes);
+        while !self.ring.is_starved() && !self.has_room(Class::Control, bytes) {
+            self.ring.exceed();
+        }
+    }
+
+    /// Whether records that take `bytes` on disk fit after the queued frames.
+    fn has_room(&self, class: Class, bytes: usize) -> bool {
         // When a record does not fit into a frame, the space left empty there is at most its own size.
         let frames = (2 * bytes).div_ceil(self.config.frame_bytes);
         let queued = self.queue.iter().map(|frame| frame.buffer.len());
         let more = std::iter::repeat_n(self.config.frame_bytes, frames);
         let (reserve, kept) = self.left_by(class);
-        if self.ring.has_room(queued.chain(more), reserve, kept) { Ok(()) } else { Err(self.full()) }
+        self.ring.has_room(queued.chain(more), reserve, kept)
     }
 
     /// A buffer for a frame of `bytes`: one used before, unless the frame is larger than those.

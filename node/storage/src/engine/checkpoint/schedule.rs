@@ -3,7 +3,7 @@
 use crate::{
     engine::{
         Engine,
-        append::{can_move, can_move_stalled},
+        append::{blocks_wal, can_move, can_move_stalled},
     },
     limits::STALLED_PART,
     pace,
@@ -122,7 +122,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let (log, pending) = (self.inner.log.borrow(), self.inner.partitions.borrow().pending_bytes());
         // With more pending, relocations could keep each other due.
         let is_little = pending <= log.config().wal_bytes_max / STALLED_PART;
-        let moves = can_move(partition) || (is_little && can_move_stalled(&log, partition));
+        let moves = can_move(partition)
+            || blocks_wal(&log, partition)
+            || (is_little && can_move_stalled(&log, partition));
         let current = log.ring.current();
         let needed = if moves { current } else { partition.tail.needed_behind_applied(current) };
         partition.tail.oldest_segment().filter(|oldest| *oldest < needed)
