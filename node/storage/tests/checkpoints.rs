@@ -61,14 +61,17 @@ fn promises_alone_have_merges_made_before_the_log_is_full() {
 
 #[test]
 fn no_checkpoint_is_due_that_could_let_nothing_go() {
-    let (runtime, disk, engine) = started_with(short_log());
+    let mut config = config();
+    config.wal.wal_bytes_max = 8 * config.wal.segment_bytes;
+    let (runtime, disk, engine) = started_with(config);
     flush_and_commit(&runtime, &disk, &engine, P1, &[]);
     let mut slot = 1;
-    while let Ok(durable) = engine.append_next(P1, put(slot, "k", &[1; 3000])) {
-        runtime.block_on(&disk, durable).unwrap();
+    // With one more segment the WAL is nearly full, and they would be relocated.
+    while engine.statistics().segments_live < 7 {
+        runtime.block_on(&disk, engine.append_next(P1, put(slot, "k", &[1; 3000])).unwrap()).unwrap();
         slot += 1;
     }
-    assert!(slot > 16, "the log is more than half full of {slot} entries");
+    assert!(slot > 32, "the log is more than half full of {slot} entries");
     assert!(!is_due(&engine), "none of them is applied, and they are too many to be written once more");
     engine.apply_to(P1, Slot(slot - 1));
     assert!(is_due(&engine), "a tree can hold them");

@@ -165,15 +165,15 @@ fn too_many_pending_entries_pause_only_busy_leaders() {
     let (runtime, disk, engine) = started_with(config);
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"")).unwrap();
     let (entry, mut slot) = (|slot| put(slot, "k", &[1; 3000]), 1);
-    while engine.admits_proposal(P1, &entry(slot)).is_ok() {
+    while engine.admits_new_write(P1).is_ok() {
         runtime.block_on(&disk, engine.append_next(P1, entry(slot)).unwrap()).unwrap();
         slot += 1;
     }
     assert!(engine.statistics().pending_bytes.abs_diff(PROPOSED_BYTES_MIN) < 4096);
     assert_eq!(engine.admits(P1, [&entry(slot)]), Ok(()), "a follower still accepts it");
-    assert_eq!(engine.admits_proposal(P2, &entry(1)), Ok(()));
+    assert_eq!(engine.admits_new_write(P2), Ok(()));
     engine.apply_to(P1, Slot(1));
-    assert_eq!(engine.admits_proposal(P1, &entry(slot)), Ok(()));
+    assert_eq!(engine.admits_new_write(P1), Ok(()));
 }
 
 #[test]

@@ -408,6 +408,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             }
             _ => DerivedRows::default(),
         };
+        self.engine.admits_new_write(self.row.id)?;
         let change_bytes = more.change_bytes();
         let mut group = self.group.borrow_mut();
         let mut image = None;
@@ -492,7 +493,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         // Writes have waited for the clock in `lead`. Other entries only need to be in order.
         let wall_ns = if self.awaits_clock(group) { 0 } else { self.hub.clock.corrected(local_ns, now_ns) };
         let entry = make(slot, clock.tick(wall_ns));
-        self.engine.admits_proposal(self.row.id, &entry).map_err(ProposalRejected::Engine)?;
+        self.engine.admits(self.row.id, [&entry]).map_err(ProposalRejected::Engine)?;
         let checksum = entry.checksum(self.row.id, self.row.generation, end.checksum);
         self.replication().propose_entry(group, entry, checksum, now_ns).map_err(ProposalRejected::Group)?;
         self.clock.set(clock);

@@ -139,6 +139,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
                 false,
             ))));
         }
+        self.engine().admits_new_write(self.id())?;
         let has_indexes = self.partition.work.newest().is_some_and(|task| task.has_indexes());
         let findings = findings(&asked.actions, &judged, has_indexes);
         match asked.is_alone {

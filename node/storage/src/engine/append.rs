@@ -45,13 +45,12 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         })
     }
 
-    /// Like [`admits`](Self::admits), for a leader's new entry. Also bounds the shard's pending entries, because no flush
-    /// frees their WAL space. Followers cannot apply that bound: they need further entries to resolve the pending ones.
+    /// Checks that a leader may take a new write. This bounds the shard's pending entries, whose WAL space no flush frees.
+    /// Followers and transaction commits are exempt, because they complete earlier writes.
     ///
     /// # Errors
     /// See [`Refused`]; nothing was done.
-    pub fn admits_proposal(&self, id: PartitionId, entry: &Entry) -> Result<(), Refused> {
-        self.admits(id, [entry])?;
+    pub fn admits_new_write(&self, id: PartitionId) -> Result<(), Refused> {
         let partitions = self.inner.partitions.borrow();
         let limit = PROPOSED_BYTES_MIN.max(self.inner.log.borrow().config().wal_bytes_max / PROPOSED_PART);
         let is_over = partitions.unapplied_bytes() > limit && !partitions.get(id).is_none_or(can_move);
