@@ -204,7 +204,10 @@ mod tests {
             unit.lines().filter(|line| keys.iter().any(|key| line.starts_with(key))).collect()
         };
         let router = sandbox(include_str!("../../package/evenkeel-router.service"));
-        assert_eq!(router, sandbox(include_str!("../../package/evenkeel-node.service")));
+        let mut node = sandbox(include_str!("../../package/evenkeel-node.service"));
+        let hidden_key = node.iter().position(|line| *line == "InaccessiblePaths=-/etc/evenkeel/users.key");
+        node.remove(hidden_key.expect("nodes cannot read users.key"));
+        assert_eq!(router, node);
         assert!(router.contains(&"ProtectSystem=full"));
     }
 
