@@ -35,6 +35,14 @@ struct ChunkedMessage {
     behind: VecDeque<Bytes>,
 }
 
+impl ChunkedMessage {
+    /// Whether a large frame equals this unfinished message or one behind it.
+    fn has_copy_of(&self, frame: &Bytes) -> bool {
+        let is_current = || self.offset < self.body.len() && self.body == frame[HEADER_BYTES..];
+        frame.len() > HEADER_BYTES + CHUNK_BYTES && (is_current() || self.behind.contains(frame))
+    }
+}
+
 /// Reassembles the chunks of one link.
 #[derive(Default)]
 pub struct Incoming {
@@ -70,8 +78,13 @@ impl Outgoing {
         if self.queued_bytes + frame.len() > QUEUE_BYTES_MAX {
             return None;
         }
+        let large = self.larges.iter_mut().find(|large| large.group == group);
+        // On a slow link, retransmissions of a message that is still queued would displace all new ones.
+        if large.as_ref().is_some_and(|large| large.has_copy_of(&frame)) {
+            return None;
+        }
         self.queued_bytes += frame.len();
-        match self.larges.iter_mut().find(|large| large.group == group) {
+        match large {
             Some(large) => large.behind.push_back(frame),
             None => self.begin(group, frame, VecDeque::new()),
         }
@@ -239,6 +252,19 @@ mod tests {
         assert_eq!(bytes, [CHUNK_BYTES, 1, 5, CHUNK_BYTES, 2, 6]);
         assert_eq!(outgoing.queued_bytes, 0);
         assert!(outgoing.offer(group(1), frame(5, 7)).is_some());
+    }
+
+    #[test]
+    fn a_retransmission_is_dropped_only_while_the_original_is_queued() {
+        let mut outgoing = Outgoing::default();
+        for _ in 0..2 {
+            for byte in [1, 2, 1, 2] {
+                outgoing.offer(group(1), frame(byte, CHUNK_BYTES + 1));
+            }
+            assert_eq!(std::iter::from_fn(|| outgoing.next()).count(), 4, "two messages of two chunks");
+            assert_eq!(outgoing.queued_bytes, 0);
+            outgoing.taken(u64::MAX);
+        }
     }
 
     #[test]
