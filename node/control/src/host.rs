@@ -42,7 +42,12 @@ pub(crate) trait CatalogueReplica {
     fn get<'a>(&'a self, key: &'a [u8]) -> Fallible<'a, Option<Rc<[u8]>>, ReadError>;
     fn range<'a>(&'a self, request: RangeRequest<'a>) -> Fallible<'a, Page, ReadError>;
     fn write<'a>(&'a self, key: &'a [u8], change: Change<'a>, terms: WriteOptions<'a>) -> Fallible<'a, ()>;
-    fn write_all<'a>(&'a self, changes: &'a [(Vec<u8>, Option<Vec<u8>>)], term: u64) -> Fallible<'a, ()>;
+    fn write_pipelined<'a>(
+        &'a self,
+        changes: &'a [(Vec<u8>, Option<Vec<u8>>)],
+        term: u64,
+        on_proposed: Box<dyn FnOnce() + 'a>,
+    ) -> Fallible<'a, ()>;
 }
 
 /// The local shard.
@@ -140,8 +145,13 @@ impl<D: Disk, R: Runtime> CatalogueReplica for Partition<D, R> {
         Box::pin(async move { self.write(key, change, terms).await.map(drop) })
     }
 
-    fn write_all<'a>(&'a self, changes: &'a [(Vec<u8>, Option<Vec<u8>>)], term: u64) -> Fallible<'a, ()> {
-        Box::pin(self.write_all(changes, term))
+    fn write_pipelined<'a>(
+        &'a self,
+        changes: &'a [(Vec<u8>, Option<Vec<u8>>)],
+        term: u64,
+        on_proposed: Box<dyn FnOnce() + 'a>,
+    ) -> Fallible<'a, ()> {
+        Box::pin(self.write_pipelined(changes, term, on_proposed))
     }
 }
 

@@ -34,13 +34,15 @@ const AUDIT: &str = "audit";
 type RowChange = (Vec<u8>, Option<Vec<u8>>);
 /// A request's event, until it is stored.
 type Pending = Rc<RefCell<Option<Event>>>;
+/// A trail's last proposed head. Within its term, the next entry can chain to it before it is chosen.
+type ProposedHead = Option<(Term, Head)>;
 
 #[derive(Default)]
 pub(super) struct Trails {
     /// The event of the request that is being polled.
     current: RefCell<Option<Pending>>,
-    /// One writer per trail. The flag is set while the outcome of its last write is unknown.
-    writers: [Mutex<bool>; Trail::ALL.len()],
+    /// One writer per trail, until its entry is proposed.
+    writers: [Mutex<ProposedHead>; Trail::ALL.len()],
 }
 
 impl Control {
@@ -99,7 +101,7 @@ impl Control {
             let term = self.catalogue.term()?;
             let (writer, head) = self.catalogue.lock_trail(term, trail).await?;
             let head = Head { archived: head.archived.max(last), ..head };
-            self.catalogue.commit(term, writer, &[put(&trail.to_string(), head.encode())]).await
+            self.catalogue.commit(term, trail, writer, head, Vec::new()).await
         })
     }
 }
@@ -122,7 +124,7 @@ impl Catalogue {
         // A table's row follows those of its indexes.
         let audited = changes.iter().rev().find_map(|change| Some((change, self.event_for(&change.0)?)));
         let Some(((key, new), (pending, mut event))) = audited else {
-            return Ok(self.partition.write_all(changes, term.0).await?);
+            return Ok(self.partition.write_pipelined(changes, term.0, Box::new(|| ())).await?);
         };
         let attributes = |stored: Option<&[u8]>| {
             stored.and_then(|stored| self.decode(key, stored, |row| Ok(row.clone())).ok()).unwrap_or_default()
@@ -155,33 +157,38 @@ impl Catalogue {
                 (head.trimmed, head.bytes) = (last, head.bytes.saturating_sub(text.len() as u64));
             }
         }
-        changes.extend([put(&row_name(trail, head.last), lines), put(&trail.to_string(), head.encode())]);
-        self.commit(term, writer, &changes).await
+        changes.push(put(&row_name(trail, head.last), lines));
+        self.commit(term, trail, writer, head, changes).await
     }
 
     async fn lock_trail(
         &self,
         term: Term,
         trail: Trail,
-    ) -> Result<(MutexGuard<'_, bool>, Head), ControlError> {
+    ) -> Result<(MutexGuard<'_, ProposedHead>, Head), ControlError> {
         let writer = self.trails.writers[trail as usize].lock().await;
-        if *writer {
-            // A cancelled write may still be chosen. Once this one is, the head is final.
-            self.partition.write_all(&[(key(&row_name(trail, 0)), None)], term.0).await?;
-        }
-        Ok((writer, self.head(trail).await?))
+        let head = match &*writer {
+            Some((proposed_in, head)) if *proposed_in == term => head.clone(),
+            _ => self.head(trail).await?,
+        };
+        Ok((writer, head))
     }
 
+    /// Writes the changes and the trail's new head in one entry.
     async fn commit(
         &self,
         term: Term,
-        mut writer: MutexGuard<'_, bool>,
-        changes: &[RowChange],
+        trail: Trail,
+        mut writer: MutexGuard<'_, ProposedHead>,
+        head: Head,
+        mut changes: Vec<RowChange>,
     ) -> Result<(), ControlError> {
-        *writer = true;
-        self.partition.write_all(changes, term.0).await?;
-        *writer = false;
-        Ok(())
+        changes.push(put(&trail.to_string(), head.encode()));
+        let unlock = Box::new(move || {
+            *writer = Some((term, head));
+            drop(writer);
+        });
+        Ok(self.partition.write_pipelined(&changes, term.0, unlock).await?)
     }
 
     async fn head(&self, trail: Trail) -> Result<Head, ControlError> {

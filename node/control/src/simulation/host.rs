@@ -182,13 +182,19 @@ impl CatalogueReplica for Host {
 
     fn write<'a>(&'a self, key: &'a [u8], change: Change<'a>, _: WriteOptions<'a>) -> Fallible<'a, ()> {
         let row = if let Change::Put(row) = change { Some(row.to_vec()) } else { None };
-        Box::pin(async move { self.write_all(&[(key.to_vec(), row)], 1).await })
+        Box::pin(async move { self.write_pipelined(&[(key.to_vec(), row)], 1, Box::new(|| ())).await })
     }
 
-    fn write_all<'a>(&'a self, changes: &'a [(Vec<u8>, Option<Vec<u8>>)], _: u64) -> Fallible<'a, ()> {
+    fn write_pipelined<'a>(
+        &'a self,
+        changes: &'a [(Vec<u8>, Option<Vec<u8>>)],
+        _: u64,
+        on_proposed: Box<dyn FnOnce() + 'a>,
+    ) -> Fallible<'a, ()> {
         Box::pin(async move {
             self.clock.sleep(WRITE_LATENCY).await;
             changes.iter().for_each(|(key, row)| self.apply(key, row.as_deref()));
+            on_proposed();
             Ok(())
         })
     }

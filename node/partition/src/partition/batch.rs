@@ -22,6 +22,20 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         changes: &[(Vec<u8>, Option<Vec<u8>>)],
         term: u64,
     ) -> Result<(), WriteError> {
+        self.write_pipelined(changes, term, || ()).await
+    }
+
+    /// Like [`write_all`](Self::write_all), but calls `on_proposed` once the entry has its slot. A later write in the same
+    /// term is chosen only if this one is, so it may build on it without waiting.
+    ///
+    /// # Errors
+    /// As [`write_all`](Self::write_all).
+    pub async fn write_pipelined(
+        &self,
+        changes: &[(Vec<u8>, Option<Vec<u8>>)],
+        term: u64,
+        on_proposed: impl FnOnce(),
+    ) -> Result<(), WriteError> {
         self.count_request();
         let checked = self.check_all(changes.iter().map(|(key, item)| (&key[..], item.as_deref())))?;
         if checked.is_empty() {
@@ -30,6 +44,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.lead().await?;
         self.retention().apply_backpressure().await?;
         let proposal = self.propose_all(&checked, term)?;
+        on_proposed();
         self.committed(proposal).await
     }
 

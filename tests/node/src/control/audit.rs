@@ -77,6 +77,20 @@ fn a_cancelled_append_does_not_fork_the_chain() {
 }
 
 #[test]
+fn an_append_does_not_wait_for_the_commit_of_the_one_before() {
+    let world = World::new();
+    let mut first = world.control.append_audit(vec![named("a")]);
+    let end = world.catalogue.report().end;
+    world.run(poll_fn(|context| {
+        assert!(first.as_mut().poll(context).is_pending());
+        if world.catalogue.report().end > end { Poll::Ready(()) } else { Poll::Pending }
+    }));
+    world.run(world.control.append_audit(vec![named("b")])).unwrap();
+    world.run(first).unwrap();
+    assert_eq!(world.audit_events(), ["a", "b"].map(named));
+}
+
+#[test]
 fn a_flooded_trail_stays_bounded_and_displaces_no_other() {
     let (world, mut large) = (World::new(), Event { event_category: Category::Data, ..Event::default() });
     world.run(world.control.append_audit(vec![named("first")])).unwrap();
