@@ -91,10 +91,10 @@ pub(crate) mod tests {
             assert!(error.starts_with(&format!("http.tls.{key}: ")), "{error}");
             assert!(error.ends_with("; it must be a PEM file"), "{error}");
         }
-        let strangers = why(&good.certificate, &other.key);
+        let wrong_key = why(&good.certificate, &other.key);
         assert!(
-            strangers.starts_with("http.tls.key: certificate and key cannot be used together"),
-            "{strangers}"
+            wrong_key.starts_with("http.tls.key: certificate and key cannot be used together"),
+            "{wrong_key}"
         );
         let section = HttpTlsSection { certificate: "/nowhere.pem".into(), key: "/nowhere.key".into() };
         let missing =
