@@ -20,6 +20,7 @@ mod items;
 mod metadata;
 mod nodes;
 mod recovery;
+mod region_feed;
 mod samples;
 mod secrets;
 mod security;
@@ -44,6 +45,7 @@ pub use items::*;
 pub use metadata::*;
 pub use nodes::*;
 pub use recovery::*;
+pub use region_feed::*;
 pub use samples::*;
 pub use secrets::*;
 pub use security::*;
@@ -217,6 +219,18 @@ numbered! {
         RangeOfIndex = 0x00A3,
         /// [`WeighCollection`].
         WeighCollection = 0x00A4,
+        /// [`MergeRows`].
+        MergeRows = 0x0210,
+        /// [`DigestRange`].
+        DigestRange = 0x0211,
+        /// [`RewriteKey`].
+        RewriteKey = 0x0212,
+        /// [`ToPartition`].
+        ToPartition = 0x0213,
+        /// [`AskPartitionReport`].
+        AskPartitionReport = 0x0214,
+        /// [`VerifyReplicas`].
+        VerifyReplicas = 0x0215,
         /// [`Prepare`].
         Prepare = 0x00B0,
         /// [`Finish`].
@@ -324,6 +338,14 @@ numbered! {
         Changes = 0x80A2,
         /// [`CollectionWeight`].
         CollectionWeight = 0x80A4,
+        /// [`RowsMerged`].
+        RowsMerged = 0x8210,
+        /// [`RangeDigest`].
+        RangeDigest = 0x8211,
+        /// [`PartitionReport`].
+        PartitionReport = 0x8214,
+        /// [`VerifyProgress`].
+        VerifyProgress = 0x8215,
         /// [`Prepared`].
         Prepared = 0x80B0,
         /// [`TransactGetResponse`].

@@ -47,6 +47,10 @@ pub(crate) fn rule(kind: Kind) -> Rule {
         RestoreTable | CreateTableWithPolicy => Rule::Router,
         RecordSample | OnBehalf => Rule::RouterOnly,
         TakeShares => Rule::RouterOrNode,
+        VerifyReplicas => Rule::Admin,
+        ToPartition | AskPartitionReport => Rule::Node,
+        // The requests among these are accepted only from a gateway.
+        MergeRows | DigestRange | RewriteKey | RowsMerged | RangeDigest | PartitionReport | VerifyProgress => Rule::Never,
         ChangeUser | SetUser | ChangeSecurity | ChangeNode | AcceptLoss | AdoptFormats | ComparePartition
         | CompareReference | ReadAudit | ChangeKeys | ListCredentials | ResealSecret => Rule::Admin,
         CreatePartition | DropPartition | RegisterNode | ReplaceMember | Rejoin | GrowGroup | TakeBack
