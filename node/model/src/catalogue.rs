@@ -5,6 +5,7 @@
 //! | pk | sk | row |
 //! |---|---|---|
 //! | `table` | table name | [`TableRow`] |
+//! | `global` | table name | its replicas in other regions, `global::GlobalTableRow` |
 //! | `partition` | partition id, 20 digits | [`PartitionRow`] |
 //! | `node` | node id, 10 digits | [`NodeRow`] |
 //! | `sequence` | `id` | the highest allocated id, [`SequenceRow`] |
@@ -26,6 +27,8 @@ use rkyv::{Archive, Serialize};
 use std::collections::BTreeMap;
 
 pub mod features;
+#[doc(hidden)]
+pub mod global;
 mod nodes;
 mod partition_settings;
 mod permissions;

@@ -14,6 +14,7 @@ mod changes;
 mod control;
 mod encryption;
 mod features;
+mod global_tables;
 mod handshake;
 mod health;
 mod items;
@@ -39,6 +40,7 @@ pub use changes::*;
 pub use control::*;
 pub use encryption::*;
 pub use features::*;
+pub use global_tables::*;
 pub use handshake::*;
 pub use health::*;
 pub use items::*;
@@ -106,6 +108,12 @@ numbered! {
         UpdateFullTable = 0x0018,
         /// [`MakeLedger`].
         MakeLedger = 0x0019,
+        /// [`ChangeReplicas`].
+        ChangeReplicas = 0x0220,
+        /// [`ExpelReplica`].
+        ExpelReplica = 0x0221,
+        /// [`ReplicaCall`].
+        ReplicaCall = 0x0222,
         /// [`CreatePartition`].
         CreatePartition = 0x0020,
         /// [`DropPartition`].
@@ -277,6 +285,10 @@ numbered! {
         CompareResponse = 0x800B,
         /// [`Table`], for creating, updating or deleting a table, and for creating the ledger.
         Table = 0x8010,
+        /// [`GlobalTable`].
+        GlobalTable = 0x8220,
+        /// [`ReplicaReply`].
+        ReplicaReply = 0x8222,
         /// [`Done`], for commands that return no data: those on users, partitions, nodes, membership, leadership,
         /// settings, table features, formats and traces, split requests, and finishing a transaction.
         Done = 0x8020,

@@ -52,6 +52,8 @@ mod config;
 pub mod encryption;
 mod file;
 #[doc(hidden)]
+pub mod global_tables;
+#[doc(hidden)]
 pub mod health;
 pub mod limits;
 mod routing;

@@ -16,7 +16,7 @@ const RESTORED_FROM: &str = "restored_from";
 const RESTORED_AT: &str = "restored_at_ms";
 
 /// How a table's storage is priced, compared with its use.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, rkyv::Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TableClass {
     /// For tables that are read often.
     Standard,

@@ -40,7 +40,10 @@ pub(crate) fn rule(kind: Kind) -> Rule {
         Get | Put | Delete | Update | Range | RangeOfIndex | WeighCollection | PartitionStatistics | AskFeed
         | ReadChanges | Prepare | Finish | GetTogether | Traced | KeepTrace => Rule::Items,
         CreateTable | CreateTableWith | CreateFullTable | UpdateTable | UpdateTableWith | UpdateFullTable
-        | DeleteTable | MakeLedger | ChangeRecovery | CutTable | AskRestore => Rule::Tables,
+        | ChangeReplicas | DeleteTable | MakeLedger | ChangeRecovery | CutTable | AskRestore => Rule::Tables,
+        ExpelReplica => Rule::Admin,
+        ReplicaCall => Rule::Node,
+        GlobalTable | ReplicaReply => Rule::Never,
         Watch | CompareMaps | AskLed | PartitionState | DescribeCluster | DescribeHealth | AskArchive
         | AskSettings | AskHeat | AskClock | AskVersions | FindTrace | AskSlowest | ReadSamples
         | AskEncryption | AppendAudit => Rule::Monitor,

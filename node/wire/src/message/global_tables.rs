@@ -1,0 +1,98 @@
+//! Requests that manage the replicas of global tables, and the calls between their regions' control planes.
+
+use evenkeel_model::catalogue::global::Overrides;
+use rkyv::{Archive, Deserialize, Serialize, rancor};
+
+/// Asks the control plane to change a table's replicas. Returns [`GlobalTable`] once the change is durable; it then
+/// completes in the background.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct ChangeReplicas {
+    /// The table's name.
+    pub table: String,
+    /// What to do.
+    pub change: ReplicaChange,
+}
+
+/// A change to a table's replicas. Strings are region names.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub enum ReplicaChange {
+    /// Creates a replica.
+    Create(String, Overrides),
+    /// Changes a replica's overrides.
+    Update(String, Overrides),
+    /// Deletes a replica and its table, once the others have its writes.
+    Delete(String),
+    /// Turns the replica, which must be the local one, into an ordinary table.
+    Disassociate(String),
+    /// Sets whether the local replica rejects `Disassociate`.
+    SetDisassociationProtection(bool),
+}
+
+/// Removes a replica without its region's consent. Its unreplicated writes are lost. Returns [`GlobalTable`] once the
+/// decision is durable. The replica is listed as expelled until the remaining regions have agreed.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct ExpelReplica {
+    /// The table's name.
+    pub table: String,
+    /// The replica's region.
+    pub region: String,
+}
+
+/// The response to [`ChangeReplicas`] and [`ExpelReplica`].
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct GlobalTable {
+    /// The table's `GlobalTableRow`, as a stored item.
+    pub row: Vec<u8>,
+}
+
+/// A call from another region's control plane. Returns [`ReplicaReply`]. Duplicates are harmless.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub struct ReplicaCall {
+    /// The calling region. The receiving gateway overwrites it with the authenticated one.
+    pub region: String,
+    /// The table's name, which is overwritten likewise.
+    pub table: String,
+    /// What is requested.
+    pub request: ReplicaRequest,
+}
+
+/// What a [`ReplicaCall`] requests.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub enum ReplicaRequest {
+    /// Returns the receiver's row.
+    Read,
+    /// Like `Read`. The caller has news, which the receiver should read soon.
+    Notify,
+    /// Like `Read`, after creating the replica if the caller's current descriptor asks for it.
+    Invite,
+    /// Rejects this encoded descriptor if the receiver could not play its part in it. Changes nothing.
+    Check(Vec<u8>),
+    /// Like `Read`, after storing this encoded descriptor if it is the next revision and the receiver orders changes.
+    Propose(Vec<u8>),
+}
+
+/// The response to [`ReplicaCall`].
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
+pub enum ReplicaReply {
+    /// The receiver's `GlobalTableRow` as a stored item, if it has one.
+    Row(Option<Vec<u8>>),
+    /// The request is invalid, for this reason.
+    Rejected(String),
+}
+
+crate::kinds!(
+    ChangeReplicas => ChangeReplicas, ExpelReplica => ExpelReplica, GlobalTable => GlobalTable,
+    ReplicaCall => ReplicaCall, ReplicaReply => ReplicaReply,
+);
+
+macro_rules! from_archived {
+    ($($message:ident),*) => {$(
+        impl From<&rkyv::Archived<$message>> for $message {
+            fn from(archived: &rkyv::Archived<$message>) -> $message {
+                let Ok(message) = rkyv::deserialize::<$message, rancor::Panic>(archived);
+                message
+            }
+        }
+    )*};
+}
+from_archived!(ChangeReplicas, ReplicaCall, ReplicaReply);
