@@ -9,7 +9,6 @@ use crate::rate_limit::Backoff;
 use crate::supervisor::Shared;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
-use evenkeel_model::catalogue::features::Stream;
 use evenkeel_model::changes::{Change, FeedPosition};
 use evenkeel_model::limits::STREAM_KEPT_MS;
 use evenkeel_partition::{Job, Partition, WriteError};
@@ -32,19 +31,15 @@ pub(crate) struct Trimmer<'a, D: Disk, R: Runtime, W> {
     partition: &'a Partition<D, R>,
     term: u64,
     shared: &'a Shared<R, W>,
-    stream: Option<Stream>,
     progress: &'a Progress,
     /// When stream retention of the oldest remaining change ends, in milliseconds since the Unix epoch.
     kept_until_ms: Option<u64>,
-    /// The first slot that still has changes, if one was seen.
-    left: Option<Slot>,
 }
 
-/// When retention of a change ends, in milliseconds since the Unix epoch, if it is a record of this stream.
-fn kept_until_ms(stream: Option<&Stream>, image: &[u8]) -> Option<u64> {
+/// When retention of a change ends, in milliseconds since the Unix epoch, if it is a stream record.
+fn kept_until_ms(image: &[u8]) -> Option<u64> {
     let (header, change) = Change::parse(image)?;
-    let is_record = stream.is_some_and(|stream| stream.since == change.stream);
-    is_record.then(|| header.timestamp.0 / 1_000_000 + STREAM_KEPT_MS)
+    (change.stream != 0).then(|| header.timestamp.0 / 1_000_000 + STREAM_KEPT_MS)
 }
 
 /// The next feed position.
@@ -53,15 +48,14 @@ fn behind(turn: FeedPosition) -> FeedPosition {
 }
 
 impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
-    /// Creates the trimmer of a partition whose table has, or had, this stream.
+    /// Creates the trimmer of a partition.
     pub fn new(
         partition: &'a Partition<D, R>,
         term: u64,
         shared: &'a Shared<R, W>,
-        stream: Option<Stream>,
         progress: &'a Progress,
     ) -> Self {
-        Trimmer { partition, term, shared, stream, progress, kept_until_ms: None, left: None }
+        Trimmer { partition, term, shared, progress, kept_until_ms: None }
     }
 
     /// Trims the feed for as long as this is polled.
@@ -136,21 +130,26 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
                 .changes(self.partition.changelog().changes_begin(), TRIMMED_AT_ONCE, PAGE_BYTES)
                 .await?;
             let now_ms = self.partition.wall_ns() / 1_000_000;
-            let kept =
-                |image: &[u8]| kept_until_ms(self.stream.as_ref(), image).filter(|until| *until > now_ms);
+            let kept = |image: &[u8]| kept_until_ms(image).filter(|until| *until > now_ms);
             let gone =
                 page.rows.iter().take_while(|(turn, image)| turn.slot <= upto && kept(image).is_none());
             let gone: Vec<FeedPosition> = gone.map(|(turn, _)| *turn).collect();
             let first = page.rows.get(gone.len());
-            self.left = first.map(|(turn, _)| turn.slot);
             self.kept_until_ms = first.and_then(|(_, image)| kept(image));
             let Some(&last) = gone.last() else { return Ok(is_any) };
             assert!(last.slot <= self.partition.applied(), "only applied changes are trimmed");
             let is_full = gone.len() == page.rows.len();
             // Stream readers do not miss changes that were only for an index.
-            let is_record = |image: &[u8]| kept_until_ms(self.stream.as_ref(), image).is_some();
+            let is_record = |image: &[u8]| kept_until_ms(image).is_some();
             let record = page.rows[..gone.len()].iter().rfind(|(_, image)| is_record(image));
             let records = record.map_or(FeedPosition::default(), |(turn, _)| behind(*turn));
+            if record.is_some() {
+                match self.partition.changelog().save_trim_point(self.term, records).await {
+                    // A full disk admits only deletes, which must go on.
+                    Ok(()) | Err(WriteError::Refused(_)) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
             self.partition.changelog().trim(self.term, gone).await?;
             self.partition.changelog().note_trimmed(behind(last), records);
             is_any = true;
@@ -160,15 +159,13 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
         }
     }
 
-    /// Saves in the feed head the index cursors and which stream shards have records.
+    /// Saves the index cursors in the feed head.
     async fn note(&self) -> Result<(), WriteError> {
-        let (progress, left) = (self.progress, self.left);
+        let progress = self.progress;
         let change = self.partition.changelog().change_head(self.term, |head| {
             for sent in &mut head.sent {
                 sent.upto = sent.upto.max(progress.of(sent.index).unwrap_or_default());
             }
-            let has_any = |ends: Slot| left.is_some_and(|left| left <= ends);
-            head.shards.retain(|shard| shard.ends.is_none_or(has_any));
         });
         change.await
     }
@@ -177,12 +174,11 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_model::catalogue::features::StreamView;
     use evenkeel_model::changes::Cause;
     use evenkeel_model::{StoredHeader, TableId, Timestamp, stamp_item};
 
     #[test]
-    fn a_stream_keeps_its_own_records_for_a_day() {
+    fn stream_records_are_kept_for_a_day() {
         let (old, old_is_whole, new, new_is_whole) = (None, false, None, false);
         let record = |stream: u64| {
             let (cause, index, key) = (Cause::Request, TableId(0), &b"key"[..]);
@@ -192,9 +188,7 @@ mod tests {
             stamp_item(&mut image, StoredHeader { item_bytes: 0, timestamp, slot: Slot(1) });
             image
         };
-        let stream = Stream { view: StreamView::KeysOnly, since: 5, made_ms: 0, is_on: false };
-        assert_eq!(kept_until_ms(Some(&stream), &record(5)), Some(7 + STREAM_KEPT_MS));
-        assert_eq!(kept_until_ms(Some(&stream), &record(4)), None, "that was an earlier stream");
-        assert_eq!(kept_until_ms(None, &record(0)), None);
+        assert_eq!(kept_until_ms(&record(5)), Some(7 + STREAM_KEPT_MS));
+        assert_eq!(kept_until_ms(&record(0)), None);
     }
 }

@@ -80,7 +80,7 @@ pub async fn read_changes<D: Disk, R: Runtime>(
         |(turn, image): &Record| (partition.margin().key(SystemRow::Change, &turn.to_bytes()), image.clone());
     Ok(Records {
         next,
-        oldest: partition.changelog().records_begin(),
+        oldest: partition.changelog().trim_point().await?,
         rows: records.into_iter().map(row).collect(),
     })
 }

@@ -7,7 +7,9 @@ use crate::index_propagation::IndexPropagator;
 use crate::ledger::recover;
 use crate::progress::Progress;
 use crate::rate_limit::{Backoff, PagePermits, RateLimiter};
+use crate::remnant::purge;
 use crate::routes::Routes;
+use crate::stream_shards::maintain_shards;
 use crate::ttl::TtlSweeper;
 use crate::ttl_backfill::backfill_ttl;
 use crate::{Counts, RateLimits, Transport};
@@ -84,6 +86,13 @@ async fn see_to_all<D: Disk, R: Runtime, W: Transport>(
 ) {
     let task = partition.table();
     let table = task.as_deref().map(|task| &task.table);
+    if task.as_ref().is_some_and(|task| task.is_deleted) {
+        let progress = Progress::new(std::iter::empty());
+        let trimmer = Trimmer::new(partition, term, shared, &progress);
+        let workers: [Worker<'_>; 2] = [Box::pin(purge(partition, term, shared)), Box::pin(trimmer.run())];
+        all(workers).await;
+        return;
+    }
     let indexes =
         table.into_iter().flat_map(|table| table.duties.followed().map(move |index| (table, index)));
     let indexes: Vec<(&TableRow, &GlobalIndex)> = indexes.collect();
@@ -99,8 +108,11 @@ async fn see_to_all<D: Disk, R: Runtime, W: Transport>(
     }
     // Workers that wait for index progress are polled after the propagators.
     parts.push(Box::pin(fill(partition, term, head.walks.clone(), &progress, shared)));
-    if let Some(table) = table.filter(|_| head.feed != 0) {
-        let trimmer = Trimmer::new(partition, term, shared, table.duties.stream, &progress);
+    if !head.shards.is_empty() {
+        parts.push(Box::pin(maintain_shards(partition, term, head.shards.clone(), &shared.runtime)));
+    }
+    if table.is_some() && head.feed != 0 {
+        let trimmer = Trimmer::new(partition, term, shared, &progress);
         parts.push(Box::pin(trimmer.run()));
     }
     parts.push(Box::pin(backfill_ttl(partition, term, head, shared)));

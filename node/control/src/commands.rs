@@ -4,6 +4,7 @@ use crate::agent::reconfiguration::ReconfigureError;
 use crate::members::MemberState;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
+use evenkeel_model::changes::StreamShard;
 use evenkeel_model::{Generation, ItemView, PartitionId, ReplicaDescriptor, Slot, encode_item};
 use evenkeel_partition::{CreateError, Partition, ReadError, Shard, WriteError};
 use evenkeel_paxos::{Member, ProposeError};
@@ -70,15 +71,14 @@ pub fn feed_state<D: Disk, R: Runtime>(shard: &Shard<D, R>, asked: &AskFeed) -> 
     };
     let sent =
         report.sent.into_iter().map(|(index, upto, is_filled)| IndexCursorState { index, upto, is_filled });
-    let shards = report.shards.into_iter().map(|shard| ShardState {
-        partition: shard.partition,
-        parent: shard.parent,
-        begins: shard.begins,
-        ends: shard.ends,
-        began_ms: shard.began_ms,
-    });
+    let shards = report.shards.into_iter().map(shard_state);
     let (feed, end) = (report.feed, report.end);
     Ok(FeedState { feed, lower, end, sent: sent.collect(), shards: shards.collect() })
+}
+
+/// A stream shard as it is sent.
+pub fn shard_state(StreamShard { partition, parent, begins, ends, began_ms }: StreamShard) -> ShardState {
+    ShardState { partition, parent, begins, ends, began_ms }
 }
 
 /// Splits a partition if the local replica leads. Waits up to `max_wait` for both children to exist locally and returns

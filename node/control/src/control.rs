@@ -22,6 +22,7 @@ use crate::splits::{SplitController, Splits};
 use crate::tables::TableController;
 use crate::tables::deletion::CleanupController;
 use crate::tables::indexes::IndexController;
+use crate::tables::streams::StreamController;
 use crate::users::UserController;
 use crate::{DropGuard, Members, Nodes, Reconfigurator, Reports};
 use evenkeel_host::{Disk, Runtime};
@@ -74,6 +75,8 @@ pub struct Control {
     completing: BackgroundTask,
     /// Drops the members of deleted tables.
     sweeping: BackgroundTask,
+    /// Deletes expired streams.
+    stream_expiry: BackgroundTask,
     pub(crate) changes: Changes,
     row_updates: RowUpdates,
     pub(crate) splits: Splits,
@@ -123,6 +126,7 @@ impl Control {
             working: Cell::new(0),
             completing: BackgroundTask::default(),
             sweeping: BackgroundTask::default(),
+            stream_expiry: BackgroundTask::default(),
             changes: Changes::default(),
             row_updates: RowUpdates::default(),
             splits: Splits::default(),
@@ -202,6 +206,10 @@ impl Control {
 
     pub(crate) fn cleanup(self: &Rc<Self>) -> CleanupController<'_> {
         CleanupController::new(self, &self.sweeping)
+    }
+
+    pub(crate) fn streams<'a>(self: &'a Rc<Self>) -> StreamController<'a> {
+        StreamController::new(self, &self.stream_expiry)
     }
 
     pub(crate) fn groups(self: &Rc<Self>) -> GroupController<'_> {

@@ -37,6 +37,7 @@ impl Control {
         }
         // Do this before accepting heartbeats, which may list child partitions without rows.
         self.splits().resume_splits(term, &tables, &splitting);
+        self.streams().resume(term, &tables);
         let indexes = tables.iter().flat_map(|table| &table.duties.global);
         let indexes: HashSet<TableId> = indexes.map(|index| index.table).collect();
         // A table's task also handles its indexes.

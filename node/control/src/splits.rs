@@ -84,8 +84,11 @@ impl SplitController<'_> {
     pub(crate) fn resume_splits(self, term: Term, tables: &[TableRow], partitions: &[PartitionRow]) {
         for row in partitions {
             let Some(split) = &row.split else { continue };
-            // Deleting a table also drops the children.
-            let is_open = |table: &&TableRow| table.id == row.table && table.status == TableStatus::Active;
+            // Deleting a table also drops the children, unless they remain for its streams.
+            let is_open = |table: &&TableRow| {
+                table.id == row.table
+                    && (table.status == TableStatus::Active || table.duties.stream.is_some())
+            };
             if let Some(table) = tables.iter().find(is_open) {
                 self.split_in_background(term, &table.name, row.id, split, None);
             }
@@ -160,15 +163,17 @@ impl SplitController<'_> {
         Ok(())
     }
 
-    /// The row of a partition with an unfinished split. `None` if its table is being deleted, which also drops the
+    /// The row of a partition with an unfinished split. `None` if its table is being dropped, which also drops the
     /// children.
     async fn still_to_be_split(
         self,
         table: &str,
         id: PartitionId,
     ) -> Result<Option<(PartitionRow, PlannedSplit)>, ControlError> {
-        let table = self.catalogue.table(table).await?.filter(|table| table.status == TableStatus::Active);
-        let Some(table) = table else { return Ok(None) };
+        let Some(table) = self.catalogue.table(table).await? else { return Ok(None) };
+        if table.status != TableStatus::Active && self.control.streams().retired(&table).await?.is_empty() {
+            return Ok(None);
+        }
         let row = self.catalogue.partition_row(id).await?.filter(|row| row.table == table.id);
         Ok(row.and_then(|row| {
             let PlannedSplit { key, left, right } = row.split.clone()?;

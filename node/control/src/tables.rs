@@ -9,6 +9,7 @@ pub(crate) mod indexes;
 pub(crate) mod layout;
 pub(crate) mod ledger;
 pub(crate) mod settings;
+pub(crate) mod streams;
 pub(crate) mod validation;
 
 use crate::catalogue::Term;
@@ -21,6 +22,7 @@ use crate::{Completion, Control, ControlError, StepError};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::features::{IndexStatus, index_table};
+use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::catalogue::{
     FIRST_VERSION, PartitionRow, SettingsAckRow, SettingsChange, TableFeatures, TableRow, TableSettings,
     TableStatus, Throughput,
@@ -162,7 +164,7 @@ impl TableController<'_> {
             stream.since = table.version;
         }
         rows.push(table.clone());
-        self.or_sweep(term, self.catalogue.put_tables(term, &rows)).await?;
+        self.or_sweep(term, self.control.streams().put_tables(term, &rows, &were)).await?;
         let is_told = |row: &&TableRow| row.id != table.id && row.status == TableStatus::Active;
         for index in rows.iter().filter(is_told) {
             self.propagate_settings_in_background(term, index);
@@ -199,7 +201,9 @@ impl TableController<'_> {
 
     /// See [`crate::Control::delete_table`].
     pub(crate) async fn delete_table(self, name: &str, max_wait: Duration) -> Result<Vec<u8>, ControlError> {
-        let name = table_name(name)?;
+        // An administrator may delete a remnant early.
+        table_name(remnant_of(name).unwrap_or(name))?;
+        let name = name.to_owned();
         let began_ns = self.runtime.now_ns();
         let turn = self.catalogue.turn_of(&name).await?;
         let table = self.active_table(name).await?;
@@ -224,7 +228,7 @@ impl TableController<'_> {
         let mut rows = self.control.indexes().indexes_of(&table).await?;
         rows.iter_mut().for_each(|index| index.status = TableStatus::Deleting);
         rows.push(table.clone());
-        self.catalogue.put_tables(term, &rows).await?;
+        self.control.streams().put_tables(term, &rows, &table.duties).await?;
         Ok(table)
     }
 

@@ -7,8 +7,9 @@ pub use lookup::LookupBuffers;
 use crate::page::Entry;
 use crate::route;
 use crate::tree::{SearchResult, Tree};
+use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::catalogue::{
-    NodeRow, PartitionRow, RowError, TableRow, nodes_prefix, partitions_prefix, security_prefix,
+    NodeRow, PartitionRow, RowError, TableRow, TableStatus, nodes_prefix, partitions_prefix, security_prefix,
     tables_prefix, users_prefix,
 };
 use evenkeel_model::key::{collection_prefix, decode_key, encode_item_key};
@@ -18,7 +19,7 @@ use evenkeel_model::{
 };
 use evenkeel_wire::message::{NodeAddress, PartitionLocation, RouteVersion};
 use rustc_hash::FxHashMap;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
 use std::sync::Arc;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -47,6 +48,10 @@ pub struct Map {
     /// Partitions without a table, by their keys in the catalogue. A table's row is written after those of its
     /// partitions.
     waiting: BTreeMap<Vec<u8>, PartitionRow>,
+    /// The tables that are the remnants of deleted ones.
+    remnants: BTreeSet<TableId>,
+    /// Those added since [`Map::take_missing_routes`].
+    new_remnants: Vec<TableId>,
     kinds: [(Kind, Vec<u8>); 5],
 }
 
@@ -114,6 +119,8 @@ impl Map {
             nodes: BTreeMap::new(),
             addresses: FxHashMap::default(),
             waiting: BTreeMap::new(),
+            remnants: BTreeSet::new(),
+            new_remnants: Vec::new(),
             kinds,
         }
     }
@@ -164,7 +171,10 @@ impl Map {
     }
 
     fn enter(&mut self, table: TableRow, row: Arc<[u8]>) {
-        let TableRow { id, name, schema, created_ms, .. } = table;
+        let TableRow { id, name, schema, created_ms, status, .. } = table;
+        if remnant_of(&name).is_some() && self.remnants.insert(id) && status == TableStatus::Active {
+            self.new_remnants.push(id);
+        }
         let former = self.tables.insert(name, KnownTable { id, row, schema: Box::new(schema) });
         if let Some(former) = former.filter(|former| former.id != id) {
             self.drop_partitions(former.id);
@@ -191,6 +201,9 @@ impl Map {
         match self.kind_of(key) {
             Some(Kind::Table) => {
                 if let Some(table) = self.tables.remove(&name) {
+                    if remnant_of(&name).is_some() {
+                        self.remnants.remove(&table.id);
+                    }
                     self.drop_partitions(table.id);
                 }
             }
@@ -204,7 +217,15 @@ impl Map {
         }
     }
 
+    /// Whether a remnant has arrived after its table's routes were removed. The caller must then load them again.
+    pub fn take_missing_routes(&mut self) -> bool {
+        std::mem::take(&mut self.new_remnants).into_iter().any(|id| self.owner(id, b"").is_none())
+    }
+
     fn drop_partitions(&mut self, table: TableId) {
+        if self.remnants.contains(&table) {
+            return;
+        }
         self.made_ms.remove(&table);
         let beginning = table.0.to_be_bytes();
         let from = self.routes.from(self.routes.rank(&beginning));

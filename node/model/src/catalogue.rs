@@ -37,6 +37,8 @@ mod recovery;
 mod security;
 mod settings;
 mod splits;
+#[doc(hidden)]
+pub mod streams;
 mod users;
 
 pub use features::{TableFeatures, is_hidden};

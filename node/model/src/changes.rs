@@ -186,13 +186,13 @@ pub struct Origin {
 /// The records of a stream from one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamShard {
-    /// The partition.
+    /// Its id: that of the partition for its first shard, and one with the highest bit set after a rotation.
     pub partition: PartitionId,
-    /// The parent partition, if it had records too.
+    /// The id of the parent shard.
     pub parent: Option<PartitionId>,
     /// Its records follow this slot.
     pub begins: Slot,
-    /// The slot of the last entry, if the partition was split.
+    /// The slot of the last entry, if it is closed.
     pub ends: Option<Slot>,
     /// The earliest possible record time, in Unix milliseconds.
     pub began_ms: u64,

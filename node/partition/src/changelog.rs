@@ -9,6 +9,7 @@ pub(crate) mod derived_rows;
 pub(crate) mod features;
 pub(crate) mod head;
 pub(crate) mod lag;
+mod streams;
 pub(crate) mod workers;
 
 use crate::error::{ReadError, WriteError};
@@ -105,6 +106,8 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         let (key, mut next) = (self.head_key(), None);
         let proposed =
             self.partition.propose_next(&mut self.partition.group.borrow_mut(), |slot, timestamp| {
+                let features = [before, &known.row.duties];
+                let replaced = self.replaced_row(head.as_ref(), features, EntryStamp { slot, timestamp });
                 next = renewed(
                     head,
                     &self.partition.row,
@@ -113,7 +116,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
                     EntryStamp { slot, timestamp },
                 );
                 let row = next.as_ref().map(|head| put_aside(key.to_vec(), &head.encode(), slot, timestamp));
-                let operations = row.into_iter().collect();
+                let operations = row.into_iter().chain(replaced).collect();
                 Entry { slot, timestamp, operations, ..EntryMetadata::Table(known.clone()).entry() }
             });
         let slot = proposed.map_err(|refused| self.partition.not_proposed(refused))?;
@@ -283,7 +286,13 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
             return Err(self.partition.redirect().into());
         }
         match self.work.newest() {
-            Some(task) if !task.is_of_index() => self.work.report().ok_or(ReadError::NotCaughtUp),
+            Some(task) if !task.is_of_index() => {
+                let mut report = self.work.report().ok_or(ReadError::NotCaughtUp)?;
+                if let Some(report) = &mut report {
+                    head::hide_unchosen_rotation(&mut report.shards, self.partition.applied());
+                }
+                Ok(report)
+            }
             _ => Ok(None),
         }
     }

@@ -161,7 +161,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         shown_bytes: &Cell<usize>,
     ) -> Result<(u64, Option<Image>), ReadError> {
         let applied = self.partition.applied();
-        if !self.partition.row.owns(key) {
+        if !self.partition.serves_key(key) {
             return Err(ReadError::NotOwned(self.id()));
         }
         if self.locks.hides(key, applied) {

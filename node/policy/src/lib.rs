@@ -23,4 +23,4 @@ pub use file::document_in_file;
 pub use policies::Policies;
 pub use policy::{DOCUMENT_BYTES_MAX, Decision, Policy, PolicyError, Scope};
 pub use resource::{Resource, stream_label, stream_time};
-pub use stored::{Holder, StoredPolicy, is_policy_name};
+pub use stored::{Holder, INHERITED_POLICY, RETIRED_POLICY, StoredPolicy, is_policy_name};

@@ -22,13 +22,16 @@ struct Entry {
     revision: u64,
     holder: Holder,
     policy: Policy,
+    /// For the policy of a deleted table, the only stream that it applies to.
+    only_stream: Option<u64>,
 }
 
 impl Entry {
     fn compile(row: &SecurityRow) -> Option<Arc<Entry>> {
-        let stored = StoredPolicy::from_row(row).filter(|stored| stored.is_enforced)?;
+        let (inherited, only_stream) = StoredPolicy::inherited(row).unzip();
+        let stored = inherited.or_else(|| StoredPolicy::from_row(row)).filter(|stored| stored.is_enforced)?;
         let policy = stored.compile().unwrap_or_else(|_| Policy::deny_all());
-        Some(Arc::new(Entry { revision: row.revision, holder: stored.holder, policy }))
+        Some(Arc::new(Entry { revision: row.revision, holder: stored.holder, policy, only_stream }))
     }
 }
 
@@ -66,7 +69,8 @@ impl Policies {
 
     /// Whether some Allow statement concerns this user and table, which listings then show.
     pub fn reveal(&self, user: &str, table: &str) -> bool {
-        let mut allows = self.entries(user, table).flat_map(|entry| entry.policy.allows(user));
+        let entries = self.entries(user, table).filter(|entry| entry.only_stream.is_none());
+        let mut allows = entries.flat_map(|entry| entry.policy.allows(user));
         allows.any(|statement| statement.concerns(user, table))
     }
 
@@ -94,6 +98,12 @@ impl Policies {
         let decide = |entry: &Entry| {
             let decision = entry.policy.decide(user, action, resource, context);
             let counts = match (&entry.holder, resource) {
+                _ if entry
+                    .only_stream
+                    .is_some_and(|ms| resource != Resource::Stream(resource.table(), ms)) =>
+                {
+                    false
+                }
                 (Holder::User(..), _) | (Holder::Table(_), Resource::Table(_) | Resource::Index(..)) => true,
                 (Holder::Table(_), _) => decision == Decision::Deny,
                 (Holder::Stream(table, made_ms), _) => resource == Resource::Stream(table, *made_ms),

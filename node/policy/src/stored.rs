@@ -4,17 +4,24 @@
 //! |---|---|
 //! | `user/NAME/policy/POLICY` | one of a user's |
 //! | `table/ID/policy` | a table's |
-//! | `table/ID/stream-policy` | that of a table's stream |
+//! | `table/ID/stream-policy` | that of a table's latest stream |
+//! | `table/ID/stream/TIME/policy` | that of a retired stream |
+//! | `table/ID/stream/TIME/table-policy` | that of its deleted table |
 //!
 //! The value is a [`StoredPolicy`] in JSON.
 
 use crate::policy::{Policy, PolicyError, Scope};
 use crate::resource::Resource;
 use evenkeel_model::TableId;
+use evenkeel_model::catalogue::streams::split_stream_security_name;
 use evenkeel_model::catalogue::{SecurityRow, table_security_name, user_security_name};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// The setting that holds a retired stream's policy.
+pub const RETIRED_POLICY: &str = "policy";
+/// The setting that holds the policy of a retired stream's deleted table, whose Deny statements still apply.
+pub const INHERITED_POLICY: &str = "table-policy";
 const POLICY_NAME_BYTES_MAX: usize = 128;
 
 /// What a policy is attached to.
@@ -90,7 +97,21 @@ impl StoredPolicy {
     /// The policy in a security row, if the row's name fits its holder: routers may write only the rows of tables.
     pub fn from_row(row: &SecurityRow) -> Option<StoredPolicy> {
         let table = TableId(row.name.split('/').nth(1)?.parse().unwrap_or(0));
-        StoredPolicy::decode(&row.value).filter(|stored| stored.holder.row_name(table) == row.name)
+        StoredPolicy::decode(&row.value).filter(|stored| {
+            match (&stored.holder, split_stream_security_name(&row.name)) {
+                (Holder::Stream(_, made_ms), Some(setting)) => setting == (*made_ms, RETIRED_POLICY),
+                (holder, _) => holder.row_name(table) == row.name,
+            }
+        })
+    }
+
+    /// The policy of a deleted table in a security row, and the creation time of the stream that inherited it.
+    pub(crate) fn inherited(row: &SecurityRow) -> Option<(StoredPolicy, u64)> {
+        let (made_ms, _) =
+            split_stream_security_name(&row.name).filter(|(_, part)| *part == INHERITED_POLICY)?;
+        let stored =
+            StoredPolicy::decode(&row.value).filter(|stored| matches!(stored.holder, Holder::Table(_)))?;
+        Some((stored, made_ms))
     }
 
     /// Compiles the document.

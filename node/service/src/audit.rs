@@ -16,6 +16,7 @@ use bytes::Bytes;
 use evenkeel_audit::{Budget, Category, Event, Identity, Outcome, Queue, Source, Trail};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::split_table_security_name;
+use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::hex::Hex;
 use evenkeel_model::{ShardAddr, TableId};
 use evenkeel_wire::frame::open_whole;
@@ -251,6 +252,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
 /// Adds a table, or the table and name of a global index.
 fn add_table(event: &mut Event, name: &str) {
+    let name = remnant_of(name).unwrap_or(name);
     let index = name.split_once(':').filter(|(table, _)| !table.is_empty());
     let table = format!("{:.255}", index.map_or(name, |(table, _)| table));
     event.add_resource("table", &table);

@@ -194,6 +194,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Some(Kind::RenewDuties) => self.renew_features(frame).await,
             Some(Kind::AskClock) => self.clock(frame),
             Some(Kind::AskFeed) => self.feed_state(frame),
+            Some(Kind::ListStreamShards) => self.list_stream_shards(frame).await,
+            Some(Kind::SeekStream) => self.seek_stream(frame).await,
             Some(Kind::ReadChanges) => self.read_changes(frame).await,
             Some(Kind::RangeOfIndex) => self.range_of_index(session, frame).await,
             Some(Kind::WeighCollection) => self.weigh_collection(frame).await,

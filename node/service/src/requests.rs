@@ -6,7 +6,7 @@ use evenkeel_wire::Kind;
 use std::cell::Cell;
 
 /// The request kinds counted individually. Searched linearly, so the most frequent come first.
-pub const COUNTED: [Kind; 82] = [
+pub const COUNTED: [Kind; 84] = [
     Kind::Get,
     Kind::LookUps,
     Kind::Put,
@@ -70,6 +70,8 @@ pub const COUNTED: [Kind; 82] = [
     Kind::TakeChanges,
     Kind::AskFeed,
     Kind::ReadChanges,
+    Kind::ListStreamShards,
+    Kind::SeekStream,
     Kind::RangeOfIndex,
     Kind::WeighCollection,
     Kind::Prepare,

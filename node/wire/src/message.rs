@@ -28,6 +28,7 @@ mod security;
 mod settings;
 mod splits;
 mod state;
+mod streams;
 mod trace;
 mod transactions;
 mod versions;
@@ -54,6 +55,7 @@ pub use security::*;
 pub use settings::*;
 pub use splits::*;
 pub use state::*;
+pub use streams::*;
 pub use trace::*;
 pub use transactions::*;
 pub use versions::*;
@@ -223,6 +225,10 @@ numbered! {
         AskFeed = 0x00A1,
         /// [`ReadChanges`].
         ReadChanges = 0x00A2,
+        /// [`ListStreamShards`].
+        ListStreamShards = 0x0250,
+        /// [`SeekStream`].
+        SeekStream = 0x0251,
         /// [`RangeOfIndex`].
         RangeOfIndex = 0x00A3,
         /// [`WeighCollection`].
@@ -420,6 +426,7 @@ kinds!(
     CreateFullTable<'_> => CreateFullTable, UpdateFullTable => UpdateFullTable, MakeLedger => MakeLedger,
     RenewDuties<'_> => RenewDuties, AskClock => AskClock, Clock => Clock,
     TakeChanges<'_> => TakeChanges, ChangesAck => ChangesAck, AskFeed => AskFeed, FeedState => FeedState,
+    ListStreamShards => ListStreamShards, SeekStream => SeekStream,
     ReadChanges => ReadChanges, Changes<'_> => Changes, RangeOfIndex<'_> => RangeOfIndex,
     WeighCollection<'_> => WeighCollection, CollectionWeight => CollectionWeight,
     Prepare<'_> => Prepare, Prepared<'_> => Prepared, Finish<'_> => Finish,

@@ -213,7 +213,9 @@ impl RouteCache {
             }
         }
         let row = Arc::new(row);
-        if row.status != TableStatus::Active {
+        // A deleted table passes its id to its remnant.
+        let is_renamed = self.tables.get(&row.id).is_some_and(|known| known.row.name != row.name);
+        if row.status != TableStatus::Active || is_renamed {
             self.drop_table(row.id);
         } else if let Some(known) = self.tables.get_mut(&row.id) {
             (known.row, known.stored) = (row.clone(), stored.to_vec());

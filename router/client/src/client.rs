@@ -2,7 +2,7 @@
 
 use crate::admin::secrets::poll_revocations;
 use crate::admin::user_cache::{UserCache, run_asker, run_follower};
-use crate::api::streams::FeedShard;
+use crate::api::streams::{FeedShard, StreamId};
 use crate::audit::Delegation;
 use crate::config::ClientConfig;
 use crate::file::ClientFileError;
@@ -84,7 +84,7 @@ pub(crate) struct Inner {
     pub(crate) holders: CatalogueReplicas,
     pub(crate) lookups: Arc<Lookups>,
     /// The shards of streams.
-    pub(crate) shards: FanOutCache<FeedShard>,
+    pub(crate) shards: FanOutCache<FeedShard, StreamId>,
     /// Items and bytes of partitions.
     pub(crate) counts: FanOutCache<(u64, u64)>,
     /// For [`Client::catalogue_version`].

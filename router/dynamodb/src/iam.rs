@@ -81,23 +81,28 @@ impl<'a> IamAction<'a> {
 
     /// Whether it is incomplete without [`IamAction::resolve`].
     pub fn needs_table(&self, policies_need_keys: bool) -> bool {
-        matches!(self.part, Part::Iterator(_)) || (policies_need_keys && !self.keys.is_empty())
+        policies_need_keys && !self.keys.is_empty()
     }
 
-    /// Adds what depends on the table's definition: partition keys, and a stream's label.
+    /// The iterator that it reads, until [`IamAction::resolve_stream`].
+    pub fn iterator(&self) -> Option<&ShardIterator> {
+        match self.part {
+            Part::Iterator(iterator) => Some(iterator),
+            _ => None,
+        }
+    }
+
+    /// Adds the label of the iterator's stream.
+    pub fn resolve_stream(&mut self, made_ms: u64) {
+        self.part = Part::Stream(made_ms);
+    }
+
+    /// Adds what depends on the table's definition: partition keys.
     ///
     /// # Errors
     /// The request does not fit the table, and must not run.
     pub fn resolve(&mut self, table: &TableRow) -> Result<(), ApiError> {
         let partition = match self.part {
-            Part::Iterator(iterator) => {
-                let stream = table
-                    .duties
-                    .stream
-                    .filter(|stream| (table.id, stream.since) == (iterator.id, iterator.stream));
-                self.part = Part::Stream(stream.ok_or_else(ApiError::table_not_found)?.made_ms);
-                return Ok(());
-            }
             Part::Index(name) => {
                 Source::of_index(table, Index::named(table, name).ok_or_else(|| no_such_index(name))?)
                     .partition()

@@ -5,6 +5,7 @@
 
 use crate::error::{ApiError, ErrorKind};
 use evenkeel_model::limits::{TABLE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MIN};
+use evenkeel_policy::stream_time;
 use std::ops::Deref;
 
 const ACCOUNT_DIGITS: usize = 12;
@@ -119,10 +120,17 @@ pub(crate) fn table_of_resource(arn: Option<&str>) -> Result<String, ApiError> {
         Some((_, part)) if part.starts_with("index/") => Err(ApiError::invalid_values(format_args!(
             "Invalid resource arn provided, only table or stream is accepted. Provided resource arn: {arn}"
         ))),
-        // Streams have no tags.
+        // Not the label of any stream.
         Some((_, part)) if part.starts_with("stream/") => Err(resource_not_found(arn)),
         _ => Err(no_resource()),
     }
+}
+
+/// The table in the ARN of a table or stream, and the stream's creation time in Unix milliseconds.
+pub(crate) fn table_or_stream(arn: Option<&str>) -> Result<(String, Option<u64>), ApiError> {
+    let parts = arn.and_then(|arn| arn.rsplit_once("/stream/"));
+    let (table, made_ms) = parts.and_then(|(table, label)| Some((table, stream_time(label)?))).unzip();
+    Ok((table_of_resource(table.or(arn))?, made_ms))
 }
 
 /// The error for a missing resource.

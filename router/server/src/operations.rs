@@ -9,6 +9,8 @@ mod partiql;
 mod policies;
 mod recovery;
 mod restores;
+mod stream_lookup;
+mod stream_tags;
 mod streams;
 mod tables;
 #[cfg(test)]

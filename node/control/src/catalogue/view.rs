@@ -86,7 +86,9 @@ impl CatalogueView {
     }
 
     fn set_table(&mut self, key: &[u8], row: Option<TableRow>) {
-        let old = self.table_ids.remove(key).and_then(|id| self.tables.remove(&id));
+        // A deleted table's id may already have passed to its remnant.
+        let is_named = |id: &TableId| self.tables.get(id).is_some_and(|old| table_key(&old.name) == key);
+        let old = self.table_ids.remove(key).filter(is_named).and_then(|id| self.tables.remove(&id));
         let versions = [old.as_ref(), row.as_ref()];
         let [before, after] = versions.map(|row| row.map(|row| (row.id, row.status)));
         if before != after {

@@ -5,6 +5,7 @@ use crate::catalogue::{catalogue_name, prefix_end};
 use crate::limits::{COPY_READ_BYTES_MAX, KEYS_NOTED_MAX, REPLICA_CHECK_INTERVAL, RETRY_PAUSE, TURN_PAUSE};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_metadata::{Comparison, Map};
+use evenkeel_model::catalogue::streams::is_remnant_key;
 use evenkeel_model::catalogue::{
     nodes_prefix, partitions_prefix, security_prefix, tables_prefix, users_prefix,
 };
@@ -38,6 +39,9 @@ impl<R: Runtime> MapUpdater<R> {
                     self.keep_route_updates(&mut map).await;
                     self.map.replace(map);
                 }
+            }
+            if self.map.borrow_mut().take_missing_routes() {
+                return Ok(());
             }
             self.hold(MapPart::Rows, slot);
             self.hold(MapPart::Routes, slot);
@@ -76,6 +80,8 @@ impl<R: Runtime> MapUpdater<R> {
                 self.runtime.sleep(TURN_PAUSE).await;
             }
         }
+        // A full load has all routes that exist.
+        map.take_missing_routes();
         Ok(map)
     }
 
@@ -97,6 +103,8 @@ async fn read_rows<D: Disk, R: Runtime>(
     // Child partitions sort after their parent and replace it in the map.
     keys.sort_unstable();
     keys.dedup();
+    // A remnant takes over the routes of its table before that is removed.
+    keys.sort_by_cached_key(|key| !is_remnant_key(key));
     let mut rows = Vec::with_capacity(keys.len());
     for key in keys {
         let row = copy.get_eventual(&key).await?;

@@ -85,6 +85,10 @@ impl<R: Runtime> MapUpdater<R> {
             as_of.get_or_insert(answer.slot);
             changed += comparison.take(&mut self.map.borrow_mut(), &answer);
         }
+        if part == MapPart::Rows && self.map.borrow_mut().take_missing_routes() {
+            // The open poll for routes does not notice a local change.
+            Box::pin(self.compare_with(at, MapPart::Routes, false)).await?;
+        }
         self.hold(part, as_of.unwrap_or_default());
         Ok(changed)
     }

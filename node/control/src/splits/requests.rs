@@ -10,6 +10,7 @@ use crate::catalogue::view::Subset;
 use crate::limits::{PARTITIONS_A_SHARD_MAX, SHARDS_PER_SPLIT, SPLITS_AT_ONCE};
 use crate::placement::{initial_partitions, shard_count};
 use evenkeel_host::Runtime;
+use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableRow, TableStatus};
 use evenkeel_model::limits::INDEX_KEY_BYTES_MAX;
 use evenkeel_model::system_rows::split_key;
@@ -64,6 +65,9 @@ impl SplitController<'_> {
         table: &str,
         split_request: &SplitRequest,
     ) -> Result<Option<PlannedSplit>, ControlError> {
+        if remnant_of(table).is_some() {
+            return Ok(None);
+        }
         if split_request.reason == SplitReason::Traffic && !self.may_spread(table).await? {
             return Ok(None);
         }

@@ -46,6 +46,9 @@ controller! {
 impl CleanupController<'_> {
     /// Drops the groups of a table, and then the table. Fails as long as a group has not lost its majority.
     pub(super) async fn remove_table(self, term: Term, table: &TableRow) -> Result<(), StepError> {
+        if self.control.streams().keep_remnant(term, table).await? {
+            return Ok(());
+        }
         // Reread the rows: a node may have been replaced since the deletion began.
         let rows = self.catalogue.partitions_of(table).await?;
         let (rows, _holds) = self.seize(term, rows).await?;

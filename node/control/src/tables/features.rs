@@ -212,8 +212,10 @@ fn change_stream(
             invalid(format!("Table already has an enabled stream: TableName: {}", table.name))
         }
         (ArchivedStreamChange::On(view), None) => {
+            // The time is the stream's label, so it must differ from that of its predecessor.
+            let made_ms = now_ms.max(stream.map_or(0, |old| old.made_ms + 1));
             // The stream starts with the row's next version.
-            *stream = Some(Stream { view: view.into(), since: 0, made_ms: now_ms, is_on: true });
+            *stream = Some(Stream { view: view.into(), since: 0, made_ms, is_on: true });
             Ok(())
         }
         (ArchivedStreamChange::Off, Some(stream)) => {

@@ -109,7 +109,11 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     }
 
     /// Applied rows from a key, and the resume key. Skips the partition's system range.
-    async fn rows_from(self, from: &[u8], most: usize) -> Result<(Page, Option<Vec<u8>>), ReadError> {
+    pub(super) async fn rows_from(
+        self,
+        from: &[u8],
+        most: usize,
+    ) -> Result<(Page, Option<Vec<u8>>), ReadError> {
         let (margin, from) = (&self.partition.margin, from.max(&self.partition.row.lower));
         let is_before = from < margin.begin();
         let (lower, upper) = match is_before {

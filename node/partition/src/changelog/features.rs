@@ -6,6 +6,7 @@ use super::lag::Lag;
 use crate::format::features::KnownTable;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::{GlobalIndex, Role};
+use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::changes::{FeedPosition, Head};
 use evenkeel_model::index::{Projection, projected};
 use evenkeel_model::{KeyAttribute, Slot, TableId};
@@ -32,6 +33,8 @@ pub struct Task {
     pub table: TableRow,
     /// The slot of the entry that set them, or a later one.
     pub slot: Slot,
+    /// Whether the table was deleted, and the partition remains only for its streams.
+    pub is_deleted: bool,
     /// The projection of each local index, including keys.
     pub(crate) local: Vec<Projection>,
     /// The union of the global index projections, including keys.
@@ -79,7 +82,7 @@ impl Task {
         let global = global.map(|held| held.into_iter().flatten().collect::<BTreeSet<_>>());
         let global = global.map_or(Projection::All, only);
         let global_keys = only(duties.followed().flat_map(key_of).collect::<BTreeSet<_>>());
-        Task { table, slot, local, global, global_keys }
+        Task { is_deleted: remnant_of(&table.name).is_some(), table, slot, local, global, global_keys }
     }
 
     /// The version of the row that switched on the stream; 0 if none is on.
@@ -126,6 +129,11 @@ impl ActiveFeatures {
     /// indexes.
     pub fn follows_items(&self) -> bool {
         self.newest.borrow().as_deref().is_some_and(Task::has_consequences)
+    }
+
+    /// Whether the deletion of the table is in the log.
+    pub fn is_deleted(&self) -> bool {
+        self.newest.borrow().as_ref().is_some_and(|task| task.is_deleted)
     }
 
     /// The features that apply to new proposals.

@@ -1,11 +1,15 @@
-//! Updates of the feed head when table features change or the partition splits.
+//! Updates of the feed head when table features change, a stream shard rotates or the partition splits.
 
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableFeatures};
 use evenkeel_model::changes::{Backfill, Head, IndexCursor, Origin, StreamShard};
 use evenkeel_model::{PartitionId, Slot, TableId, Timestamp};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The pseudo index id of the TTL backfill.
 const DUE: TableId = TableId(0);
+
+/// Set in the ids of rotated shards, and in no partition id.
+const ROTATED: u64 = 1 << 63;
 
 /// An entry's slot and time.
 #[derive(Clone, Copy)]
@@ -16,8 +20,10 @@ pub(crate) struct EntryStamp {
 
 impl EntryStamp {
     /// A stream shard that starts after the entry.
-    fn shard(self, partition: PartitionId, parent: Option<PartitionId>) -> StreamShard {
-        let began_ms = self.timestamp.0 / 1_000_000;
+    fn shard(self, partition: PartitionId, parent: Option<StreamShard>) -> StreamShard {
+        // Shards are listed by this time, and parents must come first.
+        let began_ms = (self.timestamp.0 / 1_000_000).max(parent.map_or(0, |parent| parent.began_ms + 1));
+        let parent = parent.map(|parent| parent.partition);
         StreamShard { partition, parent, begins: self.slot, ends: None, began_ms }
     }
 }
@@ -27,8 +33,28 @@ fn streams_since(duties: &TableFeatures) -> Option<u64> {
     duties.stream.filter(|stream| stream.is_on).map(|stream| stream.since)
 }
 
-fn end_shards(head: &mut Head, slot: Slot) {
+pub(super) fn end_shards(head: &mut Head, slot: Slot) {
     head.shards.iter_mut().for_each(|shard| shard.ends = shard.ends.or(Some(slot)));
+}
+
+fn open_shard(head: &Head) -> Option<StreamShard> {
+    head.shards.iter().copied().find(|shard| shard.ends.is_none())
+}
+
+/// Closes the open shard, if any, and opens its child.
+pub(super) fn rotate(head: &mut Head, made: EntryStamp) {
+    let Some(parent) = open_shard(head) else { return };
+    let hash = xxh3_64([head.feed, made.slot.0].map(u64::to_le_bytes).as_flattened());
+    end_shards(head, made.slot);
+    head.shards.push(made.shard(PartitionId(ROTATED | hash), Some(parent)));
+}
+
+/// Undoes a rotation that a change of leader could still undo.
+pub(super) fn hide_unchosen_rotation(shards: &mut Vec<StreamShard>, applied: Slot) {
+    let child = shards.pop_if(|last| last.partition.0 & ROTATED != 0 && last.begins > applied);
+    if let Some(parent) = child.and(shards.last_mut()) {
+        parent.ends = None;
+    }
 }
 
 /// The head after an entry that changes the table features. `None` without a feed.
@@ -58,10 +84,13 @@ pub(crate) fn renewed(
         head.walks.retain(|walk| walk.index != DUE);
         head.walks.push(from_the_beginning(DUE));
     }
+    if before.stream.zip(duties.stream).is_some_and(|(old, new)| old.since != new.since) {
+        // The shards of a replaced stream move to a row of their own.
+        head.shards.clear();
+    }
     if stream.is_none() {
         end_shards(&mut head, made.slot);
     } else if stream != old_stream {
-        // Records of an earlier stream are not shown any more.
         head.shards = vec![made.shard(own.id, None)];
     }
     Some(head)
@@ -90,10 +119,10 @@ pub(crate) fn parted(
     }
     let has_right = head.is_some() || has_due;
     let left = head.map(|mut head| {
-        if head.shards.iter().any(|shard| shard.ends.is_none()) {
+        if let Some(parent) = open_shard(&head) {
             end_shards(&mut head, made.slot);
-            head.shards.push(made.shard(split.left, Some(own.id)));
-            right.shards.push(made.shard(split.right, Some(own.id)));
+            head.shards.push(made.shard(split.left, Some(parent)));
+            right.shards.push(made.shard(split.right, Some(parent)));
         }
         head
     });
@@ -173,7 +202,7 @@ mod tests {
 
         let again = duties(&[8], Some(6), Some("b"));
         let head = renewed(Some(next_head), &own(), &next, &again, made(6)).unwrap();
-        assert_eq!(shards(&head), [(7, None)], "the records of the former stream are gone");
+        assert_eq!(shards(&head), [(7, None)], "the head lists only the latest stream");
     }
 
     #[test]

@@ -15,6 +15,7 @@ use crate::format::bytes::{Reader, Writer};
 use crate::format::entry_metadata::EntryMetadata;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::Role;
+use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::{ItemView, Timestamp};
 use std::rc::Rc;
 
@@ -46,12 +47,14 @@ pub(crate) struct KnownTable {
     pub row: TableRow,
     /// The row as it is stored.
     pub stored: Vec<u8>,
+    /// Whether it is the row of a deleted table's remnant.
+    pub is_deleted: bool,
 }
 
 impl KnownTable {
     pub fn parse(stored: &[u8]) -> Result<KnownTable, InvalidRow> {
         let row = TableRow::from_attributes(&ItemView::check(stored)?.to_attributes())?;
-        Ok(KnownTable { row, stored: stored.to_vec() })
+        Ok(KnownTable { is_deleted: remnant_of(&row.name).is_some(), row, stored: stored.to_vec() })
     }
 }
 
@@ -154,7 +157,7 @@ pub(crate) mod tests {
             duties,
             ..TableRow::new(TableId(3), "sessions", KeySchema { partition, sort: None })
         };
-        Rc::new(KnownTable { stored: encode_item(&row.to_attributes()), row })
+        Rc::new(KnownTable { stored: encode_item(&row.to_attributes()), row, is_deleted: false })
     }
 
     #[test]

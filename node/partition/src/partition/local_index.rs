@@ -76,7 +76,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// The size in bytes of this key's item collection, including local indexes. Excludes writes since the last flush.
     pub async fn weigh(&self, key: &[u8]) -> Result<u64, ReadError> {
-        if !self.row.owns(key) {
+        if !self.serves_key(key) {
             return Err(ReadError::NotOwned(self.row.id));
         }
         self.has_content()?;

@@ -51,6 +51,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ) -> Result<Proposal, WriteError> {
         self.check_open()?;
         self.check_term(term)?;
+        if self.work.is_deleted()
+            && (!writes.is_empty() || beside.standing.is_some_and(|state| state.prepared > 0))
+        {
+            return Err(WriteError::NotOwned(self.row.id));
+        }
         let ExtraRows { put, delete, changes, standing } = beside;
         let headers = writes.iter().map(|write| write.item.as_deref().map(checked).transpose());
         let headers = headers.collect::<Result<Vec<_>, ItemError>>()?;

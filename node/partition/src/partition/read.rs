@@ -75,6 +75,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.may_read().is_some()
     }
 
+    /// Whether its table was deleted. It then serves only stream records.
+    pub fn is_deleted(&self) -> bool {
+        self.group.borrow().meta.kept.table.as_ref().is_some_and(|table| table.is_deleted)
+    }
+
+    /// Whether requests for this item belong here.
+    pub(crate) fn serves_key(&self, key: &[u8]) -> bool {
+        self.row.owns(key) && !self.is_deleted()
+    }
+
     /// Whether an eventually consistent read would be answered at this moment.
     pub fn shows_content(&self) -> bool {
         !self.is_closed() && self.has_content().is_ok()
@@ -163,11 +173,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             true => self.serves(),
             false => self.has_content().is_ok() && !self.mutant_enabled(mutants::EVENTUAL_READ_OF_ACCEPTED),
         };
-        if may_serve && self.row.owns(key) { self.engine.try_get(self.row.id, key, read) } else { None }
+        if may_serve && self.serves_key(key) { self.engine.try_get(self.row.id, key, read) } else { None }
     }
 
     pub(crate) async fn read(&self, key: &[u8]) -> Result<Option<Image>, ReadError> {
-        if !self.row.owns(key) {
+        if !self.serves_key(key) {
             return Err(ReadError::NotOwned(self.row.id));
         }
         self.engine.get(self.row.id, key).await.map_err(|error| self.repair().cannot_read(error))

@@ -398,6 +398,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return Err(WriteError::Conflict);
         }
         let more = match (self.work.newest(), before) {
+            (Some(task), _) if task.is_deleted => return Err(WriteError::NotOwned(self.row.id)),
             (Some(task), _) if task.is_of_index() => return Err(WriteError::NotForClients),
             (Some(task), PreviousItem::Read(old) | PreviousItem::Full(old)) => self
                 .changelog()
@@ -504,7 +505,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if key.is_empty() || key.len() > ENCODED_KEY_BYTES_MAX {
             return Err(WriteError::KeyBytes(key.len()));
         }
-        if !self.row.owns(key) {
+        if !self.serves_key(key) {
             return Err(WriteError::NotOwned(self.row.id));
         }
         if self.margin.contains(key) {

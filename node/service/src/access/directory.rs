@@ -33,12 +33,14 @@ pub struct Snapshot {
 
 /// The names by which permissions and policies refer to a table.
 pub(crate) struct KnownTable {
-    id: TableId,
+    pub id: TableId,
     pub name: Arc<str>,
     /// Local indexes, with their ids.
     pub indexes: Vec<(u8, String)>,
     /// The label of its stream.
     pub stream_ms: u64,
+    /// The row version that enabled that stream.
+    pub stream_since: u64,
 }
 
 impl KnownTable {
@@ -46,8 +48,8 @@ impl KnownTable {
         let TableRow { id, name, duties, .. } =
             TableRow::from_attributes(&ItemView::parse(row).ok()?.to_attributes()).ok()?;
         let indexes = duties.local.into_iter().map(|index| (index.id, index.name)).collect();
-        let stream_ms = duties.stream.map_or(0, |stream| stream.made_ms);
-        Some(Arc::new(KnownTable { id, name: name.into(), indexes, stream_ms }))
+        let (stream_ms, stream_since) = duties.stream.map_or((0, 0), |stream| (stream.made_ms, stream.since));
+        Some(Arc::new(KnownTable { id, name: name.into(), indexes, stream_ms, stream_since }))
     }
 }
 

@@ -38,7 +38,7 @@ pub(crate) fn rule(kind: Kind) -> Rule {
     match kind {
         Hello | Ping | LookUps | AskMetadata | ReadRevocations => Rule::Anyone,
         Get | Put | Delete | Update | Range | RangeOfIndex | WeighCollection | PartitionStatistics | AskFeed
-        | ReadChanges | Prepare | Finish | GetTogether | Traced | KeepTrace => Rule::Items,
+        | ReadChanges | ListStreamShards | SeekStream | Prepare | Finish | GetTogether | Traced | KeepTrace => Rule::Items,
         CreateTable | CreateTableWith | CreateFullTable | UpdateTable | UpdateTableWith | UpdateFullTable
         | ChangeReplicas | DeleteTable | MakeLedger | ChangeRecovery | CutTable | AskRestore => Rule::Tables,
         ExpelReplica => Rule::Admin,

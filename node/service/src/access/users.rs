@@ -6,6 +6,7 @@ use super::{Denial, Grant};
 use evenkeel_model::catalogue::Permission::{self, Manage, Read, Write};
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::features::ledger::LedgerRow;
+use evenkeel_model::catalogue::streams::{RetiredStream, remnant_of, retired_prefix};
 use evenkeel_model::catalogue::{
     PartitionRow, Permissions, SettingsChange, is_hidden, nodes_prefix, partitions_prefix, tables_prefix,
 };
@@ -120,9 +121,8 @@ impl<'a> User<'a> {
                 Target::Index(table, _) => self.describe(table),
                 target => self.on_table("DescribeTable", &[], target),
             },
-            Kind::AskFeed => self.on_stream("DescribeStream", &[], target!(decode::<wire::AskFeed>(frame)?)),
-            Kind::ReadChanges => {
-                self.on_stream("GetRecords", &[Read], target!(decode::<wire::ReadChanges>(frame)?))
+            Kind::AskFeed | Kind::ListStreamShards | Kind::SeekStream | Kind::ReadChanges => {
+                self.check_stream(kind, frame, table_of)
             }
             // The request inside a traced one is authorized by itself.
             Kind::Traced | Kind::KeepTrace | Kind::MakeLedger => Ok(Grant::Full),
@@ -188,14 +188,28 @@ impl<'a> User<'a> {
         if id == PartitionId::CATALOGUE {
             return Ok(Target::Catalogue);
         }
-        let table = table_of(id, generation).ok_or(Denial::Missing(id, generation))?;
-        let table = self.snapshot.tables.get(&table).ok_or(Denial::Unknown)?;
+        let table = self.table(id, generation, table_of)?;
         match table.name.split_once(':') {
             None => Ok(Target::Table(table)),
             Some(_) if &*table.name == LEDGER => Ok(Target::Ledger),
+            // The caller has a route of a deleted table, and must look it up again.
+            Some(_) if remnant_of(&table.name).is_some() => Err(Denial::Missing(id, generation)),
             Some(("", _)) => Err(self.internal()),
             Some((table, index)) => Ok(Target::Index(table, index)),
         }
+    }
+
+    fn table(
+        &self,
+        id: PartitionId,
+        generation: Generation,
+        table_of: TableOf<'_>,
+    ) -> Result<&'a KnownTable, Denial> {
+        if id == PartitionId::CATALOGUE {
+            return Err(self.internal());
+        }
+        let table = table_of(id, generation).ok_or(Denial::Missing(id, generation))?;
+        self.snapshot.tables.get(&table).map(|table| &**table).ok_or(Denial::Unknown)
     }
 
     /// The target, if it is an ordinary table.
@@ -259,9 +273,36 @@ impl<'a> User<'a> {
         self.require(range_action(range), &[Read], table, Resource::Index(table, index))
     }
 
-    fn on_stream(&self, action: &str, needed: &[Permission], target: Target<'a>) -> Decision {
-        let table = self.visible(target)?;
-        self.require(action, needed, &table.name, Resource::Stream(&table.name, table.stream_ms))
+    fn check_stream(&self, kind: Kind, frame: &Frame, table_of: TableOf<'_>) -> Decision {
+        macro_rules! fields {
+            ($message:ty) => {{
+                let request = decode::<$message>(frame)?;
+                (&request.partition, &request.generation, u64::from(request.stream))
+            }};
+        }
+        let (action, needed, (partition, generation, since)): (_, &[Permission], _) = match kind {
+            Kind::ReadChanges => ("GetRecords", &[Read], fields!(wire::ReadChanges)),
+            Kind::SeekStream => ("GetShardIterator", &[Read], fields!(wire::SeekStream)),
+            Kind::ListStreamShards => ("DescribeStream", &[], fields!(wire::ListStreamShards)),
+            _ => {
+                let request = decode::<wire::AskFeed>(frame)?;
+                ("DescribeStream", &[], (&request.partition, &request.generation, 0))
+            }
+        };
+        let table = self.table(partition.into(), generation.into(), table_of)?;
+        let name = remnant_of(&table.name).unwrap_or(&table.name);
+        if is_hidden(name) {
+            return Err(self.internal());
+        }
+        let mut label_ms = table.stream_ms;
+        if (1..table.stream_since).contains(&since) {
+            let prefix = retired_prefix(name);
+            let mut retired = self.snapshot.security.with_prefix(&prefix).filter_map(RetiredStream::from_row);
+            // The policy of the latest stream grants nothing on an earlier one.
+            let retired = retired.find(|one| (one.table.id, one.stream.since) == (table.id, since));
+            label_ms = retired.map_or(0, |retired| retired.stream.made_ms);
+        }
+        self.require(action, needed, name, Resource::Stream(name, label_ms))
     }
 
     fn on_table(&self, action: &str, needed: &[Permission], target: Target<'a>) -> Decision {

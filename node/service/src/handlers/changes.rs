@@ -6,12 +6,14 @@ use crate::service::Service;
 use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_changes::handlers;
-use evenkeel_control::commands::feed_state;
+use evenkeel_control::commands::{feed_state, shard_state};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::write_units;
 use evenkeel_partition::Partition;
-use evenkeel_wire::message::{AskClock, AskFeed, Clock, ReadChanges, TakeChanges};
+use evenkeel_wire::message::{
+    AskClock, AskFeed, Changes, Clock, FeedState, ListStreamShards, ReadChanges, SeekStream, TakeChanges,
+};
 use evenkeel_wire::{Frame, decode};
 
 impl<D: Disk, R: Runtime> Service<D, R> {
@@ -39,6 +41,24 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let asked = ReadChanges::from(decode::<ReadChanges>(frame).map_err(malformed)?);
         let records = handlers::read_changes(&self.shard, &asked).await?;
         Ok(reply(&frame.header, &records.answer()))
+    }
+
+    pub(super) async fn list_stream_shards(&self, frame: &Frame) -> Result<Bytes, Rejection> {
+        let request = decode::<ListStreamShards>(frame).map_err(malformed)?;
+        let (id, generation) = ((&request.partition).into(), (&request.generation).into());
+        let partition = self.shard.serving(id, generation).ok_or_else(|| self.missing(id, generation))?;
+        let (shards, end) = partition.changelog().stream_shards(request.stream.into()).await?;
+        let (lower, shards) = (partition.row().lower.clone(), shards.into_iter().map(shard_state).collect());
+        Ok(reply(&frame.header, &FeedState { lower, end, shards, ..FeedState::default() }))
+    }
+
+    pub(super) async fn seek_stream(&self, frame: &Frame) -> Result<Bytes, Rejection> {
+        let request = decode::<SeekStream>(frame).map_err(malformed)?;
+        let (id, generation) = ((&request.partition).into(), (&request.generation).into());
+        let partition = self.shard.serving(id, generation).ok_or_else(|| self.missing(id, generation))?;
+        let next = Some(partition.changelog().seek(request.at_ms.into()).await?);
+        let oldest = partition.changelog().trim_point().await?;
+        Ok(reply(&frame.header, &Changes { next, oldest, rows: Vec::new() }))
     }
 
     pub(super) fn clock(&self, frame: &Frame) -> Result<Bytes, Rejection> {

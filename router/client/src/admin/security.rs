@@ -3,7 +3,9 @@
 use crate::admin::control::control_requests;
 use crate::client::Client;
 use evenkeel_caller::Error;
-use evenkeel_model::catalogue::{SecurityRow, SecurityRows, security_key, security_prefix};
+use evenkeel_model::catalogue::{
+    SecurityRow, SecurityRows, security_key, security_prefix, security_prefix_of,
+};
 use evenkeel_model::limits::SORT_KEY_BYTES_MAX;
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{ChangeSecurity, SecurityChanged};
@@ -31,6 +33,11 @@ impl Client {
     /// Reads all settings from the catalogue.
     pub async fn security_rows(&self) -> Result<SecurityRows, Error> {
         Ok(self.catalogue_rows(security_prefix(), SecurityRow::from_attributes).await?.into_iter().collect())
+    }
+
+    /// Reads the settings whose names have this prefix from the catalogue.
+    pub async fn security_rows_with_prefix(&self, prefix: &str) -> Result<Vec<SecurityRow>, Error> {
+        self.catalogue_rows(security_prefix_of(prefix), SecurityRow::from_attributes).await
     }
 
     /// Reads one setting from the catalogue.

@@ -10,8 +10,10 @@ use evenkeel_caller::{
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::changes::FeedPosition;
 use evenkeel_model::limits::PAGE_BYTES_MAX;
-use evenkeel_model::{PartitionId, Slot};
-use evenkeel_wire::message::{ArchivedRow, AskFeed, Changes, FeedState, ReadChanges, ShardState};
+use evenkeel_model::{PartitionId, Slot, TableId};
+use evenkeel_wire::message::{
+    ArchivedRow, AskFeed, Changes, FeedState, ListStreamShards, ReadChanges, SeekStream, ShardState,
+};
 use evenkeel_wire::{DecodeError, Frame, decode};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -19,18 +21,31 @@ use tokio::time::Instant;
 /// Bytes of a [`FeedPosition`] in a key.
 const TURN_BYTES: usize = 10;
 
-/// A stream shard: the records written by one partition.
+/// A table, and the version of its row that enabled a stream.
+pub(crate) type StreamId = (TableId, u64);
+
+fn stream_id(table: &TableRow) -> StreamId {
+    (table.id, table.duties.stream.map_or(0, |stream| stream.since))
+}
+
+/// Whether a node has rejected a request as unknown, as those of earlier releases do.
+fn is_unsupported(error: &Error) -> bool {
+    let texts = ["unknown request kind", "does not support"];
+    matches!(error, Error::Internal { message } if texts.iter().any(|text| message.contains(text)))
+}
+
+/// A stream shard: the records written by one partition within a few hours.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeedShard {
     /// The lower bound of the partition that now stores the records. Reads are routed by this key.
     pub lower: Vec<u8>,
-    /// The partition that wrote them.
+    /// The shard's id. The first shard of a partition has the partition's id.
     pub partition: PartitionId,
-    /// The parent partition, if there were records before the split.
+    /// The id of the parent shard, which must be read first.
     pub parent: Option<PartitionId>,
     /// The records start after this slot.
     pub begins: Slot,
-    /// The slot at which the shard ends, if the partition was split.
+    /// The slot at which the shard ends, if it is closed.
     pub ends: Option<Slot>,
     /// There were no records after this slot at the time of the request.
     pub last: Slot,
@@ -54,7 +69,7 @@ impl Client {
     pub async fn feed_shards(&self, table: &TableRow) -> Result<Vec<FeedShard>, Error> {
         let deadline = self.deadline();
         let ask = self.ask_shards(table, deadline);
-        Ok(self.inner().shards.get(table.id, deadline, |_, _| false, ask).await?.to_vec())
+        Ok(self.inner().shards.get(stream_id(table), deadline, |_, _| false, ask).await?.to_vec())
     }
 
     /// Lists stream shards for paginated callers: reuses a list cached within the last few seconds if it `suffices`.
@@ -66,10 +81,10 @@ impl Client {
         let deadline = self.deadline();
         let ask = self.ask_shards(table, deadline);
         let suffices = |asked: Instant, all: &[FeedShard]| asked.elapsed() < HEARD_LATELY && suffices(all);
-        Ok(self.inner().shards.get(table.id, deadline, suffices, ask).await?.to_vec())
+        Ok(self.inner().shards.get(stream_id(table), deadline, suffices, ask).await?.to_vec())
     }
 
-    /// This partition's stream shard, if readable. Queries all partitions only if the shard is not cached. A shard's
+    /// The stream shard with this id, if readable. Queries all partitions only if the shard is not cached. A shard's
     /// records never move, even in splits.
     pub async fn feed_shard(
         &self,
@@ -79,18 +94,50 @@ impl Client {
         let deadline = self.deadline();
         let ask = self.ask_shards(table, deadline);
         let is_it = |shard: &FeedShard| shard.partition == partition;
-        let known = self.inner().shards.get(table.id, deadline, |_, all| all.iter().any(is_it), ask).await?;
+        let known =
+            self.inner().shards.get(stream_id(table), deadline, |_, all| all.iter().any(is_it), ask).await?;
         let Some(known) = known.iter().find(|shard| is_it(shard)) else { return Ok(None) };
-        let (_, feed) = self.inner().call(&ListShards { table, key: &known.lower }, deadline).await?;
+        let (_, feed) = self.shards_at(table, &known.lower, deadline).await?;
         let now = feed.shards.iter().find(|now| now.partition == partition);
         Ok(now.map(|now| FeedShard::of(now, &feed)))
+    }
+
+    /// The position of a time in a shard's feed, and the trim point. `None` if the node's release cannot search.
+    #[doc(hidden)]
+    pub async fn seek_stream(
+        &self,
+        table: &TableRow,
+        shard: &FeedShard,
+        at_ms: u64,
+    ) -> Result<Option<(FeedPosition, FeedPosition)>, Error> {
+        match self.inner().call(&Seek { table, key: &shard.lower, at_ms }, self.deadline()).await {
+            Err(error) if is_unsupported(&error) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// The shards of the row's stream in the partition that owns a key, even if the stream was replaced since.
+    async fn shards_at(
+        &self,
+        table: &TableRow,
+        key: &[u8],
+        deadline: Instant,
+    ) -> Result<(Bounds, FeedState), Error> {
+        let request = ListShardsOfStream(ListShards { table, key });
+        if table.duties.stream.is_some() {
+            match self.inner().call(&request, deadline).await {
+                Err(error) if is_unsupported(&error) => {}
+                listed => return listed,
+            }
+        }
+        self.inner().call(&request.0, deadline).await
     }
 
     async fn ask_shards(&self, table: &TableRow, deadline: Instant) -> Result<Vec<FeedShard>, Error> {
         let table = Arc::new(table.clone());
         let feeds = ask_each(|key| {
             let (client, table) = (self.clone(), table.clone());
-            async move { client.inner().call(&ListShards { table: &table, key: &key }, deadline).await }
+            async move { client.shards_at(&table, &key, deadline).await }
         });
         let mut shards = Vec::new();
         for feed in feeds.await? {
@@ -119,8 +166,8 @@ impl Client {
         if shard.ends.is_some() {
             return Ok(page);
         }
-        // After a split the left child continues the feed, but its records belong to another shard.
-        let (_, feed) = self.inner().call(&ListShards { table, key }, deadline).await?;
+        // The feed continues after a rotation or split, but its records belong to another shard.
+        let (_, feed) = self.shards_at(table, key, deadline).await?;
         let now = feed.shards.iter().find(|now| now.partition == shard.partition);
         // An unlisted shard ended without records, or its records were trimmed.
         let end = now.map_or(Some(Slot(0)), |now| now.ends);
@@ -169,6 +216,53 @@ impl Request for ListShards<'_> {
 
     fn read(&self, route: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
         Ok(((route.lower.clone(), route.upper.clone()), decode::<FeedState>(frame)?.into()))
+    }
+}
+
+/// The same for the stream in the table's row, instead of the partition's latest one.
+struct ListShardsOfStream<'a>(ListShards<'a>);
+
+impl Request for ListShardsOfStream<'_> {
+    type Answer = (Bounds, FeedState);
+    const EFFECT: Effect = Effect::Read;
+
+    fn destination(&self) -> Destination<'_> {
+        self.0.destination()
+    }
+
+    fn encode(&self, route: &Route, out: RequestWriter<'_>) {
+        let Route { partition, generation, .. } = *route;
+        out.write(&ListStreamShards { partition, generation, stream: stream_id(self.0.table).1 });
+    }
+
+    fn read(&self, route: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
+        self.0.read(route, frame)
+    }
+}
+
+/// Searches the feed of the partition that owns a key for a time.
+struct Seek<'a> {
+    table: &'a TableRow,
+    key: &'a [u8],
+    at_ms: u64,
+}
+
+impl Request for Seek<'_> {
+    type Answer = (FeedPosition, FeedPosition);
+    const EFFECT: Effect = Effect::Read;
+
+    fn destination(&self) -> Destination<'_> {
+        Destination::owner(self.table, self.key)
+    }
+
+    fn encode(&self, route: &Route, out: RequestWriter<'_>) {
+        let Route { partition, generation, .. } = *route;
+        out.write(&SeekStream { partition, generation, stream: stream_id(self.table).1, at_ms: self.at_ms });
+    }
+
+    fn read(&self, _: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
+        let found = decode::<Changes>(frame)?;
+        Ok((found.next.as_ref().map(FeedPosition::from).unwrap_or_default(), (&found.oldest).into()))
     }
 }
 

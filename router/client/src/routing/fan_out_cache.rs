@@ -7,6 +7,7 @@ use crate::limits::TABLES_HEARD_MAX;
 use evenkeel_caller::{Error, lock};
 use evenkeel_model::TableId;
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::sync::{Arc, Mutex};
 use tokio::sync;
 use tokio::time::{Instant, timeout_at};
@@ -14,16 +15,16 @@ use tokio::time::{Instant, timeout_at};
 /// A table's latest fan-out result and its start time. The lock is held during a fan-out.
 type CachedResponses<T> = sync::Mutex<Option<(Instant, Arc<[T]>)>>;
 
-/// The results of one kind of fan-out, by table.
-pub(crate) struct FanOutCache<T>(Mutex<HashMap<TableId, Arc<CachedResponses<T>>>>);
+/// The results of one kind of fan-out, by table or by stream.
+pub(crate) struct FanOutCache<T, K = TableId>(Mutex<HashMap<K, Arc<CachedResponses<T>>>>);
 
-impl<T> Default for FanOutCache<T> {
-    fn default() -> FanOutCache<T> {
+impl<T, K> Default for FanOutCache<T, K> {
+    fn default() -> Self {
         FanOutCache(Mutex::default())
     }
 }
 
-impl<T> FanOutCache<T> {
+impl<T, K: Eq + Hash> FanOutCache<T, K> {
     /// Returns the results from all partitions. Runs `ask`, unless another fan-out started after this call or the
     /// cached result `suffices`.
     ///
@@ -31,7 +32,7 @@ impl<T> FanOutCache<T> {
     /// Those of `ask`; [`Error::Expired`] if the deadline passes while waiting for other callers.
     pub(crate) async fn get(
         &self,
-        table: TableId,
+        table: K,
         deadline: Instant,
         suffices: impl Fn(Instant, &[T]) -> bool,
         ask: impl Future<Output = Result<Vec<T>, Error>>,
@@ -52,7 +53,7 @@ impl<T> FanOutCache<T> {
         Ok(said)
     }
 
-    fn of(&self, table: TableId) -> Arc<CachedResponses<T>> {
+    fn of(&self, table: K) -> Arc<CachedResponses<T>> {
         let mut tables = lock(&self.0);
         if tables.len() >= TABLES_HEARD_MAX && !tables.contains_key(&table) {
             tables.clear();

@@ -20,7 +20,7 @@ macro_rules! actions {
 }
 
 actions! {
-    DescribeTable, UpdateTable, DeleteTable, TagResource, UntagResource, ListTagsOfResource, DescribeOfTable,
+    DescribeTable, UpdateTable, DeleteTable, DescribeOfTable,
     UpdateTimeToLive, UpdateContinuousBackups, CreateBackup, ExportTable, ListTables, ListStreams, ListBackups,
     ListJobs => |request, operation| request.tables().map(|table| IamAction::new(operation, table));
 
@@ -30,7 +30,7 @@ actions! {
         [Some(operation), tags, policy].into_iter().flatten().map(|one| IamAction::new(one, &request.table))
     };
     ImportTable => |request, operation| request.table.actions(operation);
-    PolicyOfTable => |request, operation| {
+    PolicyOfTable, TagResource, UntagResource, ListTagsOfResource => |request, operation| {
         [part(operation, &request.table, request.stream_ms.map_or(Part::Table, Part::Stream))]
     };
 

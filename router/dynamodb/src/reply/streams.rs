@@ -10,7 +10,6 @@ use evenkeel_model::changes::{Cause, Change, FeedPosition};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::key::decode_key;
 use evenkeel_model::{Attributes, ItemError, ItemView, KeySchema, PartitionId, Slot};
-use evenkeel_policy::stream_label;
 use std::ops::Deref;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -53,9 +52,9 @@ pub fn partition_of_shard(id: &str) -> Option<PartitionId> {
     (last == format!("{:016x}", partition.0)).then_some(partition)
 }
 
-/// The last stream of a table, if this is its label.
-pub fn stream_labelled(table: &TableRow, label: &str) -> Option<Stream> {
-    table.duties.stream.filter(|stream| stream_label(stream.made_ms) == label)
+/// When the shard with this id was opened, in Unix milliseconds.
+pub fn time_of_shard(id: &str) -> Option<u64> {
+    id.strip_prefix("shardId-")?.split_once('-')?.0.parse().ok()
 }
 
 /// Writes the names of a table's stream: its ARN, its label and the table.
@@ -294,8 +293,8 @@ mod tests {
     #[test]
     fn a_stream_is_described_with_its_shards() {
         let table = table(StreamView::KeysOnly);
-        let stream = stream_labelled(&table, "2026-01-02T03:04:05.678").unwrap();
-        assert_eq!(stream_labelled(&table, "2026-01-02T03:04:05.679"), None);
+        let stream = table.duties.stream.unwrap();
+        assert_eq!(time_of_shard(&shard_id(5, PartitionId(10))), Some(5));
         let shard = |partition, parent: Option<u64>, begins, ends: Option<u64>| ShardDescription {
             id: shard_id(5, PartitionId(partition)),
             parent: parent.map(|parent| shard_id(5, PartitionId(parent))),

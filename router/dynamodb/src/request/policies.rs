@@ -3,8 +3,7 @@
 use super::Outcome;
 use crate::constraint::Constraints;
 use crate::decode::{decode, flag};
-use crate::table_name::{resource_not_found, table_of_resource};
-use evenkeel_policy::stream_time;
+use crate::table_name::table_or_stream;
 use serde::Deserialize;
 
 #[derive(Deserialize)]
@@ -57,10 +56,7 @@ impl PolicyOfTable {
 
     fn read(json: PolicyJson) -> Outcome<PolicyOfTable> {
         let arn = json.resource_arn.unwrap_or_default();
-        let (table, label) = arn.rsplit_once("/stream/").unzip();
-        let table = table_of_resource(table.or(Some(&arn)))?;
-        let stream_ms =
-            label.map(|label| stream_time(label).ok_or_else(|| resource_not_found(&arn))).transpose()?;
+        let (table, stream_ms) = table_or_stream(Some(&arn))?;
         let revision = |id: String| match id.as_str() {
             "NO_POLICY" => 0,
             id => id.parse().ok().filter(|revision| *revision > 0).unwrap_or(u64::MAX),

@@ -3,7 +3,7 @@
 use crate::constraint::Constraints;
 use crate::decode::decode;
 use crate::error::ApiError;
-use crate::table_name::{TableName, table_of_resource};
+use crate::table_name::{TableName, table_or_stream};
 use evenkeel_model::limits::{TAG_KEY_CHARACTERS_MAX, TAG_VALUE_CHARACTERS_MAX, TAGS_MAX};
 use serde::Deserialize;
 use std::collections::HashSet;
@@ -76,8 +76,10 @@ pub fn too_many_tags() -> ApiError {
 /// Sets tags of a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TagResource {
-    /// The table's ARN as it was given.
+    /// The ARN as it was given.
     pub arn: String,
+    /// For a stream's ARN, the time in its label, in Unix milliseconds.
+    pub stream_ms: Option<u64>,
     /// The table's name.
     pub table: String,
     /// Keys and values.
@@ -91,12 +93,12 @@ impl TagResource {
     /// See [`decode`].
     pub fn parse(body: &[u8]) -> Result<TagResource, ApiError> {
         let json: ResourceJson = decode(body)?;
-        let table = table_of_resource(json.resource_arn.as_deref())?;
+        let (table, stream_ms) = table_or_stream(json.resource_arn.as_deref())?;
         let list = json.tags.unwrap_or_default();
         if list.is_empty() {
             return Err(ApiError::validation("Atleast one Tag needs to be provided as Input."));
         }
-        Ok(TagResource { arn: json.resource_arn.unwrap_or_default(), table, tags: tags(&list)? })
+        Ok(TagResource { arn: json.resource_arn.unwrap_or_default(), stream_ms, table, tags: tags(&list)? })
     }
 }
 
@@ -104,8 +106,10 @@ impl TagResource {
 /// checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UntagResource {
-    /// The table's ARN as it was given.
+    /// The ARN as it was given.
     pub arn: String,
+    /// For a stream's ARN, the time in its label, in Unix milliseconds.
+    pub stream_ms: Option<u64>,
     /// The table's name.
     pub table: String,
     /// Keys of the tags.
@@ -119,20 +123,22 @@ impl UntagResource {
     /// See [`decode`].
     pub fn parse(body: &[u8]) -> Result<UntagResource, ApiError> {
         let json: ResourceJson = decode(body)?;
-        let table = table_of_resource(json.resource_arn.as_deref())?;
+        let (table, stream_ms) = table_or_stream(json.resource_arn.as_deref())?;
         let keys = json.tag_keys.unwrap_or_default();
         if keys.is_empty() {
             return Err(ApiError::validation("Atleast one Tag Key needs to be provided as Input."));
         }
-        Ok(UntagResource { arn: json.resource_arn.unwrap_or_default(), table, keys })
+        Ok(UntagResource { arn: json.resource_arn.unwrap_or_default(), stream_ms, table, keys })
     }
 }
 
 /// Lists a table's tags, which always fit in one response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListTagsOfResource {
-    /// The table's ARN as it was given.
+    /// The ARN as it was given.
     pub arn: String,
+    /// For a stream's ARN, the time in its label, in Unix milliseconds.
+    pub stream_ms: Option<u64>,
     /// The table's name.
     pub table: String,
 }
@@ -144,11 +150,11 @@ impl ListTagsOfResource {
     /// See [`decode`].
     pub fn parse(body: &[u8]) -> Result<ListTagsOfResource, ApiError> {
         let json: ResourceJson = decode(body)?;
-        let table = table_of_resource(json.resource_arn.as_deref())?;
+        let (table, stream_ms) = table_or_stream(json.resource_arn.as_deref())?;
         if json.next_token.is_some() {
             return Err(ApiError::validation("Invalid NextToken: it was not returned by a previous request"));
         }
-        Ok(ListTagsOfResource { arn: json.resource_arn.unwrap_or_default(), table })
+        Ok(ListTagsOfResource { arn: json.resource_arn.unwrap_or_default(), stream_ms, table })
     }
 }
 

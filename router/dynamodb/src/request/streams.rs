@@ -79,6 +79,8 @@ pub enum ShardPosition {
     Latest,
     /// At or after this position.
     At(FeedPosition),
+    /// At the first record written at or after this time, in Unix milliseconds.
+    Time(u64),
 }
 
 /// Reads records of a shard.
@@ -123,6 +125,7 @@ struct IteratorJson {
     shard_id: Option<String>,
     shard_iterator_type: Option<String>,
     sequence_number: Option<String>,
+    timestamp: Option<f64>,
 }
 
 #[derive(Deserialize)]
@@ -154,7 +157,7 @@ impl Constraints {
 
 impl StreamName {
     fn parse(arn: Option<&str>) -> Outcome<StreamName> {
-        let parts = arn.and_then(|arn| arn.split_once("/stream/"));
+        let parts = arn.and_then(|arn| arn.rsplit_once("/stream/"));
         let named = parts.and_then(|(table, label)| {
             let table = TableName::in_arn(table.to_owned()).ok()?;
             Some(StreamName { table, label: label.to_owned() })
@@ -257,7 +260,8 @@ impl GetShardIterator {
     /// See [`decode`]; constraint violations; an invalid stream ARN; a sequence number where there must be none, or
     /// none where there must be one.
     pub fn parse(body: &[u8]) -> Outcome<GetShardIterator> {
-        const TYPES: [&str; 4] = ["AFTER_SEQUENCE_NUMBER", "AT_SEQUENCE_NUMBER", "LATEST", "TRIM_HORIZON"];
+        const TYPES: [&str; 5] =
+            ["AFTER_SEQUENCE_NUMBER", "AT_SEQUENCE_NUMBER", "AT_TIMESTAMP", "LATEST", "TRIM_HORIZON"];
         let json: IteratorJson = decode(body)?;
         let (mut constraints, number) = (Constraints::default(), json.sequence_number.as_deref());
         constraints.length_unmet("sequenceNumber", number, SEQUENCE_DIGITS);
@@ -271,9 +275,20 @@ impl GetShardIterator {
         constraints.check()?;
         let stream = StreamName::parse(json.stream_arn.as_deref())?;
         let place = match (kind.as_str(), number) {
+            ("AT_TIMESTAMP", None) => {
+                let seconds =
+                    json.timestamp.ok_or_else(|| ApiError::invalid_values("Timestamp cannot be null"))?;
+                // The conversion saturates, so a time before 1970 means the oldest record.
+                ShardPosition::Time((seconds * 1e6).round() as u64 / 1000)
+            }
+            (kind, _) if kind != "AT_TIMESTAMP" && json.timestamp.is_some() => {
+                return Err(ApiError::invalid_values(
+                    "Timestamp should not be passed for this iterator type",
+                ));
+            }
             ("TRIM_HORIZON", None) => ShardPosition::Oldest,
             ("LATEST", None) => ShardPosition::Latest,
-            ("TRIM_HORIZON" | "LATEST", Some(_)) => {
+            ("TRIM_HORIZON" | "LATEST" | "AT_TIMESTAMP", Some(_)) => {
                 let text = "SequenceNumber should not be passed for this iterator type";
                 return Err(ApiError::invalid_values(text));
             }

@@ -60,6 +60,12 @@ impl Call<'_> {
     ) -> Result<(), ApiError> {
         let (mut tables, mut resolved, now_s) = (HashMap::new(), Ok(()), now_s());
         for mut action in actions {
+            if let Some(iterator) = action.iterator() {
+                match self.open_iterator(iterator).await? {
+                    Some(opened) => action.resolve_stream(opened.stream.made_ms),
+                    None => resolved = Err(ApiError::table_not_found()),
+                }
+            }
             let name = action.resource().table();
             if action.needs_table(policies.need_keys(&signer.user, name)) {
                 if !tables.contains_key(name) {

@@ -8,7 +8,8 @@ use evenkeel_client::Error;
 use evenkeel_dynamodb::request::PolicyOfTable;
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation, Rule, resource_not_found};
 use evenkeel_model::catalogue::Permission;
-use evenkeel_policy::{Decision, Holder, Policy, PolicyError, Scope, StoredPolicy};
+use evenkeel_model::catalogue::streams::stream_security_name;
+use evenkeel_policy::{Decision, Holder, Policy, PolicyError, RETIRED_POLICY, Scope, StoredPolicy};
 use serde_json::json;
 
 /// The actions on items that are not operations, and their permissions.
@@ -31,15 +32,21 @@ struct Attachment {
 
 impl Attachment {
     async fn read(call: &Call<'_>, request: &PolicyOfTable) -> Result<Attachment, ApiError> {
-        let table = named_row(call.client, &request.table).await?;
-        let holder = match request.stream_ms {
-            None => Holder::Table(table.name),
-            Some(ms) if table.duties.stream.is_some_and(|stream| stream.made_ms == ms) => {
-                Holder::Stream(table.name, ms)
-            }
-            Some(_) => return Err(resource_not_found(&request.arn)),
+        let (holder, row_name) = if let Some(made_ms) = request.stream_ms {
+            let owner = call.stream_owner(&request.table, made_ms).await?;
+            let (table, is_retired) = owner.ok_or_else(|| resource_not_found(&request.arn))?;
+            let holder = Holder::Stream(table.name, made_ms);
+            let row_name = match is_retired {
+                true => stream_security_name(table.id, made_ms, RETIRED_POLICY),
+                false => holder.row_name(table.id),
+            };
+            (holder, row_name)
+        } else {
+            let table = named_row(call.client, &request.table).await?;
+            let holder = Holder::Table(table.name);
+            let row_name = holder.row_name(table.id);
+            (holder, row_name)
         };
-        let row_name = holder.row_name(table.id);
         let row = call.client.security_row(&row_name).await.map_err(api_error)?;
         let stored = row.as_ref().and_then(StoredPolicy::from_row).filter(|stored| stored.holder == holder);
         let (revision, document) = (row.map_or(0, |row| row.revision), stored.map(|stored| stored.document));

@@ -1,25 +1,33 @@
 //! Stream operations.
 //!
-//! A stream has one shard per partition that has written records. A split ends the parent's shard, and each child
-//! partition starts one. All reader state is in the iterator, so any router can continue a read.
+//! A stream has one open shard per partition. It closes after a few hours and gets one child, or two in a split. All
+//! reader state is in the iterator, so any router can continue a read.
 
-use super::{ANSWER_BYTES, Call, OpenTable, respond};
+use super::stream_lookup::OpenStream;
+use super::{ANSWER_BYTES, Call, respond};
 use crate::archive::now_ms;
 use crate::offload::sized;
 use crate::response::{ApiResponse, api_error, malformed};
-use evenkeel_client::{Error, FeedShard, KeyHint};
+use evenkeel_client::{Error, FeedShard};
 use evenkeel_dynamodb::reply::{
-    self, ShardDescription, StreamRecords, partition_of_shard, shard_id, stream_labelled,
+    self, ShardDescription, StreamRecords, partition_of_shard, shard_id, time_of_shard,
 };
 use evenkeel_dynamodb::request::{
-    DescribeStream, GetRecords, GetShardIterator, ListStreams, ShardIterator, ShardPosition, StreamName,
+    DescribeStream, GetRecords, GetShardIterator, ListStreams, ShardIterator, ShardPosition,
 };
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::Slot;
 use evenkeel_model::catalogue::features::Stream;
-use evenkeel_model::catalogue::{TableRow, TableStatus};
+use evenkeel_model::catalogue::streams::{RETIRED_PREFIX, retired_prefix};
+use evenkeel_model::catalogue::{TableRow, TableStatus, is_hidden};
 use evenkeel_model::changes::FeedPosition;
+use evenkeel_model::limits::STREAM_KEPT_MS;
+use evenkeel_policy::stream_time;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+
+/// The tolerated difference between the clocks of two machines.
+const CLOCK_SKEW_MS: u64 = 1000;
 
 /// ListStreams.
 pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
@@ -33,51 +41,66 @@ pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         },
     };
     tables.retain(|table| {
-        let is_behind = |after: &StreamName| *table.name > *after.table;
-        let is_there = table.duties.stream.is_some() && table.status == TableStatus::Active;
-        is_there && request.after.as_ref().is_none_or(is_behind) && call.sees(&table.name)
+        table.duties.stream.is_some() && table.status == TableStatus::Active && !is_hidden(&table.name)
     });
+    let prefix = request.table.as_deref().map_or_else(|| RETIRED_PREFIX.to_owned(), retired_prefix);
+    tables.extend(call.retired_streams(&prefix).await?.into_iter().map(|retired| retired.table));
+    // Programs that take a table's first stream get its latest one.
+    let order =
+        |table: &TableRow| (table.name.clone(), Reverse(table.duties.stream.map(|stream| stream.made_ms)));
+    let after = request.after.map(|after| (String::from(&*after.table), Reverse(stream_time(&after.label))));
+    tables.retain(|table| Some(order(table)) > after && call.sees(&table.name));
+    tables.sort_by_cached_key(order);
+    // A stream may have been retired between the two reads.
+    tables.dedup_by_key(|table| order(table));
     let more = tables.len() > request.limit;
     tables.truncate(request.limit);
     Ok(respond(|out| reply::write_streams(out, call.region, &tables, more)))
 }
 
-/// Opens the table of a stream; `absent` is the error if there is no such stream.
-async fn open(
+/// Runs an operation, and once more if the stream is not found: its partitions may have passed to a remnant meanwhile.
+async fn across_deletion(
     call: &Call<'_>,
-    name: &StreamName,
-    absent: impl Fn() -> ApiError,
-) -> Result<(OpenTable, Stream), ApiError> {
-    let opened = call.open(&name.table, || KeyHint::Nothing).await;
-    let opened = opened.map_err(|error| match error.kind {
-        ErrorKind::ResourceNotFound => absent(),
-        _ => error,
-    })?;
-    let stream = stream_labelled(&opened.table, &name.label).ok_or_else(absent)?;
-    Ok((opened, stream))
+    operation: impl AsyncFn(&Call<'_>) -> Result<ApiResponse, ApiError>,
+) -> Result<ApiResponse, ApiError> {
+    match operation(call).await {
+        Err(error) if matches!(error.kind, ErrorKind::ResourceNotFound | ErrorKind::ResourceInUse) => {
+            operation(&Call { client: &call.client.surely(), ..*call }).await
+        }
+        settled => settled,
+    }
 }
 
 /// A stream's shards by ID, which sorts parents before children. Later pages may use a recently cached list, until it
 /// is exhausted.
 async fn shards_of(
-    OpenTable { client, table }: &OpenTable,
+    OpenStream { client, source, .. }: &OpenStream,
     after: Option<&str>,
 ) -> Result<BTreeMap<String, FeedShard>, ApiError> {
     let id = |shard: &FeedShard| shard_id(shard.began_ms, shard.partition);
     let goes_on =
         |all: &[FeedShard]| after.is_some_and(|after| all.iter().any(|one| id(one).as_str() > after));
-    let shards = client.feed_shards_lately(table, goes_on).await.map_err(api_error)?;
+    let shards = client.feed_shards_lately(source, goes_on).await.map_err(api_error)?;
     Ok(shards.into_iter().map(|shard| (id(&shard), shard)).collect())
 }
 
 /// DescribeStream.
 pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(DescribeStream::parse).await?;
-    let (opened, stream) = open(call, &request.stream, || request.stream.not_found()).await?;
+    across_deletion(call, async |call| description(call, &request).await).await
+}
+
+async fn description(call: &Call<'_>, request: &DescribeStream) -> Result<ApiResponse, ApiError> {
+    let mut opened = call.open_stream(&request.stream).await?.ok_or_else(|| request.stream.not_found())?;
     let limit = request.limit()?;
     // A reader looking for children has just finished their parent, and needs a fresh list.
     let after = request.after.as_deref().filter(|_| request.parent.is_none());
     let shards = shards_of(&opened, after).await?;
+    if opened.stream.is_on && shards.values().all(|shard| shard.ends.is_some()) {
+        // The cached row may predate the end of the stream.
+        let fresh = Call { client: &call.client.surely(), ..*call };
+        opened = fresh.open_stream(&request.stream).await?.ok_or_else(|| request.stream.not_found())?;
+    }
     let parent = |shard: &FeedShard| {
         let parent = shard.parent?;
         shards.iter().find(|(_, known)| known.partition == parent).map(|(id, _)| id.clone())
@@ -102,7 +125,7 @@ pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let more = listed.len() > limit;
     listed.truncate(limit);
     Ok(respond(|out| {
-        reply::write_stream_description(out, call.region, &opened.table, &stream, &listed, more)
+        reply::write_stream_description(out, call.region, &opened.table, &opened.stream, &listed, more)
     }))
 }
 
@@ -115,15 +138,22 @@ fn absent(what: &str) -> ApiError {
 /// GetShardIterator.
 pub async fn begin(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(GetShardIterator::parse).await?;
-    let (opened, stream) = open(call, &request.stream, || absent("Stream")).await?;
-    let OpenTable { client, table } = &opened;
+    if matches!(request.place, ShardPosition::Time(at_ms) if at_ms > now_ms() + CLOCK_SKEW_MS) {
+        return Err(ApiError::invalid_values("Timestamp cannot be in the future"));
+    }
+    across_deletion(call, async |call| iterator_for(call, &request).await).await
+}
+
+async fn iterator_for(call: &Call<'_>, request: &GetShardIterator) -> Result<ApiResponse, ApiError> {
+    let opened = call.open_stream(&request.stream).await?.ok_or_else(|| absent("Stream"))?;
+    let OpenStream { client, table, source, stream } = &opened;
     let shard = match partition_of_shard(&request.shard) {
-        Some(partition) => client.feed_shard(table, partition).await.map_err(api_error)?,
+        Some(partition) => client.feed_shard(source, partition).await.map_err(api_error)?,
         None => None,
     };
     let is_named = |shard: &FeedShard| shard_id(shard.began_ms, shard.partition) == request.shard;
-    let shard = shard.filter(is_named).ok_or_else(|| absent("Shard"))?;
-    let (from, is_exact) = place_in(&shard, request.place)?;
+    let shard = shard.filter(is_named).ok_or_else(|| unlisted(request, stream))?;
+    let (from, is_exact) = start_in(&opened, &shard, request.place).await?;
     let iterator = ShardIterator {
         table: table.name.clone(),
         id: table.id,
@@ -138,14 +168,51 @@ pub async fn begin(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     Ok(ApiResponse::done(format!("{{\"ShardIterator\":\"{}\"}}", iterator.encode()).into_bytes()))
 }
 
+fn trimmed() -> ApiError {
+    let text = "The operation attempted to read past the oldest stream record in a shard.";
+    ApiError::new(ErrorKind::TrimmedDataAccess, text)
+}
+
+/// The error for a shard that the stream does not list. If it is old enough, it has expired with its records.
+fn unlisted(request: &GetShardIterator, stream: &Stream) -> ApiError {
+    let expired = stream.made_ms.saturating_sub(CLOCK_SKEW_MS)..now_ms().saturating_sub(STREAM_KEPT_MS);
+    match (request.place, time_of_shard(&request.shard)) {
+        (ShardPosition::At(_), Some(began_ms)) if expired.contains(&began_ms) => trimmed(),
+        _ => absent("Shard"),
+    }
+}
+
+/// Like [`place_in`], with what only the partition knows: the position of a time, and the trim point.
+async fn start_in(
+    opened: &OpenStream,
+    shard: &FeedShard,
+    place: ShardPosition,
+) -> Result<(FeedPosition, bool), ApiError> {
+    let (from, is_exact) = place_in(shard, place)?;
+    let seek = async |at_ms| opened.client.seek_stream(&opened.source, shard, at_ms).await.map_err(api_error);
+    if let ShardPosition::Time(at_ms) = place {
+        let unsupported =
+            || ApiError::validation("AT_TIMESTAMP is not available until all nodes are upgraded");
+        return Ok((seek(at_ms).await?.ok_or_else(unsupported)?.0.max(from), false));
+    }
+    // Consumers take this error for the end of the shard. An open one has trimmed records only until an upgrade is
+    // finished, and GetRecords reports those.
+    if is_exact && shard.ends.is_some() && seek(0).await?.is_some_and(|(_, oldest)| from < oldest) {
+        return Err(trimmed());
+    }
+    Ok((from, is_exact))
+}
+
 /// The first record to read, and whether it is an error if it was trimmed.
 fn place_in(shard: &FeedShard, place: ShardPosition) -> Result<(FeedPosition, bool), ApiError> {
     let first = FeedPosition::first_of(shard.begins.next());
     match place {
-        ShardPosition::Oldest => Ok((first, false)),
+        ShardPosition::Oldest | ShardPosition::Time(_) => Ok((first, false)),
         ShardPosition::Latest => Ok((FeedPosition::first_of(shard.last.next()).max(first), false)),
-        // A shard's starting sequence number means its oldest retained record.
-        ShardPosition::At(turn) if turn <= first => Ok((first, false)),
+        // An earlier sequence number, such as one of the parent, means the oldest retained record.
+        ShardPosition::At(turn) if turn < first || turn == first && shard.ends.is_none() => {
+            Ok((first, false))
+        }
         ShardPosition::At(turn) if shard.ends.is_some_and(|end| turn.slot > end) => {
             Err(ApiError::invalid_values("Invalid SequenceNumber for the shard"))
         }
@@ -159,17 +226,16 @@ pub async fn read(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     if iterator.is_expired(now_ms()) {
         return Err(ApiError::new(ErrorKind::ExpiredIterator, "Shard iterator has expired"));
     }
-    let OpenTable { client, table } =
-        call.open(&iterator.table, || KeyHint::at(iterator.lower.clone())).await?;
-    if !is_current(&iterator, &table) {
-        return Err(absent("Stream"));
-    }
-    let shard = shard_at(&iterator);
-    let page = client.read_changes(&table, &shard, iterator.from, limit).await;
+    across_deletion(call, async |call| records_at(call, iterator.clone(), limit).await).await
+}
+
+async fn records_at(call: &Call<'_>, iterator: ShardIterator, limit: u32) -> Result<ApiResponse, ApiError> {
+    let OpenStream { client, table, source, .. } =
+        call.open_iterator(&iterator).await?.ok_or_else(|| absent("Stream"))?;
+    let page = client.read_changes(&source, &shard_at(&iterator), iterator.from, limit).await;
     let page = page.map_err(|error| call.item_error(&table, error))?;
     if iterator.is_exact && iterator.from < page.oldest {
-        let text = "The operation attempted to read past the oldest stream record in a shard.";
-        return Err(ApiError::new(ErrorKind::TrimmedDataAccess, text));
+        return Err(trimmed());
     }
     let (region, partition, made_ms) = (call.region.to_owned(), iterator.partition, now_ms());
     // From here on, a reader that falls behind the trim point must get an error.
@@ -184,12 +250,6 @@ pub async fn read(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         Ok(ApiResponse::done(out))
     };
     sized(bytes, answer).await
-}
-
-/// Whether an iterator is one of the table's last stream.
-fn is_current(iterator: &ShardIterator, table: &TableRow) -> bool {
-    let since = table.duties.stream.map(|stream| stream.since);
-    (table.id, since) == (iterator.id, Some(iterator.stream))
 }
 
 /// Reconstructs a shard from the fields of an iterator.

@@ -1,6 +1,7 @@
 //! Operations on tables: the control plane changes them, the catalogue describes them.
 
 use super::batch::all;
+use super::stream_tags::StreamTags;
 use super::{Call, backups, encryption, policies, respond, restores};
 use crate::response::{ApiResponse, api_error};
 use evenkeel_client::{Client, CreateTable, Error, FeaturesChange, IndexChange, StreamChange, TableChange};
@@ -202,24 +203,28 @@ pub(super) async fn named_row(client: &Client, name: &str) -> Result<TableRow, A
 pub async fn tag(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::TagResource::parse).await?;
     let change = TableChange { tags_set: request.tags, ..TableChange::default() };
-    change_tags(call.client, &request.table, change, &request.arn).await
+    change_tags(call, &request.table, request.stream_ms, change, &request.arn).await
 }
 
 /// UntagResource.
 pub async fn untag(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::UntagResource::parse).await?;
     let change = TableChange { tags_removed: request.keys, ..TableChange::default() };
-    change_tags(call.client, &request.table, change, &request.arn).await
+    change_tags(call, &request.table, request.stream_ms, change, &request.arn).await
 }
 
 /// Changes tags; both operations answer with an empty body.
 async fn change_tags(
-    client: &Client,
+    call: &Call<'_>,
     table: &str,
+    stream_ms: Option<u64>,
     change: TableChange,
     arn: &str,
 ) -> Result<ApiResponse, ApiError> {
-    match client.update_table(table, change).await {
+    if let Some(made_ms) = stream_ms {
+        return StreamTags { arn, table, made_ms }.change(call, &change).await;
+    }
+    match call.client.update_table(table, change).await {
         Ok(_) => Ok(ApiResponse::done(Vec::new())),
         Err(Error::TableNotFound { .. }) => Err(resource_not_found(arn)),
         // Everything else was checked when the request was read.
@@ -231,6 +236,9 @@ async fn change_tags(
 /// ListTagsOfResource.
 pub async fn list_tags(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::ListTagsOfResource::parse).await?;
+    if let Some(made_ms) = request.stream_ms {
+        return StreamTags { arn: &request.arn, table: &request.table, made_ms }.list(call).await;
+    }
     let row = call.client.describe_table(&request.table).await.map_err(|error| match error {
         Error::TableNotFound { .. } => resource_not_found(&request.arn),
         other => api_error(other),

@@ -20,6 +20,7 @@ use evenkeel_client::{
     Client, Error, ExpiryChange, FeaturesChange, RecoveryChange, StreamChange, TableChange,
 };
 use evenkeel_host::Objects;
+use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::catalogue::{
     PartitionRow, SettingsChange, TableFeatures, TableRow, TableStatus, is_hidden,
 };
@@ -166,7 +167,11 @@ impl ClusterRestore {
             ));
         }
         let mut deleted: BTreeSet<TableId> = catalogue.tables.iter().map(|table| table.id).collect();
-        for table in newest.tables.iter().filter(|table| table.status != TableStatus::Deleting) {
+        for table in newest
+            .tables
+            .iter()
+            .filter(|table| table.status != TableStatus::Deleting && remnant_of(&table.name).is_none())
+        {
             deleted.remove(&table.id);
         }
         Ok(Snapshot { catalogue, time: self.at.or(Some(point.time)), point: Some(point), deleted })

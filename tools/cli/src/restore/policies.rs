@@ -4,6 +4,7 @@ use crate::archive::Catalogue;
 use evenkeel_audit::SELECTION_PREFIX;
 use evenkeel_client::encryption::{self, ALIAS_PREFIX};
 use evenkeel_client::{Client, Error};
+use evenkeel_model::catalogue::streams::{split_stream_security_name, stream_security_name};
 use evenkeel_model::catalogue::{TableRow, table_security_name, user_security_name};
 use evenkeel_policy::{Holder, StoredPolicy, stream_label};
 
@@ -45,7 +46,14 @@ pub async fn restore_table_policies(
             continue;
         }
         let new = client.describe_table(&table.name).await?;
-        let name = table_security_name(new.id, &row.name[prefix.len()..]);
+        let name = match (split_stream_security_name(&row.name), table.duties.stream.zip(new.duties.stream)) {
+            (None, _) => table_security_name(new.id, &row.name[prefix.len()..]),
+            (Some((made_ms, part)), Some((old, stream))) if old.made_ms == made_ms => {
+                stream_security_name(new.id, stream.made_ms, part)
+            }
+            // Retired streams are not restored.
+            (Some(_), _) => continue,
+        };
         let Some(mut stored) = StoredPolicy::from_row(row) else {
             client.change_security(&name, Some(row.value.clone()), ABSENT).await?;
             continue;

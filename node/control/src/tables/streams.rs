@@ -1,0 +1,230 @@
+//! Keeps retired streams for a day ([`evenkeel_model::catalogue::streams`]).
+//!
+//! A stream is retired in the catalogue write that replaces it or marks its table DELETING. A table with retired streams
+//! is not dropped. Its partitions stop serving items, and one write then renames it to its remnant, which frees the name.
+//! The remnant is repaired like any table, and deleted when its last stream expires.
+
+use crate::background::BackgroundTask;
+use crate::catalogue::Term;
+use crate::control::controller;
+use crate::limits::RETRY_PAUSE;
+use crate::{Control, ControlError, StepError};
+use evenkeel_host::Runtime;
+use evenkeel_model::catalogue::features::Stream;
+use evenkeel_model::catalogue::streams::{
+    RETIRED_PREFIX, RetiredStream, remnant_name, remnant_of, retired_prefix, split_stream_security_name,
+    stream_security_name,
+};
+use evenkeel_model::catalogue::{
+    FIRST_VERSION, SecurityRow, TableFeatures, TableRow, TableStatus, recovery_key, security_key, table_key,
+    table_security_name,
+};
+use evenkeel_model::encode_item;
+use evenkeel_model::limits::STREAM_KEPT_MS;
+use evenkeel_policy::{Holder, INHERITED_POLICY, RETIRED_POLICY};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How often expiry is checked while there are retired streams.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
+/// A stream's rows outlast it by this long, so that its policies apply until its last records are trimmed.
+const GRACE_MS: u64 = 15 * 60 * 1000;
+/// If its partitions take no writes for this long, as on full disks, a table is deleted together with its streams.
+const SEAL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A key, and its new row unless it is deleted.
+type RowChange = (Vec<u8>, Option<Vec<u8>>);
+
+fn put_setting(row: &SecurityRow) -> RowChange {
+    (security_key(&row.name), Some(encode_item(&row.to_attributes())))
+}
+
+fn put_table(row: &TableRow) -> RowChange {
+    (table_key(&row.name), Some(encode_item(&row.to_attributes())))
+}
+
+controller! {
+    /// Retires streams, and deletes them when they expire.
+    struct StreamController { expiry: BackgroundTask }
+}
+
+impl StreamController<'_> {
+    /// Writes the rows of related tables atomically, of which the base table is the last. Retires the stream of its
+    /// `previous` features if that is replaced, or the table is being deleted.
+    pub(crate) async fn put_tables(
+        self,
+        term: Term,
+        rows: &[TableRow],
+        previous: &TableFeatures,
+    ) -> Result<(), ControlError> {
+        let retired = rows.last().and_then(|table| retired_by(table, previous, self.control.now_ms()));
+        let Some(retired) = retired.filter(|_| self.catalogue.partition().has_version_5()) else {
+            return self.catalogue.put_tables(term, rows).await;
+        };
+        let RetiredStream { table, stream, .. } = &retired;
+        let mut changes = vec![put_setting(&retired.to_row())];
+        let policy_name = Holder::Stream(table.name.clone(), stream.made_ms).row_name(table.id);
+        if let Some(policy) = self.catalogue.security(&policy_name).await? {
+            let name = stream_security_name(table.id, stream.made_ms, RETIRED_POLICY);
+            changes
+                .extend([put_setting(&SecurityRow { name, ..policy }), (security_key(&policy_name), None)]);
+        }
+        changes.extend(rows.iter().map(put_table));
+        self.catalogue.write_all(term, &changes).await?;
+        self.expire_in_background(term);
+        Ok(())
+    }
+
+    /// The retired streams of a table or remnant.
+    pub(crate) async fn retired(self, table: &TableRow) -> Result<Vec<RetiredStream>, ControlError> {
+        if table.duties.stream.is_none() {
+            return Ok(Vec::new());
+        }
+        let prefix = retired_prefix(remnant_of(&table.name).unwrap_or(&table.name));
+        let rows = self.catalogue.security_rows(&prefix).await?;
+        Ok(rows.iter().filter_map(RetiredStream::from_row).filter(|one| one.table.id == table.id).collect())
+    }
+
+    /// Completes the deletion of a table that has retired streams. Returns false if its partitions are to be dropped.
+    pub(super) async fn keep_remnant(self, term: Term, table: &TableRow) -> Result<bool, StepError> {
+        if self.retired(table).await?.is_empty() {
+            return Ok(false);
+        }
+        let remnant = remnant(table);
+        let is_sealed = remnant_of(&table.name).is_none() && self.seal(term, &remnant).await?;
+        let _turn = self.catalogue.turn_of(&table.name).await?;
+        if self.catalogue.table(&table.name).await?.is_none_or(|current| current.id != table.id) {
+            return Ok(true);
+        }
+        let streams = self.retired(table).await?;
+        if !is_sealed || streams.is_empty() {
+            for stream in streams {
+                self.catalogue.delete(term, security_key(&stream.to_row().name)).await?;
+            }
+            return Ok(false);
+        }
+        let mut settings = self.catalogue.security_rows(&table_security_name(table.id, "")).await?;
+        settings.retain(|row| split_stream_security_name(&row.name).is_none());
+        // The table's policy must not apply to the next table of this name, but what it denies stays denied.
+        let policy_name = Holder::Table(table.name.clone()).row_name(table.id);
+        if let Some(policy) = settings.iter().find(|row| row.name == policy_name) {
+            for retired in &streams {
+                let name = stream_security_name(table.id, retired.stream.made_ms, INHERITED_POLICY);
+                self.catalogue.put_security(term, &SecurityRow { name, ..policy.clone() }).await?;
+            }
+        }
+        let keys = settings.iter().map(|row| security_key(&row.name));
+        let keys = keys.chain([recovery_key(table.id), table_key(&table.name)]);
+        let changes: Vec<_> = keys.map(|key| (key, None)).chain([put_table(&remnant)]).collect();
+        self.catalogue.write_all(term, &changes).await?;
+        Ok(true)
+    }
+
+    /// Sends a remnant's row to the partitions, which close their shards and stop serving items. Returns whether all did.
+    async fn seal(self, term: Term, remnant: &TableRow) -> Result<bool, StepError> {
+        let mut deadline_ns = None;
+        loop {
+            let sent =
+                match self.catalogue.partitions_of(remnant).await?.iter().any(|row| row.split.is_some()) {
+                    true => Err(StepError::Waiting("a partition is being split".to_owned())),
+                    false => self.control.tables().send_to_groups(remnant).await,
+                };
+            let Err(error) = sent else { return Ok(true) };
+            self.catalogue.check(term)?;
+            if self.control.is_closing() {
+                return Err(error);
+            }
+            let now_ns = self.runtime.now_ns();
+            if now_ns >= *deadline_ns.get_or_insert(now_ns + SEAL_TIMEOUT.as_nanos() as u64) {
+                let table = remnant_of(&remnant.name);
+                tracing::warn!(
+                    table,
+                    "the stream is deleted with its table, because it cannot be closed: {error}"
+                );
+                return Ok(false);
+            }
+            self.runtime.sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Resumes expiry in a new term, if one of these tables may have retired streams.
+    pub(crate) fn resume(self, term: Term, tables: &[TableRow]) {
+        let may_have = |table: &TableRow| {
+            let is_deleted = table.status == TableStatus::Deleting || remnant_of(&table.name).is_some();
+            table.duties.stream.is_some_and(|stream| is_deleted || stream.since > FIRST_VERSION)
+        };
+        if tables.iter().any(may_have) {
+            self.expire_in_background(term);
+        }
+    }
+
+    fn expire_in_background(self, term: Term) {
+        let work = move |control: Rc<Control>| async move { control.streams().expire_all(term).await };
+        self.control.background_task(
+            term,
+            |control| control.streams().expiry,
+            "deleting expired streams",
+            work,
+        );
+    }
+
+    /// Runs until no retired stream is left.
+    async fn expire_all(self, term: Term) -> Result<(), StepError> {
+        loop {
+            self.catalogue.check(term)?;
+            let rows = self.catalogue.security_rows(RETIRED_PREFIX).await?;
+            for retired in rows.iter().filter_map(RetiredStream::from_row) {
+                if retired.expires_ms() + GRACE_MS <= self.control.now_ms() {
+                    self.expire(term, &retired).await?;
+                }
+                self.runtime.yield_if_due().await;
+            }
+            if rows.is_empty() || self.catalogue.sleep_while_leading(EXPIRY_INTERVAL).await {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Deletes a stream's rows, and the remnant with its last stream.
+    async fn expire(self, term: Term, retired: &RetiredStream) -> Result<(), ControlError> {
+        let RetiredStream { table, stream, .. } = retired;
+        let _turn = self.catalogue.turn_of(&table.name).await?;
+        let mut rows =
+            self.catalogue.security_rows(&stream_security_name(table.id, stream.made_ms, "")).await?;
+        rows.push(retired.to_row());
+        let is_last = self.retired(table).await?.len() <= 1;
+        let remnant = self.catalogue.table(&remnant_name(table)).await?;
+        let remnant = remnant.filter(|row| is_last && row.status == TableStatus::Active);
+        let remnant = remnant.map(|row| TableRow { status: TableStatus::Deleting, ..row });
+        let deletes = rows.iter().map(|row| (security_key(&row.name), None));
+        let changes: Vec<_> = deletes.chain(remnant.iter().map(put_table)).collect();
+        self.catalogue.write_all(term, &changes).await?;
+        if let Some(remnant) = remnant {
+            self.control.tables().finish_in_background(term, remnant, Vec::new());
+        }
+        Ok(())
+    }
+}
+
+/// The stream that a table's new row retires, unless it has been disabled for so long that it has no records.
+fn retired_by(table: &TableRow, previous: &TableFeatures, now_ms: u64) -> Option<RetiredStream> {
+    let stream = previous.stream.filter(|_| remnant_of(&table.name).is_none())?;
+    let is_replaced = table.duties.stream.is_some_and(|latest| latest.since != stream.since);
+    // A version is the time of its change.
+    let may_have_records = stream.is_on || now_ms < previous.version.saturating_add(STREAM_KEPT_MS);
+    (is_replaced || table.status == TableStatus::Deleting && may_have_records)
+        .then(|| RetiredStream::new(table, stream, now_ms))
+}
+
+/// The remnant of a table that is being deleted. It has no throughput, indexes or TTL.
+fn remnant(table: &TableRow) -> TableRow {
+    let version = table.version + 1;
+    let stream = table.duties.stream.map(|stream| Stream { is_on: false, ..stream });
+    TableRow {
+        version,
+        created_ms: table.created_ms,
+        is_split: table.is_split,
+        duties: TableFeatures { version, told: version, stream, ..TableFeatures::default() },
+        ..TableRow::new(table.id, remnant_name(table), table.schema.clone())
+    }
+}

@@ -1,0 +1,155 @@
+//! The stream state of a feed: shard rotation, the shards of replaced streams, and the trim point.
+//!
+//! The head lists the shards of the latest stream. Two kinds of rows extend its key; earlier releases ignore them.
+//!
+//! | key suffix | content |
+//! |---|---|
+//! | `stream`, then the stream, u64 big-endian | a [`Head`] with only the shards of that replaced stream |
+//! | `trimmed` | the [`FeedPosition`] after the last expired record |
+
+use super::ChangeLog;
+use super::derived_rows::put_aside;
+use super::head::{EntryStamp, end_shards, rotate};
+use crate::error::{ReadError, WriteError};
+use crate::partition::multi_write::ExtraRows;
+use crate::partition::write::Proposal;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::TableFeatures;
+use evenkeel_model::changes::{FeedPosition, Head, StreamShard};
+use evenkeel_model::item::{HEADER_BYTES, system_row_image};
+use evenkeel_model::system_rows::SystemRow;
+use evenkeel_model::{ItemError, Slot, StoredHeader};
+use evenkeel_storage::{Entry, Operation, Operations, RangeQuery};
+use std::rc::Rc;
+
+const REPLACED_SUFFIX: &[u8] = b"stream";
+const TRIMMED_SUFFIX: &[u8] = b"trimmed";
+/// Maximum rows deleted per entry.
+const DELETES_MAX: usize = 256;
+
+fn written_ms(image: &[u8]) -> Result<u64, ItemError> {
+    Ok(StoredHeader::read(image)?.timestamp.0 / 1_000_000)
+}
+
+impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
+    fn replaced_key(self, stream: u64) -> Vec<u8> {
+        self.partition.margin.key(SystemRow::Head, &[REPLACED_SUFFIX, &stream.to_be_bytes()].concat())
+    }
+
+    /// The row that keeps the shards of a stream, if this change of features replaces it.
+    pub(super) fn replaced_row(
+        self,
+        head: Option<&Head>,
+        [before, after]: [&TableFeatures; 2],
+        entry: EntryStamp,
+    ) -> Option<Operation> {
+        let old = before.stream.filter(|old| after.stream.is_some_and(|new| new.since != old.since))?;
+        let mut kept = Head { shards: head?.shards.clone(), ..Head::default() };
+        end_shards(&mut kept, entry.slot);
+        Some(put_aside(self.replaced_key(old.since), &kept.encode(), entry.slot, entry.timestamp))
+    }
+
+    /// The shards of the latest or a replaced stream, and an upper bound on the slot of its last record. Both are chosen:
+    /// a reader never returns to a shard that it has seen end.
+    pub async fn stream_shards(self, stream: u64) -> Result<(Vec<StreamShard>, Slot), ReadError> {
+        let term = self.partition.readable().await?;
+        let mut head = self.head(term).await?;
+        let latest = self.work.newest().and_then(|task| Some((task.table.duties.stream?.since, task.slot)));
+        let bounds =
+            head.iter().flat_map(|head| &head.shards).map(|shard| shard.ends.unwrap_or(shard.begins));
+        let slot = bounds.chain(latest.map(|(_, slot)| slot)).max().unwrap_or_default();
+        let end = self.feed_end().min(self.partition.applied());
+        if slot > self.partition.applied()
+            && self.partition.life.chosen(Proposal { slot, term }).await.is_err()
+        {
+            return Err(self.partition.redirect().into());
+        }
+        if latest.is_none_or(|(since, _)| since != stream) {
+            let image = self.partition.newest(&Rc::from(self.replaced_key(stream))).await?.image;
+            let decoded = image.map(|image| Head::decode(&image)).transpose();
+            head = decoded.map_err(|error| ItemError::Malformed(error.to_string()))?;
+        }
+        self.partition.still_readable(term).await?;
+        Ok((head.map(|head| head.shards).unwrap_or_default(), end))
+    }
+
+    /// Closes the open shard and opens its child. Chosen on return.
+    pub async fn rotate_shard(self, term: u64) -> Result<(), WriteError> {
+        let key = self.head_key();
+        let latch = self.partition.latches.hold(&key).await;
+        let Some(mut head) = self.head(term).await.map_err(WriteError::from_read)? else { return Ok(()) };
+        self.partition.check_open()?;
+        let proposed =
+            self.partition.propose_next(&mut self.partition.group.borrow_mut(), |slot, timestamp| {
+                rotate(&mut head, EntryStamp { slot, timestamp });
+                let operations = Operations::from([put_aside(key.to_vec(), &head.encode(), slot, timestamp)]);
+                Entry { slot, timestamp, operations, ..Entry::default() }
+            });
+        let slot = proposed.map_err(|refused| self.partition.not_proposed(refused))?;
+        self.work.set_head(Some(head));
+        drop(latch);
+        self.partition.life.chosen(Proposal { slot, term }).await
+    }
+
+    /// Deletes the shard lists of the streams that were replaced before this time.
+    pub async fn forget_replaced_streams(self, term: u64, before_ms: u64) -> Result<(), WriteError> {
+        loop {
+            let (lower, upper) = (self.replaced_key(0), Some(self.replaced_key(u64::MAX)));
+            let query =
+                RangeQuery { lower, upper, reverse: false, items_max: DELETES_MAX, bytes_max: usize::MAX };
+            let page = self.partition.read_rows(query).await.map_err(WriteError::from_read)?;
+            let old = page.items.iter().filter(|(_, image)| written_ms(image).is_ok_and(|ms| ms < before_ms));
+            let delete: Vec<_> = old.map(|(key, _)| key.to_vec()).collect();
+            if delete.is_empty() {
+                return Ok(());
+            }
+            self.commit_rows(term, ExtraRows { delete, ..ExtraRows::default() }).await?;
+        }
+    }
+
+    /// Records that the stream records before this position are about to be trimmed, so that later leaders know it.
+    pub async fn save_trim_point(self, term: u64, point: FeedPosition) -> Result<(), WriteError> {
+        let key = self.partition.margin.key(SystemRow::Head, TRIMMED_SUFFIX);
+        let put = vec![(key, system_row_image(&point.to_bytes()))];
+        self.commit_rows(term, ExtraRows { put, ..ExtraRows::default() }).await
+    }
+
+    /// A stream reader that has reached this position has missed no records.
+    pub async fn trim_point(self) -> Result<FeedPosition, ReadError> {
+        let key = Rc::from(self.partition.margin.key(SystemRow::Head, TRIMMED_SUFFIX));
+        let image = self.partition.newest(&key).await?.image;
+        let saved = image.and_then(|image| FeedPosition::from_bytes(image.get(HEADER_BYTES..)?));
+        Ok(saved.unwrap_or_default().max(self.records_begin()))
+    }
+
+    /// The position that separates the changes before a time from the others. Timestamps rise with slots, so this is a
+    /// binary search.
+    pub async fn seek(self, at_ms: u64) -> Result<FeedPosition, ReadError> {
+        self.partition.readable().await?;
+        let (mut low, mut high) = (self.changes_begin().slot, self.partition.applied().next());
+        while at_ms > 0 && low < high {
+            let middle = Slot(low.0.midpoint(high.0));
+            match self.changes(FeedPosition::first_of(middle), 1, 0).await?.rows.first() {
+                Some((position, image)) if written_ms(image)? < at_ms => low = position.slot.next(),
+                _ => high = middle,
+            }
+        }
+        Ok(FeedPosition::first_of(low))
+    }
+
+    /// Deletes a page of a deleted table's items, with their local index rows. Returns their size and the next key.
+    pub async fn purge_items(self, term: u64, from: &[u8]) -> Result<(u64, Option<Vec<u8>>), WriteError> {
+        assert!(self.partition.is_deleted(), "only a deleted table is purged");
+        let (page, next) = self.rows_from(from, DELETES_MAX).await.map_err(WriteError::from_read)?;
+        let delete: Vec<_> = page.items.iter().map(|(key, _)| key.to_vec()).collect();
+        if !delete.is_empty() {
+            self.commit_rows(term, ExtraRows { delete, ..ExtraRows::default() }).await?;
+        }
+        Ok((page.items.iter().map(|(key, image)| (key.len() + image.len()) as u64).sum(), next))
+    }
+
+    async fn commit_rows(self, term: u64, rows: ExtraRows) -> Result<(), WriteError> {
+        let proposal = self.partition.propose_many(&[], rows, term)?;
+        self.partition.life.chosen(proposal).await
+    }
+}
