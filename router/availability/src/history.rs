@@ -19,6 +19,8 @@ pub enum Subject {
     Table(String),
     /// The canaries of one zone; the name is empty for those without a zone.
     Canaries(String),
+    /// The canaries that fail over to other regions.
+    Global,
 }
 
 /// A line of the report: reads, then writes.
@@ -96,6 +98,9 @@ impl History {
         }
         if row.teller.kind == ReporterKind::Canary {
             self.measured(row.began_s, row.began_s + WINDOW_S);
+            if row.all.iter().any(|tally| !tally.is_empty()) {
+                sum(self.window.entry(Subject::Global).or_default(), row.all);
+            }
             let zone = row.teller.zone.clone().unwrap_or_default();
             let observed = self.window.entry(Subject::Canaries(zone)).or_default();
             return row.tables.values().for_each(|became| sum(observed, *became));

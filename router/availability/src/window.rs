@@ -16,7 +16,8 @@ const GRACE_S: u64 = 2;
 /// What was counted in one window.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Window {
-    /// All application tables, and requests whose table is unknown.
+    /// All application tables, and requests whose table is unknown. For a canary with several regions, its operations
+    /// after failover.
     pub all: [Tally; 2],
     /// Latency histogram of these responses.
     pub latency: [[u64; BUCKETS]; 2],

@@ -50,6 +50,7 @@ mod client;
 mod config;
 #[doc(hidden)]
 pub mod encryption;
+mod failover;
 mod file;
 #[doc(hidden)]
 pub mod global_tables;
@@ -115,6 +116,7 @@ pub use evenkeel_wire::message::{
     MetadataState, NodeAddress, NodeChange, NodeState, PartitionLocation, ReasonCode, ShardLoad, Shares,
     SlowRequest, StreamChange, TakeShares, TracePart, TraceStep, Versions, WriteToken,
 };
+pub use failover::{FailoverClient, FailoverError};
 pub use file::{ClientFile, ClientFileError, TlsFiles};
 pub use telemetry::latency::OperationLatencies;
 pub use telemetry::trace::{FoundTrace, Trace};

@@ -1,7 +1,8 @@
 //! A canary detects an outage, calls a webhook, and later reports the outage to the cluster.
 
-use evenkeel_client::{AvailabilityRecord, EventKind, ReporterKind, now_s};
+use evenkeel_client::{AvailabilityRecord, CreateTable, EventKind, KeyType, ReporterKind, WindowRow, now_s};
 use evenkeel_cluster_tests::cluster::read_toml;
+use evenkeel_cluster_tests::http::access_key;
 use evenkeel_cluster_tests::processes::{ChildGuard, KeptDown};
 use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
 use serde_json::Value;
@@ -163,4 +164,54 @@ async fn an_outage_is_noticed_and_known_afterwards() {
         "{events:?}"
     );
     dev.stop();
+}
+
+#[tokio::test]
+async fn probes_that_another_region_serves_count_as_globally_available() {
+    let (home, other) = (Dev::temporary(&[]), Dev::temporary(&["--authentication", "enforce"]));
+    let (client, remote) =
+        (native::connect(&home.client_file()).await, native::connect(&other.client_file()).await);
+    let table = CreateTable::with_keys("evenkeel-canary", ("place", KeyType::S), Some(("name", KeyType::S)));
+    remote.create_table_if_missing(table).await.expect("the region is up");
+    client.keep_availability().await.expect("the region is up");
+    let permissions = "read:evenkeel-canary,write:evenkeel-canary";
+    let key = access_key(&other.json_of(&["user", "create", "visitor", "--allow", permissions]));
+    let file = home.client_file().with_file_name("failover.toml");
+    std::fs::write(file.with_file_name("eu.key"), format!("{}:{}\n", key.id, *key.secret))
+        .expect("it is writable");
+    // It stands for the routers of the home region and of the first alternative, and completes no request.
+    let (broken, _) = serve(r#"{"UnprocessedKeys":{"any":{}}}"#);
+    let config = format!(
+        "{}regions = [{{ name = 'ap', endpoints = ['http://{broken}'] }}, \
+         {{ name = 'eu', endpoints = ['http://{}'], access_key_file = 'eu.key' }}]\n",
+        configure(&home, broken, broken)
+            .replace(&format!("http://{}", home.address()), &format!("http://{broken}")),
+        other.address()
+    );
+    std::fs::write(&file, config.replace("per_second = 20", "per_second = 5")).expect("it is writable");
+    let canary = Canary::start(&file);
+    canary.until(|canary| canary.count("lost") >= 15);
+    assert!(canary.stop().success());
+
+    // The command shows only windows that have ended, so the reports are copied to an hour ago.
+    let mut rows = Vec::new();
+    for day in [now_s() / DAY_S - 1, now_s() / DAY_S] {
+        client.told_of(day, |record| rows.push(record)).await.expect("the table exists");
+    }
+    for record in rows {
+        let AvailabilityRecord::Window(row) = record else { continue };
+        let began_s = row.began_s - 3600;
+        let at = format!("w{began_s:012} {}", row.teller.name);
+        let row = WindowRow { day: began_s / DAY_S, at, began_s, ..*row };
+        client.items("evenkeel-availability").put(&row).await.expect("the table exists");
+    }
+    let report = home.json_of(&["availability", "--since", "2h"]);
+    let shares = |kind: &str| {
+        let line = report["lines"].as_array()?.iter().find(|line| line["who"]["kind"] == kind)?;
+        line["reads"]["share"].as_f64().zip(line["writes"]["share"].as_f64())
+    };
+    assert_eq!((shares("canaries"), shares("global")), (Some((0.0, 0.0)), Some((1.0, 1.0))), "{report}");
+    assert!(!remote.items("evenkeel-canary").scan().await.expect("the region is up").is_empty());
+    home.stop();
+    other.stop();
 }

@@ -6,6 +6,7 @@ use crate::attempts::{Attempt, Outcome, RetryOptions, carry_out};
 use crate::config::CanaryConfig;
 use crate::counters::Counters;
 use crate::events::Events;
+use crate::failover::Region;
 use crate::observations::{Observations, SharedObservations};
 use crate::poll::HEARTBEATS;
 use crate::prepare::AGAIN_AFTER;
@@ -59,6 +60,8 @@ pub struct Canary {
     pub tls: ClientTls,
     /// The routers, and how requests are signed.
     pub routers: Routers,
+    /// The regions to fail over to.
+    pub regions: Vec<Region>,
     /// Windows not yet reported to the cluster.
     pub untold: Spool,
     /// Status shared with other threads.
@@ -127,6 +130,7 @@ impl Canary {
                 self.probe(),
                 self.look_on(),
                 self.tidy(),
+                self.watch_regions(),
                 again(ROUTERS_EVERY, async || self.routers.look().await),
                 again(TELL_EVERY, async || self.tell(now_s()).await),
             )
@@ -189,7 +193,7 @@ impl Canary {
                 in_flight.spawn_local(self.clone().operate(number));
             } else {
                 let kind = Kind::of(number, self.routers.known().len());
-                self.lost(kind, format!("{IN_FLIGHT_MAX} operations are already in flight"));
+                self.lost(kind, number, format!("{IN_FLIGHT_MAX} operations are already in flight"));
             }
             let pause = self.settings.borrow().canary.pause();
             next = (next + pause).max(tokio::time::Instant::now());
@@ -199,15 +203,20 @@ impl Canary {
     /// Executes the probe with this sequence number.
     async fn operate(self: Rc<Self>, number: u64) {
         self.routers.reload_authorities();
-        let mut routers = self.routers.known();
+        let routers = self.routers.starting_at(number);
         let kind = Kind::of(number, routers.len());
         let asked = self.state.notes.borrow_mut().ask(kind);
-        let Some(question) = asked else { return self.lost(kind, "all items are in use".to_owned()) };
-        if !routers.is_empty() {
-            let first = number % routers.len() as u64;
-            routers.rotate_left(first as usize);
+        let Some(question) = asked else { return self.lost(kind, number, "all items are in use".to_owned()) };
+        let began = Instant::now();
+        let (outcome, attempts) = carry_out(&question, &routers, &self.retry_options(number)).await;
+        if let Some(tally) = self.note(&question, outcome, &attempts, began.elapsed()) {
+            self.fail_over(kind, number, tally);
         }
-        let manner = RetryOptions {
+    }
+
+    /// The options of the probe with this sequence number.
+    pub fn retry_options(&self, number: u64) -> RetryOptions {
+        RetryOptions {
             invocation: format!(
                 "canary-{:x}-{number}",
                 xxh3_64(self.name().as_bytes()) ^ self.teller.started_s
@@ -216,14 +225,17 @@ impl Canary {
             is_followed: number.is_multiple_of(FOLLOWED_EVERY),
             max_wait: TIMEOUT,
             pause: Duration::from_millis(xxh3_64(&number.to_le_bytes()) % (PAUSE_MS_MAX + 1)),
-        };
-        let began = Instant::now();
-        let (outcome, attempts) = carry_out(&question, &routers, &manner).await;
-        self.note(&question, outcome, &attempts, began.elapsed());
+        }
     }
 
-    /// Records an operation's outcome.
-    fn note(&self, question: &Probe, outcome: Outcome, attempts: &[Attempt], took: Duration) {
+    /// Records an operation's outcome. Returns its counts, unless it is excused.
+    fn note(
+        &self,
+        question: &Probe,
+        outcome: Outcome,
+        attempts: &[Attempt],
+        took: Duration,
+    ) -> Option<Tally> {
         let (now, way) = (Instant::now(), question.kind.way());
         let mut noticed =
             Observations { attempts: attempts.len() as u64, slowest: took, ..Observations::default() };
@@ -249,7 +261,8 @@ impl Canary {
         }
         let word = match outcome {
             Outcome::Unprepared if self.is_excused(now, took) => {
-                return self.seen().recent.add(now, &noticed);
+                self.seen().recent.add(now, &noticed);
+                return None;
             }
             Outcome::Done(_) => {
                 tally.done = 1;
@@ -268,6 +281,7 @@ impl Canary {
         noticed.asked = 1;
         self.seen().recent.add(now, &noticed);
         self.count(way, word, tally, took);
+        Some(tally)
     }
 
     /// Whether a changed setup excuses a rejection, in which case setup is repeated.
@@ -285,10 +299,17 @@ impl Canary {
     }
 
     /// Records an operation that failed before it was sent.
-    fn lost(&self, kind: Kind, fault: String) {
+    fn lost(self: &Rc<Self>, kind: Kind, number: u64, fault: String) {
         let noticed = Observations { asked: 1, lost: 1, last_fault: Some(fault), ..Observations::default() };
         self.seen().recent.add(Instant::now(), &noticed);
-        self.count(kind.way(), "lost", Tally { failed: 1, lost: 1, ..Tally::default() }, Duration::ZERO);
+        let tally = Tally { failed: 1, lost: 1, ..Tally::default() };
+        self.count(kind.way(), "lost", tally, Duration::ZERO);
+        self.fail_over(kind, number, tally);
+    }
+
+    /// Records an operation's outcome after failover.
+    pub fn count_global(&self, way: usize, tally: Tally) {
+        self.state.windows.lock().unwrap_or_else(PoisonError::into_inner).at(now_s()).all[way].add(tally);
     }
 
     fn count(&self, way: usize, outcome: &str, tally: Tally, took: Duration) {

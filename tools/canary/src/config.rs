@@ -41,6 +41,25 @@ pub struct CanaryConfig {
     pub authentication: AuthenticationSection,
     /// The TLS identity for connections to nodes.
     pub tls: TlsSection,
+    /// The regions to fail over to, in order of preference.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<RegionSection>,
+}
+
+/// Another region.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RegionSection {
+    /// Its name.
+    pub name: String,
+    /// Its API URLs.
+    pub endpoints: Vec<String>,
+    /// CAs for its API's certificate. Default: those of the own region.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<PathBuf>,
+    /// A file with `ACCESS_KEY_ID:SECRET`, if its routers verify signatures.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access_key_file: Option<PathBuf>,
 }
 
 /// The canary's own settings.
@@ -123,7 +142,13 @@ impl CanaryConfig {
         let CanarySection { authorities, untold, .. } = &mut config.canary;
         let AlarmsSection { pass_file, webhook_token_file, .. } = &mut config.alarms;
         let key_file = &mut config.authentication.key_file;
-        for file in [authorities, untold, pass_file, webhook_token_file, key_file].into_iter().flatten() {
+        let of_regions =
+            config.regions.iter_mut().flat_map(|region| [&mut region.ca, &mut region.access_key_file]);
+        for file in [authorities, untold, pass_file, webhook_token_file, key_file]
+            .into_iter()
+            .chain(of_regions)
+            .flatten()
+        {
             *file = base.join(&*file);
         }
         config.check()?;
@@ -142,6 +167,7 @@ impl CanaryConfig {
             cluster: ClusterSection { id: cluster, seeds, zone: None },
             authentication: AuthenticationSection { key_file },
             tls: TlsSection { ca: tls.ca, certificate: tls.certificate, key: tls.key },
+            regions: Vec::new(),
         }
     }
 
@@ -156,6 +182,12 @@ impl CanaryConfig {
             return fault("canary.name", format!("must have 1 to {NAME_CHARACTERS_MAX} characters"));
         }
         self.endpoints()?;
+        for (at, region) in self.regions.iter().enumerate() {
+            if region.name.is_empty() || self.regions[..at].iter().any(|other| other.name == region.name) {
+                return fault("regions.name", format!("{:?} must be unique and not empty", region.name));
+            }
+            parse_endpoints("regions.endpoints", &region.endpoints)?;
+        }
         if per_second.is_some_and(|per_second| !(1..=PER_SECOND_MAX).contains(&per_second)) {
             return fault("canary.per_second", format!("must be between 1 and {PER_SECOND_MAX}"));
         }
@@ -178,16 +210,7 @@ impl CanaryConfig {
     /// # Errors
     /// There is no endpoint, or one that is no URL of the API.
     pub fn endpoints(&self) -> Result<Vec<Address>, ConfigError> {
-        let endpoints = &self.canary.endpoints;
-        if endpoints.is_empty() {
-            return Err(fault("canary.endpoints", "must name at least one URL of the API"));
-        }
-        let read = |url: &String| match url.parse::<Address>() {
-            Ok(address) if matches!(address.protocol, Protocol::Http | Protocol::Https) => Ok(address),
-            Ok(_) => Err(fault("canary.endpoints", format!("{url:?} must begin with http:// or https://"))),
-            Err(reason) => Err(fault("canary.endpoints", format!("{url:?}: {reason}"))),
-        };
-        endpoints.iter().map(read).collect()
+        parse_endpoints("canary.endpoints", &self.canary.endpoints)
     }
 
     /// The cluster's id; `None` accepts any cluster.
@@ -210,6 +233,19 @@ impl CanaryConfig {
         *self = now;
         Ok(changes)
     }
+}
+
+/// Parses the API URLs in a configuration key.
+pub(crate) fn parse_endpoints(key: &'static str, endpoints: &[String]) -> Result<Vec<Address>, ConfigError> {
+    if endpoints.is_empty() {
+        return Err(fault(key, "must name at least one URL of the API"));
+    }
+    let read = |url: &String| match url.parse::<Address>() {
+        Ok(address) if matches!(address.protocol, Protocol::Http | Protocol::Https) => Ok(address),
+        Ok(_) => Err(fault(key, format!("{url:?} must begin with http:// or https://"))),
+        Err(reason) => Err(fault(key, format!("{url:?}: {reason}"))),
+    };
+    endpoints.iter().map(read).collect()
 }
 
 /// Whether a text is a host with a port, optionally after `https://`.

@@ -32,6 +32,30 @@ pub const KEYS: &[Section] = &[
         text: "The canary's client certificate for connecting to nodes: PEM files, relative to this file.",
         keys: TLS,
     },
+    Section {
+        name: "regions",
+        is_list: true,
+        text: "Other regions to fail over to, in order of preference. With them, the canary also \
+               measures global availability.",
+        keys: REGIONS,
+    },
+];
+
+const REGIONS: &[Key] = &[
+    Key::required("name", ValueKind::Text, "The region's name, for log messages."),
+    Key::required("endpoints", ValueKind::Texts, "The region's API URLs."),
+    Key::optional(
+        "ca",
+        ValueKind::Text,
+        "\"eu-west-1-ca.pem\"",
+        "CA certificates for verifying its API, relative to this file. Defaults to `canary.ca`.",
+    ),
+    Key::optional(
+        "access_key_file",
+        ValueKind::Text,
+        "\"eu-west-1.key\"",
+        "File with `ACCESS_KEY_ID:SECRET` of a user there, relative to this file.",
+    ),
 ];
 
 const CANARY: &[Key] = &[

@@ -16,6 +16,7 @@ mod counters;
 mod election;
 mod endpoints;
 mod events;
+mod failover;
 mod keys;
 mod legacy;
 mod metric_table;
@@ -34,7 +35,9 @@ mod web;
 pub use alarms::{
     ALARMS, Aggregation, Alarm, DisplayUnit, Severity, Term, Threshold, TimeRange, Value, prometheus_rules,
 };
-pub use config::{AlarmsSection, AuthenticationSection, CanaryConfig, CanarySection, ClusterSection};
+pub use config::{
+    AlarmsSection, AuthenticationSection, CanaryConfig, CanarySection, ClusterSection, RegionSection,
+};
 pub use keys::KEYS;
 pub use metric_table::metrics;
 pub use observations::Observations;

@@ -2,6 +2,7 @@
 
 use crate::canary::{Canary, IN_FLIGHT_MAX, State};
 use crate::config::CanaryConfig;
+use crate::failover::{Region, read_region};
 use crate::observations::{Observations, Recent, SharedObservations};
 use crate::routers::{Names, Routers};
 use crate::spool::Spool;
@@ -19,6 +20,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime;
 use tokio::sync::{oneshot, watch};
 use tokio::task::LocalSet;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// A running canary: one thread, which ends when this is dropped.
 pub struct CanaryHandle {
@@ -38,6 +40,7 @@ struct Files {
     pem: Pem,
     tls: ClientTls,
     names: Names,
+    regions: Vec<(String, Names)>,
     sealing: Option<SealingKey>,
     untold: Spool,
 }
@@ -53,6 +56,11 @@ impl Files {
         Ok(Files {
             pem,
             tls: tls.map_err(at("tls"))?,
+            regions: config
+                .regions
+                .iter()
+                .map(|region| read_region(region, &authorities))
+                .collect::<Result<_, _>>()?,
             names: Names::new(config.endpoints()?, authorities).map_err(at("canary.authorities"))?,
             sealing: sealing.map_err(at("authentication.key_file"))?,
             untold: Spool::read(canary.untold.clone()).map_err(at("canary.untold"))?,
@@ -84,7 +92,7 @@ pub fn check_files(config: &CanaryConfig) -> Result<(), ConfigError> {
 /// Only local ones: configuration, files or thread creation.
 pub fn start(config: CanaryConfig) -> Result<CanaryHandle, ConfigError> {
     config.check()?;
-    let Files { pem, tls, names, sealing, untold } = Files::read(&config)?;
+    let Files { pem, tls, names, regions, sealing, untold } = Files::read(&config)?;
     let (sealing, trust) = (sealing.map(Arc::new), Arc::clone(tls.trust()));
     trust.set_role("a canary");
     let key_file = sealing.clone().zip(config.authentication.key_file.clone());
@@ -103,6 +111,8 @@ pub fn start(config: CanaryConfig) -> Result<CanaryHandle, ConfigError> {
     let seen = Arc::new(Mutex::new(SharedObservations { recent: Recent::default(), unprepared }));
     let pulse = Arc::new(Liveness::new("canary", 1, Instant::now()));
     let name = config.canary.name.clone().unwrap_or_else(host_name);
+    // Host names may repeat in other regions.
+    let owner = format!("{name}@{:x}", xxh3_64(config.canary.endpoints.concat().as_bytes()));
     let zone = config.cluster.zone.clone();
     let teller = Reporter { kind: ReporterKind::Canary, name, zone, started_s: now_s() };
     let run = {
@@ -110,7 +120,9 @@ pub fn start(config: CanaryConfig) -> Result<CanaryHandle, ConfigError> {
         move || {
             let state = State::new(&teller.name);
             let routers = Routers::new(names, IN_FLIGHT_MAX);
-            let canary = Canary { settings, teller, sealing, tls, routers, untold, seen, pulse, state };
+            let regions = regions.into_iter().map(|(name, names)| Region::new(name, names, &owner)).collect();
+            let canary =
+                Canary { settings, teller, sealing, tls, routers, regions, untold, seen, pulse, state };
             LocalSet::new().block_on(&runtime, Rc::new(canary).run(stopped));
         }
     };

@@ -31,8 +31,17 @@ impl Names {
     /// # Errors
     /// If the file cannot be used.
     pub fn new(addresses: Vec<Address>, authorities: PathBuf) -> Result<Names, EndpointError> {
+        Names::with_key(addresses, authorities, None)
+    }
+
+    /// The same, with the key that signs requests.
+    pub fn with_key(
+        addresses: Vec<Address>,
+        authorities: PathBuf,
+        key: Option<AccessKey>,
+    ) -> Result<Names, EndpointError> {
         let trusted = std::fs::read(&authorities).unwrap_or_default();
-        let mut names = Names { addresses, authorities, trusted, key: None, endpoints: Vec::new() };
+        let mut names = Names { addresses, authorities, trusted, key, endpoints: Vec::new() };
         names.rebuild()?;
         Ok(names)
     }
@@ -98,6 +107,14 @@ impl Routers {
     /// The routers that are known, in the order of their addresses.
     pub fn known(&self) -> Vec<Rc<Router>> {
         self.known.borrow().clone()
+    }
+
+    /// The same, starting at the one whose turn it is with this probe.
+    pub fn starting_at(&self, number: u64) -> Vec<Rc<Router>> {
+        let mut routers = self.known();
+        let first = number.checked_rem(routers.len() as u64).unwrap_or(0);
+        routers.rotate_left(first as usize);
+        routers
     }
 
     /// Signs future requests with this key.

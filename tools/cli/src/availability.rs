@@ -213,6 +213,7 @@ fn row((subject, line): (&Subject, &Line)) -> [String; 6] {
 fn name(subject: &Subject) -> String {
     match subject {
         Subject::Service => "all applications".to_owned(),
+        Subject::Global => "global, with failover".to_owned(),
         Subject::Table(table) => table.clone(),
         // Those that watch a rollout or a game day.
         Subject::Canaries(zone) if zone.is_empty() => "canaries, no zone".to_owned(),
@@ -223,6 +224,7 @@ fn name(subject: &Subject) -> String {
 fn who(subject: &Subject) -> Value {
     match subject {
         Subject::Service => json!({ "kind": "service" }),
+        Subject::Global => json!({ "kind": "global" }),
         Subject::Table(table) => json!({ "kind": "table", "table": table }),
         Subject::Canaries(zone) => json!({ "kind": "canaries", "zone": zone }),
     }

@@ -5,6 +5,7 @@
 mod blocking;
 mod catalogue;
 mod connections;
+mod failover;
 mod fake;
 mod fan_out;
 mod first_request;
