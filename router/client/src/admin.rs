@@ -15,4 +15,5 @@ pub(crate) mod shares;
 pub(crate) mod tables;
 pub(crate) mod user_cache;
 pub(crate) mod users;
+pub(crate) mod verification;
 pub(crate) mod versions;

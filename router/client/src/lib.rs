@@ -77,6 +77,7 @@ pub use admin::partitions::{
 };
 pub use admin::tables::{CreateTable, TableChange};
 pub use admin::users::{KnownKey, KnownUser, NewAccessKey, UserAction, UserSettings};
+pub use admin::verification::{KeyDifference, RegionComparison, VerifyOptions};
 pub use admin::versions::{Adoption, NodeVersions};
 pub use api::attributes::{PageKey, Query, ResultPage, SortCondition};
 pub use api::encoded::{Attempt, RangeRequest, WriteOptions};

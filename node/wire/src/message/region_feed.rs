@@ -81,8 +81,8 @@ pub struct RowDigest {
 pub struct RangeDigest {
     /// The first key that is not covered, unless the whole range is.
     pub next: Option<Vec<u8>>,
-    /// The partition's floor after the scan.
-    pub floor: Timestamp,
+    /// Tombstones up to this horizon may be missing.
+    pub purged: Timestamp,
     /// The wrapping sum of the hashes of all items that are not listed.
     pub sum: u128,
     /// The listed rows in key order.
@@ -97,6 +97,8 @@ pub struct RewriteKey {
     pub link: ReplicaLink,
     /// The encoded key.
     pub key: Vec<u8>,
+    /// The horizon of the comparison. A key that has a newer version is left alone.
+    pub time: Timestamp,
 }
 
 /// Passes a [`MergeRows`], [`DigestRange`], [`RewriteKey`] or [`VerifyReplicas`] to a partition's leader in the same
@@ -244,6 +246,7 @@ macro_rules! owned {
 }
 
 owned!(
+    RewriteKey,
     ReplicaLink,
     DigestRange,
     RangeDigest,
