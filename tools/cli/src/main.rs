@@ -32,6 +32,7 @@ mod inspect;
 mod machines;
 mod manual;
 mod metadata;
+mod migrate;
 mod node;
 mod nodes;
 mod output;
@@ -163,6 +164,14 @@ enum Command {
     ///
     /// Files may be compressed by gzip, zstd or bzip2. Bad lines are reported and skipped; the exit status is then 1.
     Import(import::ImportArguments),
+    /// Move live tables from DynamoDB or any compatible endpoint to another, or back.
+    ///
+    /// Copies items, indexes and settings, verifies both sides, and follows the source's stream until Ctrl-C. It enables
+    /// that stream if necessary. Repeat the command to resume, and add --cutover once the source's writers have stopped.
+    /// The guide is docs/migration.md.
+    Migrate(Box<evenkeel_migrate::migration::MigrateArguments>),
+    /// Print a table's changes, or forward them to a URL like a Lambda trigger.
+    Stream(evenkeel_migrate::stream::StreamArguments),
     /// List and verify a cluster's archive. The cluster need not be running.
     Archive(archive::ArchiveArguments),
     /// Restore a table to a point in time, a backup, or a lost cluster.
@@ -186,6 +195,7 @@ fn main() -> ExitCode {
     let command = Arguments::parse().command;
     telemetry::log_to_standard_error(match command {
         Command::Dev(_) => telemetry::DEV_FILTER,
+        Command::Stream(_) => migrate::STREAM_FILTER,
         _ => telemetry::DEFAULT_FILTER,
     });
     evenkeel_node::exit_on_core_panic();
@@ -217,6 +227,8 @@ fn main() -> ExitCode {
         Command::Dashboard(arguments) => dashboard::run(&arguments).map_err(Into::into),
         Command::Inspect(arguments) => inspect::run(&arguments).map_err(Into::into),
         Command::Import(arguments) => import::run(arguments).map_err(Into::into),
+        Command::Migrate(arguments) => migrate::run(&arguments),
+        Command::Stream(arguments) => migrate::run_stream(&arguments),
         Command::Archive(arguments) => archive::run(&arguments).map_err(Into::into),
         Command::Restore(arguments) => restore::run(&arguments).map_err(Into::into),
         Command::Recover(arguments) => recover::run(&arguments).map_err(Into::into),

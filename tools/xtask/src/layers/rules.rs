@@ -95,6 +95,7 @@ pub const RULES: Rules = Rules {
         level(0, "tools/machines", "evenkeel-machines"),
         level(9, "tools/canary", "evenkeel-canary"),
         level(10, "tools/gameday", "evenkeel-gameday"),
+        level(9, "tools/migrate", "evenkeel-migrate"),
         level(11, "tools/cli", "evenkeel"),
         level(0, "tools/xtask", "xtask"),
         level(9, "tests/node", "evenkeel-node-tests"),

@@ -1,0 +1,70 @@
+//! The errors of stream consumers and migrations.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+pub(crate) type Result<T = ()> = std::result::Result<T, Error>;
+
+/// Why a command stopped.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A request was rejected or got no valid response.
+    #[error("{operation} at {endpoint}: {code}: {message}")]
+    Request {
+        /// The endpoint's URL.
+        endpoint: String,
+        /// The API operation.
+        operation: &'static str,
+        /// The error type, without its namespace.
+        code: String,
+        /// The error message.
+        message: String,
+        /// Whether a retry may succeed.
+        transient: bool,
+    },
+    /// The credentials cannot be loaded.
+    #[error("cannot load AWS credentials: {0}")]
+    Credentials(String),
+    /// The arguments or tables do not permit the command. The text says what to do.
+    #[error("{0}")]
+    Precondition(String),
+    /// The stream no longer has all unread changes.
+    #[error("changes may be missing: {0}")]
+    Gap(String),
+    /// Another process holds a lease.
+    #[error("another process is running {0}; stop it first")]
+    Lease(String),
+    /// A comparison did not show the tables to be equal.
+    #[error("verification failed: {0}")]
+    Verification(String),
+    /// A signal arrived before the work was complete.
+    #[error("interrupted; repeat the command to continue")]
+    Interrupted,
+    /// A local file cannot be used.
+    #[error("{}: {source}", path.display())]
+    File {
+        /// The file or its directory.
+        path: PathBuf,
+        /// The OS error.
+        source: io::Error,
+    },
+}
+
+impl Error {
+    pub(crate) fn file(path: &Path) -> impl Fn(io::Error) -> Error {
+        |source| Error::File { path: path.to_owned(), source }
+    }
+
+    /// The API's error type; empty for other errors.
+    pub(crate) fn code(&self) -> &str {
+        if let Error::Request { code, .. } = self { code } else { "" }
+    }
+
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(self, Error::Request { transient: true, .. })
+    }
+
+    pub(crate) fn is_not_found(&self) -> bool {
+        self.code() == "ResourceNotFoundException"
+    }
+}

@@ -1,0 +1,203 @@
+//! One table's running migration: its phases, the copy, and its checkpoints.
+
+use super::Context;
+use super::setup::Claim;
+use super::spool::Spool;
+use super::state::{Record, Segment, State};
+use super::table::{Table, Writer, put_request};
+use super::verify::Verifier;
+use crate::error::{Error, Result};
+use crate::reader::Reader;
+use futures_util::future::try_join_all;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::sync::Mutex;
+
+/// With this many uncertain keys, the cut-over compares everything instead.
+pub const UNCERTAIN_KEYS_MAX: usize = 5_000;
+const RECHECK_KEYS_MIN: u64 = 100_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Phase {
+    Copying,
+    Replaying,
+    Verifying,
+    Indexing,
+    Following,
+}
+
+pub(super) struct Job<'a> {
+    pub context: &'a Context<'a>,
+    pub claim: &'a Claim<'a>,
+    pub record: Record,
+    pub source: Table<'a>,
+    pub target: Table<'a>,
+    pub reader: Reader<'a>,
+    pub changes: Spool,
+    pub recheck: Spool,
+    pub state: RefCell<State>,
+    /// Locked until a store is complete, even if its caller is cancelled.
+    stored: Arc<Mutex<State>>,
+    /// Held by the replay or by a repair, so that a key has one write in flight.
+    pub writing: Mutex<()>,
+    /// Keys under verification. The stream removes those that change.
+    pub unchanged: RefCell<BTreeSet<String>>,
+    pub phase: Cell<Phase>,
+    /// Items of the source that the current verification has scanned.
+    pub scanned: Cell<u64>,
+    /// Changes read in this run, without TTL deletions.
+    pub writes: Cell<u64>,
+    /// The source's time up to which changes are applied, or 0.
+    pub applied_ms: Cell<u64>,
+    /// Whether the closed stream was read to its end.
+    pub drained: Cell<bool>,
+}
+
+impl<'a> Job<'a> {
+    pub fn open(
+        context: &'a Context<'a>,
+        claim: &'a Claim<'a>,
+        (record, state): (Record, State),
+    ) -> Result<Job<'a>> {
+        let [source, target] = context.tables(&claim.plan.settings.table);
+        let spool = |name: &str, end| {
+            Spool::open(&claim.directory.join(name), end).map_err(Error::file(&claim.directory))
+        };
+        Ok(Job {
+            context,
+            claim,
+            record,
+            source,
+            target,
+            reader: Reader::resume(
+                &context.source.api,
+                &state.stream,
+                &context.stream_pages,
+                state.positions.clone(),
+            ),
+            changes: spool("changes", state.changes.end)?,
+            recheck: spool("recheck", state.recheck.end)?,
+            state: RefCell::new(state),
+            stored: Arc::default(),
+            writing: Mutex::new(()),
+            unchanged: RefCell::default(),
+            phase: Cell::new(Phase::Copying),
+            scanned: Cell::new(0),
+            writes: Cell::new(0),
+            applied_ms: Cell::new(0),
+            drained: Cell::new(false),
+        })
+    }
+
+    /// Brings the target in sync, while [`Job::follow`] runs.
+    pub async fn synchronize(&self) -> Result {
+        self.copy().await?;
+        self.phase.set(Phase::Replaying);
+        self.catch_up().await;
+        // The cut-over has its own comparison.
+        if !self.context.arguments.cutover.cutover {
+            self.verify().await?;
+        }
+        self.phase.set(Phase::Indexing);
+        let (settings, api) = (&self.claim.plan.settings, &self.context.target.api);
+        if self.record.created {
+            settings.apply(api).await?;
+        }
+        settings.create_indexes(api).await?;
+        self.phase.set(Phase::Following);
+        Ok(())
+    }
+
+    async fn copy(&self) -> Result {
+        let State { segments, copied_items: before, .. } = self.state.borrow().clone();
+        if segments.iter().all(|segment| *segment == Segment::Copied) {
+            return Ok(());
+        }
+        let began = Instant::now();
+        try_join_all((0..segments.len()).map(|index| self.copy_segment(index, segments.len()))).await?;
+        // Once the replay has begun, no page may be copied again.
+        self.checkpoint().await?;
+        let items = self.state.borrow().copied_items - before;
+        self.print(&format!("copied {items} items in {:.2} s", began.elapsed().as_secs_f64()));
+        Ok(())
+    }
+
+    async fn copy_segment(&self, index: usize, segments: usize) -> Result {
+        loop {
+            let Segment::Pending(after) = self.state.borrow().segments[index].clone() else { return Ok(()) };
+            let (page, _permit) = self.source.scan(index, segments, after).await?;
+            let requests: Vec<String> = page.items.into_iter().map(put_request).collect();
+            self.target.write(&requests, self).await?;
+            let mut state = self.state.borrow_mut();
+            state.segments[index] =
+                page.last_evaluated_key.map_or(Segment::Copied, |key| Segment::Pending(Some(key)));
+            state.copied_items += requests.len() as u64;
+        }
+    }
+
+    /// Compares all items, and records the keys that change from now on.
+    pub async fn verify(&self) -> Result {
+        self.phase.set(Phase::Verifying);
+        let _exclusive = self.context.verification.lock().await;
+        self.update(|state| {
+            (state.verified, state.recheck.start) = (false, state.recheck.end);
+            state.recheck_budget = self.item_count(state).max(RECHECK_KEYS_MIN);
+        });
+        self.checkpoint().await?;
+        self.scanned.set(0);
+        Verifier::of(self).compare_all(&self.claim.directory).await?;
+        self.update(|state| (state.verified, state.overwriting) = (state.recheck_budget > 0, false));
+        self.checkpoint().await
+    }
+
+    /// An estimate.
+    pub fn item_count(&self, state: &State) -> u64 {
+        self.claim.plan.item_count().max(state.copied_items)
+    }
+
+    pub fn update(&self, change: impl FnOnce(&mut State)) {
+        change(&mut self.state.borrow_mut());
+    }
+
+    /// Makes the spools and then the state durable.
+    pub async fn checkpoint(&self) -> Result {
+        let mut stored = self.stored.clone().lock_owned().await;
+        let state = self.state.borrow().clone();
+        if state == *stored {
+            return Ok(());
+        }
+        let spools = [(self.changes.clone(), state.changes), (self.recheck.clone(), state.recheck)];
+        let directory = self.claim.directory.clone();
+        let store = tokio::task::spawn_blocking(move || {
+            spools.iter().try_for_each(|(spool, extent)| spool.sync(extent.end))?;
+            state.store(&directory)?;
+            *stored = state;
+            spools.iter().try_for_each(|(spool, extent)| spool.trim(extent.start))
+        });
+        self.on_disk(store.await.unwrap_or_else(|error| Err(error.into())))
+    }
+
+    pub fn on_disk<T>(&self, result: io::Result<T>) -> Result<T> {
+        result.map_err(Error::file(&self.claim.directory))
+    }
+
+    pub fn print(&self, line: &str) {
+        self.context.progress.print(&format!("{}: {line}", self.source.name));
+    }
+}
+
+impl Writer for Job<'_> {
+    async fn permitted(&self) {
+        self.claim.lease.valid().await;
+    }
+
+    fn uncertain(&self, key: String) {
+        let keys = &mut self.state.borrow_mut().uncertain;
+        if keys.len() < UNCERTAIN_KEYS_MAX {
+            keys.insert(key);
+        }
+    }
+}

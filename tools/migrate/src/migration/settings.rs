@@ -1,0 +1,247 @@
+//! Reads a table's indexes and settings, and reproduces them on the target.
+
+use crate::api::{Api, elements, enabled_stream, text};
+use crate::error::Result;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+pub const GLOBAL: &str = "GlobalSecondaryIndexes";
+pub const LOCAL: &str = "LocalSecondaryIndexes";
+const PROVISIONED: &str = "ProvisionedThroughput";
+const ON_DEMAND: &str = "OnDemandThroughput";
+/// The warm throughput of a new on-demand table.
+const WARM_READ_UNITS: u64 = 12_000;
+const WARM_WRITE_UNITS: u64 = 4_000;
+
+/// The source table's definition.
+pub struct Settings {
+    pub table: Value,
+    pub ttl: Option<String>,
+    tags: Vec<Value>,
+    recovery: Value,
+    /// What is not copied.
+    pub omissions: Vec<String>,
+}
+
+impl Settings {
+    pub async fn read(api: &Api, name: &str) -> Result<Settings> {
+        let (table, mut omissions) = (api.table(name).await?, Vec::new());
+        let (by_name, by_arn) = (json!({"TableName": name}), json!({"ResourceArn": table["TableArn"]}));
+        let mut optional = async |operation: &'static str, request: &Value| {
+            api.call_optional(operation, request.clone()).await.unwrap_or_else(|error| {
+                if !matches!(error.code(), "PolicyNotFoundException" | "UnknownOperationException") {
+                    omissions
+                        .push(format!("any setting behind {operation}, which failed with {}", error.code()));
+                }
+                Value::Null
+            })
+        };
+        let backups = optional("DescribeContinuousBackups", &by_name).await;
+        let policy = optional("GetResourcePolicy", &by_arn).await;
+        let kinesis = optional("DescribeKinesisStreamingDestination", &by_name).await;
+        let mut tags = Vec::new();
+        if !optional("ListTagsOfResource", &by_arn).await.is_null() {
+            tags = api.list("ListTagsOfResource", by_arn, "Tags", ["NextToken"; 2]).await?;
+            tags.retain(|tag| !text(&tag["Key"]).starts_with("aws:"));
+        }
+        let any = |list: &Value| !elements(list).is_empty();
+        let features = [
+            (policy["Policy"].is_string(), "the resource policy"),
+            (any(&kinesis["KinesisDataStreamDestinations"]), "Kinesis destinations"),
+            (any(&table["VectorIndexes"]), "vector indexes"),
+            (any(&table["Replicas"]), "replicas in other regions"),
+            (
+                table["SSEDescription"]["Status"] == "ENABLED",
+                "the encryption key; the target's default applies",
+            ),
+            (enabled_stream(&table).is_some(), "Lambda triggers, if any; see `evenkeel stream forward`"),
+        ];
+        omissions.extend(features.iter().filter(|(used, _)| *used).map(|(_, what)| (*what).to_owned()));
+        let recovery = backups["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"].clone();
+        Ok(Settings { ttl: ttl(api, name).await?, table, tags, recovery, omissions })
+    }
+
+    /// CreateTable without what would slow or reject the copy: global indexes and low throughput limits.
+    pub fn create_request(&self) -> Value {
+        let (table, local) = (&self.table, elements(&self.table[LOCAL]));
+        let mut request = pick(table, &["TableName", "KeySchema", "DeletionProtectionEnabled"]);
+        request["AttributeDefinitions"] = definitions(table, local.iter().chain([table]));
+        match provisioned(table, table)
+            .filter(|units| units["WriteCapacityUnits"].as_u64() >= Some(WARM_WRITE_UNITS))
+        {
+            Some(units) => request[PROVISIONED] = units,
+            None => request["BillingMode"] = "PAY_PER_REQUEST".into(),
+        }
+        if !local.is_empty() {
+            request[LOCAL] = local.iter().map(index_definition).collect();
+        }
+        if !self.tags.is_empty() {
+            request["Tags"] = self.tags.clone().into();
+        }
+        if let Some(class) = table["TableClassSummary"].get("TableClass") {
+            request["TableClass"] = class.clone();
+        }
+        copy_warm_throughput(table, &mut request);
+        request
+    }
+
+    /// Applies the throughput limits and point-in-time recovery. Idempotent.
+    pub async fn apply(&self, api: &Api) -> Result {
+        let name = text(&self.table["TableName"]);
+        let target = api.wait_for(name, |_| true).await?;
+        if let Some(units) = provisioned(&self.table, &self.table) {
+            if provisioned(&target, &target).is_none() && elements(&target[GLOBAL]).is_empty() {
+                api.call(
+                    "UpdateTable",
+                    json!({"TableName": name, "BillingMode": "PROVISIONED", PROVISIONED: units}),
+                )
+                .await?;
+            }
+        } else if let Some(limits) = on_demand(&self.table).filter(|_| on_demand(&target).is_none()) {
+            api.call("UpdateTable", json!({"TableName": name, ON_DEMAND: limits})).await?;
+        }
+        if self.recovery["PointInTimeRecoveryStatus"] == "ENABLED" {
+            let mut recovery = pick(&self.recovery, &["RecoveryPeriodInDays"]);
+            recovery["PointInTimeRecoveryEnabled"] = true.into();
+            let request = json!({"TableName": name, "PointInTimeRecoverySpecification": recovery});
+            if let Err(error) = api.call_optional("UpdateContinuousBackups", request).await {
+                tracing::warn!("{name}: point-in-time recovery is NOT enabled on the target: {error}");
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates the missing global indexes one at a time, and waits until all are ACTIVE.
+    pub async fn create_indexes(&self, api: &Api) -> Result {
+        let name = text(&self.table["TableName"]);
+        for index in elements(&self.table[GLOBAL]).iter().filter(|index| index["IndexStatus"] != "DELETING") {
+            let target = api.wait_for(name, |table| elements(&table[GLOBAL]).iter().all(is_active)).await?;
+            if find_index(&target[GLOBAL], index).is_some() {
+                continue;
+            }
+            let mut create = index_definition(index);
+            if let Some(units) = provisioned(&target, &target) {
+                create[PROVISIONED] = provisioned(&self.table, index).unwrap_or(units);
+            } else if let Some(limits) = on_demand(index) {
+                create[ON_DEMAND] = limits;
+            }
+            copy_warm_throughput(index, &mut create);
+            let existing = elements(&target[GLOBAL]).iter().chain(elements(&target[LOCAL]));
+            let request = json!({
+                "TableName": name, "GlobalSecondaryIndexUpdates": [{"Create": create}],
+                "AttributeDefinitions": definitions(&self.table, existing.chain([&target, index])),
+            });
+            api.call("UpdateTable", request).await?;
+            api.wait_for(name, |table| find_index(&table[GLOBAL], index).is_some_and(is_active)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Why an existing table cannot take the source's place, if so.
+pub fn incompatibility(source: &Value, target: &Value) -> Option<String> {
+    let shape = |table: &Value, part: &Value| {
+        let projection = &part["Projection"];
+        let included: BTreeSet<&str> = elements(&projection["NonKeyAttributes"]).iter().map(text).collect();
+        json!([
+            part["KeySchema"],
+            definitions(table, [part].into_iter()),
+            projection["ProjectionType"],
+            included
+        ])
+    };
+    if shape(source, source) != shape(target, target) {
+        return Some("the target has a different key schema".to_owned());
+    }
+    [LOCAL, GLOBAL].into_iter().find_map(|kind| {
+        let index = elements(&source[kind]).iter().find(|index| {
+            find_index(&target[kind], index)
+                .map_or(kind == LOCAL, |other| shape(source, index) != shape(target, other))
+        })?;
+        Some(format!("index {} is different or missing on the target", text(&index["IndexName"])))
+    })
+}
+
+/// The TTL attribute, if TTL is on.
+pub async fn ttl(api: &Api, name: &str) -> Result<Option<String>> {
+    let ttl = &api.call("DescribeTimeToLive", json!({"TableName": name})).await?["TimeToLiveDescription"];
+    Ok(matches!(text(&ttl["TimeToLiveStatus"]), "ENABLED" | "ENABLING")
+        .then(|| text(&ttl["AttributeName"]).to_owned()))
+}
+
+/// Turns TTL on or off. Idempotent.
+pub async fn set_ttl(api: &Api, name: &str, attribute: &str, enabled: bool) -> Result {
+    if ttl(api, name).await?.is_some() != enabled {
+        let ttl = json!({"AttributeName": attribute, "Enabled": enabled});
+        api.call("UpdateTimeToLive", json!({"TableName": name, "TimeToLiveSpecification": ttl})).await?;
+    }
+    Ok(())
+}
+
+/// Enables a stream unless there is one, and returns its ARN.
+pub async fn enable_stream(api: &Api, name: &str, view: &str) -> Result<String> {
+    let mut table = api.table(name).await?;
+    if enabled_stream(&table).is_none() {
+        let stream = json!({"StreamEnabled": true, "StreamViewType": view});
+        api.wait_for(name, |_| true).await?;
+        api.call("UpdateTable", json!({"TableName": name, "StreamSpecification": stream})).await?;
+        table = api.wait_for(name, |table| enabled_stream(table).is_some()).await?;
+    }
+    Ok(text(&table["LatestStreamArn"]).to_owned())
+}
+
+fn pick(object: &Value, members: &[&str]) -> Value {
+    members
+        .iter()
+        .filter(|name| !object[**name].is_null())
+        .map(|&name| (name, object[name].clone()))
+        .collect()
+}
+
+fn index_definition(index: &Value) -> Value {
+    pick(index, &["IndexName", "KeySchema", "Projection"])
+}
+
+fn is_active(index: &Value) -> bool {
+    index["IndexStatus"] == "ACTIVE"
+}
+
+fn find_index<'a>(indexes: &'a Value, index: &Value) -> Option<&'a Value> {
+    elements(indexes).iter().find(|other| other["IndexName"] == index["IndexName"])
+}
+
+/// The definitions of the key attributes of `parts`, which are tables or indexes, sorted by name.
+fn definitions<'a>(table: &Value, parts: impl Iterator<Item = &'a Value>) -> Value {
+    let names: BTreeSet<&str> =
+        parts.flat_map(|part| elements(&part["KeySchema"])).map(|key| text(&key["AttributeName"])).collect();
+    let all = elements(&table["AttributeDefinitions"]);
+    names
+        .into_iter()
+        .filter_map(|name| all.iter().find(|one| one["AttributeName"] == name))
+        .cloned()
+        .collect()
+}
+
+/// The provisioned throughput of `part`, which is the table or one of its indexes.
+fn provisioned(table: &Value, part: &Value) -> Option<Value> {
+    let units = pick(&part[PROVISIONED], &["ReadCapacityUnits", "WriteCapacityUnits"]);
+    (table["BillingModeSummary"]["BillingMode"] != "PAY_PER_REQUEST"
+        && units["ReadCapacityUnits"].as_u64() > Some(0))
+    .then_some(units)
+}
+
+fn on_demand(part: &Value) -> Option<Value> {
+    let mut limits = part[ON_DEMAND].as_object()?.clone();
+    limits.retain(|_, units| units.as_u64() > Some(0));
+    (!limits.is_empty()).then_some(Value::Object(limits))
+}
+
+fn copy_warm_throughput(part: &Value, request: &mut Value) {
+    for (member, default) in
+        [("ReadUnitsPerSecond", WARM_READ_UNITS), ("WriteUnitsPerSecond", WARM_WRITE_UNITS)]
+    {
+        if let Some(units) = part["WarmThroughput"][member].as_u64().filter(|units| *units > default) {
+            request["WarmThroughput"][member] = units.into();
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Bulk reads and writes of one table. Keys are canonical JSON, and items pass through as text.
+
+use super::item::{canonical, digest};
+use crate::api::{Api, elements, text};
+use crate::error::Result;
+use crate::pacing::{Backoff, RateLimit};
+use futures_util::future::try_join_all;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+const BATCH_ITEMS_MAX: usize = 25;
+const BATCH_BYTES: usize = 1 << 20;
+/// A restart repeats up to one page per segment.
+const PAGE_ITEMS_MAX: usize = 2000;
+
+/// One side of a migration, with the limits that its tables share.
+pub struct Endpoint {
+    pub api: Api,
+    /// Scan segments per table.
+    pub segments: usize,
+    pages: Semaphore,
+    batches: Semaphore,
+    rate: RateLimit,
+}
+
+impl Endpoint {
+    pub fn new(api: Api, concurrency: usize, rate: Option<u32>) -> Endpoint {
+        let segments = concurrency.div_ceil(2);
+        Endpoint {
+            api,
+            segments,
+            pages: Semaphore::new(segments),
+            batches: Semaphore::new(concurrency),
+            rate: RateLimit::new(rate),
+        }
+    }
+}
+
+/// The owner of writes.
+pub trait Writer {
+    /// Waits until a write may be sent.
+    async fn permitted(&self);
+    /// Records that a write of this key has an unknown outcome, so that it may still be applied later.
+    fn uncertain(&self, key: String);
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Page {
+    pub items: Vec<Box<RawValue>>,
+    pub last_evaluated_key: Option<Value>,
+}
+
+pub struct Table<'a> {
+    pub endpoint: &'a Endpoint,
+    pub name: String,
+    key_names: Vec<String>,
+}
+
+pub fn put_request(item: impl std::fmt::Display) -> String {
+    format!(r#"{{"PutRequest":{{"Item":{item}}}}}"#)
+}
+
+pub fn delete_request(key: &str) -> String {
+    format!(r#"{{"DeleteRequest":{{"Key":{key}}}}}"#)
+}
+
+impl<'a> Table<'a> {
+    pub fn new(endpoint: &'a Endpoint, description: &Value) -> Table<'a> {
+        let key_names =
+            elements(&description["KeySchema"]).iter().map(|key| text(&key["AttributeName"]).to_owned());
+        Table { endpoint, name: text(&description["TableName"]).to_owned(), key_names: key_names.collect() }
+    }
+
+    pub fn key(&self, item: &Value) -> String {
+        canonical(self.key_names.iter().map(|name| (name.as_str(), item[name].clone())).collect())
+    }
+
+    /// Reads a page consistently. Hold the permit while it is in memory.
+    pub async fn scan(
+        &self,
+        segment: usize,
+        segments: usize,
+        after: Option<Value>,
+    ) -> Result<(Page, SemaphorePermit<'a>)> {
+        let Endpoint { api, pages, rate, .. } = self.endpoint;
+        let permit = pages.acquire().await.expect("it is never closed");
+        let limit =
+            rate.per_second.map_or(usize::MAX, |rate| rate as usize / segments).clamp(1, PAGE_ITEMS_MAX);
+        let mut request = json!({
+            "TableName": self.name, "ConsistentRead": true, "Limit": limit,
+            "Segment": segment, "TotalSegments": segments,
+        });
+        if let Some(key) = after {
+            request["ExclusiveStartKey"] = key;
+        }
+        let page: Page = api.call_as("Scan", &request).await?;
+        rate.take(page.items.len()).await;
+        Ok((page, permit))
+    }
+
+    pub async fn is_empty(&self) -> Result<bool> {
+        let mut request = json!({"TableName": self.name, "ConsistentRead": true, "Limit": 1});
+        loop {
+            let page: Page = self.endpoint.api.call_as("Scan", &request).await?;
+            match page.last_evaluated_key {
+                Some(key) if page.items.is_empty() => request["ExclusiveStartKey"] = key,
+                _ => return Ok(page.items.is_empty()),
+            }
+        }
+    }
+
+    /// Reads distinct keys consistently, and passes each batch of keys and its existing items to `process`.
+    pub async fn read<T>(
+        &self,
+        keys: &[String],
+        process: impl AsyncFn(&[String], BTreeMap<String, Value>) -> Result<T>,
+    ) -> Result<Vec<T>> {
+        let read_batch = async |batch: &[String]| {
+            let _permit = self.endpoint.pages.acquire().await;
+            self.endpoint.rate.take(batch.len()).await;
+            let mut pending: Vec<Value> =
+                batch.iter().map(|key| serde_json::from_str(key).unwrap_or_default()).collect();
+            let (mut found, mut backoff) = (BTreeMap::new(), Backoff::default());
+            loop {
+                let request =
+                    json!({"RequestItems": {&self.name: {"Keys": pending, "ConsistentRead": true}}});
+                let response = self.endpoint.api.call("BatchGetItem", request).await?;
+                found.extend(
+                    elements(&response["Responses"][&self.name])
+                        .iter()
+                        .map(|item| (self.key(item), item.clone())),
+                );
+                pending = elements(&response["UnprocessedKeys"][&self.name]["Keys"]).to_vec();
+                if pending.is_empty() {
+                    break;
+                }
+                backoff.retry(format!("reads of {} are throttled", self.name)).await;
+            }
+            process(batch, found).await
+        };
+        try_join_all(keys.chunks(BATCH_ITEMS_MAX).map(|batch| read_batch(batch))).await
+    }
+
+    /// The digest of each key's item.
+    pub async fn digests(&self, keys: &[String]) -> Result<Vec<u128>> {
+        let batches = self.read(keys, async |batch, mut items| {
+            Ok(batch.iter().map(|key| items.remove(key).map_or(0, digest)).collect::<Vec<_>>())
+        });
+        Ok(batches.await?.concat())
+    }
+
+    /// Sends write requests for distinct keys, and returns when all are acknowledged.
+    pub async fn write(&self, requests: &[String], writer: &impl Writer) -> Result {
+        let (mut batches, mut start, mut bytes) = (Vec::new(), 0, 0);
+        for (end, request) in (1..).zip(requests) {
+            bytes += request.len();
+            if end - start == BATCH_ITEMS_MAX || bytes >= BATCH_BYTES || end == requests.len() {
+                batches.push(self.write_batch(&requests[start..end], writer));
+                (start, bytes) = (end, 0);
+            }
+        }
+        try_join_all(batches).await.map(drop)
+    }
+
+    async fn write_batch(&self, requests: &[String], writer: &impl Writer) -> Result {
+        let _permit = self.endpoint.batches.acquire().await;
+        let (mut pending, mut backoff) = (format!("[{}]", requests.join(",")), Backoff::default());
+        loop {
+            writer.permitted().await;
+            let body = format!(r#"{{"RequestItems":{{{}:{pending}}}}}"#, json!(self.name));
+            match self.endpoint.api.attempt::<Value>("BatchWriteItem", body.into()).await {
+                Ok(response) => {
+                    let unprocessed = &response["UnprocessedItems"][&self.name];
+                    if elements(unprocessed).is_empty() {
+                        return Ok(());
+                    }
+                    // Evenkeel also returns writes with an unknown outcome as unprocessed.
+                    self.report_uncertain(unprocessed, writer);
+                    pending = unprocessed.to_string();
+                    backoff.retry(format!("writes to {} are throttled", self.name)).await;
+                }
+                Err(error) if error.is_transient() => {
+                    if !evenkeel_http::is_throttled(error.code()) {
+                        self.report_uncertain(&serde_json::from_str(&pending).unwrap_or_default(), writer);
+                    }
+                    backoff.retry(error).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    fn report_uncertain(&self, requests: &Value, writer: &impl Writer) {
+        for request in elements(requests) {
+            writer.uncertain(
+                self.key(request["PutRequest"].get("Item").unwrap_or(&request["DeleteRequest"]["Key"])),
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::RefCell;
+
+    impl Writer for RefCell<Vec<String>> {
+        async fn permitted(&self) {}
+
+        fn uncertain(&self, key: String) {
+            self.borrow_mut().push(key);
+        }
+    }
+
+    #[tokio::test]
+    async fn throttled_and_unprocessed_writes_are_repeated() {
+        let (sender, written) = std::sync::mpsc::channel();
+        let mut throttles = false;
+        let api = crate::mock::api(move |_, request| {
+            throttles = !throttles;
+            if throttles {
+                return Err("ThrottlingException");
+            }
+            let (first, rest) = elements(&request["RequestItems"]["t"]).split_first().unwrap();
+            sender.send(first.to_string()).unwrap();
+            Ok(json!({"UnprocessedItems": {"t": rest}}))
+        });
+        let (endpoint, uncertain) = (Endpoint::new(api, 1, None), RefCell::new(Vec::new()));
+        let table = Table::new(&endpoint, &json!({"TableName": "t", "KeySchema": [{"AttributeName": "k"}]}));
+        let requests = [put_request(r#"{"k":{"N":"1.0"}}"#), delete_request(r#"{"k":{"N":"2"}}"#)];
+        table.write(&requests, &uncertain).await.unwrap();
+        assert_eq!(written.try_iter().collect::<Vec<_>>(), requests);
+        assert_eq!(uncertain.take(), [r#"{"k":{"N":"2"}}"#]);
+    }
+}
