@@ -30,6 +30,7 @@ pub mod features;
 #[doc(hidden)]
 pub mod global;
 mod nodes;
+pub mod pairing;
 mod partition_settings;
 mod permissions;
 mod reader;

@@ -11,6 +11,7 @@ mod audit;
 mod background;
 mod default_servers;
 mod forwarding;
+pub mod gateway;
 mod handlers;
 mod headroom;
 mod heartbeat;

@@ -6,7 +6,7 @@ use evenkeel_wire::Kind;
 use std::cell::Cell;
 
 /// The request kinds counted individually. Searched linearly, so the most frequent come first.
-pub const COUNTED: [Kind; 84] = [
+pub const COUNTED: [Kind; 88] = [
     Kind::Get,
     Kind::LookUps,
     Kind::Put,
@@ -80,6 +80,10 @@ pub const COUNTED: [Kind; 84] = [
     Kind::AskSlowest,
     Kind::RecordSample,
     Kind::ReadSamples,
+    Kind::CallRegion,
+    Kind::PollRegionCall,
+    Kind::RegionRequest,
+    Kind::PingRegion,
     Kind::AskLed,
     Kind::CompareMaps,
     Kind::AskMetadata,

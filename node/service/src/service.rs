@@ -4,6 +4,7 @@ use crate::access::directory::{Directory, DirectoryCache};
 use crate::archive::ShardArchive;
 use crate::audit::Audit;
 use crate::default_servers::ConfirmedServers;
+use crate::gateway::GatewayState;
 use crate::handlers::{KeyManager, WriteRecord};
 use crate::headroom::NodeHeadroom;
 use crate::limits::HAND_OVER_TIMEOUT;
@@ -121,6 +122,7 @@ pub struct Service<D: Disk, R: Runtime> {
     /// The executor of its tasks.
     pub runtime: R,
     pub(crate) audit: Audit,
+    pub(crate) gateway: GatewayState,
     pub(crate) transport: Rc<dyn Transport>,
     pub(crate) directory: DirectoryCache,
     /// The writes that wait to be chosen without a task.
@@ -131,7 +133,7 @@ pub struct Service<D: Disk, R: Runtime> {
     pub(crate) map_updater: RefCell<Option<Rc<MapUpdater<R>>>>,
     /// Whether clients may look up here.
     pub(crate) answers_lookups: Cell<bool>,
-    /// Each task that maintains a partition map holds a clone.
+    /// Each task that maintains a partition map or calls another region holds a clone.
     pub(crate) keeping: Rc<()>,
     /// Global admission control, and the catalogue leader's term that it belongs to.
     pub(crate) global_admission: RefCell<(Option<u64>, GlobalAdmission)>,
@@ -198,6 +200,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             monitor: RefCell::new(Monitor::new(own, &shard, runtime.now_ns())),
             samples: RefCell::default(),
             audit: Audit::default(),
+            gateway: GatewayState::default(),
             directory: DirectoryCache::new(&node.directory),
             control: RefCell::default(),
             map_updater: RefCell::default(),
@@ -248,6 +251,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         control.iter().for_each(|control| control.close());
         self.reconfigurator.close();
         self.close_keeper();
+        self.gateway.close();
         self.archive.close();
         let is_idle = || {
             self.counts.in_flight() == 0

@@ -14,6 +14,7 @@ mod changes;
 mod control;
 mod encryption;
 mod features;
+mod gateway;
 mod global_tables;
 mod handshake;
 mod health;
@@ -41,6 +42,7 @@ pub use changes::*;
 pub use control::*;
 pub use encryption::*;
 pub use features::*;
+pub use gateway::*;
 pub use global_tables::*;
 pub use handshake::*;
 pub use health::*;
@@ -261,6 +263,14 @@ numbered! {
         ListCredentials = 0x00D5,
         /// [`ResealSecret`]
         ResealSecret = 0x00D6,
+        /// [`CallRegion`].
+        CallRegion = 0x0230,
+        /// [`PollRegionCall`].
+        PollRegionCall = 0x0231,
+        /// [`RegionRequest`].
+        RegionRequest = 0x0232,
+        /// [`PingRegion`].
+        PingRegion = 0x0233,
         /// [`OnBehalf`].
         OnBehalf = 0x00E0,
         /// [`AppendAudit`].
@@ -374,6 +384,12 @@ numbered! {
         Revocations = 0x80D4,
         /// [`CredentialReports`]
         CredentialReports = 0x80D5,
+        /// [`RegionResponse`].
+        RegionResponse = 0x8230,
+        /// [`RegionCallPending`].
+        RegionCallPending = 0x8231,
+        /// [`RegionPong`].
+        RegionPong = 0x8233,
         /// [`AuditAck`].
         AuditAck = 0x80E1,
         /// [`AuditPage`].

@@ -8,6 +8,7 @@ pub(crate) mod heat;
 pub(crate) mod listing;
 pub(crate) mod metadata;
 pub(crate) mod nodes;
+mod pairing;
 pub(crate) mod partitions;
 pub(crate) mod secrets;
 pub(crate) mod security;

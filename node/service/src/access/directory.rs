@@ -4,6 +4,7 @@ use evenkeel_audit::Selection;
 use evenkeel_host::Runtime;
 use evenkeel_metadata::Map;
 use evenkeel_model::catalogue::features::LEDGER;
+use evenkeel_model::catalogue::pairing::Pairings;
 use evenkeel_model::catalogue::{
     Permissions, SecurityRow, SecurityRows, TableRow, UserRow, security_prefix, tables_prefix, users_prefix,
 };
@@ -21,6 +22,8 @@ use xxhash_rust::xxh3::xxh3_128;
 pub struct Snapshot {
     /// The security settings.
     pub security: Arc<SecurityRows>,
+    /// The pairings among them.
+    pub pairings: Arc<Pairings>,
     pub(crate) is_enforced: bool,
     pub(crate) audited: Selection,
     pub(crate) policies: Arc<Policies>,
@@ -78,6 +81,7 @@ impl Snapshot {
         }
         let security = SecurityRows::from_iter(settings);
         next.audited = Selection::new(&security);
+        next.pairings = Arc::new(Pairings::from_rows(&security));
         next.is_enforced = security.is_enforced();
         (next.policies, next.security) = match security == *self.security {
             true => (self.policies.clone(), self.security.clone()),
@@ -105,6 +109,16 @@ impl Directory {
     /// A directory that stays empty.
     pub(crate) fn empty() -> Directory {
         Directory { latest: watch::Sender::new(Some(Arc::default())), is_fixed: true, ..Directory::default() }
+    }
+
+    /// For simulations: sets the pairings of a node without users.
+    ///
+    /// # Panics
+    /// If the directory follows the catalogue.
+    pub fn set_pairings(&self, pairings: Pairings) {
+        assert!(self.is_fixed, "the pairings come from the catalogue");
+        self.latest
+            .send_replace(Some(Arc::new(Snapshot { pairings: Arc::new(pairings), ..Snapshot::default() })));
     }
 
     /// Whether it follows the catalogue.

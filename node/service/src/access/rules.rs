@@ -47,6 +47,9 @@ pub(crate) fn rule(kind: Kind) -> Rule {
         Watch | CompareMaps | AskLed | PartitionState | DescribeCluster | DescribeHealth | AskArchive
         | AskSettings | AskHeat | AskClock | AskVersions | FindTrace | AskSlowest | ReadSamples
         | AskEncryption | AppendAudit => Rule::Monitor,
+        PingRegion => Rule::Monitor,
+        CallRegion | PollRegionCall => Rule::Node,
+        RegionRequest | RegionResponse | RegionCallPending | RegionPong => Rule::Never,
         RestoreTable | CreateTableWithPolicy => Rule::Router,
         RecordSample | OnBehalf => Rule::RouterOnly,
         TakeShares => Rule::RouterOrNode,

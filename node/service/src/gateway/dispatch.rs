@@ -1,0 +1,28 @@
+//! The requests that another region may send. No other handler is reachable from a gateway's port.
+
+use super::Origin;
+use crate::response::{Rejection, reply};
+use crate::service::Service;
+use bytes::Bytes;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_wire::message::Done;
+use evenkeel_wire::{Frame, Kind, RefusalCode};
+use std::rc::Rc;
+
+impl<D: Disk, R: Runtime> Service<D, R> {
+    /// Runs a handler, which must be idempotent and touch only the origin's table.
+    pub(super) async fn dispatch_from_region(
+        self: &Rc<Self>,
+        origin: &Origin,
+        frame: &Frame,
+    ) -> Result<Bytes, Rejection> {
+        match Kind::from_number(frame.header.kind) {
+            Some(Kind::PingRegion) => Ok(reply(&frame.header, &Done {})),
+            _ => {
+                let (region, kind) = (&origin.region, frame.header.kind);
+                let message = format!("request kind {kind:#06x} is not accepted from region {region}");
+                Err(Rejection::new(RefusalCode::Unsupported, message))
+            }
+        }
+    }
+}

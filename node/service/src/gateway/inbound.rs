@@ -1,0 +1,60 @@
+//! The receiving gateway: checks each request against the current pairing before its handler runs.
+
+use super::{Call, CallResult, Origin, check_size};
+use crate::response::reply;
+use crate::service::Service;
+use bytes::Bytes;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::ClusterId;
+use evenkeel_wire::message::{Done, RegionError, RegionRequest};
+use evenkeel_wire::{Frame, decode, frame};
+use std::rc::Rc;
+
+impl<D: Disk, R: Runtime> Service<D, R> {
+    /// Starts a request from a region that the transport has authenticated. Responds once, unless the shard stops.
+    pub fn serve_region(self: &Rc<Self>, region: &str, frame: Frame, respond: impl FnOnce(Bytes) + 'static) {
+        let (service, region) = (Rc::clone(self), region.to_owned());
+        self.spawn_gateway_task(async move {
+            let request_id = frame.header.request_id;
+            let result = service.receive_from_region(region, frame).await;
+            if matches!(result, Err(RegionError::Denied(_))) {
+                service.counts.denied.update(|count| count + 1);
+            }
+            respond(service.region_response(request_id, &result));
+        });
+    }
+
+    async fn receive_from_region(self: &Rc<Self>, region: String, envelope: Frame) -> CallResult {
+        let request =
+            decode::<RegionRequest>(&envelope).map_err(|error| RegionError::Denied(error.to_string()))?;
+        let (from, to) = (ClusterId(request.from.0.into()), ClusterId(request.to.0.into()));
+        let call = Call::read(&request.call, &envelope);
+        drop(envelope);
+        check_size(&call.request)?;
+        let _reservation = self.gateway.inbound.reserve(&region, &call)?;
+        let pairings = self.pairings_for(&region, call.table.as_deref()).await?;
+        let (peer, own) = (&pairings.peers[&region], pairings.name().unwrap_or_default());
+        if from != peer.cluster {
+            return Err(outdated(own, &region));
+        }
+        if to != self.identity.cluster || call.region != own {
+            return Err(outdated(&region, own));
+        }
+        let inner =
+            frame::open_whole(call.request).map_err(|error| RegionError::Denied(error.to_string()))?;
+        // Without a table it is a ping, and reaches no handler.
+        let Some(table) = call.table else { return Ok(reply(&inner.header, &Done {})) };
+        let origin = Origin { region, cluster: from, table, forwarding: peer.forwarding };
+        let response = self.dispatch_from_region(&origin, &inner).await;
+        let response = response.unwrap_or_else(|rejection| rejection.reply(&inner.header));
+        check_size(&response).map(|()| response)
+    }
+}
+
+/// The error for a pairing in `holder` that does not describe today's `subject`.
+fn outdated(holder: &str, subject: &str) -> RegionError {
+    RegionError::Denied(format!(
+        "the pairing in {holder} has another cluster id or name for {subject}; export the pairing file of {subject} \
+         again, and pass it to `evenkeel region pair` in {holder}"
+    ))
+}

@@ -1,0 +1,122 @@
+//! The sending gateway: passes the calls of its cluster to a gateway of the other region.
+//!
+//! A call may take longer than an RPC within the cluster. Its caller then gets a ticket and polls, and so still notices
+//! quickly if this gateway dies.
+
+use super::{Attempt, Call, CallResult, PING_TIMEOUT, check_size};
+use crate::limits::PEER_CALL_TIMEOUT;
+use crate::response::{Rejection, malformed, reply};
+use crate::service::Service;
+use bytes::Bytes;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_wire::message::{CallRegion, PollRegionCall, RegionCallPending, RegionError, RegionRequest};
+use evenkeel_wire::{Frame, decode, encode};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// How long one poll waits.
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
+
+const _: () = assert!(2 * POLL_TIMEOUT.as_millis() <= PEER_CALL_TIMEOUT.as_millis());
+
+type PendingResult = oneshot::Receiver<CallResult>;
+
+/// The calls that are between two polls, by ticket.
+#[derive(Default)]
+pub(super) struct PendingCalls {
+    calls: RefCell<BTreeMap<u64, PendingResult>>,
+    issued: Cell<u64>,
+}
+
+impl<D: Disk, R: Runtime> Service<D, R> {
+    pub(crate) async fn begin_region_call(self: &Rc<Self>, frame: &Frame) -> Result<Bytes, Rejection> {
+        let call = Call::read(decode::<CallRegion>(frame).map_err(malformed)?, frame);
+        let (service, (sender, result)) = (Rc::clone(self), oneshot::channel());
+        self.spawn_gateway_task(async move { drop(sender.send(service.send_to_region(call).await)) });
+        Ok(self.await_region_call(frame, result).await)
+    }
+
+    pub(crate) async fn poll_region_call(self: &Rc<Self>, frame: &Frame) -> Result<Bytes, Rejection> {
+        let ticket = u64::from(decode::<PollRegionCall>(frame).map_err(malformed)?.ticket);
+        let result = self.gateway.pending.calls.borrow_mut().remove(&ticket);
+        Ok(match result {
+            Some(result) => self.await_region_call(frame, result).await,
+            None => self
+                .region_response(frame.header.request_id, &Err(self.gateway_error("has dropped the call"))),
+        })
+    }
+
+    async fn await_region_call(self: &Rc<Self>, frame: &Frame, mut result: PendingResult) -> Bytes {
+        if let Some(result) = self.runtime.within(POLL_TIMEOUT, &mut result).await {
+            let result = result.unwrap_or_else(|_| Err(self.gateway_error("is shutting down")));
+            return self.region_response(frame.header.request_id, &result);
+        }
+        let (pending, service) = (&self.gateway.pending, Rc::clone(self));
+        // A ticket from before a restart must not match.
+        let ticket = self.node.incarnation.wrapping_add(pending.issued.replace(pending.issued.get() + 1));
+        pending.calls.borrow_mut().insert(ticket, result);
+        self.spawn_gateway_task(async move {
+            service.runtime.sleep(PEER_CALL_TIMEOUT).await;
+            service.gateway.pending.calls.borrow_mut().remove(&ticket);
+        });
+        reply(&frame.header, &RegionCallPending { ticket })
+    }
+
+    /// Sends a call from this gateway.
+    pub(super) async fn send_to_region(self: &Rc<Self>, call: Call) -> CallResult {
+        check_size(&call.request)?;
+        let pairings = self.pairings_for(&call.region, call.table.as_deref()).await?;
+        let mut addresses = pairings.peers[&call.region].gateways.clone();
+        let preferred = pairings.gateways().iter().position(|gateway| gateway.shard == self.identity.place);
+        let preferred = preferred.ok_or_else(|| self.gateway_error("is no longer a gateway"))?;
+        for address in
+            self.gateway.remote.rank(&call.region, &mut addresses, preferred, self.runtime.now_ns())
+        {
+            drop(self.start_remote(Call::ping(&call.region), vec![address]));
+        }
+        let result = self.runtime.within(call.timeout, self.start_remote(call.clone(), addresses)?).await;
+        result.and_then(Result::ok).unwrap_or_else(|| Err(call.timed_out()))
+    }
+
+    fn start_remote(
+        self: &Rc<Self>,
+        call: Call,
+        addresses: Vec<String>,
+    ) -> Result<PendingResult, RegionError> {
+        let reservation = self.gateway.outbound.reserve(&call.region, &call)?;
+        let (service, (sender, result)) = (Rc::clone(self), oneshot::channel());
+        self.spawn_gateway_task(async move {
+            let (service, call) = (&service, &call);
+            let attempt = |address: String| async move {
+                service
+                    .send_to_gateway(&address, call)
+                    .await
+                    .map_or_else(Attempt::failed, |frame| Attempt::read(&frame))
+            };
+            service.gateway.remote.try_each(&service.runtime, &call.region, addresses, attempt, sender).await;
+            drop(reservation);
+        });
+        Ok(result)
+    }
+
+    async fn send_to_gateway(&self, address: &str, call: &Call) -> Result<Frame, RegionError> {
+        let pairings = self.pairings_for(&call.region, call.table.as_deref()).await?;
+        let link = self.gateway.link.borrow().clone();
+        let link = link.ok_or_else(|| self.gateway_error("has not opened its port; see that node's log"))?;
+        let peer = &pairings.peers[&call.region];
+        let request = RegionRequest { from: self.identity.cluster, to: peer.cluster, call: call.message() };
+        let encoder = |request_id| encode(&request, request_id, 0);
+        let response = link.request(peer, address, call.class, &encoder);
+        self.runtime
+            .within(call.timeout.max(PING_TIMEOUT), response)
+            .await
+            .unwrap_or_else(|| Err(call.timed_out()))
+    }
+
+    fn gateway_error(&self, what: &str) -> RegionError {
+        RegionError::Unreachable(format!("the local gateway on node {} {what}", self.identity.place.node))
+    }
+}

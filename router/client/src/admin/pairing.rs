@@ -1,0 +1,47 @@
+//! Pairings with other regions.
+
+use crate::admin::control::control_requests;
+use crate::client::Client;
+use evenkeel_caller::Error;
+use evenkeel_model::catalogue::pairing::{
+    LOCAL_REGION_SETTING, LocalRegion, PEER_REGION_PREFIX, Pairings, PeerRegion,
+};
+use evenkeel_wire::decode;
+use evenkeel_wire::message::{PingRegion, RegionError, RegionPong};
+use std::time::Duration;
+
+#[doc(hidden)]
+impl Client {
+    /// Reads the pairings from the catalogue.
+    pub async fn pairings(&self) -> Result<Pairings, Error> {
+        Ok(Pairings::from_rows(&self.security_rows().await?))
+    }
+
+    /// Sets this cluster's region name and gateways.
+    pub async fn set_local_region(&self, region: &LocalRegion) -> Result<(), Error> {
+        self.change_security(LOCAL_REGION_SETTING, Some(region.encode()), None).await.map(drop)
+    }
+
+    /// Adds or replaces a pairing.
+    pub async fn pair_region(&self, peer: &PeerRegion) -> Result<(), Error> {
+        let name = format!("{PEER_REGION_PREFIX}{}", peer.name);
+        self.change_security(&name, Some(peer.encode()), None).await.map(drop)
+    }
+
+    /// Removes a pairing, if it exists. The gateways close their connections with that region.
+    pub async fn unpair_region(&self, region: &str) -> Result<(), Error> {
+        self.change_security(&format!("{PEER_REGION_PREFIX}{region}"), None, None).await.map(drop)
+    }
+
+    /// Measures a round trip to a region, through the gateways of both sides.
+    pub async fn ping_region(&self, region: &str) -> Result<Result<Duration, RegionError>, Error> {
+        self.manage(&PingRegion { region: region.to_owned() }).await
+    }
+}
+
+control_requests!(as RepeatableWrite: PingRegion => Result<Duration, RegionError>, |frame| {
+    decode::<RegionPong>(frame).map(|pong| match pong.error.as_ref() {
+        Some(error) => Err(error.into()),
+        None => Ok(Duration::from_micros(pong.round_trip_us.into())),
+    })
+});
