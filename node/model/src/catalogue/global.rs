@@ -13,11 +13,8 @@ use crate::Timestamp;
 use crate::key::{KeyValue, collection_prefix};
 use crate::value::Attributes;
 use codec::{Field, choice, record};
-use rkyv::{Archive, Deserialize, Serialize};
 
 const GLOBAL: &str = "global";
-/// The number of differing keys that a [`Verification`] stores.
-pub const STORED_KEYS_MAX: usize = 8;
 
 record! {
     /// The local replica of a global table.
@@ -40,7 +37,7 @@ record! {
         pub version: u64,
         /// The version that all partitions have.
         pub delivered: u64,
-        /// The descriptor revision whose settings the local table has.
+        /// The settings version that the local table has.
         pub applied: u64,
         /// While leaving: the time up to which writes must be replicated first.
         pub drain_to: Option<Timestamp>,
@@ -75,11 +72,11 @@ record! {
         pub peer_watermark: Option<Timestamp>,
         /// The peer's descriptor revision.
         pub peer_revision: u64,
-        /// The revision whose settings the peer's table has.
+        /// The settings version that the peer's table has.
         pub peer_applied: u64,
         /// The members that the peer has expelled.
         pub peer_expelled: Vec<u64>,
-        /// Increases each time the peer has stored it. A catalogue that was rolled back has a lower one.
+        /// Increases with each exchange. A catalogue that was rolled back has a lower one.
         pub counter: u64,
         /// The peer's counter.
         pub peer_counter: u64,
@@ -87,11 +84,13 @@ record! {
         pub contact_ms: u64,
         /// Why the last exchange failed.
         pub fault: Option<Fault>,
+        /// Why some partition's last attempt to send to the peer failed.
+        pub error: Option<String>,
         /// The age of the oldest local write that the peer has not acknowledged.
         pub lag_ms: u64,
         /// The size of those writes.
         pub backlog_bytes: u64,
-        /// Writes between the two that lost to a newer version.
+        /// Writes of the peer that lost to a newer version here.
         pub conflicts: u64,
         /// The last completed comparison with the peer.
         pub verification: Option<Verification>,
@@ -126,16 +125,14 @@ choice! {
 
 record! {
     /// The result of comparing the whole table with a peer.
-    #[derive(Archive, Serialize, Deserialize, Default)]
+    #[derive(Default)]
     pub struct Verification {
-        /// When it ended, in Unix milliseconds.
+        /// When the oldest of the partitions' comparisons ended, in Unix milliseconds.
         pub finished_ms: u64,
         /// The number of items compared.
         pub items: u64,
         /// The number of differing keys found; 0 if the replicas are equal.
         pub differences: u64,
-        /// Up to [`STORED_KEYS_MAX`] of these keys, encoded.
-        pub keys: Vec<Vec<u8>>,
     }
 }
 
@@ -206,7 +203,9 @@ impl GlobalTableRow {
             (MemberState::Disassociating, _) => "UPDATING",
             (_, Some(FaultKind::Denied)) => "REPLICATION_NOT_AUTHORIZED",
             (MemberState::Joining, None | Some(FaultKind::Unreachable)) if !is_serving => "CREATING",
-            (_, None) if link.is_some_and(|link| link.peer_applied < self.descriptor.revision) => "UPDATING",
+            (_, None) if link.is_some_and(|link| link.peer_applied < self.descriptor.settings_version) => {
+                "UPDATING"
+            }
             (_, None | Some(FaultKind::Unreachable)) => "ACTIVE",
             (MemberState::Joining, _) => "CREATION_FAILED",
             (MemberState::Active, _) => "REGION_DISABLED",

@@ -3,7 +3,7 @@
 //! Field and variant names are the stored format. Regions upgrade independently, so unknown attributes are ignored and
 //! a new field must be an `Option`.
 
-use crate::catalogue::{TableClass, TableRow, Throughput, integer, integer_in, text};
+use crate::catalogue::{Rates, TableClass, TableRow, Throughput, integer, integer_in, text};
 use crate::value::{AttributeValue, Attributes};
 use crate::{ItemView, Timestamp, encode_item};
 
@@ -81,12 +81,15 @@ fields! {
     Timestamp: time => integer(time.0), stored @ AttributeValue::N(_) => integer_in(stored).map(Timestamp);
     bool: flag => AttributeValue::Bool(*flag), AttributeValue::Bool(flag) => Some(*flag);
     String: value => text(value), AttributeValue::S(value) => Some(value.clone());
-    Vec<u8>: bytes => AttributeValue::B(bytes.clone()), AttributeValue::B(bytes) => Some(bytes.clone());
     u128: id => AttributeValue::B(id.to_be_bytes().to_vec()),
         AttributeValue::B(bytes) => bytes.as_slice().try_into().ok().map(u128::from_be_bytes);
     TableClass: class => text(class.name()), AttributeValue::S(name) => TableClass::from_name(name);
     TableRow: row => AttributeValue::M(row.to_attributes().into_vec()),
         AttributeValue::M(entries) => TableRow::from_attributes(&Attributes::new(entries.clone())).ok();
+    Rates: rates => (rates.read_units.unwrap_or(0), rates.write_units.unwrap_or(0)).store()?,
+        stored @ AttributeValue::L(_) => <(u64, u64)>::load(Some(stored)).map(|(reads, writes)| {
+            Rates { read_units: (reads > 0).then_some(reads), write_units: (writes > 0).then_some(writes) }
+        });
     Throughput: units => (units.read_units, units.write_units).store()?, stored @ AttributeValue::L(_) =>
         Field::load(Some(stored)).map(|(read_units, write_units)| Throughput { read_units, write_units });
 }

@@ -1,11 +1,11 @@
 //! What all replicas of a global table agree on: its members and its shared settings.
 
 use super::codec::{self, Field, choice, record};
-use crate::catalogue::{TableClass, TableRow, Throughput};
+use crate::catalogue::{Rates, TableClass, TableRow, Throughput};
 use rkyv::{Archive, Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The number of revisions whose hashes a descriptor lists.
+/// The greatest number of revisions whose hashes a descriptor lists.
 pub const HISTORY_MAX: usize = 256;
 
 record! {
@@ -25,10 +25,25 @@ record! {
         pub members: Vec<Member>,
         /// The shared settings, as a table: key schema, billing, class, indexes, stream and TTL.
         pub template: TableRow,
-        /// The provisioned throughput of each global index.
-        pub index_throughputs: Vec<(String, Throughput)>,
+        /// The capacity of each global index.
+        pub indexes: Vec<(String, Capacity)>,
         /// Whether the table has an SSESpecification. Its key is regional.
         pub has_sse: bool,
+        /// Increases with every change of the shared settings or of an override.
+        pub settings_version: u64,
+    }
+}
+
+record! {
+    /// The capacity settings of a table or index.
+    #[derive(Default)]
+    pub struct Capacity {
+        /// Provisioned throughput; `None` for on demand.
+        pub throughput: Option<Throughput>,
+        /// The on-demand limit.
+        pub on_demand_max: Rates,
+        /// The requested warm throughput.
+        pub warm: Rates,
     }
 }
 
@@ -85,6 +100,22 @@ impl MemberState {
 }
 
 impl Descriptor {
+    /// A descriptor without members or history.
+    pub fn new(template: TableRow) -> Descriptor {
+        Descriptor {
+            id: 0,
+            revision: 0,
+            history: Vec::new(),
+            epoch: 0,
+            next_id: 1,
+            members: Vec::new(),
+            template,
+            indexes: Vec::new(),
+            has_sse: false,
+            settings_version: 1,
+        }
+    }
+
     /// The member with this id.
     pub fn member(&self, id: u64) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
