@@ -413,7 +413,7 @@ fn router_config(config: &LocalConfig, made: &StoredSettings, entries: &[NodeEnt
         log: LogFormat::Text,
         http: HttpSection {
             listen: config.http,
-            region: "us-east-1".to_owned(),
+            region: config.region.clone(),
             // Nodes and their clients share the same CPUs.
             workers: router::workers_default().div_ceil(2),
             connections_max: router::connections_default(),

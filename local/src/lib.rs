@@ -79,6 +79,8 @@ pub struct LocalConfig {
     pub http: SocketAddr,
     /// Where the admin endpoint listens; port 0 for any free one.
     pub admin: SocketAddr,
+    /// The region in the router's ARNs.
+    pub region: String,
     /// The router's zone, whose replicas serve eventually consistent reads. If `None`, leaders serve them.
     pub zone: Option<String>,
     /// Whether nodes and routers run as separate processes.
@@ -117,6 +119,9 @@ pub struct LocalConfig {
     pub given_up: Arc<AtomicBool>,
 }
 
+/// The region of a single local cluster.
+pub const REGION_DEFAULT: &str = "us-east-1";
+
 /// Default memory of all shards together, if the machine has at least twice as much.
 const MEMORY_MIB_DEFAULT: u32 = 1536;
 
@@ -137,6 +142,7 @@ impl LocalConfig {
             metadata_servers: 0,
             http: SocketAddr::new(HOST, 0),
             admin: SocketAddr::new(HOST, 0),
+            region: REGION_DEFAULT.to_owned(),
             zone: None,
             processes: false,
             authentication: AuthenticationMode::Off,

@@ -1,4 +1,4 @@
-//! QUIC timers, connection classes and congestion control for a data centre, shared by nodes and clients.
+//! QUIC timers, connection classes and congestion control, shared by nodes and clients.
 //!
 //! A lost packet with no later one behind it is found by the probe timeout: a round trip, plus its variation (at least
 //! 1 ms), plus the peer's maximum ACK delay (RFC 9002, section 6.2.1). The probe and the retransmission take another
@@ -8,10 +8,12 @@ mod class;
 mod deadlines;
 #[cfg(test)]
 mod tests;
+mod wide_area;
 mod window;
 
 pub use class::ConnectionClass;
 pub use deadlines::Deadlines;
+pub use wide_area::WIDE_AREA_WINDOW_BYTES_MAX;
 
 use quinn_proto::{AckFrequencyConfig, TransportConfig, VarInt};
 use std::sync::Arc;
@@ -30,7 +32,14 @@ pub const INITIAL_WINDOW_BYTES: u64 = 128 * 1024;
 /// Round trip assumed for the first packet of a handshake. A lower one would add duplicates to a storm of reconnects.
 pub const INITIAL_ROUND_TRIP: Duration = Duration::from_millis(50);
 
-/// A configuration with these timers and congestion control. The caller adds its streams and flow control.
+/// Like [`transport_config`], for paths between regions.
+pub fn wide_area_transport_config() -> TransportConfig {
+    let mut transport = transport_config();
+    transport.congestion_controller_factory(Arc::new(wide_area::Factory));
+    transport
+}
+
+/// A configuration with the timers and congestion control for a data centre. The caller adds its streams and flow control.
 pub fn transport_config() -> TransportConfig {
     let mut acks = AckFrequencyConfig::default();
     acks.ack_eliciting_threshold(VarInt::from_u32(PACKETS_UNACKNOWLEDGED_MAX))

@@ -250,8 +250,8 @@ impl Endpoint {
     pub fn bind(core: &Core, config: EndpointConfig) -> Result<Endpoint, BindError> {
         let address = config.addr;
         let failed = |source| BindError::Address { address, source };
-        let server = config.server_tls.map(transport::server).transpose()?;
-        let client = transport::client(config.client_tls)?;
+        let server = config.server_tls.map(|tls| transport::server(tls, config.limits)).transpose()?;
+        let client = transport::client(config.client_tls, config.limits)?;
         let socket = core.bind_udp(address).map_err(failed)?;
         let local = socket.local_addr().map_err(failed)?;
         let endpoint = transport::endpoint(config.reset_key.as_ref());
@@ -290,8 +290,8 @@ impl Endpoint {
         server_tls: Option<Arc<rustls::ServerConfig>>,
         client_tls: Arc<rustls::ClientConfig>,
     ) -> Result<(), BindError> {
-        let (server, client) =
-            (server_tls.map(transport::server).transpose()?, transport::client(client_tls)?);
+        let server = server_tls.map(|tls| transport::server(tls, self.state.limits)).transpose()?;
+        let client = transport::client(client_tls, self.state.limits)?;
         self.state.client.replace(client);
         // An endpoint that shuts down accepts nothing any more.
         if self.state.phase.get() == EndpointPhase::Open {

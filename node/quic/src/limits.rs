@@ -32,6 +32,14 @@ pub const DATAGRAMS_WAITING_BYTES_MAX: usize = 64 * 1024;
 pub const IDLE_TIMEOUT_MS: u32 = 30_000;
 /// Keep-alive interval of the connecting side.
 pub const KEEP_ALIVE_MS: u32 = 5_000;
+/// Idle timeout between regions, after which requests fail over to another gateway.
+pub const WIDE_AREA_IDLE_TIMEOUT_MS: u32 = 3_000;
+/// Keep-alive interval between regions.
+pub const WIDE_AREA_KEEP_ALIVE_MS: u32 = 500;
+/// Lanes of a connection between regions.
+pub const WIDE_AREA_LANES: u32 = 32;
+/// Connections of a gateway's endpoint.
+const WIDE_AREA_CONNECTIONS_MAX: u32 = 1024;
 /// Minimum interval between log messages about expired peer certificates.
 pub const EXPIRED_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -54,6 +62,7 @@ const _: () =
     assert!((PACKETS_UNACKNOWLEDGED_MAX as u64 + 1) * DATAGRAM_BYTES_MAX as u64 <= INITIAL_WINDOW_BYTES / 2);
 // Several keep-alives may be lost before a live peer times out.
 const _: () = assert!(KEEP_ALIVE_MS * 3 < IDLE_TIMEOUT_MS);
+const _: () = assert!(WIDE_AREA_KEEP_ALIVE_MS * 3 < WIDE_AREA_IDLE_TIMEOUT_MS);
 // RFC 9000, section 18.2: every endpoint accepts datagrams of 1200 bytes.
 const _: () = assert!(DATAGRAM_BYTES_MAX >= 1200);
 const _: () = assert!(DATAGRAM_BYTES_MAX as usize * 2 <= TRANSMIT_BYTES_MAX);
@@ -70,9 +79,22 @@ pub struct EndpointLimits {
     pub peer_connections_max: u32,
     /// See [`LANE_OUTGOING_BYTES_MAX`].
     pub lane_outgoing_bytes_max: usize,
+    /// Whether connections have the windows, timers and congestion control for paths between regions.
+    pub is_wide_area: bool,
 }
 
 impl EndpointLimits {
+    /// The limits of a gateway to other regions, which accepts only nodes.
+    pub fn wide_area() -> EndpointLimits {
+        EndpointLimits {
+            client_connections_max: 0,
+            operator_connections_max: 0,
+            peer_connections_max: WIDE_AREA_CONNECTIONS_MAX,
+            is_wide_area: true,
+            ..EndpointLimits::default()
+        }
+    }
+
     pub(crate) fn connections_max(&self, class: ConnectionClass) -> u32 {
         match class {
             ConnectionClass::Client => self.client_connections_max,
@@ -89,6 +111,7 @@ impl Default for EndpointLimits {
             operator_connections_max: OPERATOR_CONNECTIONS_MAX,
             peer_connections_max: PEER_CONNECTIONS_MAX,
             lane_outgoing_bytes_max: LANE_OUTGOING_BYTES_MAX,
+            is_wide_area: false,
         }
     }
 }

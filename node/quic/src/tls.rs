@@ -5,13 +5,14 @@
 //! `router.evenkeel`, `client.evenkeel`, `admin.evenkeel`. A node's certificate also carries its id (`3.node.evenkeel`
 //! for node 3), so one node cannot impersonate another.
 
+use crate::connection::Connection;
 use crate::user_name::user_in;
 use evenkeel_model::NodeId;
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
     crypto::CryptoProvider,
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem, pem::PemObject},
-    server::{VerifierBuilderError, WebPkiClientVerifier},
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem, pem::PemObject},
+    server::{VerifierBuilderError, WebPkiClientVerifier, danger::ClientCertVerifier},
 };
 use std::{any::Any, fmt, sync::Arc};
 
@@ -188,6 +189,27 @@ pub fn client_tls(authority: &[u8], certificate: &[u8], key: &[u8]) -> Result<Ar
     config.alpn_protocols = vec![ALPN.to_vec()];
     config.resumption = rustls::client::Resumption::disabled();
     Ok(Arc::new(config))
+}
+
+/// Recognizes the nodes of one cluster, on an endpoint that trusts the CAs of several.
+pub struct NodeVerifier(Arc<dyn ClientCertVerifier>);
+
+impl NodeVerifier {
+    /// A verifier for the cluster with these CA certificates.
+    pub fn new(authority: &[u8]) -> Result<NodeVerifier, TlsError> {
+        Ok(NodeVerifier(
+            WebPkiClientVerifier::builder_with_provider(Arc::new(roots(authority)?), provider()).build()?,
+        ))
+    }
+
+    /// Whether the peer of an established connection is a node of that cluster.
+    pub fn accepts(&self, connection: &Connection) -> bool {
+        let identity = connection.state.quic.borrow().crypto_session().peer_identity();
+        let chain = identity.and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
+        let Some((leaf, rest)) = chain.as_ref().and_then(|chain| chain.split_first()) else { return false };
+        connection.roles().contains(Role::Node)
+            && self.0.verify_client_cert(leaf, rest, UnixTime::now()).is_ok()
+    }
 }
 
 fn provider() -> Arc<CryptoProvider> {

@@ -4,10 +4,12 @@ use crate::{
     endpoint::BindError,
     limits::{
         CONNECTION_UNACKNOWLEDGED_BYTES_MAX, CONNECTION_WINDOW_BYTES, DATAGRAM_BYTES_MAX,
-        DATAGRAMS_WAITING_BYTES_MAX, IDLE_TIMEOUT_MS, KEEP_ALIVE_MS, LANE_WINDOW_BYTES, LANES_MAX,
+        DATAGRAMS_WAITING_BYTES_MAX, EndpointLimits, IDLE_TIMEOUT_MS, KEEP_ALIVE_MS, LANE_WINDOW_BYTES,
+        LANES_MAX, WIDE_AREA_IDLE_TIMEOUT_MS, WIDE_AREA_KEEP_ALIVE_MS, WIDE_AREA_LANES,
     },
     reset_key::ResetKey,
 };
+use evenkeel_congestion::WIDE_AREA_WINDOW_BYTES_MAX;
 use quinn_proto::{
     ClientConfig, ConnectionError, EndpointConfig, HashedConnectionIdGenerator, IdleTimeout,
     MtuDiscoveryConfig, ServerConfig, TransportConfig, TransportErrorCode, VarInt,
@@ -70,7 +72,24 @@ pub fn reason(error: &ConnectionError) -> String {
     }
 }
 
-fn transport(keep_alive: bool) -> Arc<TransportConfig> {
+fn wide_area_transport(keep_alive: bool) -> Arc<TransportConfig> {
+    let mut transport = evenkeel_congestion::wide_area_transport_config();
+    transport
+        .max_concurrent_bidi_streams(VarInt::from_u32(WIDE_AREA_LANES))
+        .max_concurrent_uni_streams(VarInt::from_u32(0))
+        .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(WIDE_AREA_IDLE_TIMEOUT_MS))))
+        .stream_receive_window(VarInt::from_u32(LANE_WINDOW_BYTES))
+        .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))
+        .send_window(WIDE_AREA_WINDOW_BYTES_MAX)
+        .datagram_receive_buffer_size(None)
+        .keep_alive_interval(keep_alive.then(|| Duration::from_millis(u64::from(WIDE_AREA_KEEP_ALIVE_MS))));
+    Arc::new(transport)
+}
+
+fn transport(keep_alive: bool, limits: EndpointLimits) -> Arc<TransportConfig> {
+    if limits.is_wide_area {
+        return wide_area_transport(keep_alive);
+    }
     let mut discovery = MtuDiscoveryConfig::default();
     discovery.upper_bound(DATAGRAM_BYTES_MAX);
     let mut transport = evenkeel_congestion::transport_config();
@@ -89,18 +108,21 @@ fn transport(keep_alive: bool) -> Arc<TransportConfig> {
 }
 
 /// Configuration for connections that a peer opens.
-pub fn server(tls: Arc<rustls::ServerConfig>) -> Result<Arc<ServerConfig>, BindError> {
+pub fn server(
+    tls: Arc<rustls::ServerConfig>,
+    limits: EndpointLimits,
+) -> Result<Arc<ServerConfig>, BindError> {
     let crypto = QuicServerConfig::try_from(tls).map_err(|_| BindError::CipherSuite)?;
     let mut config = ServerConfig::with_crypto(Arc::new(crypto));
-    config.transport_config(transport(false));
+    config.transport_config(transport(false, limits));
     Ok(Arc::new(config))
 }
 
 /// Configuration for connections that this side opens and keeps alive.
-pub fn client(tls: Arc<rustls::ClientConfig>) -> Result<ClientConfig, BindError> {
+pub fn client(tls: Arc<rustls::ClientConfig>, limits: EndpointLimits) -> Result<ClientConfig, BindError> {
     let crypto = QuicClientConfig::try_from(tls).map_err(|_| BindError::CipherSuite)?;
     let mut config = ClientConfig::new(Arc::new(crypto));
-    config.transport_config(transport(true));
+    config.transport_config(transport(true, limits));
     Ok(config)
 }
 

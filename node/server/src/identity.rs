@@ -88,6 +88,8 @@ pub struct Identity {
     pub client: Arc<rustls::ClientConfig>,
     /// The key that lets peers connected before a restart learn of the restart at once.
     pub reset_key: [u8; 32],
+    /// The files, which a gateway combines with other trust roots.
+    pub pem: Arc<Pem>,
 }
 
 impl Identity {
@@ -131,6 +133,7 @@ impl Identity {
             server: server_tls(ca, certificate, key)?,
             client: client_tls(ca, certificate, key)?,
             reset_key: reset_key(key)?,
+            pem: Arc::new(Pem { ca: ca.clone(), certificate: certificate.clone(), key: key.clone() }),
         })
     }
 

@@ -4,7 +4,7 @@
 //! - [`config`] is the node's configuration, fully validated before anything starts.
 //! - A shard (`shard.rs`) is one core's thread: disk, engine, partitions, endpoint.
 //! - `transport.rs` connects `evenkeel-node-service`, which handles all requests, to QUIC. `links` carries replication,
-//!   and `peers.rs` RPCs to other shards.
+//!   and `peers.rs` RPCs to other shards. `gateway.rs` connects regions.
 //! - `archive.rs` is the thread that accesses the archive's object store.
 //! - [`metadata`] runs a dedicated metadata server.
 //!
@@ -18,6 +18,7 @@ mod channels;
 pub mod config;
 mod dns;
 mod encryption;
+mod gateway;
 mod health;
 mod identity;
 mod keys;

@@ -3,6 +3,7 @@
 use crate::config::NodeConfig;
 use crate::dns::DnsCache;
 use crate::encryption::NodeKeys;
+use crate::gateway::GatewayPort;
 use crate::health::Health;
 use crate::identity::Identity;
 use crate::links::Links;
@@ -218,10 +219,13 @@ async fn work(
     // An error means that the node's handle is gone.
     let stopped = async { drop(stop.wait_for(|stop| *stop).await) };
     let guard = revocations::guard(core, endpoint, &plan.identity, &plan.node.trust);
+    let gateway = GatewayPort::new(core, plan, service);
     let stopped = async {
-        unless(guard, stopped).await;
+        unless(guard, unless(gateway.follow(), stopped)).await;
     };
-    match unless(stopped, running).await.flatten() {
+    let halt = unless(stopped, running).await.flatten();
+    gateway.close().await;
+    match halt {
         Some(Halt::Rejected(rejected)) => Err(ShardError::Refused(rejected)),
         Some(Halt::Stopped(failure)) => Err(failure.into()),
         None => Ok(()),
@@ -354,7 +358,7 @@ fn begin_scrub(core: &Core, plan: &ShardPlan, engine: &Engine<CoreDisk, CoreRunt
 
 fn bind(core: &Core, plan: &ShardPlan) -> Result<Endpoint, ShardError> {
     let own = plan.config.own();
-    let Identity { server, client, reset_key } = plan.identity.borrow().clone();
+    let Identity { server, client, reset_key, .. } = plan.identity.borrow().clone();
     let config = EndpointConfig {
         addr: SocketAddr::new(plan.config.listen(), own.port + plan.shard.0),
         server_tls: Some(server),

@@ -3,23 +3,30 @@
 //! The first line on stdout is `ready: http://ADDRESS`, printed once requests are served; the rest is informational.
 //! SIGINT or SIGTERM stops it gracefully, and so does SIGHUP with `--ephemeral`.
 
+mod link;
 mod listen;
+mod network;
+mod pairing;
+mod regions;
 mod sidecars;
 
 use crate::encryption::RootKeyOptions;
 use crate::output::{announce, tell};
 use crate::signals::{StopSignals, waiting_runtime};
 use crate::{demo, telemetry};
-use clap::Args;
 use clap::error::ErrorKind;
+use clap::{Args, Subcommand};
 use evenkeel_authentication::{AccessKey, KeyFileError, SealError, SealingKey};
 use evenkeel_client::{Client, ClientConfig};
 use evenkeel_driver::IoBackend;
 use evenkeel_http::users::{UserKeyError, known_or_new_key};
-use evenkeel_local::{EphemeralDirectory, LocalCluster, LocalConfig, LocalError, memory_mib_default};
+use evenkeel_local::{
+    EphemeralDirectory, LocalCluster, LocalConfig, LocalError, REGION_DEFAULT, memory_mib_default,
+};
 use evenkeel_process::MetricsRenderer;
 use evenkeel_router::config::AuthenticationMode;
 use listen::{ListenArguments, connectable};
+use regions::RegionArguments;
 use sidecars::{SidecarArguments, SidecarError, Sidecars};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -37,7 +44,10 @@ const USER_TRIES: usize = 5;
 
 /// Arguments of `evenkeel dev`.
 #[derive(Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub struct DevArguments {
+    #[command(subcommand)]
+    command: Option<DevCommand>,
     /// Data directory, created if missing [default: ./evenkeel-data].
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -46,6 +56,8 @@ pub struct DevArguments {
     ephemeral: bool,
     #[command(flatten)]
     addresses: ListenArguments,
+    #[command(flatten)]
+    regions: RegionArguments,
     /// Number of storage nodes; fixed when the directory is created [default: 3].
     #[arg(long)]
     nodes: Option<u16>,
@@ -112,6 +124,12 @@ pub struct DevArguments {
     demo: bool,
 }
 
+#[derive(Subcommand)]
+enum DevCommand {
+    /// Cut and restore the links between the regions of a running `evenkeel dev --regions`.
+    Link(link::LinkArguments),
+}
+
 /// Why `dev` ended.
 #[derive(Debug, thiserror::Error)]
 pub enum DevError {
@@ -136,6 +154,9 @@ pub enum DevError {
     /// The key file does not decrypt the users' secrets.
     #[error("cannot decrypt the secret of user dev: {0}; restore users.key, or choose another directory")]
     Secret(#[from] SealError),
+    /// The regions could not be started, paired or controlled.
+    #[error("{0}")]
+    Regions(String),
     /// Signal or thread setup failed.
     #[error("cannot initialize the process: {0}")]
     Process(#[from] std::io::Error),
@@ -167,6 +188,8 @@ impl DevArguments {
     /// The cluster configuration for these arguments.
     fn cluster(&self, metrics: MetricsRenderer) -> Result<LocalConfig, clap::Error> {
         self.addresses.check()?;
+        let (api, admin) = (self.addresses.api(PORT_DEFAULT), self.addresses.admin());
+        self.regions.check([api.port(), admin.port(), self.beside.console_port.unwrap_or(0)])?;
         Ok(LocalConfig {
             data: self.data.clone().unwrap_or_else(|| DATA_DEFAULT.into()),
             nodes: self.nodes,
@@ -175,6 +198,7 @@ impl DevArguments {
             metadata_servers: self.metadata_servers,
             http: self.addresses.api(if self.demo { 0 } else { PORT_DEFAULT }),
             admin: self.addresses.admin(),
+            region: REGION_DEFAULT.to_owned(),
             zone: self.zone.clone(),
             processes: self.processes,
             authentication: self.authentication,
@@ -199,19 +223,33 @@ impl DevArguments {
 
 /// Runs the cluster until it is told to stop.
 pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
+    if let Some(DevCommand::Link(arguments)) = &arguments.command {
+        return link::run(arguments);
+    }
     let metrics = telemetry::collect_metrics();
     let mut config = arguments.cluster(metrics).unwrap_or_else(|error| error.exit());
     if arguments.demo {
         return Ok(demo::run(config)?);
     }
-    arguments.addresses.warning(arguments.authentication).into_iter().for_each(tell);
-    let runtime = waiting_runtime()?;
+    let (runtime, region_index) = (waiting_runtime()?, arguments.regions.select(&mut config));
+    let is_supervised = region_index.is_some();
+    if !is_supervised {
+        arguments.addresses.warning(arguments.authentication).into_iter().for_each(tell);
+        if !arguments.regions.regions.is_empty() {
+            return runtime.block_on(regions::supervise(
+                &arguments.regions,
+                config.data,
+                arguments.ephemeral,
+            ));
+        }
+    }
+    let is_ephemeral = arguments.ephemeral && !is_supervised;
     runtime.block_on(async {
-        let mut signals = StopSignals::catch()?;
-        let mut hangup = if arguments.ephemeral { catch_hangup()? } else { None };
+        let mut signals = StopSignals::catch()?.and_end_of_input(is_supervised);
+        let mut hangup = if is_ephemeral { catch_hangup()? } else { None };
         let began = Instant::now();
         let create = || EphemeralDirectory::create_in(&std::env::temp_dir());
-        let ephemeral = arguments.ephemeral.then(create).transpose()?;
+        let ephemeral = is_ephemeral.then(create).transpose()?;
         if let Some(directory) = &ephemeral {
             config.data = directory.data();
         }
@@ -225,15 +263,18 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
         };
         crate::debug::record_admin_address(&data, cluster.admin());
         announce_cluster(&cluster, &data, began.elapsed());
-        let beside = match announce_rest(&cluster, arguments).await {
+        let beside = match announce_rest(&cluster, arguments, region_index.unwrap_or(0)).await {
             Ok(beside) => beside,
             Err(error) => {
                 cluster.stop()?;
                 return Err(error);
             }
         };
+        if is_supervised {
+            announce(regions::END_OF_OUTPUT);
+        }
         tokio::select! {
-            () = signals.received() => tell("stopping"),
+            () = signals.received() => if !is_supervised { tell("stopping") },
             Some(()) = async { hangup.as_mut()?.recv().await } => tell("stopping"),
             () = cluster.node_ended() => tell("a server exited unexpectedly; stopping the others"),
         }
@@ -264,12 +305,18 @@ fn announce_cluster(cluster: &LocalCluster, data: &std::path::Path, took: Durati
 }
 
 /// Starts the optional console and canary, and prints usage hints.
-async fn announce_rest(cluster: &LocalCluster, arguments: &DevArguments) -> Result<Sidecars, DevError> {
-    let beside = Sidecars::start(&arguments.beside, cluster).await?;
+async fn announce_rest(
+    cluster: &LocalCluster,
+    arguments: &DevArguments,
+    region_index: u16,
+) -> Result<Sidecars, DevError> {
+    let beside = Sidecars::start(&arguments.beside, cluster, region_index).await?;
+    let region =
+        arguments.regions.regions.get(usize::from(region_index)).map_or(REGION_DEFAULT, String::as_str);
     if let Some(address) = beside.console() {
         announce(format_args!("console:     http://{address}"));
     }
-    if let Err(error) = announce_access(cluster, arguments.authentication).await {
+    if let Err(error) = announce_access(cluster, arguments.authentication, region).await {
         beside.stop().await;
         return Err(error);
     }
@@ -277,7 +324,11 @@ async fn announce_rest(cluster: &LocalCluster, arguments: &DevArguments) -> Resu
 }
 
 /// Prints connection instructions with the first user's access key.
-async fn announce_access(cluster: &LocalCluster, mode: AuthenticationMode) -> Result<(), DevError> {
+async fn announce_access(
+    cluster: &LocalCluster,
+    mode: AuthenticationMode,
+    region: &str,
+) -> Result<(), DevError> {
     let endpoint = format!("http://{}", connectable(cluster.endpoint()));
     let key = first_user(cluster).await?;
     match mode {
@@ -290,7 +341,7 @@ async fn announce_access(cluster: &LocalCluster, mode: AuthenticationMode) -> Re
     announce("");
     announce(format_args!("  export AWS_ENDPOINT_URL_DYNAMODB={endpoint}"));
     announce(format_args!(
-        "  export AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY={} AWS_DEFAULT_REGION=us-east-1",
+        "  export AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY={} AWS_DEFAULT_REGION={region}",
         key.id, *key.secret
     ));
     announce("  aws dynamodb list-tables");

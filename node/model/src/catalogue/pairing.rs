@@ -149,6 +149,11 @@ impl PeerRegion {
         ]))
     }
 
+    /// Decodes the value of its setting.
+    pub fn decode(value: &[u8]) -> Option<PeerRegion> {
+        decode(value, PeerRegion::read)
+    }
+
     fn read(row: &Reader<'_>) -> Result<PeerRegion, RowError> {
         let string = |value: &AttributeValue| match value {
             AttributeValue::S(text) => Some(text.clone()),
@@ -175,8 +180,7 @@ impl Pairings {
     /// The pairings among a cluster's security settings. An unreadable one is left out, and so not trusted.
     pub fn from_rows(rows: &SecurityRows) -> Pairings {
         let own = rows.get(LOCAL_REGION_SETTING).and_then(|row| decode(&row.value, LocalRegion::read));
-        let peers =
-            rows.with_prefix(PEER_REGION_PREFIX).filter_map(|row| decode(&row.value, PeerRegion::read));
+        let peers = rows.with_prefix(PEER_REGION_PREFIX).filter_map(|row| PeerRegion::decode(&row.value));
         own.map(|own| Pairings::new(own, peers)).unwrap_or_default()
     }
 

@@ -85,7 +85,7 @@ pub async fn run(core: Core, plan: Plan, ready: impl FnOnce()) -> Result<(), Sha
 }
 
 fn bind(core: &Core, plan: &Plan) -> Result<Endpoint, ShardError> {
-    let Identity { server, client, reset_key } = plan.identity.borrow().clone();
+    let Identity { server, client, reset_key, .. } = plan.identity.borrow().clone();
     let config = EndpointConfig {
         addr: plan.config.metadata.listen,
         server_tls: Some(server),

@@ -5,6 +5,7 @@ use super::add_table;
 use crate::access::users::range_action;
 use bytes::Bytes;
 use evenkeel_audit::{Event, SELECTION_PREFIX};
+use evenkeel_model::catalogue::pairing::{PEER_REGION_PREFIX, PeerRegion};
 use evenkeel_model::catalogue::{
     ENFORCEMENT, security_prefix, split_user_security_name, tables_prefix, users_prefix,
 };
@@ -152,6 +153,10 @@ fn describe_administration(
             event.add_parameter("setting", format!("{:.512}", request.name.as_str()));
             if let Some(policy) = value.and_then(StoredPolicy::decode) {
                 event.add_parameter("policy", policy.document);
+            } else if let Some(peer) = value.and_then(PeerRegion::decode) {
+                event.add_parameter("cluster", peer.cluster.to_string());
+                event.add_parameter("tables", peer.tables.join(","));
+                event.add_parameter("forwarding", peer.forwarding.to_string());
             } else if let Some(Ok(value)) = value.map(str::from_utf8) {
                 event.add_parameter("value", value);
             }
@@ -199,6 +204,8 @@ fn setting(name: &str) -> ([&'static str; 2], &'static str, &str) {
         (["PutUserPolicy", "DeleteUserPolicy"], "user", user)
     } else if name.starts_with("table/") && name.ends_with("policy") {
         (["PutResourcePolicy", "DeleteResourcePolicy"], "setting", name)
+    } else if let Some(region) = name.strip_prefix(PEER_REGION_PREFIX) {
+        (["PairRegion", "UnpairRegion"], "region", region)
     } else if name == ENFORCEMENT {
         (["EnableEnforcement", "DisableEnforcement"], "setting", name)
     } else {

@@ -1,5 +1,6 @@
 //! The optional console and canary of `evenkeel dev`.
 
+use super::regions::nth_port;
 use clap::Args;
 use evenkeel_canary::{CanaryConfig, CanaryHandle};
 use evenkeel_client::{Client, ClientConfig, ClientFile, ClientFileError};
@@ -17,7 +18,7 @@ const CANARY_PER_SECOND: u32 = 1;
 pub struct SidecarArguments {
     /// Serve the console on this port of the --listen address; 0 picks a free port [default: no console].
     #[arg(long, value_name = "PORT")]
-    console_port: Option<u16>,
+    pub console_port: Option<u16>,
     /// Run a canary that probes the cluster and records its availability.
     #[arg(long)]
     canary: bool,
@@ -60,6 +61,7 @@ impl Sidecars {
     pub async fn start(
         arguments: &SidecarArguments,
         cluster: &LocalCluster,
+        region_index: u16,
     ) -> Result<Sidecars, SidecarError> {
         let mut beside = Sidecars::default();
         if arguments.canary {
@@ -69,7 +71,7 @@ impl Sidecars {
             beside.canary = Some(evenkeel_canary::start(config)?);
         }
         if let Some(port) = arguments.console_port {
-            match console(port, cluster).await {
+            match console(nth_port(port, region_index), cluster).await {
                 Ok(console) => beside.console = Some(console),
                 Err(error) => {
                     beside.stop().await;

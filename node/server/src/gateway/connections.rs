@@ -1,0 +1,204 @@
+//! A gateway's connections with other regions.
+//!
+//! Each remote gateway gets one connection per traffic class, so control messages share no queue or window with items.
+//! Requests take turns on several lanes, so that a lost packet delays few of them.
+
+use crate::dns::DnsCache;
+use crate::shard::CoreService;
+use evenkeel_control::DropGuard;
+use evenkeel_driver::Core;
+use evenkeel_host::Runtime;
+use evenkeel_model::catalogue::pairing::PeerRegion;
+use evenkeel_node_service::gateway::{LinkReply, RegionLink};
+use evenkeel_node_service::transport::Encoder;
+use evenkeel_quic::limits::WIDE_AREA_LANES;
+use evenkeel_quic::{
+    CloseCode, Connection, ConnectionId, Endpoint, Handler, Lane, NodeVerifier, SERVER_NAME,
+};
+use evenkeel_wire::Frame;
+use evenkeel_wire::message::{RegionError, TrafficClass};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, oneshot};
+
+/// Timeout of name resolution and handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Minimum interval between handshakes with one gateway.
+const RECONNECT_INTERVAL_NS: u64 = 200_000_000;
+/// A lane takes no request while more than this waits for room in the connection's send window.
+const LANE_QUEUE_BYTES_MAX: usize = 256 << 10;
+
+/// A region, the address of one of its gateways, and a class.
+type Destination = (String, String, TrafficClass);
+
+/// The last attempt to connect to a destination.
+struct Dialled {
+    at_ns: u64,
+    lanes: Result<Vec<Lane>, String>,
+}
+
+/// Locked during a handshake, which concurrent requests share.
+type Outbound = Rc<Mutex<Option<Dialled>>>;
+
+/// The connections of one gateway port.
+pub struct Connections {
+    pub endpoint: Endpoint,
+    core: Core,
+    names: Arc<DnsCache>,
+    verifiers: RefCell<BTreeMap<String, NodeVerifier>>,
+    /// The authenticated region of each connection, in either direction.
+    regions: RefCell<BTreeMap<ConnectionId, String>>,
+    outbound: RefCell<BTreeMap<Destination, Outbound>>,
+    waiting: RefCell<BTreeMap<(ConnectionId, u64), oneshot::Sender<Frame>>>,
+    next_request: Cell<u64>,
+}
+
+impl Connections {
+    pub fn new(core: Core, endpoint: Endpoint, names: Arc<DnsCache>) -> Rc<Connections> {
+        let (verifiers, regions, outbound, waiting, next_request) = Default::default();
+        Rc::new(Connections { endpoint, core, names, verifiers, regions, outbound, waiting, next_request })
+    }
+
+    /// Replaces the trusted regions, and closes the connections of all others.
+    pub fn trust_only(&self, verifiers: BTreeMap<String, NodeVerifier>) {
+        self.outbound.borrow_mut().retain(|(region, ..), _| verifiers.contains_key(region));
+        self.verifiers.replace(verifiers);
+        for connection in self.endpoint.list_connections().into_iter().filter(Connection::is_open) {
+            self.authenticate(&connection);
+        }
+    }
+
+    /// Finds the one region whose CA has certified the peer as a node, or closes the connection.
+    fn authenticate(&self, connection: &Connection) {
+        let (verifiers, mut regions) = (self.verifiers.borrow(), self.regions.borrow_mut());
+        let mut matching = verifiers.iter().filter(|(_, verifier)| verifier.accepts(connection));
+        let before = regions.remove(&connection.id());
+        match (matching.next(), matching.next()) {
+            (Some((region, _)), None) if before.is_none_or(|before| before == *region) => {
+                regions.insert(connection.id(), region.clone());
+            }
+            _ => connection
+                .close(CloseCode::Refused, "the certificate is not that of a node in a paired region"),
+        }
+    }
+
+    async fn lane(&self, destination: Destination, request_id: u64) -> Result<Lane, String> {
+        let (runtime, outbound) =
+            (self.core.runtime(), self.outbound.borrow_mut().entry(destination.clone()).or_default().clone());
+        let mut dialled = outbound.lock().await;
+        let is_current = |dialled: &Dialled| {
+            dialled.lanes.as_ref().is_ok_and(|lanes| !lanes[0].is_closed())
+                || runtime.now_ns() < dialled.at_ns + RECONNECT_INTERVAL_NS
+        };
+        let current = match dialled.take().filter(is_current) {
+            Some(current) => current,
+            None => {
+                let lanes = runtime.within(CONNECT_TIMEOUT, self.connect(&destination)).await;
+                let lanes =
+                    lanes.unwrap_or_else(|| Err(format!("no response on UDP within {CONNECT_TIMEOUT:?}")));
+                Dialled { at_ns: runtime.now_ns(), lanes }
+            }
+        };
+        let lanes = dialled.insert(current).lanes.as_ref().map_err(Clone::clone)?;
+        Ok(lanes[request_id as usize % lanes.len()].clone())
+    }
+
+    async fn connect(&self, (region, address, _): &Destination) -> Result<Vec<Lane>, String> {
+        let parsed = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+        let (host, port) = parsed.ok_or("the address is not HOST:PORT")?;
+        let ip = self
+            .names
+            .find(&self.core, host.trim_matches(['[', ']']), self.endpoint.local_addr().ip())
+            .await?;
+        let connection = self.endpoint.connect(SocketAddr::new(ip, port), SERVER_NAME).await;
+        let connection = connection.map_err(|error| error.to_string())?;
+        if self.regions.borrow().get(&connection.id()) != Some(region) {
+            connection.close(CloseCode::Unwanted, "another region was expected");
+            return Err("its certificate is from another region".to_owned());
+        }
+        (0..WIDE_AREA_LANES).map(|_| connection.open_lane().map_err(|error| error.to_string())).collect()
+    }
+}
+
+impl RegionLink for Connections {
+    fn request<'a>(
+        &'a self,
+        peer: &'a PeerRegion,
+        address: &'a str,
+        class: TrafficClass,
+        request: Encoder<'a>,
+    ) -> LinkReply<'a> {
+        Box::pin(async move {
+            let unreachable = |reason: String| {
+                let is_rejected = reason.contains("certificate");
+                let hint = if is_rejected {
+                    "; check that each side has paired the other's current file"
+                } else {
+                    ""
+                };
+                RegionError::Unreachable(format!(
+                    "cannot reach region {} at {address}: {reason}{hint}",
+                    peer.name
+                ))
+            };
+            let request_id = self.next_request.replace(self.next_request.get() + 1);
+            let lane = self
+                .lane((peer.name.clone(), address.to_owned(), class), request_id)
+                .await
+                .map_err(unreachable)?;
+            // Requests whose callers have given up stay queued, so the service's budget does not bound this.
+            if lane.outgoing_bytes() > LANE_QUEUE_BYTES_MAX {
+                return Err(RegionError::Busy(format!("the link to region {} is congested", peer.name)));
+            }
+            let (key, (sender, response)) = ((lane.id().connection, request_id), oneshot::channel());
+            self.waiting.borrow_mut().insert(key, sender);
+            let _end = DropGuard(|| drop(self.waiting.borrow_mut().remove(&key)));
+            let lost =
+                || unreachable(lane.connection().lost().unwrap_or_else(|| "the lane is closed".to_owned()));
+            lane.send(request(request_id)).map_err(|_| lost())?;
+            response.await.map_err(|_| lost())
+        })
+    }
+}
+
+/// Handles the events of a gateway's endpoint.
+pub struct GatewayHandler {
+    pub connections: Rc<Connections>,
+    pub service: Weak<CoreService>,
+}
+
+impl Handler for GatewayHandler {
+    fn opened(&self, connection: &Connection) {
+        self.connections.authenticate(connection);
+    }
+
+    fn frames(&self, lane: &Lane, frames: impl Iterator<Item = Frame>) {
+        let connection = lane.connection();
+        let region = self.connections.regions.borrow().get(&connection.id()).cloned();
+        let Some((region, service)) = region.zip(self.service.upgrade()) else { return };
+        for frame in frames {
+            if connection.is_outgoing() {
+                let waiting =
+                    self.connections.waiting.borrow_mut().remove(&(connection.id(), frame.header.request_id));
+                // The caller may have given up.
+                let _ = waiting.map(|waiting| waiting.send(frame));
+            } else {
+                let lane = lane.clone();
+                service.serve_region(&region, frame, move |response| _ = lane.send(response));
+            }
+        }
+    }
+
+    fn lane_closed(&self, lane: &Lane) {
+        lane.connection().close(CloseCode::Unwanted, "a lane has ended");
+    }
+
+    fn closed(&self, connection: ConnectionId) {
+        self.connections.regions.borrow_mut().remove(&connection);
+        self.connections.waiting.borrow_mut().retain(|(asked, _), _| *asked != connection);
+    }
+}

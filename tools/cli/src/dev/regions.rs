@@ -1,0 +1,240 @@
+//! `evenkeel dev --regions`: supervises one `evenkeel dev` process per region, so that each has its own metrics.
+//!
+//! ```text
+//! DIR/REGION/, DIR/REGION.pid    a region's cluster and its process id
+//! DIR/client.toml                connection settings for the first region
+//! DIR/regions.lock, links.sock   the supervisor's lock, and the socket of `evenkeel dev link`
+//! ```
+
+use super::{DevError, catch_hangup, link, pairing};
+use crate::output::{announce, tell};
+use crate::signals::StopSignals;
+use clap::Args;
+use clap::error::ErrorKind;
+use evenkeel_client::ClientFile;
+use evenkeel_local::{EphemeralDirectory, LocalConfig, LocalError};
+use evenkeel_model::catalogue::pairing::check_region_name;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, BufReader, Lines};
+use tokio::process::{ChildStdin, ChildStdout, Command};
+use tokio::task::JoinSet;
+
+const LOCK_FILE: &str = "regions.lock";
+const REGIONS_MAX: usize = 8;
+/// A handshake between gateways must fit in their connect timeout.
+const DELAY_MAX: Duration = Duration::from_millis(500);
+const LOSS_PERCENT_MAX: f64 = 20.0;
+/// A region's last line of output, which the supervisor does not print.
+pub const END_OF_OUTPUT: &str = "--";
+
+/// The flags for several regions.
+#[derive(Args)]
+pub struct RegionArguments {
+    /// Run one cluster per region, paired for global tables, such as us-east-1,eu-west-1. They listen on consecutive
+    /// ports from --port and store their data in DIR/REGION. The other flags apply to each.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = region_name, conflicts_with = "demo")]
+    pub regions: Vec<String>,
+    /// One-way delay between regions, such as 40ms for a round trip of 80 ms.
+    #[arg(long, value_name = "DURATION", default_value = "0", value_parser = delay, requires = "regions")]
+    pub region_delay: Duration,
+    /// Packet loss between regions, in percent per direction.
+    #[arg(long, value_name = "PERCENT", default_value = "0", value_parser = loss, requires = "regions")]
+    pub region_loss: f64,
+    /// Run only the region with this data directory, until standard input closes.
+    #[arg(long, value_name = "DIR", hide = true, requires = "regions")]
+    supervised_region: Option<PathBuf>,
+}
+
+fn region_name(text: &str) -> Result<String, String> {
+    check_region_name(text).map(|()| text.to_owned())
+}
+
+fn delay(text: &str) -> Result<Duration, String> {
+    let delay = if matches!(text, "0" | "0ms" | "0s") {
+        Duration::ZERO
+    } else {
+        evenkeel_units::duration::parse(text)?
+    };
+    (delay <= DELAY_MAX)
+        .then_some(delay)
+        .ok_or_else(|| format!("expected at most {DELAY_MAX:?}, such as 40ms"))
+}
+
+fn loss(text: &str) -> Result<f64, String> {
+    let percent =
+        text.trim_end_matches('%').parse().ok().filter(|percent| (0.0..=LOSS_PERCENT_MAX).contains(percent));
+    percent.ok_or_else(|| format!("expected a percentage from 0 to {LOSS_PERCENT_MAX}, such as 0.1"))
+}
+
+impl RegionArguments {
+    /// Checks the list of regions, and that each gets its own ports.
+    pub fn check(&self, first_ports: [u16; 3]) -> Result<(), clap::Error> {
+        let invalid =
+            |reason: String| Err(clap::Error::raw(ErrorKind::InvalidValue, format!("--regions: {reason}\n")));
+        let (regions, count) = (&self.regions, self.regions.len());
+        if count == 1 || count > REGIONS_MAX {
+            return invalid(format!("expected 2 to {REGIONS_MAX} names, such as us-east-1,eu-west-1"));
+        }
+        if let Some(index) = (0..count).find(|&index| regions[..index].contains(&regions[index])) {
+            return invalid(format!("{} is listed twice", regions[index]));
+        }
+        let mut ports: Vec<usize> =
+            first_ports.into_iter().filter(|port| *port != 0).map(usize::from).collect();
+        ports.push(usize::from(u16::MAX) + 1);
+        ports.sort_unstable();
+        match ports.windows(2).find(|pair| pair[0] + count > pair[1]) {
+            Some(pair) => invalid(format!(
+                "{count} consecutive ports from {} are needed; change --port, --admin-port or --console-port",
+                pair[0]
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// If this process is one supervised region, adapts the configuration and returns the region's index.
+    pub fn select(&self, config: &mut LocalConfig) -> Option<u16> {
+        let data = self.supervised_region.as_ref()?;
+        let (index, name) = (0..).zip(&self.regions).find(|(_, name)| data.ends_with(name))?;
+        config.data.clone_from(data);
+        config.region.clone_from(name);
+        for address in [&mut config.http, &mut config.admin] {
+            address.set_port(nth_port(address.port(), index));
+        }
+        Some(index)
+    }
+}
+
+/// A region's port. 0 stands for any free one.
+pub fn nth_port(first: u16, index: u16) -> u16 {
+    if first == 0 { 0 } else { first + index }
+}
+
+/// The processes of the regions.
+#[derive(Default)]
+struct Processes {
+    /// Dropped to stop them.
+    inputs: Vec<ChildStdin>,
+    /// Each ends with its region's name, and whether it exited successfully.
+    exits: JoinSet<(String, bool)>,
+}
+
+impl Processes {
+    fn spawn(&mut self, data: &Path, name: &str) -> std::io::Result<Lines<BufReader<ChildStdout>>> {
+        let mut child = Command::new(std::env::current_exe()?)
+            .args(std::env::args_os().skip(1))
+            .arg("--supervised-region")
+            .arg(data.join(name))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            // The terminal's signals reach only the supervisor.
+            .process_group(0)
+            .spawn()?;
+        let (name, pid_file) = (name.to_owned(), data.join(format!("{name}.pid")));
+        fs::write(&pid_file, format!("{}\n", child.id().unwrap_or_default()))?;
+        self.inputs.extend(child.stdin.take());
+        let output = BufReader::new(child.stdout.take().expect("it is piped")).lines();
+        self.exits.spawn(async move {
+            let status = child.wait().await;
+            let _ = fs::remove_file(pid_file);
+            (name, status.is_ok_and(|status| status.success()))
+        });
+        Ok(output)
+    }
+
+    async fn stop(self) -> Result<(), DevError> {
+        drop(self.inputs);
+        match self.exits.join_all().await.into_iter().find(|(_, is_success)| !is_success) {
+            Some((name, _)) => Err(DevError::Regions(format!("region {name} did not stop cleanly"))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Runs the regions until a stop signal.
+pub async fn supervise(
+    arguments: &RegionArguments,
+    data: PathBuf,
+    is_ephemeral: bool,
+) -> Result<(), DevError> {
+    let mut signals = StopSignals::catch()?;
+    let mut hangup = if is_ephemeral { catch_hangup()? } else { None };
+    let ephemeral = is_ephemeral.then(|| EphemeralDirectory::create_in(&std::env::temp_dir())).transpose()?;
+    let data = ephemeral.as_ref().map_or(data, EphemeralDirectory::data);
+    let _lock = lock(&data, &arguments.regions)?;
+    let mut processes = Processes::default();
+    let result = tokio::select! {
+        () = signals.received() => Ok(()),
+        Some(()) = async { hangup.as_mut()?.recv().await } => Ok(()),
+        result = serve(arguments, &data, &mut processes) => result,
+    };
+    if result.is_ok() {
+        tell("stopping");
+    }
+    result.and(processes.stop().await)
+}
+
+/// Creates and locks the directory, unless it holds anything but regions.
+fn lock(data: &Path, regions: &[String]) -> Result<File, DevError> {
+    let unusable = |source| LocalError::Directory { data: data.to_owned(), source };
+    evenkeel_driver::make_directory(data).map_err(unusable)?;
+    let is_region = |entry: fs::DirEntry| regions.iter().any(|name| entry.file_name() == name.as_str());
+    if !data.join(LOCK_FILE).exists() && !fs::read_dir(data).map_err(unusable)?.flatten().all(is_region) {
+        return Err(DevError::Regions(format!(
+            "{} is not empty and was not created with --regions; choose another directory with --data. To use an \
+             existing cluster as a region, move its directory to DIR/REGION",
+            data.display()
+        )));
+    }
+    let file = File::create(data.join(LOCK_FILE)).map_err(unusable)?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(fs::TryLockError::WouldBlock) => Err(LocalError::InUse { data: data.to_owned() }.into()),
+        Err(fs::TryLockError::Error(source)) => Err(unusable(source).into()),
+    }
+}
+
+/// Starts and pairs the regions, and fails once none is left.
+async fn serve(arguments: &RegionArguments, data: &Path, processes: &mut Processes) -> Result<(), DevError> {
+    let names = &arguments.regions;
+    let outputs: Vec<_> = names.iter().map(|name| processes.spawn(data, name)).collect::<Result<_, _>>()?;
+    let mut started = Vec::new();
+    for (name, output) in names.iter().zip(outputs) {
+        let failed = || DevError::Regions(format!("region {name} did not start; the reason is above"));
+        started.push(read_announcement(output).await.ok_or_else(failed)?);
+    }
+    if let Err(error) = link::serve(data, pairing::pair_all(arguments, data).await?) {
+        tell(format_args!(
+            "warning: `evenkeel dev link` is unavailable: no socket in {}: {error}",
+            data.display()
+        ));
+    }
+    let first = ClientFile::read(&std::path::absolute(data)?.join(&names[0]).join("client.toml"))?;
+    fs::write(data.join("client.toml"), toml::to_string(&first).map_err(std::io::Error::other)?)?;
+    announce(format_args!("ready: {}", started[0].0));
+    for (name, (endpoint, _)) in names.iter().zip(&started) {
+        announce(format_args!("region:      {name} {endpoint}"));
+    }
+    announce(format_args!("cut a link:  evenkeel dev link cut {} --data {}\n", names[1], data.display()));
+    for (name, (_, lines)) in names.iter().zip(&started) {
+        announce(format_args!("{name}: {}", lines.join("\n")));
+    }
+    while let Some(Ok((name, _))) = processes.exits.join_next().await {
+        tell(format_args!("region {name} has exited"));
+    }
+    Err(DevError::Regions("all regions have exited".to_owned()))
+}
+
+/// A region's endpoint and its further lines of output, unless it exits first.
+async fn read_announcement(mut output: Lines<BufReader<ChildStdout>>) -> Option<(String, Vec<String>)> {
+    let endpoint = output.next_line().await.ok()??.strip_prefix("ready: ")?.to_owned();
+    let mut lines = Vec::new();
+    loop {
+        match output.next_line().await.ok()?? {
+            line if line == END_OF_OUTPUT => return Some((endpoint, lines)),
+            line => lines.push(line),
+        }
+    }
+}
