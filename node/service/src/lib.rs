@@ -10,6 +10,7 @@ pub mod archive;
 mod audit;
 mod background;
 mod default_servers;
+mod forwarded_calls;
 mod forwarding;
 pub mod gateway;
 mod handlers;

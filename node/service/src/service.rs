@@ -4,6 +4,7 @@ use crate::access::directory::{Directory, DirectoryCache};
 use crate::archive::ShardArchive;
 use crate::audit::Audit;
 use crate::default_servers::ConfirmedServers;
+use crate::forwarded_calls::CallQueue;
 use crate::gateway::GatewayState;
 use crate::handlers::{KeyManager, WriteRecord};
 use crate::headroom::NodeHeadroom;
@@ -139,6 +140,8 @@ pub struct Service<D: Disk, R: Runtime> {
     pub(crate) global_admission: RefCell<(Option<u64>, GlobalAdmission)>,
     /// Referenced by each session of a router that does not know IAM policies.
     pub(crate) old_routers: Arc<()>,
+    /// Calls from other regions for the routers, on the catalogue leader.
+    pub(crate) forwarded_calls: CallQueue,
     /// Samples the health of replicas and background jobs.
     pub(crate) monitor: RefCell<Monitor>,
     /// The summaries and details of monitoring samples.
@@ -208,6 +211,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             keeping: Rc::default(),
             pending_writes: PendingWrites::default(),
             global_admission: RefCell::new((None, GlobalAdmission::new(0))),
+            forwarded_calls: CallQueue::default(),
             old_routers: Arc::default(),
             counts: RequestCounts::default(),
             changes: Rc::default(),

@@ -14,6 +14,7 @@ mod changes;
 mod control;
 mod encryption;
 mod features;
+mod forwarded_calls;
 mod gateway;
 mod global_tables;
 mod handshake;
@@ -42,6 +43,7 @@ pub use changes::*;
 pub use control::*;
 pub use encryption::*;
 pub use features::*;
+pub use forwarded_calls::*;
 pub use gateway::*;
 pub use global_tables::*;
 pub use handshake::*;
@@ -271,6 +273,14 @@ numbered! {
         RegionRequest = 0x0232,
         /// [`PingRegion`].
         PingRegion = 0x0233,
+        /// [`ForwardCall`].
+        ForwardCall = 0x0240,
+        /// [`DeliverCall`].
+        DeliverCall = 0x0241,
+        /// [`TakeCall`].
+        TakeCall = 0x0242,
+        /// [`FinishCall`].
+        FinishCall = 0x0243,
         /// [`OnBehalf`].
         OnBehalf = 0x00E0,
         /// [`AppendAudit`].
@@ -350,6 +360,10 @@ numbered! {
         Slowest = 0x8083,
         /// [`Samples`].
         Samples = 0x8085,
+        /// [`CallOutcome`].
+        CallOutcome = 0x8240,
+        /// [`TakenCall`].
+        TakenCall = 0x8242,
         /// [`LookupResponse`], also to a request that only another member can answer.
         LookupResponse = 0x8090,
         /// [`LedResponse`].

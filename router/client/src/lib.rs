@@ -53,6 +53,8 @@ pub mod encryption;
 mod failover;
 mod file;
 #[doc(hidden)]
+pub mod forwarded_calls;
+#[doc(hidden)]
 pub mod global_tables;
 #[doc(hidden)]
 pub mod health;

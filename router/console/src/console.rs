@@ -5,7 +5,7 @@ use crate::cache::{Cached, CachedByKey};
 use crate::live::{Live, MINUTES_MAX};
 use crate::outage::{Outage, RECOVER};
 use crate::verdict::verdict;
-use crate::{heat, json_view, pages, slow_requests};
+use crate::{heat, json_view, pages, regions, slow_requests};
 use bytes::Bytes;
 use evenkeel_availability::is_own;
 use evenkeel_client::health::{self, ClusterHealth};
@@ -233,7 +233,9 @@ async fn cluster(client: &Client) -> Result<Value, Error> {
     // Nodes of an earlier version know of none.
     let (ClusterHealth { state, problems, .. }, servers) = (health?, servers.unwrap_or_default());
     let mut shown = json_view::cluster(&state, &servers);
-    let mut verdict = verdict(&state, &servers).with(&problems);
+    let global = client.global_tables().await?;
+    shown["global_tables"] = regions::as_json(&global);
+    let mut verdict = verdict(&state, &servers).with(&problems).with_regions(&global);
     verdict.todo.extend((state.without_quorum() > 0).then(|| RECOVER.to_owned()));
     shown["verdict"] = json!(verdict);
     shown["problems"] = crate::problems::as_json(&problems);

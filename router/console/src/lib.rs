@@ -11,6 +11,7 @@ mod live;
 pub mod outage;
 mod pages;
 pub mod problems;
+pub mod regions;
 mod slow_requests;
 mod verdict;
 

@@ -34,6 +34,7 @@ const PAGES: &[Page] = pages! {
     "/live.js" is SCRIPT, "live.js";
     "/chart.js" is SCRIPT, "chart.js";
     "/jobs.js" is SCRIPT, "jobs.js";
+    "/regions.js" is SCRIPT, "regions.js";
     "/keys.js" is SCRIPT, "keys.js";
     "/tables.js" is SCRIPT, "tables.js";
     "/slowest.js" is SCRIPT, "slowest.js";

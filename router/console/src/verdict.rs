@@ -2,6 +2,8 @@
 
 use crate::json_view::{has_single_copies, present};
 use crate::problems::{CLOCK, lines, stuck_transaction};
+use crate::regions;
+use evenkeel_client::global_tables::GlobalTableRow;
 use evenkeel_client::health::{Problems, ReplicaCondition};
 use evenkeel_client::{ClusterState, MetadataReport, NodeState};
 use evenkeel_model::NodeStatus;
@@ -52,6 +54,20 @@ impl Verdict {
             _ => return self,
         };
         Verdict { urgency, says: says.to_owned(), ..self }
+    }
+
+    /// The same for the problems of global tables.
+    pub fn with_regions(mut self, tables: &[GlobalTableRow]) -> Verdict {
+        let problems = regions::problems(tables);
+        let differs = tables.iter().flat_map(|table| &table.links).any(|link| regions::differences(link) > 0);
+        if differs && self.urgency != Urgency::Now {
+            (self.urgency, self.says) = (Urgency::Now, "A global table differs between regions.".to_owned());
+        } else if !problems.is_empty() && self.urgency == Urgency::Never {
+            (self.urgency, self.says) =
+                (Urgency::Soon, "Replication between regions is impaired.".to_owned());
+        }
+        self.todo.extend(problems);
+        self
     }
 }
 

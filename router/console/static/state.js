@@ -4,6 +4,7 @@ import { NO_CONSOLE, byId, count, duration, groups, several, size, span, watch }
 import { sparkline } from './chart.js';
 import { fill, make, prose } from './draw.js';
 import { clusterJobs, showJobs } from './jobs.js';
+import { showRegions } from './regions.js';
 
 /** The lag at which a replica counts as out of sync. */
 export const LAG_BAD_MS = 5000;
@@ -43,6 +44,7 @@ function showState(told) {
   tiles = told.nodes.map((node) => describe(node, told));
   drawNodes();
   showJobs('cluster', clusterJobs(told));
+  showRegions(told.global_tables);
   fill(byId('facts'),
     fact('Partitions', copies(told.partitions)),
     told.stand_ins > 0 && fact('Log replicas', `substituting for lost replicas of ${several(told.stand_ins, 'partition')}`));
@@ -135,6 +137,7 @@ function showOutage({ summary, steps, nodes }) {
 
 watch(() => '/data/cluster', 2, showState, (message, response) => {
   showJobs('cluster', null);
+  byId('regions').classList.add('is-stale');
   if (response?.outage) return showOutage(response.outage);
   byId('nodes').classList.add('is-stale');
   if (message === NO_CONSOLE) {

@@ -17,6 +17,7 @@ mod backups;
 mod capacity;
 mod indexes;
 mod projection;
+mod replicas;
 mod statements;
 mod streams;
 mod tables;

@@ -6,6 +6,7 @@ mod batch;
 mod indexes;
 mod policies;
 mod reads;
+mod replicas;
 mod resources;
 mod restores;
 mod settings;
@@ -27,6 +28,7 @@ pub use batch::{BatchGetItem, BatchKeys, BatchWrite, BatchWriteItem, RequestedPr
 pub use indexes::*;
 pub use policies::PolicyOfTable;
 pub use reads::{GetItem, Query, ReadPage, Scan, Segment};
+pub use replicas::{ReplicaAction, ReplicaUpdate};
 pub use resources::{DescribeOfTable, ListTagsOfResource, TagResource, UntagResource, too_many_tags};
 pub use restores::{Overrides, RestoreTableFromBackup, RestoreTableToPointInTime, RestoredTable};
 pub use settings::{OnDemandThroughput, SseSpecification, WarmThroughput};

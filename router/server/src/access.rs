@@ -153,6 +153,40 @@ impl Access {
         }
     }
 
+    /// The caller of a request that a paired region has authenticated: this region's user of the same name.
+    ///
+    /// # Errors
+    /// Signatures are enforced, and there is no such user.
+    pub async fn forwarded_caller(
+        &self,
+        client: &Client,
+        user: Option<&str>,
+        region: &str,
+    ) -> Result<Caller<'_>, ApiError> {
+        let (is_checked, is_held) = (self.mode != AuthenticationMode::Off, self.live.is_enforced());
+        let mut signer = None;
+        if let Some(user) = user.filter(|_| is_checked) {
+            let known = client.user(user).await.map_err(|error| Refused::Cluster(error).into_api_error())?;
+            signer = known.map(|known| Signer {
+                user: user.into(),
+                rights: known.rights,
+                policies: self.policies(client),
+            });
+        }
+        if signer.is_none() && is_checked && is_held {
+            let text = match user {
+                Some(user) => format!(
+                    "Region {region} has no user {user}; create one there with `evenkeel user create`"
+                ),
+                None => format!(
+                    "Region {region} requires authentication, but the forwarding region has not verified the signature"
+                ),
+            };
+            return Err(ApiError::new(ErrorKind::AccessDenied, text));
+        }
+        Ok(Caller { signer, is_held, forbidden: &self.verdicts[Verdict::Forbidden as usize] })
+    }
+
     async fn verify(
         &self,
         client: &Client,

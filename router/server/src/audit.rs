@@ -9,7 +9,7 @@ use crate::offload::AT_ONCE_BYTES_MAX;
 use crate::permissions::Caller;
 use crate::request_id::RequestId;
 use evenkeel_audit::{Category, Event, Identity, Outcome, Queue, Selection, Source, Trail};
-use evenkeel_authentication::{RequestHead, SignedRequest};
+use evenkeel_authentication::{RequestHead, SignedRequest, claimed_region};
 use evenkeel_client::{Client, audit};
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
 use serde_json::{Map, Value};
@@ -131,6 +131,11 @@ impl AuditedRequest<'_> {
 
     /// Records the request's result.
     pub async fn end(&mut self, body: &[u8], error: Option<&ApiError>) {
+        if let Some((event, _)) =
+            self.progress.management.as_deref_mut().filter(|_| self.target.is_forwarded.get())
+        {
+            event.add_parameter("forwardedTo", claimed_region(self.head));
+        }
         let is_denial =
             |error: &&ApiError| matches!(error.kind, ErrorKind::AccessDenied | ErrorKind::Authentication(_));
         if let Some(denial) = error.filter(is_denial) {

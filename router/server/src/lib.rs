@@ -22,6 +22,7 @@ mod counts;
 mod date;
 mod encoding;
 mod fast_path;
+mod forwarded_calls;
 mod frontend;
 mod head;
 mod https;

@@ -4,10 +4,12 @@ mod authorization;
 mod backups;
 mod batch;
 mod encryption;
+mod forwarding;
 mod items;
 mod partiql;
 mod policies;
 mod recovery;
+mod replicas;
 mod restores;
 mod stream_lookup;
 mod stream_tags;
@@ -18,6 +20,8 @@ mod tests;
 mod transactions;
 mod transfers;
 mod ttl;
+
+pub use forwarding::{FORWARDABLE, run_forwarded};
 
 use crate::archive::{Archive, unavailable};
 use crate::availability::RequestTarget;
@@ -205,6 +209,11 @@ async fn carry_out(call: &Call<'_>, scratch: &mut Scratch) -> Result<ApiResponse
 /// Boxed, so that a connection's task is not as large as the largest operation.
 #[inline(never)]
 fn general<'a>(call: &'a Call<'_>) -> Pin<Box<dyn Future<Output = Result<ApiResponse, ApiError>> + 'a>> {
+    if FORWARDABLE.contains(&call.operation) { Box::pin(forwarding::route(call)) } else { local(call) }
+}
+
+/// Executes an operation in this region.
+fn local<'a>(call: &'a Call<'_>) -> Pin<Box<dyn Future<Output = Result<ApiResponse, ApiError>> + 'a>> {
     match call.operation {
         Operation::GetItem => Box::pin(items::get(call)),
         Operation::PutItem => Box::pin(items::put(call)),

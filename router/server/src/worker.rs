@@ -10,6 +10,7 @@ use crate::connection::{self, ConnectionSlots};
 use crate::consumption::LabelledTables;
 use crate::counts::{Counts, MetricsReporter};
 use crate::date::Date;
+use crate::forwarded_calls;
 use crate::frontend::Frontend;
 use crate::https::Https;
 use crate::latency::watch_stalls;
@@ -160,6 +161,7 @@ impl Worker {
             tokio::task::spawn_local(async move { front.client.tell_windows(&windows, &teller).await });
         }
         if self.index == 0 {
+            tokio::task::spawn_local(forwarded_calls::serve(front.clone(), self.stop.clone()));
             let (front, https, mut stop) = (front.clone(), self.https.clone(), self.stop.clone());
             look(&front.health, &front.client, &front.access, https.as_ref()).await;
             tokio::task::spawn_local(async move {

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# OpenTofu applies, changes and destroys an encrypted table with resource policies, and finds no drift in between.
+# OpenTofu applies, changes and destroys an encrypted table with resource policies, and a global table with two
+# replicas. It finds no drift in between.
 #
 #   tests/cluster/opentofu/run.sh [EVENKEEL]
 #
@@ -52,26 +53,39 @@ enforced_policies() {
     listed=$("$binary" policy list --cluster "$directory/data") && [ "$(grep -c ' yes *$' <<<"$listed")" = "$1" ]
 }
 
-# Arguments: a flag of `evenkeel dev`, the number of policies that take effect, and variables for main.tf.
-scenario() {
-    local flag=$1 enforced=$2
-    shift 2
-    echo "-- evenkeel dev $flag"
-    directory=$work/${flag#--}
+# Arguments: the configuration, and flags of `evenkeel dev`.
+start() {
+    local configuration=$1
+    shift
+    echo "-- evenkeel dev $*"
+    directory=$work/${1#--}
     mkdir "$directory"
-    cp "$here/main.tf" "$directory"
-    "$binary" dev --port 0 --data "$directory/data" --authentication enforce "$flag" \
+    cp "$here/$configuration" "$directory"
+    "$binary" dev --port 0 --data "$directory/data" --authentication enforce "$@" \
         >"$directory/banner" 2>"$directory/errors" &
     cluster=$!
     for _ in $(seq 1200); do
         sleep 0.1
         endpoint=$(sed -n 's/^ready: //p' "$directory/banner")
-        settings=$(sed -n 's/^ *export \(AWS_ACCESS_KEY_ID=.*\)$/\1/p' "$directory/banner")
+        settings=$(sed -n 's/^ *export \(AWS_ACCESS_KEY_ID=.*\)$/\1/p; T; q' "$directory/banner")
         [ -z "$endpoint" ] || [ -z "$settings" ] || break
         kill -0 "$cluster" 2>/dev/null || break
     done
     check test -n "$endpoint"
     check tofu init -plugin-dir="$plugins"
+}
+
+stop() {
+    kill -TERM "$cluster"
+    wait "$cluster"
+    cluster=
+}
+
+# Arguments: a flag of `evenkeel dev`, the number of policies that take effect, and variables for main.tf.
+scenario() {
+    local enforced=$2
+    start main.tf "$1"
+    shift 2
     for action in GetItem Query; do
         check tofu apply -auto-approve -var "action=dynamodb:$action" "$@"
         check tofu plan -detailed-exitcode -var "action=dynamodb:$action" "$@"
@@ -79,11 +93,36 @@ scenario() {
     check enforced_policies "$enforced"
     check tofu destroy -auto-approve "$@"
     check enforced_policies 0
-    kill -TERM "$cluster"
-    wait "$cluster"
-    cluster=
+    stop
 }
 
+has_item() {
+    "$binary" get orders ann --cluster "$directory/data/$1" | grep monday
+}
+
+has_no_table() {
+    local listed
+    listed=$("$binary" table list --cluster "$directory/data/$1") && [[ $listed != *orders* ]]
+}
+
+global_table() {
+    start global.tf --regions us-east-1,eu-west-1,ap-south-1
+    for protected in true false; do
+        check tofu apply -auto-approve -var "protected=$protected"
+        check tofu plan -detailed-exitcode -var "protected=$protected"
+    done
+    check "$binary" put orders '{"customer": "ann", "day": "monday"}' --cluster "$directory/data/ap-south-1"
+    check "$binary" region verify orders --cluster "$directory/data/ap-south-1"
+    check has_item us-east-1
+    check has_item eu-west-1
+    check tofu destroy -auto-approve
+    for region in us-east-1 eu-west-1 ap-south-1; do
+        check has_no_table "$region"
+    done
+    stop
+}
+
+global_table
 scenario --encrypt 2
 scenario --accept-without-effect 1 -var condition_key=aws:SourceVpce \
     -var kms_key_arn=arn:aws:kms:us-east-1:111122223333:key/1234abcd-12ab-34cd-56ef-1234567890ab

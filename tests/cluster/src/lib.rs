@@ -15,6 +15,7 @@ pub mod http;
 pub mod import;
 pub mod native;
 pub mod processes;
+pub mod regions;
 pub mod router;
 
 pub use cluster::Cluster;

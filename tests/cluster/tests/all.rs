@@ -22,6 +22,7 @@ mod disaster_recovery;
 mod drives;
 mod encryption;
 mod examples;
+mod global_tables;
 mod http_cases;
 mod http_slice;
 mod import;

@@ -4,6 +4,7 @@
 //! and the expected content: one item per line, with bytes as `{"hex": …}` and sets sorted.
 
 mod features;
+mod global;
 mod orders;
 mod recovery;
 mod stuck;

@@ -2,7 +2,7 @@
 //!
 //! They use the native client with `client.toml`, and have full permissions.
 
-mod display;
+pub mod display;
 mod export;
 mod features;
 mod hot;

@@ -39,6 +39,7 @@ mod output;
 mod partition;
 mod policy;
 mod recover;
+mod region;
 mod reload;
 mod restore;
 mod rollout;
@@ -117,6 +118,10 @@ enum Command {
     Security(security::SecurityArguments),
     /// Show cluster health: nodes by zone, under-replicated partitions and repair progress.
     Status(status::StatusArguments),
+    /// Pair clusters as regions, and monitor, verify and repair their global tables.
+    ///
+    /// Replicas are added and deleted with DynamoDB's UpdateTable. The manual is docs/regions.md.
+    Region(region::RegionArguments),
     /// Check that a server is ready to serve requests, for container health checks and scripts.
     ///
     /// Requests /readyz, and exits with status 1 unless the answer is 200. Needs no credentials.
@@ -213,6 +218,7 @@ fn main() -> ExitCode {
         Command::Audit(arguments) => audit::run(&arguments).map_err(Into::into),
         Command::Security(arguments) => security::run(&arguments).map_err(Into::into),
         Command::Status(arguments) => status::run(&arguments).map_err(Into::into),
+        Command::Region(arguments) => region::run(&arguments),
         Command::Health(arguments) => health::run(&arguments).map_err(Into::into),
         Command::Availability(arguments) => availability::run(&arguments).map_err(Into::into),
         Command::Canary(arguments) => canary::run(&arguments).map_err(Into::into),

@@ -10,15 +10,16 @@ use crate::encryption::EncryptionReport;
 use crate::nodes::life;
 use crate::output::{Output, columns, print, print_json, span};
 use crate::secrets::{CA_REPLACEMENT, CA_WARNING};
-use crate::security;
+use crate::{region, security};
 use clap::Args;
+use evenkeel_client::global_tables::GlobalTableRow;
 use evenkeel_client::health::{self, ClusterHealth, Problems};
 use evenkeel_client::{
     Blame, Client, ClusterState, CoreArchive, EndangeredPartition, HealingState, MetadataReport, NodeState,
 };
 use evenkeel_console::json_view::{self, awaited, has_single_copies, present};
 use evenkeel_console::outage::RECOVER;
-use evenkeel_console::problems;
+use evenkeel_console::{problems, regions};
 use evenkeel_model::{NodeId, NodeStatus};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -58,6 +59,7 @@ pub struct Report {
     servers: Vec<MetadataReport>,
     archive: Vec<CoreArchive>,
     encryption: EncryptionReport,
+    global_tables: Vec<GlobalTableRow>,
     now_ms: u64,
     is_enforced: bool,
     trusts_old_ca: bool,
@@ -81,6 +83,7 @@ impl Report {
             servers,
             archive,
             encryption,
+            global_tables: client.global_tables().await?,
             now_ms: now_ms(),
         })
     }
@@ -93,6 +96,7 @@ impl Report {
         shown["security"] = security::as_json(self.is_enforced);
         shown["security"]["trusts_old_ca"] = self.trusts_old_ca.into();
         shown["encryption"] = self.encryption.as_json();
+        shown["global_tables"] = regions::as_json(&self.global_tables);
         shown["check"] = check::as_json(&check::reasons(self));
         shown
     }
@@ -105,6 +109,7 @@ impl Report {
             + &self.encryption.summary()
             + if self.is_enforced { "" } else { security::WARNING }
             + if self.trusts_old_ca { CA_WARNING } else { "" }
+            + &region::status::summary(&self.global_tables, *now_ms)
     }
 }
 

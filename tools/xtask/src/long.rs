@@ -61,7 +61,7 @@ enum Part {
     Clients,
     /// The documented nginx and haproxy configurations, with a router stopped under load
     Proxies,
-    /// OpenTofu applies encryption and resource policies without drift
+    /// OpenTofu applies encryption, resource policies and replicas without drift
     Opentofu,
     /// Encryption at rest with the root key in a real Vault or OpenBao
     Vault,

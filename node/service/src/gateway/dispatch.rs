@@ -18,6 +18,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     ) -> Result<Bytes, Rejection> {
         match Kind::from_number(frame.header.kind) {
             Some(Kind::PingRegion) => Ok(reply(&frame.header, &Done {})),
+            Some(Kind::DeliverCall) => self.receive_call(origin, frame).await,
             _ => {
                 let (region, kind) = (&origin.region, frame.header.kind);
                 let message = format!("request kind {kind:#06x} is not accepted from region {region}");

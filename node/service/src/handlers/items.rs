@@ -129,7 +129,7 @@ impl<'a> WriteRequest<'a> {
 }
 
 impl<D: Disk, R: Runtime> Service<D, R> {
-    pub(super) fn partition(
+    pub(crate) fn partition(
         &self,
         id: PartitionId,
         generation: Generation,

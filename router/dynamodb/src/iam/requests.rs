@@ -20,7 +20,7 @@ macro_rules! actions {
 }
 
 actions! {
-    DescribeTable, UpdateTable, DeleteTable, DescribeOfTable,
+    DescribeTable, DeleteTable, DescribeOfTable,
     UpdateTimeToLive, UpdateContinuousBackups, CreateBackup, ExportTable, ListTables, ListStreams, ListBackups,
     ListJobs => |request, operation| request.tables().map(|table| IamAction::new(operation, table));
 
@@ -28,6 +28,19 @@ actions! {
         let tags = (!request.tags.is_empty()).then_some(Operation::TagResource);
         let policy = request.policy.is_some().then_some(Operation::PutResourcePolicy);
         [Some(operation), tags, policy].into_iter().flatten().map(|one| IamAction::new(one, &request.table))
+    };
+    UpdateTable => |request, operation| {
+        let action = |operation| IamAction::new(operation, &request.table);
+        let named = |name| IamAction { name, ..action(operation) };
+        let mut actions = vec![action(operation)];
+        if request.has(ReplicaAction::Create) {
+            actions.extend([named("CreateTableReplica"), action(Operation::Scan).projection(None)]);
+            actions.extend([Operation::PutItem, Operation::UpdateItem, Operation::DeleteItem].map(action));
+        }
+        if request.has(ReplicaAction::Delete) {
+            actions.extend([named("DeleteTableReplica"), action(Operation::DeleteTable)]);
+        }
+        actions
     };
     ImportTable => |request, operation| request.table.actions(operation);
     PolicyOfTable, TagResource, UntagResource, ListTagsOfResource => |request, operation| {

@@ -211,8 +211,15 @@ mod tests {
     fn described(table: &TableRow) -> Value {
         let figures = IndexStatistics { items: 3, bytes: 40, warm: Some(WARM_ON_DEMAND), throughput: None };
         let source = RestoreSource { table: Some("the old one"), backup: None };
-        let described =
-            TableDescription { row: table, items: 5, bytes: 60, indexes: &[figures], source, sse_key: None };
+        let described = TableDescription {
+            row: table,
+            items: 5,
+            bytes: 60,
+            indexes: &[figures],
+            source,
+            sse_key: None,
+            global: None,
+        };
         let mut out = Vec::new();
         write_table(&mut out, "Table", "eu-west-1", &described);
         serde_json::from_slice::<Value>(&out).unwrap()["Table"].take()

@@ -1,9 +1,11 @@
 //! Table operation responses.
 
 use super::indexes::{IndexStatistics, write_indexes, write_key_schema, write_stream};
+use super::replicas::{global_status, write_replicas};
 use super::{ACCOUNT, member, push, write_list, write_string};
 use crate::key::key_attributes;
 use evenkeel_model::catalogue::features::IndexStatus;
+use evenkeel_model::catalogue::global::GlobalTableRow;
 use evenkeel_model::catalogue::{Rates, TableRow, TableStatus, Throughput};
 
 /// Writes the response to ListTables.
@@ -31,6 +33,8 @@ pub struct TableDescription<'a> {
     pub source: RestoreSource<'a>,
     /// The KMS key that its SSESpecification named.
     pub sse_key: Option<&'a str>,
+    /// Its replicas, if it is a global table.
+    pub global: Option<&'a GlobalTableRow>,
 }
 
 /// ARNs of what a table was restored from, as far as they are known.
@@ -44,7 +48,7 @@ pub struct RestoreSource<'a> {
 
 /// Writes a table's description as the member `name`: `Table` of DescribeTable, `TableDescription` of the others.
 pub fn write_table(out: &mut Vec<u8>, name: &str, region: &str, described: &TableDescription<'_>) {
-    let TableDescription { row: table, items, bytes, indexes, source, sse_key } = *described;
+    let TableDescription { row: table, items, bytes, indexes, source, sse_key, global } = *described;
     push(out, format_args!("{{\"{name}\":{{\"AttributeDefinitions\":"));
     let mut attributes = key_attributes(table);
     if !(table.duties.local.is_empty() && table.duties.global.is_empty()) {
@@ -58,7 +62,7 @@ pub fn write_table(out: &mut Vec<u8>, name: &str, region: &str, described: &Tabl
     out.extend_from_slice(b",\"TableName\":");
     write_string(out, &table.name);
     write_key_schema(out, [&table.schema.partition], &table.schema.sort);
-    push(out, format_args!(",\"TableStatus\":\"{}\"", status_of(table)));
+    push(out, format_args!(",\"TableStatus\":\"{}\"", status_of(table, global)));
     member(out, "CreationDateTime");
     write_time(out, table.created_ms);
     write_units(out, table.throughput);
@@ -77,6 +81,9 @@ pub fn write_table(out: &mut Vec<u8>, name: &str, region: &str, described: &Tabl
     write_stream(out, region, table);
     write_settings(out, table);
     write_restored(out, table, source);
+    if let Some(global) = global {
+        write_replicas(out, global);
+    }
     if let Some(key) = sse_key {
         out.extend_from_slice(br#","SSEDescription":{"Status":"ENABLED","SSEType":"KMS","KMSMasterKeyArn":"#);
         // Tools compare an ARN with the one that they sent.
@@ -96,10 +103,11 @@ pub fn root_key_arn(region: &str) -> String {
 
 /// A table's status in DynamoDB's terms. It also reflects indexes: the table cannot be changed while one is not yet
 /// placed.
-fn status_of(table: &TableRow) -> &'static str {
+fn status_of(table: &TableRow, global: Option<&GlobalTableRow>) -> &'static str {
     let is_changing = table.duties.global.iter().any(|index| index.status == IndexStatus::Creating);
     match table.status {
         TableStatus::Active if is_changing => "UPDATING",
+        TableStatus::Active => global.map_or("ACTIVE", global_status),
         status => status.name(),
     }
 }

@@ -2,6 +2,7 @@
 
 use super::indexes::keys::{Definition, check_definitions};
 use super::indexes::{Changed, IndexChanges, IndexUpdate, IndexUpdateJson, check_updates, read_updates};
+use super::replicas::{ReplicaAction, ReplicaUpdate, ReplicaUpdateJson, read_replica_updates};
 use super::settings::{EncryptionJson, OnDemandThroughput, SseSpecification, WarmThroughput};
 use super::tables::{BILLING_MODES, StreamJson, ThroughputJson, check_units, table_class, units};
 use crate::constraint::Constraints;
@@ -23,13 +24,14 @@ struct UpdateJson {
     attribute_definitions: Option<Vec<Definition>>,
     global_secondary_index_updates: Option<Vec<IndexUpdateJson>>,
     stream_specification: Option<StreamJson>,
-    replica_updates: Option<Vec<IgnoredAny>>,
+    replica_updates: Option<Vec<ReplicaUpdateJson>>,
+    disassociation_protection_enabled: Option<bool>,
     table_class: Option<String>,
     on_demand_throughput: Option<OnDemandThroughput>,
     warm_throughput: Option<WarmThroughput>,
     #[serde(rename = "SSESpecification")]
     encryption: Option<EncryptionJson>,
-    multi_region_consistency: Option<IgnoredAny>,
+    multi_region_consistency: Option<String>,
     global_table_settings_replication_mode: Option<IgnoredAny>,
     global_table_witness_updates: Option<Vec<IgnoredAny>>,
     vector_index_updates: Option<Vec<IgnoredAny>>,
@@ -58,9 +60,14 @@ pub struct UpdateTable {
     pub stream: Option<Option<StreamView>>,
     /// The requested encryption.
     pub encryption: Option<SseSpecification>,
+    /// The replica updates.
+    pub replicas: Vec<ReplicaUpdate>,
+    /// Whether the local replica rejects Disassociate.
+    pub disassociation_protection: Option<bool>,
 }
 
 const NOTHING_TO_CHANGE: &str = "At least one of ProvisionedThroughput, BillingMode, UpdateStreamEnabled, GlobalSecondaryIndexUpdates or SSESpecification or ReplicaUpdates is required";
+const NOT_STRONG: &str = "The parameter MultiRegionConsistency is not supported yet with the value STRONG; omit it, or use EVENTUAL";
 const ON_DEMAND_HAS_NO_UNITS: &str =
     "Neither ReadCapacityUnits nor WriteCapacityUnits can be specified when BillingMode is PAY_PER_REQUEST";
 
@@ -81,15 +88,18 @@ impl UpdateTable {
         let index_updates = json.global_secondary_index_updates.unwrap_or_default();
         check_updates(&mut constraints, &index_updates);
         let stream = json.stream_specification.as_ref().map(|stream| stream.check(&mut constraints));
+        let consistency = json.multi_region_consistency.as_deref();
+        constraints.one_of("multiRegionConsistency", consistency, &["EVENTUAL", "STRONG"]);
         constraints.check()?;
         let provisioned = json.billing_mode.as_deref().map(|mode| mode == "PROVISIONED");
         if provisioned == Some(false) && json.provisioned_throughput.is_some() {
             return Err(ApiError::invalid_values(ON_DEMAND_HAS_NO_UNITS));
         }
         let throughput = json.provisioned_throughput.as_ref().map(units).transpose()?;
+        if consistency == Some("STRONG") {
+            return Err(ApiError::validation(NOT_STRONG));
+        }
         ApiError::refuse(&[
-            ("ReplicaUpdates", json.replica_updates.is_some_and(|list| !list.is_empty())),
-            ("MultiRegionConsistency", json.multi_region_consistency.is_some()),
             ("GlobalTableSettingsReplicationMode", json.global_table_settings_replication_mode.is_some()),
             (
                 "GlobalTableWitnessUpdates",
@@ -100,20 +110,8 @@ impl UpdateTable {
         let deletion_protection = json.deletion_protection_enabled;
         let (on_demand, warm) =
             (json.on_demand_throughput.unwrap_or_default(), json.warm_throughput.unwrap_or_default());
-        if provisioned.is_none()
-            && throughput.is_none()
-            && deletion_protection.is_none()
-            && stream.is_none()
-            && index_updates.is_empty()
-            && class.is_none()
-            && on_demand == OnDemandThroughput::default()
-            && warm == WarmThroughput::default()
-            && json.encryption.is_none()
-        {
-            return Err(ApiError::validation(NOTHING_TO_CHANGE));
-        }
         let encryption = SseSpecification::parse(json.encryption.as_ref())?;
-        Ok(UpdateTable {
+        let request = UpdateTable {
             table,
             provisioned,
             throughput,
@@ -124,7 +122,50 @@ impl UpdateTable {
             indexes: read_updates(index_updates, definitions)?,
             stream: stream.map(new_view).transpose()?,
             encryption,
-        })
+            replicas: read_replica_updates(json.replica_updates.unwrap_or_default())?,
+            disassociation_protection: json.disassociation_protection_enabled,
+        };
+        request.check_combination(consistency.is_some())?;
+        Ok(request)
+    }
+
+    fn check_combination(&self, has_consistency: bool) -> Result<(), ApiError> {
+        let alone = |what| {
+            Err(ApiError::invalid_values(format_args!("{what} must be the only operation in the request")))
+        };
+        if has_consistency && !self.has(ReplicaAction::Create) {
+            return Err(ApiError::invalid_values(
+                "MultiRegionConsistency requires a Create action in ReplicaUpdates",
+            ));
+        }
+        match (self.changes_table(), !self.replicas.is_empty(), self.disassociation_protection.is_some()) {
+            (false, false, false) => Err(ApiError::validation(NOTHING_TO_CHANGE)),
+            (true, _, true) | (_, true, true) => alone("DisassociationProtectionEnabled"),
+            (true, true, _) if !self.has(ReplicaAction::Update) => alone("Replica modification"),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether it has a replica update of this kind.
+    pub fn has(&self, action: ReplicaAction) -> bool {
+        self.replicas.iter().any(|update| update.action == action)
+    }
+
+    /// Whether it changes anything besides replicas and their disassociation protection.
+    pub fn changes_table(&self) -> bool {
+        self.deletion_protection.is_some() || self.changes_shared_settings()
+    }
+
+    /// Whether it changes a setting that all replicas of a global table share.
+    pub fn changes_shared_settings(&self) -> bool {
+        self.provisioned.is_some()
+            || self.throughput.is_some()
+            || self.stream.is_some()
+            || !self.indexes.is_empty()
+            || self.class.is_some()
+            || self.on_demand != OnDemandThroughput::default()
+            || self.warm != WarmThroughput::default()
+            || self.encryption.is_some()
     }
 
     /// The settings that the request changes.
@@ -251,10 +292,9 @@ mod tests {
     }
 
     #[test]
-    fn settings_of_global_tables_are_refused_by_name() {
+    fn witnesses_and_multi_account_tables_are_refused_by_name() {
         for (name, value) in [
-            ("ReplicaUpdates", r#"[{"Delete":{"RegionName":"r"}}]"#),
-            ("MultiRegionConsistency", r#""STRONG""#),
+            ("GlobalTableWitnessUpdates", r#"[{"Delete":{"RegionName":"r"}}]"#),
             ("GlobalTableSettingsReplicationMode", r#""ENABLED""#),
         ] {
             let body = format!(r#"{{"TableName":"abc","{name}":{value}}}"#);

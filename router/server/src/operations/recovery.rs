@@ -1,6 +1,6 @@
 //! Point-in-time recovery: its status and restorable window.
 
-use super::{Call, respond};
+use super::{Call, replicas, respond};
 use crate::archive::{Archive, store_error, unavailable};
 use crate::response::{ApiResponse, api_error};
 use evenkeel_archive_format::gaps::{Gap, Span, lacking};
@@ -32,6 +32,16 @@ pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 /// UpdateContinuousBackups.
 pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(UpdateContinuousBackups::parse).await?;
+    // Terraform disables recovery on every new replica.
+    if !request.is_on && call.archive.is_none() && replicas::of_table(call, &request.table).await?.is_some() {
+        let recovery = call.client.recovery(&request.table, None).await;
+        match recovery.map(|recovery| recovery.days) {
+            // Nodes without an archive return `Internal`.
+            Ok(None) | Err(Error::Internal { .. }) => return Ok(answer(&ContinuousBackups::default())),
+            Ok(Some(_)) => {}
+            Err(error) => return Err(backing_up(&request.table, error)),
+        }
+    }
     let archive = call.archive()?;
     exists(call, &request.table).await?;
     let change = match request.is_on {

@@ -2,7 +2,7 @@
 
 use super::batch::all;
 use super::stream_tags::StreamTags;
-use super::{Call, backups, encryption, policies, respond, restores};
+use super::{Call, backups, encryption, policies, replicas, respond, restores};
 use crate::response::{ApiResponse, api_error};
 use evenkeel_client::{Client, CreateTable, Error, FeaturesChange, IndexChange, StreamChange, TableChange};
 use evenkeel_dynamodb::reply::{self, IndexStatistics, RestoreSource, TableDescription};
@@ -67,7 +67,8 @@ pub(super) async fn created(
 ) -> Result<ApiResponse, ApiError> {
     let indexes = figures(call.client, row).await?;
     let sse_key = encryption::key_of(call, row).await?;
-    Ok(table_answer("TableDescription", call.region, row, (0, 0), &indexes, source, sse_key.as_deref()))
+    let table = TableDescription { indexes: &indexes, source, sse_key: sse_key.as_deref(), ..bare(row) };
+    Ok(table_answer("TableDescription", call, &table))
 }
 
 /// DeleteTable.
@@ -77,33 +78,55 @@ pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     if let Some(archive) = call.archive {
         backups::before_deletion(call, archive, name).await?;
     }
-    let row = call.client.delete_table(name).await.map_err(|error| match error {
+    let deleted = call.client.delete_table(name).await;
+    replicas::explain_busy(call, name, &deleted).await?;
+    let row = deleted.map_err(|error| match error {
         Error::Protected { .. } => ApiError::validation(
             "Resource cannot be deleted as it is currently protected against deletion. Disable deletion protection first.",
         ),
         other => changing(name, other),
     })?;
-    Ok(table_answer("TableDescription", call.region, &row, (0, 0), &[], RestoreSource::default(), None))
+    Ok(table_answer("TableDescription", call, &bare(&row)))
 }
 
 /// UpdateTable.
 pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::UpdateTable::parse).await?;
+    replicas::authorize(call, &request).await?;
     encryption::check(call, request.encryption.as_ref()).await?;
+    let mut row = named_row(call.client, &request.table).await?;
+    replicas::check(call, &request).await?;
+    if request.changes_table() {
+        row = change_table(call, &request, row).await?;
+    }
+    replicas::apply(call, &request).await?;
+    if !request.replicas.is_empty() {
+        // The first replica enables the stream.
+        row = named_row(call.client, &request.table).await.unwrap_or(row);
+    }
+    describe_as("TableDescription", call, &row).await
+}
+
+/// Applies what UpdateTable changes besides replicas, and returns the new row.
+async fn change_table(
+    call: &Call<'_>,
+    request: &request::UpdateTable,
+    before: TableRow,
+) -> Result<TableRow, ApiError> {
     let name = &request.table;
-    let before = named_row(call.client, name).await?;
     let change = TableChange {
         throughput: request.throughput_of(&before)?,
         deletion_protection: request.deletion_protection,
         ..TableChange::default()
     };
     let settings = request.settings_of(&before)?;
-    let duties = features_change(call.client, &request, &before).await?;
+    let duties = features_change(call.client, request, &before).await?;
     let is_of_index = duties.index.is_some();
     let changed = match duties == FeaturesChange::default() {
         true => call.client.update_table_with(name, change, settings).await,
         false => call.client.update_full_table(name, change, settings, duties).await,
     };
+    replicas::explain_busy(call, name, &changed).await?;
     let row = changed.map_err(|error| match error {
         // The table was just ACTIVE, so a concurrent request has started an index change.
         Error::TableInUse { .. } if is_of_index && before.status == TableStatus::Active => {
@@ -112,7 +135,7 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         error => changing(name, error),
     })?;
     encryption::store(call, &row, request.encryption.as_ref()).await?;
-    describe_as("TableDescription", call, &row).await
+    Ok(row)
 }
 
 /// What a request changes about the indexes and the stream of a table.
@@ -173,11 +196,13 @@ pub(super) async fn counts(client: &Client, table: &TableRow) -> Result<(u64, u6
 
 /// The response that describes a table, as its member `name`.
 async fn describe_as(name: &str, call: &Call<'_>, row: &TableRow) -> Result<ApiResponse, ApiError> {
-    let (counts, indexes) = (counts(call.client, row).await?, figures(call.client, row).await?);
+    let global = replicas::of_table(call, &row.name).await?;
+    let ((items, bytes), indexes) = (counts(call.client, row).await?, &figures(call.client, row).await?);
     let source = restores::source_arn(call, row).await?;
     let source = RestoreSource { table: source.as_deref(), backup: None };
     let sse_key = encryption::key_of(call, row).await?;
-    Ok(table_answer(name, call.region, row, counts, &indexes, source, sse_key.as_deref()))
+    let (sse_key, global) = (sse_key.as_deref(), global.as_ref());
+    Ok(table_answer(name, call, &TableDescription { row, items, bytes, indexes, source, sse_key, global }))
 }
 
 /// The error of a change to the table of this name.
@@ -278,23 +303,14 @@ pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     Ok(respond(|out| reply::write_list_tables(out, &names, more)))
 }
 
-fn table_answer(
-    member: &str,
-    region: &str,
-    row: &TableRow,
-    (items, bytes): (u64, u64),
-    indexes: &[IndexStatistics],
-    source: RestoreSource<'_>,
-    sse_key: Option<&str>,
-) -> ApiResponse {
-    respond(|out| {
-        reply::write_table(
-            out,
-            member,
-            region,
-            &TableDescription { row, items, bytes, indexes, source, sse_key },
-        )
-    })
+/// The description of a table from its row alone.
+fn bare(row: &TableRow) -> TableDescription<'_> {
+    let source = RestoreSource::default();
+    TableDescription { row, items: 0, bytes: 0, indexes: &[], source, sse_key: None, global: None }
+}
+
+fn table_answer(member: &str, call: &Call<'_>, table: &TableDescription<'_>) -> ApiResponse {
+    respond(|out| reply::write_table(out, member, call.region, table))
 }
 
 fn in_use(message: String) -> ApiError {

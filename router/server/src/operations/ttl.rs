@@ -1,7 +1,7 @@
 //! The UpdateTimeToLive handler.
 
 use super::tables::{changing, named_row};
-use super::{Call, respond};
+use super::{Call, replicas, respond};
 use crate::response::ApiResponse;
 use evenkeel_client::{ExpiryChange, FeaturesChange, TableChange};
 use evenkeel_dynamodb::request::UpdateTimeToLive;
@@ -20,6 +20,7 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let duties = FeaturesChange { expiry: Some(expiry), ..FeaturesChange::default() };
     let (change, settings) = (TableChange::default(), SettingsChange::default());
     let changed = call.client.update_full_table(name, change, settings, duties).await;
+    replicas::explain_busy(call, name, &changed).await?;
     changed.map_err(|error| changing(name, error))?;
     Ok(respond(|out| reply::write_expiry(out, &request.attribute, request.is_on)))
 }

@@ -34,7 +34,8 @@ const BY_ROLE: [(&str, &str); 9] = [
          AskClock AskVersions FindTrace AskSlowest ReadSamples AskEncryption AppendAudit",
     ),
     ("admin router", "RestoreTable CreateTableWithPolicy"),
-    ("router", "RecordSample OnBehalf"),
+    ("router", "RecordSample OnBehalf ForwardCall TakeCall FinishCall"),
+    ("node", "DeliverCall"),
     ("router node", "TakeShares"),
     (
         "admin",

@@ -4,7 +4,7 @@ use super::{Report, SILENT_MS, archive, copies, faulty, partitions};
 use crate::output::span;
 use evenkeel_client::NodeState;
 use evenkeel_console::json_view::{has_single_copies, present};
-use evenkeel_console::problems;
+use evenkeel_console::{problems, regions};
 use evenkeel_model::NodeStatus;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -24,7 +24,9 @@ pub fn as_json(reasons: &[Reason]) -> Value {
 }
 
 /// All reasons; none if the cluster is healthy.
-pub fn reasons(Report { state, problems, servers, archive, now_ms, .. }: &Report) -> Vec<Reason> {
+pub fn reasons(
+    Report { state, problems, servers, archive, global_tables, now_ms, .. }: &Report,
+) -> Vec<Reason> {
     let mut reasons = Vec::new();
     let mut add = |kind, message: &str| reasons.push(Reason { kind, message: message.trim().to_owned() });
     if state.without_quorum() > 0 {
@@ -43,6 +45,7 @@ pub fn reasons(Report { state, problems, servers, archive, now_ms, .. }: &Report
     state.waiting.iter().filter(|line| !line.starts_with("table ")).for_each(|line| add("capacity", line));
     faulty(state, servers).lines().for_each(|line| add("metadata", line));
     archive::faults(archive, state, *now_ms).iter().for_each(|line| add("archive", line));
+    regions::problems(global_tables).iter().for_each(|line| add("region", line));
     reasons
 }
 
@@ -76,6 +79,7 @@ mod tests {
             servers,
             archive,
             encryption,
+            global_tables: Vec::new(),
             now_ms: 1_000_000,
             is_enforced: true,
             trusts_old_ca: false,

@@ -1,0 +1,36 @@
+//! DynamoDB API calls between the routers of paired regions. Not part of the stable API.
+
+pub use evenkeel_wire::message::{CallOutcome, ForwardCall};
+
+use crate::admin::control::{Control, control_requests};
+use crate::client::{Client, random};
+use evenkeel_caller::Error;
+use evenkeel_wire::decode;
+use evenkeel_wire::message::{Done, FinishCall, TakeCall, TakenCall};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Longer than a node waits for the other region.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(17);
+
+/// Sends a call to its region under a new id.
+pub async fn forward(client: &Client, call: ForwardCall) -> Result<CallOutcome, Error> {
+    let call = ForwardCall { id: u128::from(random()) << 64 | u128::from(random()), ..call };
+    client.inner().call(&Control(&call), Instant::now() + FORWARD_TIMEOUT).await
+}
+
+/// Waits about a second for a call from another region.
+pub async fn take(client: &Client) -> Result<Option<ForwardCall>, Error> {
+    client.inner().call(&Control(&TakeCall {}), Instant::now() + FORWARD_TIMEOUT).await
+}
+
+/// Reports the outcome of a taken call.
+pub async fn finish(client: &Client, id: u128, outcome: CallOutcome) -> Result<(), Error> {
+    client.inner().call(&Control(&FinishCall { id, outcome }), client.deadline()).await
+}
+
+control_requests!(as RepeatableWrite:
+    ForwardCall => CallOutcome, |frame| decode::<CallOutcome>(frame).map(CallOutcome::from);
+    TakeCall => Option<ForwardCall>, |frame| decode::<TakenCall>(frame).map(|taken| taken.0.as_ref().map(Into::into));
+    FinishCall => (), |frame| decode::<Done>(frame).map(drop);
+);

@@ -1,0 +1,94 @@
+//! The part of UpdateTable that changes a global table's replicas.
+
+use super::Call;
+use super::tables::changing;
+use crate::response::api_error;
+use evenkeel_client::Error;
+use evenkeel_client::global_tables::{GlobalTableRow, Overrides, ReplicaChange};
+use evenkeel_dynamodb::request::{ReplicaAction, ReplicaUpdate, UpdateTable};
+use evenkeel_dynamodb::{ApiError, Operation};
+use std::time::Duration;
+
+/// How long a request's later changes wait for its earlier ones.
+const STEPS_TIMEOUT: Duration = Duration::from_secs(20);
+const STEP_PAUSE: Duration = Duration::from_millis(200);
+
+/// The replicas of a table, if it is global.
+pub(super) async fn of_table(call: &Call<'_>, table: &str) -> Result<Option<GlobalTableRow>, ApiError> {
+    call.client.global_table(table).await.map_err(api_error)
+}
+
+/// If a change found a global table busy, fails with the control plane's reason, which names the region that it waits for.
+pub(super) async fn explain_busy<T>(
+    call: &Call<'_>,
+    table: &str,
+    result: &Result<T, Error>,
+) -> Result<(), ApiError> {
+    match result {
+        Err(error @ Error::TableInUse { .. }) if of_table(call, table).await?.is_some() => {
+            Err(api_error(error.clone()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A new replica exports all items and imports writes, so creating one also needs read and write permission.
+pub(super) async fn authorize(call: &Call<'_>, request: &UpdateTable) -> Result<(), ApiError> {
+    if request.has(ReplicaAction::Create) {
+        call.authorize(Operation::Scan, request).await?;
+        call.authorize(Operation::PutItem, request).await?;
+    }
+    Ok(())
+}
+
+/// Checks the Update actions before any part of the request is applied. Terraform matches both messages.
+pub(super) async fn check(call: &Call<'_>, request: &UpdateTable) -> Result<(), ApiError> {
+    if !request.has(ReplicaAction::Update) {
+        return Ok(());
+    }
+    let global = of_table(call, &request.table).await?;
+    for ReplicaUpdate { region, overrides, .. } in &request.replicas {
+        if global.as_ref().is_none_or(|global| global.descriptor.member_in(region).is_none()) {
+            return Err(ApiError::validation(format!(
+                "Update global table operation failed because one or more replicas were not part of the global table. Please retry the request without these replicas: [{region}]"
+            )));
+        }
+        if *overrides == Overrides::default() {
+            return Err(ApiError::validation(
+                "There are no actions specified in the Replica Update Action of the request.",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Applies the request's changes to replicas, in order.
+pub(super) async fn apply(call: &Call<'_>, request: &UpdateTable) -> Result<(), ApiError> {
+    let updates =
+        request.replicas.iter().cloned().map(|ReplicaUpdate { action, region, overrides }| match action {
+            ReplicaAction::Create => ReplicaChange::Create(region, overrides),
+            ReplicaAction::Update => ReplicaChange::Update(region, overrides),
+            ReplicaAction::Delete => ReplicaChange::Delete(region),
+            ReplicaAction::Disassociate => ReplicaChange::Disassociate(region),
+        });
+    let protection = request.disassociation_protection.map(ReplicaChange::SetDisassociationProtection);
+    let mut has_begun = request.changes_table();
+    for change in updates.chain(protection) {
+        while let Err(error) = call.client.change_replicas(&request.table, change.clone()).await {
+            match error {
+                Error::TableInUse { .. } if has_begun && call.began.elapsed() < STEPS_TIMEOUT => {
+                    tokio::time::sleep(STEP_PAUSE).await;
+                }
+                Error::TableInUse { .. } => return Err(api_error(error)),
+                Error::Internal { message } if message.contains("unknown request kind") => {
+                    return Err(ApiError::validation(
+                        "ReplicaUpdates requires a newer release on the nodes; upgrade them, then run `evenkeel rollout --finish`",
+                    ));
+                }
+                error => return Err(changing(&request.table, error)),
+            }
+        }
+        has_begun = true;
+    }
+    Ok(())
+}

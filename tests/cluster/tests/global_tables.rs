@@ -1,0 +1,194 @@
+//! Global tables through the DynamoDB API and `evenkeel region`.
+
+use evenkeel_cluster_tests::data_directory;
+use evenkeel_cluster_tests::http::{access_key, create_table};
+use evenkeel_cluster_tests::regions::{Region, replica_update, start, until};
+use serde_json::{Value, json};
+
+const US: &str = "us-east-1";
+const EU: &str = "eu-west-1";
+const TABLE: &str = "orders";
+
+fn on_table(mut body: Value) -> Value {
+    body["TableName"] = TABLE.into();
+    body
+}
+
+async fn create(region: &Region) {
+    region.call("CreateTable", &create_table(TABLE, &[("pk", "S")])).await;
+    region.until_replicas(TABLE, &[]).await;
+}
+
+async fn put(region: &Region, key: &str, value: &str) {
+    region.call("PutItem", &on_table(json!({ "Item": { "pk": { "S": key }, "v": { "S": value } } }))).await;
+}
+
+/// The items of the table or an index, as sorted `key=value` words.
+async fn items(region: &Region, index: Option<&str>) -> String {
+    let page = region
+        .call("Scan", &on_table(json!({ "IndexName": index, "ConsistentRead": index.is_none() })))
+        .await;
+    let word = |item: &Value| format!("{}={}", item["pk"]["S"], item["v"]["S"]).replace('"', "");
+    let mut words: Vec<String> = page["Items"].as_array().expect("a list").iter().map(word).collect();
+    words.sort();
+    words.join(" ")
+}
+
+#[tokio::test]
+async fn replicas_join_converge_after_an_outage_share_settings_and_leave() {
+    let directory = data_directory();
+    let (dev, [us, eu]) = &start(directory.path(), [US, EU], &[]).await;
+    create(us).await;
+    create(eu).await;
+    for (action, region, text) in [
+        ("Create", EU, "already existed as tables"),
+        ("Create", US, "ValidationException"),
+        ("Create", "ap-south-1", "evenkeel region pair"),
+        ("Update", EU, "not part of the global table"),
+        ("Delete", EU, "not part of the global table"),
+    ] {
+        us.rejects("UpdateTable", &replica_update(TABLE, action, region), text).await;
+    }
+    us.fails(&["region", "verify", TABLE], "not a global table");
+    eu.http().await.delete_table(TABLE).await;
+    put(us, "a", "old").await;
+    put(us, "b", "old").await;
+    us.replicate(TABLE, eu).await;
+    assert_eq!(items(eu, None).await, "a=old b=old", "an ACTIVE replica is complete");
+    let table = eu.describe(TABLE).await;
+    assert_eq!(table["GlobalTableVersion"], "2019.11.21");
+    assert_eq!(table["StreamSpecification"]["StreamViewType"], "NEW_AND_OLD_IMAGES");
+    us.rejects("UpdateTable", &replica_update(TABLE, "Update", EU), "no actions specified").await;
+    us.fails(&["region", "remove", EU, "--yes"], "is reachable");
+
+    outage(us, eu).await;
+    shared_settings(us, eu).await;
+
+    let mut leave = replica_update(TABLE, "Disassociate", EU);
+    leave["ReplicaUpdates"][0]["Disassociate"]["DisassociationMode"] = "WAIT_FOR_REPLICATION".into();
+    eu.rejects("UpdateTable", &leave, "DisassociationProtectionEnabled").await;
+    eu.call("UpdateTable", &on_table(json!({ "DisassociationProtectionEnabled": false }))).await;
+    put(eu, "d", "last").await;
+    eu.call("UpdateTable", &leave).await;
+    for region in [eu, us] {
+        region.until_replicas(TABLE, &[]).await;
+        assert_eq!(items(region, None).await, "a=eu c=us d=last", "{}", dev.said());
+    }
+}
+
+async fn outage(us: &Region, eu: &Region) {
+    let replica = || us.json_of(&["status"])["global_tables"][0]["replicas"][0].take();
+    eu.link("cut").await;
+    for key in ["a", "b", "c"] {
+        put(us, key, "us").await;
+    }
+    put(eu, "a", "eu").await;
+    eu.call("DeleteItem", &on_table(json!({ "Key": { "pk": { "S": "b" } } }))).await;
+    us.fails(&["region", "verify", "--timeout", "2s"], "could not be compared");
+    until("the outage is reported", async || {
+        let replica = replica();
+        replica["link"] == "unreachable" && replica["backlog_bytes"] != 0 && replica["lag_ms"] != 0
+    })
+    .await;
+    us.fails(&["status", "--check"], "replication with region eu-west-1 is interrupted");
+    us.fails(&["region", "remove", EU], "not confirmed");
+    eu.link("restore").await;
+    for region in [us, eu] {
+        until("the last writers win", async || items(region, None).await == "a=eu c=us").await;
+    }
+    let verified = us.json_of(&["region", "verify"]);
+    assert_eq!((&verified["equal"], &verified["comparisons"][0]["items"]), (&json!(true), &json!(2)));
+    until("the status shows the conflicts and the verification", async || {
+        let replica = replica();
+        replica["conflicts"] != 0 && replica["verification"]["items"] == 2 && replica["backlog_bytes"] == 0
+    })
+    .await;
+}
+
+async fn shared_settings(us: &Region, eu: &Region) {
+    let stream_off = on_table(json!({ "StreamSpecification": { "StreamEnabled": false } }));
+    eu.rejects("UpdateTable", &stream_off, "ValidationException").await;
+    let index = json!({
+        "AttributeDefinitions": [{ "AttributeName": "v", "AttributeType": "S" }],
+        "GlobalSecondaryIndexUpdates": [{ "Create": {
+            "IndexName": "by-v",
+            "KeySchema": [{ "AttributeName": "v", "KeyType": "HASH" }],
+            "Projection": { "ProjectionType": "ALL" },
+        } }],
+    });
+    eu.call("UpdateTable", &on_table(index)).await;
+    for region in [us, eu] {
+        let is_built =
+            async || region.describe(TABLE).await["GlobalSecondaryIndexes"][0]["IndexStatus"] == "ACTIVE";
+        until("the index is built", is_built).await;
+        assert_eq!(items(region, Some("by-v")).await, "a=eu c=us");
+    }
+    let (mut update, class) = (replica_update(TABLE, "Update", EU), "STANDARD_INFREQUENT_ACCESS");
+    update["ReplicaUpdates"][0]["Update"]["TableClassOverride"] = class.into();
+    us.call("UpdateTable", &update).await;
+    us.until_replicas(TABLE, &[EU]).await;
+    assert_eq!(eu.describe(TABLE).await["TableClassSummary"]["TableClass"], class);
+    let table = us.describe(TABLE).await;
+    assert_eq!(table["Replicas"][0]["ReplicaTableClassSummary"]["TableClass"], class);
+    assert_ne!(table["TableClassSummary"]["TableClass"], class);
+}
+
+/// The region as a new user sees it.
+fn user(region: &Region, name: &str, permissions: &str) -> Region {
+    Region {
+        key: access_key(&region.json_of(&["user", "create", name, "--allow", permissions])),
+        ..region.clone()
+    }
+}
+
+#[tokio::test]
+async fn only_regional_settings_are_forwarded_and_both_regions_authorize_them() {
+    let directory = data_directory();
+    let (_dev, regions) = start(directory.path(), [US, EU], &["--authentication", "enforce"]).await;
+    let [us, eu] = &regions.map(|region| user(&region, "ann", "all"));
+    let for_eu = |region: &Region| Region { name: EU, ..region.clone() };
+    let (forwarded, manager) = (for_eu(us), user(us, "bob", "manage"));
+    create(us).await;
+    assert_eq!(forwarded.describe(TABLE).await["TableName"], TABLE, "an ordinary table is local");
+    manager.rejects("UpdateTable", &replica_update(TABLE, "Create", EU), "lacks read permission").await;
+    us.replicate(TABLE, eu).await;
+
+    let mut protect = on_table(json!({ "DeletionProtectionEnabled": true }));
+    for_eu(&manager).rejects("UpdateTable", &protect, "has no user bob").await;
+    user(eu, "bob", "read");
+    for_eu(&manager).rejects("UpdateTable", &protect, "lacks manage permission").await;
+    user(eu, "eve", "all");
+    for_eu(&user(us, "eve", "read")).rejects("UpdateTable", &protect, "lacks manage permission").await;
+    assert_eq!(eu.describe(TABLE).await["DeletionProtectionEnabled"], false);
+    let arn = forwarded.call("UpdateTable", &protect).await["TableDescription"]["TableArn"].take();
+    let tags = json!({ "ResourceArn": arn, "Tags": [{ "Key": "site", "Value": "eu" }] });
+    forwarded.call("TagResource", &tags).await;
+    for (region, is_changed) in [(us, false), (eu, true), (&forwarded, true)] {
+        assert_eq!(region.describe(TABLE).await["DeletionProtectionEnabled"], is_changed);
+        assert_eq!(region.call("ListTagsOfResource", &tags).await["Tags"] == tags["Tags"], is_changed);
+    }
+    forwarded.rejects("GetResourcePolicy", &tags, "PolicyNotFoundException").await;
+    us.rejects("UpdateTable", &replica_update(TABLE, "Delete", EU), "ValidationException").await;
+    protect["TableClass"] = "STANDARD".into();
+    forwarded.rejects("UpdateTable", &protect, "must be the only operation").await;
+
+    for (region, peer, is_on) in [(eu, US, false), (us, EU, false), (eu, US, true), (us, EU, true)] {
+        let client = evenkeel_cluster_tests::native::connect(&region.data.join("client.toml")).await;
+        let mut pairing = client.pairings().await.unwrap().peer(peer).unwrap().clone();
+        pairing.forwarding = is_on;
+        client.pair_region(&pairing).await.unwrap();
+        let expected = match (region.name, is_on) {
+            (EU, false) => "AccessDeniedException",
+            (US, true) => "site",
+            _ => r#""Tags":[]"#,
+        };
+        until(expected, async || forwarded.send("ListTagsOfResource", &tags).await.text().contains(expected))
+            .await;
+    }
+
+    put(&forwarded, "a", "us").await;
+    forwarded.call("DeleteTable", &on_table(json!({}))).await;
+    until("the local replica is deleted", async || us.describe(TABLE).await.is_null()).await;
+    eu.until_replicas(TABLE, &[]).await;
+    assert_eq!(items(eu, None).await, "a=us");
+}

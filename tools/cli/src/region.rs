@@ -1,0 +1,68 @@
+//! `evenkeel region`: paired regions and their global tables.
+
+mod remove;
+pub mod status;
+mod verify;
+
+use crate::cluster::ClusterError;
+use clap::{Args, Subcommand};
+use evenkeel_client::global_tables::GlobalTableRow;
+use evenkeel_client::{Client, Error};
+use std::time::Duration;
+
+/// Longer than a node waits for the other region.
+const PING_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// Arguments of `evenkeel region`.
+#[derive(Args)]
+pub struct RegionArguments {
+    #[command(subcommand)]
+    command: RegionCommand,
+}
+
+#[derive(Subcommand)]
+enum RegionCommand {
+    /// Show the paired regions, and each global table's lag, backlog, conflicts and last verification.
+    Status(status::StatusArguments),
+    /// Compare global tables with their other replicas, and list the keys that differ.
+    ///
+    /// Writes may continue meanwhile. Exits with status 1 if replicas differ or could not be compared.
+    Verify(verify::VerifyArguments),
+    /// Remove a lost region from all global tables, and delete the pairing with it.
+    ///
+    /// Shows which of its writes may be lost, and asks for confirmation. To drop the replica of a reachable region
+    /// without loss, use UpdateTable with a Delete in ReplicaUpdates.
+    Remove(remove::RemoveArguments),
+}
+
+/// Why the command failed.
+type CommandError = Box<dyn std::error::Error>;
+
+/// Runs the command.
+pub fn run(arguments: &RegionArguments) -> Result<(), CommandError> {
+    match &arguments.command {
+        RegionCommand::Status(arguments) => Ok(status::run(arguments)?),
+        RegionCommand::Verify(arguments) => verify::run(arguments),
+        RegionCommand::Remove(arguments) => remove::run(arguments),
+    }
+}
+
+/// The round-trip time to a region, or why it is unreachable.
+async fn ping(client: &Client, region: &str) -> Result<Duration, String> {
+    let response =
+        client.within(PING_TIMEOUT).ping_region(region).await.map_err(|error| error.to_string())?;
+    response.map_err(|error| error.to_string())
+}
+
+/// The named global tables, or all.
+async fn global_tables(client: &Client, names: &[String]) -> Result<Vec<GlobalTableRow>, ClusterError> {
+    let mut tables = client.global_tables().await?;
+    if let Some(name) = names.iter().find(|name| tables.iter().all(|table| table.name() != *name)) {
+        client.describe_table(name).await?;
+        let message =
+            format!("table {name} is not a global table; add a replica with UpdateTable (docs/regions.md)");
+        return Err(Error::Invalid { message }.into());
+    }
+    tables.retain(|table| names.is_empty() || names.iter().any(|name| name == table.name()));
+    Ok(tables)
+}
