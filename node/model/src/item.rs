@@ -7,7 +7,7 @@
 //! | 4 | 4 | item size by DynamoDB's rules |
 //! | 8 | 8 | write timestamp |
 //! | 16 | 8 | slot |
-//! | 24 | 8 | reserved, 0 |
+//! | 24 | 8 | origin of a write to a global table (`global.rs`), or 0 |
 //! | 32 | … | rkyv archive of the attributes, its root at the end |
 //!
 //! All integers are little-endian. The client encodes the item once and leaves timestamp and slot zero; the partition
@@ -40,6 +40,8 @@ pub use self::{
 /// Bytes of the header of a stored item.
 pub const HEADER_BYTES: usize = 32;
 const VERSION: u16 = 1;
+/// The origin field of the header.
+pub(crate) const ORIGIN: std::ops::Range<usize> = 24..HEADER_BYTES;
 /// Flag for rows that are not table items.
 const FLAG_SYSTEM_ROW: u8 = 1;
 /// Encoding overhead reserved per non-nested attribute.
@@ -181,11 +183,12 @@ pub fn system_row_image(body: &[u8]) -> Vec<u8> {
     image
 }
 
-/// Writes timestamp, slot and the checked size into an encoded item.
+/// Writes timestamp, slot and the checked size into an encoded item, and clears its origin.
 pub fn stamp_item(bytes: &mut [u8], header: StoredHeader) {
     bytes[4..8].copy_from_slice(&header.item_bytes.to_le_bytes());
     bytes[8..16].copy_from_slice(&header.timestamp.0.to_le_bytes());
     bytes[16..24].copy_from_slice(&header.slot.0.to_le_bytes());
+    bytes[ORIGIN].fill(0);
 }
 
 /// A stored item, checked, read in place.

@@ -8,6 +8,8 @@
 
 pub mod catalogue;
 pub mod changes;
+#[doc(hidden)]
+pub mod global;
 pub mod hex;
 pub mod ids;
 pub mod index;

@@ -130,3 +130,25 @@ pub const WAL_EPOCH_IGNORED: Mutant = Mutant("partition: a WAL position lacks it
 pub const DELTA_KEEPS_DELETED: Mutant = Mutant("partition: an incremental snapshot keeps deleted items");
 /// An incremental snapshot treats the first missed writes as unchanged.
 pub const DELTA_STARTS_LATE: Mutant = Mutant("partition: an incremental snapshot omits changed items");
+/// Global tables: versions are compared by time alone.
+pub const VERSION_TIE_KEPT: Mutant = Mutant("partition: versions are compared by time alone");
+/// Global tables: a local write ignores the stored version.
+pub const LOCAL_WRITE_BLIND: Mutant = Mutant("partition: a local write ignores the stored version");
+/// Global tables: a write that changes nothing is not replicated.
+pub const NOOP_WRITE_NOT_REPLICATED: Mutant =
+    Mutant("partition: a write that changes nothing is not replicated");
+/// Global tables: a remote row overwrites a locked item.
+pub const MERGE_IGNORES_LOCK: Mutant = Mutant("partition: a remote row overwrites a locked item");
+/// Global tables: a remote row below the floor is applied.
+pub const FLOOR_IGNORED: Mutant = Mutant("partition: a remote row below the floor is applied");
+/// Global tables: a split loses the floor.
+pub const FLOOR_LOST_IN_SPLIT: Mutant = Mutant("partition: a split loses the floor");
+/// Global tables: an item expires before the floor has passed its TTL.
+pub const TTL_IGNORES_FLOOR: Mutant =
+    Mutant("partition: an item expires before the floor has passed its TTL");
+/// Global tables: a new epoch resyncs only new replicas.
+pub const NO_RESYNC_ON_REMOVAL: Mutant = Mutant("partition: a new epoch resyncs only new replicas");
+/// Global tables: remote rows of any epoch are applied.
+pub const EPOCH_IGNORED: Mutant = Mutant("partition: remote rows of any epoch are applied");
+/// Global tables: a joining replica accepts local writes.
+pub const SERVES_BEFORE_WATERMARKS: Mutant = Mutant("partition: a joining replica accepts local writes");

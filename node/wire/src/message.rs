@@ -24,6 +24,7 @@ mod metadata;
 mod nodes;
 mod recovery;
 mod region_feed;
+mod replication_config;
 mod samples;
 mod secrets;
 mod security;
@@ -53,6 +54,7 @@ pub use metadata::*;
 pub use nodes::*;
 pub use recovery::*;
 pub use region_feed::*;
+pub use replication_config::*;
 pub use samples::*;
 pub use secrets::*;
 pub use security::*;
@@ -195,6 +197,8 @@ numbered! {
         AskHeat = 0x0063,
         /// [`RenewDuties`].
         RenewDuties = 0x0064,
+        /// [`ConfigureReplication`].
+        ConfigureReplication = 0x0200,
         /// [`AskClock`].
         AskClock = 0x0065,
         /// [`RequestBatch`].
@@ -350,6 +354,8 @@ numbered! {
         Heat = 0x8063,
         /// [`Clock`].
         Clock = 0x8065,
+        /// [`ReplicationConfigured`].
+        ReplicationConfigured = 0x8200,
         /// [`ResponseBatch`].
         ResponseBatch = 0x8066,
         /// [`Versions`].

@@ -63,9 +63,9 @@ pub(crate) fn rule(kind: Kind) -> Rule {
         | CompareReference | ReadAudit | ChangeKeys | ListCredentials | ResealSecret => Rule::Admin,
         CreatePartition | DropPartition | RegisterNode | ReplaceMember | Rejoin | GrowGroup | TakeBack
         | PassLead | SplitPartition | ShardReport | HealthReport | ShardWishes | RequestBatch | ArchiveUpTo
-        | BeginWithContent | RenewSettings | RenewDuties | TakeChanges | Join | CoreSupport | Group | Chunk
+        | BeginWithContent | RenewSettings | RenewDuties | ConfigureReplication | TakeChanges | Join | CoreSupport | Group | Chunk
         | ChunksTaken | Inspection | WalReport | NoRoom => Rule::Node,
-        ArchiveState | AuditAck | AuditPage | Changed | Changes | ChangesAck | Clock | ClusterHealth
+        ArchiveState | AuditAck | AuditPage | Changed | Changes | ChangesAck | ReplicationConfigured | Clock | ClusterHealth
         | ClusterState | CollectionWeight | CompareResponse | ConditionFailed | CredentialReports | Done
         | EncryptionState | FeedState | GetResponse | HealthReportAck | Heat | Joined | KnownSettings
         | LedResponse | LookupResponse | LossAccepted | MapsCompared | MetadataState | Page | PartitionCounts

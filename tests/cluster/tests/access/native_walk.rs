@@ -46,6 +46,7 @@ const BY_ROLE: [(&str, &str); 9] = [
         "node",
         "CreatePartition DropPartition RegisterNode ReplaceMember Rejoin GrowGroup TakeBack PassLead SplitPartition \
          ShardReport HealthReport ShardWishes RequestBatch ArchiveUpTo BeginWithContent RenewSettings RenewDuties \
+         ConfigureReplication \
          TakeChanges Join",
     ),
 ];

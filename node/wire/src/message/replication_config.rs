@@ -1,0 +1,36 @@
+//! Delivery of a global table's replication configuration to its partitions.
+
+use evenkeel_model::global::ReplicationConfig;
+use evenkeel_model::{Generation, PartitionId, Timestamp};
+use rkyv::{Archive, Serialize};
+
+/// Sends the configuration to a partition's leader. Returns [`ReplicationConfigured`] once the group has chosen it or a
+/// newer one.
+#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+pub struct ConfigureReplication {
+    /// The partition.
+    pub partition: PartitionId,
+    /// Its generation.
+    pub generation: Generation,
+    /// The configuration.
+    pub config: ReplicationConfig,
+}
+
+/// The response to [`ConfigureReplication`].
+#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicationConfigured {
+    /// No local write so far has a later entry timestamp.
+    pub last_write: Timestamp,
+}
+
+crate::kinds!(ConfigureReplication => ConfigureReplication, ReplicationConfigured => ReplicationConfigured);
+
+impl From<&ArchivedConfigureReplication> for ConfigureReplication {
+    fn from(archived: &ArchivedConfigureReplication) -> ConfigureReplication {
+        ConfigureReplication {
+            partition: (&archived.partition).into(),
+            generation: (&archived.generation).into(),
+            config: (&archived.config).into(),
+        }
+    }
+}
