@@ -18,7 +18,7 @@ use bytes::Bytes;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_model::item::stored_item_bytes;
-use evenkeel_model::system_rows::kind_of;
+use evenkeel_model::system_rows::is_item;
 use evenkeel_record::item_hash;
 use replay::Replay;
 use std::collections::BTreeSet;
@@ -176,7 +176,7 @@ impl<O: Objects> Archive<'_, O> {
             while !rest.is_empty() {
                 let (key, _) = take_item(&mut rest).map_err(|fault| parts.corrupt(fault))?;
                 reading.cut.add_row(key);
-                items += u32::from(kind_of(key).is_none());
+                items += u32::from(is_item(key));
                 if items > 1 {
                     return Ok(());
                 }

@@ -6,7 +6,7 @@ use crate::plan::Plan;
 use crate::request::RebuildError;
 use crate::runs::{MergeError, SnapshotParts};
 use evenkeel_host::Objects;
-use evenkeel_model::system_rows::{SystemRow, kind_of};
+use evenkeel_model::system_rows::{SystemRow, is_item, kind_of};
 use evenkeel_model::{StoredHeader, Timestamp};
 use evenkeel_record::PayloadView;
 use std::collections::BTreeMap;
@@ -73,7 +73,7 @@ async fn read_base(
         let mut rest = &part[..];
         while items < 2 && !rest.is_empty() {
             let (key, image) = take_item(&mut rest).map_err(|fault| unreadable(parts.corrupt(fault)))?;
-            items += u32::from(kind_of(key).is_none());
+            items += u32::from(is_item(key));
             if let (Some(SystemRow::Prepared), Some(image)) = (kind_of(key), image) {
                 let malformed = |_| unreadable(parts.corrupt(FormatError::Corrupt("a row has no header")));
                 prepared.insert(key.to_vec(), StoredHeader::read(image).map_err(malformed)?.timestamp);

@@ -9,8 +9,8 @@ use evenkeel_model::{Generation, ItemView, PartitionId, ReplicaDescriptor, Slot,
 use evenkeel_partition::{CreateError, Partition, ReadError, Shard, WriteError};
 use evenkeel_paxos::{Member, ProposeError};
 use evenkeel_wire::message::{
-    AskFeed, FeedState, IndexCursorState, RenewDuties, RenewSettings, ShardState, SplitPartition,
-    SplitResponse,
+    AskFeed, ConfigureReplication, FeedState, IndexCursorState, RenewDuties, RenewSettings,
+    ReplicationConfigured, ShardState, SplitPartition, SplitResponse,
 };
 use std::future::poll_fn;
 use std::pin::pin;
@@ -59,6 +59,18 @@ pub async fn renew_features<D: Disk, R: Runtime>(
     let partition = partition.ok_or(WriteError::NotOwned(order.partition))?;
     partition.until_led(max_wait).await;
     partition.changelog().renew_table(order.row).await
+}
+
+/// Like [`renew_settings`], for the replication of a global table.
+pub async fn configure_replication<D: Disk, R: Runtime>(
+    shard: &Shard<D, R>,
+    order: &ConfigureReplication,
+    max_wait: Duration,
+) -> Result<ReplicationConfigured, WriteError> {
+    let partition = shard.serving(order.partition, order.generation);
+    let partition = partition.ok_or(WriteError::NotOwned(order.partition))?;
+    partition.until_led(max_wait).await;
+    Ok(ReplicationConfigured { last_write: partition.global().configure(&order.config).await? })
 }
 
 /// The partition's feed state, if the local replica leads.

@@ -97,7 +97,10 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     fn propose_table(self, known: Rc<KnownTable>, head: Option<Head>, term: u64) -> Result<Slot, WriteError> {
         self.partition.check_open()?;
         self.partition.check_term(term)?;
-        if !self.reads_features() || self.partition.locks.are_features_pinned() {
+        // Other regions are fed from the stream's changes.
+        let has_stream = known.row.duties.stream.is_some_and(|stream| stream.is_on);
+        let breaks_replication = !has_stream && !known.is_deleted && self.partition.global().has_peers();
+        if breaks_replication || !self.reads_features() || self.partition.locks.are_features_pinned() {
             return Err(Refused::Busy.into());
         }
         let (task, nothing) = (self.work.newest(), TableFeatures::default());
@@ -124,6 +127,9 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         if !task.is_of_index() {
             self.work.set_head(next);
             self.hub().work_queue.add(self.id());
+        }
+        if known.is_deleted {
+            self.partition.regions.begin_term(None, slot);
         }
         self.work.set(task);
         Ok(slot)
@@ -337,7 +343,9 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     ) -> Vec<Operation> {
         let right = SystemRange::of(&split.key);
         let made = EntryStamp { slot, timestamp };
-        let heads = parted(parting.head.clone(), &self.partition.row, split, parting.has_due, made);
+        // The TTL backfill also schedules the purge of tombstones.
+        let has_due = parting.has_due || self.partition.global().proposed().is_some();
+        let heads = parted(parting.head.clone(), &self.partition.row, split, has_due, made);
         let heads = heads.into_iter().zip([&self.partition.margin, &right]);
         let row = |(head, margin): (Option<Head>, &SystemRange)| {
             Some(put_aside(margin.key(SystemRow::Head, &[]), &head?.encode(), slot, timestamp))

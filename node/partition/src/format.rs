@@ -3,5 +3,6 @@
 pub(crate) mod bytes;
 pub(crate) mod entry_metadata;
 pub(crate) mod features;
+mod global;
 pub(crate) mod membership;
 pub(crate) mod metadata;

@@ -26,6 +26,7 @@ use crate::changelog::cursors::Cursors;
 use crate::changelog::features::{ActiveFeatures, Task};
 use crate::error::{Redirect, Stopped, WriteError};
 use crate::format::entry_metadata::EntryMetadata;
+use crate::global::ActiveReplication;
 use crate::health::Health;
 use crate::hub::Hub;
 use crate::hub::registry::GroupStatus;
@@ -94,6 +95,8 @@ pub struct Partition<D: Disk, R: Runtime> {
     pub(crate) margin: SystemRange,
     /// The active table features, while it leads.
     pub(crate) work: ActiveFeatures,
+    /// Replication to other regions, while it leads.
+    pub(crate) regions: ActiveReplication,
     /// Its feed cursors, while it leads.
     pub(crate) cursors: Cursors,
     /// Transaction locks, while it leads.
@@ -140,6 +143,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             latches: Latches::default(),
             margin,
             work: ActiveFeatures::default(),
+            regions: ActiveReplication::default(),
             cursors: Cursors::default(),
             locks: Locks::default(),
             fetching: RefCell::default(),

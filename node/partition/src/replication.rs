@@ -433,7 +433,9 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                     *split = Some(last.clone());
                     sessions.pass(entry.timestamp);
                 }
-                Some(next @ (EntryMetadata::Table(_) | EntryMetadata::Standing(_))) => {
+                Some(
+                    next @ (EntryMetadata::Table(_) | EntryMetadata::Standing(_) | EntryMetadata::Global(_)),
+                ) => {
                     if kept.pass(next) && leads {
                         self.hub().work_queue.add(self.id());
                     }

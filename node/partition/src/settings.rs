@@ -142,7 +142,7 @@ mod tests {
         assert!((earlier + 1..state.len()).all(|end| Metadata::decode(&state[..end]).is_none()));
 
         let standing = TransactionState { prepared: 5, has_tokens: true, ..TransactionState::default() };
-        let kept = FeatureState { table: None, standing };
+        let kept = FeatureState { global: None, table: None, standing };
         let longer = Metadata { settings, kept: kept.clone(), ..Metadata::default() }.encode(&founders);
         assert_eq!(
             longer[..state.len()],

@@ -187,7 +187,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
 
     /// Waits until all proposals of this term are chosen and the lease is held. Required before any response that
     /// asserts absence.
-    async fn all_settled(self, term: u64) -> Result<(), WriteError> {
+    pub(crate) async fn all_settled(self, term: u64) -> Result<(), WriteError> {
         let end = self.partition.group.borrow().replica.end().slot;
         self.partition.settled(Some(end), term).await
     }

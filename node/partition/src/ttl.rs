@@ -17,7 +17,7 @@ use evenkeel_model::changes::Cause;
 use evenkeel_model::limits::TOKENS_KEPT_MS;
 use evenkeel_model::system_rows::{SystemRange, SystemRow, is_item};
 use evenkeel_model::{ArchivedAttributeValue, ItemView, Number, Slot, StoredHeader, TableId, Timestamp};
-use evenkeel_storage::RangeQuery;
+use evenkeel_storage::{RangeQuery, Refused};
 use std::rc::Rc;
 
 /// As in DynamoDB, a TTL further in the past is treated as an error and ignored. Five years, in milliseconds.
@@ -53,6 +53,8 @@ enum SweepAction {
     Gone,
     /// It cannot be deleted now.
     Stays,
+    /// Another region may have renewed the item. The sweep continues at this Unix time in milliseconds.
+    Paused(u64),
     /// The item has expired.
     Expires(Image),
     /// A ledger row has expired, and its transaction must be finished first.
@@ -144,10 +146,15 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         let keys: Vec<Rc<[u8]>> = rows.iter().map(|due| Rc::from(&due.key[..])).collect();
         let latches = self.partition.latches.hold_all(&keys).await;
         let (mut writes, mut beside, mut bytes) = (Vec::new(), ExtraRows::default(), 0);
+        let mut latest_ms = 0;
         for (due, key) in rows.into_iter().zip(keys) {
             match self.fate(&due, &key, now_ms).await? {
                 SweepAction::Gone => beside.delete.push(due.row(&self.partition.margin)),
-                SweepAction::Stays => swept.is_left = true,
+                SweepAction::Paused(at_ms) if at_ms > due.at_ms => {
+                    (swept.is_left, swept.next) = (true, Some(ExpiredRow { at_ms, key: Vec::new() }));
+                    break;
+                }
+                SweepAction::Stays | SweepAction::Paused(_) => swept.is_left = true,
                 SweepAction::Settles => swept.ledger.push(due.key),
                 SweepAction::Forgotten => beside.delete.extend([due.row(&self.partition.margin), due.key]),
                 SweepAction::Expires(image) if bytes > 0 && bytes + image.len() > ENTRY_BYTES_MAX => {
@@ -159,12 +166,24 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
                     // The deletion is stamped after the expiry, even before the cluster time is verified.
                     let expiry_ns = due.at_ms.saturating_mul(1_000_000);
                     self.partition.observe(Timestamp(expiry_ns.min(self.partition.wall_ns())));
-                    writes.push(Write { key, before: Some(image), item: None, cause: Cause::Expiry });
+                    let versioning = self.partition.global().versioning(&key, Some(&image), true).await?;
+                    writes.push(Write {
+                        key,
+                        before: Some(image),
+                        item: None,
+                        cause: Cause::Expiry,
+                        versioning,
+                    });
+                    latest_ms = due.at_ms;
                 }
             }
         }
         if writes.is_empty() && beside.delete.is_empty() {
             return Ok(swept);
+        }
+        // The table may have become global, or begun to drain, during the reads.
+        if !writes.is_empty() && self.partition.global().paused_expiry(latest_ms).is_some() {
+            return Err(Refused::Busy.into());
         }
         swept.expired = writes.len();
         let proposal = self.partition.propose_many(&writes, beside, term)?;
@@ -186,6 +205,11 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
     async fn fate(self, due: &ExpiredRow, key: &Rc<[u8]>, now_ms: u64) -> Result<SweepAction, WriteError> {
         if !self.partition.row.owns(key) {
             return Ok(SweepAction::Gone);
+        }
+        if is_item(key)
+            && let Some(until_ms) = self.partition.global().paused_expiry(due.at_ms)
+        {
+            return Ok(SweepAction::Paused(until_ms));
         }
         if self.partition.locks.holds(key) {
             return Ok(SweepAction::Stays);

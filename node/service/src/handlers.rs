@@ -23,6 +23,7 @@ mod policies;
 mod quotas;
 mod ranges;
 mod redirects;
+mod replication_config;
 mod secrets;
 mod settings;
 mod trace;
@@ -192,6 +193,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Some(Kind::RenewSettings) => self.renew_settings(frame).await,
             Some(Kind::AskSettings) => self.known_settings(frame),
             Some(Kind::RenewDuties) => self.renew_features(frame).await,
+            Some(Kind::ConfigureReplication) => self.configure_replication(frame).await,
             Some(Kind::AskClock) => self.clock(frame),
             Some(Kind::AskFeed) => self.feed_state(frame),
             Some(Kind::ListStreamShards) => self.list_stream_shards(frame).await,

@@ -6,7 +6,7 @@ use evenkeel_wire::Kind;
 use std::cell::Cell;
 
 /// The request kinds counted individually. Searched linearly, so the most frequent come first.
-pub const COUNTED: [Kind; 88] = [
+pub const COUNTED: [Kind; 89] = [
     Kind::Get,
     Kind::LookUps,
     Kind::Put,
@@ -61,6 +61,7 @@ pub const COUNTED: [Kind; 88] = [
     Kind::TakeShares,
     Kind::AskHeat,
     Kind::RenewDuties,
+    Kind::ConfigureReplication,
     Kind::AskClock,
     Kind::AskVersions,
     Kind::AdoptFormats,

@@ -15,6 +15,7 @@ mod failure_detection;
 mod faults;
 mod features;
 mod feed;
+mod global;
 mod idempotency;
 mod inline;
 mod key_watch;

@@ -1,4 +1,4 @@
-//! Backfill: scans a partition's items page by page, for a new index or for TTL.
+//! Backfill: scans a partition's items page by page, for a new index, or for TTL and the purge of tombstones.
 //!
 //! Items reach a new index as feed changes, written under their latches, so they are ordered with other changes to the
 //! same items. Scanning a page twice is harmless.
@@ -12,6 +12,7 @@ use crate::ttl::{DUE_SINCE_MS_MAX, ExpiredRow, due_ms, kept_until_ms};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::changes::{Backfill, Cause, Change};
+use evenkeel_model::global::{Version, bookkeeping_rows, deleted_key, schedule_key};
 use evenkeel_model::index::project;
 use evenkeel_model::item::system_row_image;
 use evenkeel_model::system_rows::{SystemRow, behind_item, is_item};
@@ -46,6 +47,8 @@ enum BackfillAction {
     Refill(Vec<u8>),
     /// It has an expiry time.
     Due(ExpiredRow),
+    /// It is a tombstone, which needs this row in the purge schedule.
+    Purge(Vec<u8>),
 }
 
 impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
@@ -56,7 +59,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         walk: &Backfill,
         items_max: usize,
     ) -> Result<BackfillProgress, WriteError> {
-        self.walk_filtered(term, walk, items_max, &|key, _| is_wanted(walk.index, key)).await
+        self.walk_filtered(term, walk, items_max, &|key, image| is_wanted(walk.index, key, image)).await
     }
 
     /// The same for the rows that `filter` accepts.
@@ -94,6 +97,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             entry_bytes += found_bytes;
             match found {
                 BackfillAction::Refill(change) => beside.changes.push(change),
+                BackfillAction::Purge(row) => beside.put.push((row, system_row_image(&[]))),
                 BackfillAction::Due(due) => {
                     beside.put.push((due.row(&self.partition.margin), system_row_image(&[])))
                 }
@@ -115,10 +119,14 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         most: usize,
     ) -> Result<(Page, Option<Vec<u8>>), ReadError> {
         let (margin, from) = (&self.partition.margin, from.max(&self.partition.row.lower));
-        let is_before = from < margin.begin();
+        let (begin, end) = match self.partition.global().proposed() {
+            Some(_) => bookkeeping_rows(margin),
+            None => (margin.begin().to_vec(), margin.end().to_vec()),
+        };
+        let is_before = from < &begin[..];
         let (lower, upper) = match is_before {
-            true => (from, Some(margin.begin())),
-            false => (from.max(margin.end()), self.partition.row.upper.as_deref()),
+            true => (from, Some(&begin[..])),
+            false => (from.max(&end), self.partition.row.upper.as_deref()),
         };
         if upper.is_some_and(|upper| lower >= upper) {
             // The partition was split, and the right child continues.
@@ -129,7 +137,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         let page = self.partition.read_rows(rows).await?;
         let next = match page.items.last().filter(|_| page.more) {
             Some((last, _)) => Some([&last[..], &[0]].concat()),
-            None => is_before.then(|| margin.end().to_vec()),
+            None => is_before.then_some(end),
         };
         Ok((page, next))
     }
@@ -173,6 +181,10 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         key: &[u8],
         image: &[u8],
     ) -> Result<Option<BackfillAction>, WriteError> {
+        if let Some(deleted) = deleted_key(key, image) {
+            let row = schedule_key(&self.partition.margin, Version::of(image)?.time, deleted);
+            return Ok(Some(BackfillAction::Purge(row)));
+        }
         let at_ms = if is_item(key) {
             let expiry = table.and_then(|table| table.duties.expiry.as_ref());
             let Some(expiry) = expiry else { return Ok(None) };
@@ -189,18 +201,18 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
 impl BackfillAction {
     fn bytes(&self) -> usize {
         match self {
-            BackfillAction::Refill(change) => change.len(),
+            BackfillAction::Refill(bytes) | BackfillAction::Purge(bytes) => bytes.len(),
             BackfillAction::Due(due) => size_of::<u64>() + due.key.len(),
         }
     }
 }
 
-/// Whether a backfill covers this key: items for an index, plus their transaction tokens for TTL.
-fn is_wanted(index: TableId, key: &[u8]) -> bool {
+/// Whether a backfill covers this key: items for an index, plus their transaction tokens and tombstones for TTL.
+fn is_wanted(index: TableId, key: &[u8], image: &[u8]) -> bool {
     let token = behind_item(&[], SystemRow::Token, &[]);
     let is_token =
         || key.len().checked_sub(size_of::<u128>()).is_some_and(|end| key[..end].ends_with(&token));
-    is_item(key) || index == TableId(0) && is_token()
+    is_item(key) || index == TableId(0) && (is_token() || deleted_key(key, image).is_some())
 }
 
 #[cfg(test)]
@@ -216,7 +228,7 @@ mod tests {
         let item = encode_key(&text("p"), Some(&KeyValue::N(Number::from(300))));
         let token = behind_item(&item, SystemRow::Token, &[0; 16]);
         let local = local_key(2, &text("a long enough sort key"), &item).unwrap();
-        let wanted = |index| [&item, &token, &local].map(|key| is_wanted(TableId(index), key));
+        let wanted = |index| [&item, &token, &local].map(|key| is_wanted(TableId(index), key, &[]));
         assert_eq!((wanted(0), wanted(9)), ([true, true, false], [true, false, false]));
     }
 }

@@ -4,14 +4,16 @@
 use super::ChangeLog;
 use super::features::Task;
 use crate::error::WriteError;
+use crate::global::versions::Versioning;
 use crate::mutants;
-use crate::partition::entry_size::{check_item_key, check_row_bytes};
+use crate::partition::entry_size::{change_bytes_max, check_item_key, check_row_bytes};
 use crate::partition::write::stamped;
 use crate::partition::{Change as ItemChange, Image};
 use crate::ttl::{DUE_SINCE_MS_MAX, due_key, due_ms};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::{GlobalIndex, LocalIndex, TableFeatures};
 use evenkeel_model::changes::{Cause, Change, FeedPosition};
+use evenkeel_model::global::mark_outgoing;
 use evenkeel_model::index::{IndexFault, Projection, local_key, project, projected};
 use evenkeel_model::item::{set_aside, stored_item_bytes, system_row_image};
 use evenkeel_model::limits::{COLLECTION_BYTES_MAX, ITEM_BYTES_MAX, SORT_KEY_BYTES_MAX};
@@ -25,10 +27,21 @@ use std::rc::Rc;
 pub(crate) struct DerivedRows {
     /// Keys with their images, or `None` for deletes.
     rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// Images of changes, which get the next feed positions.
-    changes: Vec<Vec<u8>>,
+    /// Images of changes, which get the next feed positions, and the versioning of those that other regions get.
+    changes: Vec<(Vec<u8>, Option<Versioning>)>,
     /// The data size of an item's local index rows.
     indexed_bytes: u64,
+}
+
+/// Where a write comes from, which decides what may reject it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// A client request, which must be valid for all indexes.
+    Request,
+    /// A local write that was validated earlier, possibly under other features.
+    Validated(Cause),
+    /// Another region.
+    Remote,
 }
 
 /// An encoded item.
@@ -155,16 +168,68 @@ fn change_of(
     Some(change.encode())
 }
 
+/// A change that rewrites an item's global index rows, and is in no stream.
+pub(crate) fn index_update<'a>(key: &'a [u8], new: Option<&'a [u8]>) -> Change<'a> {
+    let index = TableId::default();
+    Change {
+        cause: Cause::Request,
+        stream: 0,
+        index,
+        key,
+        old: None,
+        old_is_whole: false,
+        new,
+        new_is_whole: true,
+    }
+}
+
+/// The change of a remote row whose complete images exceed `bytes_max`. The old image, and if necessary the new one, keeps
+/// only its valid index keys.
+fn reduced_change(
+    task: &Task,
+    key: &[u8],
+    old: Option<Item<'_>>,
+    new: Option<Item<'_>>,
+    bytes_max: usize,
+) -> Vec<u8> {
+    let index_keys = |item: Item<'_>| {
+        let is_in = |index: &&GlobalIndex| matches!(index.key.values(&index.name, &item.view), Ok(Some(_)));
+        let indexes = task.table.duties.followed().filter(is_in);
+        let keys = indexes.flat_map(|index| index.key.partition.iter().chain(&index.key.sort));
+        project(&item.view, Some(&keys.map(|key| key.name.as_str()).collect()))
+    };
+    let (before, after) = (old.map(index_keys), new.map(|item| item.held(&Projection::All)));
+    let change =
+        Change { stream: task.stream(), old: before.as_deref(), ..index_update(key, after.as_deref()) };
+    let image = change.encode();
+    if image.len() <= bytes_max {
+        return image;
+    }
+    Change { new: new.map(index_keys).as_deref(), new_is_whole: false, ..change }.encode()
+}
+
 impl DerivedRows {
+    /// Marks the change of a local write to a global table for other regions.
+    pub(crate) fn versioned(mut self, versioning: Option<Versioning>) -> DerivedRows {
+        for (_, outgoing) in &mut self.changes {
+            *outgoing = versioning.filter(|versioning| versioning.is_local);
+        }
+        self
+    }
+
     /// Appends the rows to an entry's operations, after its items.
     pub(crate) fn add_to(self, margin: &SystemRange, slot: Slot, timestamp: Timestamp, to: &mut Operations) {
         to.extend(self.rows.into_iter().map(|(key, image)| match image {
             Some(image) => put_aside(key, &image, slot, timestamp),
             None => Operation::Delete { key: Rc::from(key) },
         }));
-        to.extend((0..).zip(self.changes).map(|(ordinal, image)| {
+        to.extend((0..).zip(self.changes).map(|(ordinal, (image, outgoing))| {
             let key = margin.key(SystemRow::Change, &FeedPosition { slot, ordinal }.to_bytes());
-            put_aside(key, &image, slot, timestamp)
+            let mut row = put_aside(key, &image, slot, timestamp);
+            if let (Some(versioning), Operation::Put { image, .. }) = (outgoing, &mut row) {
+                mark_outgoing(Rc::get_mut(image).expect("made above"), versioning.at(timestamp).time);
+            }
+            row
         }));
     }
 
@@ -176,12 +241,12 @@ impl DerivedRows {
 
     /// Adds prebuilt change images.
     pub(crate) fn add_changes(&mut self, images: Vec<Vec<u8>>) {
-        self.changes.extend(images);
+        self.changes.extend(images.into_iter().map(|image| (image, None)));
     }
 
     /// How much the feed grows.
     pub(crate) fn change_bytes(&self) -> u64 {
-        self.changes.iter().map(|image| image.len() as u64).sum()
+        self.changes.iter().map(|(image, _)| image.len() as u64).sum()
     }
 
     fn add_local(&mut self, task: &Task, key: &[u8], old: Option<Item<'_>>, new: Option<Item<'_>>) {
@@ -236,7 +301,8 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         new: Option<&[u8]>,
         cause: Cause,
     ) -> Result<DerivedRows, WriteError> {
-        self.follow(task, key, old, new, cause, cause != Cause::Request)
+        let source = if cause == Cause::Request { Source::Request } else { Source::Validated(cause) };
+        self.follow(task, key, old, new, source)
     }
 
     /// The same. An item validated earlier, possibly under other features, is omitted from indexes for which it is
@@ -247,8 +313,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         key: &[u8],
         old: Option<&Image>,
         new: Option<&[u8]>,
-        cause: Cause,
-        is_checked: bool,
+        source: Source,
     ) -> Result<DerivedRows, WriteError> {
         let mut found = DerivedRows::default();
         if !task.has_consequences() {
@@ -257,6 +322,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         let duties = &task.table.duties;
         let (old, new) = (old.map(Item::stored).transpose()?, new.map(Item::new).transpose()?);
         found.add_local(task, key, old, new);
+        let is_checked = source != Source::Request;
         if let Some(new) = new.filter(|_| !is_checked) {
             if let Some(fault) = fault(duties, old.map(|old| old.view), new.view) {
                 return Err(fault.into());
@@ -265,11 +331,28 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
                 return Err(IndexFault::Large.into());
             }
         }
-        let change = change_of(task, key, old, new, cause);
+        let cause = if let Source::Validated(cause) = source { cause } else { Cause::Request };
+        let mut change = change_of(task, key, old, new, cause);
+        if source == Source::Remote {
+            let images =
+                found.rows.iter().filter_map(|(_, image)| image.as_deref()).chain(new.map(|new| new.bytes));
+            let bytes_max = change_bytes_max(key, images.map(<[u8]>::len).sum());
+            if change.as_ref().is_some_and(|change| change.len() > bytes_max) {
+                change = Some(reduced_change(task, key, old, new, bytes_max));
+            }
+        } else if change.is_none()
+            && self.partition.global().has_peers()
+            && !self.mutant_enabled(mutants::NOOP_WRITE_NOT_REPLICATED)
+        {
+            // Only the version changes. As a refill of no index, it reaches only other regions.
+            change =
+                Some(Change { cause: Cause::Refill, ..index_update(key, new.map(|new| new.bytes)) }.encode());
+        }
         if new.is_some() && !is_checked {
             check_row_bytes(change.as_ref().map_or(0, Vec::len))?;
         }
-        let change = change.filter(|_| !self.mutant_enabled(mutants::CHANGE_LEFT_OUT));
+        let change =
+            change.filter(|_| !self.mutant_enabled(mutants::CHANGE_LEFT_OUT)).map(|image| (image, None));
         if self.mutant_enabled(mutants::CHANGE_DOUBLED) {
             found.changes.extend(change.clone());
         }

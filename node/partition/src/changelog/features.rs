@@ -86,7 +86,7 @@ impl Task {
     }
 
     /// The version of the row that switched on the stream; 0 if none is on.
-    pub(super) fn stream(&self) -> u64 {
+    pub(crate) fn stream(&self) -> u64 {
         let stream = self.table.duties.stream.filter(|stream| stream.is_on);
         stream.map_or(0, |stream| stream.since)
     }

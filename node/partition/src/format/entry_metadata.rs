@@ -7,6 +7,7 @@
 use crate::format::bytes::{Reader, Writer};
 use crate::format::features::{KnownTable, TransactionState};
 use crate::format::membership::Membership;
+use crate::global::state::GlobalState;
 use crate::sessions::TokenMetadata;
 use crate::settings;
 use crate::split::Split;
@@ -25,6 +26,7 @@ const SETTINGS: u8 = 4;
 const SPLIT: u8 = 5;
 const TABLE: u8 = 6;
 const STANDING: u8 = 7;
+const GLOBAL: u8 = 8;
 
 const MARK_WITHOUT_KIND: &[u8] = b"mark";
 
@@ -45,6 +47,8 @@ pub(crate) enum EntryMetadata<'a> {
     Table(Rc<KnownTable>),
     /// The transaction state after this entry.
     Standing(TransactionState),
+    /// The replication state of a global table from here on.
+    Global(Rc<GlobalState>),
 }
 
 /// Entry metadata from a newer release, which this one cannot read.
@@ -81,6 +85,10 @@ impl<'a> EntryMetadata<'a> {
                 to.raw(&[TABLE, VERSION]);
                 to.counted(&table.stored);
             }
+            EntryMetadata::Global(state) => {
+                to.raw(&[GLOBAL, VERSION]);
+                state.write(&mut to);
+            }
             EntryMetadata::Standing(standing) => {
                 to.raw(&[STANDING, VERSION]);
                 standing.write(&mut to);
@@ -113,6 +121,9 @@ impl<'a> EntryMetadata<'a> {
             (TABLE, VERSION) => {
                 let table = from.counted().and_then(|stored| KnownTable::parse(stored).ok());
                 table.map(|table| EntryMetadata::Table(Rc::new(table)))
+            }
+            (GLOBAL, VERSION) => {
+                GlobalState::read(&mut from).map(|state| EntryMetadata::Global(Rc::new(state)))
             }
             (STANDING, VERSION) => {
                 TransactionState::read(&mut from).zip(from.u64()).map(|(standing, decided)| {

@@ -1,4 +1,4 @@
-//! The replicated feature state: table features and transaction state.
+//! The replicated feature state: table features, transaction state and replication to other regions.
 //!
 //! As with settings, all replicas derive it from the same entries. The last entry metadata of each kind wins.
 //!
@@ -7,12 +7,13 @@
 //! transactions   prepared items after this entry u32; u8 1 if there may be transaction tokens, or 0;
 //!                decision time u64 if the entry commits prepared items, or 0
 //! state          omitted if empty; else version u8, transactions without the last field, table as above but with
-//!                length + 1, or 0
+//!                length + 1, or 0; in version 2, then the replication state (`format/global.rs`)
 //! ```
 
 use crate::error::InvalidRow;
 use crate::format::bytes::{Reader, Writer};
 use crate::format::entry_metadata::EntryMetadata;
+use crate::global::state::GlobalState;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::Role;
 use evenkeel_model::catalogue::streams::remnant_of;
@@ -20,6 +21,7 @@ use evenkeel_model::{ItemView, Timestamp};
 use std::rc::Rc;
 
 const VERSION: u8 = 1;
+const VERSION_GLOBAL: u8 = 2;
 
 /// The feature state as of the last applied entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,6 +29,8 @@ pub(crate) struct FeatureState {
     /// The table row, if the table has features.
     pub table: Option<Rc<KnownTable>>,
     pub standing: TransactionState,
+    /// The replication state, if the table is or was global.
+    pub global: Option<Rc<GlobalState>>,
 }
 
 /// A partition's transaction state.
@@ -91,6 +95,7 @@ impl FeatureState {
     pub fn for_half(&self) -> FeatureState {
         FeatureState {
             table: self.table.clone(),
+            global: self.global.clone(),
             standing: TransactionState { prepared: 0, ..self.standing },
         }
     }
@@ -103,11 +108,13 @@ impl FeatureState {
                 let is_newer = |known: &Rc<KnownTable>| known.row.version < table.row.version;
                 if self.table.as_ref().is_none_or(is_newer) {
                     self.table = Some(table.clone());
+                    self.global.take_if(|_| table.is_deleted);
                 }
             }
             EntryMetadata::Standing(standing) => {
                 self.standing = TransactionState { decided: Timestamp(0), ..*standing }
             }
+            EntryMetadata::Global(state) => self.global = Some(state.clone()),
             _ => return false,
         }
         !needed_it && self.needs_workers()
@@ -116,22 +123,26 @@ impl FeatureState {
     /// Appends it after the settings in an encoded state. Older releases stop reading before it.
     pub fn write(&self, to: &mut Writer) {
         if !self.is_none() {
-            to.u8(VERSION);
+            to.u8(if self.global.is_some() { VERSION_GLOBAL } else { VERSION });
             self.standing.write(to);
             to.optional(self.table.as_ref().map(|table| &table.stored[..]));
+            if let Some(global) = &self.global {
+                global.write(to);
+            }
         }
     }
 
     pub fn read(from: &mut Reader<'_>) -> Option<FeatureState> {
         match from.u8() {
             None => Some(FeatureState::default()),
-            Some(VERSION) => {
+            Some(version @ (VERSION | VERSION_GLOBAL)) => {
                 let standing = TransactionState::read(from)?;
                 let table = match from.optional()? {
                     Some(stored) => Some(Rc::new(KnownTable::parse(stored).ok()?)),
                     None => None,
                 };
-                Some(FeatureState { table, standing })
+                let global = if version == VERSION { None } else { Some(Rc::new(GlobalState::read(from)?)) };
+                Some(FeatureState { table, standing, global })
             }
             Some(_) => None,
         }
@@ -175,16 +186,19 @@ pub(crate) mod tests {
         assert_eq!(crate::decided_in(true, &EntryMetadata::Mark.entry().note), None);
         assert_eq!(kept.for_half().standing, TransactionState { prepared: 0, ..standing });
         kept.pass(&EntryMetadata::Standing(TransactionState::default()));
-        assert_eq!(kept, FeatureState { table: Some(table(5)), standing: TransactionState::default() });
+        assert_eq!(
+            kept,
+            FeatureState { global: None, table: Some(table(5)), standing: TransactionState::default() }
+        );
     }
 
     #[test]
     fn what_is_kept_survives_being_written_down_and_is_read_whole_or_not_at_all() {
         let standing = TransactionState { prepared: 7, ..TransactionState::default() };
         for kept in [
-            FeatureState { table: None, standing },
-            FeatureState { table: Some(table(5)), standing },
-            FeatureState { table: Some(table(5)), standing: TransactionState::default() },
+            FeatureState { global: None, table: None, standing },
+            FeatureState { global: None, table: Some(table(5)), standing },
+            FeatureState { global: None, table: Some(table(5)), standing: TransactionState::default() },
         ] {
             let mut to = Writer::default();
             kept.write(&mut to);

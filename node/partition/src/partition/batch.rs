@@ -69,6 +69,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ) -> Result<Proposal, WriteError> {
         self.check_open()?;
         self.check_term(term)?;
+        self.global().check_versioning(None)?;
         self.engine.admits_new_write(self.row.id)?;
         let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| {
             let operation = |(key, item): &ValidatedWrite<'_>| match *item {

@@ -6,6 +6,7 @@
 use super::Partition;
 use crate::changelog::ChangeLog;
 use crate::changelog::cursors::IndexWriter;
+use crate::global::GlobalReplica;
 use crate::replication::Replication;
 use crate::replication::catch_up::CatchUp;
 use crate::replication::membership::Reconfiguration;
@@ -110,6 +111,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Applies a table's changes to a partition of a global index.
     pub fn index_writer(&self) -> IndexWriter<'_, D, R> {
         IndexWriter::new(self, &self.cursors)
+    }
+
+    /// The partition's share of a replica of a global table.
+    pub fn global(&self) -> GlobalReplica<'_, D, R> {
+        GlobalReplica::new(self, &self.regions)
     }
 
     /// Deletes expired items and transaction tokens.

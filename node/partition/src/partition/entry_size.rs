@@ -20,8 +20,8 @@ pub(crate) const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Upper bound for the headers and fixed fields of one row.
 pub(crate) const ROW_OVERHEAD_BYTES: usize = 128;
 /// Rows of a write outside local indexes: the item, its change record, its old and new TTL rows, its prepared row, and
-/// a request token with its TTL row.
-const ROWS_PER_WRITE: usize = 7;
+/// a request token with its TTL row. A delete in a global table has no new TTL row, but a tombstone and two schedule rows.
+const ROWS_PER_WRITE: usize = 9;
 
 /// The stored sizes of one write, in bytes. An absent item has size 0.
 #[derive(Clone, Copy)]
@@ -67,6 +67,12 @@ const _: () = assert!(
         .fits_any_table(),
     "items at the API's limit fit unless they consist of tiny elements"
 );
+
+/// The room for a write's change record, in an entry with `image_bytes` of the item and its local index rows.
+pub(crate) fn change_bytes_max(key: &[u8], image_bytes: usize) -> usize {
+    let used = WriteSize::of(key, None, None).worst_entry_bytes() + image_bytes;
+    ENTRY_BYTES_MAX.saturating_sub(used).min(STORED_ITEM_BYTES_MAX)
+}
 
 /// Rejects a request that would store a larger row than replicas of every release accept.
 pub(crate) fn check_row_bytes(bytes: usize) -> Result<(), WriteError> {

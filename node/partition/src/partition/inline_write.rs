@@ -6,6 +6,7 @@
 use super::write::{PreviousItem, holds};
 use super::{Change, Partition, Proposal, WriteOptions, Written};
 use crate::error::WriteError;
+use crate::global::versions::Versioning;
 use crate::replication::pending_slot;
 use crate::sessions::TokenStatus;
 use evenkeel_host::{Disk, Runtime};
@@ -20,6 +21,7 @@ pub struct ReadyWrite<'a, D: Disk, R: Runtime> {
     options: &'a WriteOptions<'a>,
     /// The item that it replaces, if the write reads it.
     before: Option<LatestImage>,
+    versioning: Option<Versioning>,
 }
 
 /// A write that is in the log, but may not be chosen yet.
@@ -55,13 +57,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if !is_ready {
             return None;
         }
-        let mut before = None;
+        let (mut before, mut versioning) = (None, None);
         if self.reads_before(change, options) {
             let newest = before.insert(self.try_newest(key)?);
             // A failed condition waits until the image that it saw is chosen.
             holds(options.condition, newest).ok().filter(|holds| *holds)?;
+            if self.global().has_peers() {
+                let deletes = matches!(change, Change::Delete);
+                versioning = Some(self.global().try_versioning(key, newest.image.as_ref(), deletes)?);
+            }
         }
-        Some(ReadyWrite { partition: self, key, change, options, before })
+        Some(ReadyWrite { partition: self, key, change, options, before, versioning })
     }
 }
 
@@ -72,10 +78,12 @@ impl<D: Disk, R: Runtime> ReadyWrite<'_, D, R> {
     /// See [`WriteError`]; nothing was written.
     #[inline]
     pub fn propose(self) -> Result<ProposedWrite, WriteError> {
-        let ReadyWrite { partition, key, change, options, before } = self;
+        let ReadyWrite { partition, key, change, options, before, versioning } = self;
         partition.count_request();
         let (key, old) = (Rc::from(key), before.map(|before| before.image));
-        let previous = old.as_ref().map_or(PreviousItem::Unread, |old| PreviousItem::Read(old.as_ref()));
+        let previous = old
+            .as_ref()
+            .map_or(PreviousItem::Unread, |old| PreviousItem::Read(old.as_ref(), versioning.as_ref()));
         let term = options.term.unwrap_or(partition.life.term());
         let (new, proposal) = partition.propose_change(&key, change, previous, options, term)?;
         let written = Written::new(proposal.slot, old, new, options);

@@ -3,14 +3,15 @@
 use super::encoding::checked;
 use super::write::{Proposal, stamped};
 use super::{Image, Partition};
-use crate::changelog::derived_rows::{DerivedRows, put_aside};
+use crate::changelog::derived_rows::{DerivedRows, Source, put_aside};
 use crate::error::WriteError;
 use crate::format::entry_metadata::EntryMetadata;
 use crate::format::features::TransactionState;
+use crate::global::versions::Versioning;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::ItemError;
 use evenkeel_model::changes::{Cause, Head};
-use evenkeel_model::system_rows::SystemRow;
+use evenkeel_model::system_rows::{SystemRange, SystemRow};
+use evenkeel_model::{ItemError, Slot, StoredHeader, Timestamp};
 use evenkeel_storage::{Entry, Operation, Operations};
 use std::rc::Rc;
 
@@ -22,6 +23,37 @@ pub(crate) struct Write {
     /// Encoded by `model::encode_item`; `None` for a delete.
     pub item: Option<Vec<u8>>,
     pub cause: Cause,
+    /// Required in a global table.
+    pub versioning: Option<Versioning>,
+}
+
+impl Write {
+    /// Appends the item, which has this checked header, or its delete.
+    fn add_to(
+        &self,
+        header: Option<StoredHeader>,
+        margin: &SystemRange,
+        slot: Slot,
+        timestamp: Timestamp,
+        to: &mut Operations,
+    ) {
+        let key = self.key.clone();
+        match (self.item.as_deref().zip(header), self.versioning) {
+            (Some((item, header)), versioning) => {
+                let mut image = stamped(item, header, slot, timestamp);
+                if let Some(versioning) = versioning {
+                    versioning.stamp(&mut image, timestamp);
+                }
+                to.push(Operation::Put { key, image });
+            }
+            (None, None) => to.push(Operation::Delete { key }),
+            (None, Some(versioning)) => {
+                // Deleting an absent key would lower the item count until the next flush.
+                to.extend(self.before.is_some().then_some(Operation::Delete { key }));
+                versioning.add_tombstone(&self.key, margin, slot, timestamp, to);
+            }
+        }
+    }
 }
 
 /// Additional rows and metadata of the same entry.
@@ -61,15 +93,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let headers = headers.collect::<Result<Vec<_>, ItemError>>()?;
         let mut more = DerivedRows::default();
         if let Some(task) = self.work.newest() {
-            for Write { key, before, item, cause } in writes {
-                more.join(self.changelog().follow(
-                    &task,
-                    key,
-                    before.as_ref(),
-                    item.as_deref(),
-                    *cause,
-                    true,
-                )?);
+            for Write { key, before, item, cause, versioning } in writes {
+                self.global().check_versioning(*versioning)?;
+                let is_local = versioning.is_none_or(|versioning| versioning.is_local);
+                let source = if is_local { Source::Validated(*cause) } else { Source::Remote };
+                let rows = self.changelog().follow(&task, key, before.as_ref(), item.as_deref(), source)?;
+                more.join(rows.versioned(*versioning));
             }
         }
         more.add_changes(changes);
@@ -78,13 +107,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let head = put.iter().find(|(key, _)| *key == head_key);
         let head = head.map(|(_, image)| Head::decode(image).expect("it was made here"));
         let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| {
-            let item = |(Write { key, item, .. }, header): (&Write, _)| match item.as_deref().zip(header) {
-                Some((item, header)) => {
-                    Operation::Put { key: key.clone(), image: stamped(item, header, slot, timestamp) }
-                }
-                None => Operation::Delete { key: key.clone() },
-            };
-            let mut operations: Operations = writes.iter().zip(headers).map(item).collect();
+            let mut operations = Operations::with_capacity(writes.len());
+            for (write, header) in writes.iter().zip(headers) {
+                write.add_to(header, &self.margin, slot, timestamp, &mut operations);
+            }
             more.add_to(&self.margin, slot, timestamp, &mut operations);
             operations.extend(put.into_iter().map(|(key, image)| put_aside(key, &image, slot, timestamp)));
             operations.extend(delete.into_iter().map(|key| Operation::Delete { key: Rc::from(key) }));
@@ -95,6 +121,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let slot = proposed.map_err(|refused| self.not_written(refused))?;
         if change_bytes > 0 {
             self.work.note_changes(slot, change_bytes, self.hub.runtime.now_ns());
+        }
+        for write in
+            writes.iter().filter(|write| write.versioning.is_some_and(|versioning| versioning.is_local))
+        {
+            self.global().note_outgoing(slot, &write.key, write.item.as_deref());
         }
         if head.is_some() {
             self.work.set_head(head);

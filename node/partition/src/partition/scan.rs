@@ -72,7 +72,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 }
                 let Some(end) = end.filter(|_| more) else { break };
                 left_out.add(others);
-                if left_out.memory_bytes > LEFT_OUT_BYTES_MAX {
+                // A full page ends at its last item, whose key the client gets.
+                if left_out.memory_bytes > LEFT_OUT_BYTES_MAX && !(page.scanned > 0 && page.is_full(&request))
+                {
                     (page.more, page.last) = (true, Some(end));
                     return Ok(page);
                 }

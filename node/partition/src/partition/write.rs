@@ -8,6 +8,7 @@ use super::{Image, Partition};
 use crate::changelog::derived_rows::DerivedRows;
 use crate::error::{ReadError, WriteError};
 use crate::format::entry_metadata::EntryMetadata;
+use crate::global::versions::Versioning;
 use crate::mutants;
 use crate::replication::{Group, pending_slot};
 use crate::sessions::{RecordedOutcome, RequestToken, TokenMetadata, TokenStatus, size_only};
@@ -35,10 +36,10 @@ pub(crate) struct Proposal {
 pub(crate) enum PreviousItem<'a> {
     /// It has not been read.
     Unread,
-    /// The newest image, if there is one.
-    Read(Option<&'a Image>),
+    /// The newest image, if there is one, and the write's versioning in a global table.
+    Read(Option<&'a Image>, Option<&'a Versioning>),
     /// The same, and the item collection has no space for a larger item.
-    Full(Option<&'a Image>),
+    Full(Option<&'a Image>, Option<&'a Versioning>),
 }
 
 /// How a write begins, once its key's latch is held.
@@ -211,9 +212,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 return self.condition_failed(before, change, terms, term).await;
             }
             let old = before.image;
+            let versioning =
+                self.global().versioning(&key, old.as_ref(), matches!(change, Change::Delete)).await?;
             let known = match reads {
-                true if is_full => PreviousItem::Full(old.as_ref()),
-                true => PreviousItem::Read(old.as_ref()),
+                true if is_full => PreviousItem::Full(old.as_ref(), versioning.as_ref()),
+                true => PreviousItem::Read(old.as_ref(), versioning.as_ref()),
                 false => PreviousItem::Unread,
             };
             let (new, proposal) = self.propose_change(&key, change, known, &terms, term)?;
@@ -335,7 +338,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.engine.newest(self.row.id, key).await.map_err(|error| self.repair().cannot_read(error))
     }
 
-    pub(super) fn try_newest(&self, key: &[u8]) -> Option<LatestImage> {
+    pub(crate) fn try_newest(&self, key: &[u8]) -> Option<LatestImage> {
         self.engine
             .try_newest(self.row.id, key)
             .filter(|_| !self.mutant_enabled(mutants::CONDITION_ON_APPLIED))
@@ -362,11 +365,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ) -> Result<(Option<Image>, Proposal), WriteError> {
         let old = match before {
             PreviousItem::Unread => None,
-            PreviousItem::Read(image) | PreviousItem::Full(image) => image,
+            PreviousItem::Read(image, _) | PreviousItem::Full(image, _) => image,
         };
         let made = made_of(change, old)?;
         let item = made.as_ref().map(|(item, header)| (&item[..], *header));
-        if let (PreviousItem::Full(_), Some((_, header))) = (before, item)
+        if let (PreviousItem::Full(..), Some((_, header))) = (before, item)
             && u64::from(header.item_bytes) > old.map_or(0, |old| stored_item_bytes(old))
         {
             return Err(WriteError::CollectionFull);
@@ -397,12 +400,18 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if self.locks.holds(key) {
             return Err(WriteError::Conflict);
         }
+        let mut versioning = None;
         let more = match (self.work.newest(), before) {
             (Some(task), _) if task.is_deleted => return Err(WriteError::NotOwned(self.row.id)),
             (Some(task), _) if task.is_of_index() => return Err(WriteError::NotForClients),
-            (Some(task), PreviousItem::Read(old) | PreviousItem::Full(old)) => self
-                .changelog()
-                .consequences(&task, key, old, item.map(|(bytes, _)| bytes), Cause::Request)?,
+            (Some(task), PreviousItem::Read(old, read) | PreviousItem::Full(old, read)) => {
+                versioning = read.copied();
+                self.global().check_serving()?;
+                self.global().check_versioning(versioning)?;
+                self.changelog()
+                    .consequences(&task, key, old, item.map(|(bytes, _)| bytes), Cause::Request)?
+                    .versioned(versioning)
+            }
             // The table has gained a feature since this write began. The client retries.
             (Some(task), PreviousItem::Unread) if task.has_consequences() => {
                 return Err(storage::Refused::Busy.into());
@@ -416,11 +425,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let token = note.as_ref().map(|note| note.token);
         let proposed = self.propose_next(&mut group, |slot, timestamp| {
             image = item.map(|(bytes, header)| stamped(bytes, header, slot, timestamp));
+            if let (Some(versioning), Some(image)) = (versioning, &mut image) {
+                versioning.stamp(image, timestamp);
+            }
             let operation = match &image {
                 Some(image) => Operation::Put { key: key.clone(), image: image.clone() },
                 None => Operation::Delete { key: key.clone() },
             };
             let mut operations = Operations::from([operation]);
+            if let (Some(versioning), None) = (versioning, &image) {
+                versioning.add_tombstone(key, &self.margin, slot, timestamp, &mut operations);
+            }
             more.add_to(&self.margin, slot, timestamp, &mut operations);
             let noted = note.map_or_else(Entry::default, |note| EntryMetadata::Token(note).entry());
             Entry { slot, timestamp, operations, ..noted }
@@ -437,6 +452,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         if image.is_none() {
             self.locks.note_delete(slot);
+        }
+        if versioning.is_some() {
+            self.global().note_outgoing(slot, key, image.as_deref());
         }
         if change_bytes > 0 {
             self.work.note_changes(slot, change_bytes, self.hub.runtime.now_ns());

@@ -89,7 +89,10 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
         let reads = |descriptor: &ReplicaDescriptor| {
             // A core's capabilities are known only after first contact.
             self.hub().peers.core(descriptor.place);
-            descriptor.place == own || outbox.reads_features(descriptor.place)
+            let lacks_version_5 =
+                || outbox.reads_splits(descriptor.place) && !outbox.reads_deltas(descriptor.place);
+            let is_too_old = self.partition.global().proposed().is_some() && lacks_version_5();
+            descriptor.place == own || outbox.reads_features(descriptor.place) && !is_too_old
         };
         if says_nothing || add.iter().all(reads) { Ok(()) } else { Err(ProposeError::Full) }
     }

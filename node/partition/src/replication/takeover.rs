@@ -39,6 +39,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             standing.prepared = 0;
         }
         self.partition.locks.begin_term(standing, (end, self.partition.last_timestamp()));
+        self.partition.regions.begin_term(kept.global, end);
         self.partition.cursors.begin_term();
         self.partition.work.begin_term(kept.table.map(|table| (known_at, table)), end);
     }

@@ -50,7 +50,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                 // Earlier entries belong to the parent partition.
                 Some(EntryMetadata::Split(_)) => membership = bootstrap_record.founders.clone(),
                 Some(EntryMetadata::Settings(next)) => meta.settings.renew(next),
-                Some(next @ (EntryMetadata::Table(_) | EntryMetadata::Standing(_))) => {
+                Some(
+                    next @ (EntryMetadata::Table(_) | EntryMetadata::Standing(_) | EntryMetadata::Global(_)),
+                ) => {
                     meta.kept.pass(&next);
                 }
                 Some(EntryMetadata::Token(note)) if !forgets => {

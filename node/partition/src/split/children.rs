@@ -209,6 +209,12 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             parent.mutant_enabled(mutants::OUTCOMES_LOST_IN_SPLIT),
             parent.mutant_enabled(mutants::CLOCK_LOST_IN_SPLIT),
         );
+        let mut kept = group.meta.kept.for_half();
+        if let Some(global) = &mut kept.global
+            && parent.mutant_enabled(mutants::FLOOR_LOST_IN_SPLIT)
+        {
+            Rc::make_mut(global).config.horizon = Timestamp(0);
+        }
         let described = RecoveredMember {
             row: half.row.clone(),
             membership: bootstrap_record.founders.clone(),
@@ -216,7 +222,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             meta: Metadata {
                 sessions: if forgets { Sessions::default() } else { group.meta.sessions.clone() },
                 settings: group.meta.settings,
-                kept: group.meta.kept.for_half(),
+                kept,
             },
             split: None,
         };

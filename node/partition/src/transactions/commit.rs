@@ -104,7 +104,9 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
                 CommitAction::Replaced(item) => Some(Some(item.to_vec())),
                 CommitAction::Goes => Some(None),
             };
-            let write = |item| Write { key: key.clone(), before, item, cause: Cause::Request };
+            let versioning =
+                self.partition.global().versioning(&key, before.as_ref(), fate == CommitAction::Goes).await?;
+            let write = |item| Write { key: key.clone(), before, item, cause: Cause::Request, versioning };
             batch.writes.extend(item.map(write));
             batch.beside.delete.push(row.to_vec());
             batch.keys.push(key);

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::error::WriteError;
 use crate::format::features::TransactionState;
+use crate::global::versions::Versioning;
 use crate::mutants;
 use crate::partition::Image;
 use crate::partition::encoding::{checked, made_of};
@@ -48,6 +49,7 @@ struct EvaluatedAction {
     item: Option<Vec<u8>>,
     /// The size by which it is charged.
     bytes: u64,
+    versioning: Option<Versioning>,
 }
 
 impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
@@ -132,6 +134,8 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if table_version() != checked_by {
             return Err(Refused::Busy.into());
         }
+        self.partition.global().check_serving()?;
+        judged.iter().try_for_each(|one| self.partition.global().check_versioning(one.versioning))?;
         if judged.iter().any(|one| one.fault != FaultKind::None) {
             return Ok(LatchedOutcome::Found(PrepareOutcome::Refused(findings(
                 &asked.actions,
@@ -177,6 +181,8 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         newest: LatestImage,
     ) -> Result<EvaluatedAction, WriteError> {
         let before = newest.image.as_ref();
+        let deletes = matches!(action.change, Some(Change::Delete));
+        let versioning = self.partition.global().versioning(key, before, deletes).await?;
         let made = match action.change.map(|change| new_item(key, change, before)) {
             None => Ok(None),
             Some(Err(WriteError::Update(error))) => Err(error),
@@ -209,7 +215,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let item = made.unwrap_or_default();
         let size = |image: Option<&[u8]>| image.map_or(0, stored_item_bytes);
         let bytes = size(before.map(|image| &image[..])).max(size(item.as_deref()));
-        Ok(EvaluatedAction { fault, is_mistyped, before: newest.image, item, bytes })
+        Ok(EvaluatedAction { fault, is_mistyped, before: newest.image, item, bytes, versioning })
     }
 
     /// Why an item is invalid for an index, if it is.
@@ -259,11 +265,12 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let changed = keys.iter().zip(&asked.actions).zip(judged);
         let changed = changed.filter(|((_, action), _)| action.change.is_some());
         let writes: Vec<Write> = changed
-            .map(|((key, _), EvaluatedAction { before, item, .. })| Write {
+            .map(|((key, _), EvaluatedAction { before, item, versioning, .. })| Write {
                 key: key.clone(),
                 before,
                 item,
                 cause: Cause::Request,
+                versioning,
             })
             .collect();
         // Every such entry sets the token flag, because the TTL sweep may clear it at any time.

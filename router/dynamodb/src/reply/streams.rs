@@ -181,8 +181,11 @@ fn write_record<I>(
     push(out, format_args!(",\"dynamodb\":{{\"ApproximateCreationDateTime\":{seconds},\"Keys\":"));
     write_model(out, &keys);
     let mut bytes = keys.size_bytes() as u64;
-    let images =
-        [("NewImage", change.new.filter(|_| shows_new)), ("OldImage", change.old.filter(|_| shows_old))];
+    // A replicated write may have had no room for its images.
+    let images = [
+        ("NewImage", change.new.filter(|_| shows_new && change.new_is_whole)),
+        ("OldImage", change.old.filter(|_| shows_old && change.old_is_whole)),
+    ];
     for (name, image) in images {
         let Some(image) = image else { continue };
         member(out, name);

@@ -1,0 +1,241 @@
+//! Merges rows from another region: under the key's latch, the greater version wins.
+//!
+//! A merged row feeds the local indexes and the stream, and is not sent on. No valid row is rejected for good, because it
+//! would block its sender's feed for ever.
+
+use super::GlobalReplica;
+use super::versions::Versioning;
+use crate::changelog::derived_rows::index_update;
+use crate::error::WriteError;
+use crate::mutants;
+use crate::partition::encoding::checked;
+use crate::partition::entry_size::{BATCH_BYTES_MAX, WriteSize, check_item_key, check_row_bytes};
+use crate::partition::multi_write::{ExtraRows, Write};
+use evenkeel_host::join::at_most;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::changes::Cause;
+use evenkeel_model::global::{ReplicaId, Version};
+use evenkeel_model::system_rows::is_item;
+use evenkeel_model::{ItemError, Timestamp};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// Maximum concurrent reads per batch.
+pub(super) const READS_AT_ONCE_MAX: usize = 16;
+/// Maximum keys latched together. Local writes of them wait, and their old items are in memory.
+const LATCHED_MAX: usize = 32;
+/// A batch waits for its entries after this many groups of rows, which leaves room for local writes.
+const PENDING_GROUPS_MAX: usize = 32;
+/// How often a batch waits for transaction locks before its sender must retry.
+const LOCK_WAITS_MAX: usize = 8;
+/// Later version times come from no clock, and would leave no room for a greater one.
+const TIME_MAX: Timestamp = Timestamp(u64::MAX / 2);
+
+/// Rows from another region.
+#[derive(Clone, Debug)]
+pub struct RemoteBatch<'a> {
+    /// The id of the global table.
+    pub global_table: u128,
+    /// The sender's membership epoch.
+    pub epoch: u64,
+    /// The sender.
+    pub sender: ReplicaId,
+    /// In any order; keys may repeat.
+    pub rows: Vec<RemoteRow<'a>>,
+}
+
+/// An item or a tombstone from another region.
+#[derive(Clone, Copy, Debug)]
+pub struct RemoteRow<'a> {
+    /// The item's encoded key.
+    pub key: &'a [u8],
+    /// Its version.
+    pub version: Version,
+    /// The encoded item; `None` for a tombstone.
+    pub item: Option<&'a [u8]>,
+}
+
+/// The result of a merge.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Merged {
+    /// Rows that won.
+    pub applied: u64,
+    /// Rows that lost to a newer write of another replica.
+    pub conflicts: u64,
+}
+
+/// Why a batch was not merged completely. Sending it again is safe.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum MergeError {
+    /// The batch is of another epoch or global table, or its sender is not a member.
+    #[error("the sender's membership differs from epoch {own} of this replica; retry when both agree")]
+    Epoch {
+        /// The partition's epoch; 0 if it has none.
+        own: u64,
+    },
+    /// The rows cannot be written.
+    #[error(transparent)]
+    Write(#[from] WriteError),
+}
+
+/// A merge in progress.
+struct Merge<'a> {
+    batch: &'a RemoteBatch<'a>,
+    term: u64,
+    merged: Merged,
+    /// Rows that wait for a transaction.
+    locked: Vec<RemoteRow<'a>>,
+}
+
+impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
+    /// Applies the rows that are newer than the stored ones and the floor. On return, each row or whatever supersedes it is
+    /// durable.
+    ///
+    /// # Errors
+    /// See [`MergeError`]. If a row is invalid or belongs to another partition, none is applied.
+    pub async fn merge(self, batch: &RemoteBatch<'_>) -> Result<Merged, MergeError> {
+        self.partition.count_request();
+        batch.rows.iter().try_for_each(|row| self.check_row(row))?;
+        self.partition.lead().await?;
+        let (term, transactions) = (self.partition.life.term(), self.partition.transactions());
+        self.floor_for(batch)?;
+        transactions.know_locks().await.map_err(WriteError::from_read)?;
+        let mut merge = Merge { batch, term, merged: Merged::default(), locked: Vec::new() };
+        self.merge_rows(&batch.rows, &mut merge).await?;
+        for _ in 0..LOCK_WAITS_MAX {
+            let Some(first) = merge.locked.first() else { break };
+            // No latch is held here: the commit needs it.
+            transactions.until_unlocked(first.key).await?;
+            self.merge_rows(&std::mem::take(&mut merge.locked), &mut merge).await?;
+        }
+        if !merge.locked.is_empty() {
+            return Err(WriteError::Conflict.into());
+        }
+        // A row may have lost to a write that is not chosen yet.
+        transactions.all_settled(term).await?;
+        Ok(merge.merged)
+    }
+
+    fn check_row(self, row: &RemoteRow<'_>) -> Result<(), WriteError> {
+        self.partition.check_key(row.key)?;
+        check_item_key(row.key)?;
+        if !is_item(row.key) || row.version.time > TIME_MAX {
+            return Err(
+                ItemError::Malformed("a replicated row has an invalid key or version".to_owned()).into()
+            );
+        }
+        row.item.map(checked).transpose()?;
+        check_row_bytes(row.item.map_or(0, <[u8]>::len))
+    }
+
+    /// The floor, if the batch is of the current membership. There is none before the first horizon.
+    fn floor_for(self, batch: &RemoteBatch<'_>) -> Result<Option<Timestamp>, MergeError> {
+        let state = self.proposed().ok_or(MergeError::Epoch { own: 0 })?;
+        let is_member = state.config.global_table == batch.global_table
+            && state.links().any(|link| (link.peer, link.epoch) == (batch.sender, batch.epoch));
+        if !is_member && !self.mutant_enabled(mutants::EPOCH_IGNORED) {
+            return Err(MergeError::Epoch { own: state.config.epoch });
+        }
+        Ok(Some(state.floor()).filter(|floor| floor.0 > 0 && !self.mutant_enabled(mutants::FLOOR_IGNORED)))
+    }
+
+    /// Merges rows in groups of distinct keys, so that the stream gets every version that arrives in order.
+    async fn merge_rows<'r>(
+        self,
+        mut rows: &[RemoteRow<'r>],
+        merge: &mut Merge<'r>,
+    ) -> Result<(), MergeError> {
+        let mut group_count = 0;
+        while !rows.is_empty() {
+            let mut keys = BTreeSet::new();
+            let count = rows.iter().take(LATCHED_MAX).take_while(|row| keys.insert(row.key)).count();
+            self.partition.retention().apply_backpressure().await?;
+            self.merge_group(&rows[..count], merge).await?;
+            (rows, group_count) = (&rows[count..], group_count + 1);
+            if group_count % PENDING_GROUPS_MAX == 0 {
+                self.partition.transactions().all_settled(merge.term).await?;
+            }
+            self.hub().runtime.yield_if_due().await;
+        }
+        Ok(())
+    }
+
+    async fn merge_group<'r>(self, rows: &[RemoteRow<'r>], merge: &mut Merge<'r>) -> Result<(), MergeError> {
+        let keys: Vec<Rc<[u8]>> = rows.iter().map(|row| Rc::from(row.key)).collect();
+        let _latches = self.partition.latches.hold_all(&keys).await;
+        let reads = keys.into_iter().zip(rows).map(|(key, row)| self.read_stored(key, *row));
+        let stored = at_most(READS_AT_ONCE_MAX, reads).await;
+        // Nothing is awaited from here to the proposals.
+        let floor = self.floor_for(merge.batch)?;
+        let keeps_ties = self.mutant_enabled(mutants::VERSION_TIE_KEPT);
+        let (mut writes, mut present) = (Vec::new(), Vec::new());
+        for (row, stored) in rows.iter().zip(stored) {
+            let (stored, write) = stored?;
+            match stored {
+                _ if Some(row.version.time) <= floor => {}
+                Some(stored) if stored == row.version => present.push(row),
+                Some(stored) if stored > row.version || keeps_ties && stored.time == row.version.time => {
+                    merge.merged.conflicts += u64::from(stored.replica != row.version.replica);
+                }
+                _ if self.partition.locks.holds(row.key)
+                    && !self.mutant_enabled(mutants::MERGE_IGNORES_LOCK) =>
+                {
+                    merge.locked.push(*row);
+                }
+                _ => {
+                    writes.push(Write { item: row.item.map(<[u8]>::to_vec), ..write });
+                    present.push(row);
+                }
+            }
+        }
+        self.propose_merged(&writes, merge.term)?;
+        merge.merged.applied += writes.len() as u64;
+        Ok(present.into_iter().try_for_each(|row| self.complete_indexes(row, merge.term))?)
+    }
+
+    /// The stored version of a latched key, and the write that would replace it, still without its item.
+    async fn read_stored(
+        self,
+        key: Rc<[u8]>,
+        row: RemoteRow<'_>,
+    ) -> Result<(Option<Version>, Write), WriteError> {
+        let before = self.partition.newest(&key).await.map_err(WriteError::from_read)?.image;
+        let tombstone =
+            if before.is_none() || row.item.is_none() { self.tombstone(&key).await? } else { None };
+        let stored = before.as_deref().map(Version::of).transpose()?.or(tombstone);
+        let tombstone = tombstone.map(|tombstone| tombstone.time);
+        let versioning = Some(Versioning { version: row.version, is_local: false, tombstone });
+        Ok((stored, Write { key, before, item: None, cause: Cause::Request, versioning }))
+    }
+
+    /// Proposes writes in as few entries as hold them.
+    fn propose_merged(self, mut writes: &[Write], term: u64) -> Result<(), WriteError> {
+        while let Some(first) = writes.first() {
+            // A lagging index throttles remote writes like local ones.
+            self.partition.changelog().check_write(&first.key)?;
+            self.engine().admits_new_write(self.id())?;
+            let mut bytes = 0;
+            let fits = |Write { key, before, item, .. }: &&Write| {
+                bytes += self.partition.entry_bytes(WriteSize::of(key, before.as_deref(), item.as_deref()));
+                bytes <= BATCH_BYTES_MAX
+            };
+            let (entry, rest) = writes.split_at(writes.iter().take_while(fits).count().max(1));
+            self.partition.propose_many(entry, ExtraRows::default(), term)?;
+            writes = rest;
+        }
+        Ok(())
+    }
+
+    /// Sends global indexes an item whose own entry may have had no room for it in the change. A duplicate row does so too:
+    /// a failover can lose this entry alone, and the sender then retries.
+    fn complete_indexes(self, row: &RemoteRow<'_>, term: u64) -> Result<(), WriteError> {
+        let is_huge = !WriteSize::of(row.key, None, row.item).fits_any_table();
+        let is_indexed =
+            || self.partition.work.newest().is_some_and(|task| task.table.duties.followed().next().is_some());
+        if is_huge && is_indexed() {
+            let changes = vec![index_update(row.key, row.item).encode()];
+            self.partition.propose_many(&[], ExtraRows { changes, ..ExtraRows::default() }, term)?;
+        }
+        Ok(())
+    }
+}
