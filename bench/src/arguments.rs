@@ -71,6 +71,12 @@ pub enum BenchCommand {
     Failover(FailoverArguments),
     /// Measure recovery from permanent node loss: voters, replicas and client latency over time.
     Heal(HealArguments),
+    /// Measure a global table's replication lag, and its backlog and memory through an outage.
+    ///
+    /// Starts two local regions, and writes at a third of their saturating rate. Exits with status 1 if the lag p99 exceeds
+    /// the round trip by 120 ms, the backlog drains less than twice as fast as it grew, memory exceeds the budget, or the
+    /// regions differ at the end.
+    Regions(crate::regions::RegionsArguments),
     /// Measure the control plane of a large simulated cluster through a lost node, added nodes and a lost zone.
     ///
     /// The default size takes several minutes and gigabytes of memory. Exits with status 1 if the cluster does not heal.

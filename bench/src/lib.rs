@@ -39,6 +39,7 @@ mod output;
 mod pairs;
 mod program;
 mod quick;
+mod regions;
 mod replicated;
 mod report;
 mod results;
@@ -85,6 +86,7 @@ pub fn run(arguments: BenchArguments, program: &str) -> Result<(), BenchError> {
         BenchCommand::Replicated(arguments) => replicated::run(&arguments),
         BenchCommand::Failover(arguments) => failover::run(&arguments),
         BenchCommand::Heal(arguments) => heal::run(&arguments),
+        BenchCommand::Regions(arguments) => regions::run(&arguments),
         BenchCommand::Scale(arguments) => scale::run(&arguments),
         BenchCommand::Large(arguments) => scale::large::run(&arguments),
         BenchCommand::Control(arguments) => control::run(&arguments),

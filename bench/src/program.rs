@@ -43,7 +43,7 @@ impl Cluster {
         let has_flag = has_dev_flag(program, PREALLOCATE);
         let spawned = Command::new(program)
             .args(["dev", "--port", "0", "--memory-mib"])
-            .arg((memory_mib_default() / 2).to_string())
+            .arg(memory_mib().to_string())
             .arg("--data")
             .arg(data)
             .args(has_flag.then_some(PREALLOCATE))
@@ -81,6 +81,11 @@ impl Cluster {
             BenchError::Phase { phase: PHASE, reason }
         })
     }
+}
+
+/// The memory budget of a [`Cluster`].
+pub fn memory_mib() -> u32 {
+    memory_mib_default() / 2
 }
 
 /// Whether `PROGRAM dev` has this flag, which earlier releases may lack.
