@@ -72,7 +72,10 @@ pub fn run(arguments: &RegionsArguments) -> Result<(), BenchError> {
     check_seconds("--seconds", arguments.seconds)?;
     check_seconds("--outage-seconds", arguments.outage_seconds)?;
     if let Some(loss) = arguments.loss.iter().find(|loss| !(0.0..=20.0).contains(*loss)) {
-        return Err(BenchError::Argument { flag: "--loss", reason: format!("must be from 0 to 20, not {loss}") });
+        return Err(BenchError::Argument {
+            flag: "--loss",
+            reason: format!("must be from 0 to 20, not {loss}"),
+        });
     }
     let (program, mut measurements) = (std::env::current_exe().phase(PHASE)?, Vec::new());
     for &loss in &arguments.loss {
@@ -104,12 +107,16 @@ async fn measure(arguments: &RegionsArguments, data: &Path) -> Result<Measuremen
     let rate = result.saturating_per_second / 3.0;
     let phases = async {
         let lags = workload.sample_lag(duration, one_way).await?;
-        let percentile = |percent| lags.get(lags.len() * percent / 100).map_or(f64::NAN, |lag: &Duration| lag.as_secs_f64() * 1e3);
-        (result.lag_samples, result.lag_p50_ms, result.lag_p99_ms) = (lags.len(), percentile(50), percentile(99));
+        let percentile = |percent| {
+            lags.get(lags.len() * percent / 100).map_or(f64::NAN, |lag: &Duration| lag.as_secs_f64() * 1e3)
+        };
+        (result.lag_samples, result.lag_p50_ms, result.lag_p99_ms) =
+            (lags.len(), percentile(50), percentile(99));
         change_link("cut", data).await?;
         let before = workload.written();
         tokio::time::sleep(Duration::from_secs_f64(arguments.outage_seconds)).await;
-        result.backlog_mib = f64::from(workload.written() - before) * f64::from(arguments.item_bytes) / f64::from(1 << 20);
+        result.backlog_mib =
+            f64::from(workload.written() - before) * f64::from(arguments.item_bytes) / f64::from(1 << 20);
         let restored = Instant::now();
         change_link("restore", data).await?;
         workload.catch_up(lag_max).await?;
@@ -125,7 +132,8 @@ async fn measure(arguments: &RegionsArguments, data: &Path) -> Result<Measuremen
 
 async fn change_link(action: &str, data: &Path) -> Result<(), BenchError> {
     let mut command = Command::new(std::env::current_exe().phase(PHASE)?);
-    let output = command.args(["dev", "link", action, TARGET, "--data"]).arg(data).output().await.phase(PHASE)?;
+    let output =
+        command.args(["dev", "link", action, TARGET, "--data"]).arg(data).output().await.phase(PHASE)?;
     output.status.success().then_some(()).ok_or_else(|| String::from_utf8_lossy(&output.stderr)).phase(PHASE)
 }
 
@@ -146,8 +154,12 @@ impl RegionsArguments {
 impl Measurement {
     fn print(&self, arguments: &RegionsArguments) {
         let RegionsArguments { round_trip_ms, item_bytes, outage_seconds, .. } = arguments;
-        let Measurement { saturating_per_second, writes_per_second, lag_p50_ms, lag_p99_ms, lag_samples, .. } = self;
-        let Measurement { backlog_mib, drain_seconds, drain_ratio, memory_peak_mib, memory_budget_mib, .. } = self;
+        let Measurement {
+            saturating_per_second, writes_per_second, lag_p50_ms, lag_p99_ms, lag_samples, ..
+        } = self;
+        let Measurement {
+            backlog_mib, drain_seconds, drain_ratio, memory_peak_mib, memory_budget_mib, ..
+        } = self;
         println!("round trip {round_trip_ms} ms, loss {} %, items of {item_bytes} bytes", self.loss_percent);
         println!("  writes    {writes_per_second:.0} per second; {saturating_per_second:.0} at saturation");
         println!("  lag       p50 {lag_p50_ms:.0} ms, p99 {lag_p99_ms:.0} ms ({lag_samples} samples)");
@@ -165,7 +177,10 @@ impl Measurement {
         let targets = [
             (has_kept_up, "writes fell below a third of the saturating rate".to_owned()),
             (self.lag_p99_ms < f64::from(lag_max_ms), format!("lag p99 is not below {lag_max_ms} ms")),
-            (self.drain_ratio >= DRAIN_RATIO_MIN, "the backlog drained less than twice as fast as it grew".to_owned()),
+            (
+                self.drain_ratio >= DRAIN_RATIO_MIN,
+                "the backlog drained less than twice as fast as it grew".to_owned(),
+            ),
             (self.memory_peak_mib <= self.memory_budget_mib, "memory exceeded the budget".to_owned()),
         ];
         let missed = targets.into_iter().filter(|(is_met, _)| !is_met);

@@ -49,7 +49,9 @@ impl Workload {
             Ok(row.is_some_and(|row| row.peers().all(|peer| row.status(peer) == "ACTIVE")))
         })
         .await?;
-        let with_table = async |client: Client| client.table(items::TABLE).await.map(|table| (client.clone(), table)).phase(PHASE);
+        let with_table = async |client: Client| {
+            client.table(items::TABLE).await.map(|table| (client.clone(), table)).phase(PHASE)
+        };
         let (source, target) = (with_table(source).await?, with_table(target).await?);
         Ok(Workload { source, target, item_bytes, written: Cell::new(0), sampler: RefCell::default() })
     }
@@ -65,7 +67,8 @@ impl Workload {
         rate: Option<f64>,
         work: impl Future<Output = Result<(), BenchError>>,
     ) -> Result<f64, BenchError> {
-        let (began, first, scheduled, is_over) = (Instant::now(), self.written(), Cell::new(0u32), Cell::new(false));
+        let (began, first, scheduled, is_over) =
+            (Instant::now(), self.written(), Cell::new(0u32), Cell::new(false));
         let writer = async || {
             let mut item = items::encoded_item_of(self.item_bytes);
             loop {
@@ -101,13 +104,19 @@ impl Workload {
     }
 
     /// For a sample of writes, the time from the acknowledgement until a read in the other region returns it; sorted.
-    pub async fn sample_lag(&self, duration: Duration, one_way: Duration) -> Result<Vec<Duration>, BenchError> {
+    pub async fn sample_lag(
+        &self,
+        duration: Duration,
+        one_way: Duration,
+    ) -> Result<Vec<Duration>, BenchError> {
         let (end, mut samples) = (Instant::now() + duration, Vec::new());
         while Instant::now() < end {
             let ((sampler, write), target) = (oneshot::channel(), self.target.clone());
             self.sampler.replace(Some(sampler));
             samples.push(tokio::task::spawn_local(async move {
-                let Ok((number, acknowledged)): Result<Acknowledged, _> = write.await else { return Ok(None) };
+                let Ok((number, acknowledged)): Result<Acknowledged, _> = write.await else {
+                    return Ok(None);
+                };
                 sleep_until(acknowledged + one_way).await;
                 until_visible(&target, number).await.map(|()| Some(acknowledged.elapsed()))
             }));
@@ -141,7 +150,9 @@ impl Workload {
             let comparisons = self.source.0.verify_replicas(items::TABLE, &VerifyOptions::default()).await;
             match comparisons.phase(PHASE)?.as_slice() {
                 [one] if one.is_equal() && (one.items == written || one.skipped > 0) => Ok(one.skipped == 0),
-                other => Err(BenchError::Check { faults: vec![format!("{written} items were written: {other:?}")] }),
+                other => Err(BenchError::Check {
+                    faults: vec![format!("{written} items were written: {other:?}")],
+                }),
             }
         })
         .await?;

@@ -10,7 +10,8 @@ use std::time::Instant;
 const MS: Duration = Duration::from_millis(1);
 const GET: Scenario = Scenario {
     round_trip: MS,
-    loss_percent: 1,
+    loss_permille: 10,
+    datagram_time: Duration::ZERO,
     capacity: usize::MAX,
     in_flight: 1,
     request_bytes: 150,
@@ -61,7 +62,7 @@ fn a_released_peer_is_no_slower_than_before() {
 fn without_loss_a_request_takes_two_datagrams_on_short_and_long_paths() {
     for scenario in [GET, PUT] {
         for round_trip in [MS / 10, MS, 100 * MS] {
-            let outcome = run(Scenario { round_trip, loss_percent: 0, ..scenario });
+            let outcome = run(Scenario { round_trip, loss_permille: 0, ..scenario });
             assert!(outcome.datagrams <= 2 * REQUESTS + REQUESTS / 100);
         }
     }
@@ -75,7 +76,8 @@ fn a_long_path_recovers_from_loss_no_slower_than_before() {
 
 #[test]
 fn a_sender_backs_off_from_a_congested_path() {
-    let outcome = run(Scenario { loss_percent: 0, capacity: 16, in_flight: 64, response_bytes: 8000, ..GET });
+    let outcome =
+        run(Scenario { loss_permille: 0, capacity: 16, in_flight: 64, response_bytes: 8000, ..GET });
     assert!((1..outcome.datagrams / 20).contains(&outcome.dropped));
 }
 
@@ -86,5 +88,41 @@ fn an_ecn_mark_or_persistent_congestion_removes_the_floor() {
         let mut controller = Arc::new(window::Factory).build(now, 1200);
         controller.on_congestion_event(now, now, is_persistent, lost_bytes);
         assert_eq!(controller.window() == INITIAL_WINDOW_BYTES - lost_bytes, holds);
+    }
+}
+
+/// 16 MB between regions, a quarter of it in flight.
+const BULK: Scenario = Scenario {
+    round_trip: Duration::from_millis(80),
+    loss_permille: 1,
+    in_flight: 512,
+    request_bytes: 8000,
+    ..PUT
+};
+
+fn run_bulk(scenario: Scenario, config: fn() -> TransportConfig) -> Outcome {
+    let [client, server] = [config(), config()].map(|mut config| {
+        config.stream_receive_window(VarInt::from_u32(8 << 20));
+        config
+    });
+    scenario.run(client, server)
+}
+
+#[test]
+fn light_loss_between_regions_does_not_collapse_throughput() {
+    assert!(run_bulk(BULK, transport_config).elapsed > 8000 * MS);
+    for loss_permille in [0, 1, 5] {
+        assert!(run_bulk(Scenario { loss_permille, ..BULK }, wide_area_transport_config).elapsed < 2000 * MS);
+    }
+}
+
+#[test]
+fn a_slow_link_between_regions_is_filled_but_not_flooded() {
+    for capacity in [50, usize::MAX] {
+        let outcome = run_bulk(Scenario { datagram_time: MS, capacity, ..BULK }, wide_area_transport_config);
+        // The link needs 12 s.
+        assert!(outcome.elapsed < 16_000 * MS);
+        assert!(outcome.dropped < outcome.datagrams / 25);
+        assert!(outcome.queueing_max < 150 * MS);
     }
 }

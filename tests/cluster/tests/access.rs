@@ -7,7 +7,7 @@ mod http_walk;
 #[path = "access/native_walk.rs"]
 mod native_walk;
 #[path = "access/peer.rs"]
-mod peer;
+pub mod peer;
 
 use evenkeel_client::expression::{Condition, Update as Program};
 use evenkeel_client::{
@@ -41,7 +41,7 @@ const USERS: [(&str, &str); 5] = [
 const ONE_SHARD: [&str; 6] = ["--nodes", "1", "--zones", "1", "--cores-per-node", "1"];
 
 /// Writes a client configuration for an identity in the cluster's certificate directory.
-fn client_file(dev: &Dev, identity: &str) -> PathBuf {
+pub fn client_file(dev: &Dev, identity: &str) -> PathBuf {
     let file = dev.client_file().with_file_name(format!("as-{}.toml", identity.replace('/', "-")));
     let text = fs::read_to_string(dev.client_file()).unwrap();
     fs::write(&file, text.replace("certs/admin.", &format!("certs/{identity}."))).unwrap();
@@ -61,7 +61,7 @@ async fn issue(dev: &Dev, user: Option<&str>) -> PathBuf {
 }
 
 /// Waits until the nodes have seen a change.
-async fn eventually(holds: impl AsyncFn() -> bool) {
+pub async fn eventually(holds: impl AsyncFn() -> bool) {
     let poll = async {
         while !holds().await {
             tokio::time::sleep(Duration::from_millis(20)).await;

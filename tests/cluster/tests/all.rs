@@ -38,6 +38,7 @@ mod nodes;
 mod observability;
 mod output;
 mod pages;
+mod pairing;
 mod permissions;
 mod policies;
 mod quarantine;

@@ -1,5 +1,6 @@
 //! `evenkeel region`: paired regions and their global tables.
 
+mod pair;
 mod remove;
 pub mod status;
 mod verify;
@@ -22,6 +23,12 @@ pub struct RegionArguments {
 
 #[derive(Subcommand)]
 enum RegionCommand {
+    /// Pair this cluster with another region, or change a pairing.
+    ///
+    /// In each region, export its file: `evenkeel region pair --name us-east-1 --export us-east-1.toml`. Then import the
+    /// other's: `evenkeel region pair eu-west-1.toml --tables 'orders,app-*'`. Repeat either step to change it; no restart
+    /// is needed. The reference is docs/pairing.md.
+    Pair(pair::PairArguments),
     /// Show the paired regions, and each global table's lag, backlog, conflicts and last verification.
     Status(status::StatusArguments),
     /// Compare global tables with their other replicas, and list the keys that differ.
@@ -41,6 +48,7 @@ type CommandError = Box<dyn std::error::Error>;
 /// Runs the command.
 pub fn run(arguments: &RegionArguments) -> Result<(), CommandError> {
     match &arguments.command {
+        RegionCommand::Pair(arguments) => Ok(pair::run(arguments)?),
         RegionCommand::Status(arguments) => Ok(status::run(arguments)?),
         RegionCommand::Verify(arguments) => verify::run(arguments),
         RegionCommand::Remove(arguments) => remove::run(arguments),

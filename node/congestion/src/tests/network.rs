@@ -22,7 +22,9 @@ pub const REQUESTS: usize = 2000;
 pub struct Scenario {
     pub round_trip: Duration,
     /// In each direction.
-    pub loss_percent: u64,
+    pub loss_permille: u64,
+    /// How long a datagram occupies the path's bottleneck.
+    pub datagram_time: Duration,
     /// Datagrams that the path holds in each direction. It drops further ones.
     pub capacity: usize,
     pub in_flight: usize,
@@ -36,6 +38,10 @@ pub struct Outcome {
     pub p99: Duration,
     pub datagrams: usize,
     pub dropped: usize,
+    /// Including the handshake and the warm-up.
+    pub elapsed: Duration,
+    /// The longest wait at the bottleneck in the second half of the run.
+    pub queueing_max: Duration,
 }
 
 struct Peer {
@@ -124,7 +130,8 @@ fn connect(now: Instant, client: TransportConfig, server: TransportConfig) -> (P
 
 impl Scenario {
     pub fn run(self, client: TransportConfig, server: TransportConfig) -> Outcome {
-        let mut now = Instant::now();
+        let began = Instant::now();
+        let mut now = began;
         let (mut client, mut server) = connect(now, client, server);
         let (mut started, mut responses_due) = (VecDeque::new(), VecDeque::new());
         let (mut latencies, mut outcome) = (Vec::new(), Outcome::default());
@@ -146,10 +153,18 @@ impl Scenario {
             let mut carry = |from: &mut Peer, to: &mut Peer| {
                 while let Some(datagram) = from.transmit(now) {
                     outcome.datagrams += usize::from(is_warm);
-                    if is_warm && random.below(100) < self.loss_percent || to.inbox.len() >= self.capacity {
+                    if is_warm && random.below(1000) < self.loss_permille || to.inbox.len() >= self.capacity {
                         outcome.dropped += usize::from(is_warm);
                     } else {
-                        to.inbox.push_back((now + self.round_trip / 2, datagram));
+                        let earliest = now + self.round_trip / 2;
+                        let arrival = to
+                            .inbox
+                            .back()
+                            .map_or(earliest, |(at, _)| earliest.max(*at + self.datagram_time));
+                        if latencies.len() > REQUESTS / 2 {
+                            outcome.queueing_max = outcome.queueing_max.max(arrival - earliest);
+                        }
+                        to.inbox.push_back((arrival, datagram));
                     }
                 }
             };
@@ -158,6 +173,7 @@ impl Scenario {
             let events = [client.next_event(), server.next_event(), responses_due.front().copied()];
             now = events.into_iter().flatten().min().unwrap().max(now + Duration::from_micros(1));
         }
+        outcome.elapsed = now - began;
         let measured = &mut latencies[WARM_UP..];
         measured.sort_unstable();
         outcome.p99 = measured[measured.len() * 99 / 100];

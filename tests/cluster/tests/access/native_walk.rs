@@ -30,7 +30,7 @@ const BY_ROLE: [(&str, &str); 9] = [
     ("admin router all reader writer manager other", "MakeLedger"),
     (
         "admin router node metadata",
-        "Watch CompareMaps AskLed PartitionState DescribeCluster DescribeHealth AskArchive AskSettings AskHeat \
+        "PingRegion Watch CompareMaps AskLed PartitionState DescribeCluster DescribeHealth AskArchive AskSettings AskHeat \
          AskClock AskVersions FindTrace AskSlowest ReadSamples AskEncryption AppendAudit",
     ),
     ("admin router", "RestoreTable CreateTableWithPolicy"),
@@ -44,7 +44,7 @@ const BY_ROLE: [(&str, &str); 9] = [
     ),
     (
         "node",
-        "CreatePartition DropPartition RegisterNode ReplaceMember Rejoin GrowGroup TakeBack PassLead SplitPartition \
+        "CallRegion PollRegionCall CreatePartition DropPartition RegisterNode ReplaceMember Rejoin GrowGroup TakeBack PassLead SplitPartition \
          ShardReport HealthReport ShardWishes RequestBatch ArchiveUpTo BeginWithContent RenewSettings RenewDuties \
          ConfigureReplication \
          TakeChanges Join",
