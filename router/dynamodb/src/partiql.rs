@@ -22,6 +22,7 @@ mod next_token;
 mod parser;
 mod plan;
 mod request;
+mod sort_ranges;
 mod statement;
 #[cfg(test)]
 mod tests;

@@ -26,6 +26,8 @@ pub enum KeyComparison {
     Between(AttributeValue, AttributeValue),
     /// Begins with.
     BeginsWith(AttributeValue),
+    /// From the start of the first range to the end of the second. Only PartiQL plans have it.
+    Span(Box<[KeyComparison; 2]>),
 }
 
 /// One condition on a key attribute.

@@ -199,6 +199,7 @@ impl KeyPart<'_> {
         let first = source.prefix(&self.equal);
         let end = behind(&first);
         let Some((attribute, comparison)) = self.last else { return Ok((first, end)) };
+        let range_of = |comparison| KeyPart { equal: self.equal.clone(), last: Some((attribute, comparison)) }.range(source);
         let with = |value: &AttributeValue| -> Result<Vec<KeyValue>, ApiError> {
             let mut values = self.equal.clone();
             values.push(key_value(attribute, value, true)?);
@@ -206,8 +207,8 @@ impl KeyPart<'_> {
         };
         let at = |value: &AttributeValue| with(value).map(|values| source.prefix(&values));
         Ok(match comparison {
-            // Its value is already among the equalities.
-            KeyComparison::Equal(_) => (first, end),
+            KeyComparison::Span(ends) => (range_of(&ends[0])?.0, range_of(&ends[1])?.1),
+            KeyComparison::Equal(value) => (at(value)?, behind(&at(value)?)),
             KeyComparison::Less(value) => (first, at(value)?),
             KeyComparison::LessOrEqual(value) => (first, behind(&at(value)?)),
             KeyComparison::Greater(value) => (behind(&at(value)?), end),

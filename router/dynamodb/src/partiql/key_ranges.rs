@@ -4,6 +4,7 @@
 
 use super::condition::Where;
 use super::parser::Fault;
+use super::sort_ranges::{by_start, intersection, is_readable, operands, union};
 use crate::expression::{KeyComparison, key_condition};
 use evenkeel_expression::{Comparator, Test};
 use evenkeel_model::{AttributeValue, KeyAttribute, KeySchema};
@@ -21,29 +22,29 @@ pub struct ItemRange {
     pub sort: Option<KeyComparison>,
 }
 
-/// Disjoint ranges that cover all matching items; `None` if the partition key is unconstrained.
+/// Ranges that cover all matching items; `None` if the partition key is unconstrained.
 ///
 /// # Errors
 /// A key attribute is compared with a value of another type.
 pub fn places(condition: &Where, keys: &KeySchema) -> Result<Option<Vec<ItemRange>>, Fault> {
     let found = reach(condition, keys)?;
     let is_known = found.iter().all(|place| place.partition.is_some());
-    Ok(is_known.then(|| apart(&found)))
+    Ok(is_known.then_some(found))
 }
 
 /// Orders ranges by partition key, then sort key, each optionally descending.
 pub fn order(one: &ItemRange, other: &ItemRange, [from_end, sort_from_end]: [bool; 2]) -> Ordering {
-    let by = |one: Option<&AttributeValue>, other: Option<&AttributeValue>, from_end: bool| {
-        let order = one.zip(other).and_then(|(one, other)| one.order(other)).unwrap_or(Ordering::Equal);
-        if from_end { order.reverse() } else { order }
+    let directed = |order: Option<Ordering>, from_end: bool| {
+        order.map_or(Ordering::Equal, |order| if from_end { order.reverse() } else { order })
     };
-    by(one.partition.as_ref(), other.partition.as_ref(), from_end)
-        .then_with(|| by(one.point(), other.point(), sort_from_end))
+    let partition = one.partition.as_ref().zip(other.partition.as_ref()).and_then(|(a, b)| a.order(b));
+    let sort = one.sort.as_ref().zip(other.sort.as_ref()).map(|(a, b)| by_start(a, b));
+    directed(partition, from_end).then(directed(sort, sort_from_end))
 }
 
 impl ItemRange {
     /// The sort key, if it has one value only.
-    pub fn point(&self) -> Option<&AttributeValue> {
+    fn point(&self) -> Option<&AttributeValue> {
         match &self.sort {
             Some(KeyComparison::Equal(value)) => Some(value),
             _ => None,
@@ -56,25 +57,10 @@ impl ItemRange {
             return None;
         }
         let sort = match (&self.sort, &other.sort) {
-            (Some(one), Some(other)) => Some(narrower(one, other)),
+            (Some(one), Some(other)) => Some(intersection(one, other)?),
             (one, other) => one.as_ref().or(other.as_ref()).cloned(),
         };
         Some(ItemRange { partition: self.partition.as_ref().or(other.partition.as_ref()).cloned(), sort })
-    }
-}
-
-/// A comparison that covers at least the intersection of both.
-fn narrower(one: &KeyComparison, other: &KeyComparison) -> KeyComparison {
-    use KeyComparison::{Between, Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
-    match (one, other) {
-        (_, Equal(_)) => other.clone(),
-        (Greater(low) | GreaterOrEqual(low), Less(high) | LessOrEqual(high))
-        | (Less(high) | LessOrEqual(high), Greater(low) | GreaterOrEqual(low))
-            if low.order(high).is_some_and(Ordering::is_le) =>
-        {
-            Between(low.clone(), high.clone())
-        }
-        _ => one.clone(),
     }
 }
 
@@ -135,25 +121,13 @@ fn of_test(test: &Test, keys: &KeySchema) -> Result<Vec<ItemRange>, Fault> {
                 ItemRange { partition: Some(value), sort: None }
             }
             (None, Some(key), comparison) => {
-                check_type(key, bounds(&comparison))?;
+                check_type(key, operands(&comparison))?;
                 ItemRange { partition: None, sort: Some(comparison) }
             }
             _ => ItemRange::default(),
         });
     }
     Ok(joined(places))
-}
-
-fn bounds(comparison: &KeyComparison) -> [&AttributeValue; 2] {
-    match comparison {
-        KeyComparison::Between(low, high) => [low, high],
-        KeyComparison::Equal(value)
-        | KeyComparison::Less(value)
-        | KeyComparison::LessOrEqual(value)
-        | KeyComparison::Greater(value)
-        | KeyComparison::GreaterOrEqual(value)
-        | KeyComparison::BeginsWith(value) => [value; 2],
-    }
 }
 
 /// Whether these can be values of a key attribute.
@@ -165,19 +139,23 @@ pub fn check_type(key: &KeyAttribute, values: [&AttributeValue; 2]) -> Result<()
     Err(format!("Key attribute's data type should match its data type in table's schema: Key {name}"))
 }
 
-/// Merges ranges that may overlap.
-fn apart(places: &[ItemRange]) -> Vec<ItemRange> {
-    let mut apart: Vec<ItemRange> = Vec::with_capacity(places.len());
-    for place in places {
-        let mut beside = places.iter().filter(|other| other.partition == place.partition);
-        let is_apart = place.point().is_some() && beside.clone().all(|other| other.point().is_some());
-        let place = match is_apart || beside.all(|other| other == place) {
-            true => place.clone(),
-            false => ItemRange { partition: place.partition.clone(), sort: None },
-        };
-        if !apart.contains(&place) {
-            apart.push(place);
+/// Merges overlapping ranges. Without `by_range`, several ranges in one item collection become the whole collection.
+pub fn disjoint(ranges: &[ItemRange], by_range: bool) -> Vec<ItemRange> {
+    let mut disjoint: Vec<ItemRange> = Vec::with_capacity(ranges.len());
+    for range in ranges {
+        if disjoint.iter().any(|done| done.partition == range.partition) {
+            continue;
+        }
+        let collection = || ranges.iter().filter(|other| other.partition == range.partition);
+        let is_simple = collection().all(|other| other.point().is_some()) || collection().all(|other| other == range);
+        let sorts: Option<Vec<_>> = collection()
+            .map(|other| other.sort.as_ref().filter(|sort| is_simple || (by_range && is_readable(sort))))
+            .collect();
+        let with = |sort| ItemRange { partition: range.partition.clone(), sort };
+        match sorts {
+            Some(sorts) => disjoint.extend(union(sorts).into_iter().map(Some).map(with)),
+            None => disjoint.push(with(None)),
         }
     }
-    apart
+    disjoint
 }

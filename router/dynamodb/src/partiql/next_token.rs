@@ -2,7 +2,7 @@
 //!
 //! | bytes | |
 //! |---:|---|
-//! | 1 | version |
+//! | 1 | version: 2 with [`Position::by_range`], otherwise 1 |
 //! | 8 | hash of the statement and its parameters, little-endian |
 //! | 2 | index of the read, little-endian |
 //! | … | the exclusive start key, as an item; empty if the read has not started |
@@ -16,6 +16,7 @@ use evenkeel_model::{AttributeValue, Attributes, ItemView, encode_item};
 use xxhash_rust::xxh3::Xxh3;
 
 const VERSION: u8 = 1;
+const VERSION_BY_RANGE: u8 = 2;
 
 /// A position in a SELECT's reads.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -24,6 +25,9 @@ pub struct Position {
     pub read: usize,
     /// The exclusive start key, if the read has started.
     pub start: Option<Attributes>,
+    /// Whether the plan reads separate ranges where release 564a2dec reads a whole item collection. The two plans
+    /// number their reads differently.
+    pub by_range: bool,
 }
 
 /// The hash of a statement and its parameters.
@@ -37,7 +41,7 @@ pub(super) fn hash(statement: &str, parameters: &[AttributeValue]) -> u64 {
 impl Position {
     pub(super) fn encode(&self, statement: u64) -> String {
         let read = u16::try_from(self.read).expect("a statement has few reads");
-        let mut bytes = vec![VERSION];
+        let mut bytes = vec![if self.by_range { VERSION_BY_RANGE } else { VERSION }];
         bytes.extend_from_slice(&statement.to_le_bytes());
         bytes.extend_from_slice(&read.to_le_bytes());
         bytes.extend(self.start.iter().flat_map(encode_item));
@@ -50,7 +54,7 @@ impl Position {
         let (version, rest) = bytes.split_first().ok_or_else(invalid)?;
         let (of, rest) = rest.split_first_chunk().ok_or_else(invalid)?;
         let (read, start) = rest.split_first_chunk().ok_or_else(invalid)?;
-        if *version != VERSION {
+        if ![VERSION, VERSION_BY_RANGE].contains(version) {
             return Err(invalid());
         }
         if u64::from_le_bytes(*of) != statement {
@@ -60,7 +64,7 @@ impl Position {
             true => None,
             false => Some(ItemView::check(start).map_err(|_| invalid())?.to_attributes()),
         };
-        Ok(Position { read: u16::from_le_bytes(*read).into(), start })
+        Ok(Position { read: u16::from_le_bytes(*read).into(), start, by_range: *version == VERSION_BY_RANGE })
     }
 }
 
@@ -73,7 +77,7 @@ mod tests {
         let text = |text: &str| AttributeValue::S(text.to_owned());
         let start = Some(Attributes::from_iter([("pk", text("a"))]));
         let statement = hash("SELECT * FROM t WHERE x = ?", &[text("a")]);
-        for position in [Position { read: 3, start }, Position { read: 4, start: None }] {
+        for position in [Position { read: 3, start, by_range: true }, Position { read: 4, start: None, by_range: false }] {
             let token = position.encode(statement);
             assert_eq!(Position::decode(&token, statement), Ok(position));
             for other in
@@ -83,7 +87,7 @@ mod tests {
                 assert_eq!(error.message, "NextToken does not match request");
             }
         }
-        for token in ["", "?", "AQ==", "AgAAAAAAAAAAAAA="] {
+        for token in ["", "?", "AQ==", "AwAAAAAAAAAAAAA="] {
             assert_eq!(Position::decode(token, 0).unwrap_err().message, "Invalid NextToken", "{token}");
         }
     }

@@ -1,7 +1,7 @@
 //! Plans statements into requests, given the table's key schema.
 
 use super::condition::Where;
-use super::key_ranges::{ItemRange, check_type, order, places};
+use super::key_ranges::{ItemRange, check_type, disjoint, order, places};
 use super::next_token::Position;
 use super::statement::{Statement, Verb, equality, leaf};
 use crate::error::ApiError;
@@ -33,6 +33,8 @@ pub struct StatementOptions {
 pub struct Selection {
     /// The reads, in order. They may return non-matching items.
     pub reads: Vec<Read>,
+    /// See [`Position::by_range`].
+    pub by_range: bool,
     /// The encoded filter for the items read.
     condition: Option<Vec<u8>>,
 }
@@ -95,24 +97,34 @@ impl Statement {
     /// # Errors
     /// DynamoDB's messages if it does not match the table's or index's key schema.
     pub fn selection(&self, table: &TableRow, terms: StatementOptions) -> Result<Selection, ApiError> {
+        self.selection_from(table, terms, &Position::default())
+    }
+
+    /// Plans a SELECT in the same way as its previous page.
+    ///
+    /// # Errors
+    /// Those of [`Statement::selection`].
+    pub fn selection_from(&self, table: &TableRow, terms: StatementOptions, from: &Position) -> Result<Selection, ApiError> {
         let keys = self.keys(table, terms.consistent)?;
         let places = self.condition.as_ref().map_or(Ok(None), |condition| places(condition, &keys));
         let places = places.map_err(ApiError::validation)?;
         let from_end = self.directions(&keys, places.as_deref())?;
         let condition = self.condition.as_ref().map(Where::to_condition);
         let page = |filter| self.page(terms, filter);
-        let Some(mut places) = places else {
+        let Some(ranges) = places else {
             let scan = Scan { page: page(condition), segment: None };
-            return Ok(Selection { reads: vec![Read::Scan(scan)], condition: None });
+            return Ok(Selection { reads: vec![Read::Scan(scan)], by_range: false, condition: None });
         };
         let condition = condition.map(|condition| condition.encode());
         if let Some(program) = &condition {
             ConditionView::check(program).map_err(|error| ApiError::validation(error.to_string()))?;
         }
+        let mut places = disjoint(&ranges, from.by_range || *from == Position::default());
+        let by_range = places != disjoint(&ranges, false);
         places.sort_by(|one, other| order(one, other, from_end));
         let page = page(self.filter(&keys));
         let reads = places.into_iter().map(|place| read(place, &keys, &page, from_end[1])).collect();
-        Ok(Selection { reads, condition })
+        Ok(Selection { reads, by_range, condition })
     }
 
     /// Plans a SELECT in a batch or transaction, where it must read a single item.

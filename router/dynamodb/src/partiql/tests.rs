@@ -1,6 +1,6 @@
 //! Tests statements against equivalent requests and expected error messages.
 
-use super::{Read, Selection, Statement, StatementOptions};
+use super::{Position, Read, Selection, Statement, StatementOptions};
 use crate::error::ApiError;
 use crate::expression::{KeyComparison, KeyCondition};
 use crate::operation::Operation;
@@ -170,6 +170,24 @@ fn a_select_reads_only_where_its_condition_can_hold() {
     assert_eq!(found.reads, vec![query(members)]);
 }
 
+#[test]
+fn ranges_are_read_separately_unless_an_earlier_release_served_the_previous_page() {
+    let source = "SELECT * FROM orders WHERE pk = 'a' AND (sk > 7 OR sk < 1 OR sk > 9)";
+    let plan = |from: &Position| {
+        let plan = Statement::parse(source, &[]).unwrap().selection_from(&table(), TERMS, from).unwrap();
+        let range = |read: &Read| match read {
+            Read::Query(query) => query.conditions.get(1).map(|sort| sort.comparison.clone()),
+            other => panic!("{other:?}"),
+        };
+        (plan.reads.iter().map(range).collect::<Vec<_>>(), plan.by_range)
+    };
+    let separate = (vec![Some(KeyComparison::Less(number(1))), Some(KeyComparison::Greater(number(7)))], true);
+    let start = Some(Attributes::from_iter([("pk", text("a")), ("sk", number(8))]));
+    assert_eq!(plan(&Position::default()), separate);
+    assert_eq!(plan(&Position { read: 1, start: start.clone(), by_range: true }), separate);
+    assert_eq!(plan(&Position { read: 0, start, by_range: false }), (vec![None], false));
+}
+
 fn selection(source: &str) -> Result<Selection, String> {
     let statement = Statement::parse(source, &[]).map_err(|error| error.message)?;
     statement.selection(&table(), TERMS).map_err(|error| error.message)
@@ -315,15 +333,20 @@ fn what_does_not_suit_the_table_is_refused_with_its_reason() {
 
 /// Whether a query with this condition on a key finds an item.
 fn finds(condition: &KeyCondition, item: &Attributes) -> bool {
-    let value = item.get(&condition.name).unwrap();
-    let order = |other: &AttributeValue| value.order(other).unwrap();
-    match &condition.comparison {
-        KeyComparison::Equal(other) => value == other,
-        KeyComparison::Less(other) => order(other) == Ordering::Less,
-        KeyComparison::LessOrEqual(other) => order(other) != Ordering::Greater,
-        KeyComparison::Greater(other) => order(other) == Ordering::Greater,
-        KeyComparison::GreaterOrEqual(other) => order(other) != Ordering::Less,
-        KeyComparison::Between(low, high) => order(low) != Ordering::Less && order(high) != Ordering::Greater,
+    bounds_hold(&condition.comparison, item.get(&condition.name).unwrap()) == [true; 2]
+}
+
+/// Whether a value satisfies the lower and the upper bound.
+fn bounds_hold(range: &KeyComparison, value: &AttributeValue) -> [bool; 2] {
+    let order = |other: &AttributeValue| -> Ordering { value.order(other).unwrap() };
+    match range {
+        KeyComparison::Equal(other) => [order(other).is_ge(), order(other).is_le()],
+        KeyComparison::Less(other) => [true, order(other).is_lt()],
+        KeyComparison::LessOrEqual(other) => [true, order(other).is_le()],
+        KeyComparison::Greater(other) => [order(other).is_gt(), true],
+        KeyComparison::GreaterOrEqual(other) => [order(other).is_ge(), true],
+        KeyComparison::Between(low, high) => [order(low).is_ge(), order(high).is_le()],
+        KeyComparison::Span(ends) => [0, 1].map(|end| bounds_hold(&ends[end], value)[end]),
         KeyComparison::BeginsWith(_) => unreachable!("the sort key is a number"),
     }
 }

@@ -63,7 +63,7 @@ async fn select(
     request: ExecuteStatement,
 ) -> Result<ApiResponse, ApiError> {
     let RequestedStatement { statement, terms } = &request.asked;
-    let selection = statement.selection(table, *terms)?;
+    let selection = statement.selection_from(table, *terms, &request.from)?;
     let Selected { items, next, used, bytes } = read(call, &selection, &request).await?;
     let next = next.map(|position| (request.next_token(&position), position));
     let (shown, capacity) = (statement.shown(), terms.capacity);
@@ -123,11 +123,11 @@ async fn read(
         let examined = u32::try_from(examined).unwrap_or(u32::MAX);
         left = left.map(|left| left.saturating_sub(examined));
         if next.is_some() {
-            selected.next = Some(Position { read: number, start: next });
+            selected.next = Some(Position { read: number, start: next, by_range: selection.by_range });
             break;
         }
         if (left == Some(0) || selected.bytes >= PAGE_BYTES_MAX) && number + 1 < selection.reads.len() {
-            selected.next = Some(Position { read: number + 1, start: None });
+            selected.next = Some(Position { read: number + 1, start: None, by_range: selection.by_range });
             break;
         }
     }
@@ -397,12 +397,15 @@ mod tests {
             let insert = format!("\"INSERT INTO ports VALUE {{'port': '{port}', 'berth': {berth}}}\"");
             assert_eq!(execute(&client, &insert).await, r#"{"Items":[]}"#);
         }
-        let cases: [(&str, &[u32]); 6] = [
+        let cases: [(&str, &[u32]); 9] = [
             (" WHERE port = 'Hull'", &[1, 2, 3]),
             (" WHERE port = 'Hull' ORDER BY berth DESC", &[3, 2, 1]),
             (" WHERE port IN ['York', 'Rye', 'Hull']", &[1, 2, 3, 4, 5, 6]),
             (" WHERE port IN ['Hull', 'York'] AND berth IN [1, 3, 5, 9]", &[1, 3, 5]),
             (" WHERE port = 'Hull' AND (berth < 2 OR berth > 2)", &[1, 3]),
+            (" WHERE port IN ['Hull', 'York'] AND (berth >= 6 OR berth < 3 OR berth = 4)", &[1, 2, 4, 6]),
+            (" WHERE port = 'Hull' AND (berth < 2 OR berth > 2) ORDER BY berth DESC", &[3, 1]),
+            (" WHERE port = 'Hull' AND (berth = 1 OR berth > 1 OR berth BETWEEN 2 AND 3)", &[1, 2, 3]),
             (" WHERE berth > 2 AND berth <> 5", &[3, 4, 6]),
         ];
         for (rest, expected) in cases {
