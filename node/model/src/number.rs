@@ -79,7 +79,10 @@ impl Number {
         let exponent = exponent_text.map_or(Ok(0), |part| parse_exponent(part).ok_or_else(syntax))?;
         let digits = || whole.bytes().chain(fraction.bytes()).map(|b| u128::from(b - b'0'));
         let total = whole.len() + fraction.len();
-        let Some(first) = digits().position(|d| d != 0) else { return Ok(Number::ZERO) };
+        let Some(first) = digits().position(|d| d != 0) else {
+            // DynamoDB checks the exponent of a zero too.
+            return Number::checked(false, 0, exponent, 0).map(|_| Number::ZERO);
+        };
         let last = total - 1 - trailing_zeros(whole, fraction);
         if last + 1 - first > DIGITS_MAX {
             return Err(NumberError::Digits);
@@ -318,7 +321,8 @@ mod tests {
         let cases = [
             ("0", "0"),
             ("-0", "0"),
-            ("0e999", "0"),
+            ("0e125", "0"),
+("0e-130", "0"),
             ("007.500", "7.5"),
             (".5", "0.5"),
             ("5.", "5"),
@@ -341,6 +345,8 @@ mod tests {
             assert!(matches!(Number::parse(text), Err(NumberError::Syntax(_))), "{text:?}");
         }
         assert_eq!(Number::parse("123456789012345678901234567890123456789"), Err(NumberError::Digits));
+assert_eq!(Number::parse("0e126"), Err(NumberError::Overflow));
+assert_eq!(Number::parse("0e-131"), Err(NumberError::Underflow));
         assert_eq!(Number::parse("1e126"), Err(NumberError::Overflow));
         assert_eq!(Number::parse("-1e99999999999999999999"), Err(NumberError::Overflow));
         assert_eq!(Number::parse("9.9e-131"), Err(NumberError::Underflow));

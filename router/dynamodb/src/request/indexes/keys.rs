@@ -6,6 +6,7 @@ use evenkeel_model::index::IndexKey;
 use evenkeel_model::limits::{INDEX_KEY_ATTRIBUTES_MAX, KEY_ATTRIBUTE_NAME_BYTES_MAX};
 use evenkeel_model::{KeyAttribute, KeySchema, KeyType};
 use serde::Deserialize;
+use std::collections::BTreeSet;
 
 /// Elements in the key schema of a table or of a local index, at most.
 pub const KEY_ELEMENTS_MAX: usize = 2;
@@ -58,6 +59,18 @@ pub fn check_definitions(constraints: &mut Constraints, list: &[Definition]) {
         constraints.required(&member("attributeName"), definition.attribute_name.as_ref());
         let kind = constraints.required(&member("attributeType"), definition.attribute_type.as_deref());
         constraints.one_of(&member("attributeType"), kind, &["B", "N", "S"]);
+    }
+}
+
+/// Checks that no attribute is defined twice.
+///
+/// # Errors
+/// The first duplicate.
+pub fn check_distinct(definitions: &[Definition]) -> Result<(), ApiError> {
+    let mut seen = BTreeSet::new();
+    match definitions.iter().map(Definition::name).find(|name| !seen.insert(*name)) {
+        None => Ok(()),
+        Some(name) => Err(ApiError::invalid_values(format_args!("Duplicate AttributeName in AttributeDefinitions: {name}"))),
     }
 }
 
@@ -131,10 +144,12 @@ pub fn table_key(elements: &[Element], definitions: &[Definition]) -> Result<Key
     if definitions.len() < elements.len() {
         return Err(ApiError::validation(NO_DEFINITION));
     }
-    let mut attributes = defined(elements, definitions)?.into_iter();
+    let undefined = |error| check_distinct(definitions).err().unwrap_or(error);
+    let mut attributes = defined(elements, definitions).map_err(undefined)?.into_iter();
     if elements.get(1).is_some_and(|sort| sort.name() == elements[0].name()) {
         return Err(ApiError::validation(SAME_NAME));
     }
+    check_distinct(definitions)?;
     let partition = attributes.next().expect("one for each element");
     Ok(KeySchema { partition, sort: attributes.next() })
 }

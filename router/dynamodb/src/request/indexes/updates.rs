@@ -1,6 +1,6 @@
 //! Changes of a table's global indexes, of which UpdateTable takes a list.
 
-use super::keys::{Definition, GLOBAL_KEY_ELEMENTS_MAX};
+use super::keys::{Definition, GLOBAL_KEY_ELEMENTS_MAX, check_distinct};
 use super::{RequestedIndex, check_projected};
 use crate::constraint::Constraints;
 use crate::error::{ApiError, ErrorKind};
@@ -84,6 +84,7 @@ pub fn read_updates(
             let name = asked.name();
             ApiError::invalid_values(format_args!("AttributeDefinitions is not specified for index: {name}"))
         };
+        check_distinct(definitions.unwrap_or_default())?;
         let index = asked.global(definitions.ok_or_else(undefined)?)?;
         Ok(IndexUpdate::Create(Box::new(index), asked.throughput()?))
     };
