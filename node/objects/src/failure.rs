@@ -35,7 +35,7 @@ impl From<Error> for Failure {
             },
         };
         let is_not_found = matches!(error, Error::NotFound { .. })
-            && !["NoSuchBucket", "ContainerNotFound"].iter().any(|code| text.contains(code));
+            && !names_missing_bucket(&text);
         let is_permanent = matches!(status, Some(401 | 403 | 404))
             || matches!(
                 error,
@@ -73,6 +73,15 @@ impl From<Failure> for ObjectError {
     fn from(Failure { is_permanent, text, .. }: Failure) -> ObjectError {
         if is_permanent { ObjectError::Refused(text) } else { ObjectError::Away(text) }
     }
+}
+
+/// Whether a request failed because its bucket does not exist.
+pub fn is_missing_bucket(error: &ObjectError) -> bool {
+    matches!(error, ObjectError::Refused(text) if names_missing_bucket(text))
+}
+
+fn names_missing_bucket(text: &str) -> bool {
+    ["NoSuchBucket", "ContainerNotFound"].iter().any(|code| text.contains(code))
 }
 
 /// Code and message of the XML error documents of S3, Azure and Google; other bodies unchanged.

@@ -1,4 +1,4 @@
-//! Keeps imports and exports out of the archive, whose credentials they share.
+//! Checks the buckets of imports and exports, which share the archive's credentials and must stay out of it.
 
 use crate::archive::Archive;
 use std::path::{Component, Path, PathBuf};
@@ -14,6 +14,13 @@ pub async fn reaches_archive(archive: &Archive, bucket: &str, keys: Vec<String>)
     let (url, cluster) = (section.url.clone(), archive.cluster.to_string());
     // A network file system may hang.
     tokio::task::spawn_blocking(move || overlaps(&url, &cluster, &bucket.url, &keys)).await.unwrap_or(true)
+}
+
+/// Whether a bucket is a directory that does not exist. A listing does not distinguish that from an empty one.
+pub async fn is_missing_directory(archive: &Archive, bucket: &str) -> bool {
+    let Some(bucket) = archive.shared.section.bucket(bucket) else { return false };
+    let is_missing = move || bucket.url.strip_prefix("file://").is_some_and(|path| !Path::new(path).is_dir());
+    tokio::task::spawn_blocking(is_missing).await.unwrap_or(true)
 }
 
 fn overlaps(archive_url: &str, cluster: &str, bucket_url: &str, keys: &[String]) -> bool {

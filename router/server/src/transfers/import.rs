@@ -3,10 +3,10 @@
 mod files;
 mod tally;
 
-use super::export::failure;
+use super::export::{failure, no_such_bucket};
 use super::job::{RunningJob, calm};
 use super::remote::Remote;
-use crate::buckets::{ARCHIVE_DENIED, reaches_archive};
+use crate::buckets::{ARCHIVE_DENIED, is_missing_directory, reaches_archive};
 use evenkeel_client::{Client, Error, Lanes, TableRow, TableStatus};
 use evenkeel_dynamodb::reply::{Failure, ImportState};
 use evenkeel_dynamodb::request::ImportFormat;
@@ -73,12 +73,8 @@ impl ImportJob {
         if reaches_archive(&running.archive, &self.bucket, data.keys().cloned().collect()).await {
             return Err(failure("S3AccessDenied", ARCHIVE_DENIED));
         }
-        if data.is_empty() && faults.is_empty() {
-            let text = format!(
-                "Bucket {} has no non-empty files whose names begin with '{}'",
-                self.bucket, self.prefix
-            );
-            return Err(failure("S3NoSuchKey", text));
+        if data.is_empty() && is_missing_directory(&running.archive, &self.bucket).await {
+            return Err(no_such_bucket());
         }
         let mut tally = Tally::new(running.state.borrow().table_arn.clone(), data.keys().cloned().collect());
         for fault in faults {

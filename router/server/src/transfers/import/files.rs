@@ -22,7 +22,7 @@ impl Files {
     /// Lists a prefix, and reads the manifests of the exports that it covers or lies in.
     ///
     /// # Errors
-    /// The bucket cannot be read, or has too many files.
+    /// The bucket cannot be read, has too many files, or has files but none under the prefix.
     pub async fn find(bucket: &impl Objects, prefix: &str) -> Result<Files, Failure> {
         let mut files = Files::default();
         // The usual prefix is the folder `data` of an export, whose manifests lie beside it.
@@ -36,8 +36,12 @@ impl Files {
                 files.data.insert(name, (bytes, DataFile::default()));
             }
         }
+        let mut is_export = false;
         for export in exports {
-            match read_manifests(bucket, &export).await.map(|contents| manifest::parse(&contents)) {
+            let contents = read_manifests(bucket, &export).await;
+            is_export |= contents.as_ref().is_ok_and(|contents| contents.iter().any(Option::is_some))
+                && format!("{export}data/").starts_with(prefix);
+            match contents.map(|contents| manifest::parse(&contents)) {
                 Ok(Ok(listed)) => files.check_export(listed, &export, prefix),
                 Ok(Err(error)) => files.faults.push(format!("{export}: {error}")),
                 // Permissions may cover the prefix only.
@@ -46,6 +50,12 @@ impl Files {
                 }
                 Err(error) => return Err(bucket_failure(error)),
             }
+        }
+        // An empty bucket or export makes an empty table. A prefix that matches none of the files is likely a typo.
+        let is_unmatched = files.data.is_empty() && files.faults.is_empty() && !is_export && !prefix.is_empty();
+        if is_unmatched && !is_empty(bucket).await {
+            let text = format!("The bucket has no non-empty files whose names begin with '{prefix}'");
+            return Err(failure("S3NoSuchKey", text));
         }
         Ok(files)
     }
@@ -81,6 +91,11 @@ impl Files {
             ));
         }
     }
+}
+
+/// Whether a bucket is known to hold no data. Permissions may not allow listing it.
+async fn is_empty(bucket: &impl Objects) -> bool {
+    bucket.list("", "").await.is_ok_and(|page| !page.more && page.objects.iter().all(|file| file.bytes == 0))
 }
 
 async fn read_manifests(bucket: &impl Objects, export: &str) -> Result<[Option<Vec<u8>>; 4], ObjectError> {
