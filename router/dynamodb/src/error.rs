@@ -12,6 +12,8 @@ pub enum ErrorKind {
     ResourceNotFound,
     /// The table does not exist, for backup operations.
     TableNotFound,
+    /// There is no such global table of version 2017.11.29.
+    GlobalTableNotFound,
     /// The table has no policy.
     PolicyNotFound,
     /// There is no such backup.
@@ -90,6 +92,7 @@ impl ErrorKind {
             ErrorKind::Validation => ("com.amazon.coral.validate", "ValidationException"),
             ErrorKind::ResourceNotFound => (DYNAMODB, "ResourceNotFoundException"),
             ErrorKind::TableNotFound => (DYNAMODB, "TableNotFoundException"),
+            ErrorKind::GlobalTableNotFound => (DYNAMODB, "GlobalTableNotFoundException"),
             ErrorKind::PolicyNotFound => (DYNAMODB, "PolicyNotFoundException"),
             ErrorKind::BackupNotFound => (DYNAMODB, "BackupNotFoundException"),
             ErrorKind::BackupInUse => (DYNAMODB, "BackupInUseException"),

@@ -12,17 +12,8 @@ const STREAMS: &str = "DynamoDBStreams_20120810.";
 const NOT_YET: &[&str] = &[
     "CancelBulkOperation",
     "CreateGlobalTable",
-    "DescribeBulkOperation",
-    "DescribeContributorInsights",
-    "DescribeGlobalTable",
-    "DescribeGlobalTableSettings",
-    "DescribeKinesisStreamingDestination",
-    "DescribeTableReplicaAutoScaling",
     "DisableKinesisStreamingDestination",
     "EnableKinesisStreamingDestination",
-    "ListBulkOperations",
-    "ListContributorInsights",
-    "ListGlobalTables",
     "SearchVectors",
     "StartBulkPutItems",
     "UpdateContributorInsights",
@@ -147,6 +138,24 @@ operations!(
     DescribeImport,
     /// Lists imports.
     ListImports,
+    /// Reports that Contributor Insights are disabled.
+    DescribeContributorInsights,
+    /// Lists no Contributor Insights.
+    ListContributorInsights,
+    /// Lists no Kinesis destinations.
+    DescribeKinesisStreamingDestination,
+    /// Lists no auto scaling settings.
+    DescribeTableReplicaAutoScaling,
+    /// Finds no bulk operation.
+    DescribeBulkOperation,
+    /// Lists no bulk operations.
+    ListBulkOperations,
+    /// Finds no global table of version 2017.11.29.
+    DescribeGlobalTable,
+    /// Finds no settings of such a table.
+    DescribeGlobalTableSettings,
+    /// Lists no such tables.
+    ListGlobalTables,
 );
 
 /// The permissions that allow an operation if no IAM policy statement applies.
@@ -206,13 +215,13 @@ impl Operation {
             | Operation::DescribeStream
             | Operation::DescribeBackup
             | Operation::DescribeExport
-            | Operation::DescribeImport => Rule::AnyPermission,
+            | Operation::DescribeImport | Operation::DescribeContributorInsights | Operation::DescribeKinesisStreamingDestination | Operation::DescribeTableReplicaAutoScaling => Rule::AnyPermission,
             Operation::ListTables
             | Operation::ListStreams
             | Operation::ListBackups
             | Operation::ListExports
-            | Operation::ListImports => Rule::Filtered,
-            Operation::DescribeLimits | Operation::DescribeEndpoints => Rule::AnyUser,
+            | Operation::ListImports | Operation::ListContributorInsights => Rule::Filtered,
+            Operation::DescribeLimits | Operation::DescribeEndpoints | Operation::DescribeBulkOperation | Operation::ListBulkOperations | Operation::DescribeGlobalTable | Operation::DescribeGlobalTableSettings | Operation::ListGlobalTables => Rule::AnyUser,
         }
     }
 

@@ -1,6 +1,7 @@
 //! The requests, one type for each operation: decoded from JSON and checked. They hold only what
 //! can be acted on.
 
+mod absent_features;
 mod backups;
 mod batch;
 mod indexes;
@@ -23,6 +24,7 @@ mod writes;
 use crate::constraint::Constraints;
 use crate::error::ApiError;
 
+pub use absent_features::InsightsScope;
 pub use backups::{CreateBackup, ListBackups, OneBackup, UpdateContinuousBackups};
 pub use batch::{BatchGetItem, BatchKeys, BatchWrite, BatchWriteItem, RequestedProjection};
 pub use indexes::*;

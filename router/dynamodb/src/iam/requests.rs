@@ -24,6 +24,10 @@ actions! {
     UpdateTimeToLive, UpdateContinuousBackups, CreateBackup, ExportTable, ListTables, ListStreams, ListBackups,
     ListJobs => |request, operation| request.tables().map(|table| IamAction::new(operation, table));
 
+    InsightsScope => |request, operation| {
+        request.tables().map(|table| IamAction::new(operation, table).index(request.index.as_deref()))
+    };
+
     CreateTable => |request, operation| {
         let tags = (!request.tags.is_empty()).then_some(Operation::TagResource);
         let policy = request.policy.is_some().then_some(Operation::PutResourcePolicy);
