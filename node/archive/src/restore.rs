@@ -12,9 +12,12 @@ use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest, Re
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::catalogue::{PartitionRow, RowError};
-use evenkeel_model::{ItemError, ItemView, PartitionId, Source, system_rows};
+use evenkeel_model::{
+    AttributeValue, Attributes, ItemError, ItemView, PartitionId, Source, encode_item, system_rows,
+};
 use evenkeel_partition::{CreateError, Job};
 use evenkeel_storage::{KeyAndImage, PartitionError};
+use evenkeel_wire::message::BeginWithContent;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -105,8 +108,20 @@ impl RestoreError {
 
 /// Whether a row is restored. System rows, such as feed progress and pending work, belong to the source partition and
 /// are skipped.
-fn takes(key: &[u8]) -> bool {
-    system_rows::is_item(key) || system_rows::local_index_of(key).is_some()
+fn takes(key: &[u8], local_indexes: Option<&[u8]>) -> bool {
+    let is_kept = |index| local_indexes.is_none_or(|kept| kept.contains(&index));
+    system_rows::is_item(key) || system_rows::local_index_of(key).is_some_and(is_kept)
+}
+
+/// Splits a command's row into the partition's row and the ids of the local indexes to load.
+fn split_row(stored: &[u8]) -> Result<(Vec<u8>, Option<Vec<u8>>), RestoreError> {
+    let mut row = ItemView::check(stored)?.to_attributes().into_vec();
+    let at = row.iter().position(|attribute| attribute.name == BeginWithContent::LOCAL_INDEXES);
+    let ids = match at.map(|at| row.remove(at).value) {
+        Some(AttributeValue::B(ids)) => Some(ids),
+        _ => None,
+    };
+    Ok((encode_item(&Attributes::new(row)), ids))
 }
 
 fn read_row(stored: &[u8]) -> Result<PartitionRow, RestoreError> {
@@ -209,13 +224,14 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             // The archive may grow meanwhile.
             wanted.until = RebuildLimit::Slot(plan.end.slot);
         }
+        let (row, local_indexes) = split_row(row)?;
         let mut items = Some(self.store_proxy.rebuild(wanted).items());
         let (fault, is_faulty) = (RefCell::new(None), Notify::new());
         let next = async || {
             while let Some(reading) = items.as_mut() {
                 if let Some(Item { key, image }) = reading.next().await {
                     load.bytes_done.set(load.bytes_done.get() + (key.len() + image.len()) as u64);
-                    if takes(&key) {
+                    if takes(&key, local_indexes.as_deref()) {
                         let item: KeyAndImage = (Rc::from(key), Rc::from(image));
                         return Some(item);
                     }
@@ -230,7 +246,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             }
             None
         };
-        let founding = self.shard.begin_with_content(row, plan.end, plan.time, next);
+        let founding = self.shard.begin_with_content(&row, plan.end, plan.time, next);
         match unless(is_faulty.notified(), founding).await {
             Some(founded) => Ok(founded?),
             None => Err(fault.take().expect("the error was stored before").into()),

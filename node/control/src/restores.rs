@@ -23,7 +23,8 @@ use crate::limits::{GROUPS_AT_ONCE, RESTORE_POLL_INTERVAL, RESTORES_FAILED_MAX, 
 use crate::members::CallError;
 use crate::placement::{NodeView, partitions_for_throughput, place_content, shard_count, subdivide};
 use crate::registry::reports::KnownNode;
-use crate::tables::features::{Throughputs, malformed, restored_features};
+use crate::tables::features::{malformed, restored_features};
+use crate::tables::index_capacity::IndexCapacity;
 use crate::tables::validation::{check_features, table_name};
 use crate::{ControlError, StepError};
 use evenkeel_host::Runtime;
@@ -32,7 +33,8 @@ use evenkeel_model::catalogue::{
     OriginRow, PartitionRow, TableFeatures, TableRow, TableStatus, loaders, origin_key,
 };
 use evenkeel_model::{
-    NodeId, NodeStatus, Part, PartitionId, ReplicaDescriptor, ShardAddr, Source, TableId, encode_item,
+    Attribute, AttributeValue, Attributes, NodeId, NodeStatus, Part, PartitionId, ReplicaDescriptor,
+    ShardAddr, Source, TableId, encode_item,
 };
 use evenkeel_wire::message::{ArchivedRestoreTable, BeginWithContent, Restoring};
 use std::cell::RefCell;
@@ -160,6 +162,15 @@ impl RestoreController<'_> {
         asked: &ArchivedRestoreTable,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
+        self.restore_with(asked, &IndexCapacity::default(), max_wait).await
+    }
+
+    pub(crate) async fn restore_with(
+        self,
+        asked: &ArchivedRestoreTable,
+        capacity: &IndexCapacity,
+        max_wait: Duration,
+    ) -> Result<Vec<u8>, ControlError> {
         let began_ns = self.runtime.now_ns();
         let mut table = self.control.tables().requested_table(&asked.table, (&asked.settings).into())?;
         table.settings.restored = Some((&asked.restored).into());
@@ -168,6 +179,7 @@ impl RestoreController<'_> {
                 restored_features(TableFeatures::decode(&asked.duties).map_err(malformed)?, table.created_ms);
             check_features(&table)?;
         }
+        capacity.check(&table)?;
         let parts: Vec<Part> = asked.parts.iter().map(Part::from).collect();
         if !tile(&parts) {
             let text = "the key ranges of a restored table must be ordered and cover every key once";
@@ -181,7 +193,7 @@ impl RestoreController<'_> {
         let content = Content { parts, hosts };
         let waited = Duration::from_nanos(self.runtime.now_ns() - began_ns);
         let max_wait = max_wait.saturating_sub(waited);
-        self.control.tables().make_table(table, &Throughputs::new(), Some(&content), None, max_wait).await
+        self.control.tables().make_table(table, capacity, Some(&content), None, max_wait).await
     }
 
     /// See [`crate::Control::ask_restore`].
@@ -327,7 +339,9 @@ impl RestoreController<'_> {
             )));
         }
         if !self.has_content(row, look) {
-            let orders = loaders(&row.founders).iter().map(|one| self.take_in(term, row, one.place, source));
+            let orders = loaders(&row.founders)
+                .iter()
+                .map(|one| self.take_in(term, &look.table, row, one.place, source));
             let said = all(orders).await.into_iter().collect::<Result<Vec<_>, _>>()?;
             if let Some(says) = said.into_iter().flatten().next() {
                 return Ok(Stage::Begins(says));
@@ -348,11 +362,15 @@ impl RestoreController<'_> {
     async fn take_in(
         self,
         term: Term,
+        table: &TableRow,
         row: &PartitionRow,
         at: ShardAddr,
         source: Source,
     ) -> Result<Option<String>, StepError> {
-        let stored = encode_item(&row.to_attributes());
+        let local_indexes = AttributeValue::B(table.duties.local.iter().map(|index| index.id).collect());
+        let mut attributes = row.to_attributes().into_vec();
+        attributes.push(Attribute { name: BeginWithContent::LOCAL_INDEXES.to_owned(), value: local_indexes });
+        let stored = encode_item(&Attributes::new(attributes));
         let store = self.catalogue.node(at.node).await?.map(|known| known.store);
         let store = store.ok_or(StepError::Unregistered(at.node))?;
         // Only the catalogue leader can perform this read. A later term may have dropped the partition.

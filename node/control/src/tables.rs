@@ -5,6 +5,7 @@
 
 pub(crate) mod deletion;
 pub(crate) mod features;
+pub(crate) mod index_capacity;
 pub(crate) mod indexes;
 pub(crate) mod layout;
 pub(crate) mod ledger;
@@ -15,7 +16,7 @@ pub(crate) mod validation;
 use crate::catalogue::Term;
 use crate::control::controller;
 use crate::restores::Content;
-use crate::tables::features::Throughputs;
+use crate::tables::index_capacity::IndexCapacity;
 use crate::tables::indexes::has_index_in_flight;
 use crate::tables::validation::{check_tags, read_schema, table_name, throughput};
 use crate::{Completion, Control, ControlError, StepError};
@@ -49,7 +50,7 @@ impl TableController<'_> {
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let table = self.requested_table(asked, settings)?;
-        self.make_table(table, &Throughputs::new(), None, None, max_wait).await
+        self.make_table(table, &IndexCapacity::default(), None, None, max_wait).await
     }
 
     /// The row of a requested table, without an id yet.
@@ -72,7 +73,7 @@ impl TableController<'_> {
     pub(crate) async fn make_table(
         self,
         mut table: TableRow,
-        throughputs: &Throughputs,
+        capacity: &IndexCapacity,
         content: Option<&Content>,
         security: Option<&features::TableSecurity>,
         max_wait: Duration,
@@ -92,7 +93,7 @@ impl TableController<'_> {
             Some(row) => return Err(ControlError::InUse { name: row.name, status: row.status }),
         }
         let writes = async {
-            let mut rows = self.control.indexes().lay_out_indexes(term, &mut table, throughputs).await?;
+            let mut rows = self.control.indexes().lay_out_indexes(term, &mut table, capacity).await?;
             let (table, partitions) = match content {
                 Some(content) => self.control.restores().lay_out_content(term, table, content).await?,
                 None => self.lay_out(term, table, None).await?,
@@ -125,7 +126,7 @@ impl TableController<'_> {
         asked: &ArchivedUpdateTable,
         settings: SettingsChange,
     ) -> Result<Vec<u8>, ControlError> {
-        let (table, _) = self.change_table(asked, settings, None).await?;
+        let (table, _) = self.change_table(asked, settings, None, &IndexCapacity::default()).await?;
         Ok(encode_item(&table.to_attributes()))
     }
 
@@ -136,6 +137,7 @@ impl TableController<'_> {
         asked: &ArchivedUpdateTable,
         settings: SettingsChange,
         full: Option<&ArchivedUpdateFullTable>,
+        capacity: &IndexCapacity,
     ) -> Result<(TableRow, Option<Completion>), ControlError> {
         let name = table_name(&asked.name)?;
         let turn = self.catalogue.turn_of(&name).await?;
@@ -158,7 +160,7 @@ impl TableController<'_> {
         if table.leader_zone() != leader_zone.as_deref() {
             self.check_leader_zone(&table).await?;
         }
-        let mut rows = self.change_features(term, &mut table, full).await?;
+        let mut rows = self.change_features(term, &mut table, full, capacity).await?;
         let is_news = table.count_change(before, &were, now_ms);
         if let Some(stream) = table.duties.stream.as_mut().filter(|stream| stream.since == 0) {
             stream.since = table.version;

@@ -322,7 +322,7 @@ mod tests {
             ("0", "0"),
             ("-0", "0"),
             ("0e125", "0"),
-("0e-130", "0"),
+            ("0e-130", "0"),
             ("007.500", "7.5"),
             (".5", "0.5"),
             ("5.", "5"),
@@ -345,8 +345,8 @@ mod tests {
             assert!(matches!(Number::parse(text), Err(NumberError::Syntax(_))), "{text:?}");
         }
         assert_eq!(Number::parse("123456789012345678901234567890123456789"), Err(NumberError::Digits));
-assert_eq!(Number::parse("0e126"), Err(NumberError::Overflow));
-assert_eq!(Number::parse("0e-131"), Err(NumberError::Underflow));
+        assert_eq!(Number::parse("0e126"), Err(NumberError::Overflow));
+        assert_eq!(Number::parse("0e-131"), Err(NumberError::Underflow));
         assert_eq!(Number::parse("1e126"), Err(NumberError::Overflow));
         assert_eq!(Number::parse("-1e99999999999999999999"), Err(NumberError::Overflow));
         assert_eq!(Number::parse("9.9e-131"), Err(NumberError::Underflow));

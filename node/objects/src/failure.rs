@@ -34,8 +34,7 @@ impl From<Error> for Failure {
                 None => (None, summary(&root)),
             },
         };
-        let is_not_found = matches!(error, Error::NotFound { .. })
-            && !names_missing_bucket(&text);
+        let is_not_found = matches!(error, Error::NotFound { .. }) && !names_missing_bucket(&text);
         let is_permanent = matches!(status, Some(401 | 403 | 404))
             || matches!(
                 error,

@@ -159,6 +159,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Some(Kind::UpdateTableWith) => self.update_table_with(frame).await,
             Some(Kind::CreateFullTable) => self.create_full_table(frame).await,
             Some(Kind::CreateTableWithPolicy) => self.create_table_with_policy(frame).await,
+            Some(Kind::WithIndexSettings) => self.with_index_settings(frame).await,
             Some(Kind::UpdateFullTable) => self.update_full_table(frame).await,
             Some(Kind::MakeLedger) => self.make_ledger(frame).await,
             Some(Kind::ChangeUser) => self.change_user(frame).await,

@@ -6,7 +6,7 @@ use evenkeel_wire::Kind;
 use std::cell::Cell;
 
 /// The request kinds counted individually. Searched linearly, so the most frequent come first.
-pub const COUNTED: [Kind; 89] = [
+pub const COUNTED: [Kind; 90] = [
     Kind::Get,
     Kind::LookUps,
     Kind::Put,
@@ -27,6 +27,7 @@ pub const COUNTED: [Kind; 89] = [
     Kind::CreateFullTable,
     Kind::CreateTableWithPolicy,
     Kind::UpdateFullTable,
+    Kind::WithIndexSettings,
     Kind::MakeLedger,
     Kind::CreatePartition,
     Kind::DropPartition,

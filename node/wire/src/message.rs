@@ -19,6 +19,7 @@ mod gateway;
 mod global_tables;
 mod handshake;
 mod health;
+mod index_capacity;
 mod items;
 mod metadata;
 mod nodes;
@@ -49,6 +50,7 @@ pub use gateway::*;
 pub use global_tables::*;
 pub use handshake::*;
 pub use health::*;
+pub use index_capacity::*;
 pub use items::*;
 pub use metadata::*;
 pub use nodes::*;
@@ -114,6 +116,8 @@ numbered! {
         CreateFullTable = 0x0017,
         /// [`UpdateFullTable`].
         UpdateFullTable = 0x0018,
+        /// [`WithIndexSettings`].
+        WithIndexSettings = 0x0260,
         /// [`MakeLedger`].
         MakeLedger = 0x0019,
         /// [`ChangeReplicas`].
@@ -458,7 +462,7 @@ kinds!(
     CreateTable => CreateTable, UpdateTable => UpdateTable, DeleteTable => DeleteTable,
     CreateTableWith => CreateTableWith, UpdateTableWith => UpdateTableWith, ChangeUser => ChangeUser,
     SetUser => SetUser, Table<'_> => Table,
-    CreateTableWithPolicy<'_> => CreateTableWithPolicy,
+    CreateTableWithPolicy<'_> => CreateTableWithPolicy, WithIndexSettings<'_> => WithIndexSettings,
     CreateFullTable<'_> => CreateFullTable, UpdateFullTable => UpdateFullTable, MakeLedger => MakeLedger,
     RenewDuties<'_> => RenewDuties, AskClock => AskClock, Clock => Clock,
     TakeChanges<'_> => TakeChanges, ChangesAck => ChangesAck, AskFeed => AskFeed, FeedState => FeedState,

@@ -6,6 +6,7 @@ pub(crate) mod control;
 pub(crate) mod data_loss;
 pub(crate) mod heat;
 pub(crate) mod listing;
+pub(crate) mod local_index_counts;
 pub(crate) mod metadata;
 pub(crate) mod nodes;
 mod pairing;

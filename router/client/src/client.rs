@@ -1,5 +1,6 @@
 //! The client's shared state, startup and shutdown.
 
+use crate::admin::local_index_counts::IndexSample;
 use crate::admin::secrets::poll_revocations;
 use crate::admin::user_cache::{UserCache, run_asker, run_follower};
 use crate::api::streams::{FeedShard, StreamId};
@@ -87,6 +88,8 @@ pub(crate) struct Inner {
     pub(crate) shards: FanOutCache<FeedShard, StreamId>,
     /// Items and bytes of partitions.
     pub(crate) counts: FanOutCache<(u64, u64)>,
+    /// The samples behind the counts of local indexes.
+    pub(crate) index_samples: FanOutCache<IndexSample>,
     /// For [`Client::catalogue_version`].
     pub(crate) tables_as_of: AtomicU64,
     pub(crate) mirror: UserCache,
@@ -126,6 +129,7 @@ impl Client {
             holders: CatalogueReplicas::default(),
             shards: FanOutCache::default(),
             counts: FanOutCache::default(),
+            index_samples: FanOutCache::default(),
             tables_as_of: AtomicU64::new(0),
             mirror: UserCache::new(),
             state: CallerState {

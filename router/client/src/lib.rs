@@ -83,7 +83,7 @@ pub use admin::verification::{KeyDifference, RegionComparison, VerifyOptions};
 pub use admin::versions::{Adoption, NodeVersions};
 pub use api::attributes::{PageKey, Query, ResultPage, SortCondition};
 pub use api::encoded::{Attempt, RangeRequest, WriteOptions};
-pub use api::indexes::FeaturesChange;
+pub use api::indexes::{FeaturesChange, IndexCapacity};
 pub use api::items::{
     AttributePath, AttributeSize, Batch, BatchFailure, Binary, Condition, Decimal, GetItem, GetItems, Index,
     ItemFault, ItemKey, ItemStream, Items, QueryItems, ScanItems, Set, ToItem, ToKey, ToKeyValue, ToValue,

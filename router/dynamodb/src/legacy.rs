@@ -172,7 +172,9 @@ fn values(
         "EQ" | "NE" | "LE" | "LT" | "GE" | "GT" | "CONTAINS" | "NOT_CONTAINS" | "BEGINS_WITH" => {
             values.len() == 1
         }
-        _ => return Err(ApiError::invalid_values(format_args!("Invalid comparison operator: {operator:.64}"))),
+        _ => {
+            return Err(ApiError::invalid_values(format_args!("Invalid comparison operator: {operator:.64}")));
+        }
     };
     if !fits && !given {
         return Err(ApiError::invalid_values(format_args!(

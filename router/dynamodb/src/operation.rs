@@ -215,13 +215,23 @@ impl Operation {
             | Operation::DescribeStream
             | Operation::DescribeBackup
             | Operation::DescribeExport
-            | Operation::DescribeImport | Operation::DescribeContributorInsights | Operation::DescribeKinesisStreamingDestination | Operation::DescribeTableReplicaAutoScaling => Rule::AnyPermission,
+            | Operation::DescribeImport
+            | Operation::DescribeContributorInsights
+            | Operation::DescribeKinesisStreamingDestination
+            | Operation::DescribeTableReplicaAutoScaling => Rule::AnyPermission,
             Operation::ListTables
             | Operation::ListStreams
             | Operation::ListBackups
             | Operation::ListExports
-            | Operation::ListImports | Operation::ListContributorInsights => Rule::Filtered,
-            Operation::DescribeLimits | Operation::DescribeEndpoints | Operation::DescribeBulkOperation | Operation::ListBulkOperations | Operation::DescribeGlobalTable | Operation::DescribeGlobalTableSettings | Operation::ListGlobalTables => Rule::AnyUser,
+            | Operation::ListImports
+            | Operation::ListContributorInsights => Rule::Filtered,
+            Operation::DescribeLimits
+            | Operation::DescribeEndpoints
+            | Operation::DescribeBulkOperation
+            | Operation::ListBulkOperations
+            | Operation::DescribeGlobalTable
+            | Operation::DescribeGlobalTableSettings
+            | Operation::ListGlobalTables => Rule::AnyUser,
         }
     }
 

@@ -264,14 +264,18 @@ fn local<'a>(call: &'a Call<'_>) -> Pin<Box<dyn Future<Output = Result<ApiRespon
         Operation::ImportTable => Box::pin(transfers::import(call)),
         Operation::DescribeImport => Box::pin(transfers::describe_import(call)),
         Operation::ListImports => Box::pin(transfers::list_imports(call)),
-Operation::DescribeContributorInsights => Box::pin(absent_features::describe_insights(call)),
-Operation::ListContributorInsights => Box::pin(absent_features::list_insights(call)),
-Operation::DescribeKinesisStreamingDestination => Box::pin(absent_features::describe_kinesis(call)),
-Operation::DescribeTableReplicaAutoScaling => Box::pin(absent_features::describe_auto_scaling(call)),
-Operation::DescribeBulkOperation => Box::pin(ready(Err(absent_features::no_bulk_operation()))),
-Operation::ListBulkOperations => Box::pin(ready(Ok(absent_features::empty_list("BulkOperationsSummaryList")))),
-Operation::DescribeGlobalTable | Operation::DescribeGlobalTableSettings => Box::pin(ready(Err(absent_features::no_legacy_global_table(call.operation)))),
-Operation::ListGlobalTables => Box::pin(ready(Ok(absent_features::empty_list("GlobalTables")))),
+        Operation::DescribeContributorInsights => Box::pin(absent_features::describe_insights(call)),
+        Operation::ListContributorInsights => Box::pin(absent_features::list_insights(call)),
+        Operation::DescribeKinesisStreamingDestination => Box::pin(absent_features::describe_kinesis(call)),
+        Operation::DescribeTableReplicaAutoScaling => Box::pin(absent_features::describe_auto_scaling(call)),
+        Operation::DescribeBulkOperation => Box::pin(ready(Err(absent_features::no_bulk_operation()))),
+        Operation::ListBulkOperations => {
+            Box::pin(ready(Ok(absent_features::empty_list("BulkOperationsSummaryList"))))
+        }
+        Operation::DescribeGlobalTable | Operation::DescribeGlobalTableSettings => {
+            Box::pin(ready(Err(absent_features::no_legacy_global_table(call.operation))))
+        }
+        Operation::ListGlobalTables => Box::pin(ready(Ok(absent_features::empty_list("GlobalTables")))),
     }
 }
 

@@ -27,6 +27,7 @@ mod http_cases;
 mod http_slice;
 mod import;
 mod import_files;
+mod index_settings;
 mod inspect;
 mod load;
 mod load_balancers;

@@ -216,6 +216,20 @@ async fn import_table(http: &mut Http, table: Value, format: &str, prefix: &str)
     ask_until(http, "DescribeImport", &job, is_over).await["ImportTableDescription"].take()
 }
 
+#[tokio::test]
+async fn an_empty_bucket_makes_an_empty_table_but_a_wrong_bucket_or_prefix_fails() {
+    let directory = data_directory();
+    let dev = Dev::start(directory.path());
+    let (http, bucket) = (&mut dev.http().await, directory.path().join("buckets/files"));
+    let mut import = async |name| import_table(http, create_table(name, &[("pk", "S")]), "CSV", "in/").await;
+    assert_eq!(import("missing").await["FailureCode"], "S3NoSuchBucket");
+    std::fs::create_dir_all(&bucket).unwrap();
+    assert_eq!(import("empty").await["ImportStatus"], "COMPLETED");
+    write(&bucket, "other/a.csv", b"pk\na\n");
+    assert_eq!(import("mistyped").await["FailureCode"], "S3NoSuchKey");
+    assert_eq!(http.count("empty").await, 0);
+}
+
 fn assert_failed(description: &Value, reason: &str) {
     assert_eq!(
         [&description["ImportStatus"], &description["FailureCode"]],

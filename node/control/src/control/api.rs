@@ -9,9 +9,9 @@ use evenkeel_model::{NodeId, ShardAddr, Timestamp};
 use evenkeel_wire::message::{
     ArchivedChangeSecurity, ArchivedChangeUser, ArchivedCreateFullTable, ArchivedCreateTable,
     ArchivedCreateTableWithPolicy, ArchivedRegisterNode, ArchivedResealSecret, ArchivedRestoreTable,
-    ArchivedSetUser, ArchivedUpdateFullTable, ArchivedUpdateTable, ClusterHealth, ClusterState, HealthReport,
-    HealthReportAck, NodeChange, Recovery, RecoveryChange, Restoring, SecurityChanged, ShardReport,
-    ShardReportAck, ShardWishes, TableRestorePoint,
+    ArchivedSetUser, ArchivedUpdateFullTable, ArchivedUpdateTable, ArchivedWithIndexSettings, ClusterHealth,
+    ClusterState, HealthReport, HealthReportAck, NodeChange, Recovery, RecoveryChange, Restoring,
+    SecurityChanged, ShardReport, ShardReportAck, ShardWishes, TableRestorePoint,
 };
 use std::rc::Rc;
 use std::time::Duration;
@@ -51,6 +51,9 @@ requests! {
     /// Like [`Control::update_table`], with table features. Waits up to `max_wait` for the partitions to acknowledge,
     /// except for index changes.
     tables.update_full_table(asked: &'a ArchivedUpdateFullTable, max_wait: Duration) -> Vec<u8>;
+
+    /// Creates, updates or restores a table, and applies settings to its global indexes.
+    tables.with_index_settings(message: &'a ArchivedWithIndexSettings<'_>, max_wait: Duration) -> Vec<u8>;
 
     /// Creates the ledger if it does not exist. Returns its row as [`Control::create_table`] does.
     tables.make_ledger(max_wait: Duration) -> Vec<u8>;

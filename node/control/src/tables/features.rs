@@ -6,25 +6,22 @@ use super::TableController;
 use crate::ControlError;
 use crate::catalogue::Term;
 use crate::limits::RETRY_PAUSE;
+use crate::tables::index_capacity::IndexCapacity;
 use crate::tables::indexes::has_index_in_flight;
-use crate::tables::validation::{check_features, throughput};
+use crate::tables::validation::check_features;
 use evenkeel_host::Runtime;
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::features::{Expiry, GlobalIndex, IndexStatus, Stream};
 use evenkeel_model::catalogue::{
-    FIRST_VERSION, RowError, SecurityRow, TableFeatures, TableRow, Throughput, table_security_name,
+    FIRST_VERSION, RowError, SecurityRow, TableFeatures, TableRow, table_security_name,
 };
 use evenkeel_model::encode_item;
 use evenkeel_policy::{Holder, StoredPolicy};
 use evenkeel_wire::message::{
-    ArchivedBillings, ArchivedCreateFullTable, ArchivedCreateTableWithPolicy, ArchivedExpiryChange,
-    ArchivedIndexChange, ArchivedStreamChange, ArchivedUpdateFullTable, SSE_ROW,
+    ArchivedCreateFullTable, ArchivedCreateTableWithPolicy, ArchivedExpiryChange, ArchivedIndexChange,
+    ArchivedStreamChange, ArchivedUpdateFullTable, SSE_ROW,
 };
-use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// The requested throughput of global indexes by name; `None` for on-demand.
-pub(crate) type Throughputs = BTreeMap<String, Option<Throughput>>;
 
 /// The security settings that a table is created with.
 pub(crate) struct TableSecurity {
@@ -48,7 +45,7 @@ impl TableController<'_> {
         asked: &ArchivedCreateFullTable<'_>,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        self.create_with(asked, None, max_wait).await
+        self.create_with(asked, None, IndexCapacity::default(), max_wait).await
     }
 
     /// See [`crate::Control::create_table_with_policy`].
@@ -57,6 +54,18 @@ impl TableController<'_> {
         request: &ArchivedCreateTableWithPolicy<'_>,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
+        self.create_secured(request, IndexCapacity::default(), max_wait).await
+    }
+
+    pub(super) async fn create_secured(
+        self,
+        request: &ArchivedCreateTableWithPolicy<'_>,
+        capacity: IndexCapacity,
+        max_wait: Duration,
+    ) -> Result<Vec<u8>, ControlError> {
+        if request.policy.is_empty() && request.sse_key.is_none() {
+            return self.create_with(&request.table, None, capacity, max_wait).await;
+        }
         let holder = Holder::Table(request.table.table.name.to_string());
         let policy = StoredPolicy::decode(&request.policy).filter(|policy| policy.holder == holder);
         if policy.is_none() && !request.policy.is_empty() {
@@ -64,24 +73,26 @@ impl TableController<'_> {
         }
         self.catalogue.require_version_5(if policy.is_some() { "policies" } else { "SSESpecification" })?;
         let sse_key = request.sse_key.as_ref().map(|key| key.as_bytes().to_vec());
-        self.create_with(&request.table, Some(&TableSecurity { policy, sse_key }), max_wait).await
+        self.create_with(&request.table, Some(&TableSecurity { policy, sse_key }), capacity, max_wait).await
     }
 
     async fn create_with(
         self,
         asked: &ArchivedCreateFullTable<'_>,
         security: Option<&TableSecurity>,
+        capacity: IndexCapacity,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let mut table = self.requested_table(&asked.table, (&asked.settings).into())?;
         table.duties =
             first_features(TableFeatures::decode(&asked.duties).map_err(malformed)?, table.created_ms);
         check_features(&table)?;
-        let throughputs = throughputs(&asked.billings, &table)?;
+        let capacity = capacity.with(&asked.billings);
+        capacity.check(&table)?;
         if !table.duties.is_none() {
             self.until_features_are_read(max_wait).await?;
         }
-        self.make_table(table, &throughputs, None, security, max_wait).await
+        self.make_table(table, &capacity, None, security, max_wait).await
     }
 
     /// See [`crate::Control::update_full_table`].
@@ -90,11 +101,21 @@ impl TableController<'_> {
         asked: &ArchivedUpdateFullTable,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        let began_ns = self.runtime.now_ns();
+        self.update_with(asked, IndexCapacity::default(), max_wait).await
+    }
+
+    pub(super) async fn update_with(
+        self,
+        asked: &ArchivedUpdateFullTable,
+        capacity: IndexCapacity,
+        max_wait: Duration,
+    ) -> Result<Vec<u8>, ControlError> {
+        let (began_ns, capacity) = (self.runtime.now_ns(), capacity.with(&asked.billings));
         if asked.index.is_some() || asked.stream.is_some() || asked.expiry.is_some() {
             self.until_features_are_read(max_wait).await?;
         }
-        let changed = self.change_table(&asked.change, (&asked.settings).into(), Some(asked)).await?;
+        let changed =
+            self.change_table(&asked.change, (&asked.settings).into(), Some(asked), &capacity).await?;
         let (mut table, told) = changed;
         if table.duties.told < table.duties.version
             && let Some(told) = told
@@ -127,10 +148,11 @@ impl TableController<'_> {
         term: Term,
         table: &mut TableRow,
         asked: Option<&ArchivedUpdateFullTable>,
+        capacity: &IndexCapacity,
     ) -> Result<Vec<TableRow>, ControlError> {
         let now_ms = self.control.now_ms();
         let Some(asked) = asked else {
-            return self.control.indexes().pay_for_indexes(table, &Throughputs::new()).await;
+            return self.control.indexes().pay_for_indexes(table, capacity).await;
         };
         if let Some(change) = asked.stream.as_ref() {
             change_stream(table, change, now_ms)?;
@@ -142,10 +164,10 @@ impl TableController<'_> {
             change_indexes(table, change, now_ms)?;
         }
         check_features(table)?;
-        let throughputs = throughputs(&asked.billings, table)?;
-        let mut rows = self.control.indexes().pay_for_indexes(table, &throughputs).await?;
+        capacity.check(table)?;
+        let mut rows = self.control.indexes().pay_for_indexes(table, capacity).await?;
         rows.extend(
-            self.or_sweep(term, self.control.indexes().lay_out_indexes(term, table, &throughputs)).await?,
+            self.or_sweep(term, self.control.indexes().lay_out_indexes(term, table, capacity)).await?,
         );
         Ok(rows)
     }
@@ -188,17 +210,6 @@ pub(crate) fn restored_features(asked: TableFeatures, now_ms: u64) -> TableFeatu
 /// A new global index, without a hidden table yet.
 fn first_index(asked: GlobalIndex, now_ms: u64) -> GlobalIndex {
     GlobalIndex { table: TableId::default(), status: IndexStatus::Creating, made_ms: now_ms, ..asked }
-}
-
-/// The requested throughput of a table's indexes.
-fn throughputs(billings: &ArchivedBillings, table: &TableRow) -> Result<Throughputs, ControlError> {
-    let throughputs: Throughputs =
-        billings.iter().map(|named| (named.0.as_str().to_owned(), throughput(&named.1))).collect();
-    let is_there = |name: &String| table.duties.global.iter().any(|index| index.name == *name);
-    if let Some(name) = throughputs.keys().find(|name| !is_there(name)) {
-        return invalid(format!("table {} has no global index {name}", table.name));
-    }
-    Ok(throughputs)
 }
 
 fn change_stream(

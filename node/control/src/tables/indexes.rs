@@ -16,14 +16,12 @@ use crate::catalogue::Term;
 use crate::control::controller;
 use crate::groups::reconfiguration::waiting;
 use crate::limits::{GROUPS_AT_ONCE, ORDER_AGAIN_AFTER, ORDER_AGAIN_AFTER_MAX};
-use crate::tables::features::Throughputs;
+use crate::tables::index_capacity::IndexCapacity;
 use crate::tables::new_table;
 use crate::{ControlError, StepError};
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, Role, index_table};
-use evenkeel_model::catalogue::{
-    FIRST_VERSION, PartitionRow, TableFeatures, TableRow, TableStatus, Throughput,
-};
+use evenkeel_model::catalogue::{FIRST_VERSION, PartitionRow, TableFeatures, TableRow, TableStatus};
 use evenkeel_model::{KeySchema, PartitionId, ShardAddr, TableId};
 use evenkeel_partition::Job;
 use evenkeel_wire::message::AskFeed;
@@ -75,20 +73,25 @@ impl IndexController<'_> {
         Ok(rows)
     }
 
-    /// Applies `throughputs` and the table's billing mode to its indexes. Returns the changed rows.
+    /// Applies `capacity` and the table's billing mode to its indexes. Returns the changed rows.
     pub(super) async fn pay_for_indexes(
         self,
         table: &TableRow,
-        throughputs: &Throughputs,
+        capacity: &IndexCapacity,
     ) -> Result<Vec<TableRow>, ControlError> {
         let now_ms = self.control.now_ms();
         let mut changed = Vec::new();
         for index in &table.duties.global {
             let Some(mut row) = self.hidden(&table.name, index).await? else { continue };
-            let throughput = throughput_of(table, index, throughputs, row.throughput);
-            if throughput != row.throughput && row.status != TableStatus::Deleting {
-                let (before, were) = (row.for_partitions(), row.duties.clone());
+            let throughput = capacity.throughput_of(table, &index.name, row.throughput);
+            let (before, were, settings) = (row.for_partitions(), row.duties.clone(), row.settings);
+            if throughput != row.throughput {
                 row.pay_by(throughput, now_ms);
+            }
+            capacity.apply_settings(&index.name, &mut row, now_ms);
+            if (row.throughput, row.settings) != (before.throughput, settings)
+                && row.status != TableStatus::Deleting
+            {
                 row.count_change(before, &were, now_ms);
                 changed.push(row);
             }
@@ -101,7 +104,7 @@ impl IndexController<'_> {
         self,
         term: Term,
         table: &mut TableRow,
-        throughputs: &Throughputs,
+        capacity: &IndexCapacity,
     ) -> Result<Vec<TableRow>, ControlError> {
         let mut rows = Vec::new();
         for at in 0..table.duties.global.len() {
@@ -109,7 +112,7 @@ impl IndexController<'_> {
             if index.table != TableId::default() {
                 continue;
             }
-            let row = hidden_table(table, index, throughputs);
+            let row = hidden_table(table, index, capacity);
             if let Some(former) = self.catalogue.table(&row.name).await? {
                 // It is left over from a deleted table.
                 return Err(ControlError::InUse { name: former.name, status: former.status });
@@ -280,24 +283,15 @@ pub(crate) fn table_of(name: &str) -> &str {
     name.split_once(':').map_or(name, |(table, _)| table)
 }
 
-/// The new throughput of an index that has `now`: on-demand if its table is, otherwise defaulting to the table's.
-fn throughput_of(
-    table: &TableRow,
-    index: &GlobalIndex,
-    throughputs: &Throughputs,
-    now: Option<Throughput>,
-) -> Option<Throughput> {
-    let named = throughputs.get(&index.name).copied().flatten();
-    table.throughput.map(|own| named.or(now).unwrap_or(own))
-}
-
 /// The row of a new index's hidden table. Its items are keyed by the full index key, of which the schema holds only the
 /// first attributes.
-fn hidden_table(table: &TableRow, index: &GlobalIndex, throughputs: &Throughputs) -> TableRow {
+fn hidden_table(table: &TableRow, index: &GlobalIndex, capacity: &IndexCapacity) -> TableRow {
     let name = index_table(&table.name, &index.name);
     let partition = index.key.partition.first().expect("an index has a partition key").clone();
     let schema = KeySchema { partition, sort: index.key.sort.first().cloned() };
-    let throughput = throughput_of(table, index, throughputs, None);
+    let throughput = capacity.throughput_of(table, &index.name, None);
     let duties = TableFeatures { version: FIRST_VERSION, role: Role::Index, ..TableFeatures::default() };
-    TableRow { duties, ..new_table(name, schema, throughput, index.made_ms) }
+    let mut row = TableRow { duties, ..new_table(name, schema, throughput, index.made_ms) };
+    capacity.apply_settings(&index.name, &mut row, index.made_ms);
+    row
 }

@@ -10,7 +10,7 @@ use crate::tables::indexes::table_of;
 use crate::{ControlError, StepError, placement};
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::features::Role;
-use evenkeel_model::catalogue::{PartitionRow, TableRow, TableStatus};
+use evenkeel_model::catalogue::{PartitionRow, Rates, TableRow, TableStatus};
 use evenkeel_model::{MemberId, NodeStatus, TableId};
 
 impl TableController<'_> {
@@ -24,7 +24,11 @@ impl TableController<'_> {
     ) -> Result<(TableRow, Vec<PartitionRow>), ControlError> {
         let nodes = self.control.registry().nodes_to_place_on().await?;
         let sized_like = base.filter(|_| table.throughput.is_none()).unwrap_or(&table);
-        let count = placement::initial_partitions(sized_like, placement::shard_count(&nodes));
+        let count_for = |table| placement::initial_partitions(table, placement::shard_count(&nodes));
+        let count = match table.settings.warm == Rates::default() {
+            true => count_for(sized_like),
+            false => count_for(sized_like).max(count_for(&table)),
+        };
         let copysets = self.control.repair().copysets(&nodes).await?;
         let first = self.catalogue.take_ids(term, count as u64 + 1).await?;
         let table = TableRow { id: TableId(first), ..table };

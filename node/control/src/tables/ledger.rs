@@ -2,7 +2,7 @@
 
 use super::TableController;
 use crate::ControlError;
-use crate::tables::features::Throughputs;
+use crate::tables::index_capacity::IndexCapacity;
 use crate::tables::new_table;
 use evenkeel_model::catalogue::features::{Expiry, LEDGER, Role, ledger};
 use evenkeel_model::catalogue::{FIRST_VERSION, TableFeatures, TableRow};
@@ -17,8 +17,9 @@ impl TableController<'_> {
         let duties =
             TableFeatures { version: FIRST_VERSION, role: Role::Ledger, expiry, ..TableFeatures::default() };
         let row = new_table(LEDGER.to_owned(), ledger::schema(), None, self.control.now_ms());
-        let made =
-            self.make_table(TableRow { duties, ..row }, &Throughputs::new(), None, None, max_wait).await;
+        let made = self
+            .make_table(TableRow { duties, ..row }, &IndexCapacity::default(), None, None, max_wait)
+            .await;
         if !matches!(made, Err(ControlError::Exists(_) | ControlError::InUse { .. })) {
             return made;
         }

@@ -50,7 +50,7 @@ pub(crate) fn rule(kind: Kind) -> Rule {
         PingRegion => Rule::Monitor,
         CallRegion | PollRegionCall => Rule::Node,
         RegionRequest | RegionResponse | RegionCallPending | RegionPong => Rule::Never,
-        RestoreTable | CreateTableWithPolicy => Rule::Router,
+        RestoreTable | CreateTableWithPolicy | WithIndexSettings => Rule::Router,
         RecordSample | OnBehalf | ForwardCall | TakeCall | FinishCall => Rule::RouterOnly,
         DeliverCall => Rule::Node,
         CallOutcome | TakenCall => Rule::Never,

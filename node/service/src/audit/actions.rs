@@ -102,6 +102,11 @@ pub(super) fn describe(event: &mut Event, frame: &Frame, node: NodeId) -> Result
         Kind::UpdateTable => ("UpdateTable", &decode::<wire::UpdateTable>(frame)?.name),
         Kind::UpdateTableWith => ("UpdateTable", &decode::<wire::UpdateTableWith>(frame)?.change.name),
         Kind::UpdateFullTable => ("UpdateTable", &decode::<wire::UpdateFullTable>(frame)?.change.name),
+        Kind::WithIndexSettings => match &decode::<wire::WithIndexSettings>(frame)?.request {
+            wire::ArchivedTableRequest::Create(request) => ("CreateTable", &request.table.table.name),
+            wire::ArchivedTableRequest::Update(request) => ("UpdateTable", &request.change.name),
+            wire::ArchivedTableRequest::Restore(request, _) => ("RestoreTable", &request.table.name),
+        },
         Kind::DeleteTable => ("DeleteTable", &decode::<wire::DeleteTable>(frame)?.name),
         Kind::RestoreTable => ("RestoreTable", &decode::<wire::RestoreTable>(frame)?.table.name),
         Kind::CutTable => ("CreateRestorePoint", &decode::<wire::CutTable>(frame)?.table),

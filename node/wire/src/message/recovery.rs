@@ -35,6 +35,11 @@ pub struct BeginWithContent<'a> {
     pub source: Source,
 }
 
+impl BeginWithContent<'_> {
+    /// An extra attribute of the row: the ids of the local indexes to load, one byte each. The default is all.
+    pub const LOCAL_INDEXES: &'static str = "local_indexes";
+}
+
 /// Requests a core's archiving progress.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct AskArchive {}

@@ -2,6 +2,7 @@
 
 use crate::admin::control::{Control, control_requests};
 use crate::admin::tables::{CreateTable, answered_row, table_row};
+use crate::api::indexes::{IndexCapacity, billings};
 use crate::api::table_lookup::name_of;
 use crate::client::Client;
 use bytes::Bytes;
@@ -55,6 +56,13 @@ pub struct CoreArchive {
     pub state: Result<ArchiveState, String>,
 }
 
+impl RestoreTable {
+    fn into_message(self) -> message::RestoreTable {
+        let RestoreTable { table, settings, duties, restored, parts } = self;
+        message::RestoreTable { table: table.into_message(), settings, duties, restored, parts }
+    }
+}
+
 impl Client {
     /// Applies the change, if any, and returns a table's point-in-time recovery state.
     ///
@@ -93,10 +101,20 @@ impl Client {
     /// # Errors
     /// Those of [`Client::create_table`]; [`Error::Internal`] from a cluster without an archive.
     pub async fn restore_table(&self, order: RestoreTable) -> Result<TableRow, Error> {
-        let RestoreTable { table, settings, duties, restored, parts } = order;
-        let request =
-            message::RestoreTable { table: table.into_message(), settings, duties, restored, parts };
-        table_row(&self.manage(&request).await?)
+        table_row(&self.manage(&order.into_message()).await?)
+    }
+
+    /// Like [`Client::restore_table`], for a table that leaves out local indexes or gives global ones their own capacity.
+    ///
+    /// # Errors
+    /// Those of [`Client::restore_table`]; [`Error::Invalid`] during an upgrade.
+    pub async fn restore_table_with(
+        &self,
+        order: RestoreTable,
+        capacity: IndexCapacity,
+    ) -> Result<TableRow, Error> {
+        let request = message::TableRequest::Restore(order.into_message(), billings(capacity.throughputs));
+        table_row(&self.manage(&message::WithIndexSettings { request, settings: capacity.settings }).await?)
     }
 
     /// Returns the progress of a restore.

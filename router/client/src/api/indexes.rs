@@ -11,7 +11,8 @@ use evenkeel_model::KeySchema;
 use evenkeel_model::catalogue::features::IndexStatus;
 use evenkeel_model::catalogue::{SettingsChange, TableFeatures, TableRow, Throughput};
 use evenkeel_wire::message::{
-    self, Billing, CollectionWeight, ExpiryChange, IndexChange, StreamChange, WeighCollection,
+    self, Billing, CollectionWeight, ExpiryChange, IndexChange, StreamChange, TableRequest, WeighCollection,
+    WithIndexSettings,
 };
 use evenkeel_wire::{DecodeError, Frame, decode};
 
@@ -28,7 +29,27 @@ pub struct FeaturesChange {
     pub expiry: Option<ExpiryChange>,
 }
 
-fn billings(throughputs: Vec<(String, Option<Throughput>)>) -> Vec<(String, Billing)> {
+/// The capacity of a new table's global indexes, by name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct IndexCapacity {
+    /// Provisioned throughput; other indexes are billed like the table.
+    pub throughputs: Vec<(String, Option<Throughput>)>,
+    /// On-demand limits and warm throughput. Only administrators and routers may set them.
+    pub settings: Vec<(String, SettingsChange)>,
+}
+
+impl IndexCapacity {
+    /// Creates it from its fields.
+    pub fn new(
+        throughputs: Vec<(String, Option<Throughput>)>,
+        settings: Vec<(String, SettingsChange)>,
+    ) -> IndexCapacity {
+        IndexCapacity { throughputs, settings }
+    }
+}
+
+pub(crate) fn billings(throughputs: Vec<(String, Option<Throughput>)>) -> Vec<(String, Billing)> {
     throughputs.into_iter().map(|(index, throughput)| (index, billing(throughput))).collect()
 }
 
@@ -57,13 +78,21 @@ impl Client {
         table: CreateTable,
         settings: SettingsChange,
         features: &TableFeatures,
-        throughputs: Vec<(String, Option<Throughput>)>,
+        capacity: IndexCapacity,
         policy: Vec<u8>,
         sse_key: Option<String>,
     ) -> Result<TableRow, Error> {
-        let (table, duties, billings) = (table.into_message(), features.encode(), billings(throughputs));
+        let (table, duties, billings) =
+            (table.into_message(), features.encode(), billings(capacity.throughputs));
         let table = message::CreateFullTable { table, settings, duties: &duties, billings };
-        table_row(&self.manage(&message::CreateTableWithPolicy { table, policy, sse_key }).await?)
+        let (request, settings) =
+            (message::CreateTableWithPolicy { table, policy, sse_key }, capacity.settings);
+        table_row(&match settings.is_empty() {
+            true => self.manage(&request).await?,
+            false => {
+                self.manage(&WithIndexSettings { request: TableRequest::Create(request), settings }).await?
+            }
+        })
     }
 
     /// Updates a table, its settings and its features, and returns its row.
@@ -77,6 +106,21 @@ impl Client {
         settings: SettingsChange,
         duties: FeaturesChange,
     ) -> Result<TableRow, Error> {
+        self.update_table_and_indexes(name, change, settings, duties, Vec::new()).await
+    }
+
+    /// Like [`Client::update_full_table`], and changes the [settings of global indexes](IndexCapacity::settings).
+    ///
+    /// # Errors
+    /// Those of [`Client::update_table`].
+    pub async fn update_table_and_indexes(
+        &self,
+        name: &str,
+        change: TableChange,
+        settings: SettingsChange,
+        duties: FeaturesChange,
+        indexes: Vec<(String, SettingsChange)>,
+    ) -> Result<TableRow, Error> {
         let asked = message::UpdateFullTable {
             change: change.into_message(name),
             settings,
@@ -85,7 +129,11 @@ impl Client {
             stream: duties.stream,
             expiry: duties.expiry,
         };
-        self.change(name, &asked).await
+        if indexes.is_empty() {
+            return self.change(name, &asked).await;
+        }
+        self.change(name, &WithIndexSettings { request: TableRequest::Update(asked), settings: indexes })
+            .await
     }
 
     /// Reads a range of a local index, bounded by index keys ([`in_local_index`](crate::model::index::in_local_index)).
@@ -169,6 +217,7 @@ impl Request for GetCollectionSize<'_> {
 }
 
 control_requests!(
+    WithIndexSettings<'_> => Bytes, answered_row;
     message::CreateTableWithPolicy<'_> => Bytes, answered_row;
     message::CreateFullTable<'_> => Bytes, answered_row;
     message::UpdateFullTable => Bytes, answered_row;

@@ -199,7 +199,9 @@ impl KeyPart<'_> {
         let first = source.prefix(&self.equal);
         let end = behind(&first);
         let Some((attribute, comparison)) = self.last else { return Ok((first, end)) };
-        let range_of = |comparison| KeyPart { equal: self.equal.clone(), last: Some((attribute, comparison)) }.range(source);
+        let range_of = |comparison| {
+            KeyPart { equal: self.equal.clone(), last: Some((attribute, comparison)) }.range(source)
+        };
         let with = |value: &AttributeValue| -> Result<Vec<KeyValue>, ApiError> {
             let mut values = self.equal.clone();
             values.push(key_value(attribute, value, true)?);

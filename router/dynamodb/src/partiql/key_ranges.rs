@@ -147,7 +147,8 @@ pub fn disjoint(ranges: &[ItemRange], by_range: bool) -> Vec<ItemRange> {
             continue;
         }
         let collection = || ranges.iter().filter(|other| other.partition == range.partition);
-        let is_simple = collection().all(|other| other.point().is_some()) || collection().all(|other| other == range);
+        let is_simple =
+            collection().all(|other| other.point().is_some()) || collection().all(|other| other == range);
         let sorts: Option<Vec<_>> = collection()
             .map(|other| other.sort.as_ref().filter(|sort| is_simple || (by_range && is_readable(sort))))
             .collect();

@@ -77,7 +77,9 @@ mod tests {
         let text = |text: &str| AttributeValue::S(text.to_owned());
         let start = Some(Attributes::from_iter([("pk", text("a"))]));
         let statement = hash("SELECT * FROM t WHERE x = ?", &[text("a")]);
-        for position in [Position { read: 3, start, by_range: true }, Position { read: 4, start: None, by_range: false }] {
+        for position in
+            [Position { read: 3, start, by_range: true }, Position { read: 4, start: None, by_range: false }]
+        {
             let token = position.encode(statement);
             assert_eq!(Position::decode(&token, statement), Ok(position));
             for other in

@@ -104,7 +104,12 @@ impl Statement {
     ///
     /// # Errors
     /// Those of [`Statement::selection`].
-    pub fn selection_from(&self, table: &TableRow, terms: StatementOptions, from: &Position) -> Result<Selection, ApiError> {
+    pub fn selection_from(
+        &self,
+        table: &TableRow,
+        terms: StatementOptions,
+        from: &Position,
+    ) -> Result<Selection, ApiError> {
         let keys = self.keys(table, terms.consistent)?;
         let places = self.condition.as_ref().map_or(Ok(None), |condition| places(condition, &keys));
         let places = places.map_err(ApiError::validation)?;

@@ -80,7 +80,11 @@ pub fn operands(range: &KeyComparison) -> [&AttributeValue; 2] {
     match range {
         Between(low, high) => [low, high],
         Span(ends) => [operands(&ends[0])[0], operands(&ends[1])[1]],
-        Equal(value) | Less(value) | LessOrEqual(value) | Greater(value) | GreaterOrEqual(value)
+        Equal(value)
+        | Less(value)
+        | LessOrEqual(value)
+        | Greater(value)
+        | GreaterOrEqual(value)
         | BeginsWith(value) => [value; 2],
     }
 }

@@ -181,7 +181,8 @@ fn ranges_are_read_separately_unless_an_earlier_release_served_the_previous_page
         };
         (plan.reads.iter().map(range).collect::<Vec<_>>(), plan.by_range)
     };
-    let separate = (vec![Some(KeyComparison::Less(number(1))), Some(KeyComparison::Greater(number(7)))], true);
+    let separate =
+        (vec![Some(KeyComparison::Less(number(1))), Some(KeyComparison::Greater(number(7)))], true);
     let start = Some(Attributes::from_iter([("pk", text("a")), ("sk", number(8))]));
     assert_eq!(plan(&Position::default()), separate);
     assert_eq!(plan(&Position { read: 1, start: start.clone(), by_range: true }), separate);

@@ -1,9 +1,9 @@
 //! Descriptions of indexes, streams and item collections.
 
-use super::tables::{table_arn, write_units, write_warm};
+use super::tables::{table_arn, write_on_demand, write_units, write_warm};
 use super::{member, push, write_list, write_model, write_string};
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, LocalIndex, Stream, index_table};
-use evenkeel_model::catalogue::{TableRow, TableStatus, Throughput};
+use evenkeel_model::catalogue::{Rates, TableRow, TableStatus, Throughput};
 use evenkeel_model::index::Projection;
 use evenkeel_model::{Attributes, KeyAttribute};
 use evenkeel_policy::stream_label;
@@ -20,6 +20,8 @@ pub struct IndexStatistics {
     pub throughput: Option<Throughput>,
     /// Its warm throughput, if its hidden table exists.
     pub warm: Option<Throughput>,
+    /// Its on-demand limits.
+    pub on_demand_max: Rates,
     /// How many items are in it.
     pub items: u64,
     /// Their size.
@@ -51,13 +53,21 @@ pub(super) fn write_key_schema<'a>(
     });
 }
 
-/// Writes the members of a table's description that are about its indexes. `figures` are those of its global indexes, in
-/// their order.
-pub(super) fn write_indexes(out: &mut Vec<u8>, region: &str, table: &TableRow, figures: &[IndexStatistics]) {
+/// Writes the members of a table's description that are about its indexes. `figures` are those of its global indexes, and
+/// `local` the item counts and sizes of its local ones, if known.
+pub(super) fn write_indexes(
+    out: &mut Vec<u8>,
+    region: &str,
+    table: &TableRow,
+    figures: &[IndexStatistics],
+    local: &[(u64, u64)],
+) {
     let duties = &table.duties;
     if !duties.local.is_empty() {
         member(out, "LocalSecondaryIndexes");
-        write_list(out, *b"[]", &duties.local, |out, index| write_local(out, region, table, index));
+        write_list(out, *b"[]", duties.local.iter().enumerate(), |out, (at, index)| {
+            write_local(out, region, table, index, local.get(at));
+        });
     }
     // As in DynamoDB, a table that is being deleted has none any more.
     if !duties.global.is_empty() && table.status != TableStatus::Deleting {
@@ -69,9 +79,18 @@ pub(super) fn write_indexes(out: &mut Vec<u8>, region: &str, table: &TableRow, f
     }
 }
 
-fn write_local(out: &mut Vec<u8>, region: &str, table: &TableRow, index: &LocalIndex) {
+fn write_local(
+    out: &mut Vec<u8>,
+    region: &str,
+    table: &TableRow,
+    index: &LocalIndex,
+    counts: Option<&(u64, u64)>,
+) {
     begin_index(out, &index.name);
     write_key_schema(out, [&table.schema.partition], [&index.sort]);
+    if let Some((items, bytes)) = counts {
+        push(out, format_args!(",\"IndexSizeBytes\":{bytes},\"ItemCount\":{items}"));
+    }
     end_index(out, region, &table.name, &index.name, &index.projection);
 }
 
@@ -97,6 +116,7 @@ fn write_global(
     }
     write_units(out, figures.throughput);
     push(out, format_args!(",\"IndexSizeBytes\":{},\"ItemCount\":{}", figures.bytes, figures.items));
+    write_on_demand(out, figures.on_demand_max);
     if let Some(warm) = figures.warm {
         write_warm(out, warm, "ACTIVE");
     }
@@ -209,13 +229,15 @@ mod tests {
     use serde_json::{Value, json};
 
     fn described(table: &TableRow) -> Value {
-        let figures = IndexStatistics { items: 3, bytes: 40, warm: Some(WARM_ON_DEMAND), throughput: None };
+        let figures =
+            IndexStatistics { items: 3, bytes: 40, warm: Some(WARM_ON_DEMAND), ..IndexStatistics::default() };
         let source = RestoreSource { table: Some("the old one"), backup: None };
         let described = TableDescription {
             row: table,
             items: 5,
             bytes: 60,
             indexes: &[figures],
+local_indexes: &[],
             source,
             sse_key: None,
             global: None,

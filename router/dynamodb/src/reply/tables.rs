@@ -29,6 +29,8 @@ pub struct TableDescription<'a> {
     pub bytes: u64,
     /// The figures of its global indexes, in order.
     pub indexes: &'a [IndexStatistics],
+    /// The item count and size of its local indexes, in order; empty if unknown.
+    pub local_indexes: &'a [(u64, u64)],
     /// What it was restored from.
     pub source: RestoreSource<'a>,
     /// The KMS key that its SSESpecification named.
@@ -48,7 +50,7 @@ pub struct RestoreSource<'a> {
 
 /// Writes a table's description as the member `name`: `Table` of DescribeTable, `TableDescription` of the others.
 pub fn write_table(out: &mut Vec<u8>, name: &str, region: &str, described: &TableDescription<'_>) {
-    let TableDescription { row: table, items, bytes, indexes, source, sse_key, global } = *described;
+    let TableDescription { row: table, items, bytes, indexes, local_indexes, source, sse_key, global } = *described;
     push(out, format_args!("{{\"{name}\":{{\"AttributeDefinitions\":"));
     let mut attributes = key_attributes(table);
     if !(table.duties.local.is_empty() && table.duties.global.is_empty()) {
@@ -77,7 +79,7 @@ pub fn write_table(out: &mut Vec<u8>, name: &str, region: &str, described: &Tabl
         write_time(out, since);
         out.push(b'}');
     }
-    write_indexes(out, region, table, indexes);
+    write_indexes(out, region, table, indexes, local_indexes);
     write_stream(out, region, table);
     write_settings(out, table);
     write_restored(out, table, source);

@@ -1,6 +1,7 @@
 //! Index definitions in table requests.
 
 pub(super) mod keys;
+mod rates;
 mod restored;
 #[cfg(test)]
 mod tests;
@@ -10,8 +11,8 @@ use super::settings::{OnDemandThroughput, WarmThroughput};
 use super::tables::{ThroughputJson, check_units, units};
 use crate::constraint::Constraints;
 use crate::error::ApiError;
+use evenkeel_model::catalogue::Throughput;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, LocalIndex};
-use evenkeel_model::catalogue::{Throughput, WARM_ON_DEMAND};
 use evenkeel_model::index::Projection;
 use evenkeel_model::limits::{
     GLOBAL_INDEXES_MAX, KEY_ATTRIBUTE_NAME_BYTES_MAX, LOCAL_INDEXES_MAX, PROJECTED_ATTRIBUTES_MAX,
@@ -21,6 +22,7 @@ use keys::{Definition, Element, GLOBAL_KEY_ELEMENTS_MAX, KEY_ELEMENTS_MAX, globa
 use serde::Deserialize;
 use std::collections::BTreeSet;
 
+pub use rates::{IndexRates, IndexSettings};
 pub(super) use restored::{check_kept, kept_global, kept_local};
 pub(super) use updates::{Changed, IndexUpdateJson, check_updates, read_updates};
 pub use updates::{IndexChanges, IndexUpdate, index_in_flight};
@@ -126,7 +128,6 @@ impl RequestedIndex {
 
     /// The global index. The control plane fills in its table and its time.
     fn global(&self, definitions: &[Definition]) -> Result<GlobalIndex, ApiError> {
-        self.refuse_rates()?;
         let key = global_key(self.elements(), definitions)?;
         let (name, projection) = (self.name().to_owned(), self.projection()?);
         Ok(GlobalIndex {
@@ -139,18 +140,11 @@ impl RequestedIndex {
         })
     }
 
-    /// Rejects throughput settings that only tables support. An index's implicit values are accepted, since tools
-    /// create tables from DescribeTable output.
-    fn refuse_rates(&self) -> Result<(), ApiError> {
-        let borne = [Some(WARM_ON_DEMAND), self.throughput()?];
-        let is_more = |warm: WarmThroughput| borne.iter().flatten().all(|units| warm.exceeds(*units));
-        ApiError::refuse(&[
-            (
-                "OnDemandThroughput of a global index",
-                self.on_demand_throughput.is_some_and(OnDemandThroughput::is_limit),
-            ),
-            ("WarmThroughput of a global index", self.warm_throughput.is_some_and(is_more)),
-        ])
+    fn rates(&self) -> IndexRates {
+        IndexRates {
+            on_demand: self.on_demand_throughput.unwrap_or_default(),
+            warm: self.warm_throughput.unwrap_or_default(),
+        }
     }
 
     /// The throughput that is provisioned for it.
@@ -167,11 +161,12 @@ pub(super) struct RequestedIndexes<'a> {
 
 /// The indexes of a new table.
 #[derive(Debug, Default)]
-pub(super) struct NewIndexes {
+pub(crate) struct NewIndexes {
     pub local: Vec<LocalIndex>,
     pub global: Vec<GlobalIndex>,
     /// Provisioned throughput of global indexes, by their names.
     pub throughputs: Vec<(String, Option<Throughput>)>,
+    pub settings: IndexSettings,
 }
 
 impl RequestedIndexes<'_> {
@@ -234,6 +229,7 @@ impl RequestedIndexes<'_> {
                 (true, throughput) => new.throughputs.push((name.to_owned(), throughput)),
                 (false, None) => {}
             }
+            new.settings.extend(asked.rates().change(name, asked.throughput()?, None)?);
             new.global.push(index);
         }
         if global.len() > GLOBAL_INDEXES_MAX {

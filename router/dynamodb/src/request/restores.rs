@@ -1,6 +1,6 @@
 //! Restore requests, from a point in time or a backup.
 
-use super::indexes::{RequestedIndex, check_kept, kept_global, kept_local};
+use super::indexes::{IndexSettings, NewIndexes, RequestedIndex, check_kept, kept_global, kept_local};
 use super::settings::{EncryptionJson, OnDemandThroughput, SseSpecification};
 use super::tables::{BILLING_MODES, ThroughputJson, check_units_at, units};
 use super::{Outcome, TableAccess};
@@ -80,6 +80,10 @@ pub struct RestoredTable {
     pub settings: SettingsChange,
     /// Its indexes.
     pub duties: TableFeatures,
+    /// The provisioned throughput of global indexes that differ from the table.
+    pub throughputs: Vec<(String, Option<Throughput>)>,
+    /// On-demand limits and warm throughput of global indexes.
+    pub index_settings: IndexSettings,
 }
 
 impl RestoreTableToPointInTime {
@@ -171,12 +175,11 @@ impl Overrides {
         }
         let settings =
             SettingsChange { class: source.settings.class, on_demand_max, ..SettingsChange::default() };
-        let duties = TableFeatures {
-            local: kept_local(self.local.as_deref(), source)?,
-            global: kept_global(self.global.as_deref(), source, throughput)?,
-            ..TableFeatures::default()
-        };
-        Ok(RestoredTable { throughput, settings, duties })
+        let local = kept_local(self.local.as_deref(), source)?;
+        let NewIndexes { global, throughputs, settings: index_settings, .. } =
+            kept_global(self.global.as_deref(), source, throughput)?;
+        let duties = TableFeatures { local, global, ..TableFeatures::default() };
+        Ok(RestoredTable { throughput, settings, duties, throughputs, index_settings })
     }
 
     fn throughput_of(&self, source: &TableRow) -> Outcome<Option<Throughput>> {
@@ -316,13 +319,10 @@ mod tests {
         let none = apply(&source, r#","GlobalSecondaryIndexOverride":[]"#).unwrap();
         assert!(none.duties.global.is_empty());
         let units = r#","ProvisionedThroughput":{"ReadCapacityUnits":6,"WriteCapacityUnits":5}"#;
-        for (members, text) in [
-            (global("byCity", "KEYS_ONLY", ""), "Index byCity does not match a secondary index"),
-            (global("byCity", "ALL", units), "is restored with the ProvisionedThroughput of its table"),
-            (r#","LocalSecondaryIndexOverride":[]"#.to_owned(), "must name all local indexes"),
-        ] {
-            let found = apply(&source, &members).unwrap_err();
-            assert!(found.contains(text), "{members}: {found}");
-        }
+        let own = apply(&source, &global("byCity", "ALL", units)).unwrap().throughputs;
+        assert_eq!(own, [("byCity".to_owned(), Some(Throughput { read_units: 6, ..FIVE }))]);
+        assert_eq!(apply(&source, r#","LocalSecondaryIndexOverride":[]"#).unwrap().duties.local, []);
+        let error = apply(&source, &global("byCity", "KEYS_ONLY", "")).unwrap_err();
+        assert!(error.contains("Index byCity does not match a secondary index"), "{error}");
     }
 }

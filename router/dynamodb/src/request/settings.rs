@@ -77,11 +77,18 @@ impl OnDemandThroughput {
 }
 
 impl WarmThroughput {
-    /// Whether the requested warm throughput exceeds these units.
-    pub(super) fn exceeds(self, Throughput { read_units, write_units }: Throughput) -> bool {
-        let asked = [(self.read_units_per_second, read_units), (self.write_units_per_second, write_units)];
-        let is_borne = |value: i64, units: u64| u64::try_from(value).is_ok_and(|value| value <= units);
-        asked.into_iter().any(|(value, units)| value.is_some_and(|value| !is_borne(value, units)))
+    /// The rates that exceed the current ones.
+    pub(super) fn above(self, current: Throughput) -> Result<Rates, ApiError> {
+        let rate = |value: Option<i64>, current: u64| {
+            let units = value.map(u64::try_from).transpose();
+            let negative =
+                |_| invalid(format_args!("Requested WarmThroughput for table is outside of valid range"));
+            units.map(|units| units.filter(|units| *units > current)).map_err(negative)
+        };
+        Ok(Rates {
+            read_units: rate(self.read_units_per_second, current.read_units)?,
+            write_units: rate(self.write_units_per_second, current.write_units)?,
+        })
     }
 
     /// The setting for a new table.

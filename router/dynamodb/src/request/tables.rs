@@ -6,7 +6,7 @@ use crate::error::ApiError;
 use crate::request::indexes::keys::{
     Definition, Element, KEY_ELEMENTS_MAX, check_definitions, check_elements, check_used, table_key,
 };
-use crate::request::indexes::{NewIndexes, RequestedIndex, RequestedIndexes};
+use crate::request::indexes::{IndexSettings, NewIndexes, RequestedIndex, RequestedIndexes};
 use crate::request::resources::{TagJson, tags};
 use crate::request::settings::{EncryptionJson, OnDemandThroughput, SseSpecification, WarmThroughput};
 use crate::table_name::TableName;
@@ -83,6 +83,8 @@ pub struct CreateTable {
     pub duties: TableFeatures,
     /// Provisioned throughput by global index name; other indexes are billed like the table.
     pub throughputs: Vec<(String, Option<Throughput>)>,
+    /// On-demand limits and warm throughput of global indexes.
+    pub index_settings: IndexSettings,
     /// The requested encryption.
     pub encryption: Option<SseSpecification>,
 }
@@ -135,7 +137,7 @@ impl CreateTable {
             on_demand_max: json.on_demand_throughput.unwrap_or_default().of_new(throughput)?,
             warm: json.warm_throughput.unwrap_or_default().of_new(throughput)?,
         };
-        let NewIndexes { local, global, throughputs } = new;
+        let NewIndexes { local, global, throughputs, settings: index_settings } = new;
         let stream = view.map(new_stream).transpose()?.flatten();
         Ok(CreateTable {
             table,
@@ -145,6 +147,7 @@ impl CreateTable {
             settings,
             duties: TableFeatures { local, global, stream, ..TableFeatures::default() },
             throughputs,
+            index_settings,
             encryption: SseSpecification::parse(json.encryption.as_ref())?,
             policy: json.resource_policy,
             tags: tags(&json.tags.unwrap_or_default())?,

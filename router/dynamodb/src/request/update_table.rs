@@ -181,17 +181,13 @@ impl UpdateTable {
         })
     }
 
-    /// What the request changes about global indexes. `throughputs` are those that they have now, in their order.
+    /// What the request changes about global indexes. `hidden` has their current tables, in their order.
     ///
     /// # Errors
     /// Updates that do not match the table.
-    pub fn indexes_of(
-        &self,
-        row: &TableRow,
-        throughputs: &[Option<Throughput>],
-    ) -> Result<IndexChanges, ApiError> {
+    pub fn indexes_of(&self, row: &TableRow, hidden: &[Option<TableRow>]) -> Result<IndexChanges, ApiError> {
         let will_be_provisioned = self.provisioned.unwrap_or(row.throughput.is_some());
-        Changed { row, throughputs, will_be_provisioned }.changes(&self.indexes)
+        Changed { row, hidden, will_be_provisioned }.changes(&self.indexes)
     }
 
     /// Checks that the request changes whether the table has a stream.

@@ -23,7 +23,8 @@ pub async fn describe_insights(call: &Call<'_>) -> Result<ApiResponse, ApiError>
     let mut body = json!({ "TableName": table.name, "ContributorInsightsStatus": "DISABLED" });
     if let Some(name) = index {
         if !table.duties.global.iter().any(|index| index.name == name) {
-            let text = format!("Requested resource not found: Index: {name} not found for table: {}", table.name);
+            let text =
+                format!("Requested resource not found: Index: {name} not found for table: {}", table.name);
             return Err(ApiError::new(ErrorKind::ResourceNotFound, text));
         }
         body["IndexName"] = name.into();
@@ -54,7 +55,10 @@ pub async fn describe_auto_scaling(call: &Call<'_>) -> Result<ApiResponse, ApiEr
 
 /// The result of DescribeBulkOperation.
 pub fn no_bulk_operation() -> ApiError {
-    ApiError::new(ErrorKind::ResourceNotFound, "Requested resource not found: bulk operations are not supported")
+    ApiError::new(
+        ErrorKind::ResourceNotFound,
+        "Requested resource not found: bulk operations are not supported",
+    )
 }
 
 /// The result of DescribeGlobalTable and DescribeGlobalTableSettings, which do not cover version 2019.11.21.

@@ -7,7 +7,7 @@ use super::{Call, encryption};
 use crate::archive::unavailable;
 use crate::response::{ApiResponse, api_error};
 use evenkeel_archive_format::gaps::{Gap, Span};
-use evenkeel_client::{CreateTable, Error, RestoreTable};
+use evenkeel_client::{CreateTable, Error, IndexCapacity, RestoreTable};
 use evenkeel_dynamodb::reply::{ContinuousBackups, RestoreSource, table_arn, time_text};
 use evenkeel_dynamodb::request::{self, Overrides, RestoredTable};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
@@ -120,7 +120,8 @@ async fn restore(
     content: Content<'_>,
 ) -> Result<ApiResponse, ApiError> {
     let Content { row, time, parts, source: (table, backup) } = content;
-    let RestoredTable { throughput, settings, duties } = overrides.apply(row)?;
+    let RestoredTable { throughput, settings, duties, throughputs, index_settings } = overrides.apply(row)?;
+    let capacity = IndexCapacity::new(throughputs, index_settings);
     call.archive()?.check_restorable(&parts).await?;
     let order = RestoreTable {
         table: CreateTable {
@@ -135,7 +136,11 @@ async fn restore(
         restored: Restored { source: row.id, at_ms: ms_of(time) },
         parts,
     };
-    let made = call.client.restore_table(order).await.map_err(|error| match error {
+    let made = match capacity == IndexCapacity::default() && duties.local.len() == row.duties.local.len() {
+        true => call.client.restore_table(order).await,
+        false => call.client.restore_table_with(order, capacity).await,
+    };
+    let made = made.map_err(|error| match error {
         Error::TableExists { .. } => table_exists(target),
         // The message gives the remedy and names no node.
         Error::Internal { message } => unavailable(&message),

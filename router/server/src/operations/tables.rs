@@ -4,16 +4,22 @@ use super::batch::all;
 use super::stream_tags::StreamTags;
 use super::{Call, backups, encryption, policies, replicas, respond, restores};
 use crate::response::{ApiResponse, api_error};
-use evenkeel_client::{Client, CreateTable, Error, FeaturesChange, IndexChange, StreamChange, TableChange};
+use evenkeel_client::{
+    Client, CreateTable, Error, FeaturesChange, IndexCapacity, IndexChange, StreamChange, TableChange,
+};
 use evenkeel_dynamodb::reply::{self, IndexStatistics, RestoreSource, TableDescription};
-use evenkeel_dynamodb::request::{self, IndexChanges};
+use evenkeel_dynamodb::request::{self, IndexChanges, IndexSettings};
 use evenkeel_dynamodb::{ApiError, ErrorKind, resource_not_found};
 use evenkeel_model::catalogue::features::index_table;
 use evenkeel_model::catalogue::{TableFeatures, TableRow, TableStatus};
+use evenkeel_model::limits::LOCAL_INDEXES_MAX;
 use evenkeel_policy::Holder;
+use std::time::Duration;
 
 /// Names read per page when filtering tables by permission.
 const NAMES_AT_ONCE: usize = 100;
+/// How long a description waits for the counts of local indexes.
+const LOCAL_COUNTS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// CreateTable.
 pub async fn create(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
@@ -42,17 +48,23 @@ pub(super) async fn make(call: &Call<'_>, request: request::CreateTable) -> Resu
         None => Vec::new(),
     };
     let sse = request.encryption.filter(|sse| sse.key.is_some());
+    let capacity = IndexCapacity::new(request.throughputs, request.index_settings);
     if !policy.is_empty() || sse.is_some() {
-        let (table, throughputs) = (table.clone(), request.throughputs.clone());
+        let (table, capacity) = (table.clone(), capacity.clone());
         let key = sse.as_ref().and_then(|sse| sse.key.clone());
-        match call.client.create_table_with_policy(table, settings, &duties, throughputs, policy, key).await {
+        match call.client.create_table_with_policy(table, settings, &duties, capacity, policy, key).await {
             Err(error) if policies::is_discarded(call, &error) => {}
             made => return made.map_err(failure),
         }
     }
     let made = match duties == TableFeatures::default() {
         true => call.client.create_table_with(table, settings).await,
-        false => call.client.create_full_table(table, settings, &duties, request.throughputs).await,
+        false if capacity.settings.is_empty() => {
+            call.client.create_full_table(table, settings, &duties, capacity.throughputs).await
+        }
+        false => {
+            call.client.create_table_with_policy(table, settings, &duties, capacity, Vec::new(), None).await
+        }
     };
     let row = made.map_err(failure)?;
     encryption::store(call, &row, sse.as_ref()).await?;
@@ -120,11 +132,11 @@ async fn change_table(
         ..TableChange::default()
     };
     let settings = request.settings_of(&before)?;
-    let duties = features_change(call.client, request, &before).await?;
+    let (duties, indexes) = features_change(call.client, request, &before).await?;
     let is_of_index = duties.index.is_some();
     let changed = match duties == FeaturesChange::default() {
         true => call.client.update_table_with(name, change, settings).await,
-        false => call.client.update_full_table(name, change, settings, duties).await,
+        false => call.client.update_table_and_indexes(name, change, settings, duties, indexes).await,
     };
     replicas::explain_busy(call, name, &changed).await?;
     let row = changed.map_err(|error| match error {
@@ -143,18 +155,18 @@ async fn features_change(
     client: &Client,
     request: &request::UpdateTable,
     before: &TableRow,
-) -> Result<FeaturesChange, ApiError> {
+) -> Result<(FeaturesChange, IndexSettings), ApiError> {
     request.check_stream(before)?;
     let hidden = hidden_tables(client, before).await?;
-    let throughputs: Vec<_> = hidden.iter().map(|index| index.as_ref()?.throughput).collect();
-    let IndexChanges { create, delete, throughputs } = request.indexes_of(before, &throughputs)?;
+    let IndexChanges { create, delete, throughputs, settings } = request.indexes_of(before, &hidden)?;
     let create = create.map(|index| IndexChange::Create(index.encode()));
-    Ok(FeaturesChange {
+    let features = FeaturesChange {
         index: create.or(delete.map(IndexChange::Delete)),
         throughputs,
         stream: request.stream.map(|view| view.map_or(StreamChange::Off, StreamChange::On)),
         expiry: None,
-    })
+    };
+    Ok((features, settings))
 }
 
 /// The hidden tables of a table's global indexes, in order; `None` where one does not exist.
@@ -179,7 +191,13 @@ async fn figures(client: &Client, table: &TableRow) -> Result<Vec<IndexStatistic
 async fn figures_of(client: &Client, index: Option<&TableRow>) -> Result<IndexStatistics, ApiError> {
     let Some(index) = index else { return Ok(IndexStatistics::default()) };
     let (items, bytes) = counts(client, index).await?;
-    Ok(IndexStatistics { throughput: index.throughput, warm: Some(index.warm()), items, bytes })
+    Ok(IndexStatistics {
+        throughput: index.throughput,
+        warm: Some(index.warm()),
+        on_demand_max: index.settings.on_demand_max,
+        items,
+        bytes,
+    })
 }
 
 /// A table's item count and size; 0 while it is being created or deleted.
@@ -198,11 +216,13 @@ pub(super) async fn counts(client: &Client, table: &TableRow) -> Result<(u64, u6
 async fn describe_as(name: &str, call: &Call<'_>, row: &TableRow) -> Result<ApiResponse, ApiError> {
     let global = replicas::of_table(call, &row.name).await?;
     let ((items, bytes), indexes) = (counts(call.client, row).await?, &figures(call.client, row).await?);
+    // The sample can be throttled like any read, which must not fail the description.
+let local_indexes = &call.client.within(LOCAL_COUNTS_TIMEOUT).local_index_counts(row, items).await.unwrap_or_default();
     let source = restores::source_arn(call, row).await?;
     let source = RestoreSource { table: source.as_deref(), backup: None };
     let sse_key = encryption::key_of(call, row).await?;
     let (sse_key, global) = (sse_key.as_deref(), global.as_ref());
-    Ok(table_answer(name, call, &TableDescription { row, items, bytes, indexes, source, sse_key, global }))
+    Ok(table_answer(name, call, &TableDescription { row, items, bytes, indexes, local_indexes, source, sse_key, global }))
 }
 
 /// The error of a change to the table of this name.
@@ -306,7 +326,7 @@ pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 /// The description of a table from its row alone.
 fn bare(row: &TableRow) -> TableDescription<'_> {
     let source = RestoreSource::default();
-    TableDescription { row, items: 0, bytes: 0, indexes: &[], source, sse_key: None, global: None }
+    TableDescription { row, items: 0, bytes: 0, indexes: &[], local_indexes: &[(0, 0); LOCAL_INDEXES_MAX], source, sse_key: None, global: None }
 }
 
 fn table_answer(member: &str, call: &Call<'_>, table: &TableDescription<'_>) -> ApiResponse {

@@ -65,7 +65,11 @@ pub(super) fn failure(code: &'static str, text: impl ToString) -> Failure {
 
 /// The job failure for a bucket read or write error.
 pub(super) fn bucket_failure(error: ObjectError) -> Failure {
-    if evenkeel_objects::is_missing_bucket(&error) { no_such_bucket() } else { failure("BucketFailed", error) }
+    if evenkeel_objects::is_missing_bucket(&error) {
+        no_such_bucket()
+    } else {
+        failure("BucketFailed", error)
+    }
 }
 
 pub(super) fn no_such_bucket() -> Failure {

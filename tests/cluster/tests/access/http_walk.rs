@@ -47,14 +47,20 @@ fn body(operation: Operation, shard: &Value, iterator: &Value) -> Value {
     let (job, absent) = (|kind| format!("{ARN}/{kind}/01489602797149-73d8d5bc"), format!("{ARN}-none"));
     match operation {
         O::CreateTable => orders(),
-        O::DescribeTable | O::Scan | O::DescribeTimeToLive | O::DescribeContinuousBackups | O::DescribeContributorInsights | O::DescribeKinesisStreamingDestination | O::DescribeTableReplicaAutoScaling => {
+        O::DescribeTable
+        | O::Scan
+        | O::DescribeTimeToLive
+        | O::DescribeContinuousBackups
+        | O::DescribeContributorInsights
+        | O::DescribeKinesisStreamingDestination
+        | O::DescribeTableReplicaAutoScaling => {
             json!({ "TableName": "orders" })
         }
         O::ListTables | O::ListStreams | O::ListBackups | O::ListExports | O::ListImports => json!({}),
         O::DescribeLimits | O::DescribeEndpoints => json!({}),
-O::ListContributorInsights | O::ListBulkOperations | O::ListGlobalTables => json!({}),
-O::DescribeBulkOperation => json!({ "BulkOperationArn": job("bulk") }),
-O::DescribeGlobalTable | O::DescribeGlobalTableSettings => json!({ "GlobalTableName": "orders" }),
+        O::ListContributorInsights | O::ListBulkOperations | O::ListGlobalTables => json!({}),
+        O::DescribeBulkOperation => json!({ "BulkOperationArn": job("bulk") }),
+        O::DescribeGlobalTable | O::DescribeGlobalTableSettings => json!({ "GlobalTableName": "orders" }),
         O::UpdateTable => json!({ "TableName": ABSENT, "DeletionProtectionEnabled": false }),
         O::DeleteTable => json!({ "TableName": ABSENT }),
         O::PutItem => json!({ "TableName": "orders", "Item": key }),

@@ -33,7 +33,7 @@ const BY_ROLE: [(&str, &str); 9] = [
         "PingRegion Watch CompareMaps AskLed PartitionState DescribeCluster DescribeHealth AskArchive AskSettings AskHeat \
          AskClock AskVersions FindTrace AskSlowest ReadSamples AskEncryption AppendAudit",
     ),
-    ("admin router", "RestoreTable CreateTableWithPolicy"),
+    ("admin router", "RestoreTable CreateTableWithPolicy WithIndexSettings"),
     ("router", "RecordSample OnBehalf ForwardCall TakeCall FinishCall"),
     ("node", "DeliverCall"),
     ("router node", "TakeShares"),

@@ -70,7 +70,9 @@ pub fn check_distinct(definitions: &[Definition]) -> Result<(), ApiError> {
     let mut seen = BTreeSet::new();
     match definitions.iter().map(Definition::name).find(|name| !seen.insert(*name)) {
         None => Ok(()),
-        Some(name) => Err(ApiError::invalid_values(format_args!("Duplicate AttributeName in AttributeDefinitions: {name}"))),
+        Some(name) => Err(ApiError::invalid_values(format_args!(
+            "Duplicate AttributeName in AttributeDefinitions: {name}"
+        ))),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The indexes that a restored table keeps: all or some of its source's.
 
 use super::keys::{GLOBAL_KEY_ELEMENTS_MAX, KEY_ELEMENTS_MAX};
-use super::{Element, RequestedIndex};
+use super::{Element, NewIndexes, RequestedIndex};
 use crate::constraint::Constraints;
 use crate::error::ApiError;
 use evenkeel_model::KeyAttribute;
@@ -27,7 +27,7 @@ pub fn check_kept(
 /// The local indexes to keep, under the requested names.
 ///
 /// # Errors
-/// If the source lacks an index, or the list omits one: local index rows are restored with the items.
+/// If the source lacks an index.
 pub fn kept_local(asked: Option<&[RequestedIndex]>, source: &TableRow) -> Result<Vec<LocalIndex>, ApiError> {
     let Some(asked) = asked else { return Ok(source.duties.local.clone()) };
     let mut kept: Vec<LocalIndex> = Vec::with_capacity(asked.len());
@@ -42,44 +42,42 @@ pub fn kept_local(asked: Option<&[RequestedIndex]>, source: &TableRow) -> Result
         let index = same.ok_or_else(|| unknown(asked))?;
         kept.push(LocalIndex { name: asked.name().to_owned(), ..index.clone() });
     }
-    match kept.len() == source.duties.local.len() {
-        true => Ok(kept),
-        false => Err(ApiError::validation(
-            "LocalSecondaryIndexOverride must name all local indexes of the source: their rows are restored with the items",
-        )),
-    }
+    Ok(kept)
 }
 
 /// The global indexes to keep, under the requested names, for a table with this throughput.
 ///
 /// # Errors
-/// If the source lacks an index, or its throughput differs from the table's.
+/// If the source lacks an index, or its capacity does not match the billing mode.
 pub fn kept_global(
     asked: Option<&[RequestedIndex]>,
     source: &TableRow,
     throughput: Option<Throughput>,
-) -> Result<Vec<GlobalIndex>, ApiError> {
+) -> Result<NewIndexes, ApiError> {
     let there = || source.duties.global.iter().filter(|index| index.status != IndexStatus::Deleting);
-    let Some(asked) = asked else { return Ok(there().cloned().collect()) };
-    let keep = |asked: &RequestedIndex| {
+    let Some(asked) = asked else {
+        return Ok(NewIndexes { global: there().cloned().collect(), ..NewIndexes::default() });
+    };
+    let mut kept = NewIndexes::default();
+    for asked in asked {
         let projection = asked.projection()?;
         let same = there().find(|index| {
             index.projection == projection && asked.has_key(&index.key.partition, &index.key.sort)
         });
         let index = same.ok_or_else(|| unknown(asked))?;
-        asked.refuse_rates()?;
-        let name = asked.name();
-        match (asked.throughput()?, throughput) {
-            (Some(_), None) => Err(ApiError::validation(format!(
+        let (name, own) = (asked.name(), asked.throughput()?);
+        if own.is_some() && throughput.is_none() {
+            return Err(ApiError::validation(format!(
                 "Invalid Request: Cannot override ProvisionedThroughput unless BillingMode is PROVISIONED for index {name}"
-            ))),
-            (Some(own), Some(of_table)) if own != of_table => Err(ApiError::validation(format!(
-                "Index {name} is restored with the ProvisionedThroughput of its table; UpdateTable changes it afterwards"
-            ))),
-            _ => Ok(GlobalIndex { name: name.to_owned(), ..index.clone() }),
+            )));
         }
-    };
-    asked.iter().map(keep).collect()
+        if own.is_some() && own != throughput {
+            kept.throughputs.push((name.to_owned(), own));
+        }
+        kept.settings.extend(asked.rates().change(name, own.or(throughput), None)?);
+        kept.global.push(GlobalIndex { name: name.to_owned(), ..index.clone() });
+    }
+    Ok(kept)
 }
 
 fn unknown(asked: &RequestedIndex) -> ApiError {

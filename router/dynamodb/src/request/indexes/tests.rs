@@ -199,7 +199,7 @@ fn update(row: &TableRow, members: &str) -> Result<IndexChanges, (ErrorKind, Str
     let body = format!(r#"{{"TableName":"abc",{members}}}"#);
     let told = |error: crate::ApiError| (error.kind, error.message);
     let request = UpdateTable::parse(body.as_bytes()).map_err(told)?;
-    request.indexes_of(row, &[row.throughput; 2]).map_err(told)
+    request.indexes_of(row, &[Some(row.clone()), Some(row.clone())]).map_err(told)
 }
 
 fn updates(list: &str) -> String {
@@ -292,8 +292,9 @@ fn indexes_are_paid_for_like_their_table() {
     let error = refused(&on_demand, &updates(&of("byCity", 5)));
     assert!(error.ends_with("for index: byCity when BillingMode is PAY_PER_REQUEST"), "{error}");
     let limit = r#"{"Update":{"IndexName":"byCity","OnDemandThroughput":{"MaxReadRequestUnits":5}}}"#;
-    let error = refused(&on_demand, &updates(limit));
-    assert_eq!(error, "The parameter OnDemandThroughput of a global index is not supported yet");
+    assert_eq!(update(&on_demand, &updates(limit)).unwrap().settings[0].1.on_demand_max.read_units, Some(5));
+    let error = refused(&provisioned, &updates(limit));
+    assert!(error.ends_with("when the table BillingMode is PROVISIONED"), "{error}");
     let to_provisioned = format!(r#""BillingMode":"PROVISIONED","ProvisionedThroughput":{}"#, units(5));
     let some = format!("{to_provisioned},{}", updates(&of("byCity", 5)));
     assert_eq!(
@@ -314,7 +315,7 @@ fn indexes_are_paid_for_like_their_table() {
 #[test]
 fn an_index_may_be_asked_for_the_throughput_that_it_has_anyway() {
     let asked = |throughput: &str| {
-        let new = index("idx", "a HASH", ALL).replacen('{', &format!("{{{throughput},"), 1);
+        let new = index("byCity", "a HASH", ALL).replacen('{', &format!("{{{throughput},"), 1);
         let change = format!(r#"{{"Update":{{"IndexName":"byCity",{throughput}}}}}"#);
         let updated = update(&indexed_table(), &updates(&change)).map(drop).map_err(|(_, text)| text);
         assert_eq!(create("pk HASH", "pk a", &[], &[new]).map(drop), updated, "{throughput}");
@@ -326,10 +327,8 @@ fn an_index_may_be_asked_for_the_throughput_that_it_has_anyway() {
     };
     assert_eq!(warm(12_000), Ok(()));
     assert_eq!(asked(r#""OnDemandThroughput":{"MaxReadRequestUnits":-1,"MaxWriteRequestUnits":-1}"#), Ok(()));
-    for units in [12_001, -1] {
-        let refused = "The parameter WarmThroughput of a global index is not supported yet";
-        assert_eq!(warm(units), Err(refused.to_owned()));
-    }
+    assert_eq!(warm(12_001), Ok(()));
+    assert!(warm(-1).unwrap_err().ends_with("for index byCity is outside of valid range"));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Changes of a table's global indexes, of which UpdateTable takes a list.
 
 use super::keys::{Definition, GLOBAL_KEY_ELEMENTS_MAX, check_distinct};
-use super::{RequestedIndex, check_projected};
+use super::{IndexRates, IndexSettings, RequestedIndex, check_projected};
 use crate::constraint::Constraints;
 use crate::error::{ApiError, ErrorKind};
 use crate::key::{Index, key_attributes};
@@ -27,9 +27,9 @@ pub struct IndexUpdateJson {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IndexUpdate {
     /// Creates the index with this throughput.
-    Create(Box<GlobalIndex>, Option<Throughput>),
+    Create(Box<GlobalIndex>, Option<Throughput>, IndexRates),
     /// Changes the named index's throughput.
-    Update(String, Option<Throughput>),
+    Update(String, Option<Throughput>, IndexRates),
     /// Deletes the named index.
     Delete(String),
 }
@@ -43,6 +43,8 @@ pub struct IndexChanges {
     pub delete: Option<String>,
     /// Provisioned throughput by the names of indexes, or `None` for on demand.
     pub throughputs: Vec<(String, Option<Throughput>)>,
+    /// On-demand limits and warm throughput.
+    pub settings: IndexSettings,
 }
 
 /// The error when another index is already being created or deleted.
@@ -86,14 +88,13 @@ pub fn read_updates(
         };
         check_distinct(definitions.unwrap_or_default())?;
         let index = asked.global(definitions.ok_or_else(undefined)?)?;
-        Ok(IndexUpdate::Create(Box::new(index), asked.throughput()?))
+        Ok(IndexUpdate::Create(Box::new(index), asked.throughput()?, asked.rates()))
     };
     let update = |json: IndexUpdateJson| -> Result<IndexUpdate, ApiError> {
         match (json.create, json.update, json.delete) {
             (Some(asked), None, None) => create(&asked),
             (None, Some(update), None) => {
-                update.refuse_rates()?;
-                Ok(IndexUpdate::Update(update.name().to_owned(), update.throughput()?))
+                Ok(IndexUpdate::Update(update.name().to_owned(), update.throughput()?, update.rates()))
             }
             (None, None, Some(delete)) => Ok(IndexUpdate::Delete(delete.name().to_owned())),
             (None, None, None) => Err(ApiError::invalid_values(
@@ -123,8 +124,8 @@ pub fn read_updates(
 pub struct Changed<'a> {
     /// Its row before the request.
     pub row: &'a TableRow,
-    /// Provisioned throughput of its global indexes before the request, in their order.
-    pub throughputs: &'a [Option<Throughput>],
+    /// The hidden tables of its global indexes before the request, in their order.
+    pub hidden: &'a [Option<TableRow>],
     /// Whether its billing mode will be provisioned.
     pub will_be_provisioned: bool,
 }
@@ -132,8 +133,8 @@ pub struct Changed<'a> {
 impl IndexUpdate {
     fn name(&self) -> &str {
         match self {
-            IndexUpdate::Create(index, _) => &index.name,
-            IndexUpdate::Update(name, _) | IndexUpdate::Delete(name) => name,
+            IndexUpdate::Create(index, ..) => &index.name,
+            IndexUpdate::Update(name, ..) | IndexUpdate::Delete(name) => name,
         }
     }
 }
@@ -147,19 +148,22 @@ impl Changed<'_> {
         let mut changes = IndexChanges::default();
         for update in updates {
             match update {
-                IndexUpdate::Create(index, throughput) => {
+                IndexUpdate::Create(index, throughput, rates) => {
                     self.check_new(index)?;
                     changes.create = Some(GlobalIndex::clone(index));
                     let throughput = self.throughput(&index.name, *throughput)?;
+                    changes.settings.extend(rates.change(&index.name, throughput, None)?);
                     changes.throughputs.push((index.name.clone(), throughput));
                 }
-                IndexUpdate::Update(name, throughput) => {
-                    let at = self.find(name, "update")?;
-                    let throughput = self.throughput(name, *throughput)?;
-                    if let Some(wanted) = throughput.filter(|_| self.throughputs.get(at) == Some(&throughput))
-                    {
+                IndexUpdate::Update(name, requested, rates) => {
+                    let hidden = self.hidden.get(self.find(name, "update")?).and_then(Option::as_ref);
+                    let current = hidden.and_then(|row| row.throughput).filter(|_| self.will_be_provisioned);
+                    let has_rates = *rates != IndexRates::default();
+                    let throughput = self.throughput(name, requested.or(current.filter(|_| has_rates)))?;
+                    if let Some(wanted) = throughput.filter(|_| throughput == current && !has_rates) {
                         return Err(unchanged(&format!("index {name}"), "index", wanted));
                     }
+                    changes.settings.extend(rates.change(name, throughput, hidden)?);
                     changes.throughputs.push((name.clone(), throughput));
                 }
                 IndexUpdate::Delete(name) => {

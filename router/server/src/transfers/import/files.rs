@@ -52,7 +52,8 @@ impl Files {
             }
         }
         // An empty bucket or export makes an empty table. A prefix that matches none of the files is likely a typo.
-        let is_unmatched = files.data.is_empty() && files.faults.is_empty() && !is_export && !prefix.is_empty();
+        let is_unmatched =
+            files.data.is_empty() && files.faults.is_empty() && !is_export && !prefix.is_empty();
         if is_unmatched && !is_empty(bucket).await {
             let text = format!("The bucket has no non-empty files whose names begin with '{prefix}'");
             return Err(failure("S3NoSuchKey", text));
