@@ -173,7 +173,9 @@ fn values(
             values.len() == 1
         }
         _ => {
-            return Err(ApiError::invalid_values(format_args!("Invalid comparison operator: {operator:.64}")));
+            return Err(ApiError::invalid_values(format_args!(
+                "Invalid comparison operator: {operator:.64}"
+            )));
         }
     };
     if !fits && !given {

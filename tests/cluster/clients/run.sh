@@ -6,7 +6,7 @@
 #   tests/cluster/clients/run.sh [EVENKEEL]
 #
 # EVENKEEL is the binary to test, also taken from EVENKEEL_BINARY; without either the quick profile is built.
-# EVENKEEL_CLIENTS chooses clients: a list of boto3, aws-cli, pynamodb, celery, javascript, streams, electrodb, sessions, rust
+# EVENKEEL_CLIENTS chooses clients: a list of boto3, botocore, aws-cli, pynamodb, celery, javascript, streams, electrodb, sessions, rust
 # and native.
 # The last line is `N passed, M failed`. What cannot run says NOT RUN and exits 1.
 set -Eeuo pipefail
@@ -46,11 +46,11 @@ if ! python3 -c 'import ensurepip, venv' >/dev/null 2>&1; then
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq python3-venv >/dev/null ||
         not_run "python3-venv cannot be installed"
 fi
-clients=${EVENKEEL_CLIENTS:-boto3 aws-cli pynamodb celery javascript streams electrodb sessions rust native}
+clients=${EVENKEEL_CLIENTS:-boto3 botocore aws-cli pynamodb celery javascript streams electrodb sessions rust native}
 python3 -m venv "$work/venv" || not_run "python3 -m venv failed"
 for client in $clients; do
     case $client in
-        boto3 | pynamodb) package=$client ;;
+        boto3 | botocore | pynamodb) package=$client ;;
         celery) package='celery[dynamodb]' ;;
         aws-cli) package=awscli ;;
         javascript | streams | electrodb | sessions)
@@ -120,6 +120,7 @@ failed=0
 for client in $clients; do
     case $client in
         boto3) command=("$work/venv/bin/python" "$here/boto3_slice.py" "$endpoint") ;;
+        botocore) command=("$work/venv/bin/python" "$here/service_model.py" "$endpoint") ;;
         pynamodb) command=("$work/venv/bin/python" "$here/pynamodb_models.py" "$endpoint") ;;
         celery) command=("$work/venv/bin/python" "$here/celery_results.py" "$endpoint") ;;
         aws-cli) command=(bash "$here/aws_cli.sh" "$work/venv/bin/aws" "$endpoint") ;;

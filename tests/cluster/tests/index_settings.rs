@@ -21,7 +21,8 @@ async fn create_orders(http: &mut Http, global: &Value) {
     http.call("CreateTable", table).await;
     http.wait_until_active("orders").await;
     let item = |n: u32| {
-        let mut item = json!({ "pk": { "S": "p" }, "sk": { "S": format!("{n:05}") }, "v": { "S": "x".repeat(1000) } });
+        let mut item =
+            json!({ "pk": { "S": "p" }, "sk": { "S": format!("{n:05}") }, "v": { "S": "x".repeat(1000) } });
         if n < 10 {
             item["rank"] = json!({ "S": "r" });
         }

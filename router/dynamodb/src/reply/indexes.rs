@@ -237,7 +237,7 @@ mod tests {
             items: 5,
             bytes: 60,
             indexes: &[figures],
-local_indexes: &[],
+            local_indexes: &[],
             source,
             sse_key: None,
             global: None,

@@ -50,7 +50,8 @@ pub struct RestoreSource<'a> {
 
 /// Writes a table's description as the member `name`: `Table` of DescribeTable, `TableDescription` of the others.
 pub fn write_table(out: &mut Vec<u8>, name: &str, region: &str, described: &TableDescription<'_>) {
-    let TableDescription { row: table, items, bytes, indexes, local_indexes, source, sse_key, global } = *described;
+    let TableDescription { row: table, items, bytes, indexes, local_indexes, source, sse_key, global } =
+        *described;
     push(out, format_args!("{{\"{name}\":{{\"AttributeDefinitions\":"));
     let mut attributes = key_attributes(table);
     if !(table.duties.local.is_empty() && table.duties.global.is_empty()) {

@@ -217,12 +217,17 @@ async fn describe_as(name: &str, call: &Call<'_>, row: &TableRow) -> Result<ApiR
     let global = replicas::of_table(call, &row.name).await?;
     let ((items, bytes), indexes) = (counts(call.client, row).await?, &figures(call.client, row).await?);
     // The sample can be throttled like any read, which must not fail the description.
-let local_indexes = &call.client.within(LOCAL_COUNTS_TIMEOUT).local_index_counts(row, items).await.unwrap_or_default();
+    let local_indexes =
+        &call.client.within(LOCAL_COUNTS_TIMEOUT).local_index_counts(row, items).await.unwrap_or_default();
     let source = restores::source_arn(call, row).await?;
     let source = RestoreSource { table: source.as_deref(), backup: None };
     let sse_key = encryption::key_of(call, row).await?;
     let (sse_key, global) = (sse_key.as_deref(), global.as_ref());
-    Ok(table_answer(name, call, &TableDescription { row, items, bytes, indexes, local_indexes, source, sse_key, global }))
+    Ok(table_answer(
+        name,
+        call,
+        &TableDescription { row, items, bytes, indexes, local_indexes, source, sse_key, global },
+    ))
 }
 
 /// The error of a change to the table of this name.
@@ -326,7 +331,16 @@ pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 /// The description of a table from its row alone.
 fn bare(row: &TableRow) -> TableDescription<'_> {
     let source = RestoreSource::default();
-    TableDescription { row, items: 0, bytes: 0, indexes: &[], local_indexes: &[(0, 0); LOCAL_INDEXES_MAX], source, sse_key: None, global: None }
+    TableDescription {
+        row,
+        items: 0,
+        bytes: 0,
+        indexes: &[],
+        local_indexes: &[(0, 0); LOCAL_INDEXES_MAX],
+        source,
+        sse_key: None,
+        global: None,
+    }
 }
 
 fn table_answer(member: &str, call: &Call<'_>, table: &TableDescription<'_>) -> ApiResponse {
