@@ -327,6 +327,7 @@ fn node_config(
         storage: storage.clone(),
         // Most tutorials create tables with a few units per second.
         admission: AdmissionSection { throttle: false, ..AdmissionSection::default() },
+        regions: None,
         archive: config.archives.then(|| ArchiveSection {
             when: ArchiveMode::Asked,
             every_seconds: ARCHIVED_EVERY_SECONDS,

@@ -1,4 +1,4 @@
-//! Trims changes from the feed once every index has them and no stream retains them.
+//! Trims changes from the feed once every index and region has them and no stream retains them.
 //!
 //! Trimming runs in batches, or when the feed is briefly idle. The index cursors are then also saved in the feed head,
 //! where a new leader resumes. The log of an idle partition ends with one such entry.
@@ -89,11 +89,13 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
         }
     }
 
-    /// The lowest index cursor.
+    /// The lowest cursor of an index or another region.
     fn sent(&self) -> Slot {
         let applied = self.partition.applied();
         let mutant_enabled = self.shared.runtime.mutant_enabled(mutants::TRIMMED_EARLY);
-        if mutant_enabled { applied } else { self.progress.least().min(applied) }
+        let replicated =
+            self.partition.global().trim_limit().filter(|_| !self.partition.is_deleted()).unwrap_or(applied);
+        if mutant_enabled { applied } else { self.progress.least().min(replicated).min(applied) }
     }
 
     /// The remaining retention of the oldest change, regardless of the indexes.

@@ -29,7 +29,7 @@ mod ttl_backfill;
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{ShardAddr, Slot, TableId};
-use evenkeel_partition::Shard;
+use evenkeel_partition::{Partition, Shard};
 use evenkeel_wire::RefusalCode;
 use evenkeel_wire::message::{
     AskFeed, Delete, FeedState, Finish, Get, PartitionLocation, TakeChanges, Update,
@@ -165,13 +165,15 @@ pub struct Counts {
     pub recovered: Cell<u64>,
 }
 
-/// Runs the workers of all locally led partitions that need them, for as long as it is polled.
+/// Runs the workers of all locally led partitions that need them, for as long as it is polled. `on_global` is
+/// called at least once per leader term with each partition of a global table.
 pub async fn run_workers<D: Disk, R: Runtime, W: Transport>(
     shard: Rc<Shard<D, R>>,
     client: Rc<W>,
     runtime: R,
     pace: Rc<RateLimits>,
     counts: Rc<Counts>,
+    on_global: impl Fn(&Rc<Partition<D, R>>) + Clone + 'static,
 ) {
     let shared = Shared::new(Routes::new(client), runtime.clone(), pace, counts);
     let (shared, in_flight) = (Rc::new(shared), Rc::new(RefCell::new(HashSet::new())));
@@ -189,9 +191,14 @@ pub async fn run_workers<D: Disk, R: Runtime, W: Transport>(
         if !in_flight.borrow_mut().insert(errand) {
             continue;
         }
-        let (shared, in_flight) = (Rc::clone(&shared), Rc::clone(&in_flight));
+        let (shared, in_flight, on_global) = (Rc::clone(&shared), Rc::clone(&in_flight), on_global.clone());
         runtime.spawn(evenkeel_partition::attributed(partition.row().id, async move {
-            see_to(&partition, term, version, &shared).await;
+            let announce = async {
+                progress::until(|| partition.global().state().is_some()).await;
+                on_global(&partition);
+                std::future::pending().await
+            };
+            unless(announce, see_to(&partition, term, version, &shared)).await;
             let was_running = in_flight.borrow_mut().remove(&errand);
             assert!(was_running, "one worker runs per leader term and table version");
         }));

@@ -67,7 +67,13 @@ impl<W: Transport> Routes<W> {
             Some(&leader) => self.client.ask(leader, asked).await,
             None => WorkerReply::Silent,
         };
-        match &told {
+        self.observe(table, at, &told);
+        told
+    }
+
+    /// Corrects a cached route by the response of its leader.
+    pub fn observe(&self, table: TableRef<'_>, at: &PartitionLocation, reply: &WorkerReply) {
+        match reply {
             WorkerReply::Elsewhere(Some(next)) => self.learn(table, Rc::new((**next).clone())),
             WorkerReply::Elsewhere(None) => {
                 // Another replica may know the leader.
@@ -82,7 +88,6 @@ impl<W: Transport> Routes<W> {
             }
             _ => {}
         }
-        told
     }
 
     /// Looks up the partition that owns a key.

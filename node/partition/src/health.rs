@@ -53,11 +53,13 @@ pub enum Job {
     Control,
     /// Checking the wall clock and the partitions' hybrid clocks against the cluster time.
     Clock,
+    /// Comparing a partition of a global table with another region.
+    RegionVerification,
 }
 
 impl Job {
     /// All kinds, in the order of their discriminants.
-    pub const ALL: [Job; 14] = [
+    pub const ALL: [Job; 15] = [
         Job::Transaction,
         Job::IndexPropagation,
         Job::Backfill,
@@ -72,6 +74,7 @@ impl Job {
         Job::Membership,
         Job::Control,
         Job::Clock,
+        Job::RegionVerification,
     ];
 
     /// The name in logs, metrics and `evenkeel status`.
@@ -91,6 +94,7 @@ impl Job {
             Job::Membership => "membership",
             Job::Control => "control",
             Job::Clock => "clock",
+            Job::RegionVerification => "region_verification",
         }
     }
 }

@@ -4,6 +4,7 @@
 mod archive;
 mod data;
 mod entries;
+mod regions;
 mod sizing;
 
 use crate::keys::KEYS;
@@ -20,6 +21,7 @@ pub use evenkeel_process::{AdminSection, ConfigError, LogFormat, TlsSection};
 use evenkeel_process::{Changes, Overrides};
 use evenkeel_storage::limits::SEGMENT_BYTES_MIN;
 use evenkeel_wire::message::NodeAddress;
+pub use regions::RegionsSection;
 use serde::{Deserialize, Serialize};
 pub(crate) use sizing::client_connections_for;
 use std::net::{IpAddr, Ipv4Addr};
@@ -55,6 +57,9 @@ pub struct NodeConfig {
     /// Admission control.
     #[serde(default)]
     pub admission: AdmissionSection,
+    /// Limits of global tables. Written only if set, so that earlier releases can read the file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub regions: Option<RegionsSection>,
     /// The archive, if one is kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveSection>,
@@ -319,6 +324,7 @@ impl NodeConfig {
         if storage.partition_bytes_max.is_some_and(|bytes| bytes < 1 << 20) {
             return Err(fault("storage.partition_bytes_max", "must be at least 1048576"));
         }
+        self.regions.unwrap_or_default().check()?;
         if !PARTITION_UNITS.contains(&self.admission.partition_units) {
             let (least, most) = PARTITION_UNITS.into_inner();
             return Err(fault("admission.partition_units", format!("must be between {least} and {most}")));
@@ -392,6 +398,7 @@ impl NodeConfig {
         now.storage.index_fill_bytes_per_second = new.storage.index_fill_bytes_per_second;
         now.storage.partition_bytes_max = new.storage.partition_bytes_max;
         now.admission = new.admission.clone();
+        now.regions = new.regions;
         if let (Some(archive), Some(new)) = (&mut now.archive, &new.archive) {
             archive.reference_bytes_per_second = new.reference_bytes_per_second;
         }
@@ -558,6 +565,7 @@ mod tests {
             ("[node]", "[node]\nbusy_poll_microseconds = 1000001", "node.busy_poll_microseconds"),
             ("[tls]", "[storage]\nttl_deletes_per_second = 0\n[tls]", "storage.ttl_deletes_per_second"),
             ("[tls]", "[storage]\nindex_fill_bytes_per_second = 1\n[tls]", "index_fill_bytes_per_second"),
+            ("[tls]", "[regions]\nbacklog_bytes_max = 1\n[tls]", "regions.backlog_bytes_max"),
             ("[tls]", "[storage]\npartition_bytes_max = 1\n[tls]", "storage.partition_bytes_max"),
             (
                 "[tls]",

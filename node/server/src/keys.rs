@@ -31,6 +31,12 @@ pub const KEYS: &[Section] = &[
     },
     Section { name: "admission", is_list: false, text: "Admission control.", keys: ADMISSION },
     Section {
+        name: "regions",
+        is_list: false,
+        text: "Replication of global tables. Rates are per shard and remote region.",
+        keys: REGIONS,
+    },
+    Section {
         name: "archive",
         is_list: false,
         text: "The object store for WAL archiving, backups and point-in-time recovery. Use the same values on \
@@ -260,6 +266,44 @@ const ADMISSION: &[Key] = &[
     .live(),
 ];
 
+const REGIONS: &[Key] = &[
+    Key::usually(
+        "backlog_bytes_max",
+        ValueKind::Number,
+        "4294967296",
+        "Unsent bytes per partition and region above which a resync replaces the backlog.",
+    )
+    .live(),
+    Key::usually(
+        "backlog_seconds_max",
+        ValueKind::Number,
+        "86400",
+        "Age at which a resync replaces the backlog.",
+    )
+    .live(),
+    Key::usually(
+        "resync_bytes_per_second",
+        ValueKind::Number,
+        "16777216",
+        "Read rate of resyncs and of `evenkeel region verify`.",
+    )
+    .live(),
+    Key::usually(
+        "verify_bytes_per_second",
+        ValueKind::Number,
+        "1048576",
+        "Read rate of continuous verification. 0 disables it.",
+    )
+    .live(),
+    Key::usually(
+        "verify_interval_seconds",
+        ValueKind::Number,
+        "300",
+        "Pause between two comparisons of a partition with another region.",
+    )
+    .live(),
+];
+
 const ARCHIVE: &[Key] = &[
     STORE_URL,
     STORE_OPTIONS,
@@ -300,10 +344,11 @@ mod tests {
     use crate::config::NodeConfig;
     use evenkeel_process::keys::check;
 
-    /// A minimal file, plus the section that has its own defaults.
+    /// A minimal file, plus the sections that have their own defaults.
     const LEAST: &str = r#"
         node = { id = 1, data = "data" }
         tls = { ca = "ca.pem", certificate = "node.pem", key = "node.key" }
+        regions = {}
         archive = { url = "file:///archive" }
         [cluster]
         id = "0123456789abcdef0123456789abcdef"

@@ -25,6 +25,10 @@ const COMMIT: Metric = Metric::histogram(
     "evenkeel_commit_duration_seconds",
     "Time from proposing a write until it is durable on a quorum and applied, at the leader.",
 );
+const REGION_DELIVERY: Metric = Metric::histogram(
+    "evenkeel_region_delivery_duration_seconds",
+    "Time from the oldest write of a batch until another region's acknowledgement arrives.",
+);
 const STALL: Metric = Metric::histogram(
     "evenkeel_event_loop_stall_seconds",
     "Time that a core ran tasks between two polls of its I/O.",
@@ -36,7 +40,8 @@ pub const LOOKUPS: Metric = Metric::histogram(
 );
 
 /// All of them, and the stall counter.
-pub const METRICS: [Metric; 7] = [REQUESTS, WAL_SYNC, PAGE_READ, COMMIT, STALL, TASK_STALLS, LOOKUPS];
+pub const METRICS: [Metric; 8] =
+    [REQUESTS, WAL_SYNC, PAGE_READ, COMMIT, REGION_DELIVERY, STALL, TASK_STALLS, LOOKUPS];
 
 /// Measures and publishes the stalls of a core's event loop.
 pub struct StallReporter {
@@ -65,6 +70,7 @@ pub struct LatencyReporter {
     wal_sync: HistogramHandle,
     page_read: HistogramHandle,
     commit: HistogramHandle,
+    region_delivery: HistogramHandle,
     stalls: StallReporter,
 }
 
@@ -77,6 +83,7 @@ impl LatencyReporter {
             wal_sync: HistogramHandle::new(WAL_SYNC, labels),
             page_read: HistogramHandle::new(PAGE_READ, labels),
             commit: HistogramHandle::new(COMMIT, labels),
+            region_delivery: HistogramHandle::new(REGION_DELIVERY, std::slice::from_ref(node)),
             stalls: StallReporter::new(core, labels),
         }
     }
@@ -89,6 +96,7 @@ impl LatencyReporter {
         self.wal_sync.publish(service.shard.wal_sync_latency());
         self.page_read.publish(service.shard.page_read_latency());
         self.commit.publish(service.shard.commit_latency());
+        self.region_delivery.publish(service.replicator.counts().lag.snapshot());
         self.stalls.report();
     }
 }

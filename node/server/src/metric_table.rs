@@ -10,6 +10,7 @@ use evenkeel_archive::Archiver;
 use evenkeel_changes::Counts;
 use evenkeel_control::Sample;
 use evenkeel_driver::{CoreDisk, CoreRuntime};
+use evenkeel_node_service::RegionCounts;
 use evenkeel_node_service::meters::Meters;
 use evenkeel_node_service::requests::RequestCounts;
 use evenkeel_partition::DiskUse;
@@ -31,6 +32,10 @@ pub struct Sources<'a> {
     pub meters: &'a Meters<CoreRuntime>,
     /// The index, TTL and transaction workers.
     pub changes: &'a Counts,
+    /// Replication to other regions.
+    pub regions: &'a RegionCounts,
+    /// The memory that it has reserved.
+    pub region_buffer_bytes: u64,
     /// Replicas and background jobs.
     pub health: &'a Sample,
     /// This core's QUIC endpoint.
@@ -295,6 +300,33 @@ pub const COUNTERS: &[(Metric, Read)] = &[
         "Transactions recovered after their coordinator abandoned them.",
         |s| s.changes.recovered.get(),
     ),
+    counter("evenkeel_region_rows_sent_total", "Writes acknowledged by other regions.", |s| {
+        s.regions.sent.get()
+    }),
+    counter(
+        "evenkeel_region_rows_resynced_total",
+        "Items and tombstones that resyncs delivered to other regions.",
+        |s| s.regions.resynced.get(),
+    ),
+    counter("evenkeel_region_sent_bytes_total", "Bytes of the batches acknowledged by other regions.", |s| {
+        s.regions.sent_bytes.get()
+    }),
+    counter(
+        "evenkeel_region_send_failures_total",
+        "Failed attempts to send a batch to another region.",
+        |s| s.regions.failures.get(),
+    ),
+    counter("evenkeel_region_rows_merged_total", "Writes of other regions applied here.", |s| {
+        s.regions.merged.get()
+    }),
+    counter(
+        "evenkeel_region_tombstones_purged_total",
+        "Tombstones deleted after all regions had them.",
+        |s| s.regions.purged.get(),
+    ),
+    counter("evenkeel_region_items_verified_total", "Items compared with other regions.", |s| {
+        s.regions.verified.get()
+    }),
     counter("evenkeel_archive_objects_total", "Objects stored in the archive.", |s| {
         s.archived(|counts| &counts.objects)
     }),
@@ -412,6 +444,11 @@ pub const GAUGES: &[(Metric, Read)] = &[
     gauge("evenkeel_changes_unsent_bytes", "Bytes of changes not yet applied to a global index.", |s| {
         s.changes.unsent_bytes.get()
     }),
+    gauge(
+        "evenkeel_region_buffer_bytes",
+        "Memory reserved for batches and comparisons in flight to other regions.",
+        |s| s.region_buffer_bytes,
+    ),
     gauge("evenkeel_archive_unsent_bytes", "WAL bytes not yet archived.", |s| s.unsent_bytes),
     gauge("evenkeel_archive_unsent_seconds", "Age of the oldest write that may not be archived yet.", |s| {
         s.unsent_seconds

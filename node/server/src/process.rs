@@ -316,6 +316,7 @@ fn settings(config: &NodeConfig) -> Settings {
             .archive
             .as_ref()
             .map_or(0, |archive| archive.reference_bytes_per_second),
+        regions: config.regions.unwrap_or_default().settings(),
         throttle: config.admission.throttle,
         partition_units: config.admission.partition_units,
         metadata: config.cluster.metadata.clone(),

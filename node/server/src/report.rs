@@ -110,6 +110,8 @@ impl Reporter {
             links,
             meters: &service.meters,
             changes: &service.changes,
+            regions: service.replicator.counts(),
+            region_buffer_bytes: service.replicator.buffered_bytes(),
             health: &health,
             endpoint,
             engine: shard.statistics(),

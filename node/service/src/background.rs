@@ -136,12 +136,14 @@ async fn run_workers<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
         expiry_delay: Box::new(move || delay.ttl_delay()),
     };
     let (client, counts) = (Rc::new(WorkerClient(Rc::downgrade(service))), Rc::clone(&service.changes));
+    let replicator = Rc::clone(&service.replicator);
     evenkeel_changes::run_workers(
         Rc::clone(&service.shard),
         client,
         service.runtime.clone(),
         Rc::new(pace),
         counts,
+        move |partition| replicator.start(partition),
     )
     .await;
 }

@@ -23,6 +23,7 @@ mod policies;
 mod quotas;
 mod ranges;
 mod redirects;
+mod region_feed;
 mod replication_config;
 mod secrets;
 mod settings;
@@ -137,6 +138,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             // Boxed, or these futures would enlarge the task of every get and put.
             Some(Kind::Range) => Box::pin(self.range(session, frame)).await,
             Some(Kind::TakeChanges) => Box::pin(self.take_changes(session, frame)).await,
+            Some(Kind::ToPartition) => Box::pin(self.routed_request(session, frame)).await,
             _ => Box::pin(self.dispatch_rare(session, kind, frame)).await,
         }
     }
@@ -199,6 +201,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Some(Kind::AskFeed) => self.feed_state(frame),
             Some(Kind::ListStreamShards) => self.list_stream_shards(frame).await,
             Some(Kind::SeekStream) => self.seek_stream(frame).await,
+            Some(Kind::AskPartitionReport) => self.partition_report(frame).await,
+            Some(Kind::VerifyReplicas) => self.route_verification(frame).await,
             Some(Kind::ReadChanges) => self.read_changes(frame).await,
             Some(Kind::RangeOfIndex) => self.range_of_index(session, frame).await,
             Some(Kind::WeighCollection) => self.weigh_collection(frame).await,

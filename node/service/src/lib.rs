@@ -40,6 +40,7 @@ pub mod transport;
 
 pub use access::directory::{Directory, Snapshot};
 pub use background::Halt;
+pub use evenkeel_regions::{Counts as RegionCounts, Settings as RegionSettings};
 pub use handlers::{KeyFuture, KeyManager, damage_message, quarantine_message};
 pub use metadata::MetadataService;
 pub use relay::Relay;

@@ -6,7 +6,7 @@ use evenkeel_wire::Kind;
 use std::cell::Cell;
 
 /// The request kinds counted individually. Searched linearly, so the most frequent come first.
-pub const COUNTED: [Kind; 90] = [
+pub const COUNTED: [Kind; 93] = [
     Kind::Get,
     Kind::LookUps,
     Kind::Put,
@@ -71,6 +71,9 @@ pub const COUNTED: [Kind; 90] = [
     Kind::FindTrace,
     Kind::TakeChanges,
     Kind::AskFeed,
+    Kind::ToPartition,
+    Kind::AskPartitionReport,
+    Kind::VerifyReplicas,
     Kind::ReadChanges,
     Kind::ListStreamShards,
     Kind::SeekStream,

@@ -2,10 +2,12 @@
 
 mod members;
 mod metadata;
+mod regions;
 mod workers;
 
 pub use members::MemberClient;
 pub use metadata::{LocalShard, MapClient};
+pub(crate) use regions::RegionClient;
 pub use workers::WorkerClient;
 
 use crate::service::Service;

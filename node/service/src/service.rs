@@ -12,19 +12,21 @@ use crate::limits::HAND_OVER_TIMEOUT;
 use crate::meters::Meters;
 use crate::relay::Inbox;
 use crate::requests::RequestCounts;
-use crate::rpc::MemberClient;
+use crate::rpc::{MemberClient, RegionClient, WorkerClient};
 use crate::samples::Ring;
 use crate::settings::{LiveSettings, Settings};
 use crate::traces::Traces;
 use crate::transport::Transport;
 use evenkeel_admission::GlobalAdmission;
 use evenkeel_changes::Counts;
+use evenkeel_changes::routes::Routes;
 use evenkeel_control::metadata::{LedGroups, MapUpdater};
 use evenkeel_control::{Control, ControlParts, Members, Monitor, Nodes, Reconfigurator, Sample};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{ClusterId, Generation, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, encode_item};
 use evenkeel_partition::{CoreMessage, CreateError, PendingWrites, Shard};
+use evenkeel_regions::Replicator;
 use evenkeel_trust::{Registry, Trust};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -120,6 +122,10 @@ pub struct Service<D: Disk, R: Runtime> {
     pub meters: Meters<R>,
     /// Counters of the index, TTL and transaction workers.
     pub changes: Rc<Counts>,
+    /// Replicates global tables to other regions.
+    pub replicator: Rc<Replicator<D, R>>,
+    /// Routes the requests of other regions.
+    pub(crate) region_routes: Routes<WorkerClient<D, R>>,
     /// The executor of its tasks.
     pub runtime: R,
     pub(crate) audit: Audit,
@@ -186,7 +192,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             nodes: nodes.clone(),
             archive: archive.clone(),
         });
-        let service = Rc::new(Service {
+        let service = Rc::new_cyclic(|this| Service {
             reconfigurator: Rc::new(Reconfigurator::new(
                 runtime.clone(),
                 shard.clone(),
@@ -215,6 +221,11 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             old_routers: Arc::default(),
             counts: RequestCounts::default(),
             changes: Rc::default(),
+            replicator: Rc::new(Replicator::new(
+                runtime.clone(),
+                Box::new(RegionClient(this.clone(), node.settings.clone())),
+            )),
+            region_routes: Routes::new(Rc::new(WorkerClient(this.clone()))),
             identity,
             node,
             shard,

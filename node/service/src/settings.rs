@@ -1,7 +1,8 @@
 //! A node's reloadable settings, as its shards read them.
 
+use crate::RegionSettings;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 /// The values of the reloadable configuration keys.
@@ -23,6 +24,8 @@ pub struct Settings {
     pub partition_bytes_max: u64,
     /// `archive.reference_bytes_per_second`.
     pub reference_bytes_per_second: u64,
+    /// The section `regions`.
+    pub regions: RegionSettings,
     /// `admission.throttle`.
     pub throttle: bool,
     /// `admission.partition_units`.
@@ -42,6 +45,7 @@ pub struct LiveSettings {
     index_fill_bytes_per_second: AtomicU64,
     partition_bytes_max: AtomicU64,
     reference_bytes_per_second: AtomicU64,
+    regions: RwLock<RegionSettings>,
     throttles: AtomicBool,
     partition_units: AtomicU32,
     metadata: Mutex<Arc<[String]>>,
@@ -64,6 +68,7 @@ impl LiveSettings {
         self.index_fill_bytes_per_second.store(settings.index_fill_bytes_per_second, Ordering::Relaxed);
         self.partition_bytes_max.store(settings.partition_bytes_max, Ordering::Relaxed);
         self.reference_bytes_per_second.store(settings.reference_bytes_per_second, Ordering::Relaxed);
+        *self.regions.write().unwrap_or_else(PoisonError::into_inner) = settings.regions;
         self.throttles.store(settings.throttle, Ordering::Relaxed);
         self.partition_units.store(settings.partition_units, Ordering::Relaxed);
         *self.metadata.lock().unwrap_or_else(PoisonError::into_inner) = settings.metadata.as_slice().into();
@@ -107,6 +112,11 @@ impl LiveSettings {
     /// How fast each shard reads content to compare it with the archive; 0 if there is none.
     pub fn reference_bytes_per_second(&self) -> u64 {
         self.reference_bytes_per_second.load(Ordering::Relaxed)
+    }
+
+    /// The limits of replication between regions.
+    pub fn regions(&self) -> RegionSettings {
+        *self.regions.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether requests over a limit are throttled.

@@ -83,6 +83,9 @@ pub(super) fn is_action(frame: &Frame, shard: ShardId) -> bool {
         Some(ChangeRecovery) => {
             decode::<wire::ChangeRecovery>(frame).is_ok_and(|request| request.change.is_some())
         }
+        Some(VerifyReplicas) => {
+            decode::<wire::VerifyReplicas>(frame).is_ok_and(|request| request.repair_from.is_some())
+        }
         // Every shard of a node gets one.
         Some(AdoptFormats) => shard == ShardId(0),
         _ => true,
@@ -110,6 +113,10 @@ pub(super) fn describe(event: &mut Event, frame: &Frame, node: NodeId) -> Result
         Kind::DeleteTable => ("DeleteTable", &decode::<wire::DeleteTable>(frame)?.name),
         Kind::RestoreTable => ("RestoreTable", &decode::<wire::RestoreTable>(frame)?.table.name),
         Kind::CutTable => ("CreateRestorePoint", &decode::<wire::CutTable>(frame)?.table),
+        Kind::VerifyReplicas => match decode::<wire::VerifyReplicas>(frame)? {
+            request if request.repair_from.is_some() => ("RepairReplicas", &request.table),
+            request => ("VerifyReplicas", &request.table),
+        },
         Kind::ChangeRecovery => match decode::<wire::ChangeRecovery>(frame)? {
             request if request.change.is_some() => ("UpdateContinuousBackups", &request.table),
             request => ("DescribeContinuousBackups", &request.table),

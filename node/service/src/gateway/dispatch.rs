@@ -19,6 +19,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         match Kind::from_number(frame.header.kind) {
             Some(Kind::PingRegion) => Ok(reply(&frame.header, &Done {})),
             Some(Kind::DeliverCall) => self.receive_call(origin, frame).await,
+            Some(Kind::MergeRows) => self.route_rows(origin, frame).await,
+            Some(Kind::DigestRange) => self.route_digest(origin, frame).await,
+            Some(Kind::RewriteKey) => self.route_rewrite(origin, frame).await,
             _ => {
                 let (region, kind) = (&origin.region, frame.header.kind);
                 let message = format!("request kind {kind:#06x} is not accepted from region {region}");

@@ -89,7 +89,7 @@ fn route_in(found: &ArchivedLookupResponse<'_>, nodes: &Nodes) -> Option<Partiti
 }
 
 /// Decodes a core's response.
-fn decode_reply(answer: &Frame, nodes: &Nodes) -> Result<WorkerReply, DecodeError> {
+pub(super) fn decode_reply(answer: &Frame, nodes: &Nodes) -> Result<WorkerReply, DecodeError> {
     let item = |item: Option<&[u8]>| item.map(<[u8]>::to_vec);
     Ok(match Kind::from_number(answer.header.kind) {
         Some(Kind::ChangesAck) => WorkerReply::Taken((&decode::<ChangesAck>(answer)?.upto).into()),

@@ -39,7 +39,7 @@ pub struct MergeRows<'a> {
     pub link: ReplicaLink,
     /// Whether the rows come from a resync, whose outdated rows are no conflicts.
     pub is_resync: bool,
-    /// The rows in key order, one per key.
+    /// The rows. Several versions of a key are applied in this order.
     pub rows: Vec<ReplicatedRow<'a>>,
 }
 

@@ -40,14 +40,14 @@ const BY_ROLE: [(&str, &str); 9] = [
     (
         "admin",
         "ChangeUser SetUser ChangeSecurity ChangeNode AcceptLoss AdoptFormats ComparePartition CompareReference \
-         ReadAudit ChangeKeys ListCredentials ResealSecret",
+         VerifyReplicas ReadAudit ChangeKeys ListCredentials ResealSecret",
     ),
     (
         "node",
         "CallRegion PollRegionCall CreatePartition DropPartition RegisterNode ReplaceMember Rejoin GrowGroup TakeBack PassLead SplitPartition \
          ShardReport HealthReport ShardWishes RequestBatch ArchiveUpTo BeginWithContent RenewSettings RenewDuties \
          ConfigureReplication \
-         TakeChanges Join",
+         TakeChanges ToPartition AskPartitionReport Join",
     ),
 ];
 /// These get no response. Replication messages are dropped unless their connection has passed `Join`.
@@ -211,6 +211,7 @@ pub async fn run(dev: &Dev) {
         key,
     ));
     cases.extend(management_cases());
+    cases.extend([Kind::MergeRows, Kind::DigestRange, Kind::RewriteKey].map(|kind| ("", empty(kind))));
     let is_request = |kind: &Kind| (*kind as u16) < 0x8000 && !has(ONE_WAY, &format!("{kind:?}"));
     let (requests, ignored): (Vec<_>, Vec<_>) =
         (0..=u16::MAX).filter_map(Kind::from_number).partition(is_request);

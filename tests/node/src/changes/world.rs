@@ -201,7 +201,7 @@ impl World {
             expiry_delay: Box::new(|| Duration::ZERO),
         };
         let (way, counts) = (Rc::new(Port(self.network.clone())), self.counts.clone());
-        life.spawn(run_workers(shard, way, life.clone(), Rc::new(pace), counts));
+        life.spawn(run_workers(shard, way, life.clone(), Rc::new(pace), counts, |_| ()));
         self.lives[core] = Some(life);
     }
 

@@ -75,6 +75,7 @@ pub const RULES: Rules = Rules {
         level(4, "node/archive", "evenkeel-archive"),
         level(4, "node/control", "evenkeel-control"),
         level(4, "node/changes", "evenkeel-changes"),
+        level(4, "node/regions", "evenkeel-regions"),
         level(5, "node/service", "evenkeel-node-service"),
         level(6, "node/server", "evenkeel-node"),
         level(2, "router/authentication", "evenkeel-authentication"),
@@ -144,6 +145,12 @@ pub const RULES: Rules = Rules {
             packages: &["evenkeel-driver", "evenkeel-quic", "glommio", "tokio"],
             in_tests_too: true,
             because: "the simulator runs what follows partitions",
+        },
+        Unreachable {
+            from: "evenkeel-regions",
+            packages: &["evenkeel-driver", "evenkeel-quic", "glommio", "tokio"],
+            in_tests_too: true,
+            because: "the simulator runs replication between regions",
         },
         Unreachable {
             from: "evenkeel-node-service",

@@ -1,0 +1,188 @@
+//! A leader's workers for one other replica, for one epoch and resync round.
+//!
+//! Progress is logged lazily. After a failover the next leader sends the last few seconds again.
+
+use crate::add;
+use crate::feed::{Feed, FeedCursor};
+use crate::leader::Core;
+use crate::notes::Notes;
+use crate::pipeline::Pipeline;
+use crate::remote::{CallError, RegionLimits};
+use crate::resync::Resync;
+use crate::signal::Signal;
+use crate::verifier::Run;
+use bytes::Bytes;
+use evenkeel_host::join::unless;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::global::Peer;
+use evenkeel_model::{Slot, Timestamp};
+use evenkeel_partition::{GlobalState, Job, Link, Partition, VersionedRow};
+use evenkeel_wire::message::{MergeRows, ReplicaLink, ReplicatedRow, RowsMerged};
+use evenkeel_wire::{Frame, decode, encode};
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+/// The timeout of a call, in intervals. It covers the failover of a gateway.
+const TIMEOUT_INTERVALS: u64 = 10;
+/// Progress is logged this many intervals after it changes.
+const SAVE_INTERVALS: u64 = 5;
+
+pub(crate) struct Follower<D: Disk, R: Runtime> {
+    pub core: Rc<Core<R>>,
+    pub partition: Rc<Partition<D, R>>,
+    pub term: u64,
+    pub link: Link,
+    /// The link as requests name it.
+    pub address: ReplicaLink,
+    pub region: String,
+    pub limits: Rc<RegionLimits>,
+    /// The acknowledged position in the feed.
+    pub sent: Cell<FeedCursor>,
+    /// Writes up to this slot precede this follower, so their size is unknown.
+    pub inherited: Slot,
+    /// The first unacknowledged key of the resync, unless that is complete.
+    pub resync: RefCell<Option<Vec<u8>>>,
+    /// The greatest floor that the peer has reported.
+    pub remote_floor: Cell<Timestamp>,
+    pub notes: RefCell<Notes>,
+    /// Requested comparisons, oldest first.
+    pub runs: RefCell<Vec<Rc<Run>>>,
+    /// Why the feed and the resync fail, if they do.
+    pub errors: [RefCell<Option<String>>; 2],
+    /// Notified when entries are applied.
+    pub applied: Signal,
+    /// Notified when progress, notes or runs change.
+    pub changed: Signal,
+    is_stopped: Cell<bool>,
+}
+
+impl<D: Disk, R: Runtime> Follower<D, R> {
+    /// Resumes from the logged progress.
+    pub fn new(
+        core: &Rc<Core<R>>,
+        partition: &Rc<Partition<D, R>>,
+        term: u64,
+        state: &GlobalState,
+        peer: &Peer,
+    ) -> Self {
+        let (config, global) = (&state.config, partition.global());
+        let link = Link { peer: peer.replica, epoch: config.epoch, round: peer.round };
+        let progress = state.progress_of(link).expect("the peer is one of this state");
+        let (table, from, to) = (config.global_table, config.replica.0, peer.replica.0);
+        Follower {
+            core: Rc::clone(core),
+            partition: Rc::clone(partition),
+            term,
+            link,
+            address: ReplicaLink { table, epoch: config.epoch, from, to },
+            region: peer.region.clone(),
+            limits: core.limits(&peer.region),
+            sent: Cell::new(FeedCursor {
+                slot: progress.sent,
+                bytes: global.outgoing_bytes(),
+                rows: 0,
+                oldest: None,
+            }),
+            inherited: global.outgoing_end(),
+            resync: RefCell::new(progress.resync.clone()),
+            remote_floor: Cell::default(),
+            notes: RefCell::new(Notes::decode(&progress.notes, &partition.row().lower).unwrap_or_default()),
+            runs: RefCell::default(),
+            errors: Default::default(),
+            applied: Signal::default(),
+            changed: Signal::default(),
+            is_stopped: Cell::new(false),
+        }
+    }
+
+    /// Runs the workers until [`Follower::stop`].
+    pub async fn run(self: Rc<Self>) {
+        let (runtime, backoff_max) = (&self.core.runtime, self.core.settings().intervals(1));
+        let (RegionLimits { feed, resync, probes, .. }, [error, other]) = (&*self.limits, &self.errors);
+        let feed = Pipeline { source: Feed::new(&self), runtime, budget: feed, probes, backoff_max, error };
+        let resync =
+            Pipeline { source: Resync(&self), runtime, budget: resync, probes, backoff_max, error: other };
+        let workers: [LocalBoxFuture<'_, ()>; 4] = [
+            feed.run().boxed_local(),
+            resync.run().boxed_local(),
+            self.verify().boxed_local(),
+            self.save_progress().boxed_local(),
+        ];
+        let mut workers = FuturesUnordered::from_iter(workers);
+        unless(self.changed.until(|| self.is_stopped.get()), workers.next()).await;
+    }
+
+    pub fn stop(&self) {
+        self.is_stopped.set(true);
+        self.changed.notify();
+    }
+
+    /// Encodes rows, unless there are none.
+    pub fn encode_rows(&self, rows: &[VersionedRow], is_resync: bool) -> Option<Bytes> {
+        let rows = rows.iter().map(|row| ReplicatedRow {
+            key: &row.key,
+            time: row.version.time,
+            replica: row.version.replica.0,
+            item: row.item.as_deref(),
+        });
+        let request = MergeRows { link: self.address, is_resync, rows: rows.collect() };
+        (!request.rows.is_empty()).then(|| encode(&request, 0, 0))
+    }
+
+    /// Sends encoded rows. They are durable in the other region on success.
+    pub async fn send_rows(&self, request: Bytes) -> Result<(), CallError> {
+        let (counts, bytes) = (&self.core.counts, request.len() as u64);
+        let response = self.call(&self.region, request).await.inspect_err(|_| add(&counts.failures, 1))?;
+        let merged = decode::<RowsMerged>(&response).map_err(|error| CallError::Failed(error.to_string()))?;
+        self.remote_floor.set(self.remote_floor.get().max((&merged.floor).into()));
+        add(&counts.sent_bytes, bytes);
+        Ok(())
+    }
+
+    /// Calls this table in a region.
+    pub async fn call(&self, region: &str, request: Bytes) -> Result<Frame, CallError> {
+        let unknown = || CallError::Failed("the partition has not loaded its table".to_owned());
+        let task = self.partition.table().ok_or_else(unknown)?;
+        let timeout = self.core.settings().intervals(TIMEOUT_INTERVALS);
+        self.core.environment.call(region, &task.table.name, timeout, request).await
+    }
+
+    /// Logs progress whenever it has changed. The entries themselves are no change, so an idle log stays idle.
+    async fn save_progress(&self) {
+        let Follower { core, partition, .. } = self;
+        let mut retry = partition.health().retry(Job::Trim, partition.row().id);
+        let current = || (self.sent.get().slot, self.resync.borrow().clone(), self.notes.borrow().clone());
+        let (state, lower) = (partition.global().state(), &partition.row().lower);
+        let Some(logged) = state.and_then(|state| state.progress_of(self.link).cloned()) else { return };
+        let mut saved = (logged.sent, logged.resync, Notes::decode(&logged.notes, lower).unwrap_or_default());
+        loop {
+            let has_changed = || {
+                self.sent.get().slot.min(partition.changelog().feed_end()) > saved.0
+                    || *self.resync.borrow() != saved.1
+                    || *self.notes.borrow() != saved.2
+            };
+            self.changed.until(has_changed).await;
+            // The first watermark waits for the end of the resync to be logged.
+            let resync_ends = self.changed.until(|| saved.1.is_some() && self.resync.borrow().is_none());
+            core.runtime.within(core.settings().intervals(SAVE_INTERVALS), resync_ends).await;
+            let next = current();
+            let saving = partition.global().save_progress(self.term, self.link, |progress| {
+                (progress.sent, progress.resync, progress.notes) =
+                    (next.0, next.1.clone(), next.2.encode(lower));
+            });
+            match Box::pin(saving).await {
+                Ok(()) => {
+                    saved = next;
+                    retry.succeeded();
+                }
+                Err(error) => {
+                    retry.failed(format!("saving the progress of region {}: {error}", self.region));
+                    core.runtime.sleep(core.settings().intervals(1)).await;
+                }
+            }
+        }
+    }
+}

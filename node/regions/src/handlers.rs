@@ -1,0 +1,164 @@
+//! A partition's handlers for the requests of other regions and of operators.
+
+use crate::add;
+use crate::digest::{digest_rows, summarize};
+use crate::follower::Follower;
+use crate::leader::Leader;
+use crate::verifier::{PAGE_BATCHES, PAGE_BYTES, Repair, rewrite_unless_newer};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::global::{ReplicaId, Version};
+use evenkeel_partition::mutants::EPOCH_IGNORED;
+use evenkeel_partition::{GlobalState, MergeError, RemoteBatch, RemoteRow, WriteError};
+use evenkeel_wire::message::{
+    ArchivedMergeRows, DigestRange, RangeDigest, ReplicaLink, RewriteKey, RowsMerged, VerifyProgress,
+    VerifyReplicas,
+};
+use std::rc::Rc;
+
+/// Why a partition did not serve a replication request.
+#[derive(Debug, thiserror::Error)]
+pub enum RequestError {
+    /// The partition has no peers.
+    #[error("the table is not a global table in this region")]
+    NotGlobal,
+    /// The workers have not caught up with an election or a membership change.
+    #[error("replication is starting on this partition; retry shortly")]
+    Starting,
+    /// The sender is in another epoch.
+    #[error("the sender is in membership epoch {sender}, the receiver in epoch {own}")]
+    Epoch {
+        /// The sender's epoch.
+        sender: u64,
+        /// The partition's.
+        own: u64,
+    },
+    /// A region is not the replica that the request names.
+    #[error("region {0} is not part of the global table")]
+    NotMember(String),
+    /// The replica may still lack old rows.
+    #[error("the replica has not finished its first resync")]
+    NoHorizon,
+    /// Too many comparisons are requested.
+    #[error("too many verifications of this table are running; wait for one to finish")]
+    TooManyRuns,
+    /// The partition failed.
+    #[error(transparent)]
+    Partition(#[from] WriteError),
+}
+
+impl<D: Disk, R: Runtime> Leader<D, R> {
+    /// Merges rows of the authenticated `region`. They are durable on success.
+    ///
+    /// # Errors
+    /// See [`RequestError`]. Some rows may have been applied.
+    pub async fn merge(
+        &self,
+        region: &str,
+        request: &ArchivedMergeRows<'_>,
+    ) -> Result<RowsMerged, RequestError> {
+        let link = ReplicaLink::from(&request.link);
+        let state = match self.core.runtime.mutant_enabled(EPOCH_IGNORED) {
+            true => self.state()?,
+            false => self.admit(region, link)?,
+        };
+        let rows = request.rows.iter().map(|row| RemoteRow {
+            key: &row.key,
+            version: Version { time: (&row.time).into(), replica: ReplicaId(row.replica.into()) },
+            item: row.item.as_deref(),
+        });
+        let sender = ReplicaId(link.from);
+        let batch = RemoteBatch { global_table: link.table, epoch: link.epoch, sender, rows: rows.collect() };
+        let merged = self.partition.global().merge(&batch).await.map_err(|error| match error {
+            MergeError::Epoch { own } => RequestError::Epoch { sender: link.epoch, own },
+            MergeError::Write(error) => error.into(),
+        })?;
+        add(&self.core.counts.merged, merged.applied);
+        if merged.conflicts > 0
+            && !request.is_resync
+            && let Some(follower) = self.followers.borrow().iter().find(|one| one.link.peer == sender)
+        {
+            follower.notes.borrow_mut().conflicts += merged.conflicts;
+            follower.changed.notify();
+        }
+        Ok(RowsMerged { floor: state.floor() })
+    }
+
+    /// Digests one page of a range that starts in this partition.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn digest(&self, region: &str, request: &DigestRange) -> Result<RangeDigest, RequestError> {
+        if self.admit(region, request.link)?.floor().0 == 0 {
+            return Err(RequestError::NoHorizon);
+        }
+        // Twice the sender's page, so that one response usually covers it.
+        let (rows_max, upper) =
+            (2 * PAGE_BATCHES * self.core.settings().batch_rows_max, request.upper.as_deref());
+        let page = self.partition.global().scan(&request.lower, upper, rows_max, 2 * PAGE_BYTES).await?;
+        let next = page.next.or_else(|| self.partition.row().upper.clone());
+        let next = next.filter(|next| upper.is_none_or(|upper| next.as_slice() < upper));
+        let (sum, rows) = summarize(digest_rows(&self.core.runtime, page.rows).await, request);
+        Ok(RangeDigest { next, purged: page.purged, sum, rows })
+    }
+
+    /// Writes a key again for an operator's repair.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn rewrite(&self, region: &str, request: &RewriteKey) -> Result<(), RequestError> {
+        self.admit(region, request.link)?;
+        Ok(rewrite_unless_newer(&self.partition, &request.key, request.time).await?)
+    }
+
+    /// Starts or polls a comparison with all other replicas.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub fn verify(
+        &self,
+        own_region: Option<&str>,
+        request: &VerifyReplicas,
+    ) -> Result<VerifyProgress, RequestError> {
+        let followers = self.current_followers()?;
+        if followers.is_empty() {
+            return Err(RequestError::NotGlobal);
+        }
+        let repair = match request.repair_from.as_deref() {
+            None => None,
+            Some(region) if Some(region) == own_region => Some(Repair::Local),
+            Some(region) => {
+                let source = followers.iter().find(|follower| follower.region == region);
+                let source = source.ok_or_else(|| RequestError::NotMember(region.to_owned()))?;
+                Some(Repair::Remote(source.region.clone(), source.address))
+            }
+        };
+        let peers = followers.iter().map(|follower| follower.poll_run(request.run, repair.as_ref()));
+        Ok(VerifyProgress {
+            next: self.partition.row().upper.clone(),
+            peers: peers.collect::<Result<_, _>>()?,
+        })
+    }
+
+    pub(crate) fn state(&self) -> Result<Rc<GlobalState>, RequestError> {
+        self.partition.global().state().ok_or(RequestError::NotGlobal)
+    }
+
+    /// The followers, if they match the applied configuration.
+    pub(crate) fn current_followers(&self) -> Result<Vec<Rc<Follower<D, R>>>, RequestError> {
+        let followers = self.followers.borrow().clone();
+        let are_current = self.state()?.links().eq(followers.iter().map(|follower| follower.link));
+        if are_current { Ok(followers) } else { Err(RequestError::Starting) }
+    }
+
+    /// Checks that a request is for this replica and epoch, and that `region` is the peer it claims to be.
+    fn admit(&self, region: &str, link: ReplicaLink) -> Result<Rc<GlobalState>, RequestError> {
+        let state = self.state()?;
+        let config = &state.config;
+        let is_receiver = (link.table, link.to) == (config.global_table, config.replica.0);
+        if is_receiver && link.epoch != config.epoch {
+            return Err(RequestError::Epoch { sender: link.epoch, own: config.epoch });
+        }
+        let is_peer = config.peers.iter().any(|peer| peer.replica.0 == link.from && peer.region == region);
+        if is_receiver && is_peer { Ok(state) } else { Err(RequestError::NotMember(region.to_owned())) }
+    }
+}

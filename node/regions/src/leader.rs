@@ -1,0 +1,152 @@
+//! Supervises the workers of each global table's partition that is led on this core.
+
+use crate::follower::Follower;
+use crate::remote::{Environment, RegionLimits};
+use crate::signal::Signal;
+use crate::{Counts, RequestError, Settings};
+use evenkeel_host::join::unless;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::PartitionId;
+use evenkeel_partition::{Partition, WriteError, attributed};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+
+/// What all partitions of a core share.
+pub(crate) struct Core<R> {
+    pub runtime: R,
+    pub environment: Box<dyn Environment>,
+    pub counts: Counts,
+    regions: RefCell<BTreeMap<String, Weak<RegionLimits>>>,
+}
+
+impl<R> Core<R> {
+    pub fn settings(&self) -> Settings {
+        self.environment.settings()
+    }
+
+    /// The limits toward a region, which exist while a follower uses them.
+    pub fn limits(&self, region: &str) -> Rc<RegionLimits> {
+        let mut regions = self.regions.borrow_mut();
+        regions.retain(|_, limits| limits.strong_count() > 0);
+        regions.get(region).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let limits = Rc::new(RegionLimits::new());
+            regions.insert(region.to_owned(), Rc::downgrade(&limits));
+            limits
+        })
+    }
+}
+
+/// One core's replication to other regions. It has no task or timer without global tables.
+pub struct Replicator<D: Disk, R: Runtime> {
+    core: Rc<Core<R>>,
+    leaders: RefCell<BTreeMap<PartitionId, Weak<Leader<D, R>>>>,
+}
+
+impl<D: Disk, R: Runtime> Replicator<D, R> {
+    /// Creates the idle state.
+    pub fn new(runtime: R, environment: Box<dyn Environment>) -> Self {
+        let core = Core { runtime, environment, counts: Counts::default(), regions: RefCell::default() };
+        Replicator { core: Rc::new(core), leaders: RefCell::default() }
+    }
+
+    /// The core's counters.
+    pub fn counts(&self) -> &Counts {
+        &self.core.counts
+    }
+
+    /// Memory reserved for batches and comparisons in flight.
+    pub fn buffered_bytes(&self) -> u64 {
+        let regions = self.core.regions.borrow();
+        regions.values().filter_map(Weak::upgrade).map(|limits| limits.used_bytes() as u64).sum()
+    }
+
+    /// Starts the workers of a partition for the rest of its leader term, unless they are running.
+    pub fn start(self: &Rc<Self>, partition: &Rc<Partition<D, R>>) {
+        let Some(term) = partition.term().filter(|_| self.leader(partition).is_err()) else { return };
+        let (core, partition, id) = (Rc::clone(&self.core), Rc::clone(partition), partition.row().id);
+        let (followers, tombstones, applied) = Default::default();
+        let leader = Rc::new(Leader { core, partition, term, followers, tombstones, applied });
+        self.leaders.borrow_mut().insert(id, Rc::downgrade(&leader));
+        let replicator = Rc::clone(self);
+        self.core.runtime.spawn(attributed(id, async move {
+            unless(leader.partition.changelog().until_seen_to(term, u64::MAX), leader.supervise()).await;
+            let mut leaders = replicator.leaders.borrow_mut();
+            if leaders.get(&id).is_some_and(|current| current.as_ptr() == Rc::as_ptr(&leader)) {
+                leaders.remove(&id);
+            }
+        }));
+    }
+
+    /// The running workers of a partition.
+    ///
+    /// # Errors
+    /// It is not led here, is not global, or its workers are about to start.
+    pub fn leader(&self, partition: &Partition<D, R>) -> Result<Rc<Leader<D, R>>, RequestError> {
+        let term = partition.term().ok_or_else(|| WriteError::from(partition.redirect()))?;
+        partition.global().state().filter(|_| !partition.is_deleted()).ok_or(RequestError::NotGlobal)?;
+        let leader = self.leaders.borrow().get(&partition.row().id).and_then(Weak::upgrade);
+        let leader = leader
+            .filter(|leader| leader.term == term && std::ptr::eq(Rc::as_ptr(&leader.partition), partition));
+        leader.ok_or(RequestError::Starting)
+    }
+}
+
+/// A global table's partition during one leader term.
+pub struct Leader<D: Disk, R: Runtime> {
+    pub(crate) core: Rc<Core<R>>,
+    pub(crate) partition: Rc<Partition<D, R>>,
+    pub(crate) term: u64,
+    /// In the order of the configured peers.
+    pub(crate) followers: RefCell<Vec<Rc<Follower<D, R>>>>,
+    /// The last count of tombstones.
+    pub(crate) tombstones: Cell<u64>,
+    /// Notified when entries are applied.
+    pub(crate) applied: Signal,
+}
+
+impl<D: Disk, R: Runtime> Leader<D, R> {
+    /// Runs the workers until the partition closes or its table is deleted.
+    async fn supervise(&self) {
+        let mut workers = FuturesUnordered::from_iter([self.purge().boxed_local()]);
+        while !self.partition.is_deleted() {
+            let applied = self.partition.applied();
+            workers.extend(self.update_followers().into_iter().map(|new| new.run().boxed_local()));
+            self.applied.notify();
+            self.followers.borrow().iter().for_each(|follower| follower.applied.notify());
+            unless(self.partition.until_changed(applied), workers.by_ref().count()).await;
+            if self.partition.applied() == applied {
+                return;
+            }
+        }
+    }
+
+    /// Replaces the followers whose epoch or round has ended. Returns the new ones.
+    fn update_followers(&self) -> Vec<Rc<Follower<D, R>>> {
+        let (mut followers, mut new) = (self.followers.borrow_mut(), Vec::new());
+        let Some(state) = self.partition.global().state() else { return new };
+        let is_same_table = followers.iter().all(|one| one.address.table == state.config.global_table);
+        if is_same_table && state.links().eq(followers.iter().map(|follower| follower.link)) {
+            return new;
+        }
+        let mut old = std::mem::take(&mut *followers);
+        for (link, peer) in state.links().zip(&state.config.peers) {
+            match old.iter().position(|follower| is_same_table && follower.link.peer == link.peer) {
+                Some(index) if old[index].link == link => followers.push(old.remove(index)),
+                previous => {
+                    let follower =
+                        Rc::new(Follower::new(&self.core, &self.partition, self.term, &state, peer));
+                    if let Some(index) = previous {
+                        follower.notes.swap(&old[index].notes);
+                    }
+                    followers.push(Rc::clone(&follower));
+                    new.push(follower);
+                }
+            }
+        }
+        old.iter().for_each(|follower| follower.stop());
+        new
+    }
+}

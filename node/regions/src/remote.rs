@@ -1,0 +1,68 @@
+//! Calls to other regions, and what a core may spend on each.
+
+use crate::Settings;
+use crate::budget::{Budget, Pacer};
+use bytes::Bytes;
+use evenkeel_wire::Frame;
+use std::pin::Pin;
+use std::time::Duration;
+
+/// Feed batches in flight: 100 MB per second at a round trip of 80 ms.
+const FEED_BYTES: usize = 8 << 20;
+/// Resync batches in flight.
+const RESYNC_BYTES: usize = 4 << 20;
+/// First batches after a failure.
+const PROBE_BYTES: usize = 1 << 20;
+/// Pages that are being compared.
+const VERIFY_BYTES: usize = 4 << 20;
+
+/// The future of another region's response.
+pub type Reply<'a> = Pin<Box<dyn Future<Output = Result<Frame, CallError>> + 'a>>;
+
+/// What replication needs from its node.
+pub trait Environment {
+    /// Sends a request frame to a table in another region. A refusal is returned as an error.
+    fn call<'a>(&'a self, region: &'a str, table: &'a str, timeout: Duration, request: Bytes) -> Reply<'a>;
+
+    /// The current settings.
+    fn settings(&self) -> Settings;
+}
+
+/// Why a call to another region failed. It may have had its effect.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CallError {
+    /// A gateway or the receiver is overloaded; a prompt retry may succeed.
+    #[error("{0}")]
+    Busy(String),
+    /// The region is unreachable or rejects the request.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// One core's limits toward one region.
+pub(crate) struct RegionLimits {
+    pub feed: Budget,
+    pub resync: Budget,
+    /// Separate, so that partitions whose batches keep failing do not delay the others.
+    pub probes: Budget,
+    pub verify: Budget,
+    pub resync_rate: Pacer,
+    pub verify_rate: Pacer,
+}
+
+impl RegionLimits {
+    pub fn new() -> RegionLimits {
+        RegionLimits {
+            feed: Budget::new(FEED_BYTES),
+            resync: Budget::new(RESYNC_BYTES),
+            probes: Budget::new(PROBE_BYTES),
+            verify: Budget::new(VERIFY_BYTES),
+            resync_rate: Pacer::new(),
+            verify_rate: Pacer::new(),
+        }
+    }
+
+    pub fn used_bytes(&self) -> usize {
+        [&self.feed, &self.resync, &self.probes, &self.verify].into_iter().map(Budget::used).sum()
+    }
+}

@@ -1,0 +1,93 @@
+//! Requests of the data plane of global tables, at a partition's leader.
+
+use super::items::{KeyRequest, leader_timeout};
+use crate::response::{Rejection, malformed, reply};
+use crate::service::Service;
+use crate::session::Session;
+use bytes::Bytes;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::item::stored_item_bytes;
+use evenkeel_model::units::write_units;
+use evenkeel_partition::Partition;
+use evenkeel_regions::RequestError;
+use evenkeel_wire::frame::open_whole;
+use evenkeel_wire::message::{
+    AskPartitionReport, DigestRange, Done, MergeRows, RewriteKey, ToPartition, VerifyReplicas,
+};
+use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode, decode};
+
+impl From<RequestError> for Rejection {
+    fn from(error: RequestError) -> Rejection {
+        let code = match error {
+            RequestError::Partition(error) => return error.into(),
+            RequestError::NotGlobal | RequestError::NotMember(_) => RefusalCode::Invalid,
+            RequestError::Starting => RefusalCode::Overloaded,
+            RequestError::Epoch { .. } | RequestError::NoHorizon | RequestError::TooManyRuns => {
+                RefusalCode::TableInUse
+            }
+        };
+        Rejection::new(code, error.to_string())
+    }
+}
+
+impl<D: Disk, R: Runtime> Service<D, R> {
+    pub(super) async fn partition_report(&self, frame: &Frame) -> Result<Bytes, Rejection> {
+        let AskPartitionReport { partition: id, generation, close_after_ms } =
+            decode::<AskPartitionReport>(frame).map_err(malformed)?.into();
+        let partition = self.partition(id, generation)?;
+        let report = async |partition: &Partition<D, R>| {
+            self.replicator.leader(partition)?.report(close_after_ms).await
+        };
+        let report = self.ask(&partition, || leader_timeout(&frame.header), report).await?;
+        Ok(reply(&frame.header, &report.ok_or_else(|| self.missing(id, generation))?))
+    }
+
+    pub(super) async fn routed_request(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+        let outer = decode::<ToPartition>(frame).map_err(malformed)?;
+        let inner = open_whole(frame.body.slice_ref(&outer.request));
+        let inner = inner.map_err(|error| Rejection::new(RefusalCode::Invalid, error.to_string()))?;
+        let target = KeyRequest::new(&frame.header, &outer.partition, &outer.generation, &outer.key);
+        let serve = async |owner: &Partition<D, R>| {
+            Box::pin(self.serve_routed(owner, &outer.region, &inner, &frame.header)).await
+        };
+        self.ask_owner(session, &target, self.owner(&target)?, serve).await
+    }
+
+    async fn serve_routed(
+        &self,
+        owner: &Partition<D, R>,
+        region: &str,
+        frame: &Frame,
+        header: &FrameHeader,
+    ) -> Result<Bytes, Rejection> {
+        let leader = self.replicator.leader(owner)?;
+        match Kind::from_number(frame.header.kind) {
+            Some(Kind::MergeRows) => {
+                let request = decode::<MergeRows>(frame).map_err(malformed)?;
+                let merged = leader.merge(region, request).await?;
+                // Never throttled, but this load may call for a split.
+                for row in request.rows.iter() {
+                    self.meters.note_write(
+                        owner,
+                        &row.key,
+                        write_units(row.item.as_deref().map_or(0, stored_item_bytes)),
+                    );
+                }
+                Ok(reply(header, &merged))
+            }
+            Some(Kind::DigestRange) => {
+                let request = DigestRange::from(decode::<DigestRange>(frame).map_err(malformed)?);
+                Ok(reply(header, &leader.digest(region, &request).await?))
+            }
+            Some(Kind::RewriteKey) => {
+                leader.rewrite(region, &decode::<RewriteKey>(frame).map_err(malformed)?.into()).await?;
+                Ok(reply(header, &Done {}))
+            }
+            _ => {
+                let request = VerifyReplicas::from(decode::<VerifyReplicas>(frame).map_err(malformed)?);
+                let pairings = self.pairings();
+                Ok(reply(header, &leader.verify(pairings.as_ref().and_then(|all| all.name()), &request)?))
+            }
+        }
+    }
+}

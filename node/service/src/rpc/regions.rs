@@ -1,0 +1,215 @@
+//! Connects the data plane of global tables to the gateways: calls to other regions, and the routing of their
+//! requests to local partitions. A sender knows nothing of the receiver's partitions.
+
+use super::workers::decode_reply;
+use crate::gateway::Origin;
+use crate::limits::PEER_CALL_TIMEOUT;
+use crate::response::{Rejection, malformed, reply};
+use crate::service::Service;
+use crate::settings::LiveSettings;
+use bytes::Bytes;
+use evenkeel_changes::{Owner, TableRef, WorkerReply};
+use evenkeel_host::join::at_most;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::Timestamp;
+use evenkeel_regions::{CallError, Environment, Reply, Settings};
+use evenkeel_wire::message::{
+    DigestRange, Done, MergeRows, PartitionLocation, RangeDigest, RegionError, ReplicatedRow, RewriteKey,
+    RowsMerged, ToPartition, TrafficClass, VerifyProgress, VerifyReplicas,
+};
+use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode, encode};
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Maximum attempts to find a key's leader before the sender has to retry.
+const ATTEMPTS_MAX: usize = 4;
+/// Maximum partitions that merge parts of one batch concurrently.
+const FAN_OUT_MAX: usize = 64;
+
+/// One core's client for other regions, valid while its service runs.
+pub(crate) struct RegionClient<D: Disk, R: Runtime>(pub Weak<Service<D, R>>, pub Arc<LiveSettings>);
+
+impl<D: Disk, R: Runtime> Environment for RegionClient<D, R> {
+    fn call<'a>(&'a self, region: &'a str, table: &'a str, timeout: Duration, request: Bytes) -> Reply<'a> {
+        Box::pin(async move {
+            let service =
+                self.0.upgrade().ok_or_else(|| CallError::Failed("the node is stopping".to_owned()))?;
+            let response = match service
+                .call_region_encoded(region, table, TrafficClass::Bulk, timeout, request)
+                .await
+            {
+                Ok(response) => response,
+                Err(RegionError::Busy(message)) => return Err(CallError::Busy(message)),
+                Err(error) => return Err(CallError::Failed(error.to_string())),
+            };
+            let Some((code, message)) = refusal(&response) else { return Ok(response) };
+            let message = format!("region {region}: {message}");
+            Err(if is_transient(code) { CallError::Busy(message) } else { CallError::Failed(message) })
+        })
+    }
+
+    fn settings(&self) -> Settings {
+        self.1.regions()
+    }
+}
+
+fn refusal(response: &Frame) -> Option<(RefusalCode, &str)> {
+    let refusal = decode::<Refusal>(response).ok()?;
+    Some((RefusalCode::from_number(refusal.code.into()).unwrap_or(RefusalCode::Failed), &refusal.message))
+}
+
+fn is_transient(code: RefusalCode) -> bool {
+    code.is_retryable() || code == RefusalCode::Conflict
+}
+
+fn no_leader(table: &str) -> Rejection {
+    Rejection::new(RefusalCode::Overloaded, format!("a partition of table {table} has no reachable leader"))
+}
+
+impl<D: Disk, R: Runtime> Service<D, R> {
+    /// Divides another region's rows among the partitions that own them.
+    pub(crate) async fn route_rows(
+        self: &Rc<Self>,
+        origin: &Origin,
+        frame: &Frame,
+    ) -> Result<Bytes, Rejection> {
+        let request = decode::<MergeRows>(frame).map_err(malformed)?;
+        let (link, is_resync) = ((&request.link).into(), request.is_resync);
+        let mut rows: Vec<ReplicatedRow<'_>> = request.rows.iter().map(ReplicatedRow::from).collect();
+        rows.sort_by_key(|row| row.key);
+        let (mut pending, mut floor) = (vec![rows.as_slice()], Timestamp::default());
+        for _ in 0..ATTEMPTS_MAX {
+            let mut groups = Vec::new();
+            for mut rest in pending.drain(..) {
+                while let Some(first) = rest.first() {
+                    let owner = self.locate(&origin.table, first.key).await?;
+                    let owned = rest
+                        .partition_point(|row| owner.upper.as_deref().is_none_or(|upper| row.key < upper));
+                    let (group, others) = rest.split_at(owned.max(1));
+                    groups.push((owner, group));
+                    rest = others;
+                }
+            }
+            let merges = groups.iter().map(|(owner, rows)| async move {
+                let request = encode(&MergeRows { link, is_resync, rows: rows.to_vec() }, 0, 0);
+                self.call_partition(&origin.region, &origin.table, owner, rows[0].key, &request).await
+            });
+            for (response, (_, rows)) in at_most(FAN_OUT_MAX, merges).await.into_iter().zip(&groups) {
+                match response? {
+                    // Any partition's floor is a horizon of the whole table.
+                    Some(merged) => {
+                        floor = floor.max((&decode::<RowsMerged>(&merged).map_err(malformed)?.floor).into())
+                    }
+                    None => pending.push(rows),
+                }
+            }
+            if pending.is_empty() {
+                return Ok(reply(&frame.header, &RowsMerged { floor }));
+            }
+        }
+        Err(no_leader(&origin.table))
+    }
+
+    pub(crate) async fn route_digest(
+        self: &Rc<Self>,
+        origin: &Origin,
+        frame: &Frame,
+    ) -> Result<Bytes, Rejection> {
+        let request = DigestRange::from(decode::<DigestRange>(frame).map_err(malformed)?);
+        let response =
+            self.call_owner(&origin.region, &origin.table, &request.lower, &encode(&request, 0, 0)).await?;
+        Ok(reply(&frame.header, &RangeDigest::from(decode::<RangeDigest>(&response).map_err(malformed)?)))
+    }
+
+    pub(crate) async fn route_rewrite(
+        self: &Rc<Self>,
+        origin: &Origin,
+        frame: &Frame,
+    ) -> Result<Bytes, Rejection> {
+        let request = RewriteKey::from(decode::<RewriteKey>(frame).map_err(malformed)?);
+        self.call_owner(&origin.region, &origin.table, &request.key, &encode(&request, 0, 0)).await?;
+        Ok(reply(&frame.header, &Done {}))
+    }
+
+    pub(crate) async fn route_verification(self: &Rc<Self>, frame: &Frame) -> Result<Bytes, Rejection> {
+        let request = VerifyReplicas::from(decode::<VerifyReplicas>(frame).map_err(malformed)?);
+        let response = self.call_owner("", &request.table, &request.from, &encode(&request, 0, 0)).await?;
+        Ok(reply(
+            &frame.header,
+            &VerifyProgress::from(decode::<VerifyProgress>(&response).map_err(malformed)?),
+        ))
+    }
+
+    async fn call_owner(
+        self: &Rc<Self>,
+        region: &str,
+        table: &str,
+        key: &[u8],
+        request: &[u8],
+    ) -> Result<Frame, Rejection> {
+        for _ in 0..ATTEMPTS_MAX {
+            let owner = self.locate(table, key).await?;
+            if let Some(response) = self.call_partition(region, table, &owner, key, request).await? {
+                return Ok(response);
+            }
+        }
+        Err(no_leader(table))
+    }
+
+    async fn locate(&self, table: &str, key: &[u8]) -> Result<Rc<PartitionLocation>, Rejection> {
+        match self.region_routes.owner(TableRef { name: table, id: None }, key).await {
+            Owner::At(owner) => Ok(owner),
+            Owner::NoTable => {
+                Err(Rejection::new(RefusalCode::TableNotFound, format!("table {table} does not exist")))
+            }
+            Owner::Unknown => Err(no_leader(table)),
+        }
+    }
+
+    /// Sends a request once. Returns `None` if the route was outdated, and corrects the cache.
+    async fn call_partition(
+        self: &Rc<Self>,
+        region: &str,
+        table: &str,
+        owner: &PartitionLocation,
+        key: &[u8],
+        request: &[u8],
+    ) -> Result<Option<Frame>, Rejection> {
+        let (partition, generation) = (owner.word.partition, owner.word.generation);
+        let message = ToPartition { partition, generation, key, region: region.to_owned(), request };
+        let observe = |reply: WorkerReply| {
+            self.region_routes.observe(TableRef { name: table, id: None }, owner, &reply)
+        };
+        let call = async {
+            match *owner.copies.first()? {
+                // In a task of its own, so that a timeout does not cancel a merge.
+                leader if leader == self.identity.place => {
+                    Rc::clone(self).serve_sibling(encode(&message, 0, 0)).await
+                }
+                leader => self.transport.ask(leader, &message).await.ok(),
+            }
+        };
+        let Some(response) = self.runtime.within(PEER_CALL_TIMEOUT, call).await.flatten() else {
+            observe(WorkerReply::Silent);
+            // Not transient: prompt retries would hold the sender's memory for several timeouts.
+            let message = format!("the leader of partition {partition} of table {table} does not respond");
+            return Err(Rejection::new(RefusalCode::Unknown, message));
+        };
+        match (Kind::from_number(response.header.kind), refusal(&response)) {
+            (Some(Kind::Redirect | Kind::LookupResponse), _)
+            | (_, Some((RefusalCode::WrongPartition, _))) => {
+                observe(decode_reply(&response, &self.identity.nodes).unwrap_or(WorkerReply::Silent));
+                Ok(None)
+            }
+            (_, Some((code, message))) => {
+                if !is_transient(code) {
+                    // The route may be that of an earlier table of this name.
+                    observe(WorkerReply::NoTable);
+                }
+                Err(Rejection::new(code, message))
+            }
+            (_, None) => Ok(Some(response)),
+        }
+    }
+}
