@@ -153,7 +153,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
     /// Logs progress whenever it has changed. The entries themselves are no change, so an idle log stays idle.
     async fn save_progress(&self) {
         let Follower { core, partition, .. } = self;
-        let mut retry = partition.health().retry(Job::Trim, partition.row().id);
+        let retry = partition.health().retry(Job::Trim, partition.row().id);
         let current = || (self.sent.get().slot, self.resync.borrow().clone(), self.notes.borrow().clone());
         let (state, lower) = (partition.global().state(), &partition.row().lower);
         let Some(logged) = state.and_then(|state| state.progress_of(self.link).cloned()) else { return };

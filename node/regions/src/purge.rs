@@ -19,7 +19,7 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
     /// Purges for as long as it is polled. It sleeps while the log does not grow.
     pub(crate) async fn purge(&self) {
         let (partition, runtime) = (&self.partition, &self.core.runtime);
-        let (mut retry, mut recount_ns) = (partition.health().retry(Job::Trim, partition.row().id), 0);
+        let (retry, mut recount_ns) = (partition.health().retry(Job::Trim, partition.row().id), 0);
         loop {
             let applied = partition.applied();
             let floor = partition.global().state().map(|state| state.floor()).unwrap_or_default();

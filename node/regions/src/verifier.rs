@@ -28,6 +28,8 @@ const RUNS_MAX: usize = 8;
 const ABANDONED_AFTER_NS: u64 = 30_000_000_000;
 /// Maximum differing keys returned per partition and peer.
 const KEYS_MAX: usize = 100;
+/// Maximum immediate attempts to compare a page at a newer horizon.
+const ATTEMPTS_MAX: usize = 3;
 /// Maximum keys repaired concurrently.
 const REPAIRS_MAX: usize = 32;
 /// The longest sleep, in intervals: after failures, between checks of the settings, and until a partition that
@@ -102,7 +104,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
 
     async fn verify_continuously(&self) {
         let Follower { core, partition, .. } = self;
-        let (mut retry, mut failures) =
+        let (retry, mut failures) =
             (partition.health().retry(Job::RegionVerification, partition.row().id), 0);
         self.changed.until(|| self.resync.borrow().is_none()).await;
         self.applied.until(|| self.floor().0 > 0).await;
@@ -238,8 +240,18 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
         self.partition.global().state().map(|state| state.floor()).unwrap_or_default()
     }
 
-    /// Compares the page that starts at a key, and sets `read_bytes` even if that fails.
+    /// Compares the page that starts at a key, and adds to `read_bytes` even if that fails.
     async fn compare_page(&self, from: &[u8], read_bytes: &mut u64) -> Result<Page, Failure> {
+        for _ in 0..ATTEMPTS_MAX {
+            if let Some(page) = self.try_compare_page(from, read_bytes).await? {
+                return Ok(page);
+            }
+        }
+        Err("tombstones keep being purged during the comparison".into())
+    }
+
+    /// Returns `None` if either side has purged tombstones beyond the chosen horizon.
+    async fn try_compare_page(&self, from: &[u8], read_bytes: &mut u64) -> Result<Option<Page>, Failure> {
         let Follower { core, partition, remote_floor, .. } = self;
         let (row, _permit) = (partition.row(), self.limits.verify.acquire(PAGE_BYTES).await);
         if self.floor().0 == 0 {
@@ -249,11 +261,11 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
         let (horizon, from) = (self.floor().max(remote_floor.get()), from.max(row.lower.as_slice()));
         if row.upper.as_deref().is_some_and(|upper| from >= upper) {
             // The comparison had passed the key at which the partition was split.
-            return Ok(Page { comparison: Comparison::default(), horizon, next: None });
+            return Ok(Some(Page { comparison: Comparison::default(), horizon, next: None }));
         }
         let rows_max = PAGE_BATCHES * core.settings().batch_rows_max;
         let page = partition.global().scan(from, None, rows_max, PAGE_BYTES).await?;
-        *read_bytes = page.bytes;
+        *read_bytes += page.bytes;
         let local = digest_rows(&core.runtime, page.rows).await;
         let mut request = DigestRange {
             link: self.address,
@@ -268,11 +280,11 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
             let remote = self.remote_digest(&request).await?;
             remote_floor.set(remote_floor.get().max(remote.purged));
             if page.purged.max(remote.purged) > horizon {
-                return Err("tombstones were purged during the comparison".into());
+                return Ok(None);
             }
             if let Some(comparison) = compare(&local, &request, &remote, settled) {
                 add(&core.counts.verified, comparison.items);
-                return Ok(Page { comparison, horizon, next: remote.next.or(page.next) });
+                return Ok(Some(Page { comparison, horizon, next: remote.next.or(page.next) }));
             }
             request.listed.clear();
             request.time.take().ok_or("the other region did not list its rows")?;
