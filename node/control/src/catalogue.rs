@@ -10,6 +10,7 @@ pub(crate) mod view;
 use crate::ControlError;
 use crate::host::{CatalogueReplica, DynRuntime, LocalShard};
 use evenkeel_host::Runtime;
+use evenkeel_model::catalogue::global::{GlobalTableRow, global_table_key, global_tables_prefix};
 use evenkeel_model::catalogue::{
     self, NodeRow, OriginRow, PartitionRow, RecoveryRow, RowError, SecurityRow, SequenceRow, SettingsAckRow,
     TableRow, UserRow, node_key, nodes_prefix, origin_key, origins_prefix, partition_key, recoveries_prefix,
@@ -104,6 +105,21 @@ impl Catalogue {
     /// The row of a table.
     pub async fn table(&self, name: &str) -> Result<Option<TableRow>, ControlError> {
         self.row(&table_key(name), TableRow::from_attributes).await
+    }
+
+    /// The replication row of a table that is or was global.
+    pub async fn global_table(&self, name: &str) -> Result<Option<GlobalTableRow>, ControlError> {
+        self.row(&global_table_key(name), GlobalTableRow::from_attributes).await
+    }
+
+    /// All such rows.
+    pub async fn global_tables(&self) -> Result<Vec<GlobalTableRow>, ControlError> {
+        self.rows(global_tables_prefix(), GlobalTableRow::from_attributes).await
+    }
+
+    /// Writes the replication row of a table.
+    pub async fn put_global_table(&self, term: Term, row: &GlobalTableRow) -> Result<(), ControlError> {
+        self.put(term, &global_table_key(row.name()), &row.to_attributes()).await.map(drop)
     }
 
     /// The highest id allocated so far.

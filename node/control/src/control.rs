@@ -16,6 +16,7 @@ use crate::registry::NodeController;
 use crate::registry::rejoin::{RejoinController, RejoinProgress};
 use crate::repair::RepairController;
 use crate::repair::survey::Survey;
+use crate::replicas::{Regions, ReplicaController, Replicas};
 use crate::restores::{RestoreController, Restores};
 use crate::security::SecurityController;
 use crate::splits::{SplitController, Splits};
@@ -90,6 +91,7 @@ pub struct Control {
     pub(crate) health: HealthReports,
     counted: CachedCensus,
     pub(crate) survey: Survey,
+    replicas: Replicas,
 }
 
 impl Control {
@@ -138,7 +140,15 @@ impl Control {
             health: HealthReports::default(),
             counted: CachedCensus::default(),
             survey: Survey::default(),
+            replicas: Replicas::default(),
         }
+    }
+
+    /// Enables global tables.
+    #[must_use]
+    pub fn with_regions(mut self, regions: Rc<dyn Regions>) -> Control {
+        self.replicas.regions = Some(regions);
+        self
     }
 
     /// Stops starting work. The next leader completes anything unfinished.
@@ -242,6 +252,10 @@ impl Control {
 
     pub(crate) fn health(self: &Rc<Self>) -> HealthController<'_> {
         HealthController::new(self, &self.health, &self.counted)
+    }
+
+    pub(crate) fn replicas(self: &Rc<Self>) -> ReplicaController<'_> {
+        ReplicaController::new(self, &self.replicas)
     }
 
     fn security(self: &Rc<Self>) -> SecurityController<'_> {

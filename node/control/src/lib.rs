@@ -18,6 +18,8 @@
 //! Table features are stored in the table row too (`tables/validation/features.rs`). A global index is a hidden table
 //! that is created, backfilled and deleted in steps (`tables/indexes.rs`).
 //!
+//! A global table has a reconciler that keeps it in step with the other regions (`replicas.rs`).
+//!
 //! Changes are made under locks (`catalogue/locks.rs`), each within one leader term. No lock is held during calls to
 //! shards. Reads and writes continue while the control plane is down.
 //!
@@ -44,6 +46,7 @@ pub mod placement;
 pub mod registration;
 mod registry;
 mod repair;
+mod replicas;
 mod restores;
 mod resume;
 mod security;
@@ -66,6 +69,7 @@ pub use limits::NODE_DOWN_AFTER;
 pub use members::{CallError, MemberState, Members, Reply};
 pub use nodes::Nodes;
 pub use registry::reports::{KnownNode, Reports};
+pub use replicas::{RegionReply, Regions};
 
 use evenkeel_model::catalogue::TableStatus;
 use evenkeel_model::{NodeId, PartitionId};
@@ -95,6 +99,9 @@ pub enum ControlError {
     /// One of the table's global indexes is being created or deleted.
     #[error("an index of table {0} is being created or deleted; wait for that to finish")]
     IndexInProgress(String),
+    /// A global table is being changed, or a region that the request needs is unreachable.
+    #[error("{0}")]
+    Busy(String),
     /// The user already exists.
     #[error("user {0} already exists")]
     UserExists(String),

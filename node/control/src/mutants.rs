@@ -16,3 +16,12 @@ pub const LOGGED_SPLIT_NOT_APPLIED: Mutant = Mutant("control: a logged split wai
 pub const CUT_BY_WALL_CLOCK: Mutant = Mutant("control: a backup ignores timestamps in the future");
 /// A node keeps the shard count of its first registration.
 pub const ADDED_SHARDS_IGNORED: Mutant = Mutant("control: added shards are not registered");
+/// A replica purges tombstones that another replica may still lack.
+pub const HORIZON_INBOUND_ONLY: Mutant = Mutant("control: the horizon counts only inbound watermarks");
+/// Tombstones are purged after two seconds, even while a link is down.
+pub const HORIZON_BY_AGE: Mutant = Mutant("control: the horizon follows the clock");
+/// A new replica with a slow clock stamps writes below the floors of the others.
+pub const FIRST_WATERMARK_NOT_CLOSED: Mutant =
+    Mutant("control: a new replica does not close its first watermark");
+/// A region that has lost acknowledged writes stays a member.
+pub const ROLLBACK_COUNTER_IGNORED: Mutant = Mutant("control: a region that was rolled back is not detected");

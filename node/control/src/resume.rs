@@ -30,6 +30,7 @@ impl Control {
         for table in tables.iter().filter(|table| table.status == TableStatus::Creating) {
             unfinished.insert(table.id, self.catalogue.partitions_of(table).await?);
         }
+        self.replicas().resume(term, &tables).await?;
         self.restores.begin();
         self.survey.begin(self.now_ms());
         if self.backups().need_archive().await.is_ok() {

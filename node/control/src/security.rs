@@ -31,6 +31,7 @@ impl SecurityController<'_> {
                  {VALUE_BYTES_MAX} bytes"
             )));
         }
+        self.control.replicas().share_sse(name, value).await?;
         let turn = self.catalogue.turn().await?;
         let present = self.catalogue.security(name).await?;
         let revision = present.as_ref().map_or(0, |row| row.revision);

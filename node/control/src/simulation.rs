@@ -4,7 +4,7 @@
 //! catalogue's storage are models. A failed check is returned as text.
 
 mod cluster;
-mod host;
+pub(crate) mod host;
 #[cfg(test)]
 mod tests;
 

@@ -15,6 +15,7 @@ pub(crate) mod validation;
 
 use crate::catalogue::Term;
 use crate::control::controller;
+use crate::replicas::SharedChange;
 use crate::restores::Content;
 use crate::tables::index_capacity::IndexCapacity;
 use crate::tables::indexes::has_index_in_flight;
@@ -141,13 +142,28 @@ impl TableController<'_> {
     ) -> Result<(TableRow, Option<Completion>), ControlError> {
         let name = table_name(&asked.name)?;
         let turn = self.catalogue.turn_of(&name).await?;
-        let term = turn.term;
-        let mut table = self.active_table(name).await?;
-        let (before, were, now_ms) = (table.for_partitions(), table.duties.clone(), self.control.now_ms());
+        let old = self.active_table(name).await?;
+        let shared = SharedChange { table: asked, settings, features: full, indexes: capacity };
+        if !shared.is_empty() && self.control.replicas().is_global(&old).await? {
+            drop(turn);
+            return Box::pin(self.control.replicas().update_table(&old.name, &shared)).await;
+        }
+        let (mut table, now_ms) = (old.clone(), self.control.now_ms());
         if let Some(billing) = asked.billing.as_ref() {
             table.pay_by(throughput(billing), now_ms);
         }
         table.settings.change(settings, now_ms);
+        self.change_regional(&mut table, asked).await?;
+        let hidden = self.change_features(turn.term, &mut table, full, capacity).await?;
+        self.commit_change(turn.term, &old, table, hidden).await
+    }
+
+    /// Updates the settings that each replica of a global table has for itself.
+    pub(crate) async fn change_regional(
+        self,
+        table: &mut TableRow,
+        asked: &ArchivedUpdateTable,
+    ) -> Result<(), ControlError> {
         if let Some(protection) = asked.deletion_protection.as_ref() {
             table.deletion_protection = *protection;
         }
@@ -158,20 +174,31 @@ impl TableController<'_> {
         table.tags.extend(asked.tags_set());
         check_tags(&table.tags)?;
         if table.leader_zone() != leader_zone.as_deref() {
-            self.check_leader_zone(&table).await?;
+            self.check_leader_zone(table).await?;
         }
-        let mut rows = self.change_features(term, &mut table, full, capacity).await?;
-        let is_news = table.count_change(before, &were, now_ms);
+        Ok(())
+    }
+
+    /// Writes a changed table with the changed `rows` of its indexes, and responds like [`Self::change_table`]. The caller
+    /// holds the table lock.
+    pub(crate) async fn commit_change(
+        self,
+        term: Term,
+        old: &TableRow,
+        mut table: TableRow,
+        mut rows: Vec<TableRow>,
+    ) -> Result<(TableRow, Option<Completion>), ControlError> {
+        let is_news = table.count_change(old.for_partitions(), &old.duties, self.control.now_ms());
         if let Some(stream) = table.duties.stream.as_mut().filter(|stream| stream.since == 0) {
             stream.since = table.version;
         }
         rows.push(table.clone());
-        self.or_sweep(term, self.control.streams().put_tables(term, &rows, &were)).await?;
+        self.or_sweep(term, self.control.streams().put_tables(term, &rows, &old.duties)).await?;
         let is_told = |row: &&TableRow| row.id != table.id && row.status == TableStatus::Active;
         for index in rows.iter().filter(is_told) {
             self.propagate_settings_in_background(term, index);
         }
-        if full.is_some_and(|full| full.index.is_some()) {
+        if table.duties.global != old.duties.global {
             self.control.indexes().see_to_indexes_in_background(term, &table);
             return Ok((table, None));
         }
@@ -214,6 +241,10 @@ impl TableController<'_> {
         }
         if has_index_in_flight(&table) {
             return Err(ControlError::IndexInProgress(table.name));
+        }
+        if self.control.replicas().is_global(&table).await? {
+            drop(turn);
+            return Box::pin(self.control.replicas().delete_table(table, max_wait)).await;
         }
         let table = self.give_up(turn.term, table).await?;
         let stored = encode_item(&table.to_attributes());
@@ -344,6 +375,7 @@ impl TableController<'_> {
         let Some(table) = self.catalogue.table(name).await?.filter(is_made) else { return Ok(()) };
         let active = opened(table.clone());
         self.send_to_groups(&active).await?;
+        self.control.replicas().configure_new(&table).await?;
         let _turn = self.catalogue.turn_of(name).await?;
         if self.catalogue.table(name).await? != Some(table) {
             return Err(StepError::Waiting(format!("table {name} was modified concurrently")));

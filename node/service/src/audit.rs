@@ -115,8 +115,10 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let (response, event) = self.dispatch_as(self.event(session, frame), session, frame).await;
         if let Some(event) = event.filter(|_| !is_repeated(&response) && !is_denial(&response)) {
             match kind {
-                // These change a node, so no catalogue entry carries their event.
-                Some(Kind::ChangeKeys | Kind::AcceptLoss) if response.is_ok() => {
+                // These change a node or another region, so no catalogue entry carries their event.
+                Some(Kind::ChangeKeys | Kind::AcceptLoss | Kind::ChangeReplicas | Kind::ExpelReplica)
+                    if response.is_ok() =>
+                {
                     self.store_event(event).await
                 }
                 _ => self.audit.queue.push(with_outcome(event, &response)),
@@ -150,7 +152,10 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         if let Some(event) =
             event.filter(|_| response.as_ref().is_ok_and(|frame| unmet_condition(frame).is_none()))
         {
-            self.audit.queue.push(event);
+            match Kind::from_number(inner.header.kind) {
+                Some(Kind::ChangeReplicas) => self.store_event(event).await,
+                _ => self.audit.queue.push(event),
+            }
         }
         response
     }

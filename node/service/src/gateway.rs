@@ -194,7 +194,11 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     /// The pairings, if they contain the region and allow the table. Denies only after a refresh, so that a new pairing
     /// works at once.
-    async fn pairings_for(&self, region: &str, table: Option<&str>) -> Result<Arc<Pairings>, RegionError> {
+    pub(crate) async fn pairings_for(
+        &self,
+        region: &str,
+        table: Option<&str>,
+    ) -> Result<Arc<Pairings>, RegionError> {
         let check = || {
             let not_loaded =
                 || RegionError::Unreachable("pairings are not loaded yet; retry shortly".to_owned());

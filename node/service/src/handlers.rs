@@ -12,6 +12,7 @@ mod control;
 mod data_loss;
 mod encryption;
 mod features;
+mod global_tables;
 mod heat;
 mod inline;
 mod items;
@@ -164,6 +165,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Some(Kind::WithIndexSettings) => self.with_index_settings(frame).await,
             Some(Kind::UpdateFullTable) => self.update_full_table(frame).await,
             Some(Kind::MakeLedger) => self.make_ledger(frame).await,
+            Some(Kind::ChangeReplicas) => self.change_replicas(frame).await,
+            Some(Kind::ExpelReplica) => self.expel_replica(frame).await,
+            Some(Kind::ReplicaCall) => self.replica_call(frame).await,
             Some(Kind::ChangeUser) => self.change_user(frame).await,
             Some(Kind::SetUser) => self.set_user(frame).await,
             Some(Kind::ChangeSecurity) => self.change_security(frame).await,

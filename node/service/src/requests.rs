@@ -6,7 +6,7 @@ use evenkeel_wire::Kind;
 use std::cell::Cell;
 
 /// The request kinds counted individually. Searched linearly, so the most frequent come first.
-pub const COUNTED: [Kind; 93] = [
+pub const COUNTED: [Kind; 96] = [
     Kind::Get,
     Kind::LookUps,
     Kind::Put,
@@ -29,6 +29,9 @@ pub const COUNTED: [Kind; 93] = [
     Kind::UpdateFullTable,
     Kind::WithIndexSettings,
     Kind::MakeLedger,
+    Kind::ChangeReplicas,
+    Kind::ExpelReplica,
+    Kind::ReplicaCall,
     Kind::CreatePartition,
     Kind::DropPartition,
     Kind::Join,

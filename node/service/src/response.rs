@@ -232,7 +232,9 @@ impl From<ControlError> for Rejection {
             ControlError::Invalid(_) => RefusalCode::Invalid,
             ControlError::Exists(_) => RefusalCode::TableExists,
             ControlError::NotFound(_) => RefusalCode::TableNotFound,
-            ControlError::InUse { .. } | ControlError::IndexInProgress(_) => RefusalCode::TableInUse,
+            ControlError::InUse { .. } | ControlError::IndexInProgress(_) | ControlError::Busy(_) => {
+                RefusalCode::TableInUse
+            }
             ControlError::Protected(_) => RefusalCode::Protected,
             ControlError::UserExists(_) => RefusalCode::UserExists,
             ControlError::UserNotFound(_) => RefusalCode::UserNotFound,

@@ -1,10 +1,12 @@
 //! Requests from this shard to others, or to itself.
 
+mod global_tables;
 mod members;
 mod metadata;
 mod regions;
 mod workers;
 
+pub(crate) use global_tables::GlobalTableClient;
 pub use members::MemberClient;
 pub use metadata::{LocalShard, MapClient};
 pub(crate) use regions::RegionClient;

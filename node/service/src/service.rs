@@ -12,7 +12,7 @@ use crate::limits::HAND_OVER_TIMEOUT;
 use crate::meters::Meters;
 use crate::relay::Inbox;
 use crate::requests::RequestCounts;
-use crate::rpc::{MemberClient, RegionClient, WorkerClient};
+use crate::rpc::{GlobalTableClient, MemberClient, RegionClient, WorkerClient};
 use crate::samples::Ring;
 use crate::settings::{LiveSettings, Settings};
 use crate::traces::Traces;
@@ -294,7 +294,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     /// Starts the control plane if this shard holds partition 0. If that replica was replaced by a new one, stops the
     /// old control plane.
-    pub(crate) fn start_control(&self) {
+    pub(crate) fn start_control(self: &Rc<Self>) {
         let partition = self.shard.serving(PartitionId::CATALOGUE, CATALOGUE_GENERATION);
         let Some(partition) = partition else { return };
         let former = self.control.borrow().clone();
@@ -313,7 +313,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             cluster: self.identity.cluster,
             replace_after: Box::new(move || live.replace_after()),
         };
-        let control = Rc::new(Control::new(parts, partition));
+        let regions =
+            GlobalTableClient { service: Rc::downgrade(self), settings: self.node.settings.clone() };
+        let control = Rc::new(Control::new(parts, partition).with_regions(Rc::new(regions)));
         self.runtime.spawn(control.clone().run());
         self.control.replace(Some(control));
     }

@@ -13,6 +13,7 @@ use crate::host::Fallible;
 use crate::{Control, ControlError};
 use evenkeel_audit::{Event, Head, Trail};
 use evenkeel_host::Runtime;
+use evenkeel_model::catalogue::global::global_tables_prefix;
 use evenkeel_model::catalogue::{RowError, origins_prefix, partitions_prefix, sequence_key, told_prefix};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{AttributeValue, Attributes, KeyValue, encode_item};
@@ -108,10 +109,11 @@ impl Control {
 
 impl Catalogue {
     /// The running request's event, if a write of this key is the change that it asks for. Ids and partition rows are
-    /// written before a table's commit point.
+    /// written before a table's commit point, and that of a global table may be in another region.
     pub(super) fn event_for(&self, key: &[u8]) -> Option<(Pending, Event)> {
         let pending = self.trails.current.borrow().clone()?;
-        let internal = [sequence_key(), partitions_prefix(), origins_prefix(), told_prefix()];
+        let internal =
+            [sequence_key(), partitions_prefix(), origins_prefix(), told_prefix(), global_tables_prefix()];
         if internal.iter().any(|prefix| key.starts_with(prefix)) {
             return None;
         }

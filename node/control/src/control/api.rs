@@ -5,13 +5,15 @@
 use crate::host::BoxFuture;
 use crate::{Control, ControlError, Overview};
 use evenkeel_model::catalogue::SettingsChange;
+use evenkeel_model::catalogue::global::GlobalTableRow;
 use evenkeel_model::{NodeId, ShardAddr, Timestamp};
 use evenkeel_wire::message::{
     ArchivedChangeSecurity, ArchivedChangeUser, ArchivedCreateFullTable, ArchivedCreateTable,
     ArchivedCreateTableWithPolicy, ArchivedRegisterNode, ArchivedResealSecret, ArchivedRestoreTable,
-    ArchivedSetUser, ArchivedUpdateFullTable, ArchivedUpdateTable, ArchivedWithIndexSettings, ClusterHealth,
-    ClusterState, HealthReport, HealthReportAck, NodeChange, Recovery, RecoveryChange, Restoring,
-    SecurityChanged, ShardReport, ShardReportAck, ShardWishes, TableRestorePoint,
+    ArchivedSetUser, ArchivedUpdateFullTable, ArchivedUpdateTable, ArchivedWithIndexSettings, ChangeReplicas,
+    ClusterHealth, ClusterState, HealthReport, HealthReportAck, NodeChange, Recovery, RecoveryChange,
+    ReplicaCall, ReplicaReply, Restoring, SecurityChanged, ShardReport, ShardReportAck, ShardWishes,
+    TableRestorePoint,
 };
 use std::rc::Rc;
 use std::time::Duration;
@@ -57,6 +59,15 @@ requests! {
 
     /// Creates the ledger if it does not exist. Returns its row as [`Control::create_table`] does.
     tables.make_ledger(max_wait: Duration) -> Vec<u8>;
+
+    /// Starts a change to a table's replicas; durable on return. Waits up to `max_wait` for other regions.
+    replicas.change_replicas(request: &'a ChangeReplicas, max_wait: Duration) -> GlobalTableRow;
+
+    /// Removes a replica by force; durable on return. Waits up to `max_wait` for the other regions to agree.
+    replicas.expel_replica(table: &'a str, region: &'a str, max_wait: Duration) -> GlobalTableRow;
+
+    /// Handles an authenticated call from another region's control plane.
+    replicas.replica_call(call: &'a ReplicaCall) -> ReplicaReply;
 
     /// Registers a node; durable on return.
     ///

@@ -27,7 +27,7 @@ type Bytes = Rc<[u8]>;
 
 /// Virtual time, in which computing is instantaneous unless `work_time` is set.
 #[derive(Clone)]
-pub(super) struct Clock {
+pub(crate) struct Clock {
     pub executor: TestRuntime,
     /// The time between any two chances to yield.
     pub work_time: Rc<Cell<Duration>>,
@@ -79,10 +79,10 @@ impl Runtime for Clock {
 }
 
 /// A shard with no replica but the catalogue's.
-pub(super) struct Host {
+pub(crate) struct Host {
     clock: Clock,
     own: PartitionRow,
-    rows: RefCell<BTreeMap<Bytes, Bytes>>,
+    pub rows: RefCell<BTreeMap<Bytes, Bytes>>,
     applied: Cell<u64>,
     pub writes: RefCell<Option<Vec<AppliedWrite>>>,
     writes_max: Cell<usize>,

@@ -46,6 +46,7 @@ controller! {
 impl CleanupController<'_> {
     /// Drops the groups of a table, and then the table. Fails as long as a group has not lost its majority.
     pub(super) async fn remove_table(self, term: Term, table: &TableRow) -> Result<(), StepError> {
+        self.control.replicas().forget(term, table).await?;
         if self.control.streams().keep_remnant(term, table).await? {
             return Ok(());
         }

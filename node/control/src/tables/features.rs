@@ -212,7 +212,7 @@ fn first_index(asked: GlobalIndex, now_ms: u64) -> GlobalIndex {
     GlobalIndex { table: TableId::default(), status: IndexStatus::Creating, made_ms: now_ms, ..asked }
 }
 
-fn change_stream(
+pub(crate) fn change_stream(
     table: &mut TableRow,
     change: &ArchivedStreamChange,
     now_ms: u64,
@@ -239,7 +239,7 @@ fn change_stream(
     }
 }
 
-fn change_expiry(table: &mut TableRow, change: &ArchivedExpiryChange) -> Result<(), ControlError> {
+pub(crate) fn change_expiry(table: &mut TableRow, change: &ArchivedExpiryChange) -> Result<(), ControlError> {
     let now = table.duties.expiry.as_ref().map(|expiry| expiry.attribute.as_str());
     table.duties.expiry = match (change, now) {
         (ArchivedExpiryChange::On(attribute), Some(now)) if attribute.as_str() == now => {
@@ -258,7 +258,7 @@ fn change_expiry(table: &mut TableRow, change: &ArchivedExpiryChange) -> Result<
 }
 
 /// Only one index is created or deleted at a time. An index may be deleted during its backfill.
-fn change_indexes(
+pub(crate) fn change_indexes(
     table: &mut TableRow,
     change: &ArchivedIndexChange,
     now_ms: u64,

@@ -65,7 +65,7 @@ impl IndexController<'_> {
     }
 
     /// The rows of all hidden tables of a table.
-    pub(super) async fn indexes_of(self, table: &TableRow) -> Result<Vec<TableRow>, ControlError> {
+    pub(crate) async fn indexes_of(self, table: &TableRow) -> Result<Vec<TableRow>, ControlError> {
         let mut rows = Vec::with_capacity(table.duties.global.len());
         for index in &table.duties.global {
             rows.extend(self.hidden(&table.name, index).await?);
@@ -74,7 +74,7 @@ impl IndexController<'_> {
     }
 
     /// Applies `capacity` and the table's billing mode to its indexes. Returns the changed rows.
-    pub(super) async fn pay_for_indexes(
+    pub(crate) async fn pay_for_indexes(
         self,
         table: &TableRow,
         capacity: &IndexCapacity,
@@ -100,7 +100,7 @@ impl IndexController<'_> {
     }
 
     /// Places the hidden tables of new indexes. Returns their rows, which the caller writes with the base table's.
-    pub(super) async fn lay_out_indexes(
+    pub(crate) async fn lay_out_indexes(
         self,
         term: Term,
         table: &mut TableRow,

@@ -16,7 +16,7 @@ use evenkeel_model::{MemberId, NodeStatus, TableId};
 impl TableController<'_> {
     /// Allocates a fresh id for a new table and writes its partition rows. The caller then writes the table row, and
     /// does both within [`Self::or_sweep`]. An on-demand index is sized like its `base` table, whose writes it receives.
-    pub(super) async fn lay_out(
+    pub(crate) async fn lay_out(
         self,
         term: Term,
         table: TableRow,
@@ -39,7 +39,7 @@ impl TableController<'_> {
     }
 
     /// Runs placement writes. On failure, garbage-collects any partition rows left without a table row.
-    pub(super) async fn or_sweep<T>(
+    pub(crate) async fn or_sweep<T>(
         self,
         term: Term,
         writes: impl Future<Output = Result<T, ControlError>>,

@@ -156,6 +156,7 @@ impl<'a> User<'a> {
                     update.expiry.is_some(),
                 )
             }
+            Kind::ChangeReplicas => self.change_replicas(decode::<wire::ChangeReplicas>(frame)?),
             Kind::ChangeRecovery => match decode::<wire::ChangeRecovery>(frame)? {
                 request if request.change.is_some() => manage("UpdateContinuousBackups", &request.table),
                 request => self.on_name("DescribeContinuousBackups", &[], &request.table),
@@ -262,6 +263,25 @@ impl<'a> User<'a> {
         ];
         let mut used = actions.into_iter().filter(|(_, is_used)| *is_used);
         used.try_fold(Grant::Full, |_, (action, _)| self.on_name(action, &[Manage], &change.name))
+    }
+
+    /// A new replica exports all items, and imports the writes of another region.
+    fn change_replicas(&self, request: &wire::ArchivedChangeReplicas) -> Decision {
+        let further: &[(&str, Permission)] = match request.change {
+            wire::ArchivedReplicaChange::Create(..) => &[
+                ("CreateTableReplica", Manage),
+                ("Scan", Read),
+                ("PutItem", Write),
+                ("UpdateItem", Write),
+                ("DeleteItem", Write),
+            ],
+            wire::ArchivedReplicaChange::Delete(_) => {
+                &[("DeleteTableReplica", Manage), ("DeleteTable", Manage)]
+            }
+            _ => &[],
+        };
+        let mut actions = [("UpdateTable", Manage)].iter().chain(further);
+        actions.try_fold(Grant::Full, |_, (action, needed)| self.on_name(action, &[*needed], &request.table))
     }
 
     /// An index is described with its table.

@@ -112,6 +112,17 @@ pub(super) fn describe(event: &mut Event, frame: &Frame, node: NodeId) -> Result
         },
         Kind::DeleteTable => ("DeleteTable", &decode::<wire::DeleteTable>(frame)?.name),
         Kind::RestoreTable => ("RestoreTable", &decode::<wire::RestoreTable>(frame)?.table.name),
+        Kind::ChangeReplicas => {
+            let request = decode::<wire::ChangeReplicas>(frame)?;
+            let (parameter, value) = replica_update(&request.change);
+            event.add_parameter(parameter, format!("{value:.64}"));
+            ("UpdateTable", &request.table)
+        }
+        Kind::ExpelReplica => {
+            let request = decode::<wire::ExpelReplica>(frame)?;
+            event.add_parameter("regionName", format!("{:.64}", request.region.as_str()));
+            ("RemoveTableReplica", &request.table)
+        }
         Kind::CutTable => ("CreateRestorePoint", &decode::<wire::CutTable>(frame)?.table),
         Kind::VerifyReplicas => match decode::<wire::VerifyReplicas>(frame)? {
             request if request.repair_from.is_some() => ("RepairReplicas", &request.table),
@@ -126,6 +137,20 @@ pub(super) fn describe(event: &mut Event, frame: &Frame, node: NodeId) -> Result
     action.clone_into(&mut event.event_name);
     add_table(event, table);
     Ok(())
+}
+
+/// The name and the value of the parameter that describes a change of replicas.
+fn replica_update(change: &wire::ArchivedReplicaChange) -> (&'static str, &str) {
+    use wire::ArchivedReplicaChange as Change;
+    match change {
+        Change::Create(region, _) => ("createReplica", region),
+        Change::Update(region, _) => ("updateReplica", region),
+        Change::Delete(region) => ("deleteReplica", region),
+        Change::Disassociate(region) => ("disassociateReplica", region),
+        Change::SetDisassociationProtection(is_on) => {
+            ("disassociationProtectionEnabled", if *is_on { "true" } else { "false" })
+        }
+    }
 }
 
 fn describe_administration(

@@ -22,6 +22,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Some(Kind::MergeRows) => self.route_rows(origin, frame).await,
             Some(Kind::DigestRange) => self.route_digest(origin, frame).await,
             Some(Kind::RewriteKey) => self.route_rewrite(origin, frame).await,
+            Some(Kind::ReplicaCall) => self.replica_call_from(origin, frame).await,
             _ => {
                 let (region, kind) = (&origin.region, frame.header.kind);
                 let message = format!("request kind {kind:#06x} is not accepted from region {region}");

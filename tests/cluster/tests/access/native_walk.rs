@@ -40,14 +40,14 @@ const BY_ROLE: [(&str, &str); 9] = [
     (
         "admin",
         "ChangeUser SetUser ChangeSecurity ChangeNode AcceptLoss AdoptFormats ComparePartition CompareReference \
-         VerifyReplicas ReadAudit ChangeKeys ListCredentials ResealSecret",
+         VerifyReplicas ReadAudit ExpelReplica ChangeKeys ListCredentials ResealSecret",
     ),
     (
         "node",
         "CallRegion PollRegionCall CreatePartition DropPartition RegisterNode ReplaceMember Rejoin GrowGroup TakeBack PassLead SplitPartition \
          ShardReport HealthReport ShardWishes RequestBatch ArchiveUpTo BeginWithContent RenewSettings RenewDuties \
          ConfigureReplication \
-         TakeChanges ToPartition AskPartitionReport Join",
+         TakeChanges ToPartition AskPartitionReport ReplicaCall Join",
     ),
 ];
 /// These get no response. Replication messages are dropped unless their connection has passed `Join`.
@@ -183,6 +183,17 @@ fn management_cases() -> Vec<Case> {
         (MANAGERS, request(&change())),
         (MANAGERS, request(&wire::UpdateTableWith { change: change(), settings: settings() })),
         (MANAGERS, request(&wire::UpdateFullTable { change: change(), ..Default::default() })),
+        (
+            MANAGERS,
+            request(&wire::ChangeReplicas { table: name(), change: wire::ReplicaChange::Delete(name()) }),
+        ),
+        (
+            "admin router all",
+            request(&wire::ChangeReplicas {
+                table: name(),
+                change: wire::ReplicaChange::Create(name(), Default::default()),
+            }),
+        ),
         (MANAGERS, request(&wire::DeleteTable { name: name() })),
         (MANAGERS, request(&wire::ChangeRecovery { table: name(), change: Some(wire::RecoveryChange::Off) })),
         ("admin router all reader", request(&wire::CutTable { table: name(), time: None })),

@@ -1,0 +1,205 @@
+//! How the replicas of a global table agree on one sequence of descriptors. No I/O.
+//!
+//! Only the ordering replica issues revisions. The others adopt any descendant of their own descriptor, from any member.
+//!
+//! An expelled replica is ignored, and expulsions spread like descriptors. A replica that takes over from an expelled one
+//! first waits until all survivors ignore it too, and so has every revision that any of them will ever get from it.
+
+use evenkeel_model::catalogue::global::{
+    Descriptor, Fault, FaultKind, GlobalTableRow, Link, Member, MemberState,
+};
+
+/// Hashes kept beyond those that the slowest member needs, for responses that are in flight.
+pub(super) const HISTORY_MARGIN: u64 = 16;
+
+/// A peer's row, if it has one.
+pub(super) type Response = Result<Option<GlobalTableRow>, Fault>;
+
+/// Why the local replica ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Exit {
+    /// Its table is to be deleted.
+    Delete,
+    /// Its table stays, for this reason unless that was requested.
+    Detach(Option<String>),
+}
+
+pub(super) fn is_same_replica(a: &GlobalTableRow, b: &GlobalTableRow) -> bool {
+    (a.descriptor.id, a.own) == (b.descriptor.id, b.own)
+}
+
+/// The replica that orders changes: the one with the lowest id of those that stay.
+pub(super) fn orderer(row: &GlobalTableRow) -> &Member {
+    let members = row.descriptor.members.iter().filter(|member| !row.expelled.contains(&member.id));
+    members.min_by_key(|member| (member.state.is_leaving(), member.id)).unwrap_or_else(|| row.local())
+}
+
+/// Whether the peer's region has responded that it does not have that replica.
+pub(super) fn is_lost(link: &Link) -> bool {
+    let kind = link.fault.as_ref().map(|fault| fault.kind);
+    matches!(kind, Some(FaultKind::Absent | FaultKind::Forked | FaultKind::RolledBack))
+}
+
+/// Whether a peer has yet to create its table. One that had a table never gets another under the same id.
+pub(super) fn is_invited(row: &GlobalTableRow, peer: u64) -> bool {
+    row.descriptor.member(peer).is_some_and(|member| member.state == MemberState::Joining)
+        && row.link(peer).is_some_and(|link| link.peer_counter == 0)
+        && !row.expelled.contains(&peer)
+}
+
+/// Turns an edited copy of a row's descriptor into the next revision.
+pub(super) fn seal(row: &GlobalTableRow, mut next: Descriptor) -> Descriptor {
+    let ids = |descriptor: &Descriptor| descriptor.members.iter().map(|member| member.id).collect::<Vec<_>>();
+    next.epoch += u64::from(ids(&next) != ids(&row.descriptor));
+    let oldest = row.links.iter().map(|link| link.peer_revision).fold(next.revision, u64::min);
+    let needed = (next.revision - oldest + HISTORY_MARGIN) as usize;
+    next.history.drain(..next.history.len().saturating_sub(needed));
+    next.seal();
+    next
+}
+
+/// Stores a proposed descriptor if this replica orders changes and it is the next revision.
+pub(super) fn accept(row: &mut GlobalTableRow, next: Descriptor, now_ms: u64) {
+    let is_next = next.revision == row.descriptor.revision + 1 && next.descends_from(&row.descriptor);
+    if is_next && orderer(row).id == row.own && row.expelled.is_empty() && next.member(row.own).is_some() {
+        adopt(row, next, now_ms);
+    }
+}
+
+/// Replaces the descriptor by one that also lists the local replica. A new epoch starts without watermarks.
+pub(super) fn adopt(row: &mut GlobalTableRow, next: Descriptor, now_ms: u64) {
+    let link = |member: &Member| match row.link(member.id).cloned() {
+        Some(link) if next.epoch == row.descriptor.epoch => link,
+        Some(link) => Link { outbound: None, inbound: None, peer_watermark: None, ..link },
+        None => Link {
+            peer: member.id,
+            region: member.region.clone(),
+            peer_revision: row.descriptor.revision,
+            counter: 1,
+            contact_ms: now_ms,
+            ..Link::default()
+        },
+    };
+    row.links = next.members.iter().filter(|member| member.id != row.own).map(link).collect();
+    row.expelled.retain(|&id| next.member(id).is_some());
+    row.descriptor = next;
+}
+
+/// Starts to ignore these peers.
+pub(super) fn expel(row: &mut GlobalTableRow, peers: &[u64]) {
+    let ids = row.links.iter().map(|link| link.peer);
+    row.expelled = ids.filter(|id| peers.contains(id) || row.expelled.contains(id)).collect();
+}
+
+/// If this replica orders changes, drops the members that have left or are expelled.
+pub(super) fn drop_departed(row: &mut GlobalTableRow, now_ms: u64) {
+    let has_agreed = |link: &Link| {
+        row.expelled.contains(&link.peer)
+            || is_lost(link)
+            || row.expelled.iter().all(|id| link.peer_expelled.contains(id))
+    };
+    let takes_over = row.expelled.iter().any(|&id| id < row.own);
+    if orderer(row).id != row.own || takes_over && !row.links.iter().all(has_agreed) {
+        return;
+    }
+    let has_departed = |member: &Member| {
+        row.expelled.contains(&member.id)
+            || member.state.is_leaving() && row.link(member.id).is_some_and(is_lost)
+    };
+    if row.peers().any(has_departed) {
+        let mut next = row.descriptor.clone();
+        next.members.retain(|member| !has_departed(member));
+        adopt(row, seal(row, next), now_ms);
+    }
+}
+
+/// Makes the table the only member of a new global table with this id.
+pub(super) fn detach(row: &mut GlobalTableRow, id: u128, reason: Option<String>) {
+    let members = vec![Member { state: MemberState::Active, ..row.local().clone() }];
+    let descriptor = seal(row, Descriptor { id, members, ..row.descriptor.clone() });
+    *row = GlobalTableRow {
+        is_backfilled: true,
+        version: row.version,
+        detached: reason,
+        ..GlobalTableRow::new(descriptor, row.own)
+    };
+}
+
+/// One call to a peer.
+pub(super) struct Exchange<'a> {
+    /// The local row before the call. The response is at least as new as what it says about the peer.
+    pub before: &'a GlobalTableRow,
+    pub peer: u64,
+    pub response: Response,
+}
+
+impl Exchange<'_> {
+    /// Updates the row from the response. `checks_counters` is false only in a mutant.
+    pub fn absorb(&self, row: &mut GlobalTableRow, now_ms: u64, checks_counters: bool) -> Option<Exit> {
+        let link = row.link(self.peer).filter(|_| !row.expelled.contains(&self.peer))?;
+        if let Some(reason) = self.exclusion(row, link, checks_counters) {
+            return Some(if row.is_backfilled { Exit::Detach(Some(reason)) } else { Exit::Delete });
+        }
+        let checked = self.check(row, &link.region, checks_counters);
+        if let Ok(Some(theirs)) = checked {
+            if theirs.descriptor.revision > row.descriptor.revision {
+                adopt(row, theirs.descriptor.clone(), now_ms);
+            }
+            expel(row, &theirs.expelled);
+            super::progress::record_peer(row, theirs, now_ms);
+        }
+        row.links.iter_mut().find(|link| link.peer == self.peer)?.fault = checked.err();
+        None
+    }
+
+    /// The peer region's row, if it belongs to the same global table.
+    fn related(&self) -> Option<&GlobalTableRow> {
+        self.response
+            .as_ref()
+            .ok()?
+            .as_ref()
+            .filter(|theirs| theirs.descriptor.id == self.before.descriptor.id)
+    }
+
+    /// Why the response shows that the local replica is no member any more.
+    fn exclusion(&self, row: &GlobalTableRow, link: &Link, checks_counters: bool) -> Option<String> {
+        let (theirs, region) = (self.related()?, &link.region);
+        let is_dropped = row.own < theirs.descriptor.next_id && theirs.descriptor.member(row.own).is_none();
+        if is_dropped || theirs.expelled.contains(&row.own) {
+            return Some(format!("region {region} reports that this replica was removed"));
+        }
+        let remembered = theirs.link(row.own).filter(|_| theirs.own == self.peer)?.peer_counter;
+        (checks_counters && remembered > link.counter)
+            .then(|| format!("this cluster was rolled back: region {region} has seen a later state of it"))
+    }
+
+    /// The peer's row if it can be trusted; `None` if the peer is still to be created.
+    fn check(
+        &self,
+        row: &GlobalTableRow,
+        region: &str,
+        checks_counters: bool,
+    ) -> Result<Option<&GlobalTableRow>, Fault> {
+        self.response.as_ref().map_err(Fault::clone)?;
+        let fault = |kind, what: &str| {
+            let message = format!("region {region} {what}; remove it with `evenkeel region remove {region}`");
+            Err(Fault { kind, message })
+        };
+        let Some(theirs) = self.related().filter(|theirs| theirs.own == self.peer) else {
+            return match is_invited(self.before, self.peer) {
+                true => Ok(None),
+                false => fault(FaultKind::Absent, "no longer has its replica"),
+            };
+        };
+        let remembered = self.before.link(self.peer).map_or(0, |link| link.peer_counter);
+        if checks_counters && theirs.link(row.own).map_or(0, |link| link.counter) < remembered {
+            return fault(FaultKind::RolledBack, "was rolled back and has lost writes");
+        }
+        let is_ahead =
+            theirs.descriptor.descends_from(&row.descriptor) && theirs.descriptor.member(row.own).is_some();
+        if !is_ahead && !row.descriptor.descends_from(&theirs.descriptor) {
+            return fault(FaultKind::Forked, "has a different history of the global table");
+        }
+        Ok(Some(theirs))
+    }
+}

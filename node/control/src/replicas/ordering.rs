@@ -1,0 +1,221 @@
+//! Calls to other regions, and the path of a change through the ordering replica.
+//!
+//! The region that takes a request validates it and computes the next descriptor. The ordering replica stores that by
+//! compare-and-swap, so a repeated proposal has no second effect.
+
+use super::membership::{self, Exchange, HISTORY_MARGIN, Response};
+use super::{ReplicaController, template};
+use crate::ControlError;
+use evenkeel_host::Runtime;
+use evenkeel_host::join::all;
+use evenkeel_model::catalogue::global::{Descriptor, Fault, FaultKind, GlobalTableRow, HISTORY_MAX, Member};
+use evenkeel_wire::message::{RegionError, ReplicaReply, ReplicaRequest};
+use std::time::Duration;
+
+/// How many revisions a member may fall behind. The rest of the history is left for removals.
+const REVISIONS_BEHIND_MAX: u64 = HISTORY_MAX as u64 - 4 * HISTORY_MARGIN;
+/// The pause between a request's attempts or polls.
+const POLL_PAUSE: Duration = Duration::from_millis(25);
+
+/// When a request must respond, in nanoseconds of the monotonic clock.
+#[derive(Clone, Copy)]
+pub(super) struct Deadline(u64);
+
+impl ReplicaController<'_> {
+    pub(super) fn deadline(self, max_wait: Duration) -> Deadline {
+        Deadline(self.runtime.now_ns() + max_wait.as_nanos() as u64)
+    }
+
+    pub(super) fn left(self, deadline: Deadline) -> Duration {
+        Duration::from_nanos(deadline.0.saturating_sub(self.runtime.now_ns()))
+    }
+
+    /// Sleeps briefly. Returns false instead if the request must respond.
+    pub(super) async fn pause(self, deadline: Deadline) -> bool {
+        let has_time = self.left(deadline) > POLL_PAUSE && !self.control.is_closing();
+        if has_time {
+            self.runtime.sleep(POLL_PAUSE).await;
+        }
+        has_time
+    }
+
+    /// Calls another region and returns its row.
+    pub(super) async fn call(
+        self,
+        region: &str,
+        table: &str,
+        request: ReplicaRequest,
+        timeout: Duration,
+    ) -> Response {
+        let unreachable = |message| Fault { kind: FaultKind::Unreachable, message };
+        let regions = self.regions().map_err(|error| unreachable(error.to_string()))?;
+        let rejected =
+            if matches!(request, ReplicaRequest::Invite) { FaultKind::Absent } else { FaultKind::Denied };
+        match regions.call(region, table, request, timeout).await {
+            Ok(ReplicaReply::Row(None)) => Ok(None),
+            Ok(ReplicaReply::Row(Some(item))) => GlobalTableRow::decode(&item)
+                .filter(|row| {
+                    row.local().region == region && template::validate(&row.descriptor, table).is_ok()
+                })
+                .map(Some)
+                .ok_or_else(|| {
+                    unreachable(format!("region {region} sent an invalid description of table {table}"))
+                }),
+            Ok(ReplicaReply::Rejected(message)) => Err(Fault { kind: rejected, message }),
+            Err(RegionError::Denied(message)) => Err(Fault { kind: FaultKind::Denied, message }),
+            Err(error) => Err(unreachable(error.to_string())),
+        }
+    }
+
+    pub(super) async fn exchange(
+        self,
+        before: &GlobalTableRow,
+        peer: u64,
+        request: ReplicaRequest,
+        timeout: Duration,
+    ) -> Exchange<'_> {
+        let region = &before.link(peer).expect("every peer has a link").region;
+        Exchange { before, peer, response: self.call(region, before.name(), request, timeout).await }
+    }
+
+    /// Reads the rows of these peers, and returns the updated local one.
+    pub(super) async fn refresh(
+        self,
+        row: &GlobalTableRow,
+        includes: impl Fn(u64) -> bool,
+        deadline: Deadline,
+    ) -> Result<GlobalTableRow, ControlError> {
+        let peers = row.peers().map(|peer| peer.id).filter(|id| includes(*id) && !row.expelled.contains(id));
+        let exchanges =
+            all(peers.map(|peer| self.exchange(row, peer, ReplicaRequest::Read, self.left(deadline)))).await;
+        self.advance(row, &exchanges, |_| ()).await
+    }
+
+    /// Asks the included members, which may be local, whether they can play their part in a descriptor.
+    pub(super) async fn check_members(
+        self,
+        next: &Descriptor,
+        includes: impl Fn(&Member) -> bool,
+        deadline: Deadline,
+    ) -> Result<(), ControlError> {
+        // In a cluster without encryption, SSESpecification was accepted without effect and binds no other region.
+        let next = Descriptor { has_sse: next.has_sse && self.is_encrypted().await?, ..next.clone() };
+        let (local, table) = (self.regions()?.local_region(), &next.template.name);
+        let check = async |member: &Member| {
+            if local.as_ref() == Some(&member.region) {
+                return self.check_descriptor(&next).await;
+            }
+            let request = ReplicaRequest::Check(next.encode());
+            let response = self.call(&member.region, table, request, self.left(deadline)).await;
+            response.map(drop).map_err(|fault| unavailable(table, &member.region, &fault))
+        };
+        all(next.members.iter().filter(|member| includes(member)).map(|member| check(member)))
+            .await
+            .into_iter()
+            .collect()
+    }
+
+    /// Applies `edit` to the latest descriptor of a global table, and has the result ordered. Returns the new row.
+    pub(super) async fn change_descriptor(
+        self,
+        name: &str,
+        deadline: Deadline,
+        edit: impl AsyncFn(&GlobalTableRow, &mut Descriptor) -> Result<(), ControlError>,
+    ) -> Result<GlobalTableRow, ControlError> {
+        loop {
+            let known = self.row(name).await?;
+            let row = self.refresh(&known, |peer| peer == membership::orderer(&known).id, deadline).await?;
+            if !row.is_global() {
+                // The client's retry takes the path of ordinary tables.
+                return Err(ControlError::InProgress(format!(
+                    "table {name} has just lost its last other replica"
+                )));
+            }
+            let mut next = row.descriptor.clone();
+            check_orderer(&row)?;
+            edit(&row, &mut next).await?;
+            if next == row.descriptor {
+                return Ok(row);
+            }
+            template::count_change(&row.descriptor, &mut next);
+            if let Some(row) = self.propose(&row, next, self.left(deadline)).await? {
+                return Ok(row);
+            }
+            if !self.pause(deadline).await {
+                return Err(ControlError::Busy(format!(
+                    "global table {name} is being changed; retry shortly"
+                )));
+            }
+        }
+    }
+
+    /// Submits an edited copy of a row's descriptor. Returns the new row, or `None` if another change came first.
+    pub(super) async fn propose(
+        self,
+        row: &GlobalTableRow,
+        next: Descriptor,
+        timeout: Duration,
+    ) -> Result<Option<GlobalTableRow>, ControlError> {
+        let (next, orderer) = (membership::seal(row, next), membership::orderer(row));
+        template::validate(&next, row.name())?;
+        let updated = if orderer.id == row.own {
+            self.update(row, |row| membership::accept(row, next.clone(), self.control.now_ms())).await?
+        } else {
+            let exchange =
+                self.exchange(row, orderer.id, ReplicaRequest::Propose(next.encode()), timeout).await;
+            if let Err(fault) = &exchange.response {
+                return Err(ControlError::Busy(format!(
+                    "region {} did not confirm the change to global table {}, which may still take effect: {}",
+                    orderer.region,
+                    row.name(),
+                    fault.message
+                )));
+            }
+            self.advance(row, &[exchange], |_| ()).await?
+        };
+        Ok(updated.descriptor.descends_from(&next).then_some(updated))
+    }
+}
+
+/// Fails unless a change can be ordered now.
+fn check_orderer(row: &GlobalTableRow) -> Result<(), ControlError> {
+    let name = row.name();
+    for link in &row.links {
+        let region = &link.region;
+        if row.expelled.contains(&link.peer) {
+            return Err(ControlError::Busy(format!(
+                "the replica of table {name} in {region} is being removed; see `evenkeel region status`"
+            )));
+        }
+        if let Some(fault) = link.fault.as_ref().filter(|_| link.peer == membership::orderer(row).id) {
+            return Err(unavailable(name, region, fault));
+        }
+        if row.descriptor.revision.saturating_sub(link.peer_revision) >= REVISIONS_BEHIND_MAX {
+            return Err(ControlError::Busy(format!(
+                "region {region} has missed {REVISIONS_BEHIND_MAX} changes to global table {name}; wait for it, or \
+                 remove it with `evenkeel region remove {region}`"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The error of a request that needs a region with this fault.
+pub(super) fn unavailable(table: &str, region: &str, fault: &Fault) -> ControlError {
+    match fault.kind {
+        FaultKind::Unreachable => ControlError::Busy(format!(
+            "this change to table {table} needs region {region}: {}. Retry later, or see `evenkeel region remove` if \
+             the region is lost",
+            fault.message
+        )),
+        _ => ControlError::Invalid(fault.message.clone()),
+    }
+}
+
+/// The error of a failed local pairing check.
+pub(super) fn unpaired(error: RegionError) -> ControlError {
+    match error {
+        RegionError::Denied(message) => ControlError::Invalid(message),
+        other => ControlError::InProgress(other.to_string()),
+    }
+}

@@ -1,0 +1,187 @@
+//! The background task of a global table.
+//!
+//! Each round applies the shared settings, polls the partitions, reads the peers' rows and writes the local one. Rounds
+//! follow each other quickly after a change, then slow down to a period that grows with the number of partitions.
+
+use super::membership::{self, Exchange, Exit};
+use super::partitions::Responses;
+use super::{ReplicaController, progress};
+use crate::catalogue::Term;
+use crate::{ControlError, DropGuard, StepError, mutants};
+use evenkeel_host::Runtime;
+use evenkeel_host::join::{all, unless};
+use evenkeel_model::Timestamp;
+use evenkeel_model::catalogue::global::{GlobalTableRow, Link, MemberState};
+use evenkeel_model::catalogue::{TableRow, TableStatus};
+use evenkeel_wire::message::ReplicaRequest;
+use std::cell::Cell;
+use std::rc::Rc;
+use tokio::sync::Notify;
+
+/// The timeout of a background call to another region, in [`super::Regions::interval`]s.
+pub(super) const CALL_INTERVALS: u32 = 5;
+/// The bounds of the steady period, in intervals.
+const PERIOD_INTERVALS_MIN: usize = 2;
+const PERIOD_INTERVALS_MAX: usize = 60;
+/// Within these bounds, all reconcilers together poll this many partitions and tables per interval.
+const PARTITIONS_PER_INTERVAL: usize = 200;
+const TABLES_PER_INTERVAL: usize = 10;
+/// The rate of rounds right after a change.
+const ROUNDS_PER_INTERVAL_MAX: u32 = 20;
+
+/// Messages to a running reconciler.
+#[derive(Default)]
+pub(super) struct Signal {
+    notify: Notify,
+    is_woken: Cell<bool>,
+    /// Whether the peers should read the local row soon.
+    pub has_news: Cell<bool>,
+}
+
+impl ReplicaController<'_> {
+    /// Starts the reconcilers of a new leader term.
+    pub(crate) async fn resume(self, term: Term, tables: &[TableRow]) -> Result<(), ControlError> {
+        if tables.iter().any(|table| table.duties.stream.is_some()) {
+            for row in self.catalogue.global_tables().await?.iter().filter(|row| !is_settled(row)) {
+                self.wake(term, row.name());
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes a table's reconciler run a round soon, and starts it if necessary.
+    pub(super) fn wake(self, term: Term, name: &str) -> Rc<Signal> {
+        let key = (term, name.to_owned());
+        if let Some(signal) = self.state.tasks.borrow().get(&key) {
+            signal.is_woken.set(true);
+            signal.notify.notify_waiters();
+            return Rc::clone(signal);
+        }
+        let signal = Rc::new(Signal::default());
+        self.state.tasks.borrow_mut().insert(key.clone(), Rc::clone(&signal));
+        let (control, own) = (Rc::clone(self.control), Rc::clone(&signal));
+        self.runtime.spawn(async move {
+            let (_work, replicas) = (control.begin_work(), control.replicas());
+            unless(control.catalogue.term_ended.notified(), Box::pin(replicas.reconcile(term, &key.1, &own)))
+                .await;
+            replicas.state.tasks.borrow_mut().remove(&key);
+        });
+        signal
+    }
+
+    /// Runs until the table is no longer global, or the term ends.
+    async fn reconcile(self, term: Term, name: &str, signal: &Signal) {
+        let Ok(interval) = self.regions().map(super::Regions::interval) else { return };
+        let (total, counted) = (&self.state.partition_count, Cell::new(0));
+        let count = |partitions| total.set(total.get() + partitions - counted.replace(partitions));
+        let _uncount = DropGuard(|| count(0));
+        let pause_min = interval / ROUNDS_PER_INTERVAL_MAX;
+        let (retry, mut responses, mut pause) = (self.control.retry(), Responses::new(), pause_min);
+        while !self.control.is_closing() && self.catalogue.check(term).is_ok() {
+            match self.round(name, signal, &mut responses).await {
+                Ok(true) if !signal.is_woken.get() => return,
+                Ok(_) => retry.succeeded(),
+                Err(error) => retry.failed(format_args!("replicas of table {name}: {error}")),
+            }
+            count(responses.len());
+            let load =
+                total.get() / PARTITIONS_PER_INTERVAL + self.state.tasks.borrow().len() / TABLES_PER_INTERVAL;
+            pause =
+                (pause * 3 / 2).min(interval * load.clamp(PERIOD_INTERVALS_MIN, PERIOD_INTERVALS_MAX) as u32);
+            self.runtime.sleep(pause_min).await;
+            if !signal.is_woken.get() {
+                self.runtime.within(pause.saturating_sub(pause_min), signal.notify.notified()).await;
+            }
+            if signal.is_woken.take() {
+                pause = pause_min;
+            }
+        }
+    }
+
+    /// Returns whether nothing is left to do. A step that fails does not hold up the others.
+    async fn round(self, name: &str, signal: &Signal, responses: &mut Responses) -> Result<bool, StepError> {
+        let (Some(table), Some(row)) =
+            (self.catalogue.table(name).await?, self.catalogue.global_table(name).await?)
+        else {
+            return Ok(true);
+        };
+        if table.status != TableStatus::Active || is_settled(&row) {
+            return Ok(table.status != TableStatus::Creating);
+        }
+        let applied = self.audited("UpdateTableReplica", &row, self.apply_settings(&row)).await;
+        let totals = self.poll_partitions(&table, &row, responses).await?;
+        let polled = totals.error.clone().map_or(Ok(()), Err);
+        let (has_news, timeout) = (signal.has_news.take(), self.regions()?.interval() * CALL_INTERVALS);
+        let call = |link: &Link| {
+            let invites = membership::orderer(&row).id == row.own && membership::is_invited(&row, link.peer);
+            let read = if has_news { ReplicaRequest::Notify } else { ReplicaRequest::Read };
+            self.exchange(&row, link.peer, if invites { ReplicaRequest::Invite } else { read }, timeout)
+        };
+        let exchanges =
+            all(row.links.iter().filter(|link| !row.expelled.contains(&link.peer)).map(call)).await;
+        let row = self.advance(&row, &exchanges, |row| totals.record(row, self.control.now_ms())).await?;
+        if row.local().state == MemberState::Joining && row.is_backfilled && row.delivered == row.version {
+            let mut next = row.descriptor.clone();
+            next.members
+                .iter_mut()
+                .filter(|one| one.id == row.own)
+                .for_each(|one| one.state = MemberState::Active);
+            self.propose(&row, next, timeout).await?;
+        }
+        applied?;
+        polled.map(|()| false)
+    }
+
+    /// Applies `edit` and the peers' responses to the row, with everything that follows from them. Returns the new row.
+    pub(super) async fn advance(
+        self,
+        known: &GlobalTableRow,
+        exchanges: &[Exchange<'_>],
+        edit: impl FnOnce(&mut GlobalTableRow),
+    ) -> Result<GlobalTableRow, ControlError> {
+        let (now_ms, mut deletes) = (self.control.now_ms(), false);
+        let checks_counters = !self.runtime.mutant_enabled(mutants::ROLLBACK_COUNTER_IGNORED);
+        let step = |row: &mut GlobalTableRow| {
+            edit(row);
+            let excluded =
+                exchanges.iter().find_map(|exchange| exchange.absorb(row, now_ms, checks_counters));
+            if excluded.is_none() {
+                membership::drop_departed(row, now_ms);
+                progress::finish_backfill(row);
+                row.horizon = row.horizon.max(self.horizon(row).unwrap_or_default());
+            }
+            match excluded.or_else(|| progress::exit(row)) {
+                Some(Exit::Detach(reason)) => self.detach(row, reason),
+                Some(Exit::Delete) => deletes = true,
+                None => {}
+            }
+        };
+        let row = self.update(known, step).await?;
+        if deletes {
+            self.delete_local(&row).await?;
+        }
+        Ok(row)
+    }
+
+    pub(super) fn detach(self, row: &mut GlobalTableRow, reason: Option<String>) {
+        if let Some(reason) = &reason {
+            tracing::warn!(table = row.name(), "the table is no longer replicated: {reason}");
+        }
+        membership::detach(row, self.random_id(), reason);
+    }
+
+    fn horizon(self, row: &GlobalTableRow) -> Option<Timestamp> {
+        if self.runtime.mutant_enabled(mutants::HORIZON_INBOUND_ONLY) {
+            return progress::least(row, |link| link.inbound);
+        }
+        if self.runtime.mutant_enabled(mutants::HORIZON_BY_AGE) && row.is_backfilled {
+            return Some(Timestamp(self.control.shard.wall_ns().saturating_sub(2_000_000_000)));
+        }
+        progress::horizon(row)
+    }
+}
+
+/// Whether the table and all its partitions are ordinary again.
+fn is_settled(row: &GlobalTableRow) -> bool {
+    !row.is_global() && row.delivered == row.version && row.local().state == MemberState::Active
+}
