@@ -19,6 +19,7 @@ pub mod config;
 mod dns;
 mod encryption;
 mod gateway;
+mod global_metrics;
 mod health;
 mod identity;
 mod keys;

@@ -540,6 +540,7 @@ pub fn metrics() -> Vec<Metric> {
     let mut all = vec![REQUESTS, REFUSALS, THROTTLED, NATIVE_READS, NATIVE_WRITES];
     all.extend([CLUSTER_PARTITIONS, CLUSTER_COPIES_MISSING, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC]);
     all.push(CATALOGUE_ROWS_DECODED);
+    all.extend(crate::global_metrics::definitions());
     all.extend([QUARANTINED, JOBS_FAILING, CLOCK_OFFSET]);
     all.extend(latency::METRICS);
     all.extend(COUNTERS.iter().chain(GAUGES).map(|(metric, _)| *metric));

@@ -2,6 +2,7 @@
 //!
 //! The request path only increments plain cells. The metrics are defined in `metric_table.rs`.
 
+use crate::global_metrics::GlobalReporter;
 use crate::latency::LatencyReporter;
 use crate::links::Links;
 use crate::map_metrics::MapReporter;
@@ -44,6 +45,7 @@ pub struct Reporter {
     cluster: Option<ClusterGauges>,
     /// Partition map metrics; `None` until this shard has kept a map.
     map: Option<MapReporter>,
+    global: GlobalReporter,
     own: Vec<Label>,
 }
 
@@ -81,6 +83,7 @@ impl Reporter {
             natives: HashMap::new(),
             cluster: None,
             map: None,
+            global: GlobalReporter::default(),
             own,
         }
     }
@@ -157,6 +160,7 @@ impl Reporter {
             gauges.set(&control.overview().unwrap_or_default());
             gauges.rows_decoded.increment(control.take_rows_decoded());
         }
+        self.global.report(service, &self.own).await;
         let map_updater = service.map_updater();
         if map_updater.is_some() || self.map.is_some() {
             let map = self.map.get_or_insert_with(|| MapReporter::new(&self.own));

@@ -54,7 +54,9 @@ pub fn problems(tables: &[GlobalTableRow]) -> Vec<String> {
                     fault.message
                 ));
             } else if link.lag_ms > LAG_MS_MAX {
-                lines.push(format!("table {name}: region {region} is {} s behind", link.lag_ms / 1000));
+                let cause = link.error.as_ref().map_or(String::new(), |error| format!(": {error}"));
+                lines
+                    .push(format!("table {name}: region {region} is {} s behind{cause}", link.lag_ms / 1000));
             }
         }
     }
@@ -93,7 +95,7 @@ fn replica(table: &GlobalTableRow, peer: &Member, link: &Link) -> Value {
         "replica_id": peer.id,
         "status": table.status(peer),
         "link": link_state(link),
-        "error": link.fault.as_ref().map(|fault| &fault.message),
+        "error": link.fault.as_ref().map(|fault| &fault.message).or(link.error.as_ref()),
         "contact_ms": link.contact_ms,
         "lag_ms": link.lag_ms,
         "backlog_bytes": link.backlog_bytes,

@@ -8,8 +8,8 @@ const COLUMNS = ['Table', 'Region', 'Status', 'Link', 'Lag', 'Backlog', 'Conflic
 
 function verified(last) {
   if (!last) return ['not yet'];
-  const result = last.differences > 0 ? several(last.differences, 'difference') : 'equal';
-  return [`${result}, ${span(Math.max(0, Date.now() - last.finished_ms))} ago`, last.differences > 0];
+  if (last.differences > 0) return [several(last.differences, 'difference'), true];
+  return [`equal, ${span(Math.max(0, Date.now() - last.finished_ms))} ago`];
 }
 
 /** Shows the global tables of the cluster's status, those with problems first. */

@@ -136,7 +136,7 @@ def check_queries(
         for target in panel.get("targets", []):
             expression = target["expr"].replace("$__rate_interval", "1m")
             # Some panels are empty in a healthy cluster without user tables.
-            if "> 0" in expression or "by (table)" in expression:
+            if "> 0" in expression or "by (table" in expression:
                 expression = f"({expression}) or vector(0)"
             yield (
                 f"{panel['title']}: {expression}",

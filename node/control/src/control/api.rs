@@ -169,4 +169,12 @@ impl Control {
     pub fn overview(self: &Rc<Self>) -> Option<Overview> {
         self.health().overview()
     }
+
+    /// The rows of all tables that are or were global.
+    ///
+    /// # Errors
+    /// This member does not lead the catalogue, or cannot read it.
+    pub async fn global_tables(&self) -> Result<Vec<GlobalTableRow>, ControlError> {
+        self.catalogue.global_tables().await
+    }
 }

@@ -7,11 +7,6 @@ use evenkeel_client::Error;
 use evenkeel_client::global_tables::{GlobalTableRow, Overrides, ReplicaChange};
 use evenkeel_dynamodb::request::{ReplicaAction, ReplicaUpdate, UpdateTable};
 use evenkeel_dynamodb::{ApiError, Operation};
-use std::time::Duration;
-
-/// How long a request's later changes wait for its earlier ones.
-const STEPS_TIMEOUT: Duration = Duration::from_secs(20);
-const STEP_PAUSE: Duration = Duration::from_millis(200);
 
 /// The replicas of a table, if it is global.
 pub(super) async fn of_table(call: &Call<'_>, table: &str) -> Result<Option<GlobalTableRow>, ApiError> {
@@ -72,23 +67,14 @@ pub(super) async fn apply(call: &Call<'_>, request: &UpdateTable) -> Result<(), 
             ReplicaAction::Disassociate => ReplicaChange::Disassociate(region),
         });
     let protection = request.disassociation_protection.map(ReplicaChange::SetDisassociationProtection);
-    let mut has_begun = request.changes_table();
     for change in updates.chain(protection) {
-        while let Err(error) = call.client.change_replicas(&request.table, change.clone()).await {
-            match error {
-                Error::TableInUse { .. } if has_begun && call.began.elapsed() < STEPS_TIMEOUT => {
-                    tokio::time::sleep(STEP_PAUSE).await;
-                }
-                Error::TableInUse { .. } => return Err(api_error(error)),
-                Error::Internal { message } if message.contains("unknown request kind") => {
-                    return Err(ApiError::validation(
-                        "ReplicaUpdates requires a newer release on the nodes; upgrade them, then run `evenkeel rollout --finish`",
-                    ));
-                }
-                error => return Err(changing(&request.table, error)),
-            }
-        }
-        has_begun = true;
+        call.client.change_replicas(&request.table, change).await.map_err(|error| match error {
+            Error::TableInUse { .. } => api_error(error),
+            Error::Internal { message } if message.contains("unknown request kind") => ApiError::validation(
+                "ReplicaUpdates requires a newer release on the nodes; upgrade them, then run `evenkeel rollout --finish`",
+            ),
+            error => changing(&request.table, error),
+        })?;
     }
     Ok(())
 }

@@ -167,6 +167,15 @@ mod tests {
                 "max by (instance, node) (evenkeel_oldest_prepared_transaction_seconds) > 60",
                 "0m",
             ),
+            ("EvenkeelRegionsDiffer", "max by (table, region) (evenkeel_region_differences) > 0", "0m"),
+            ("EvenkeelReplicaDetached", "max by (table) (evenkeel_global_table_detached) > 0", "0m"),
+            ("EvenkeelRegionInterrupted", "max by (table, region) (evenkeel_region_interrupted) > 0", "2m"),
+            ("EvenkeelRegionBehind", "max by (table, region) (evenkeel_region_lag_seconds) > 60", "5m"),
+            (
+                "EvenkeelTombstonesAccumulate",
+                "max by (table) (evenkeel_global_table_tombstones) > 10000000",
+                "30m",
+            ),
             (
                 "EvenkeelBackgroundJobFails",
                 "max by (instance, node, kind) (evenkeel_background_jobs_failing) > 0",

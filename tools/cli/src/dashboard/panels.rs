@@ -472,6 +472,48 @@ const MACHINES: &[Panel] = &[
     ),
 ];
 
+const GLOBAL_TABLES: &[Panel] = &[
+    panel(
+        "Replication lag",
+        "Age of the oldest local write that another region lacks.",
+        "s",
+        &[("max by (table, region) (evenkeel_region_lag_seconds)", "{{table}} to {{region}}")],
+    ),
+    panel(
+        "Backlog",
+        "Local writes that another region lacks.",
+        "bytes",
+        &[("max by (table, region) (evenkeel_region_backlog_bytes)", "{{table}} to {{region}}")],
+    ),
+    panel(
+        "Interrupted links",
+        "1 while a region is unreachable or rejects the table.",
+        "short",
+        &[("max by (table, region) (evenkeel_region_interrupted)", "{{table}} to {{region}}")],
+    ),
+    panel(
+        "Conflicts",
+        "Writes that lost to a newer version, so far.",
+        "short",
+        &[("max by (table, region) (evenkeel_region_conflicts)", "{{table}} to {{region}}")],
+    ),
+    panel(
+        "Differences",
+        "Items that differed in the last verification. Should be 0.",
+        "short",
+        &[("max by (table, region) (evenkeel_region_differences)", "{{table}} to {{region}}")],
+    ),
+    panel(
+        "Time since verification",
+        "Grows while a region is away or resyncing.",
+        "s",
+        &[(
+            "time() - max by (table, region) (evenkeel_region_last_verification_timestamp_seconds > 0)",
+            "{{table}} to {{region}}",
+        )],
+    ),
+];
+
 /// The dashboard, from top to bottom.
 pub const ROWS: &[Row] = &[
     row("Health", HEALTH),
@@ -481,6 +523,7 @@ pub const ROWS: &[Row] = &[
     row("Canaries", CANARIES),
     row("Table throughput", THROUGHPUT),
     row("Indexes and TTL", FEATURES),
+    row("Global tables", GLOBAL_TABLES),
     row("Routing metadata", METADATA),
     row("Nodes", NODES),
     row("Disks", STORAGE),

@@ -90,7 +90,7 @@ pub fn summary(tables: &[GlobalTableRow], now_ms: u64) -> String {
         let age = span(now_ms.saturating_sub(last.finished_ms));
         match last.differences {
             0 => format!("equal, {age} ago"),
-            count => format!("{count} DIFFERENT, {age} ago"),
+            count => format!("{count} DIFFERENT"),
         }
     };
     let mut rows = Vec::new();
