@@ -258,3 +258,18 @@ fn a_row_that_only_later_programs_can_read_is_handed_on_until_it_is_gone() {
     leader.remove(&node_key(NodeId(2)));
     assert_eq!((leader.table_count(), leader.partition_count(), leader.nodes().count()), (0, 0, 2));
 }
+
+#[test]
+fn a_remnant_takes_over_the_routes_of_its_table_or_reports_them_missing() {
+    let (mut map, remnant) = (berths(), "berths:#deleted-5");
+    put_table(&mut map, 5, remnant);
+    put_table(&mut map, 8, "berths");
+    assert_eq!((owner(&map, 5, b"z"), map.take_missing_routes()), (Some(7), false));
+    map.remove(&table_key(remnant));
+    assert_eq!(map.partition_count(), 0);
+
+    let mut map = berths();
+    map.remove(&table_key("berths"));
+    put_table(&mut map, 5, remnant);
+    assert_eq!([map.take_missing_routes(), map.take_missing_routes()], [true, false]);
+}

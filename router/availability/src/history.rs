@@ -98,7 +98,8 @@ impl History {
         }
         if row.teller.kind == ReporterKind::Canary {
             self.measured(row.began_s, row.began_s + WINDOW_S);
-            if row.all.iter().any(|tally| !tally.is_empty()) {
+            // Without application tables, the total holds only the outcomes after failover.
+            if row.tables.keys().all(|table| is_own(table)) && row.all.iter().any(|tally| !tally.is_empty()) {
                 sum(self.window.entry(Subject::Global).or_default(), row.all);
             }
             let zone = row.teller.zone.clone().unwrap_or_default();

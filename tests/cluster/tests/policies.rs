@@ -224,3 +224,91 @@ async fn resource_policies_have_revisions_and_end_with_their_tables() {
     assert_eq!(dev.json_of(&["policy", "list"]), json!([]));
     dev.stop();
 }
+
+/// Follows an iterator to the end of its closed shard, and returns the records' keys.
+async fn drain(user: &mut User, mut iterator: Value) -> Vec<Value> {
+    let mut keys = Vec::new();
+    for _ in 0..10 {
+        let page = user.expect(OK, "GetRecords", &iterator).await;
+        let records = page["Records"].as_array().expect("a list");
+        keys.extend(records.iter().map(|record| record["dynamodb"]["Keys"]["pk"]["S"].clone()));
+        let Some(next) = page.get("NextShardIterator") else { return keys };
+        iterator = json!({ "ShardIterator": next });
+    }
+    panic!("the shard does not end");
+}
+
+async fn iterators(user: &mut User, stream: &Value) -> Vec<Value> {
+    let described = user.expect(OK, "DescribeStream", &json!({ "StreamArn": stream })).await;
+    let mut iterators = Vec::new();
+    for shard in described["StreamDescription"]["Shards"].as_array().expect("a list") {
+        let start = json!({ "ShardIteratorType": "AT_TIMESTAMP", "Timestamp": 1.5 });
+        let start = with(start, json!({ "StreamArn": stream, "ShardId": shard["ShardId"] }));
+        iterators.push(user.expect(OK, "GetShardIterator", &start).await);
+    }
+    iterators
+}
+
+#[tokio::test]
+async fn retired_streams_keep_their_records_policies_and_tags() {
+    let dev = Dev::temporary(&["--authentication", "enforce"]);
+    let mut admin = User::create(&dev, "admin", "all").await;
+    let (mut ann, mut bob) =
+        (User::create(&dev, "ann", "nothing").await, User::create(&dev, "bob", "read").await);
+    let policy = |arn: &Value, effect: &str, user: &str| {
+        let principal = json!({ "AWS": format!("arn:aws:iam::000000000000:user/{user}") });
+        let statement =
+            json!({ "Effect": effect, "Principal": principal, "Action": "dynamodb:*", "Resource": "*" });
+        json!({ "ResourceArn": arn, "Policy": document(statement).to_string() })
+    };
+    let orders = |more| with(json!({ "TableName": "orders" }), more);
+    let put = |key: &str| {
+        orders(json!({ "Item": { "pk": { "S": key } }, "ConditionExpression": "attribute_not_exists(pk)" }))
+    };
+    let on = json!({ "StreamSpecification": { "StreamEnabled": true, "StreamViewType": "KEYS_ONLY" } });
+    let table = with(create_table("orders", &[("pk", "S")]), on.clone());
+    let arn = |mut response: Value| response["TableDescription"]["LatestStreamArn"].take();
+    let tags = json!([{ "Key": "team", "Value": "sea" }]);
+
+    let first = arn(admin.expect(OK, "CreateTable", &table).await);
+    admin.until(OK, "PutItem", &put("a")).await;
+    admin.expect(OK, "PutResourcePolicy", &policy(&first, "Allow", "ann")).await;
+    admin.expect(OK, "PutResourcePolicy", &policy(&json!(ORDERS), "Deny", "bob")).await;
+    admin.expect(OK, "TagResource", &json!({ "ResourceArn": first, "Tags": tags })).await;
+    let held = iterators(&mut admin, &first).await;
+    admin
+        .expect(OK, "UpdateTable", &orders(json!({ "StreamSpecification": { "StreamEnabled": false } })))
+        .await;
+    let second = arn(admin.expect(OK, "UpdateTable", &orders(on)).await);
+    admin.expect(OK, "PutItem", &put("b")).await;
+    admin.expect(OK, "PutResourcePolicy", &policy(&second, "Allow", "bob")).await;
+    admin.expect(OK, "DeleteTable", &orders(json!({}))).await;
+    admin.until("ResourceNotFoundException", "DescribeTable", &orders(json!({}))).await;
+    let third = arn(admin.expect(OK, "CreateTable", &table).await);
+    admin.until(OK, "PutItem", &put("a")).await;
+
+    bob.until(OK, "DescribeStream", &json!({ "StreamArn": third })).await;
+    ann.until(OK, "DescribeStream", &json!({ "StreamArn": first })).await;
+    let fresh = iterators(&mut admin, &second).await;
+    bob.expect(DENIED, "GetRecords", &held[0]).await;
+    bob.expect(DENIED, "GetRecords", &fresh[0]).await;
+    ann.expect(DENIED, "GetRecords", &fresh[0]).await;
+    for (user, iterators, expected) in [(&mut ann, held, "a"), (&mut admin, fresh, "b")] {
+        let mut keys = Vec::new();
+        for iterator in iterators {
+            keys.extend(drain(user, iterator).await);
+        }
+        assert_eq!(keys, [expected]);
+    }
+    let mut page = json!({ "Limit": 1 });
+    for (stream, tags) in [(third, json!([])), (second, json!([])), (first, tags)] {
+        let listed = admin.expect(OK, "ListStreams", &page).await;
+        assert_eq!(listed["Streams"][0]["StreamArn"], stream);
+        page["ExclusiveStartStreamArn"] = listed["LastEvaluatedStreamArn"].clone();
+        assert_eq!(
+            admin.expect(OK, "ListTagsOfResource", &json!({ "ResourceArn": stream })).await["Tags"],
+            tags
+        );
+    }
+    dev.stop();
+}

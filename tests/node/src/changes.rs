@@ -2,5 +2,6 @@
 
 mod cursors;
 mod indexes;
+mod streams;
 mod ttl;
 mod world;

@@ -13,5 +13,6 @@ mod placement;
 mod replicas;
 mod restores;
 mod splits;
+mod streams;
 mod tables;
 mod world;

@@ -114,6 +114,8 @@ fn item_cases(route @ (partition, generation): Route, key: &[u8]) -> Vec<Case> {
         (READERS, request(&wire::RangeOfIndex { range: range(route, &[], None), index: 1, whole: false })),
         (READERS, request(&wire::GetTogether { partition, generation, keys: vec![key.to_vec()] })),
         (READERS, request(&changes)),
+        (READERS, request(&wire::SeekStream { partition, generation, stream: 1, at_ms: 0 })),
+        (VIEWERS, request(&wire::ListStreamShards { partition, generation, stream: 1 })),
         (WRITERS, request(&prepare(route, key, true))),
         (WRITERS, request(&finish)),
         (VIEWERS, request(&wire::AskFeed { partition, generation })),

@@ -1,11 +1,15 @@
 //! Requested splits complete across catalogue leader changes and changes to their table.
 
 use crate::control::cluster::{Cluster, SECOND, TestPartition, place};
+use crate::control::features::received;
 use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::catalogue::features::StreamView;
 use evenkeel_model::{
     AttributeValue, Attributes, Generation, MemberKind, PartitionId, ReplicaDescriptor, encode_item,
 };
+use evenkeel_wire::decode;
 use evenkeel_wire::message::{ShardWishes, SplitReason, SplitRequest};
+use evenkeel_wire::message::{StreamChange, UpdateFullTable, UpdateTable};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -166,6 +170,24 @@ fn nothing_is_left_of_a_table_that_is_deleted_while_a_partition_is_split() {
         let only_the_catalogue = (Vec::new(), [1; 3]);
         let is_tidy = cluster.until(TIMEOUT, |cluster| left(cluster) == only_the_catalogue);
         assert!(is_tidy.is_some(), "{:?}", left(&cluster));
+    }
+}
+
+#[test]
+fn a_split_completes_if_its_table_is_deleted_with_a_stream() {
+    for stage in [Stage::Planned, Stage::Split] {
+        let (cluster, parent) = with_table();
+        let change = UpdateTable { name: "orders".to_owned(), ..UpdateTable::default() };
+        let stream = Some(StreamChange::On(StreamView::KeysOnly));
+        let request = received(&UpdateFullTable { change, stream, ..UpdateFullTable::default() });
+        let request = decode::<UpdateFullTable>(&request).unwrap();
+        cluster.run(cluster.control().update_full_table(request, 10 * SECOND)).unwrap();
+        parent.split_until(&cluster, stage);
+        cluster.run(cluster.control().delete_table("orders", 10 * SECOND)).unwrap();
+        assert!(cluster.until(TIMEOUT, |cluster| parent.halves(cluster).is_some()).is_some(), "{stage:?}");
+        for child in parent.halves(&cluster).unwrap() {
+            assert!(led(&cluster, child.id).is_deleted(), "{stage:?}");
+        }
     }
 }
 
