@@ -33,6 +33,7 @@ mod load;
 mod load_balancers;
 mod lost_cluster;
 mod metadata;
+mod migration;
 mod native;
 mod no_quorum;
 mod nodes;

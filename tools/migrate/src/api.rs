@@ -22,8 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const STREAM_OPERATIONS: [&str; 4] = ["ListStreams", "DescribeStream", "GetShardIterator", "GetRecords"];
 /// Retries of optional requests, and of those to an endpoint that has never responded.
 const RETRIES_BOUNDED: u32 = 3;
-/// The Date header has whole seconds and arrives late, so smaller differences are not clock skew.
-const SKEW_MS_MIN: i64 = 3_000;
+/// The Date header has whole seconds and may be cached, so smaller differences are not clock skew.
+const SKEW_MS_MIN: u64 = 2_000;
 const TABLE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// One endpoint.
@@ -106,6 +106,7 @@ impl Api {
 
     async fn send(&self, operation: &'static str, body: Bytes) -> Result<Bytes> {
         let lost = |error| self.error(operation, "no response", &transport::reason(error), true);
+        let sent_ms = self.now_ms();
         let response = self.signed(operation, body).await?.send().await.map_err(lost)?;
         let status = response.status();
         if status.is_success() {
@@ -113,8 +114,7 @@ impl Api {
                 .headers()
                 .get(DATE)
                 .and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
-            let skew_ms = date.and_then(|date| unix_ms(date).checked_signed_diff(unix_ms(SystemTime::now())));
-            self.skew_ms.set(Some(skew_ms.filter(|skew_ms| skew_ms.abs() >= SKEW_MS_MIN).unwrap_or(0)));
+            self.update_skew(sent_ms, date.map(unix_ms));
             return response.bytes().await.map_err(lost);
         }
         let body: Value = serde_json::from_slice(&response.bytes().await.map_err(lost)?).unwrap_or_default();
@@ -126,6 +126,14 @@ impl Api {
             || matches!(code, "429" | "LimitExceededException" | "TransactionConflictException")
             || (code == "ExpiredTokenException" && self.credentials.expire().await);
         Err(self.error(operation, code, message.unwrap_or("not a response of the DynamoDB API"), transient))
+    }
+
+    /// Corrects the clock if a response's date lies outside the time that its request took.
+    fn update_skew(&self, sent_ms: u64, date_ms: Option<u64>) {
+        let plausible = sent_ms.saturating_sub(SKEW_MS_MIN)..self.now_ms() + SKEW_MS_MIN;
+        let date_ms = date_ms.filter(|date_ms| !plausible.contains(date_ms));
+        let skew_ms = date_ms.and_then(|date_ms| date_ms.checked_signed_diff(unix_ms(SystemTime::now())));
+        self.skew_ms.set(skew_ms.or(self.skew_ms.get()).or(Some(0)));
     }
 
     async fn signed(&self, operation: &str, body: Bytes) -> Result<reqwest::RequestBuilder> {
@@ -157,7 +165,11 @@ impl Api {
     }
 
     fn error(&self, operation: &'static str, code: &str, message: &str, transient: bool) -> Error {
-        let (code, message) = (code.to_owned(), message.to_owned());
+        let hint = match code {
+            "UnrecognizedClientException" => " Name an AWS profile with an access key of this endpoint.",
+            _ => "",
+        };
+        let (code, message) = (code.to_owned(), [message, hint].concat());
         Error::Request { endpoint: self.name.clone(), operation, code, message, transient }
     }
 

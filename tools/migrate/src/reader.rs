@@ -125,7 +125,7 @@ impl<'a> Reader<'a> {
             reader.positions.borrow_mut().insert(id.to_owned(), Position { cursor, parent, saved_ms });
             Ok(())
         };
-        try_join_all(shards.iter().map(|shard| open(shard))).await?;
+        try_join_all(shards.iter().map(&open)).await?;
         Ok(reader)
     }
 

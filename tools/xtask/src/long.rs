@@ -20,6 +20,9 @@ pub struct Arguments {
     /// Duration of the time-limited parts
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     minutes: Option<u64>,
+    /// Item count of `migrate` [default: a million]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1000..))]
+    items: Option<u64>,
     /// Binary to test [default: a fresh build]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
@@ -65,6 +68,8 @@ enum Part {
     Opentofu,
     /// Encryption at rest with the root key in a real Vault or OpenBao
     Vault,
+    /// Live migration there and back under writes, splits and kills; moto's server; a Lambda Powertools handler
+    Migrate,
     /// The Python package over the native client, built and installed into a temporary directory
     Python,
     /// Random requests compared with an emulator that is checked against the real service
@@ -167,6 +172,7 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
         Part::Proxies => on_program(Call::new("bash tests/cluster/proxies/run.sh")),
         Part::Opentofu => on_program(Call::new("bash tests/cluster/opentofu/run.sh")),
         Part::Vault => on_program(Call::new("bash tests/cluster/vault/run.sh")),
+        Part::Migrate => on_program(Call::new("bash tests/cluster/migrate/run.sh")),
         Part::Python => on_program(Call::new("bash router/client/python/run.sh")),
         Part::Oracle => on_program(Call::new("bash tests/cluster/oracle/run.sh")),
         Part::Fuzz => vec![arguments.configure(Call::new("bash tests/fuzz/run.sh"))],
@@ -202,7 +208,7 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
 impl Part {
     /// The profile of the tested binary. Only a part that publishes timings waits for LTO.
     fn profile(self) -> &'static str {
-        if self == Part::Archive { "release" } else { "quick" }
+        if matches!(self, Part::Archive | Part::Migrate) { "release" } else { "quick" }
     }
 }
 
@@ -211,6 +217,10 @@ impl Arguments {
     fn configure(&self, call: Call) -> Call {
         let call = match &self.seeds {
             Some(seeds) => call.with("EVENKEEL_SEEDS", format!("{}..{}", seeds.start, seeds.end)),
+            None => call,
+        };
+        let call = match self.items {
+            Some(items) => call.with("EVENKEEL_ITEMS", items),
             None => call,
         };
         match self.minutes {
@@ -332,6 +342,7 @@ mod tests {
                 "proxies",
                 "opentofu",
                 "vault",
+                "migrate",
                 "python",
                 "oracle",
                 "upgrade",

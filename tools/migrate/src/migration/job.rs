@@ -194,10 +194,10 @@ impl Writer for Job<'_> {
         self.claim.lease.valid().await;
     }
 
-    fn uncertain(&self, key: String) {
+    fn uncertain(&self, more: Vec<String>) {
         let keys = &mut self.state.borrow_mut().uncertain;
         if keys.len() < UNCERTAIN_KEYS_MAX {
-            keys.insert(key);
+            keys.extend(more);
         }
     }
 }

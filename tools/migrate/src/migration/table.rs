@@ -2,7 +2,7 @@
 
 use super::item::{canonical, digest};
 use crate::api::{Api, elements, text};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::pacing::{Backoff, RateLimit};
 use futures_util::future::try_join_all;
 use serde::Deserialize;
@@ -43,8 +43,8 @@ impl Endpoint {
 pub trait Writer {
     /// Waits until a write may be sent.
     async fn permitted(&self);
-    /// Records that a write of this key has an unknown outcome, so that it may still be applied later.
-    fn uncertain(&self, key: String);
+    /// Records that writes of these keys have an unknown outcome, and may still be applied later.
+    fn uncertain(&self, keys: Vec<String>);
 }
 
 #[derive(Deserialize)]
@@ -142,7 +142,7 @@ impl<'a> Table<'a> {
             }
             process(batch, found).await
         };
-        try_join_all(keys.chunks(BATCH_ITEMS_MAX).map(|batch| read_batch(batch))).await
+        try_join_all(keys.chunks(BATCH_ITEMS_MAX).map(&read_batch)).await
     }
 
     /// The digest of each key's item.
@@ -178,28 +178,34 @@ impl<'a> Table<'a> {
                     if elements(unprocessed).is_empty() {
                         return Ok(());
                     }
-                    // Evenkeel also returns writes with an unknown outcome as unprocessed.
-                    self.report_uncertain(unprocessed, writer);
                     pending = unprocessed.to_string();
+                    // Evenkeel also returns writes with an unknown outcome as unprocessed.
+                    writer.uncertain(self.keys(&pending));
                     backoff.retry(format!("writes to {} are throttled", self.name)).await;
                 }
                 Err(error) if error.is_transient() => {
                     if !evenkeel_http::is_throttled(error.code()) {
-                        self.report_uncertain(&serde_json::from_str(&pending).unwrap_or_default(), writer);
+                        writer.uncertain(self.keys(&pending));
                     }
                     backoff.retry(error).await;
+                }
+                Err(error) if error.code() == "ValidationException" => {
+                    let (name, keys) = (&self.name, self.keys(&pending).join(" "));
+                    return Err(Error::Precondition(format!(
+                        "{name}: {error}; see Failures in docs/migration.md; the item is one of {keys}"
+                    )));
                 }
                 Err(error) => return Err(error),
             }
         }
     }
 
-    fn report_uncertain(&self, requests: &Value, writer: &impl Writer) {
-        for request in elements(requests) {
-            writer.uncertain(
-                self.key(request["PutRequest"].get("Item").unwrap_or(&request["DeleteRequest"]["Key"])),
-            );
-        }
+    /// The keys in a JSON list of write requests.
+    fn keys(&self, requests: &str) -> Vec<String> {
+        let key = |request: &Value| {
+            self.key(request["PutRequest"].get("Item").unwrap_or(&request["DeleteRequest"]["Key"]))
+        };
+        elements(&serde_json::from_str(requests).unwrap_or_default()).iter().map(key).collect()
     }
 }
 
@@ -211,8 +217,8 @@ mod tests {
     impl Writer for RefCell<Vec<String>> {
         async fn permitted(&self) {}
 
-        fn uncertain(&self, key: String) {
-            self.borrow_mut().push(key);
+        fn uncertain(&self, keys: Vec<String>) {
+            self.borrow_mut().extend(keys);
         }
     }
 

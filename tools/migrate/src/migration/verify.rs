@@ -196,7 +196,7 @@ async fn scan(table: &Table<'_>, visit: impl Fn(&str, u128) -> Result) -> Result
             }
         }
     };
-    Ok(try_join_all((0..segments).map(|segment| scan_segment(segment))).await?.into_iter().sum())
+    Ok(try_join_all((0..segments).map(&scan_segment)).await?.into_iter().sum())
 }
 
 /// Copies the current items. The replay is paused, so any change after a read is also applied after its write.

@@ -1,0 +1,183 @@
+//! `evenkeel migrate` and `evenkeel stream` on small clusters. `cargo xtask long migrate` adds load and splits.
+
+use evenkeel_cluster_tests::processes::{ChildGuard, GOES_ON_WITHIN, signal};
+use evenkeel_cluster_tests::{Dev, Http, binary, data_directory};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::Command;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+
+const TABLE: &str = "orders";
+const CUTOVER: &str = "--cutover --quiet-period 100ms";
+
+/// A command that sees none of this machine's AWS settings.
+fn command(directory: &Path, line: &str) -> Command {
+    let mut command = binary::command(&line.split_whitespace().collect::<Vec<_>>());
+    command.env_clear().env("AWS_EC2_METADATA_DISABLED", "true").current_dir(directory);
+    command
+}
+
+#[track_caller]
+fn expect(mut command: Command, status: i32, parts: &[&str]) {
+    let output = command.output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(output.status.code() == Some(status) && parts.iter().all(|part| text.contains(part)), "{text}");
+}
+
+fn item(id: u32, state: &str) -> Value {
+    json!({"id": {"N": id.to_string()}, "state": {"S": state}})
+}
+
+async fn delete(http: &mut Http, id: &str) {
+    http.call("DeleteItem", json!({"TableName": TABLE, "Key": {"id": {"N": id}}})).await;
+}
+
+async fn items(http: &mut Http) -> Vec<Value> {
+    let (mut items, _) = http.pages("Scan", json!({"TableName": TABLE})).await;
+    items.sort_by_key(Value::to_string);
+    items
+}
+
+async fn has_ttl(http: &mut Http) -> bool {
+    http.call("DescribeTimeToLive", json!({"TableName": TABLE})).await["TimeToLiveDescription"]["TimeToLiveStatus"]
+        == "ENABLED"
+}
+
+async fn set_stream(http: &mut Http, view: Option<&str>) {
+    let stream = json!({"StreamEnabled": view.is_some(), "StreamViewType": view});
+    http.call("UpdateTable", json!({"TableName": TABLE, "StreamSpecification": stream})).await;
+}
+
+fn migrate(directory: &Path, from: &Dev, to: &Dev, flags: &str) -> Command {
+    command(
+        directory,
+        &format!("migrate --from http://{} --to http://{} {flags}", from.address(), to.address()),
+    )
+}
+
+fn start() -> Dev {
+    Dev::temporary(&["--nodes", "1"])
+}
+
+#[tokio::test]
+async fn a_table_moves_there_and_back_across_a_kill() {
+    let (old, new, directory) = (start(), start(), data_directory());
+    let there = |flags: &str| migrate(directory.path(), &old, &new, flags);
+    let back = |flags: &str| migrate(directory.path(), &new, &old, flags);
+    let (mut source, mut target) = (old.http().await, new.http().await);
+    source.create_table(TABLE, &[("id", "N")]).await;
+    source.put_all(TABLE, (0..60).map(|id| item(id, "new"))).await;
+    old.text_of(&["table", "ttl", TABLE, "expires"]);
+    old.text_of(&["table", "index", "add", TABLE, "byState=state"]);
+
+    expect(there("--dry-run"), 0, &["enable a NEW_IMAGE stream", "global index byState"]);
+    assert!(
+        source.call("DescribeTable", json!({"TableName": TABLE})).await["Table"]["LatestStreamArn"].is_null()
+    );
+    target.refused("DescribeTable", json!({"TableName": TABLE})).await;
+    assert_eq!(directory.path().read_dir().unwrap().count(), 0);
+
+    let mut migrator = ChildGuard::spawn(&mut there(""));
+    assert!(
+        BufReader::new(migrator.stdout.take().unwrap())
+            .lines()
+            .any(|line| line.unwrap().starts_with("in sync"))
+    );
+    expect(there("--once"), 1, &["another process"]);
+    drop(migrator);
+    assert!(!has_ttl(&mut target).await);
+    source.put(TABLE, &item(1, "paid")).await;
+    delete(&mut source, "2").await;
+    expect(
+        there(&format!("{CUTOVER} --close-stream")),
+        0,
+        &["2 recently written keys: both sides are equal"],
+    );
+    assert_eq!(items(&mut target).await, items(&mut source).await);
+    assert_eq!(target.call("Scan", json!({"TableName": TABLE, "IndexName": "byState"})).await["Count"], 59);
+    assert!(has_ttl(&mut target).await && !has_ttl(&mut source).await);
+
+    target.put(TABLE, &item(100, "after the cut-over")).await;
+    let expected = items(&mut target).await;
+    expect(there("--overwrite --once"), 0, &["already cut over"]);
+    expect(back(CUTOVER), 0, &["move back", "60 items: both sides are equal"]);
+    assert_eq!(items(&mut source).await, expected);
+}
+
+#[tokio::test]
+async fn differences_and_stream_gaps_are_reported_and_repaired() {
+    let (old, new, directory) = (start(), start(), data_directory());
+    let there = |flags: &str| migrate(directory.path(), &old, &new, flags);
+    let (mut source, mut target) = (old.http().await, new.http().await);
+    for (http, items) in
+        [(&mut source, [item(1, "a"), item(2, "a")]), (&mut target, [item(2, "b"), item(3, "a")])]
+    {
+        http.create_table(TABLE, &[("id", "N")]).await;
+        http.put_all(TABLE, items.into_iter()).await;
+    }
+    let found = [
+        r#"missing on the target: {"id":{"N":"1"}}"#,
+        r#"different: {"id":{"N":"2"}}"#,
+        r#"only on the target: {"id":{"N":"3"}}"#,
+    ];
+    expect(there("--verify"), 1, &found);
+    expect(there("--once"), 1, &["not empty"]);
+    expect(migrate(directory.path(), &old, &old, "--overwrite --once"), 1, &["same table"]);
+    expect(there("--overwrite --once"), 0, &["repaired 1 items"]);
+    delete(&mut target, "1").await;
+    expect(there(CUTOVER), 1, &found[..1]);
+
+    set_stream(&mut source, None).await;
+    set_stream(&mut source, Some("KEYS_ONLY")).await;
+    expect(there("--once"), 1, &["disabled or replaced"]);
+    expect(there("--once --overwrite"), 1, &["KEYS_ONLY"]);
+    set_stream(&mut source, None).await;
+    expect(there("--once --overwrite"), 0, &["equal"]);
+    assert_eq!(items(&mut target).await, [item(1, "a"), item(2, "a")]);
+}
+
+/// Responds to one event with `status`, and returns the new image of its first record.
+async fn receive(listener: &TcpListener, status: u16) -> Value {
+    let (stream, _) = tokio::time::timeout(GOES_ON_WITHIN, listener.accept()).await.unwrap().unwrap();
+    let (mut stream, mut head) = (tokio::io::BufReader::new(stream), String::new());
+    while stream.read_line(&mut head).await.unwrap() > 2 {}
+    let mut body =
+        vec![
+            0;
+            head.lines().find_map(|line| line.strip_prefix("Content-Length: ")).unwrap().parse().unwrap()
+        ];
+    stream.read_exact(&mut body).await.unwrap();
+    stream.write_all(format!("HTTP/1.1 {status} -\r\nConnection: close\r\n\r\n").as_bytes()).await.unwrap();
+    serde_json::from_slice::<Value>(&body).unwrap()["Records"][0]["dynamodb"]["NewImage"].take()
+}
+
+#[tokio::test]
+async fn changes_are_printed_and_forwarded_from_the_checkpoint() {
+    let (dev, directory) = (start(), data_directory());
+    let stream = |line: &str| {
+        command(directory.path(), &format!("stream {line} {TABLE} --endpoint http://{}", dev.address()))
+    };
+    let mut http = dev.http().await;
+    http.create_table(TABLE, &[("id", "N")]).await;
+    expect(stream("tail"), 1, &["has no stream"]);
+    set_stream(&mut http, Some("NEW_IMAGE")).await;
+    let states = ["new", "paid", "sent"].map(|state| item(1, state));
+    for item in &states {
+        http.put(TABLE, item).await;
+    }
+    expect(stream("tail --start oldest --limit 2"), 0, &["INSERT", "MODIFY", "paid"]);
+
+    for pair in states.windows(2) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let line =
+            format!("forward --name test --batch-size 1 --to http://{}", listener.local_addr().unwrap());
+        let mut forwarder = ChildGuard::spawn(&mut stream(&line));
+        for (status, expected) in [(500, &pair[0]), (200, &pair[0]), (500, &pair[1])] {
+            assert_eq!(receive(&listener, status).await, *expected);
+        }
+        signal("TERM", forwarder.id());
+        assert!(forwarder.wait_within(GOES_ON_WITHIN).success());
+    }
+}
