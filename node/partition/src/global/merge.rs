@@ -17,15 +17,24 @@ use evenkeel_model::changes::Cause;
 use evenkeel_model::global::{ReplicaId, Version};
 use evenkeel_model::system_rows::is_item;
 use evenkeel_model::{ItemError, Timestamp};
+use evenkeel_storage::Refused;
+use evenkeel_storage::limits::FRAME_BYTES;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Maximum concurrent reads per batch.
 pub(super) const READS_AT_ONCE_MAX: usize = 16;
 /// Maximum keys latched together. Local writes of them wait, and their old items are in memory.
 const LATCHED_MAX: usize = 32;
-/// A batch waits for its entries after this many groups of rows, which leaves room for local writes.
+/// Item bytes per group of rows, unless one is larger. With both images in the changes, they fill an ordinary WAL frame.
+const GROUP_BYTES_MAX: usize = FRAME_BYTES / 4;
+/// A batch waits for its entries after this many groups or item bytes, which leaves room for local writes.
 const PENDING_GROUPS_MAX: usize = 32;
+const PENDING_BYTES_MAX: usize = FRAME_BYTES;
+/// How often a group waits for a busy log. A retry by the sender would cost a round trip between regions.
+const BUSY_WAITS_MAX: usize = 2 * LATCHED_MAX;
+const BUSY_PAUSE: Duration = Duration::from_millis(1);
 /// How often a batch waits for transaction locks before its sender must retry.
 const LOCK_WAITS_MAX: usize = 8;
 /// Later version times come from no clock, and would leave no room for a greater one.
@@ -145,19 +154,47 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         mut rows: &[RemoteRow<'r>],
         merge: &mut Merge<'r>,
     ) -> Result<(), MergeError> {
-        let mut group_count = 0;
+        let size = |row: &RemoteRow<'_>| row.item.map_or(0, <[u8]>::len);
+        let (mut pending_groups, mut pending_bytes) = (0, 0);
         while !rows.is_empty() {
-            let mut keys = BTreeSet::new();
-            let count = rows.iter().take(LATCHED_MAX).take_while(|row| keys.insert(row.key)).count();
-            self.partition.retention().apply_backpressure().await?;
-            self.merge_group(&rows[..count], merge).await?;
-            (rows, group_count) = (&rows[count..], group_count + 1);
-            if group_count % PENDING_GROUPS_MAX == 0 {
+            let (mut keys, mut bytes) = (BTreeSet::new(), 0);
+            let fitting = rows.iter().take(LATCHED_MAX).take_while(|row| {
+                bytes += size(row);
+                bytes <= GROUP_BYTES_MAX && keys.insert(row.key)
+            });
+            let (group, rest) = rows.split_at(fitting.count().max(1));
+            self.merge_when_admitted(group, merge).await?;
+            rows = rest;
+            pending_groups += 1;
+            pending_bytes += group.iter().map(size).sum::<usize>();
+            if pending_groups >= PENDING_GROUPS_MAX || pending_bytes >= PENDING_BYTES_MAX {
                 self.partition.transactions().all_settled(merge.term).await?;
+                (pending_groups, pending_bytes) = (0, 0);
             }
             self.hub().runtime.yield_if_due().await;
         }
         Ok(())
+    }
+
+    async fn merge_when_admitted<'r>(
+        self,
+        rows: &[RemoteRow<'r>],
+        merge: &mut Merge<'r>,
+    ) -> Result<(), MergeError> {
+        self.partition.retention().apply_backpressure().await?;
+        let (conflicts, locked_count) = (merge.merged.conflicts, merge.locked.len());
+        for _ in 0..BUSY_WAITS_MAX {
+            match self.merge_group(rows, merge).await {
+                Err(MergeError::Write(WriteError::Refused(Refused::Busy) | WriteError::Unchosen)) => {}
+                result => return result,
+            }
+            // The next attempt finds these rows again.
+            merge.merged.conflicts = conflicts;
+            merge.locked.truncate(locked_count);
+            self.partition.transactions().all_settled(merge.term).await?;
+            self.hub().runtime.sleep(BUSY_PAUSE).await;
+        }
+        Err(WriteError::Refused(Refused::Busy).into())
     }
 
     async fn merge_group<'r>(self, rows: &[RemoteRow<'r>], merge: &mut Merge<'r>) -> Result<(), MergeError> {
@@ -188,8 +225,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
                 }
             }
         }
-        self.propose_merged(&writes, merge.term)?;
-        merge.merged.applied += writes.len() as u64;
+        self.propose_merged(&writes, merge)?;
         Ok(present.into_iter().try_for_each(|row| self.complete_indexes(row, merge.term))?)
     }
 
@@ -209,7 +245,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     }
 
     /// Proposes writes in as few entries as hold them.
-    fn propose_merged(self, mut writes: &[Write], term: u64) -> Result<(), WriteError> {
+    fn propose_merged(self, mut writes: &[Write], merge: &mut Merge<'_>) -> Result<(), WriteError> {
         while let Some(first) = writes.first() {
             // A lagging index throttles remote writes like local ones.
             self.partition.changelog().check_write(&first.key)?;
@@ -220,7 +256,8 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
                 bytes <= BATCH_BYTES_MAX
             };
             let (entry, rest) = writes.split_at(writes.iter().take_while(fits).count().max(1));
-            self.partition.propose_many(entry, ExtraRows::default(), term)?;
+            self.partition.propose_many(entry, ExtraRows::default(), merge.term)?;
+            merge.merged.applied += entry.len() as u64;
             writes = rest;
         }
         Ok(())

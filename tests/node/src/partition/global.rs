@@ -230,3 +230,19 @@ fn a_joining_replica_merges_and_then_serves_after_the_closed_time() {
         rejects && outgoing(partition).await[0].version.time > closed
     });
 }
+
+#[test]
+fn deleting_the_table_ends_its_replication() {
+    use evenkeel_model::catalogue::{TableRow, streams::remnant_name};
+    use evenkeel_model::{ItemView, encode_item};
+    on_leader(&mut start(expiry(), &[]).0, async |partition| {
+        let stored = table(3, TableFeatures::default());
+        let row = TableRow::from_attributes(&ItemView::check(&stored).unwrap().to_attributes()).unwrap();
+        let remnant = TableRow { name: remnant_name(&row), ..row };
+        partition.changelog().renew_table(&encode_item(&remnant.to_attributes())).await.unwrap();
+        assert!(partition.global().configure(&config()).await.is_err());
+        assert!(partition.global().scan(&[], None, 1, 1).await.is_err());
+        assert!(merge(partition, 1, 1, None).await.is_err());
+        assert_eq!(partition.global().state(), None);
+    });
+}

@@ -185,5 +185,7 @@ fn index_key_types_and_sizes_never_reject_a_remote_item() {
         let (keys, large): (Vec<_>, _) = ((2..10).map(key).collect(), item(&"x".repeat(409_000)));
         let rows = keys.iter().map(|key| RemoteRow { key, version: remote(1), item: Some(&large) });
         assert_eq!(partition.global().merge(&batch(rows.collect())).await.unwrap().applied, 8);
+        let rows = keys.iter().map(|key| RemoteRow { key, version: remote(2), item: None });
+        assert_eq!(partition.global().merge(&batch(rows.collect())).await.unwrap().applied, 8);
     });
 }
