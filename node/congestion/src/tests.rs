@@ -110,10 +110,11 @@ fn run_bulk(scenario: Scenario, config: fn() -> TransportConfig) -> Outcome {
 
 #[test]
 fn light_loss_between_regions_does_not_collapse_throughput() {
-    assert!(run_bulk(BULK, transport_config).elapsed > 8000 * MS);
-    for loss_permille in [0, 1, 5] {
-        assert!(run_bulk(Scenario { loss_permille, ..BULK }, wide_area_transport_config).elapsed < 2000 * MS);
-    }
+    // 67 MB, because CUBIC takes a dozen losses to give up the window of the warm-up.
+    let scenario = Scenario { in_flight: 128, request_bytes: 32_000, ..BULK };
+    assert!(run_bulk(scenario, transport_config).elapsed > 16_000 * MS);
+    assert!(run_bulk(scenario, wide_area_transport_config).elapsed < 4000 * MS);
+    assert!(run_bulk(Scenario { loss_permille: 5, ..BULK }, wide_area_transport_config).elapsed < 2000 * MS);
 }
 
 #[test]

@@ -20,6 +20,7 @@ use std::{
     fmt,
     net::SocketAddr,
     rc::Rc,
+    time::Duration,
 };
 
 /// Identifies a connection of one endpoint; never reused.
@@ -156,6 +157,12 @@ impl Connection {
         count(&self.state.work.counters.frames_sent, 1);
         self.state.work.add(&self.state);
         Ok(())
+    }
+
+    /// How much it can send in this time, at its current congestion window and round trip.
+    pub fn sendable_bytes(&self, within: Duration) -> usize {
+        let quic = self.state.quic.borrow();
+        (quic.congestion_state().window() as f64 * within.div_duration_f64(quic.rtt())) as usize
     }
 
     /// Whether this side opened the connection.

@@ -5,7 +5,6 @@
 
 use crate::dns::DnsCache;
 use crate::shard::CoreService;
-use evenkeel_control::DropGuard;
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::pairing::PeerRegion;
@@ -29,8 +28,11 @@ use tokio::sync::{Mutex, oneshot};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum interval between handshakes with one gateway.
 const RECONNECT_INTERVAL_NS: u64 = 200_000_000;
-/// A lane takes no request while more than this waits for room in the connection's send window.
-const LANE_QUEUE_BYTES_MAX: usize = 256 << 10;
+/// A connection takes no more requests than it can carry in this time. Otherwise all requests on a slow link would time
+/// out in its queue, and their retries would keep it full.
+const QUEUE_TIME_MAX: Duration = Duration::from_secs(2);
+/// Nor more than this. The service's budget does not cover requests whose callers have given up.
+const UNANSWERED_BYTES_MAX: usize = 32 << 20;
 
 /// A region, the address of one of its gateways, and a class.
 type Destination = (String, String, TrafficClass);
@@ -44,6 +46,13 @@ struct Dialled {
 /// Locked during a handshake, which concurrent requests share.
 type Outbound = Rc<Mutex<Option<Dialled>>>;
 
+/// A connection's requests without a response, with their sizes.
+#[derive(Default)]
+struct Unanswered {
+    requests: BTreeMap<u64, (usize, oneshot::Sender<Frame>)>,
+    bytes: usize,
+}
+
 /// The connections of one gateway port.
 pub struct Connections {
     pub endpoint: Endpoint,
@@ -53,7 +62,7 @@ pub struct Connections {
     /// The authenticated region of each connection, in either direction.
     regions: RefCell<BTreeMap<ConnectionId, String>>,
     outbound: RefCell<BTreeMap<Destination, Outbound>>,
-    waiting: RefCell<BTreeMap<(ConnectionId, u64), oneshot::Sender<Frame>>>,
+    waiting: RefCell<BTreeMap<ConnectionId, Unanswered>>,
     next_request: Cell<u64>,
 }
 
@@ -83,6 +92,34 @@ impl Connections {
             }
             _ => connection
                 .close(CloseCode::Refused, "the certificate is not that of a node in a paired region"),
+        }
+    }
+
+    /// Queues a request, unless its connection is congested. The receiver fails if the connection is lost.
+    fn send(&self, lane: &Lane, request_id: u64, request: Encoder<'_>) -> Option<oneshot::Receiver<Frame>> {
+        let (connection, (sender, response)) = (lane.connection(), oneshot::channel());
+        let bytes_max = connection.sendable_bytes(QUEUE_TIME_MAX).min(UNANSWERED_BYTES_MAX);
+        let mut waiting = self.waiting.borrow_mut();
+        if waiting.get(&connection.id()).is_some_and(|unanswered| unanswered.bytes > bytes_max) {
+            return None;
+        }
+        let request = request(request_id);
+        let bytes = request.len();
+        if lane.send(request).is_ok() {
+            let unanswered = waiting.entry(connection.id()).or_default();
+            unanswered.bytes += bytes;
+            unanswered.requests.insert(request_id, (bytes, sender));
+        }
+        Some(response)
+    }
+
+    fn complete(&self, connection: ConnectionId, response: Frame) {
+        if let Some(unanswered) = self.waiting.borrow_mut().get_mut(&connection)
+            && let Some((bytes, sender)) = unanswered.requests.remove(&response.header.request_id)
+        {
+            unanswered.bytes -= bytes;
+            // The caller may have given up.
+            let _ = sender.send(response);
         }
     }
 
@@ -150,16 +187,11 @@ impl RegionLink for Connections {
                 .lane((peer.name.clone(), address.to_owned(), class), request_id)
                 .await
                 .map_err(unreachable)?;
-            // Requests whose callers have given up stay queued, so the service's budget does not bound this.
-            if lane.outgoing_bytes() > LANE_QUEUE_BYTES_MAX {
-                return Err(RegionError::Busy(format!("the link to region {} is congested", peer.name)));
-            }
-            let (key, (sender, response)) = ((lane.id().connection, request_id), oneshot::channel());
-            self.waiting.borrow_mut().insert(key, sender);
-            let _end = DropGuard(|| drop(self.waiting.borrow_mut().remove(&key)));
+            let response = self.send(&lane, request_id, request);
+            let busy = || RegionError::Busy(format!("the link to region {} is congested", peer.name));
+            let response = response.ok_or_else(busy)?;
             let lost =
                 || unreachable(lane.connection().lost().unwrap_or_else(|| "the lane is closed".to_owned()));
-            lane.send(request(request_id)).map_err(|_| lost())?;
             response.await.map_err(|_| lost())
         })
     }
@@ -182,10 +214,7 @@ impl Handler for GatewayHandler {
         let Some((region, service)) = region.zip(self.service.upgrade()) else { return };
         for frame in frames {
             if connection.is_outgoing() {
-                let waiting =
-                    self.connections.waiting.borrow_mut().remove(&(connection.id(), frame.header.request_id));
-                // The caller may have given up.
-                let _ = waiting.map(|waiting| waiting.send(frame));
+                self.connections.complete(connection.id(), frame);
             } else {
                 let lane = lane.clone();
                 service.serve_region(&region, frame, move |response| _ = lane.send(response));
@@ -199,6 +228,6 @@ impl Handler for GatewayHandler {
 
     fn closed(&self, connection: ConnectionId) {
         self.connections.regions.borrow_mut().remove(&connection);
-        self.connections.waiting.borrow_mut().retain(|(asked, _), _| *asked != connection);
+        self.connections.waiting.borrow_mut().remove(&connection);
     }
 }

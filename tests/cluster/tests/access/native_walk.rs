@@ -224,6 +224,8 @@ pub async fn run(dev: &Dev) {
         key,
     ));
     cases.extend(management_cases());
+    // Only a gateway's port accepts it.
+    cases.push(("", empty(Kind::RegionRequest)));
     cases.extend([Kind::MergeRows, Kind::DigestRange, Kind::RewriteKey].map(|kind| ("", empty(kind))));
     let is_request = |kind: &Kind| (*kind as u16) < 0x8000 && !has(ONE_WAY, &format!("{kind:?}"));
     let (requests, ignored): (Vec<_>, Vec<_>) =
