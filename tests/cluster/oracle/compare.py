@@ -4,7 +4,7 @@
 
 Each seed is a run of its own on tables of its own; requests are valid, or made invalid in one place. What is
 compared: the status, an error's type and text, and the answer, in which sets and scanned items have no order.
-A difference that is known is listed in KNOWN with the reason that docs/differences-from-dynamodb.md gives.
+A difference that is known is listed in KNOWN with the reason that tests/cluster/oracle/README.md gives.
 The closing line is `N passed, M failed`, counted in requests.
 """
 
@@ -21,7 +21,7 @@ import sys
 UNSUITED = r"The provided expression refers|An operand in the update|The document path provided|38 significant digits"
 
 # (what our answer matches, what the oracle's matches, what the request matches): each is explained, by its number, in
-# docs/differences-from-dynamodb.md, "Where the oracle differs".
+# tests/cluster/oracle/README.md, "Where the oracle differs".
 KNOWN = [
     (r"document paths conflict|type name found|BETWEEN operator requires|must be distinct", r""),  # 1
     (r"function: (?:<|<=|>|>=|BETWEEN|attribute_type), operand type", r""),  # 1

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Random requests to `evenkeel dev` and to dynoxide, an emulator that is checked against the real service:
-# every answer must be the same, or be listed in docs/differences-from-dynamodb.md.
+# every answer must be the same, or be listed in tests/cluster/oracle/README.md.
 #
 #   tests/cluster/oracle/run.sh [EVENKEEL]
 #
