@@ -35,7 +35,8 @@ WITHOUT_EFFECT = {
     "ListTagsOfResource": {"NextToken"},
 }
 
-# No request creates this table: its billing mode lacks a throughput.
+# Requests change nothing: they use a table that is absent, and create one that exists.
+EXISTING = "service-model"
 ARN = "arn:aws:dynamodb:us-east-1:000000000000:table/absent"
 EXAMPLES = {
     "TableArn": ARN,
@@ -45,7 +46,10 @@ EXAMPLES = {
     "ShardId": "shardId-00000000000000000001-00000001",
     "Statement": "SELECT * FROM absent WHERE pk = 'a'",
     "RegionName": "eu-west-1",
+    "BillingMode": "PAY_PER_REQUEST",
 }
+# Optional in the model, but needed for a valid request.
+NEEDED = {"KeySchema", "AttributeDefinitions", "BillingMode", "SourceTableName", "UseLatestRestorableTime"}
 
 
 def call(operation, body):
@@ -69,14 +73,15 @@ def example(shape, name=""):
     if shape.name == "AttributeValue":
         return {"S": "a"}
     if shape.type_name == "structure":
-        wanted = {*shape.required_members, "KeySchema", "AttributeDefinitions", "SourceTableName"}
-        return {name: example(member, name) for name, member in shape.members.items() if name in wanted}
+        wanted = {*shape.required_members, *NEEDED}
+        body = {name: example(member, name) for name, member in shape.members.items() if name in wanted}
+        return {**body, "TableName": EXISTING} if {"TableName", "KeySchema"} <= body.keys() else body
     if shape.type_name == "list":
         return [example(shape.member)]
     if shape.type_name == "map":
         return {"absent": example(shape.value)}
     if shape.type_name == "string":
-        return shape.enum[0] if shape.enum else EXAMPLES.get(name, "absent")
+        return EXAMPLES.get(name, shape.enum[0] if shape.enum else "absent")
     return {"boolean": True, "blob": "YQ=="}.get(shape.type_name, 1)
 
 
@@ -129,6 +134,8 @@ def gaps(operation, shape, path):
 
 def test_every_operation_parameter_and_enum_value_is_supported_or_rejected_by_name():
     found, supported = [], 0
+    create, delete = map(MODELS[0].operation_model, ["CreateTable", "DeleteTable"])
+    assert call(create, example(create.input_shape))[0] == ""
     for operation in OPERATIONS:
         response = call(operation, {})
         if response[0] == "UnknownOperationException":
@@ -139,6 +146,7 @@ def test_every_operation_parameter_and_enum_value_is_supported_or_rejected_by_na
         for name, shape in operation.input_shape.members.items():
             if name not in WITHOUT_EFFECT.get(operation.name, ()):
                 found.extend(gaps(operation, shape, [name]))
+    assert call(delete, {"TableName": EXISTING})[0] == ""
     print(f"    botocore {botocore.__version__}: {supported} of {len(OPERATIONS)} operations are supported")
     assert supported > 0 and not found, "\n".join(found)
 

@@ -77,6 +77,11 @@ struct ExportJson {
     s3_bucket_owner: Option<String>,
     s3_prefix: Option<String>,
     s3_sse_algorithm: Option<String>,
+    // Decoded to check their types; the job's record keeps the values.
+    #[serde(rename = "S3SseKmsKeyId")]
+    _key: Option<String>,
+    #[serde(rename = "ClientToken")]
+    _token: Option<String>,
     export_format: Option<String>,
     export_type: Option<String>,
     incremental_export_specification: Option<PeriodJson>,

@@ -46,6 +46,9 @@ pub struct ImportTable {
 struct ImportJson {
     s3_bucket_source: Option<SourceJson>,
     input_format: Option<String>,
+    // Decoded to check its type; the job's record keeps the value.
+    #[serde(rename = "ClientToken")]
+    _token: Option<String>,
     input_format_options: Option<OptionsJson>,
     input_compression_type: Option<String>,
     table_creation_parameters: Option<Value>,
