@@ -10,6 +10,9 @@ use evenkeel_paxos::MemberId;
 use evenkeel_storage as storage;
 use std::fmt;
 
+const NOT_SERVING: &str =
+    "this replica of the global table is being created or deleted; use another region unless it is ACTIVE";
+
 /// A redirect to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Redirect {
@@ -130,6 +133,9 @@ pub enum WriteError {
     /// The partition belongs to an index, which only its base table writes.
     #[error("an index cannot be written directly; write to its table")]
     NotForClients,
+    /// The table's replica in this region is joining its global table or being deleted; nothing was done.
+    #[error("{NOT_SERVING}")]
+    NotServing,
     /// The WAL has failed, so the write's durability is unknown.
     #[error(transparent)]
     Log(#[from] storage::WalFailed),
@@ -148,6 +154,7 @@ impl WriteError {
             ReadError::Engine(error) => WriteError::Read(error),
             ReadError::Conflict => WriteError::Conflict,
             ReadError::NotCaughtUp => WriteError::Refused(storage::Refused::Busy),
+            ReadError::NotServing => WriteError::NotServing,
             ReadError::TooMuch(bytes) => WriteError::Item(ItemError::TooLarge(bytes)),
         }
     }
@@ -192,6 +199,9 @@ pub enum ReadError {
     /// The leader is still loading its state; retry shortly.
     #[error("the new leader is still loading the partition's system rows; retry shortly")]
     NotCaughtUp,
+    /// The table's replica in this region is joining its global table or being deleted; nothing was done.
+    #[error("{NOT_SERVING}")]
+    NotServing,
     /// The total size of a transactional read exceeds the limit.
     #[error("a transactional read of {0} bytes exceeds the limit of {TRANSACTION_BYTES_MAX} bytes")]
     TooMuch(usize),

@@ -11,7 +11,7 @@ pub(crate) mod scan;
 pub(crate) mod state;
 pub(crate) mod versions;
 
-use crate::error::WriteError;
+use crate::error::{ReadError, WriteError};
 use crate::format::entry_metadata::EntryMetadata;
 use crate::mutants;
 use crate::partition::{Proposal, component};
@@ -94,7 +94,20 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     pub(crate) fn check_serving(self) -> Result<(), WriteError> {
         match self.active.with(|leader| leader.state.config.is_serving) {
             Some(false) if !self.mutant_enabled(mutants::SERVES_BEFORE_WATERMARKS) => {
-                Err(Refused::Busy.into())
+                Err(WriteError::NotServing)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Rejects a client's read at such a replica, which may lack items. Followers check this too.
+    #[inline]
+    pub(crate) fn check_readable(self) -> Result<(), ReadError> {
+        match &self.partition.group.borrow().meta.kept.global {
+            Some(state)
+                if !state.config.is_serving && !self.mutant_enabled(mutants::SERVES_BEFORE_WATERMARKS) =>
+            {
+                Err(ReadError::NotServing)
             }
             _ => Ok(()),
         }

@@ -133,6 +133,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     pub async fn get_together(self, keys: &[&[u8]]) -> Result<TransactionalRead, ReadError> {
         self.partition.count_request();
         let term = self.partition.readable().await?;
+        self.partition.global().check_readable()?;
         let ballot = self.partition.ballot();
         self.know_locks().await?;
         let (before, shown_bytes) = (self.partition.applied(), Cell::new(0));

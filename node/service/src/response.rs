@@ -159,7 +159,7 @@ impl From<ReadError> for Rejection {
             ReadError::Item(_) => RefusalCode::Failed,
             ReadError::Engine(evenkeel_storage::ReadError::Tree(_)) => RefusalCode::Damaged,
             ReadError::Conflict => RefusalCode::Conflict,
-            ReadError::NotCaughtUp => RefusalCode::Overloaded,
+            ReadError::NotCaughtUp | ReadError::NotServing => RefusalCode::Overloaded,
             ReadError::TooMuch(_) => RefusalCode::Invalid,
         };
         Rejection::new(code, error.to_string())
@@ -181,6 +181,7 @@ impl From<WriteError> for Rejection {
             WriteError::CollectionFull => RefusalCode::CollectionFull,
             WriteError::IndexKey(_) => RefusalCode::IndexKey,
             WriteError::Behind(_) => RefusalCode::TableThroughput,
+            WriteError::NotServing => RefusalCode::Overloaded,
             WriteError::NotForClients => RefusalCode::Invalid,
             WriteError::Refused(refused) => return refusal_of(refused).into(),
             WriteError::LacksCopy { .. } => RefusalCode::LogFull,

@@ -387,6 +387,8 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     /// # Errors
     /// The key cannot be written now.
     pub(crate) async fn is_full_for(self, key: &[u8]) -> Result<bool, WriteError> {
+        // Before any condition is evaluated on incomplete data.
+        self.partition.global().check_serving()?;
         // Boxed, because few partitions are that large.
         Ok(self.check_write(key)?
             && Box::pin(self.partition.weigh(key)).await.map_err(WriteError::from_read)?

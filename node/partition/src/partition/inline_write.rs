@@ -63,6 +63,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             // A failed condition waits until the image that it saw is chosen.
             holds(options.condition, newest).ok().filter(|holds| *holds)?;
             if self.global().has_peers() {
+                self.global().check_serving().ok()?;
                 let deletes = matches!(change, Change::Delete);
                 versioning = Some(self.global().try_versioning(key, newest.image.as_ref(), deletes)?);
             }

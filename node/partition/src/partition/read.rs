@@ -173,10 +173,15 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             true => self.serves(),
             false => self.has_content().is_ok() && !self.mutant_enabled(mutants::EVENTUAL_READ_OF_ACCEPTED),
         };
-        if may_serve && self.serves_key(key) { self.engine.try_get(self.row.id, key, read) } else { None }
+        if may_serve && self.serves_key(key) && self.global().check_readable().is_ok() {
+            self.engine.try_get(self.row.id, key, read)
+        } else {
+            None
+        }
     }
 
     pub(crate) async fn read(&self, key: &[u8]) -> Result<Option<Image>, ReadError> {
+        self.global().check_readable()?;
         if !self.serves_key(key) {
             return Err(ReadError::NotOwned(self.row.id));
         }

@@ -40,6 +40,7 @@ struct Skipped {
 impl<D: Disk, R: Runtime> Partition<D, R> {
     /// A page of the applied rows of an index, or of the items if that is [`INDEX_TABLE`].
     pub(crate) async fn page(&self, request: RangeRequest<'_>, index: u8) -> Result<Page, ReadError> {
+        self.global().check_readable()?;
         if self.is_deleted() {
             return Err(ReadError::NotOwned(self.row.id));
         }

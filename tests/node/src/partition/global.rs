@@ -6,14 +6,15 @@ mod watermarks;
 
 use crate::harness::SECOND;
 use crate::partition::world::*;
+use evenkeel_expression::ConditionView;
 use evenkeel_host::Mutant;
 use evenkeel_model::catalogue::{PlannedSplit, TableFeatures};
 use evenkeel_model::global::{Peer, ReplicaId, ReplicationConfig, Version};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{KeyValue, PartitionId, Slot, Timestamp};
 use evenkeel_partition::{
-    Action, Change, Link, MergeError, Merged, Preparation, PrepareOutcome, RemoteBatch, RemoteRow,
-    VersionedRow, WriteError,
+    Action, Change, Link, MergeError, Merged, Preparation, PrepareOutcome, RangeRequest, ReadError,
+    RemoteBatch, RemoteRow, VersionedRow, WriteError, WriteOptions,
 };
 use evenkeel_storage::Refused;
 use std::rc::Rc;
@@ -222,8 +223,24 @@ fn a_joining_replica_merges_and_then_serves_after_the_closed_time() {
             .await
             .unwrap();
         assert_eq!(merge(partition, 1, 5, None).await.unwrap().applied, 1);
-        let rejects = is_busy(&partition.delete(&key(2)).await)
-            && is_busy(&prepare(partition, 2, Change::Delete, true).await);
+        let condition = text_is("absent");
+        let options = WriteOptions {
+            condition: Some(ConditionView::check(&condition).unwrap()),
+            ..WriteOptions::default()
+        };
+        let writes = [
+            partition.write(&key(2), Change::Delete, options).await.err(),
+            prepare(partition, 2, Change::Delete, true).await.err(),
+        ];
+        let reads = [
+            partition.get_eventual(&key(2)).await.err(),
+            partition.range(RangeRequest::all()).await.err(),
+            partition.transactions().get_together(&[&key(2)]).await.err(),
+        ];
+        let rejects = writes.iter().all(|error| matches!(error, Some(WriteError::NotServing)))
+            && reads.iter().all(|error| matches!(error, Some(ReadError::NotServing)))
+            && partition.try_get(&key(2), true, |_| ()).is_none();
+        assert_eq!(scan(partition).await[0].version, remote(5));
         let closed = Timestamp(partition.wall_ns() + HOUR_NS);
         partition.global().configure(&ReplicationConfig { version: 3, closed, ..config() }).await.unwrap();
         partition.delete(&key(3)).await.unwrap();
