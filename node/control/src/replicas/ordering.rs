@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// How many revisions a member may fall behind. The rest of the history is left for removals.
 const REVISIONS_BEHIND_MAX: u64 = HISTORY_MAX as u64 - 4 * HISTORY_MARGIN;
+/// A call gets this long even near the deadline. A shorter timeout would blame a healthy region.
+const CALL_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The pause between a request's attempts or polls.
 const POLL_PAUSE: Duration = Duration::from_millis(25);
 
@@ -28,6 +30,10 @@ impl ReplicaController<'_> {
 
     pub(super) fn left(self, deadline: Deadline) -> Duration {
         Duration::from_nanos(deadline.0.saturating_sub(self.runtime.now_ns()))
+    }
+
+    fn call_timeout(self, deadline: Deadline) -> Duration {
+        Duration::from_millis(self.left(deadline).as_millis() as u64).max(CALL_TIMEOUT_MIN)
     }
 
     /// Sleeps briefly. Returns false instead if the request must respond.
@@ -86,8 +92,10 @@ impl ReplicaController<'_> {
         deadline: Deadline,
     ) -> Result<GlobalTableRow, ControlError> {
         let peers = row.peers().map(|peer| peer.id).filter(|id| includes(*id) && !row.expelled.contains(id));
-        let exchanges =
-            all(peers.map(|peer| self.exchange(row, peer, ReplicaRequest::Read, self.left(deadline)))).await;
+        let exchanges = all(
+            peers.map(|peer| self.exchange(row, peer, ReplicaRequest::Read, self.call_timeout(deadline)))
+        )
+        .await;
         self.advance(row, &exchanges, |_| ()).await
     }
 
@@ -106,7 +114,7 @@ impl ReplicaController<'_> {
                 return self.check_descriptor(&next).await;
             }
             let request = ReplicaRequest::Check(next.encode());
-            let response = self.call(&member.region, table, request, self.left(deadline)).await;
+            let response = self.call(&member.region, table, request, self.call_timeout(deadline)).await;
             response.map(drop).map_err(|fault| unavailable(table, &member.region, &fault))
         };
         all(next.members.iter().filter(|member| includes(member)).map(|member| check(member)))
@@ -138,7 +146,7 @@ impl ReplicaController<'_> {
                 return Ok(row);
             }
             template::count_change(&row.descriptor, &mut next);
-            if let Some(row) = self.propose(&row, next, self.left(deadline)).await? {
+            if let Some(row) = self.propose(&row, next, self.call_timeout(deadline)).await? {
                 return Ok(row);
             }
             if !self.pause(deadline).await {

@@ -114,17 +114,17 @@ impl ReplicaController<'_> {
         if lost.contains(&id) || !row.is_global() {
             return Ok(row);
         }
-        let edit = async |row: &GlobalTableRow, next: &mut Descriptor| {
+        let mut present = row.links.iter().filter(|link| !membership::is_lost(link));
+        if let Some(error) =
+            present.find_map(|link| Some(unavailable(name, &link.region, link.fault.as_ref()?)))
+        {
+            return Err(error);
+        }
+        let edit = async |_: &GlobalTableRow, next: &mut Descriptor| {
             let cancels = |member: &Member| {
                 (member.id, member.state, state) == (id, MemberState::Joining, MemberState::Deleting)
             };
             check_stable(name, next.members.iter().filter(|member| !cancels(member)))?;
-            let mut present = row.links.iter().filter(|link| !membership::is_lost(link));
-            if let Some(error) =
-                present.find_map(|link| Some(unavailable(name, &link.region, link.fault.as_ref()?)))
-            {
-                return Err(error);
-            }
             let member = next.members.iter_mut().find(|member| member.id == id);
             member.ok_or_else(|| not_a_member(name, region))?.state = state;
             self.check_members(next, |member| member.id == id, deadline).await

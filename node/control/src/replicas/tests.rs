@@ -133,6 +133,15 @@ fn invalid_changes_are_rejected_without_effect() {
 }
 
 #[test]
+fn only_the_region_that_times_out_is_blamed() {
+    let world = World::new(&["b", "c"]);
+    world.cut.replace(vec!["bc"]);
+    world.is_silent.set(true);
+    fails(world.delete("b", "b"), "needs region c");
+    assert_eq!(world.row("b").links[0].fault, None);
+}
+
+#[test]
 fn a_creation_can_be_cancelled_or_fail() {
     let world = World::new(&[]);
     world.stalled.set("ab");

@@ -40,6 +40,8 @@ pub struct World {
     regions: RefCell<BTreeMap<String, (Rc<Control>, Rc<Region>)>>,
     /// Links that are down, as two letters in any order.
     pub cut: RefCell<Vec<&'static str>>,
+    /// Whether calls over them time out instead of failing at once.
+    pub is_silent: Cell<bool>,
     /// The direction in which the last partition's feed makes no progress, such as `ab`.
     pub stalled: Cell<&'static str>,
     /// Whether that feed's backlog is over the limit in round 0.
@@ -61,8 +63,9 @@ struct Region {
 impl World {
     /// The table is created in `a`, and replicated to these regions.
     pub fn new(replicas: &[&str]) -> Rc<World> {
-        let (regions, cut, stalled, overflows, calls) = Default::default();
-        let world = Rc::new(World { clock: Clock::new(), regions, cut, stalled, overflows, calls });
+        let (regions, cut, is_silent, stalled, overflows, calls) = Default::default();
+        let world =
+            Rc::new(World { clock: Clock::new(), regions, cut, is_silent, stalled, overflows, calls });
         for name in ["a", "b", "c"] {
             world.start(name, Snapshot::default());
         }
@@ -232,12 +235,14 @@ impl Regions for Region {
         to: &'a str,
         table: &'a str,
         request: ReplicaRequest,
-        _: Duration,
+        timeout: Duration,
     ) -> RegionReply<'a, ReplicaReply> {
         Box::pin(async move {
             let travel = async |sender: &Region| {
-                let is_lost = sender.is_deposed.get() || self.world.is_cut(&self.name, to);
-                self.world.clock.sleep(ONE_WAY).await;
+                let is_lost =
+                    sender.is_deposed.get() || self.world.is_cut(&self.name, to) || timeout < ONE_WAY;
+                let is_silent = is_lost && self.world.is_silent.get();
+                self.world.clock.sleep(if is_silent { timeout } else { ONE_WAY }).await;
                 if is_lost { Err(RegionError::Unreachable("no response".to_owned())) } else { Ok(()) }
             };
             travel(self).await?;
