@@ -80,7 +80,7 @@ def round_trip(stack: ExitStack) -> None:
     item = next(scan(old.api, "items"))
     old.api.put_item(TableName="items", Item=item | {"version": {"N": "-1"}})
     report = run(*back, "--verify", status=1)
-    assert f'different: {{"id":{{"S":"{item["id"]["S"]}"}}}}' in report and ": 1 of " in report, report
+    assert f'different: {{"id":{{"S":"{item["id"]["S"]}"}}}}' in report and ": 1 keys differ" in report, report
 
 
 def create_moto_tables(api: Any) -> None:

@@ -164,10 +164,10 @@ impl<'a> Verifier<'a> {
             }
             (_, _, Some(_)) => {
                 return fail(format!(
-                    "{different} of {compared} differ; stop other writers of the target, and add --repair"
+                    "{different} keys differ; stop other writers of the target, and add --repair"
                 ));
             }
-            (_, _, None) => return fail(format!("{different} of {compared} differ")),
+            (_, _, None) => return fail(format!("{different} keys differ")),
         };
         if *repaired > 0 {
             self.context.progress.print(&format!("{name}: repaired {repaired} items"));
