@@ -5,7 +5,7 @@
 
 pub(crate) mod backups;
 pub(crate) mod operation;
-mod transactions;
+pub(crate) mod transactions;
 pub(crate) mod transport;
 
 pub use operation::image;

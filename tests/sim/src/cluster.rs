@@ -6,6 +6,7 @@ use crate::archives::Archive;
 use crate::coverage::Coverage;
 use crate::items::Items;
 use crate::maps::ClusterView;
+use crate::regions::Setup;
 use crate::routes::Part;
 use crate::swarm::RouteUpdates;
 use crate::tables::{Feed, Rows};
@@ -88,6 +89,8 @@ pub struct Shape {
     pub throttle: Throttle,
     /// Whether all nodes but the second encrypt their disks, as during a conversion.
     pub is_encrypted: bool,
+    /// Its position among several regions, if there are any.
+    pub region: Option<(usize, Rc<Setup>)>,
 }
 
 /// A throughput limit, in capacity units per second.

@@ -88,8 +88,8 @@ impl Counts {
     }
 
     /// Required events that never happened.
-    pub fn missing(&self) -> Vec<&'static str> {
-        REQUIRED.into_iter().filter(|event| self.of(event) == 0).collect()
+    pub fn missing(&self, required: &[&'static str]) -> Vec<&'static str> {
+        required.iter().copied().filter(|event| self.of(event) == 0).collect()
     }
 }
 

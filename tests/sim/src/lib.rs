@@ -16,6 +16,7 @@
 //!   while clients work, then healing and a time limit for everything to work again, then the checkers of
 //!   `evenkeel-history`. [`sweep`] runs many, [`mod@minimise`] makes a failing one small, and [`mutation`]
 //!   lists the mutants that must be caught. In a [`scripted`] nothing is left to chance.
+//! - [`regions`] runs several such worlds that replicate a global table.
 //!
 //! The simulator knows nothing of how a cluster keeps its promises. Nothing in it reads a real clock, and
 //! every random number comes from the seed.
@@ -41,6 +42,7 @@ pub mod mutation;
 pub mod names;
 pub mod network;
 pub mod operator;
+pub mod regions;
 pub mod replicas;
 pub mod routes;
 pub mod run;

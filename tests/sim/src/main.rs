@@ -8,6 +8,7 @@ use evenkeel_sim::Plan;
 use evenkeel_sim::focus::Focus;
 use evenkeel_sim::minimise::minimise;
 use evenkeel_sim::mutation::{Row, TABLE};
+use evenkeel_sim::regions::{self, RULES, Rule};
 use evenkeel_sim::replicas::Replicas;
 use evenkeel_sim::scenario::Scenario;
 use evenkeel_sim::sweep::sweep;
@@ -45,6 +46,12 @@ struct Arguments {
     /// End every run by destroying the cluster and restoring its backups
     #[arg(long, conflicts_with_all = ["mutants", "focus"])]
     disaster: bool,
+    /// Run two or three small clusters that replicate a global table
+    #[arg(long, conflicts_with_all = ["mutant", "focus", "scenario", "disaster"])]
+    regions: bool,
+    /// A bug from `--regions --mutants`: `--seed` runs its schedule with and without it, `--seeds` injects it
+    #[arg(long, value_name = "NAME", value_parser = parse_rule, requires = "regions", conflicts_with = "mutants")]
+    rule: Option<&'static Rule>,
 }
 
 #[derive(clap::Args)]
@@ -62,7 +69,33 @@ struct Selection {
 }
 
 fn main() -> ExitCode {
-    let Arguments { which, trace, whole, mutant, focus, disaster, scenario, baseline } = Arguments::parse();
+    let arguments = Arguments::parse();
+    let is_good = if arguments.regions { run_regions(arguments) } else { run_cluster(arguments) };
+    if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn run_regions(Arguments { which, trace, whole, rule, .. }: Arguments) -> bool {
+    if whole {
+        print_node_logs();
+    }
+    let Some(seeds) = which.seeds.clone().or(which.seed.map(|seed| seed..seed.saturating_add(1))) else {
+        RULES.iter().for_each(|rule| println!("{:>8}  {}", rule.name, rule.mutant[0].0));
+        return true;
+    };
+    if let Some(rule) = rule.filter(|_| which.seed.is_some()) {
+        let result = rule.check(seeds.start, trace);
+        return result.map(|found| println!("caught: {found}")).map_err(|error| println!("{error}")).is_ok();
+    }
+    let (start, is_range) = (Instant::now(), which.seeds.is_some());
+    let mutants = rule.map_or(&[][..], |rule| &rule.mutant);
+    let sweep = regions::sweep(seeds, available_parallelism().map_or(1, NonZero::get), mutants, trace);
+    print!("{}", sweep.summary(start.elapsed(), is_range));
+    if is_range { sweep.is_good() } else { sweep.failure.is_none() }
+}
+
+fn run_cluster(
+    Arguments { which, trace, whole, mutant, focus, disaster, scenario, baseline, .. }: Arguments,
+) -> bool {
     let mut plan = mutant.map_or_else(Plan::default, |row| row.plan(0));
     plan.disaster |= disaster;
     plan.scenario = scenario.or(plan.scenario);
@@ -72,7 +105,7 @@ fn main() -> ExitCode {
     if focus.is_some() {
         (plan.has_features, plan.focus) = (true, focus);
     }
-    let is_good = match which {
+    match which {
         Selection { seed: Some(seed), .. } if whole => run_whole(&Plan { seed, ..plan }),
         Selection { seed: Some(seed), .. } if trace => run_traced(&Plan { seed, ..plan }),
         Selection { seed: Some(seed), .. } => {
@@ -95,13 +128,12 @@ fn main() -> ExitCode {
             }
             true
         }
-    };
-    if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    }
 }
 
 /// Prints a seed step by step, with the log of the nodes.
 fn run_whole(plan: &Plan) -> bool {
-    tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG).with_ansi(false).without_time().init();
+    print_node_logs();
     let ended = Replicas::run(&Plan { tracing: true, ..plan.clone() });
     ended.inspect_err(|failure| println!("{failure}")).is_ok()
 }
@@ -123,6 +155,14 @@ fn run_traced(plan: &Plan) -> bool {
         Err(failure) => println!("{failure}"),
     }
     false
+}
+
+fn print_node_logs() {
+    tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG).with_ansi(false).without_time().init();
+}
+
+fn parse_rule(name: &str) -> Result<&'static Rule, &'static str> {
+    RULES.iter().find(|rule| rule.name == name).ok_or("no such rule; `--regions --mutants` lists them")
 }
 
 fn parse_mutant(text: &str) -> Result<&'static Row, String> {

@@ -2,18 +2,18 @@
 
 mod catalogue_reader;
 mod commands;
-mod contents;
+pub(crate) mod contents;
 mod coverage;
 mod forwarding;
-mod message_tap;
+pub(crate) mod message_tap;
 mod metadata;
-mod node;
+pub(crate) mod node;
 mod observers;
 mod replica_reader;
 mod splits;
 mod tamper;
 mod throughput;
-mod transport;
+pub(crate) mod transport;
 
 pub(crate) use node::settings;
 
@@ -61,7 +61,7 @@ const WITH_INDEXES: (u64, usize, u64) = (128 * 1024, 96 * 1024, 256 * 1024);
 const SCRUB_BYTES_PER_SECOND: u64 = 4 << 20;
 const RETRY: Duration = Duration::from_millis(20);
 
-type Local = Partition<MemoryDisk, TestRuntime>;
+pub(crate) type Local = Partition<MemoryDisk, TestRuntime>;
 type LocalEngine = Engine<MemoryDisk, TestRuntime>;
 type LocalShard = Shard<MemoryDisk, TestRuntime>;
 
@@ -104,7 +104,12 @@ fn data_keys(life: u32) -> DataKeys {
     DataKeys::new((1..=life.clamp(1, 2)).map(|id| DataKey::new(id, &[id as u8; 32])))
 }
 
-fn config(place: ShardAddr, shape: &Shape, keeps_archive: bool, keys: Option<DataKeys>) -> EngineConfig {
+pub(crate) fn config(
+    place: ShardAddr,
+    shape: &Shape,
+    keeps_archive: bool,
+    keys: Option<DataKeys>,
+) -> EngineConfig {
     let (segment_bytes, segments) = shape.segments;
     let (segment_bytes, frame_bytes_max, table_bytes_max) = match &shape.items {
         Some(_) => WITH_INDEXES,

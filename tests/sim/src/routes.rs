@@ -126,6 +126,7 @@ mod tests {
             padding_bytes: 0,
             items: None,
             is_encrypted: false,
+            region: None,
             throttle: crate::cluster::Throttle::None,
         }
     }

@@ -162,7 +162,7 @@ pub fn run<C: Core>(plan: &Plan) -> Result<Report, Box<Failure>> {
 }
 
 /// The message of a panic.
-fn said(panic: &dyn Any) -> String {
+pub(crate) fn said(panic: &dyn Any) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("silently").to_owned()
 }
@@ -181,6 +181,7 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
         padding_bytes: if plan.seed % LARGE_ITEMS_EVERY == 5 { OUTCOMES_BYTES_MAX / 4 } else { 0 },
         items: None,
         is_encrypted: plan.is_encrypted(),
+        region: None,
         throttle: Throttle::None,
     };
     let (mut swarm, mut workload) = (Swarm::draw(&mut random), Workload::draw(&mut random));

@@ -65,6 +65,7 @@ impl ScriptedCluster {
             padding_bytes: 0,
             items: None,
             is_encrypted: false,
+            region: None,
             throttle: crate::cluster::Throttle::None,
         };
         let archive = Archive::new(1, mutants);

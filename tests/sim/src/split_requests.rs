@@ -120,6 +120,7 @@ mod tests {
             padding_bytes: 0,
             items: None,
             is_encrypted: false,
+            region: None,
             throttle: crate::cluster::Throttle::None,
         };
         let part = |from: usize, to: usize| Part {

@@ -1,7 +1,7 @@
 //! Runs many seeds on as many threads as there are cores, each seed in one thread.
 
 use crate::cluster::Core;
-use crate::coverage::Counts;
+use crate::coverage::{Counts, REQUIRED};
 use crate::run::{Plan, Report, run};
 use std::fmt::Write;
 use std::ops::Range;
@@ -24,15 +24,29 @@ pub struct Sweep {
     pub virtual_ns: u64,
     /// What happened, by name.
     pub seen: Counts,
+    /// The events that a range must cover.
+    required: &'static [&'static str],
     /// The least seed that failed, and why. No seed begins after one has failed.
     pub failure: Option<(u64, String)>,
 }
 
 /// Runs a range of seeds, each by this plan with its own seed.
 pub fn sweep<C: Core>(seeds: Range<u64>, threads: usize, plan: &Plan) -> Sweep {
+    sweep_with(seeds, threads, &REQUIRED, &|seed| {
+        run::<C>(&Plan { seed, ..plan.clone() }).map_err(|failure| failure.to_string())
+    })
+}
+
+/// Calls `run` for each seed of a range.
+pub(crate) fn sweep_with(
+    seeds: Range<u64>,
+    threads: usize,
+    required: &'static [&'static str],
+    run: &(dyn Fn(u64) -> Result<Report, String> + Sync),
+) -> Sweep {
     let (next, failed) = (AtomicU64::new(seeds.start), AtomicBool::new(false));
     let (results, received) = mpsc::channel();
-    let mut sweep = Sweep::default();
+    let mut sweep = Sweep { required, ..Sweep::default() };
     std::thread::scope(|scope| {
         for _ in 0..threads {
             let (results, next, failed, end) = (results.clone(), &next, &failed, seeds.end);
@@ -42,8 +56,7 @@ pub fn sweep<C: Core>(seeds: Range<u64>, threads: usize, plan: &Plan) -> Sweep {
                     if seed >= end {
                         break;
                     }
-                    let plan = Plan { seed, ..plan.clone() };
-                    let result = run::<C>(&plan).map_err(|failure| failure.to_string());
+                    let result = run(seed);
                     failed.fetch_or(result.is_err(), Ordering::Relaxed);
                     // The receiver waits for all threads, so it is there.
                     let _ = results.send((seed, result));
@@ -78,7 +91,7 @@ impl Sweep {
 
     /// Whether no seed failed, and nothing required was missing.
     pub fn is_good(&self) -> bool {
-        self.failure.is_none() && self.seen.missing().is_empty()
+        self.failure.is_none() && self.seen.missing(self.required).is_empty()
     }
 
     /// A summary for a person; faults come last. Events that never happened are listed only for a
@@ -92,7 +105,7 @@ impl Sweep {
              {steps} steps, {virtual_s} virtual seconds\n{}",
             self.seen
         );
-        let missing = self.seen.missing();
+        let missing = self.seen.missing(self.required);
         if is_range && !missing.is_empty() {
             let _ = writeln!(text, "never happened: {}", missing.join(", "));
         }

@@ -18,6 +18,7 @@ use evenkeel_history::serial::{self, Chain, Version};
 use evenkeel_model::catalogue::TableFeatures;
 use evenkeel_model::catalogue::features::GlobalIndex;
 use evenkeel_model::changes::{Cause, Change, FeedPosition, Head};
+use evenkeel_model::global::{deleted_key, parse_schedule_key};
 use evenkeel_model::hex::Hex;
 use evenkeel_model::index::{Projection, local_key, project, projected};
 use evenkeel_model::item::{HEADER_BYTES, is_system_row};
@@ -81,6 +82,7 @@ struct Content {
     prepared: usize,
     /// Names of transactions.
     names: usize,
+    tombstones: usize,
 }
 
 /// A stream record.
@@ -112,6 +114,8 @@ impl Content {
                 Some((SystemRow::Change, turn)) => self.add_change(turn, image),
                 Some((SystemRow::Prepared, _)) => self.prepared += 1,
                 Some(_) => {}
+                None if parse_schedule_key(&margin, key).is_some() => {}
+                None if deleted_key(key, image).is_some() => self.tombstones += 1,
                 None if !is_system_row(image) => {
                     self.items.insert(key.clone(), image.clone());
                 }
@@ -168,6 +172,33 @@ impl Tables {
         })
     }
 
+    /// Takes one table and its indexes from the rows of their partitions.
+    pub(crate) fn of(table: TableId, duties: TableFeatures, partitions: &[(Part, Rows)]) -> Tables {
+        let mut hidden: BTreeMap<u64, Content> = BTreeMap::new();
+        for (part, rows) in partitions {
+            hidden.entry(part.table).or_default().add(&part.lower, rows);
+        }
+        Tables { duties, clients: hidden.remove(&table.0).unwrap_or_default(), hidden, ledger: None }
+    }
+
+    /// The stored items, by key.
+    pub(crate) fn items(&self) -> &Images {
+        &self.clients.items
+    }
+
+    /// The number of tombstones.
+    pub(crate) fn tombstones(&self) -> usize {
+        self.clients.tombstones
+    }
+
+    /// The marks of the old and new image in each stream record of a key.
+    pub(crate) fn history(&self, key: &[u8]) -> Vec<(Option<u64>, Option<u64>)> {
+        self.clients
+            .records(key)
+            .map(|(_, record)| (record.old.as_deref().and_then(mark_in), record.mark))
+            .collect()
+    }
+
     /// Whether no item waits for the decision of a transaction.
     pub fn are_free(&self) -> bool {
         self.clients.prepared == 0 && self.hidden.values().all(|content| content.prepared == 0)
@@ -189,18 +220,23 @@ impl Tables {
     /// # Errors
     /// What is wrong, in words for a person.
     pub fn check(&self, items: &Items, transactions: &Transactions) -> Result<(), String> {
-        self.duties.global.iter().try_for_each(|index| self.check_global(index))?;
-        self.check_local()?;
+        self.check_derived()?;
         if self.duties.stream.is_none() {
             return Ok(());
         }
-        self.check_stream()?;
         let all = transactions.all();
         all.iter().try_for_each(|txn| self.check_transaction(items, txn))?;
         match serial::circle(&self.chains(items, &all, &transactions.reads())) {
             Some(circle) => Err(format!("transactions have no order: {circle}")),
             None => Ok(()),
         }
+    }
+
+    /// Checks the indexes and the stream.
+    pub(crate) fn check_derived(&self) -> Result<(), String> {
+        self.duties.global.iter().try_for_each(|index| self.check_global(index))?;
+        self.check_local()?;
+        if self.duties.stream.is_some() { self.check_stream() } else { Ok(()) }
     }
 
     fn check_global(&self, index: &GlobalIndex) -> Result<(), String> {

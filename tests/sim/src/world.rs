@@ -226,6 +226,26 @@ impl<C: Core> World<C> {
         clock.local_ns(self.now_ns).cast_signed() + wall_ahead_ns - self.now_ns.cast_signed()
     }
 
+    /// When the next event is due.
+    pub(crate) fn next_ns(&self) -> Option<u64> {
+        self.queue.first_key_value().map(|((at_ns, _), _)| *at_ns)
+    }
+
+    /// Advances true time, at most to the next event. This keeps several worlds in step.
+    pub(crate) fn advance_to(&mut self, now_ns: u64) {
+        self.now_ns = now_ns;
+    }
+
+    /// Loses all messages between cores that are in flight.
+    pub(crate) fn drop_messages(&mut self) {
+        self.queue.retain(|_, event| !matches!(**event, Event::Message { .. }));
+    }
+
+    /// Calls a core and runs its tasks, unless it is down or stalled.
+    pub(crate) fn visit(&mut self, place: CoreAddr, what: impl FnOnce(&C)) {
+        self.wake(place, Event::Wake { to: place }, what);
+    }
+
     /// Lets the next event happen.
     pub fn step(&mut self) -> Option<Occurrence> {
         let ((at_ns, number), event) = self.queue.pop_first()?;

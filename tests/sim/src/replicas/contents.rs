@@ -57,7 +57,7 @@ impl Contents {
 }
 
 /// All rows of a partition, unless its leader term changed meanwhile.
-async fn all_rows(partition: Rc<Local>, engine: LocalEngine) -> Option<Rows> {
+pub async fn all_rows(partition: Rc<Local>, engine: LocalEngine) -> Option<Rows> {
     let (term, applied) = (partition.term()?, partition.applied().0);
     let query = RangeQuery {
         lower: Vec::new(),

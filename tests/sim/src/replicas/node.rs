@@ -215,7 +215,7 @@ impl Node {
 }
 
 /// The channel of a single request.
-struct Exchange<F>(Session, Cell<Option<F>>);
+pub struct Exchange<F>(pub Session, pub Cell<Option<F>>);
 
 impl<F: FnOnce(Bytes)> Channel for Exchange<F> {
     fn session(&self) -> &Session {

@@ -54,11 +54,11 @@ impl Calls {
         Calls { own, runtime, outbox, waiting, received, overloaded }
     }
 
-    fn encode(&self, request: Encoder<'_>) -> Frame {
+    pub fn encode(&self, request: Encoder<'_>) -> Frame {
         open_frame(request(self.runtime.random()))
     }
 
-    async fn exchange(&self, to: ShardAddr, request: Frame) -> Result<Frame, CallError> {
+    pub async fn exchange(&self, to: ShardAddr, request: Frame) -> Result<Frame, CallError> {
         let (id, (sender, receiver)) = (request.header.request_id, oneshot::channel());
         self.waiting.borrow_mut().insert(id, sender);
         self.send(to, Payload::Request(request));
