@@ -14,6 +14,7 @@ pub mod flaky_proxy;
 pub mod http;
 pub mod import;
 pub mod native;
+pub mod pairing;
 pub mod processes;
 pub mod regions;
 pub mod router;

@@ -60,6 +60,8 @@ enum Part {
     Powercut,
     /// Nodes killed, stopped, cut off, damaged, lost, drained and added, each in a network namespace of its own
     Chaos,
+    /// Global tables: 2,000 simulator seeds, then an outage of one of three regions in network namespaces
+    Regions,
     /// Real clients of the HTTP API, installed into a temporary directory
     Clients,
     /// The documented nginx and haproxy configurations, with a router stopped under load
@@ -201,6 +203,11 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
             let import = Call::new(line).with("EVENKEEL_LONG", 1).with("EVENKEEL_BINARY", binary);
             vec![both, import, arguments.configure(call)]
         }
+        Part::Regions => {
+            let line = "cargo test --profile quick -p evenkeel-sim --test regions -- --nocapture";
+            let seeds = arguments.configure(Call::new(line).with("EVENKEEL_LONG", 1));
+            [vec![seeds], on_program(Call::new("bash tests/cluster/regions/run.sh"))].concat()
+        }
         Part::Powercut => on_program(Call::new("bash tests/cluster/powercut/run.sh")),
     }
 }
@@ -338,6 +345,7 @@ mod tests {
                 "limits",
                 "powercut",
                 "chaos",
+                "regions",
                 "clients",
                 "proxies",
                 "opentofu",

@@ -10,7 +10,7 @@ use evenkeel_wire::{
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Endpoint, RecvStream, SendStream, TransportConfig};
 use std::fs;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,9 +41,10 @@ impl Peer {
         let (mut config, mut transport) = (ClientConfig::new(Arc::new(crypto)), TransportConfig::default());
         transport.keep_alive_interval(Some(Duration::from_secs(1)));
         config.transport_config(Arc::new(transport));
-        let endpoint = Endpoint::client((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-        let connecting =
-            endpoint.connect_with(config, file.seeds[node - 1].parse().unwrap(), tls::SERVER_NAME).unwrap();
+        let address: SocketAddr = file.seeds[node - 1].parse().unwrap();
+        let local = if address.ip().is_loopback() { Ipv4Addr::LOCALHOST } else { Ipv4Addr::UNSPECIFIED };
+        let endpoint = Endpoint::client((local, 0).into()).unwrap();
+        let connecting = endpoint.connect_with(config, address, tls::SERVER_NAME).unwrap();
         let peer = Peer(Mutex::new(connecting.await.ok()?.open_bi().await.unwrap()));
         let hello = Hello {
             cluster: None,

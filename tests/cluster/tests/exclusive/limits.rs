@@ -6,6 +6,7 @@
 
 mod api;
 mod checks;
+mod regions;
 mod table;
 mod values;
 mod workload;
@@ -167,6 +168,15 @@ async fn run(mut random: Random, is_long: bool) {
 
 #[tokio::test]
 async fn requests_at_the_limits_harm_nothing() {
+    for_each_seed(run).await;
+}
+
+#[tokio::test]
+async fn requests_at_the_limits_are_replicated_between_regions() {
+    for_each_seed(regions::run).await;
+}
+
+async fn for_each_seed(run: impl AsyncFn(Random, bool)) {
     let _turn = crate::take_turn(module_path!()).await;
     if std::env::var_os("EVENKEEL_LONG").is_none() {
         return run(Random::from_environment(), false).await;
