@@ -1,6 +1,6 @@
 //! One of three regions is cut off under load and returns, with real processes in network namespaces.
 //!
-//! `cargo xtask long regions` runs this in a network of its own. `docs/region-outage.md` shows its output.
+//! `cargo xtask long regions` runs this in a network of its own. `docs/regions.md` shows its output.
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
