@@ -106,7 +106,7 @@ has_no_table() {
 }
 
 global_table() {
-    start global.tf --regions us-east-1,eu-west-1,ap-south-1
+    start global.tf --regions us-east-1,eu-west-1,ap-south-1 --nodes 1
     for protected in true false; do
         check tofu apply -auto-approve -var "protected=$protected"
         check tofu plan -detailed-exitcode -var "protected=$protected"

@@ -1,8 +1,14 @@
 //! Global tables through the DynamoDB API and `evenkeel region`.
 
-use evenkeel_cluster_tests::data_directory;
-use evenkeel_cluster_tests::http::{access_key, create_table};
+use crate::access::client_file;
+use crate::access::peer::{Peer, request};
+use evenkeel_client::{AttributeValue, KeyValue, encode_item, encode_key};
+use evenkeel_cluster_tests::http::{access_key, create_table, now_s};
 use evenkeel_cluster_tests::regions::{Region, replica_update, start, until};
+use evenkeel_cluster_tests::{Dev, data_directory, native};
+use evenkeel_model::Timestamp;
+use evenkeel_wire::Kind;
+use evenkeel_wire::message::{MergeRows, ReplicaLink, ReplicatedRow, ToPartition};
 use serde_json::{Value, json};
 
 const US: &str = "us-east-1";
@@ -37,7 +43,7 @@ async fn items(region: &Region, index: Option<&str>) -> String {
 #[tokio::test]
 async fn replicas_join_converge_after_an_outage_share_settings_and_leave() {
     let directory = data_directory();
-    let (dev, [us, eu]) = &start(directory.path(), [US, EU], &[]).await;
+    let (_dev, [us, eu]) = &start(directory.path(), [US, EU], &[]).await;
     create(us).await;
     create(eu).await;
     for (action, region, text) in [
@@ -72,7 +78,7 @@ async fn replicas_join_converge_after_an_outage_share_settings_and_leave() {
     eu.call("UpdateTable", &leave).await;
     for region in [eu, us] {
         region.until_replicas(TABLE, &[]).await;
-        assert_eq!(items(region, None).await, "a=eu c=us d=last", "{}", dev.said());
+        assert_eq!(items(region, None).await, "a=eu c=us d=last");
     }
 }
 
@@ -173,7 +179,7 @@ async fn only_regional_settings_are_forwarded_and_both_regions_authorize_them() 
     forwarded.rejects("UpdateTable", &protect, "must be the only operation").await;
 
     for (region, peer, is_on) in [(eu, US, false), (us, EU, false), (eu, US, true), (us, EU, true)] {
-        let client = evenkeel_cluster_tests::native::connect(&region.data.join("client.toml")).await;
+        let client = native::connect(&region.data.join("client.toml")).await;
         let mut pairing = client.pairings().await.unwrap().peer(peer).unwrap().clone();
         pairing.forwarding = is_on;
         client.pair_region(&pairing).await.unwrap();
@@ -191,4 +197,66 @@ async fn only_regional_settings_are_forwarded_and_both_regions_authorize_them() 
     until("the local replica is deleted", async || us.describe(TABLE).await.is_null()).await;
     eu.until_replicas(TABLE, &[]).await;
     assert_eq!(items(eu, None).await, "a=us");
+}
+
+/// Makes the first region merge a write that its peer never made. `None` is a delete.
+async fn plant(dev: &Dev, key: &str, value: Option<&str>) {
+    let row = native::connect(&dev.client_file()).await.global_table(TABLE).await.unwrap().unwrap();
+    let from = row.links[0].peer;
+    let link = ReplicaLink { table: row.descriptor.id, epoch: row.descriptor.epoch, from, to: row.own };
+    let text = |text: &str| AttributeValue::S(text.to_owned());
+    let item = value.map(|value| encode_item(&[("pk", text(key)), ("v", text(value))].into_iter().collect()));
+    let key = &encode_key(&KeyValue::S(key.to_owned()), None);
+    let node = Peer::connect(&client_file(dev, "node-1")).await;
+    let (partition, generation) = node.route(TABLE, key).await;
+    // Ahead of the floor, which follows the clock.
+    let time = Timestamp((now_s().unsigned_abs() + 2) * 1_000_000_000);
+    let rows = vec![ReplicatedRow { key, time, replica: from, item: item.as_deref() }];
+    let merge = request(&MergeRows { link, is_resync: false, rows });
+    let message = ToPartition { partition, generation, key, region: EU.to_owned(), request: &merge };
+    assert_eq!(node.call(&request(&message)).await.header.kind, Kind::RowsMerged as u16);
+}
+
+#[tokio::test]
+async fn a_difference_is_reported_until_it_is_repaired_and_a_lost_region_is_removed() {
+    let directory = data_directory();
+    let (dev, [us, eu]) =
+        &start(directory.path(), [US, EU], &["--nodes", "1", "--cores-per-node", "1"]).await;
+    create(us).await;
+    for key in ["a", "b", "c"] {
+        put(us, key, "good").await;
+    }
+    us.replicate(TABLE, eu).await;
+    for (key, value) in [("a", Some("bad")), ("b", None), ("d", Some("bad"))] {
+        plant(dev, key, value).await;
+    }
+    let planted_ms = (now_s() + 2) * 1000;
+    let horizon = || us.json_of(&["status"])["global_tables"][0]["horizon_ms"].as_i64();
+    until("the horizon passes the planted writes", async || horizon() > Some(planted_ms)).await;
+    let output = us.run(&["region", "verify", "-o", "json"]);
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let keys = report["comparisons"][0]["keys"].as_array().unwrap().iter();
+    let mut keys: Vec<_> = keys.filter_map(|found| found["key"]["pk"]["S"].as_str()).collect();
+    keys.sort_unstable();
+    assert_eq!((output.status.code(), keys), (Some(1), vec!["a", "b", "d"]), "{report}");
+    let gauge_is = async |value: &str| {
+        let is_gauge = |line: &str| line.starts_with("evenkeel_region_differences{") && line.ends_with(value);
+        dev.admin("/metrics").await.text().lines().any(is_gauge)
+    };
+    until("the alarm's gauge rises", async || gauge_is(" 3").await).await;
+    us.fails(&["status", "--check"], "differs from region eu-west-1");
+    assert_eq!(items(us, None).await, "a=bad c=good d=bad");
+
+    assert_eq!(
+        us.json_of(&["region", "verify", TABLE, "--repair-from", EU])["comparisons"][0]["repaired"],
+        3
+    );
+    assert_eq!([items(us, None).await, items(eu, None).await], ["a=good b=good c=good"; 2]);
+    until("the gauge falls", async || gauge_is(" 0").await).await;
+
+    us.link("cut").await;
+    eu.json_of(&["region", "remove", US, "--yes"]);
+    let status = eu.json_of(&["region", "status"]);
+    assert_eq!([&status["peers"], &status["global_tables"]], [&json!([]); 2]);
+    put(eu, "a", "alone").await;
 }

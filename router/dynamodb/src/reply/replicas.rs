@@ -6,8 +6,7 @@ use serde_json::{Value, json};
 
 /// The `TableStatus` of a global table whose local table is active.
 pub(super) fn global_status(global: &GlobalTableRow) -> &'static str {
-    let is_changing =
-        |peer: &Member| peer.state.is_leaving() || matches!(global.status(peer), "CREATING" | "DELETING");
+    let is_changing = |peer: &Member| matches!(global.status(peer), "CREATING" | "UPDATING" | "DELETING");
     match global.status(global.local()) {
         "ACTIVE" if global.peers().any(is_changing) => "UPDATING",
         status => status,

@@ -65,7 +65,7 @@ pub(super) async fn route(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         )),
         CallOutcome::Unknown(reason) => {
             let text = format!(
-                "No response from region {region}, for which the request is signed: a change may or may not have been applied"
+                "No response from region {region}, for which the request is signed: its outcome is unknown"
             );
             Err(ApiError::new(ErrorKind::InternalServerError, text).because(reason))
         }

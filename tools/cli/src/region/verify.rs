@@ -81,7 +81,10 @@ impl VerifyArguments {
     async fn compare(&self, client: &Client, table: &str) -> Result<Vec<RegionComparison>, CommandError> {
         let mut options = VerifyOptions::default();
         (options.timeout, options.repair_from) = (self.timeout, self.repair_from.clone());
-        let first = client.verify_replicas(table, &options).await?;
+        let mut first = client.verify_replicas(table, &options).await?;
+        // A replica that was just removed has nothing to compare.
+        let row = client.global_table(table).await?;
+        first.retain(|one| row.as_ref().is_some_and(|row| row.descriptor.member_in(&one.region).is_some()));
         if options.repair_from.take().is_none() || first.iter().all(|comparison| comparison.differences == 0)
         {
             return Ok(first);
