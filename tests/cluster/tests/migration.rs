@@ -169,6 +169,14 @@ async fn changes_are_printed_and_forwarded_from_the_checkpoint() {
     }
     expect(stream("tail --start oldest --limit 2"), 0, &["INSERT", "MODIFY", "paid"]);
 
+    let tail = |flags: &str| command(directory.path(), &format!("stream tail {TABLE} --start oldest --limit 1 {flags}"));
+    std::os::unix::fs::symlink(dev.client_file().parent().unwrap(), directory.path().join("evenkeel-data")).unwrap();
+    let mut named = tail("--cluster evenkeel-data");
+    named.env("AWS_ENDPOINT_URL", "overridden");
+    expect(named, 0, &["INSERT"]);
+    expect(tail(""), 0, &["INSERT"]);
+    expect(tail("--cluster missing"), 1, &["missing"]);
+
     for pair in states.windows(2) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let line =

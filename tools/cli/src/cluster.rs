@@ -8,7 +8,7 @@ use evenkeel_model::ClusterId;
 use std::path::{Path, PathBuf};
 
 /// The file that `evenkeel dev` writes in its data directory.
-const FILE: &str = "client.toml";
+pub const FILE: &str = "client.toml";
 
 /// Reads the path of a client's configuration, or of the directory in which `evenkeel dev` has written one.
 pub fn client_file() -> impl TypedValueParser<Value = PathBuf> {

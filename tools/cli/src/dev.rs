@@ -253,7 +253,7 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
         if let Some(directory) = &ephemeral {
             config.data = directory.data();
         }
-        let data = config.data.clone();
+        let (data, region) = (config.data.clone(), config.region.clone());
         let given_up = config.given_up.clone();
         let mut cluster = match signals.while_starting(given_up, || LocalCluster::start(config)).await? {
             (Ok(cluster), false) => cluster,
@@ -262,6 +262,7 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
             (Err(error), _) => return Err(error.into()),
         };
         crate::debug::record_admin_address(&data, cluster.admin());
+        crate::migrate::record_endpoint(&data, connectable(cluster.endpoint()), &region);
         announce_cluster(&cluster, &data, began.elapsed());
         let beside = match announce_rest(&cluster, arguments, region_index.unwrap_or(0)).await {
             Ok(beside) => beside,

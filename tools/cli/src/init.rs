@@ -315,6 +315,11 @@ impl Files<'_> {
     }
 }
 
+/// A URL of the API of the cluster that was initialized in this directory.
+pub fn endpoint(directory: &Path) -> Option<String> {
+    read(&directory.join(CLUSTER_FILE)).ok()?.endpoints().into_iter().next()
+}
+
 fn read(file: &Path) -> Result<Cluster, InitError> {
     let text = fs::read_to_string(file).map_err(file_error(file))?;
     toml::from_str(&text).map_err(malformed(file))

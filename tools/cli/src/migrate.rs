@@ -1,10 +1,17 @@
-//! `evenkeel migrate` and `evenkeel stream`: their runtime, signals and output.
+//! `evenkeel migrate` and `evenkeel stream`: their runtime, signals, output and `--cluster`.
 
-use crate::output;
+use crate::{cluster, dev, init, output};
+use evenkeel_client::ClientFile;
 use crate::signals::{StopSignals, waiting_runtime};
 use evenkeel_migrate::migration::{self, MigrateArguments};
-use evenkeel_migrate::stream::{self, StreamArguments};
+use evenkeel_migrate::stream::{self, ClusterEndpoint, StreamArguments};
 use std::error::Error;
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+
+/// Holds `URL REGION` in the data directory of `evenkeel dev`, whose port can change with each start.
+const ENDPOINT_FILE: &str = "endpoint";
 
 /// Stream commands log which stream they read.
 pub const STREAM_FILTER: &str = "warn,evenkeel_migrate=info";
@@ -22,6 +29,30 @@ pub fn run_stream(arguments: &StreamArguments) -> Result<(), Box<dyn Error>> {
     waiting_runtime()?.block_on(async {
         let mut signals = StopSignals::catch()?;
         let print = |text: &str| output::print_part(text).map_err(std::io::Error::other);
-        Ok(stream::run(arguments, print, signals.received()).await?)
+        Ok(stream::run(arguments, locate, print, signals.received()).await?)
     })
+}
+
+/// Records where `evenkeel dev` serves the API.
+pub fn record_endpoint(data: &Path, address: SocketAddr, region: &str) {
+    if let Err(error) = fs::write(data.join(ENDPOINT_FILE), format!("http://{address} {region}\n")) {
+        tracing::warn!("cannot record the endpoint for `evenkeel stream`: {error}");
+    }
+}
+
+fn recorded_endpoint(data: &Path) -> Option<ClusterEndpoint> {
+    let text = fs::read_to_string(data.join(ENDPOINT_FILE)).ok()?;
+    let (url, region) = text.trim().split_once(' ')?;
+    Some(ClusterEndpoint { url: url.to_owned(), region: Some(region.to_owned()), ca: None })
+}
+
+/// A client configuration lists no routers, so their address comes from the files around it.
+fn locate(path: Option<&Path>) -> Result<Option<ClusterEndpoint>, String> {
+    let Some(path) = path else { return Ok(recorded_endpoint(Path::new(dev::DATA_DEFAULT))) };
+    let file = if path.is_dir() { path.join(cluster::FILE) } else { path.to_owned() };
+    let ca = ClientFile::read(&file).map_err(|error| error.to_string())?.tls.ca;
+    let found = recorded_endpoint(&file.with_file_name(".")).or_else(|| {
+        Some(ClusterEndpoint { url: init::endpoint(&file.with_file_name(".."))?, region: None, ca: Some(ca) })
+    });
+    found.map(Some).ok_or_else(|| format!("no router address is recorded for {}; add --endpoint URL", file.display()))
 }

@@ -106,7 +106,11 @@ impl<'a> Reader<'a> {
     /// Fixes the initial positions, which the caller may store.
     pub async fn start(api: &'a Api, arn: &str, pages: &'a Semaphore, start: Start) -> Result<Reader<'a>> {
         let (reader, saved_ms) = (Reader::resume(api, arn, pages, Positions::new()), api.now_ms());
-        let (shards, _) = reader.list().await?;
+        let (shards, _) = reader.list().await.map_err(|error| match error {
+            // DescribeTable can be forwarded to the region of its signature.
+            Error::Gap(gap) => Error::Gap(format!("{gap} (for a global table, name the endpoint's own region)")),
+            error => error,
+        })?;
         let open = async |shard: &Value| -> Result {
             let id = text(&shard["ShardId"]);
             let closed = shard["SequenceNumberRange"]["EndingSequenceNumber"].is_string();

@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::reader::Start;
 use reqwest::Url;
 use serde_json::json;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Where `evenkeel dev` listens.
@@ -18,6 +18,20 @@ const ENDPOINT_DEFAULT: &str = "http://127.0.0.1:8000";
 
 /// Prints to standard output, and returns false if that is closed.
 pub type Print = fn(&str) -> std::io::Result<bool>;
+
+/// Finds the API of the cluster that `--cluster` names, or else of the default cluster if there is one.
+pub type Locate = fn(Option<&Path>) -> std::result::Result<Option<ClusterEndpoint>, String>;
+
+/// A cluster's DynamoDB API, according to its files.
+#[derive(Default)]
+pub struct ClusterEndpoint {
+    /// The URL.
+    pub url: String,
+    /// The cluster's region, if known.
+    pub region: Option<String>,
+    /// The cluster's CA certificate.
+    pub ca: Option<PathBuf>,
+}
 
 /// Arguments of `evenkeel stream`.
 #[derive(clap::Args)]
@@ -41,16 +55,21 @@ enum Command {
 struct Source {
     /// The table, whose stream must be enabled.
     table: String,
-    /// URL of the DynamoDB API [default: $AWS_ENDPOINT_URL, the profile's endpoint_url, or port 8000 on 127.0.0.1].
+    /// Client configuration file or its directory: the data directory of `evenkeel dev`, or `operator` from `evenkeel
+    /// init`. It selects the endpoint; requests are still signed with AWS credentials.
+    #[arg(long, value_name = "FILE")]
+    cluster: Option<PathBuf>,
+    /// URL of the DynamoDB API [default: that of --cluster, $AWS_ENDPOINT_URL, the profile or ./evenkeel-data, or port
+    /// 8000 on 127.0.0.1].
     #[arg(long, alias = "endpoint-url", value_name = "URL", value_parser = parse_endpoint)]
     endpoint: Option<Url>,
     /// AWS profile [default: credentials in the environment, $AWS_PROFILE, or the default profile].
     #[arg(long, value_name = "NAME")]
     profile: Option<String>,
-    /// Region to sign for [default: that of the URL, the environment or the profile, or us-east-1].
+    /// Region to sign for [default: that of the cluster, the URL, the environment or the profile, or us-east-1].
     #[arg(long, value_name = "NAME")]
     region: Option<String>,
-    /// CA certificates of the endpoint [default: $AWS_CA_BUNDLE, the profile's ca_bundle, or the system's].
+    /// CA certificates of the endpoint [default: $AWS_CA_BUNDLE, the profile's ca_bundle, the cluster's or the system's].
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
 }
@@ -59,25 +78,33 @@ struct Source {
 ///
 /// # Errors
 /// If a request is rejected, or unread records have expired.
-pub async fn run(arguments: &StreamArguments, print: Print, stop: impl Future<Output = ()>) -> Result {
+pub async fn run(arguments: &StreamArguments, locate: Locate, print: Print, stop: impl Future<Output = ()>) -> Result {
     match &arguments.command {
         Command::Tail(arguments) => tokio::select! {
-            result = tail::run(arguments, print) => result,
+            result = tail::run(arguments, locate, print) => result,
             () = stop => Ok(()),
         },
-        Command::Forward(arguments) => forward::run(arguments, stop).await,
+        Command::Forward(arguments) => forward::run(arguments, locate, stop).await,
     }
 }
 
 impl Source {
-    fn connect(&self) -> Result<Api> {
+    fn connect(&self, locate: Locate) -> Result<Api> {
         let profile = Profile::load(self.profile.as_deref())?;
         let configured = profile.setting(&["AWS_ENDPOINT_URL_DYNAMODB", "AWS_ENDPOINT_URL"], "endpoint_url");
-        let url =
-            self.endpoint.clone().map_or_else(|| parse_endpoint(configured.unwrap_or(ENDPOINT_DEFAULT)), Ok);
-        let url =
-            url.map_err(|error| Error::Precondition(format!("AWS_ENDPOINT_URL or endpoint_url: {error}")))?;
-        Api::new(&url, profile, self.region.as_deref(), self.ca.as_deref())
+        let url = self.endpoint.as_ref().map(Url::as_str).or(configured.filter(|_| self.cluster.is_none()));
+        let located = match url {
+            Some(_) => None,
+            None => locate(self.cluster.as_deref()).map_err(Error::Precondition)?,
+        };
+        let ClusterEndpoint { url, region, ca } = located.unwrap_or_else(|| ClusterEndpoint {
+            url: url.unwrap_or(ENDPOINT_DEFAULT).to_owned(),
+            ..ClusterEndpoint::default()
+        });
+        let url = parse_endpoint(&url)
+            .map_err(|error| Error::Precondition(format!("AWS_ENDPOINT_URL, endpoint_url or --cluster: {error}")))?;
+        let ca = ca.filter(|_| profile.setting(&["AWS_CA_BUNDLE"], "ca_bundle").is_none());
+        Api::new(&url, profile, self.region.as_deref().or(region.as_deref()), self.ca.as_deref().or(ca.as_deref()))
     }
 
     async fn stream(&self, api: &Api) -> Result<String> {

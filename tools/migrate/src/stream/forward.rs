@@ -1,7 +1,7 @@
 //! `evenkeel stream forward`: the lease, the checkpoints, and the move from one stream to the next.
 
 use super::delivery::{Handler, HandlerArguments, lambda_record};
-use super::{Source, parse_start};
+use super::{Locate, Source, parse_start};
 use crate::api::stream_label;
 use crate::checkpoints::{Checkpoints, TABLE_DEFAULT};
 use crate::error::{Error, Result};
@@ -49,14 +49,14 @@ struct Forwarder<'a> {
     lease: &'a Lease<'a>,
 }
 
-pub async fn run(arguments: &Arguments, stop: impl Future<Output = ()>) -> Result {
+pub async fn run(arguments: &Arguments, locate: Locate, stop: impl Future<Output = ()>) -> Result {
     let table = &arguments.source.table;
     if *table == arguments.checkpoint_table {
         return Err(Error::Precondition(
             "a table cannot hold its own checkpoints; change --checkpoint-table".to_owned(),
         ));
     }
-    let (api, handler) = (arguments.source.connect()?, Handler::new(&arguments.handler)?);
+    let (api, handler) = (arguments.source.connect(locate)?, Handler::new(&arguments.handler)?);
     let name = arguments.name.clone().unwrap_or_else(|| arguments.handler.name());
     let checkpoints =
         Checkpoints { api: &api, table: &arguments.checkpoint_table, job: format!("forward/{table}/{name}") };

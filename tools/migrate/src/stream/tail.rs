@@ -1,6 +1,6 @@
 //! `evenkeel stream tail`.
 
-use super::{Print, Source, parse_start};
+use super::{Locate, Print, Source, parse_start};
 use crate::api::text;
 use crate::error::{Error, Result};
 use crate::reader::{Consumer, PAGE_RECORDS_MAX, Position, Reader, Start, created_ms};
@@ -39,8 +39,8 @@ struct Printer {
     remaining: Cell<u64>,
 }
 
-pub async fn run(arguments: &Arguments, print: Print) -> Result {
-    let (api, pages) = (arguments.source.connect()?, Semaphore::new(PAGES_MAX));
+pub async fn run(arguments: &Arguments, locate: Locate, print: Print) -> Result {
+    let (api, pages) = (arguments.source.connect(locate)?, Semaphore::new(PAGES_MAX));
     let printer = Printer {
         print,
         output: arguments.output,
