@@ -30,7 +30,8 @@ pub struct MigrateArguments {
     /// Copy into a table that has items, and DELETE those that the source lacks.
     #[arg(long)]
     pub(super) overwrite: bool,
-    /// Maximum items per second to copy or verify, over all tables [default: no limit].
+    /// Maximum items per second to copy or verify, and to replay, over all tables. It must exceed the source's write
+    /// rate [default: no limit].
     #[arg(long, alias = "rate-limit", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) rate: Option<u32>,
     /// Batches of 25 items in flight.

@@ -97,7 +97,7 @@ impl Job<'_> {
                 );
             }
             let (keys, requests): (Vec<_>, Vec<_>) = latest.into_iter().unzip();
-            self.target.write(&requests, self).await?;
+            self.target.write_paced(&requests, self).await?;
             self.record_for_recheck(&keys)?;
             self.update(|state| state.changes.start = next);
             self.applied_ms.set(if next == pending.end { read_ms } else { time_ms.min(read_ms) });

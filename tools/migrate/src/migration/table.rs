@@ -24,6 +24,8 @@ pub struct Endpoint {
     pages: Semaphore,
     batches: Semaphore,
     rate: RateLimit,
+    /// Separate from `rate`, so that a scan cannot starve the replay.
+    replay_rate: RateLimit,
 }
 
 impl Endpoint {
@@ -35,6 +37,7 @@ impl Endpoint {
             pages: Semaphore::new(segments),
             batches: Semaphore::new(concurrency),
             rate: RateLimit::new(rate),
+            replay_rate: RateLimit::new(rate),
         }
     }
 }
@@ -166,6 +169,17 @@ impl<'a> Table<'a> {
         try_join_all(batches).await.map(drop)
     }
 
+    /// Like [`Table::write`], within the rate limit. For writes that no read has paced.
+    pub async fn write_paced(&self, requests: &[String], writer: &impl Writer) -> Result {
+        let rate = &self.endpoint.replay_rate;
+        let size = rate.per_second.map_or(usize::MAX, |rate| BATCH_ITEMS_MAX.min(rate as usize));
+        let write = async |requests: &[String]| {
+            rate.take(requests.len()).await;
+            self.write(requests, writer).await
+        };
+        try_join_all(requests.chunks(size).map(&write)).await.map(drop)
+    }
+
     async fn write_batch(&self, requests: &[String], writer: &impl Writer) -> Result {
         let _permit = self.endpoint.batches.acquire().await;
         let (mut pending, mut backoff) = (format!("[{}]", requests.join(",")), Backoff::default());
@@ -220,6 +234,21 @@ mod tests {
         fn uncertain(&self, keys: Vec<String>) {
             self.borrow_mut().extend(keys);
         }
+    }
+
+    #[tokio::test]
+    async fn paced_writes_keep_to_the_rate() {
+        let (sender, written) = std::sync::mpsc::channel();
+        let api = crate::mock::api(move |_, request| {
+            sender.send(elements(&request["RequestItems"]["t"]).len()).unwrap();
+            Ok(json!({}))
+        });
+        let (endpoint, uncertain) = (Endpoint::new(api, 4, Some(200)), RefCell::new(Vec::new()));
+        let table = Table::new(&endpoint, &json!({"TableName": "t"}));
+        let began = std::time::Instant::now();
+        table.write_paced(&(0..60).map(put_request).collect::<Vec<_>>(), &uncertain).await.unwrap();
+        assert!(began.elapsed().as_millis() >= 300);
+        assert_eq!(written.try_iter().sum::<usize>(), 60);
     }
 
     #[tokio::test]
