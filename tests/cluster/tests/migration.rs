@@ -135,6 +135,12 @@ async fn differences_and_stream_gaps_are_reported_and_repaired() {
     expect(there("--once --overwrite"), 1, &["KEYS_ONLY"]);
     set_stream(&mut source, None).await;
     expect(there("--once --overwrite"), 0, &["equal"]);
+
+    delete(&mut target, "1").await;
+    expect(there("--once"), 1, &found[..1]);
+    expect(there(&format!("{CUTOVER} --close-stream")), 1, &found[..1]);
+    expect(there("--once --repair"), 1, &["unfinished cut-over"]);
+    expect(there(&format!("{CUTOVER} --close-stream --repair")), 0, &["repaired 1 items"]);
     assert_eq!(items(&mut target).await, [item(1, "a"), item(2, "a")]);
 }
 
@@ -169,8 +175,11 @@ async fn changes_are_printed_and_forwarded_from_the_checkpoint() {
     }
     expect(stream("tail --start oldest --limit 2"), 0, &["INSERT", "MODIFY", "paid"]);
 
-    let tail = |flags: &str| command(directory.path(), &format!("stream tail {TABLE} --start oldest --limit 1 {flags}"));
-    std::os::unix::fs::symlink(dev.client_file().parent().unwrap(), directory.path().join("evenkeel-data")).unwrap();
+    let tail = |flags: &str| {
+        command(directory.path(), &format!("stream tail {TABLE} --start oldest --limit 1 {flags}"))
+    };
+    std::os::unix::fs::symlink(dev.client_file().parent().unwrap(), directory.path().join("evenkeel-data"))
+        .unwrap();
     let mut named = tail("--cluster evenkeel-data");
     named.env("AWS_ENDPOINT_URL", "overridden");
     expect(named, 0, &["INSERT"]);

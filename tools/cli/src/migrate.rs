@@ -1,8 +1,8 @@
 //! `evenkeel migrate` and `evenkeel stream`: their runtime, signals, output and `--cluster`.
 
+use crate::signals::{StopSignals, waiting_runtime};
 use crate::{cluster, dev, init, output};
 use evenkeel_client::ClientFile;
-use crate::signals::{StopSignals, waiting_runtime};
 use evenkeel_migrate::migration::{self, MigrateArguments};
 use evenkeel_migrate::stream::{self, ClusterEndpoint, StreamArguments};
 use std::error::Error;
@@ -54,5 +54,7 @@ fn locate(path: Option<&Path>) -> Result<Option<ClusterEndpoint>, String> {
     let found = recorded_endpoint(&file.with_file_name(".")).or_else(|| {
         Some(ClusterEndpoint { url: init::endpoint(&file.with_file_name(".."))?, region: None, ca: Some(ca) })
     });
-    found.map(Some).ok_or_else(|| format!("no router address is recorded for {}; add --endpoint URL", file.display()))
+    found
+        .map(Some)
+        .ok_or_else(|| format!("no router address is recorded for {}; add --endpoint URL", file.display()))
 }

@@ -108,7 +108,9 @@ impl<'a> Reader<'a> {
         let (reader, saved_ms) = (Reader::resume(api, arn, pages, Positions::new()), api.now_ms());
         let (shards, _) = reader.list().await.map_err(|error| match error {
             // DescribeTable can be forwarded to the region of its signature.
-            Error::Gap(gap) => Error::Gap(format!("{gap} (for a global table, name the endpoint's own region)")),
+            Error::Gap(gap) => {
+                Error::Gap(format!("{gap} (for a global table, name the endpoint's own region)"))
+            }
             error => error,
         })?;
         let open = async |shard: &Value| -> Result {

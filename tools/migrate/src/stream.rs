@@ -78,7 +78,12 @@ struct Source {
 ///
 /// # Errors
 /// If a request is rejected, or unread records have expired.
-pub async fn run(arguments: &StreamArguments, locate: Locate, print: Print, stop: impl Future<Output = ()>) -> Result {
+pub async fn run(
+    arguments: &StreamArguments,
+    locate: Locate,
+    print: Print,
+    stop: impl Future<Output = ()>,
+) -> Result {
     match &arguments.command {
         Command::Tail(arguments) => tokio::select! {
             result = tail::run(arguments, locate, print) => result,
@@ -101,10 +106,16 @@ impl Source {
             url: url.unwrap_or(ENDPOINT_DEFAULT).to_owned(),
             ..ClusterEndpoint::default()
         });
-        let url = parse_endpoint(&url)
-            .map_err(|error| Error::Precondition(format!("AWS_ENDPOINT_URL, endpoint_url or --cluster: {error}")))?;
+        let url = parse_endpoint(&url).map_err(|error| {
+            Error::Precondition(format!("AWS_ENDPOINT_URL, endpoint_url or --cluster: {error}"))
+        })?;
         let ca = ca.filter(|_| profile.setting(&["AWS_CA_BUNDLE"], "ca_bundle").is_none());
-        Api::new(&url, profile, self.region.as_deref().or(region.as_deref()), self.ca.as_deref().or(ca.as_deref()))
+        Api::new(
+            &url,
+            profile,
+            self.region.as_deref().or(region.as_deref()),
+            self.ca.as_deref().or(ca.as_deref()),
+        )
     }
 
     async fn stream(&self, api: &Api) -> Result<String> {

@@ -69,6 +69,18 @@ pub fn check_pair(source: &Value, target: &Value) -> Result {
         .map_or(Ok(()), |reason| reject(&format!("{reason}; delete the table there")))
 }
 
+/// Whether each table lists the other as a replica. Replayed writes would then return to the source.
+fn are_replicas(source: &Value, target: &Value) -> bool {
+    let [(here, account), (there, other_account)] = [source, target].map(|table| {
+        let mut fields = text(&table["TableArn"]).split(':').skip(3);
+        (fields.next(), fields.next())
+    });
+    let lists = |table: &Value, region: Option<&str>| {
+        elements(&table["Replicas"]).iter().any(|replica| replica["RegionName"].as_str() == region)
+    };
+    account == other_account && here != there && lists(source, there) && lists(target, here)
+}
+
 fn reject<T>(problem: &str) -> Result<T> {
     Err(Error::Precondition(problem.to_owned()))
 }
@@ -100,6 +112,9 @@ impl Plan {
         };
         if let Some(target) = &target {
             check_pair(&plan.settings.table, target)?;
+            if are_replicas(&plan.settings.table, target) {
+                return reject("--from and --to are replicas of each other; only --verify is possible");
+            }
             plan.record.target = Some(identity(target));
             plan.mode = plan.choose_mode(context, inbound).await?;
         }
@@ -135,6 +150,12 @@ impl Plan {
                     {
                         self.record = previous;
                         return Ok(Mode::Resume);
+                    }
+                    Some(State { closing: true, .. }) if !context.arguments.overwrite => {
+                        return reject(&format!(
+                            "an unfinished cut-over disabled the source's stream and any TTL; repeat it with \
+                             --cutover --close-stream, or enable them again and {COPY_AGAIN}"
+                        ));
                     }
                     Some(_) => "the source's stream was disabled or replaced".to_owned(),
                 };
@@ -191,14 +212,18 @@ impl Plan {
         let (name, table) = (&self.name, &self.settings.table);
         let size = evenkeel_units::size::size(table["TableSizeBytes"].as_u64().unwrap_or(0));
         let copy = format!("copy about {} items ({size})", self.item_count());
-        let mut lines = vec![match self.mode {
-            Mode::Create => format!("{name}: create the table and {copy}"),
-            Mode::Fill => format!("{name}: {copy} into the existing empty table"),
-            Mode::Overwrite => format!("{name}: {copy} and delete all other items of the target"),
-            Mode::Reverse => format!("{name}: move back by replaying the changes since the cut-over"),
-            Mode::Resume => return vec![format!("{name}: resume")],
-            Mode::Done => return vec![format!("{name}: already cut over; nothing is copied or compared")],
-        }];
+        let mut lines =
+            vec![match self.mode {
+                Mode::Create => format!("{name}: create the table and {copy}"),
+                Mode::Fill => format!("{name}: {copy} into the existing empty table"),
+                Mode::Overwrite => format!("{name}: {copy} and delete all other items of the target"),
+                Mode::Reverse => format!("{name}: move back by replaying the changes since the cut-over"),
+                Mode::Resume => return vec![format!("{name}: resume")],
+                Mode::Done => {
+                    return vec![format!("{name}: already cut over; nothing is copied or compared"),
+"later writes to the source are not migrated; to start again, delete the target table".to_owned()];
+                }
+            }];
         if enabled_stream(table).is_none() {
             lines.push(format!("enable a {} stream on the source", self.view()));
         }
@@ -213,11 +238,37 @@ impl Plan {
             self.settings.ttl.iter().map(|attribute| format!("move TTL on {attribute} at the cut-over")),
         );
         lines.extend(self.settings.omissions.iter().map(|what| format!("not copied: {what}")));
+        if !elements(&table["Replicas"]).is_empty() {
+            lines.push(
+                "warning: before the cut-over, stop the writers in all regions and let replication finish"
+                    .to_owned(),
+            );
+        }
         if self.target_has_stream {
             lines.push(
                 "warning: consumers of the target's stream will see migrated writes; stop them".to_owned(),
             );
         }
         lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn replicas_are_distinguished_from_separate_global_tables() {
+        let table = |place: &str, replica: &str| json!({"TableArn": format!("arn:aws:dynamodb:{place}:table/t"), "Replicas": [{"RegionName": replica}]});
+        for (place, replica, expected) in
+            [("eu:1", "us", true), ("eu:0", "us", false), ("us:1", "eu", false), ("eu:1", "ap", false)]
+        {
+            assert_eq!(
+                are_replicas(&table("us:1", "eu"), &table(place, replica)),
+                expected,
+                "{place} {replica}"
+            );
+        }
     }
 }

@@ -158,8 +158,11 @@ impl<'a> Verifier<'a> {
         let fail = |reason: String| Err(Error::Verification(format!("{name}: {reason}")));
         let result = match (different, changing, self.job) {
             (0, 0, _) => "both sides are equal".to_owned(),
-            (0, _, Some(_)) => format!("no differences, apart from {changing} keys that are being written"),
-            (0, _, None) => {
+            // After the stream is closed, no replay will bring these keys up to date.
+            (0, _, Some(job)) if !job.drained.get() => {
+                format!("no differences, apart from {changing} keys that are being written")
+            }
+            (0, _, _) => {
                 return fail(format!("{changing} keys change too often to compare; stop the writers"));
             }
             (_, _, Some(_)) => {
