@@ -1,5 +1,6 @@
 //! The life of a global table, as its control planes see it.
 
+mod format;
 mod settings;
 mod world;
 
