@@ -182,7 +182,8 @@ impl Exchange<'_> {
     ) -> Result<Option<&GlobalTableRow>, Fault> {
         self.response.as_ref().map_err(Fault::clone)?;
         let fault = |kind, what: &str| {
-            let message = format!("region {region} {what}; remove it with `evenkeel region remove {region}`");
+            let command = format!("evenkeel region remove {region} --table {}", row.name());
+            let message = format!("region {region} {what}; remove the replica with `{command}`");
             Err(Fault { kind, message })
         };
         let Some(theirs) = self.related().filter(|theirs| theirs.own == self.peer) else {

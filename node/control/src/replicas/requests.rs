@@ -33,7 +33,8 @@ impl ReplicaController<'_> {
                     )));
                 }
                 self.regions()?.check_pairing(region, name).await.map_err(unpaired)?;
-                let edit = async |_: &GlobalTableRow, next: &mut Descriptor| {
+                let edit = async |row: &GlobalTableRow, next: &mut Descriptor| {
+                    check_none_lost(row)?;
                     add_member(next, region, overrides)?;
                     self.check_members(next, |_| true, deadline).await
                 };
@@ -237,6 +238,18 @@ fn add_member(next: &mut Descriptor, region: &str, overrides: &Overrides) -> Res
     next.members.push(Member { id, region: region.to_owned(), state, overrides: Overrides::default() });
     next.next_id += 1;
     template::override_settings(next, region, overrides)
+}
+
+/// A new replica needs the items of every other, so it would wait forever for one that is lost.
+fn check_none_lost(row: &GlobalTableRow) -> Result<(), ControlError> {
+    let staying = row.peers().filter(|peer| !peer.state.is_leaving());
+    let lost = staying.filter_map(|peer| row.link(peer.id)).find(|link| membership::is_lost(link));
+    let Some(link) = lost else { return Ok(()) };
+    Err(ControlError::Invalid(format!(
+        "the replica of table {} in {} has failed; delete it with ReplicaUpdates before creating one",
+        row.name(),
+        link.region
+    )))
 }
 
 /// Only one replica is added or removed at a time.

@@ -156,6 +156,7 @@ fn a_creation_can_be_cancelled_or_fail() {
     world.create_table("c");
     world.pass(3000);
     assert_eq!(world.members("a"), "a1 c3:CREATION_FAILED");
+    fails(world.add("a", "c"), "in c has failed");
     world.delete("a", "c").unwrap();
     world.pass(3000);
     assert!(world.members("a") == "a1" && world.table("c").unwrap().duties.is_none());
@@ -232,6 +233,7 @@ fn a_rolled_back_or_emptied_region_returns_only_under_a_new_id() {
         world.cut.take();
         world.pass(6000);
         assert_eq!(world.members("b"), "a1:REGION_DISABLED b2");
+        fails(world.add("b", "c"), "region remove a --table orders");
         assert!(world.row("b").horizon.0 < horizon.0 + 5_000_000_000);
         if !is_emptied {
             assert!(world.row("a").detached.unwrap().contains("rolled back"));
@@ -242,6 +244,18 @@ fn a_rolled_back_or_emptied_region_returns_only_under_a_new_id() {
         world.pass(3000);
         assert_eq!(world.members("a"), "b2 a3");
     }
+}
+
+#[test]
+fn no_replica_is_added_while_another_is_lost() {
+    let world = World::new(&["b"]);
+    world.start("b", Snapshot::default());
+    world.pass(6000);
+    fails(world.add("a", "c"), "in b has failed");
+    world.delete("a", "b").unwrap();
+    world.add("a", "c").unwrap();
+    world.pass(5000);
+    assert_eq!(world.members("a"), "a1 c3");
 }
 
 #[test]
