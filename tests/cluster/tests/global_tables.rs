@@ -137,6 +137,11 @@ async fn shared_settings(us: &Region, eu: &Region) {
     let table = us.describe(TABLE).await;
     assert_eq!(table["Replicas"][0]["ReplicaTableClassSummary"]["TableClass"], class);
     assert_ne!(table["TableClassSummary"]["TableClass"], class);
+
+    update["ReplicaUpdates"][0]["Update"]["KMSMasterKeyId"] = "mine".into();
+    update["DeletionProtectionEnabled"] = true.into();
+    us.rejects("UpdateTable", &update, "has an SSESpecification").await;
+    assert_eq!(us.describe(TABLE).await["DeletionProtectionEnabled"], false, "no part was applied");
 }
 
 /// The region as a new user sees it.

@@ -1,5 +1,6 @@
 //! The `ReplicaUpdates` of UpdateTable.
 
+use super::tables::UNITS_MAX;
 use crate::constraint::Constraints;
 use crate::error::ApiError;
 use evenkeel_model::catalogue::TableClass;
@@ -115,7 +116,7 @@ impl ActionJson {
     fn check(&self, action: ReplicaAction, path: &str) -> Result<(), ApiError> {
         let check_units = |constraints: &mut Constraints, path: &str, reads: Option<ReadsJson>| {
             let member = format!("{path}.provisionedThroughputOverride.readCapacityUnits");
-            constraints.within(&member, reads.and_then(|reads| reads.read_capacity_units), 1, i64::MAX);
+            constraints.within(&member, reads.and_then(|reads| reads.read_capacity_units), 1, UNITS_MAX);
         };
         let (mut constraints, member) = (Constraints::default(), |name: &str| format!("{path}.{name}"));
         let region = constraints.required(&member("regionName"), self.region_name.as_deref());
@@ -211,6 +212,7 @@ mod tests {
                 none(),
                 "readCapacityUnits",
             ),
+            (with("ProvisionedThroughputOverride", json!({ "ReadCapacityUnits": i64::MAX })), none(), "readCapacityUnits"),
             (with("OnDemandThroughputOverride", json!({ "MaxReadRequestUnits": 0 })), none(), "valid range"),
             (create(), json!({ "DeletionProtectionEnabled": true }), "must be the only operation"),
             (create(), json!({ "DisassociationProtectionEnabled": true }), "must be the only operation"),

@@ -22,7 +22,7 @@ const LIST_DEFAULT: usize = 100;
 pub(super) const BILLING_MODES: [&str; 2] = ["PROVISIONED", "PAY_PER_REQUEST"];
 
 /// Maximum provisioned capacity units.
-const UNITS_MAX: i64 = 1_000_000_000_000;
+pub(super) const UNITS_MAX: i64 = 1_000_000_000_000;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -5,7 +5,7 @@ use super::tables::changing;
 use crate::response::api_error;
 use evenkeel_client::Error;
 use evenkeel_client::global_tables::{GlobalTableRow, Overrides, ReplicaChange};
-use evenkeel_dynamodb::request::{ReplicaAction, ReplicaUpdate, UpdateTable};
+use evenkeel_dynamodb::request::{IndexUpdate, ReplicaAction, ReplicaUpdate, UpdateTable};
 use evenkeel_dynamodb::{ApiError, Operation};
 
 /// The replicas of a table, if it is global.
@@ -43,18 +43,51 @@ pub(super) async fn check(call: &Call<'_>, request: &UpdateTable) -> Result<(), 
     }
     let global = of_table(call, &request.table).await?;
     for ReplicaUpdate { region, overrides, .. } in &request.replicas {
-        if global.as_ref().is_none_or(|global| global.descriptor.member_in(region).is_none()) {
+        let Some(global) = global.as_ref().filter(|global| global.descriptor.member_in(region).is_some()) else {
             return Err(ApiError::validation(format!(
                 "Update global table operation failed because one or more replicas were not part of the global table. Please retry the request without these replicas: [{region}]"
             )));
-        }
+        };
         if *overrides == Overrides::default() {
             return Err(ApiError::validation(
                 "There are no actions specified in the Replica Update Action of the request.",
             ));
         }
+        // The control plane checks each part as well, but only after it has applied the earlier ones.
+        if request.changes_table() || request.replicas.len() > 1 {
+            check_overrides(request, global, overrides)?;
+        }
     }
     Ok(())
+}
+
+/// Checks overrides against the settings that the table will have after the request.
+fn check_overrides(request: &UpdateTable, global: &GlobalTableRow, overrides: &Overrides) -> Result<(), ApiError> {
+    let shared = &global.descriptor;
+    let is_provisioned = request.provisioned.unwrap_or(shared.template.throughput.is_some());
+    let has_sse = request.encryption.as_ref().map_or(shared.has_sse, |sse| sse.key.is_some());
+    let has_index = |name: &String| {
+        let changed = request.indexes.iter().find_map(|update| match update {
+            IndexUpdate::Create(index, ..) if index.name == *name => Some(true),
+            IndexUpdate::Delete(index) if index == name => Some(false),
+            _ => None,
+        });
+        changed.unwrap_or_else(|| shared.indexes.iter().any(|(known, _)| known == name))
+    };
+    let (table, indexes) = (global.name(), &overrides.index_read_units);
+    let sets_units = overrides.read_units > Some(0) || indexes.iter().any(|(_, units)| *units > 0);
+    let text = if sets_units && !is_provisioned {
+        format!("ProvisionedThroughputOverride requires that table {table} is PROVISIONED")
+    } else if overrides.on_demand_read_units_max > Some(0) && is_provisioned {
+        format!("OnDemandThroughputOverride requires that table {table} is PAY_PER_REQUEST")
+    } else if overrides.sse_key.is_some() && !has_sse {
+        format!("KMSMasterKeyId requires that table {table} has an SSESpecification")
+    } else if let Some((index, _)) = indexes.iter().find(|(index, _)| !has_index(index)) {
+        format!("table {table} has no global index {index}")
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::validation(text))
 }
 
 /// Applies the request's changes to replicas, in order.
