@@ -212,7 +212,11 @@ mod tests {
                 none(),
                 "readCapacityUnits",
             ),
-            (with("ProvisionedThroughputOverride", json!({ "ReadCapacityUnits": i64::MAX })), none(), "readCapacityUnits"),
+            (
+                with("ProvisionedThroughputOverride", json!({ "ReadCapacityUnits": i64::MAX })),
+                none(),
+                "readCapacityUnits",
+            ),
             (with("OnDemandThroughputOverride", json!({ "MaxReadRequestUnits": 0 })), none(), "valid range"),
             (create(), json!({ "DeletionProtectionEnabled": true }), "must be the only operation"),
             (create(), json!({ "DisassociationProtectionEnabled": true }), "must be the only operation"),

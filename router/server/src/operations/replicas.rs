@@ -43,7 +43,8 @@ pub(super) async fn check(call: &Call<'_>, request: &UpdateTable) -> Result<(), 
     }
     let global = of_table(call, &request.table).await?;
     for ReplicaUpdate { region, overrides, .. } in &request.replicas {
-        let Some(global) = global.as_ref().filter(|global| global.descriptor.member_in(region).is_some()) else {
+        let Some(global) = global.as_ref().filter(|global| global.descriptor.member_in(region).is_some())
+        else {
             return Err(ApiError::validation(format!(
                 "Update global table operation failed because one or more replicas were not part of the global table. Please retry the request without these replicas: [{region}]"
             )));
@@ -62,7 +63,11 @@ pub(super) async fn check(call: &Call<'_>, request: &UpdateTable) -> Result<(), 
 }
 
 /// Checks overrides against the settings that the table will have after the request.
-fn check_overrides(request: &UpdateTable, global: &GlobalTableRow, overrides: &Overrides) -> Result<(), ApiError> {
+fn check_overrides(
+    request: &UpdateTable,
+    global: &GlobalTableRow,
+    overrides: &Overrides,
+) -> Result<(), ApiError> {
     let shared = &global.descriptor;
     let is_provisioned = request.provisioned.unwrap_or(shared.template.throughput.is_some());
     let has_sse = request.encryption.as_ref().map_or(shared.has_sse, |sse| sse.key.is_some());

@@ -1,7 +1,8 @@
 //! The stored form of a global table's row. It is derived from Rust names, and regions of different releases exchange it.
 
 use evenkeel_model::catalogue::global::{
-    Capacity, Descriptor, Fault, FaultKind, GlobalTableRow, Link, Member, MemberState, Overrides, Verification,
+    Capacity, Descriptor, Fault, FaultKind, GlobalTableRow, Link, Member, MemberState, Overrides,
+    Verification,
 };
 use evenkeel_model::catalogue::{Rates, TableClass, TableRow, Throughput, schema};
 use evenkeel_model::{Attribute, AttributeValue, TableId, Timestamp};
@@ -29,7 +30,9 @@ fn render(value: &AttributeValue) -> String {
         AttributeValue::B(bytes) => format!("{bytes:?}"),
         AttributeValue::Bool(flag) => flag.to_string(),
         AttributeValue::L(values) => format!("[{}]", values.iter().map(render).collect::<Vec<_>>().join(" ")),
-        AttributeValue::M(entries) => format!("{{{}}}", entries.iter().map(entry).collect::<Vec<_>>().join(" ")),
+        AttributeValue::M(entries) => {
+            format!("{{{}}}", entries.iter().map(entry).collect::<Vec<_>>().join(" "))
+        }
         other => format!("{other:?}"),
     }
 }
