@@ -46,6 +46,7 @@ mod policies;
 mod quarantine;
 mod quotas;
 mod readiness;
+mod region_verification;
 mod requests;
 mod restore_points;
 mod retries;
