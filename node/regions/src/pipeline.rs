@@ -1,7 +1,7 @@
 //! Sends batches without waiting for earlier ones, and acknowledges them in order.
 //!
-//! Merging is idempotent and commutative, so batches may overtake each other. After a failure the pipeline drops all
-//! batches, backs off, and probes with one small batch from the acknowledged position. It holds no rows meanwhile.
+//! Merging is idempotent and commutative, so batches may overtake each other. After a failure the pipeline awaits the
+//! others, backs off without holding any rows, and probes with one small batch from the acknowledged position.
 
 use crate::budget::{Budget, Permit};
 use crate::remote::CallError;
@@ -10,7 +10,6 @@ use evenkeel_host::Runtime;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
@@ -26,12 +25,14 @@ pub(crate) const BATCH_BYTES: usize = 256 * 1024;
 const PROBE_BYTES: usize = 16 * 1024;
 /// Charged per batch for its futures and timers. It also limits the number of calls in flight.
 const OVERHEAD_BYTES: usize = 2 * 1024;
-/// A slower response indicates a queue, so the window shrinks before calls time out.
-const QUEUED_AFTER_NS: u64 = 1_000_000_000;
+/// If batches queue for longer, the window shrinks before calls time out.
+const QUEUE_DELAY_MAX: Duration = Duration::from_millis(400);
 /// The first retry delay.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
-/// Retries of a batch that meets overload, before the pipeline starts over.
-const BUSY_RETRIES: u32 = 5;
+/// A batch that meets overload is retried for this many of the longest backoffs. A full gateway queue takes two.
+const BUSY_BACKOFFS: u32 = 5;
+/// The longest delay between those retries.
+const BUSY_DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// An encoded request, if there are rows to send, and the position after them.
 pub(crate) type Batch<P> = (Option<Bytes>, P);
@@ -70,21 +71,21 @@ pub(crate) struct Pipeline<'a, S, R> {
 impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
     /// Sends for as long as it is polled.
     pub async fn run(self) {
-        let (window, mut backoff) = (Cell::new(WINDOW_INITIAL), BACKOFF_MIN);
+        let (mut window, mut backoff) = (Window::new(WINDOW_INITIAL), BACKOFF_MIN);
         loop {
-            let Err(error) = self.send_until_failure(&window).await;
+            let error = self.send_until_failure(&window).await;
             let is_repeated = self.error.replace(Some(error)).is_some();
             backoff = if is_repeated { (2 * backoff).min(self.backoff_max) } else { BACKOFF_MIN };
-            window.set(1);
+            window = Window::new(1);
             self.runtime.sleep(backoff).await;
         }
     }
 
-    async fn send_until_failure(&self, window: &Cell<usize>) -> Result<Infallible, String> {
+    async fn send_until_failure(&self, window: &Window) -> String {
         let (mut in_flight, mut position) = (FuturesOrdered::new(), self.source.acknowledged());
-        loop {
+        let error = loop {
             let (mut reading, mut is_reading) = (pin!(self.next_batch(position)), false);
-            let (batch, permit) = poll_fn(|context| {
+            let next = poll_fn(|context| {
                 while let Poll::Ready(Some(delivered)) = in_flight.poll_next_unpin(context) {
                     match delivered {
                         Ok(position) => self.source.acknowledge(position),
@@ -93,13 +94,19 @@ impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
                     self.error.take();
                 }
                 // A read goes on if the window shrinks, because others may be queued behind it.
-                is_reading |= in_flight.len() < window.get();
+                is_reading |= in_flight.len() < window.size.get();
                 if is_reading { reading.as_mut().poll(context) } else { Poll::Pending }
-            })
-            .await?;
+            });
+            let (batch, permit) = match next.await {
+                Ok(next) => next,
+                Err(error) => break error,
+            };
             position = batch.1.clone();
             in_flight.push_back(self.deliver(batch, permit, window));
-        }
+        };
+        // Cancelled batches would still occupy the link and the receiver, and delay their own retries.
+        while in_flight.next().await.is_some() {}
+        error
     }
 
     async fn next_batch(&self, from: S::Position) -> Result<(Batch<S::Position>, Permit<'_>), String> {
@@ -124,26 +131,56 @@ impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
         &self,
         (request, next): Batch<S::Position>,
         _permit: Permit<'_>,
-        window: &Cell<usize>,
+        window: &Window,
     ) -> Result<S::Position, String> {
         let Some(request) = request else { return Ok(next) };
-        let (start_ns, mut retries) = (self.runtime.now_ns(), 0);
-        let shrink = || window.set(window.get().saturating_sub(1).max(2).min(window.get()));
+        let (start_ns, mut backoff) = (self.runtime.now_ns(), BACKOFF_MIN);
+        let elapsed = || Duration::from_nanos(self.runtime.now_ns() - start_ns);
         loop {
             match self.source.send(request.clone()).await {
                 Ok(()) => break,
-                Err(CallError::Busy(_)) if retries < BUSY_RETRIES => shrink(),
+                Err(CallError::Busy(_)) if elapsed() < BUSY_BACKOFFS * self.backoff_max => {}
                 Err(error) => return Err(error.to_string()),
             }
-            self.runtime.sleep(BACKOFF_MIN * (1 << retries)).await;
-            retries += 1;
+            if backoff == BACKOFF_MIN {
+                window.shrink();
+            }
+            self.runtime.sleep(backoff).await;
+            backoff = (2 * backoff).min(BUSY_DELAY_MAX);
         }
-        if self.runtime.now_ns() - start_ns > QUEUED_AFTER_NS {
-            shrink();
-        } else if retries == 0 {
-            window.set((window.get() + 1).min(WINDOW_MAX));
+        if backoff == BACKOFF_MIN {
+            window.observe(elapsed());
         }
         Ok(next)
+    }
+}
+
+/// The number of batches that may be in flight.
+struct Window {
+    size: Cell<usize>,
+    /// The round trip without queueing.
+    fastest: Cell<Duration>,
+}
+
+impl Window {
+    fn new(size: usize) -> Window {
+        Window { size: Cell::new(size), fastest: Cell::new(Duration::MAX) }
+    }
+
+    fn shrink(&self) {
+        self.size.set((self.size.get() - 1).max(1));
+    }
+
+    fn observe(&self, round_trip: Duration) {
+        // A sole batch does not queue behind its own pipeline, so the path itself may have become slower.
+        if self.size.get() == 1 || round_trip < self.fastest.get() {
+            self.fastest.set(round_trip);
+        }
+        if round_trip > self.fastest.get() + QUEUE_DELAY_MAX {
+            self.shrink();
+        } else {
+            self.size.set((self.size.get() + 1).min(WINDOW_MAX));
+        }
     }
 }
 

@@ -34,11 +34,13 @@ async fn connect(region: &Region) -> Client {
 async fn plant(region: &Region, origin: &str, rows: &[(&str, Option<&str>)]) -> bool {
     let (file, admin) = (region.data.join("as-node.toml"), region.data.join("client.toml"));
     fs::write(&file, fs::read_to_string(admin).unwrap().replace("certs/admin.", "certs/node-1.")).unwrap();
-    let (node, table) = (Peer::connect(&file).await, connect(region).await.global_table(TABLE).await.unwrap().unwrap());
+    let (node, table) =
+        (Peer::connect(&file).await, connect(region).await.global_table(TABLE).await.unwrap().unwrap());
     let from = table.descriptor.member_in(US).unwrap().id;
     let link = ReplicaLink { table: table.descriptor.id, epoch: table.descriptor.epoch, from, to: table.own };
     for &(name, value) in rows {
-        let (key, image) = (&encode_key(&KeyValue::S(name.to_owned()), None), encode_item(&item(name, value)));
+        let (key, image) =
+            (&encode_key(&KeyValue::S(name.to_owned()), None), encode_item(&item(name, value)));
         let (partition, generation) = node.route(TABLE, key).await;
         let time = Timestamp((UNIX_EPOCH.elapsed().unwrap() + AHEAD).as_nanos() as u64);
         let rows = vec![ReplicatedRow { key, time, replica: from, item: value.map(|_| &image[..]) }];

@@ -117,10 +117,11 @@ fn an_outage_costs_one_probe_per_second() {
 fn overload_repeats_only_the_rejected_batch() {
     let world = World::new();
     let source = world.source(50, 1000, |number, now_ms| {
-        fails_if(number == 3 && now_ms < 100).map_err(|_| CallError::Busy("full".to_owned()))
+        fails_if(number == 3 && now_ms < 2000).map_err(|_| CallError::Busy("full".to_owned()))
     });
-    world.run(&[&source], 1000);
-    assert_eq!((source.acknowledged.get(), source.attempts.get()), (50, 51));
+    world.run(&[&source], 3000);
+    // Nine retries outlast the two seconds.
+    assert_eq!((source.acknowledged.get(), source.attempts.get()), (50, 59));
 }
 
 #[test]
