@@ -32,7 +32,7 @@ const OF_LINKS: &[Definition<Link>] = &[
     (
         Metric::gauge(
             "evenkeel_region_conflicts",
-            "Writes exchanged with the region that lost to a newer version, so far.",
+            "Writes from the region that lost to a newer version here, so far.",
         ),
         |link| link.conflicts as f64,
     ),

@@ -185,6 +185,21 @@ fn replication_requires_a_stream_and_covers_earlier_items() {
 }
 
 #[test]
+fn replication_waits_until_every_member_has_wal_version_5() {
+    let (mut world, leader) = World::with_leader(1);
+    let configure = async |partition: &TestPartition| partition.global().configure(&config()).await;
+    renew(&mut world, leader, 2, stream(2)).unwrap();
+    world.network.before_version_5.set(Some((leader + 1) % 3));
+    assert!(is_busy(&on_leader(&mut world, configure)));
+    on_leader(&mut world, async |partition| {
+        partition.delete(&key(1)).await.unwrap();
+        assert_eq!((partition.global().state(), scan(partition).await), (None, vec![]));
+    });
+    world.network.before_version_5.set(None);
+    on_leader(&mut world, configure).unwrap();
+}
+
+#[test]
 fn the_state_survives_snapshots_and_restarts_and_never_goes_back() {
     let (mut world, leader) = start(expiry(), &[]);
     let behind = (leader + 1) % 3;

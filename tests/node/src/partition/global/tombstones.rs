@@ -39,6 +39,31 @@ fn tombstones_are_invisible_and_purged_up_to_the_floor() {
 }
 
 #[test]
+fn a_full_page_ends_at_its_last_item_after_many_tombstones() {
+    fn long_key(sort: u64) -> Vec<u8> {
+        encode_key(&partition_key("a"), Some(&KeyValue::S(format!("{sort:04}{}", "x".repeat(6000)))))
+    }
+    let (mut world, _) = start(TableFeatures::default(), &[]);
+    // Reads double in size. That of rows 765 to 1532 both fills the page and passes 8 MiB of skipped rows.
+    for first in (0..1540).step_by(20) {
+        on_leader(&mut world, async move |partition| {
+            let (keys, live) = ((first..first + 20).map(long_key).collect::<Vec<_>>(), item("live"));
+            let rows = keys.iter().zip(first..).map(|(key, sort)| RemoteRow {
+                key,
+                version: remote(1),
+                item: (1000..1003).contains(&sort).then_some(&live[..]),
+            });
+            partition.global().merge(&batch(rows.collect())).await.unwrap();
+        });
+    }
+    on_leader(&mut world, async |partition| {
+        let page = partition.range(RangeRequest { items_max: 3, ..RangeRequest::all() }).await.unwrap();
+        assert_eq!((page.items.len(), page.more), (3, true));
+        assert_eq!(page.last.as_deref(), Some(&long_key(1002)[..]));
+    });
+}
+
+#[test]
 fn a_late_duplicate_does_not_revive_a_purged_item() {
     check_rule(&[mutants::FLOOR_IGNORED], async |partition| {
         merge(partition, 1, 20, None).await.unwrap();

@@ -68,6 +68,8 @@ pub struct Network {
     pub notices: Cell<u64>,
     /// A core running a release without split support.
     pub old: Cell<Option<usize>>,
+    /// A core that has not adopted WAL version 5.
+    pub before_version_5: Cell<Option<usize>>,
     pub shaper: RefCell<Option<Shaper>>,
 }
 
@@ -106,7 +108,7 @@ impl Outbox for Link {
     }
 
     fn reads_deltas(&self, to: ShardAddr) -> bool {
-        self.reads_splits(to)
+        self.reads_splits(to) && self.network.before_version_5.get().is_none_or(|old| place(old) != to)
     }
 
     fn reads_features(&self, to: ShardAddr) -> bool {
@@ -225,6 +227,7 @@ impl World {
             links: RefCell::default(),
             notices: Cell::new(0),
             old: Cell::default(),
+            before_version_5: Cell::default(),
             shaper: RefCell::default(),
         });
         let mut world = World {
