@@ -63,11 +63,18 @@ pub trait FailoverError {
     /// Whether the cluster or the network failed, so that another region might succeed.
     fn is_regional(&self) -> bool;
 
+    /// Whether the region lacks the table, as while its replica is removed or added.
+    fn is_table_missing(&self) -> bool;
+
     /// Whether the request, or a part of it, may have been applied.
     fn may_have_applied(&self) -> bool;
 }
 
 impl FailoverError for Error {
+    fn is_table_missing(&self) -> bool {
+        matches!(self, Error::TableNotFound { .. } | Error::TableInUse { .. })
+    }
+
     fn is_regional(&self) -> bool {
         self.blame() != Blame::Application
     }
@@ -78,6 +85,10 @@ impl FailoverError for Error {
 }
 
 impl FailoverError for BatchFailure {
+    fn is_table_missing(&self) -> bool {
+        self.left.iter().any(|(_, error)| error.is_table_missing())
+    }
+
     fn is_regional(&self) -> bool {
         self.left.iter().any(|(_, error)| error.is_regional())
     }
@@ -88,6 +99,13 @@ impl FailoverError for BatchFailure {
 }
 
 impl FailoverError for TransactionFailure {
+    fn is_table_missing(&self) -> bool {
+        match self {
+            TransactionFailure::Refused(actions) => actions.iter().any(|(_, error)| error.is_table_missing()),
+            TransactionFailure::Failed(error) => error.is_table_missing(),
+        }
+    }
+
     fn is_regional(&self) -> bool {
         match self {
             TransactionFailure::Refused(actions) => actions.iter().all(|(_, error)| error.is_regional()),
@@ -159,7 +177,7 @@ impl FailoverClient {
     /// Runs a read, and repeats it in the next region if one fails. The closure must not write.
     ///
     /// # Errors
-    /// An application error, or that of the last region.
+    /// An application error, or that of the first region if all fail.
     pub async fn read<T, E: FailoverError, F: IntoFuture<Output = Result<T, E>>>(
         &self,
         request: impl FnMut(Client) -> F,
@@ -222,24 +240,27 @@ impl FailoverClient {
         mut request: impl FnMut(Client) -> F,
         is_idempotent: bool,
     ) -> Result<T, E> {
-        let (mut tried, mut uncertain) = (Vec::new(), None);
+        let (mut tried, mut worst) = (Vec::new(), None::<E>);
         let (mut region, mut client) = self.next_region(&[]).expect("a region was reached at the start");
         loop {
             let attempt = request(client.clone()).into_future();
             let error = match attempt.await {
-                Err(error) if error.is_regional() => error,
-                result => return result.map_err(|error| uncertain.unwrap_or(error)),
+                Err(error) if error.is_regional() || error.is_table_missing() => error,
+                result => return result.map_err(|error| worst.filter(E::may_have_applied).unwrap_or(error)),
             };
-            if region.is_healthy.swap(false, Ordering::Relaxed) {
+            if error.is_regional() && region.is_healthy.swap(false, Ordering::Relaxed) {
                 tracing::warn!(region = region.name, "a request has failed; preferring other regions");
                 region.failed.notify_one();
             }
             tried.push(region.name.as_str());
+            // An unknown outcome matters most to the caller, and an outage more than a missing table.
+            let rank = |error: &E| (error.may_have_applied(), error.is_regional());
+            let error = worst.filter(|worst| rank(worst) >= rank(&error)).unwrap_or(error);
             match self.next_region(&tried).filter(|_| is_idempotent || !error.may_have_applied()) {
                 Some(next) => (region, client) = next,
-                None => return Err(uncertain.unwrap_or(error)),
+                None => return Err(error),
             }
-            uncertain = uncertain.or(Some(error).filter(E::may_have_applied));
+            worst = Some(error);
             self.0.failovers.fetch_add(1, Ordering::Relaxed);
         }
     }

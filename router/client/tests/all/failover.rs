@@ -59,8 +59,8 @@ async fn a_write_without_effect_fails_over_and_the_client_fails_back() {
 #[tokio::test]
 async fn a_read_fails_over_but_an_application_error_does_not() {
     let (_regions, client) = failing(Request::Get, RefusalCode::Overloaded).await;
-    let missing = client.read(|region| region.items("boats").get("Meteor")).await;
-    assert!(matches!(missing, Err(Error::TableNotFound { .. })) && client.failovers() == 0);
+    let rejected = client.write(|region| put(region).when(attribute("v").equals(7))).await;
+    assert!(matches!(rejected, Err(Error::ConditionFailed { .. })) && client.failovers() == 0);
     assert_eq!(client.read(|region| region.items("ships").get("Meteor")).await, Ok(None));
     assert_eq!(client.failovers(), 1);
 }
@@ -102,4 +102,16 @@ async fn one_reachable_region_suffices_to_start() {
         let error = connect(&regions).await.err().unwrap().to_string();
         assert!(error.contains(text), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_region_without_the_table_is_skipped_and_hides_no_outage() {
+    let (us, eu) = (Cluster::start().await, region().await);
+    let client = connect(&[("us", us.config()), ("eu", eu.config())]).await.unwrap();
+    client.write(put).await.unwrap();
+    assert_eq!((client.active_region(), client.failovers()), ("us", 1));
+
+    let ([_us, eu], client) = failing(Request::Put, RefusalCode::Overloaded).await;
+    eu.client().await.delete_table("ships").await.unwrap();
+    assert!(matches!(client.write(put).await, Err(Error::Overloaded { .. })));
 }
