@@ -57,7 +57,7 @@ async fn outcome(gateway: &Peer, table: &str) -> String {
     response.map_or_else(|error| error.to_string(), |_| "ok".to_owned())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_peer_can_do_only_what_its_current_pairing_allows() {
     let [us, eu, ap] = [(); 3].map(|()| Dev::temporary(&["--nodes", "1"]));
     let (eu_file, ap_file) = (export(&eu, "eu"), export(&ap, "ap"));
@@ -110,7 +110,7 @@ async fn a_peer_can_do_only_what_its_current_pairing_allows() {
     assert_fails(&us.run(&["region", "pair", &eu_file, "--tables", "*"]), "share a CA");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn requests_fail_over_from_dead_gateways_on_both_sides() {
     let directory = data_directory();
     let dev = Dev::start_with(directory.path(), &["--regions", "us,eu", "--nodes", "5", "--processes"]);
@@ -133,7 +133,7 @@ async fn requests_fail_over_from_dead_gateways_on_both_sides() {
     assert!(dev.stop().status.success());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn local_regions_have_delayed_links_that_can_be_cut() {
     let directory = data_directory();
     let flags = ["--regions", "us,eu,ap", "--nodes", "1", "--region-delay", "30ms"];

@@ -376,6 +376,7 @@ pub mod tests {
             sealing: None,
             tls,
             routers: Routers::new(Names::new(Vec::new(), PathBuf::new()).unwrap(), 1),
+            regions: Vec::new(),
             untold: Spool::read(None).unwrap(),
             seen: Arc::new(Mutex::new(SharedObservations { recent: Recent::default(), unprepared: None })),
             pulse: Arc::new(Liveness::new("canary", 1, Instant::now())),

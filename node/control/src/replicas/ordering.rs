@@ -117,10 +117,7 @@ impl ReplicaController<'_> {
             let response = self.call(&member.region, table, request, self.call_timeout(deadline)).await;
             response.map(drop).map_err(|fault| unavailable(table, &member.region, &fault))
         };
-        all(next.members.iter().filter(|member| includes(member)).map(|member| check(member)))
-            .await
-            .into_iter()
-            .collect()
+        all(next.members.iter().filter(|member| includes(member)).map(check)).await.into_iter().collect()
     }
 
     /// Applies `edit` to the latest descriptor of a global table, and has the result ordered. Returns the new row.

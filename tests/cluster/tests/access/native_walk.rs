@@ -24,7 +24,7 @@ const VIEWERS: &str = "admin router node all reader writer manager";
 const MANAGERS: &str = "admin router all manager";
 
 /// The kinds whose rule does not depend on their body.
-const BY_ROLE: [(&str, &str); 9] = [
+const BY_ROLE: [(&str, &str); 10] = [
     (EVERYONE, "Hello LookUps AskMetadata ReadRevocations"),
     ("admin router node all reader writer manager other", "KeepTrace"),
     ("admin router all reader writer manager other", "MakeLedger"),

@@ -34,10 +34,12 @@ pub struct Snapshot {
     pub configs: BTreeMap<PartitionId, ReplicationConfig>,
 }
 
+type RunningRegion = (Rc<Control>, Rc<Region>);
+
 /// Regions `a`, `b` and `c`, all paired.
 pub struct World {
     pub clock: Clock,
-    regions: RefCell<BTreeMap<String, (Rc<Control>, Rc<Region>)>>,
+    regions: RefCell<BTreeMap<String, RunningRegion>>,
     /// Links that are down, as two letters in any order.
     pub cut: RefCell<Vec<&'static str>>,
     /// Whether calls over them time out instead of failing at once.

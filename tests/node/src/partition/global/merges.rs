@@ -120,7 +120,7 @@ fn a_remote_row_waits_for_a_transaction() {
             true => commit(partition, 1).await,
             false => assert!(merge(partition, 1, future, None).await.is_ok()),
         };
-        evenkeel_host::join::at_most(2, [step(false), step(true)].into_iter()).await;
+        evenkeel_host::join::at_most(2, [step(false), step(true)]).await;
         matches!(early, Err(MergeError::Write(WriteError::Conflict))) && read(partition, 1).await.is_none()
     });
 }
