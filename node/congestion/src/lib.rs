@@ -36,6 +36,8 @@ pub const INITIAL_ROUND_TRIP: Duration = Duration::from_millis(50);
 pub fn wide_area_transport_config() -> TransportConfig {
     let mut transport = transport_config();
     transport.congestion_controller_factory(Arc::new(wide_area::Factory));
+    // Interleaved requests would all complete late and together, while the receiver idles until then.
+    transport.send_fairness(false);
     transport
 }
 

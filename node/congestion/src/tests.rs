@@ -17,6 +17,7 @@ const GET: Scenario = Scenario {
     request_bytes: 150,
     response_bytes: 1100,
     service_time: Duration::ZERO,
+    wakeup_interval: Duration::from_micros(1),
 };
 /// The response waits for replication to another zone.
 const PUT: Scenario =
@@ -115,6 +116,13 @@ fn light_loss_between_regions_does_not_collapse_throughput() {
     assert!(run_bulk(scenario, transport_config).elapsed > 16_000 * MS);
     assert!(run_bulk(scenario, wide_area_transport_config).elapsed < 4000 * MS);
     assert!(run_bulk(Scenario { loss_permille: 5, ..BULK }, wide_area_transport_config).elapsed < 2000 * MS);
+}
+
+#[test]
+fn late_wakeups_between_regions_do_not_freeze_the_window() {
+    // Ten packets per wakeup would take 23 s.
+    let scenario = Scenario { wakeup_interval: 20 * MS, loss_permille: 0, ..BULK };
+    assert!(run_bulk(scenario, wide_area_transport_config).elapsed < 8000 * MS);
 }
 
 #[test]

@@ -22,6 +22,8 @@ const LOST_BYTES_IGNORED: u64 = 3000;
 const DELAY_TOLERANCE: Duration = Duration::from_millis(10);
 /// The window grows to this multiple of its use. It sets the pacing rate, so a tight window would delay bursts.
 const HEADROOM: u64 = 4;
+/// Just below the smallest burst of quinn's pacer, ten packets.
+const BURST_BYTES_MIN: u64 = 10_000;
 
 pub(crate) struct Factory;
 
@@ -56,12 +58,14 @@ struct Round {
     acknowledged_bytes: u64,
     lost_bytes: u64,
     is_marked: bool,
+    /// Whether the sender ran out of data.
+    is_app_limited: bool,
     round_trip_min: Duration,
 }
 
 impl Round {
     fn new(began: Instant) -> Round {
-        Round { began, acknowledged_bytes: 0, lost_bytes: 0, is_marked: false, round_trip_min: Duration::MAX }
+        Round { began, acknowledged_bytes: 0, lost_bytes: 0, is_marked: false, is_app_limited: false, round_trip_min: Duration::MAX }
     }
 
     fn has_heavy_loss(&self) -> bool {
@@ -79,10 +83,13 @@ impl WideArea {
         }
         let is_used = round.acknowledged_bytes * HEADROOM >= self.window_bytes;
         let is_delayed = round.round_trip_min > self.base_round_trip * 3 / 2 + DELAY_TOLERANCE;
+        // The pacer releases 2 ms of the window per wakeup. A core that wakes late thus uses little of any window, and
+        // still needs a larger one.
+        let is_backlogged = !round.is_app_limited && round.acknowledged_bytes >= BURST_BYTES_MIN;
         if round.is_marked || round.has_heavy_loss() || (is_used && is_delayed) {
             self.window_bytes = WINDOW_BYTES_MIN.max(self.window_bytes * 7 / 10);
             (self.is_starting, self.reduced) = (false, now);
-        } else if is_used {
+        } else if is_used || (is_backlogged && !is_delayed) {
             let growth = if self.is_starting { self.window_bytes } else { self.window_bytes / 16 };
             self.window_bytes = WIDE_AREA_WINDOW_BYTES_MAX.min(self.window_bytes + growth);
         }
@@ -90,11 +97,12 @@ impl WideArea {
 }
 
 impl Controller for WideArea {
-    fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, _app_limited: bool, _: &RttEstimator) {
+    fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, _: &RttEstimator) {
         if sent < self.reduced {
             return;
         }
         self.round.acknowledged_bytes += bytes;
+        self.round.is_app_limited |= app_limited;
         self.round.round_trip_min = self.round.round_trip_min.min(now.saturating_duration_since(sent));
         if sent >= self.round.began {
             self.end_round(now);

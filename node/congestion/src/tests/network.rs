@@ -31,6 +31,8 @@ pub struct Scenario {
     pub request_bytes: usize,
     pub response_bytes: usize,
     pub service_time: Duration,
+    /// The shortest time between two turns of the endpoints.
+    pub wakeup_interval: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -171,7 +173,7 @@ impl Scenario {
             carry(&mut client, &mut server);
             carry(&mut server, &mut client);
             let events = [client.next_event(), server.next_event(), responses_due.front().copied()];
-            now = events.into_iter().flatten().min().unwrap().max(now + Duration::from_micros(1));
+            now = events.into_iter().flatten().min().unwrap().max(now + self.wakeup_interval);
         }
         outcome.elapsed = now - began;
         let measured = &mut latencies[WARM_UP..];
