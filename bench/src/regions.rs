@@ -112,6 +112,8 @@ async fn measure(arguments: &RegionsArguments, data: &Path) -> Result<Measuremen
         };
         (result.lag_samples, result.lag_p50_ms, result.lag_p99_ms) =
             (lags.len(), percentile(50), percentile(99));
+        // If the lag misses its target even without a backlog, the drain ends when it is back at that level.
+        let lag_max = lag_max.max(lags.get(lags.len() * 99 / 100).copied().unwrap_or_default());
         change_link("cut", data).await?;
         let before = workload.written();
         tokio::time::sleep(Duration::from_secs_f64(arguments.outage_seconds)).await;
