@@ -65,7 +65,14 @@ struct Round {
 
 impl Round {
     fn new(began: Instant) -> Round {
-        Round { began, acknowledged_bytes: 0, lost_bytes: 0, is_marked: false, is_app_limited: false, round_trip_min: Duration::MAX }
+        Round {
+            began,
+            acknowledged_bytes: 0,
+            lost_bytes: 0,
+            is_marked: false,
+            is_app_limited: false,
+            round_trip_min: Duration::MAX,
+        }
     }
 
     fn has_heavy_loss(&self) -> bool {

@@ -189,6 +189,9 @@ impl FailoverClient {
     /// Runs one write, batch or transaction, and repeats it in the next region only if it had no effect. The closure
     /// must not make several writes, because all would be repeated.
     ///
+    /// A transaction's token deduplicates only within one region. After an unknown outcome, resend the transaction
+    /// through the [`Client`] that the closure received: another call of this method may apply it in a second region.
+    ///
     /// # Errors
     /// Also [`Error::OutcomeUnknown`] and partly applied batches. Later requests then avoid that region.
     pub async fn write<T, E: FailoverError, F: IntoFuture<Output = Result<T, E>>>(
