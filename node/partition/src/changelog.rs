@@ -80,6 +80,10 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         let known = KnownTable::parse(row).map_err(|fault| ItemError::Malformed(fault.0))?;
         self.partition.lead().await?;
         let term = self.partition.leader_term()?;
+        if known.is_deleted && self.partition.locks.are_any() {
+            // A remnant cannot finish a transaction, and a committed one belongs in the stream.
+            self.partition.transactions().until_free_of_transactions().await.map_err(|_| Refused::Busy)?;
+        }
         let latch = self.partition.latches.hold(&self.head_key()).await;
         let head = match known.row.duties.role {
             Role::Index => None,
@@ -100,7 +104,9 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         // Other regions are fed from the stream's changes.
         let has_stream = known.row.duties.stream.is_some_and(|stream| stream.is_on);
         let breaks_replication = !has_stream && !known.is_deleted && self.partition.global().has_peers();
-        if breaks_replication || !self.reads_features() || self.partition.locks.are_features_pinned() {
+        let locks = &self.partition.locks;
+        let awaits_transaction = locks.are_features_pinned() || (known.is_deleted && locks.are_any());
+        if breaks_replication || !self.reads_features() || awaits_transaction {
             return Err(Refused::Busy.into());
         }
         let (task, nothing) = (self.work.newest(), TableFeatures::default());

@@ -43,7 +43,7 @@ pub(crate) struct Locks {
     has_tokens: Cell<bool>,
     /// The slot of the last delete, or of the start of the term.
     last_delete: Cell<Slot>,
-    /// Prepares are rejected until this time, because a split is pending.
+    /// Prepares are rejected until this time, because a split or the table's deletion is pending.
     closed_until_ns: Cell<u64>,
     held: RefCell<LockTable>,
 }

@@ -4,8 +4,9 @@ use crate::harness::SECOND;
 use crate::partition::world::*;
 use evenkeel_expression::{Condition, ConditionView};
 use evenkeel_host::{Mutant, Runtime};
-use evenkeel_model::catalogue::PlannedSplit;
-use evenkeel_model::{AttributeValue, PartitionId, Timestamp};
+use evenkeel_model::catalogue::streams::remnant_name;
+use evenkeel_model::catalogue::{PlannedSplit, TableFeatures, TableRow};
+use evenkeel_model::{AttributeValue, ItemView, PartitionId, Timestamp, encode_item};
 use evenkeel_partition::{
     Action, Change, FaultKind, Preparation, PrepareOutcome, ReadError, TransactionalRead, WriteError, mutants,
 };
@@ -308,6 +309,26 @@ fn a_partition_is_split_when_nothing_is_prepared() {
     let [left, _] = halves(&mut world, &is_split);
     let new = world.run(SECOND, async move { left.get(&[11]).await }).unwrap().unwrap();
     assert_eq!(new.as_deref().map(text).as_deref(), Some("new"));
+}
+
+#[test]
+fn a_partition_becomes_a_remnant_when_nothing_is_prepared() {
+    let (mut world, leader) = careless(&[]);
+    let open = Message::new(&world, 2, false, put_all(11..12, "new"));
+    assert!(matches!(prepare(&mut world, leader, &open), Ok(PrepareOutcome::Ready(_))));
+
+    let stored = table(3, TableFeatures::default());
+    let live = TableRow::from_attributes(&ItemView::check(&stored).unwrap().to_attributes()).unwrap();
+    let remnant = encode_item(&TableRow { name: remnant_name(&live), ..live }.to_attributes());
+    let (sealing, partition) = (world.partition(leader), world.partition(leader));
+    world.runtime.spawn(async move { sealing.changelog().renew_table(&remnant).await.unwrap() });
+    world.pass(SECOND);
+    assert!(!partition.is_deleted());
+    let another = Message::new(&world, 3, false, put_all(12..13, "new"));
+    let refused = prepare(&mut world, leader, &another);
+    assert!(matches!(refused, Err(WriteError::Refused(Refused::Busy))), "{refused:?}");
+    finish(&mut world, leader, 2, true);
+    assert!(world.until(SECOND, |_| partition.is_deleted()));
 }
 
 /// Commits a transaction prepared before a split request. Returns the item in the right child.
