@@ -11,6 +11,7 @@ use evenkeel_client::{CreateTable, Error, IndexCapacity, RestoreTable};
 use evenkeel_dynamodb::reply::{ContinuousBackups, RestoreSource, table_arn, time_text};
 use evenkeel_dynamodb::request::{self, Overrides, RestoredTable};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
+use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::catalogue::{Restored, TableFeatures, TableRow, TableStatus};
 use evenkeel_model::{Part, Timestamp};
 
@@ -152,14 +153,15 @@ async fn restore(
     created(call, &begun, RestoreSource { table: Some(table), backup }).await
 }
 
-/// The ARN of a restore's source table, if it still exists.
+/// The ARN of a restore's source table, if it or its remnant still exists.
 pub(super) async fn source_arn(call: &Call<'_>, row: &TableRow) -> Result<Option<String>, ApiError> {
     let Some(restored) = row.settings.restored.filter(|_| row.status == TableStatus::Creating) else {
         return Ok(None);
     };
     let tables = call.client.tables().await.map_err(api_error)?;
-    let source = tables.iter().find(|table| table.id == restored.source && call.sees(&table.name));
-    Ok(source.map(|table| table_arn(call.region, &table.name)))
+    let source = tables.iter().find(|table| table.id == restored.source);
+    let name = source.map(|table| remnant_of(&table.name).unwrap_or(&table.name));
+    Ok(name.filter(|name| call.sees(name)).map(|name| table_arn(call.region, name)))
 }
 
 #[cfg(test)]
