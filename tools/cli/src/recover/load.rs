@@ -132,6 +132,7 @@ impl Loader<'_> {
     async fn configure(&self, old: &TableRow) -> Result<(), Error> {
         let (client, catalogue, name) = (self.client, &self.plan.catalogue, &old.name);
         let (mut current, mut throughputs) = (self.wait_until_active(name).await?, Vec::new());
+        let mut index_settings = Vec::new();
         for index in kept_features(old).global {
             if !current.duties.global.iter().any(|existing| existing.name == index.name) {
                 tell(format_args!("table {name}: rebuilding index {}", index.name));
@@ -145,6 +146,8 @@ impl Loader<'_> {
                 current = self.wait_until_active(name).await?;
             }
             let hidden = catalogue.tables.iter().find(|row| row.name == index_table(name, &index.name));
+            let own = hidden.map(|row| like(row, false).1).filter(|own| *own != SettingsChange::default());
+            index_settings.extend(own.map(|own| (index.name.clone(), own)));
             throughputs.extend(hidden.map(|row| (index.name, row.throughput)));
         }
         let change = TableChange {
@@ -158,7 +161,7 @@ impl Loader<'_> {
         let (_, mut settings) = like(old, false);
         settings.warm.read_units.get_or_insert(0);
         settings.warm.write_units.get_or_insert(0);
-        client.update_full_table(name, change, settings, duties).await?;
+        client.update_table_and_indexes(name, change, settings, duties, index_settings).await?;
 
         let Some(recovery) = catalogue.recoveries.iter().find(|row| row.table == old.id) else {
             return Ok(());
