@@ -96,7 +96,7 @@ impl Region {
     pub async fn describe(&self, table: &str) -> Value {
         let answer = self.send("DescribeTable", &json!({ "TableName": table })).await;
         assert!(
-            answer.status.is_success() || answer.error().0 == "ResourceNotFoundException",
+            answer.status.is_success() || answer.error().0.ends_with("#ResourceNotFoundException"),
             "{}",
             answer.text()
         );

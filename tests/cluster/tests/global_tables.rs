@@ -106,7 +106,9 @@ async fn outage(us: &Region, eu: &Region) {
     assert_eq!((&verified["equal"], &verified["comparisons"][0]["items"]), (&json!(true), &json!(2)));
     until("the status shows the conflicts and the verification", async || {
         let replica = replica();
-        replica["conflicts"] != 0 && replica["verification"]["items"] == 2 && replica["backlog_bytes"] == 0
+        // The region that discards a write counts the conflict.
+        let conflicts = eu.json_of(&["status"])["global_tables"][0]["replicas"][0]["conflicts"].as_u64();
+        conflicts >= Some(2) && replica["verification"]["items"] == 2 && replica["backlog_bytes"] == 0
     })
     .await;
 }

@@ -25,7 +25,9 @@ impl User {
     async fn send(&mut self, operation: &str, body: &Value) -> (String, Value) {
         let answer = signed(&mut self.0, &self.1, None, operation, body, now_s()).await;
         let error = if answer.status == StatusCode::OK { String::new() } else { answer.error().0 };
-        (error.rsplit('#').next().unwrap_or_default().to_owned(), answer.json())
+        // TagResource has an empty response.
+        let response = if answer.text().is_empty() { Value::Null } else { answer.json() };
+        (error.rsplit('#').next().unwrap_or_default().to_owned(), response)
     }
 
     async fn expect(&mut self, expected: &str, operation: &str, body: &Value) -> Value {
