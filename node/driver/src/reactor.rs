@@ -263,17 +263,29 @@ impl Reactor {
     }
 
     fn forget(&self, index: u32) {
-        if let Backend::Portable(epoll, _) = &mut *self.backend.borrow_mut() {
-            epoll.cancel(index);
-        }
         let mut slots = self.slots.borrow_mut();
         let slot = slots.get_mut(index);
         slot.abandoned = true;
+        let is_pending_poll = slot.progress.outstanding > 0 && !slot.owned.has_file();
         let waker = slot.waker.take();
         let done = (slot.progress.outstanding == 0).then(|| slots.remove(index));
         // Dropping a waker or a file may re-enter the reactor.
         drop(slots);
+        if is_pending_poll {
+            self.cancel_poll(index);
+        }
         drop((waker, done));
+    }
+
+    /// Ends a poll by the next [turn](Self::turn). With io_uring, it would keep the port of a closed socket bound.
+    fn cancel_poll(&self, index: u32) {
+        match &mut *self.backend.borrow_mut() {
+            Backend::Uring(uring) => uring.queue_poll_removal(index),
+            Backend::Portable(epoll, _) => epoll.cancel(index),
+        }
+        if self.with_uring(Uring::is_full) {
+            self.turn();
+        }
     }
 }
 
@@ -306,7 +318,7 @@ fn error_result(error: &io::Error) -> i32 {
     -error.raw_os_error().unwrap_or(libc::EIO)
 }
 
-/// An in-flight operation. Dropping this does not cancel it.
+/// An in-flight operation. Dropping this cancels a poll, but not a file operation.
 #[derive(Debug)]
 #[must_use = "an operation's result must be looked at"]
 pub struct Submission {

@@ -2,7 +2,8 @@
 
 use crate::on_a_core;
 use evenkeel_driver::{EcnCodepoint, IoBackend, ReceiveBatch, Transmit, UdpSocket};
-use std::{net::SocketAddr, rc::Rc};
+use evenkeel_host::join::unless;
+use std::{net::SocketAddr, rc::Rc, time::Duration};
 
 fn loopback() -> SocketAddr {
     "127.0.0.1:0".parse().unwrap()
@@ -104,6 +105,17 @@ fn one_call_sends_to_several_sockets_and_skips_what_cannot_be_sent(backend: IoBa
     });
 }
 
+fn a_socket_dropped_after_an_unfinished_wait_releases_its_port(backend: IoBackend) {
+    on_a_core(backend, |core| async move {
+        let socket = core.bind_udp(loopback()).unwrap();
+        let (address, pause) = (socket.local_addr().unwrap(), Duration::from_millis(20));
+        assert!(unless(core.sleep(pause), socket.readable()).await.is_none());
+        drop(socket);
+        core.sleep(pause).await;
+        core.bind_udp(address).unwrap();
+    });
+}
+
 /// Runs both futures to completion in one task.
 trait AwaitWith: Future<Output = ()> + Sized {
     async fn await_with(self, other: impl Future<Output = ()>) {
@@ -121,6 +133,7 @@ trait AwaitWith: Future<Output = ()> + Sized {
 impl<F: Future<Output = ()>> AwaitWith for F {}
 
 tests![
+    a_socket_dropped_after_an_unfinished_wait_releases_its_port,
     datagrams_sent_as_one_batch_come_back_one_by_one,
     one_call_sends_to_several_sockets_and_skips_what_cannot_be_sent
 ];

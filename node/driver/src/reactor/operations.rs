@@ -57,13 +57,18 @@ impl Drop for OpenFile {
 pub struct Owned {
     buffer: Option<IoBuffer>,
     several: Option<Box<VectoredBuffers>>,
-    /// Never read: it keeps the file open, because a queued or linked operation looks it up only when it starts.
-    _file: Option<Rc<OpenFile>>,
+    /// Keeps the file open, because a queued or linked operation looks it up only when it starts.
+    file: Option<Rc<OpenFile>>,
 }
 
 impl Owned {
     pub(super) fn with_file(self, file: &Rc<OpenFile>) -> Owned {
-        Owned { _file: Some(Rc::clone(file)), ..self }
+        Owned { file: Some(Rc::clone(file)), ..self }
+    }
+
+    /// True for every operation except a poll.
+    pub(super) fn has_file(&self) -> bool {
+        self.file.is_some()
     }
 }
 

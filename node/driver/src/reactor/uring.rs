@@ -106,6 +106,13 @@ impl Uring {
         unsafe { self.push(index, 0, opcode::PollAdd::new(types::Fd(fd), events).build()) };
     }
 
+    /// Queues the cancellation of a poll. Entries run in order, so it cannot affect a later poll with the same index.
+    pub fn queue_poll_removal(&mut self, index: u32) {
+        let removal = opcode::PollRemove::new(u64::from(index) << PART_BITS).build().user_data(IGNORED);
+        // SAFETY: a cancellation names no memory.
+        unsafe { self.ring.submission().push(&removal) }.expect("a full queue is submitted at once");
+    }
+
     /// Queues a file operation, and returns which completions to expect.
     ///
     /// # Safety
