@@ -6,7 +6,7 @@ use evenkeel_wire::Kind;
 use std::cell::Cell;
 
 /// The request kinds counted individually. Searched linearly, so the most frequent come first.
-pub const COUNTED: [Kind; 96] = [
+pub const COUNTED: [Kind; 103] = [
     Kind::Get,
     Kind::LookUps,
     Kind::Put,
@@ -92,6 +92,13 @@ pub const COUNTED: [Kind; 96] = [
     Kind::PollRegionCall,
     Kind::RegionRequest,
     Kind::PingRegion,
+    Kind::MergeRows,
+    Kind::DigestRange,
+    Kind::RewriteKey,
+    Kind::ForwardCall,
+    Kind::DeliverCall,
+    Kind::TakeCall,
+    Kind::FinishCall,
     Kind::AskLed,
     Kind::CompareMaps,
     Kind::AskMetadata,
