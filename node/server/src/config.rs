@@ -497,6 +497,7 @@ mod tests {
         let mut config = load(GOOD).unwrap();
         let archive = ArchiveSection::new("file:///archive".to_owned());
         config.archive = Some(archive.clone());
+        config.regions = Some(RegionsSection::default());
         let mut new = config.clone();
         assert_eq!(config.take_over(&new).unwrap(), Changes::default());
         new.cluster.replace_after_seconds = 900;
@@ -508,11 +509,12 @@ mod tests {
         new.storage.snapshot_bytes_per_second = Some(0);
         new.admission = AdmissionSection { throttle: false, partition_units: 1000 };
         new.archive = Some(ArchiveSection { reference_bytes_per_second: 4096, every_seconds: 5, ..archive });
-        new.regions.backlog_bytes_max *= 2;
-        new.regions.backlog_seconds_max *= 2;
-        new.regions.resync_bytes_per_second *= 2;
-        new.regions.verify_bytes_per_second *= 2;
-        new.regions.verify_interval_seconds *= 2;
+        let regions = new.regions.as_mut().unwrap();
+        regions.backlog_bytes_max *= 2;
+        regions.backlog_seconds_max *= 2;
+        regions.resync_bytes_per_second *= 2;
+        regions.verify_bytes_per_second *= 2;
+        regions.verify_interval_seconds *= 2;
         new.storage.wal_bytes_max *= 2;
         new.cluster.nodes[1].port += 1;
         let live = KEYS.iter().flat_map(|section| {
