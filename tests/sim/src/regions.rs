@@ -45,6 +45,8 @@ pub struct Setup {
     has_stream: bool,
     /// Whether transactions may span partitions.
     has_ledger: bool,
+    /// The period of background work between regions, which takes most of the CPU time.
+    interval_ms: u64,
     backlog_bytes_max: u64,
     backlog_ms_max: u64,
     batch_rows_max: usize,

@@ -34,7 +34,7 @@ pub async fn observe(sim: Rc<Simulation>, region: usize, end_ns: u64) {
             note(core.service.changes.expired.get() > 0, "item expired");
             note(core.service.shard.snapshots_installed() > 0, "snapshot installed");
         }
-        sim.sleep(250).await;
+        sim.sleep(400).await;
     }
 }
 

@@ -73,8 +73,8 @@ fn pairings(own: usize, setup: &Setup) -> Pairings {
 
 fn region_settings(setup: &Setup) -> evenkeel_regions::Settings {
     evenkeel_regions::Settings {
-        interval_ms: 300,
-        verify_interval_ms: 2_000,
+        interval_ms: setup.interval_ms,
+        verify_interval_ms: setup.interval_ms * 20 / 3,
         backlog_bytes_max: setup.backlog_bytes_max,
         backlog_ms_max: setup.backlog_ms_max,
         resync_bytes_per_second: setup.resync_bytes_per_second,

@@ -77,8 +77,8 @@ pub fn setup(seed: u64) -> Setup {
     let regions = 2 + random.below(2);
     let size = |_| match random.below(32) {
         0 => (3, 2),
-        1..11 => (3, 1),
-        11..13 => (1, 2),
+        1..9 => (3, 1),
+        9..11 => (1, 2),
         _ => (1, 1),
     };
     Setup {
@@ -87,6 +87,7 @@ pub fn setup(seed: u64) -> Setup {
         has_indexes: random.once_in(4),
         has_stream: random.once_in(2),
         has_ledger: random.once_in(4),
+        interval_ms: if random.once_in(4) { 300 } else { 700 },
         backlog_bytes_max: if random.once_in(3) { 2 << 10 } else { 1 << 20 },
         backlog_ms_max: if random.once_in(6) { 2_000 } else { 86_400_000 },
         batch_rows_max: 2 << random.below(4),
@@ -297,7 +298,7 @@ impl Run {
                 (Some(region), _) if members.len() < 2 || sim.once_in(2) => {
                     sim.drop_table(region).await?;
                     sim.begin_add(via, region).await?;
-                    if self.interrupt(via, "region lost while one joins").await? == Some(region) {
+                    if self.interrupt(via, 4, "region lost while one joins").await? == Some(region) {
                         continue;
                     }
                     sim.until_active(via, region).await?;
@@ -321,7 +322,7 @@ impl Run {
         match sim.below(7) {
             0 | 1 => {
                 sim.begin_delete(via, region).await?;
-                self.interrupt(via, "region lost while one leaves").await?;
+                self.interrupt(via, 1, "region lost while one leaves").await?;
                 sim.until_deleted(region).await
             }
             2 => sim.disassociate(region).await,
@@ -338,7 +339,7 @@ impl Run {
     }
 
     /// Aims faults at a membership change, which is too short for chance to hit. Returns the region that is lost, if any.
-    async fn interrupt(&self, via: usize, event: &'static str) -> Checked<Option<usize>> {
+    async fn interrupt(&self, via: usize, loss_once_in: u64, event: &'static str) -> Checked<Option<usize>> {
         let sim = &self.sim;
         for _ in 0..sim.below(3) {
             self.pause(300).await;
@@ -346,7 +347,7 @@ impl Run {
                 .await;
         }
         let victim = sim.pick(&sim.members());
-        if victim == via || !sim.once_in(3) {
+        if victim == via || !sim.once_in(loss_once_in) {
             return Ok(None);
         }
         sim.note(victim, event);

@@ -82,6 +82,7 @@ fn setup() -> Setup {
         has_indexes: false,
         has_stream: true,
         has_ledger: true,
+        interval_ms: 300,
         backlog_bytes_max: 4 << 10,
         backlog_ms_max: 86_400_000,
         batch_rows_max: 4,
