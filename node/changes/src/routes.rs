@@ -90,6 +90,13 @@ impl<W: Transport> Routes<W> {
         }
     }
 
+    /// Drops all routes of a table that may have been recreated. Dropping one is not enough: the cached route of its
+    /// parent would redirect to it again.
+    pub fn forget_table(&self, name: &str) {
+        let routes = (name.to_owned(), Vec::new())..(format!("{name}\0"), Vec::new());
+        self.known.borrow_mut().extract_if(routes, |_, _| true).for_each(drop);
+    }
+
     /// Looks up the partition that owns a key.
     pub async fn owner(&self, table: TableRef<'_>, key: &[u8]) -> Owner {
         if let Some(at) = self.remembered(table, key) {

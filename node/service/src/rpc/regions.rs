@@ -205,7 +205,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             (_, Some((code, message))) => {
                 if !is_transient(code) {
                     // The route may be that of an earlier table of this name.
-                    observe(WorkerReply::NoTable);
+                    self.region_routes.forget_table(table);
                 }
                 Err(Rejection::new(code, message))
             }
