@@ -208,7 +208,12 @@ async fn only_regional_settings_are_forwarded_and_both_regions_authorize_them() 
 
 /// Makes the first region merge a write that its peer never made. `None` is a delete.
 async fn plant(dev: &Dev, key: &str, value: Option<&str>) {
-    let row = native::connect(&dev.client_file()).await.global_table(TABLE).await.unwrap().unwrap();
+    let row = native::connect(&dev.client_file())
+        .await
+        .global_table(TABLE)
+        .await
+        .expect("the catalogue answers")
+        .expect("the table is global");
     let from = row.links[0].peer;
     let link = ReplicaLink { table: row.descriptor.id, epoch: row.descriptor.epoch, from, to: row.own };
     let text = |text: &str| AttributeValue::S(text.to_owned());

@@ -1,5 +1,7 @@
 //! `evenkeel migrate` and `evenkeel stream` on small clusters. `cargo xtask long migrate` adds load and splits.
 
+#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
+
 use evenkeel_cluster_tests::processes::{ChildGuard, GOES_ON_WITHIN, signal};
 use evenkeel_cluster_tests::{Dev, Http, binary, data_directory};
 use serde_json::{Value, json};

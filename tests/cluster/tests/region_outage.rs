@@ -4,10 +4,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
+#[path = "region_outage/application.rs"]
 mod application;
 #[expect(dead_code, reason = "it is shared with the access tests")]
-#[path = "../access/peer.rs"]
+#[path = "access/peer.rs"]
 mod peer;
+#[path = "region_outage/region.rs"]
 mod region;
 
 use application::{Application, SHARED};
