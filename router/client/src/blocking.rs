@@ -111,3 +111,51 @@ impl Deref for Client {
         &self.client
     }
 }
+
+/// A blocking [`crate::FailoverClient`]: `client.wait(client.read(|region| region.items("ships").get("Meteor")))`.
+#[derive(Clone)]
+pub struct FailoverClient {
+    // Dropped first, as in `Client`.
+    client: crate::FailoverClient,
+    driver: Arc<Driver>,
+}
+
+impl FailoverClient {
+    /// Like [`crate::FailoverClient::from_files`].
+    ///
+    /// # Errors
+    /// Those of the async method; [`Error::Unavailable`] if a thread cannot be spawned.
+    pub fn from_files(
+        regions: impl IntoIterator<Item = (impl Into<String>, impl AsRef<Path>)>,
+    ) -> Result<FailoverClient, ConnectError> {
+        let driver = Arc::new(Driver::start()?);
+        let client = driver.runtime.block_on(crate::FailoverClient::from_files(regions))?;
+        Ok(FailoverClient { client, driver })
+    }
+
+    /// Like [`crate::FailoverClient::connect`].
+    ///
+    /// # Errors
+    /// Those of the async method; [`Error::Unavailable`] if a thread cannot be spawned.
+    pub fn connect(regions: Vec<(String, ClientConfig)>) -> Result<FailoverClient, Error> {
+        let driver = Arc::new(Driver::start()?);
+        let client = driver.runtime.block_on(crate::FailoverClient::connect(regions))?;
+        Ok(FailoverClient { client, driver })
+    }
+
+    /// Blocks this thread on a request or any other future.
+    ///
+    /// # Panics
+    /// If it is called by async code, which must not block.
+    pub fn wait<F: IntoFuture>(&self, request: F) -> F::Output {
+        self.driver.runtime.block_on(request.into_future())
+    }
+}
+
+impl Deref for FailoverClient {
+    type Target = crate::FailoverClient;
+
+    fn deref(&self) -> &crate::FailoverClient {
+        &self.client
+    }
+}

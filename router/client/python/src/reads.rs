@@ -1,11 +1,14 @@
 //! Item reads. Pages end as in DynamoDB: filtered-out items count towards the limit.
 
+use crate::connection::Connection;
 use crate::failure::{api_failure, failure, refused};
 use crate::keywords::Keywords;
 use crate::projection::project;
 use crate::values;
-use evenkeel_client::blocking::Client;
-use evenkeel_client::{Attribute, Consistency, Error, ItemPage, KeyHint, KeySchema, RangeRequest, TableRow};
+use evenkeel_client::{
+    Attribute, Client, Consistency, Error, FailoverError, ItemPage, KeyHint, KeySchema, RangeRequest,
+    TableRow,
+};
 use evenkeel_dynamodb::ApiError;
 use evenkeel_dynamodb::expression::{
     Placeholders, Projection, parse_condition, parse_key_condition, parse_projection,
@@ -22,19 +25,20 @@ use std::sync::Arc;
 
 pub fn get<'py>(
     py: Python<'py>,
-    client: &Client,
+    client: &Connection,
     table: String,
     keywords: &Keywords<'py>,
 ) -> PyResult<Bound<'py, PyDict>> {
-    let mut get = client.items(table).get(keywords.required("Key")?);
-    if !keywords.flag("ConsistentRead", false)? {
-        get = get.eventually();
-    }
+    let (key, is_consistent) = (keywords.required("Key")?, keywords.flag("ConsistentRead", false)?);
     let wanted = keywords.text("ProjectionExpression")?;
     let placeholders = keywords.placeholders(wanted.is_some())?;
     let wanted = projection(wanted.as_deref(), &placeholders)?;
     placeholders.check_used().map_err(api_failure)?;
-    let found = py.detach(|| client.wait(get)).map_err(|error| failure(py, error))?;
+    let found = client.run(py, |region| {
+        let get = region.items(table.as_str()).get(key.clone());
+        if is_consistent { get } else { get.eventually() }
+    });
+    let found = found.map_err(|error| failure(py, error))?;
     let answer = PyDict::new(py);
     if let Some(item) = found {
         let item = values::read(&item)?.into_vec();
@@ -105,7 +109,7 @@ fn page(keywords: &Keywords<'_>) -> PyResult<ReadPage> {
 
 pub fn query<'py>(
     py: Python<'py>,
-    client: &Client,
+    client: &Connection,
     table: &str,
     keywords: &Keywords<'py>,
 ) -> PyResult<Bound<'py, PyDict>> {
@@ -127,7 +131,7 @@ pub fn query<'py>(
 
 pub fn scan<'py>(
     py: Python<'py>,
-    client: &Client,
+    client: &Connection,
     table: &str,
     keywords: &Keywords<'py>,
 ) -> PyResult<Bound<'py, PyDict>> {
@@ -160,16 +164,30 @@ enum Fault {
     Cluster(Error),
 }
 
+impl FailoverError for Fault {
+    fn is_regional(&self) -> bool {
+        matches!(self, Fault::Cluster(error) if error.is_regional())
+    }
+
+    fn is_table_missing(&self) -> bool {
+        matches!(self, Fault::Cluster(error) if error.is_table_missing())
+    }
+
+    fn may_have_applied(&self) -> bool {
+        false
+    }
+}
+
 /// Reads a page of a range derived from the key schema. `hint` gives its start before the schema is known.
 fn read<'py>(
     py: Python<'py>,
-    client: &Client,
+    client: &Connection,
     table: &str,
     page: &ReadPage,
-    hint: impl Fn() -> KeyHint + Send,
-    range: impl Fn(&TableRow) -> Result<KeyRange, ApiError> + Send,
+    hint: impl Fn() -> KeyHint + Sync,
+    range: impl Fn(&TableRow) -> Result<KeyRange, ApiError> + Sync,
 ) -> PyResult<Bound<'py, PyDict>> {
-    let found = py.detach(|| client.wait(find(client, table, page, hint, range)));
+    let found = client.run(py, |region| find(region, table, page, &hint, &range));
     let (row, found) = found.map_err(|fault| match fault {
         Fault::Request(error) => api_failure(error),
         Fault::Cluster(error) => failure(py, error),
@@ -194,13 +212,12 @@ fn read<'py>(
 }
 
 async fn find(
-    client: &evenkeel_client::Client,
+    mut client: Client,
     table: &str,
     page: &ReadPage,
     hint: impl Fn() -> KeyHint,
     range: impl Fn(&TableRow) -> Result<KeyRange, ApiError>,
 ) -> Result<(Arc<TableRow>, ItemPage), Fault> {
-    let mut client = client.clone();
     loop {
         let (opened, row) = client.open_table(table, &hint).await.map_err(Fault::Cluster)?;
         let found = match range(&row) {

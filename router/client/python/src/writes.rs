@@ -1,11 +1,11 @@
 //! Writes of items.
 
+use crate::connection::Connection;
 use crate::failure::{api_failure, failure, refused};
 use crate::keywords::Keywords;
 use crate::projection::project;
 use crate::values;
-use evenkeel_client::blocking::Client;
-use evenkeel_client::{Attributes, Condition, Error, WriteItem, Written};
+use evenkeel_client::{Attributes, Client, Condition, Error, WriteItem, Written};
 use evenkeel_dynamodb::expression::{Placeholders, Projection, parse_condition, parse_update};
 use evenkeel_model::key::encode_item_key;
 use pyo3::prelude::*;
@@ -95,75 +95,82 @@ impl WriteParameters {
 
 pub fn put<'py>(
     py: Python<'py>,
-    client: &Client,
+    client: &Connection,
     table: String,
     keywords: &Keywords<'py>,
 ) -> PyResult<Bound<'py, PyDict>> {
     let item = keywords.required("Item")?;
-    write(py, client, client.items(table).put(item), keywords)
+    write(py, client, |region| region.items(table.as_str()).put(item.clone()), keywords)
 }
 
 pub fn delete<'py>(
     py: Python<'py>,
-    client: &Client,
+    client: &Connection,
     table: String,
     keywords: &Keywords<'py>,
 ) -> PyResult<Bound<'py, PyDict>> {
     let key = keywords.required("Key")?;
-    write(py, client, client.items(table).delete(key), keywords)
+    write(py, client, |region| region.items(table.as_str()).delete(key.clone()), keywords)
 }
 
 fn write<'py>(
     py: Python<'py>,
-    client: &Client,
-    mut write: WriteItem,
+    client: &Connection,
+    build: impl Fn(Client) -> WriteItem + Sync,
     keywords: &Keywords<'py>,
 ) -> PyResult<Bound<'py, PyDict>> {
     let terms = WriteParameters::take(keywords, false)?;
     let placeholders = keywords.placeholders(terms.condition.is_some())?;
-    if let Some(condition) = terms.condition(&placeholders)? {
-        write = write.when(condition);
-    }
-    if terms.needs_old() {
-        write = write.returning_old();
-    }
-    let result = py.detach(|| client.wait(write));
+    let condition = terms.condition(&placeholders)?;
+    let result = client.run(py, |region| {
+        let mut write = build(region);
+        if let Some(condition) = &condition {
+            write = write.when(condition.clone());
+        }
+        if terms.needs_old() {
+            write = write.returning_old();
+        }
+        write
+    });
     terms.answer(py, result, &Projection::default())
 }
 
 pub fn update<'py>(
     py: Python<'py>,
-    client: &Client,
+    client: &Connection,
     table: String,
     keywords: &Keywords<'py>,
 ) -> PyResult<Bound<'py, PyDict>> {
-    let mut write = client.items(table).update(keywords.required("Key")?);
+    let key = keywords.required("Key")?;
     let terms = WriteParameters::take(keywords, true)?;
     let changes = keywords.text("UpdateExpression")?;
     let placeholders = keywords.placeholders(changes.is_some() || terms.condition.is_some())?;
-    let mut named = Projection::default();
-    if let Some(text) = changes {
-        let program = parse_update(&text, &placeholders).map_err(api_failure)?;
-        named = Projection::new(program.targets());
-        write = write.program(program);
-    }
-    if let Some(condition) = terms.condition(&placeholders)? {
-        write = write.when(condition);
-    }
-    if terms.needs_old() {
-        write = write.returning_old();
-    }
-    if matches!(terms.returned, Returned::AllNew | Returned::UpdatedNew) {
-        write = write.returning_new();
-    }
-    let result = py.detach(|| client.wait(write));
+    let program = changes.map(|text| parse_update(&text, &placeholders)).transpose().map_err(api_failure)?;
+    let named = program.as_ref().map(|program| Projection::new(program.targets())).unwrap_or_default();
+    let condition = terms.condition(&placeholders)?;
+    let result = client.run(py, |region| {
+        let mut write = region.items(table.as_str()).update(key.clone());
+        if let Some(program) = &program {
+            write = write.program(program.clone());
+        }
+        if let Some(condition) = &condition {
+            write = write.when(condition.clone());
+        }
+        if terms.needs_old() {
+            write = write.returning_old();
+        }
+        if matches!(terms.returned, Returned::AllNew | Returned::UpdatedNew) {
+            write = write.returning_new();
+        }
+        write
+    });
     terms.answer(py, result, &named)
 }
 
 /// Puts and deletes items. The writes are unordered, so keys must be unique.
 pub fn batch(
     py: Python<'_>,
-    client: &Client,
+    client: &Connection,
     table: String,
     puts: &[Bound<'_, PyDict>],
     deletes: &[Bound<'_, PyDict>],
@@ -171,7 +178,9 @@ pub fn batch(
     let read =
         |all: &[Bound<'_, PyDict>]| all.iter().map(values::attributes).collect::<PyResult<Vec<Attributes>>>();
     let (puts, deletes) = (read(puts)?, read(deletes)?);
-    let row = py.detach(|| client.wait(client.table(&table))).map_err(|error| failure(py, error))?;
+    let table = table.as_str();
+    let row = client.run(py, |region| async move { region.table(table).await });
+    let row = row.map_err(|error| failure(py, error))?;
     let mut keys = BTreeSet::new();
     // Items with an incomplete key are rejected when written.
     let named = puts.iter().chain(&deletes).filter_map(|item| encode_item_key(&row.schema, item));
@@ -180,9 +189,10 @@ pub fn batch(
             return Err(refused("Provided list of item keys contains duplicates"));
         }
     }
-    let batch = puts.into_iter().fold(client.batch(), |batch, item| batch.put(table.as_str(), item));
-    let batch = deletes.into_iter().fold(batch, |batch, key| batch.delete(table.as_str(), key));
-    let written = py.detach(|| client.wait(batch));
+    let written = client.run(py, |region| {
+        let batch = puts.iter().fold(region.batch(), |batch, item| batch.put(table, item.clone()));
+        deletes.iter().fold(batch, |batch, key| batch.delete(table, key.clone()))
+    });
     written.map_err(|mut failed| match failed.left.is_empty() {
         true => refused("a batch failed without a reason"),
         false => failure(py, failed.left.remove(0).1),

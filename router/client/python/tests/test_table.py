@@ -203,6 +203,17 @@ def test_threads_share_a_connection_and_requests_are_timed():
     assert 0 < told["p50_us"] <= told["p99_us"] <= told["max_us"]
 
 
+def test_a_connection_to_regions_serves_items_but_deletes_no_table():
+    create("regions", ("pk", "S"))
+    with evenkeel.connect_regions({"us": sys.argv[1], "eu": sys.argv[1]}, timeout=30) as regions:
+        table = regions.Table("regions")
+        table.put_item(Item={"pk": "a"})
+        refused("ValidationException", table.delete)
+        assert table.scan(ConsistentRead=True)["Items"] == [{"pk": "a"}]
+        refused("ResourceNotFoundException", regions.Table("nowhere").scan)
+        assert (regions.active_region(), db.active_region()) == ("us", None)
+
+
 def test_a_missing_file_is_named():
     try:
         evenkeel.connect("/nowhere/client.toml")

@@ -1,6 +1,6 @@
 //! Tests of the blocking client.
 
-use evenkeel_client::blocking::Client;
+use evenkeel_client::blocking::{Client, FailoverClient};
 use evenkeel_client::testing::Cluster;
 use evenkeel_client::{ClientConfig, CreateTable, Error, KeyType};
 use std::sync::mpsc;
@@ -60,4 +60,16 @@ fn time_passes_for_waiting_tasks() {
 fn what_cannot_be_used_is_named() {
     let error = Client::from_file("/nowhere/client.toml").err().expect("there is no such file");
     assert!(error.to_string().contains("/nowhere/client.toml"), "{error}");
+}
+
+#[test]
+fn a_blocking_write_fails_over() {
+    let ((us, _us_end), (eu, _eu_end)) = (cluster(), cluster());
+    let direct = Client::connect(eu.clone()).unwrap();
+    let table = CreateTable::with_keys("ships", ("name", KeyType::S), None);
+    direct.wait(direct.create_table_if_missing(table)).unwrap();
+    let client = FailoverClient::connect(vec![("us".to_owned(), us), ("eu".to_owned(), eu)]).unwrap();
+    client.wait(client.write(|region| region.items("ships").update("Meteor").add("voyages", 1))).unwrap();
+    assert_eq!(client.failovers(), 1);
+    assert!(direct.wait(direct.items("ships").get("Meteor")).unwrap().is_some());
 }

@@ -14,7 +14,7 @@ Numbers come back as ``Decimal``, binaries as ``bytes``. Other threads go on whi
 from . import _native
 from .conditions import written_out
 
-__all__ = ["ClientError", "Database", "Table", "connect"]
+__all__ = ["ClientError", "Database", "Table", "connect", "connect_regions"]
 
 # As many as boto3 sends at once.
 _BATCH_ITEMS = 25
@@ -46,6 +46,14 @@ def connect(file="evenkeel-data/client.toml", *, timeout=None):
     return Database(_native.Database(file, timeout))
 
 
+def connect_regions(files, *, timeout=None):
+    """Connects to the regions of global tables. ``files`` maps region names to ``client.toml``, in order of preference.
+
+    A request that fails without effect is repeated in the next region. ``timeout`` applies per region.
+    """
+    return Database(_native.Database.regions(list(dict(files).items()), timeout))
+
+
 class Database:
     """A connection to a cluster. It may be used by several threads at once, and ends a ``with`` block closed."""
 
@@ -74,6 +82,10 @@ class Database:
         sort = None if sort is None else (sort, types[sort])
         _call("CreateTable", self._native.create_table, TableName, (partition, types[partition]), sort)
         return self.Table(TableName)
+
+    def active_region(self):
+        """The region that the next request goes to, or ``None`` for a connection made by ``connect``."""
+        return self._native.active_region()
 
     def latencies(self):
         """How long requests have taken, by kind: ``{"put": {"count": 1, "p50_us": 812.0, …}, …}``."""

@@ -1,0 +1,42 @@
+//! A connection to one cluster, or to several regions with failover.
+
+use crate::failure::refused;
+use evenkeel_client::{Client, FailoverError, blocking};
+use pyo3::prelude::*;
+
+pub enum Connection {
+    Cluster(blocking::Client),
+    Regions(blocking::FailoverClient),
+}
+
+impl Connection {
+    /// Runs a request without the GIL. It moves to another region only if it had no effect.
+    pub fn run<T: Send, E: FailoverError + Send, F: IntoFuture<Output = Result<T, E>>>(
+        &self,
+        py: Python<'_>,
+        mut request: impl FnMut(Client) -> F + Send,
+    ) -> Result<T, E> {
+        py.detach(move || match self {
+            Connection::Cluster(client) => client.wait(request(Client::clone(client))),
+            Connection::Regions(client) => client.wait(client.write(request)),
+        })
+    }
+
+    /// The client for table management, whose region must not depend on a failover.
+    pub fn cluster(&self) -> PyResult<&blocking::Client> {
+        match self {
+            Connection::Cluster(client) => Ok(client),
+            Connection::Regions(_) => {
+                Err(refused("tables are created and deleted in one region; use evenkeel.connect"))
+            }
+        }
+    }
+
+    /// Waits for in-flight requests and closes the connections.
+    pub fn close(&self) {
+        match self {
+            Connection::Cluster(client) => client.wait(client.finish()),
+            Connection::Regions(client) => client.wait(client.finish()),
+        }
+    }
+}
