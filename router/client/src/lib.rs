@@ -58,6 +58,8 @@ pub mod forwarded_calls;
 pub mod global_tables;
 #[doc(hidden)]
 pub mod health;
+#[doc(hidden)]
+pub mod index_tables;
 pub mod limits;
 mod routing;
 mod telemetry;

@@ -64,6 +64,12 @@ async fn an_index_keeps_its_own_limits_and_warm_throughput() {
     assert_eq!(found["OnDemandThroughput"], json!({ "MaxWriteRequestUnits": 60 }));
     let warm = json!({ "ReadUnitsPerSecond": 13_000, "WriteUnitsPerSecond": 5_000, "Status": "ACTIVE" });
     assert_eq!(found["WarmThroughput"], warm);
+
+    let backup = http.call("CreateBackup", json!({ "TableName": "orders", "BackupName": "daily" })).await;
+    let request = json!({ "BackupArn": backup["BackupDetails"]["BackupArn"], "TargetTableName": "restored" });
+    http.call("RestoreTableFromBackup", request).await;
+    let restored = &describe(http, "restored").await["GlobalSecondaryIndexes"][0];
+    assert_eq!(restored["OnDemandThroughput"], found["OnDemandThroughput"]);
 }
 
 #[tokio::test]

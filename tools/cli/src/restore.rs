@@ -15,7 +15,7 @@ use backup::BackupRestore;
 use clap::{Args, Subcommand};
 use cluster::ClusterRestore;
 use evenkeel_archive::RebuildError;
-use evenkeel_client::{Client, CreateTable, Error, RestoreTable, Restoring};
+use evenkeel_client::{Client, CreateTable, Error, RestoreTable, Restoring, index_tables};
 use evenkeel_host::ObjectError;
 use evenkeel_model::catalogue::features::IndexStatus;
 use evenkeel_model::catalogue::{
@@ -192,7 +192,9 @@ async fn restore_table(
 ) -> Result<(), RestoreError> {
     let cut = client.within(CUT_WITHIN).cut_table(source, at).await?;
     let (is_copy, name) = (true, target.to_owned());
-    client.restore_table(order(&TableRow { name, ..cut.table }, is_copy, cut.time, cut.parts)).await?;
+    let capacity = index_tables::capacity(&cut.table, &index_tables::read(client, &cut.table).await?);
+    let order = order(&TableRow { name, ..cut.table }, is_copy, cut.time, cut.parts);
+    index_tables::restore(client, order, capacity).await?;
     until_active(client, target).await?;
     print_restored((source, target), cut.time, output)
 }
@@ -330,6 +332,17 @@ mod tests {
             },
             ..TableRow::new(TableId(7), "ships", KeySchema { partition, sort: None })
         }
+    }
+
+    #[test]
+    fn kept_indexes_keep_their_own_capacity() {
+        let throughput = Some(Throughput { read_units: 7, write_units: 8 });
+        let mut index = TableRow { throughput, ..TableRow::new(TableId(9), "ships:port", table().schema) };
+        index.settings.warm.read_units = Some(13_000);
+        let settings = SettingsChange { warm: index.settings.warm, ..SettingsChange::default() };
+        let capacity = index_tables::capacity(&table(), &[table(), index]);
+        assert_eq!(capacity.throughputs, [("port".to_owned(), throughput)]);
+        assert_eq!(capacity.settings, [("port".to_owned(), settings)]);
     }
 
     #[test]

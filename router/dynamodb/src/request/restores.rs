@@ -161,11 +161,11 @@ impl RestoreJson {
 }
 
 impl Overrides {
-    /// Applies the overrides to a source table.
+    /// Applies the overrides to a source table, whose global indexes have these `hidden` tables.
     ///
     /// # Errors
     /// Overrides that do not fit it, or each other; the messages are DynamoDB's.
-    pub fn apply(&self, source: &TableRow) -> Outcome<RestoredTable> {
+    pub fn apply(&self, source: &TableRow, hidden: &[TableRow]) -> Outcome<RestoredTable> {
         let throughput = self.throughput_of(source)?;
         let mut on_demand_max = self.on_demand.of_new(throughput)?;
         if throughput.is_none() {
@@ -177,7 +177,7 @@ impl Overrides {
             SettingsChange { class: source.settings.class, on_demand_max, ..SettingsChange::default() };
         let local = kept_local(self.local.as_deref(), source)?;
         let NewIndexes { global, throughputs, settings: index_settings, .. } =
-            kept_global(self.global.as_deref(), source, throughput)?;
+            kept_global(self.global.as_deref(), source, hidden, throughput)?;
         let duties = TableFeatures { local, global, ..TableFeatures::default() };
         Ok(RestoredTable { throughput, settings, duties, throughputs, index_settings })
     }
@@ -237,7 +237,7 @@ mod tests {
     /// Applies these overrides to a table.
     fn apply(source: &TableRow, members: &str) -> Result<RestoredTable, String> {
         let members = format!(r#""SourceTableName":"abc","UseLatestRestorableTime":true{members}"#);
-        parse(&members)?.overrides.apply(source).map_err(|error| error.message)
+        parse(&members)?.overrides.apply(source, &[]).map_err(|error| error.message)
     }
 
     #[test]

@@ -34,6 +34,15 @@ impl OnDemandThroughput {
         ]
     }
 
+    /// Fills the omitted members from existing limits.
+    pub(super) fn or(self, limits: Rates) -> OnDemandThroughput {
+        let signed = |units: Option<u64>| i64::try_from(units?).ok();
+        OnDemandThroughput {
+            max_read_request_units: self.max_read_request_units.or(signed(limits.read_units)),
+            max_write_request_units: self.max_write_request_units.or(signed(limits.write_units)),
+        }
+    }
+
     /// Whether it sets a limit; -1 stands for none.
     pub(super) fn is_limit(self) -> bool {
         self.members().into_iter().any(|(_, value)| value.is_some_and(|units| units != -1))

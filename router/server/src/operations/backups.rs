@@ -8,13 +8,13 @@ use crate::archive::{Archive, JobFilter, new_id, now_ms, store_error};
 use crate::response::{ApiResponse, api_error, malformed};
 use bytes::Bytes;
 use evenkeel_archive_format::names::backups;
-use evenkeel_client::{Error, TableStatus};
+use evenkeel_client::{Error, TableStatus, index_tables};
 use evenkeel_dynamodb::reply::{self, BackupDescription};
 use evenkeel_dynamodb::request::{self, no_such_job};
 use evenkeel_dynamodb::{ApiError, ArnKind, ErrorKind, JobArn};
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_model::catalogue::{Restored, RowError, TableRow};
-use evenkeel_model::{Backup, BackupKind, ItemView, JobId, encode_item};
+use evenkeel_model::{Backup, BackupKind, ItemView, JobId};
 use std::time::Duration;
 
 /// Timeout for archiving a table's latest entries.
@@ -45,12 +45,13 @@ async fn make(
     let cut = cut.map_err(|error| backing_up(table, error))?;
     archive.check_restorable(&cut.parts).await?;
     let (items, bytes) = counts(call.client, &cut.table).await?;
+    let indexes = index_tables::read(call.client, &cut.table).await.map_err(api_error)?;
     let id = new_id();
     let backup = Backup {
         id,
         name,
         kind,
-        table: encode_item(&cut.table.to_attributes()),
+        table: index_tables::encode(&cut.table, &indexes),
         time: cut.time,
         items,
         bytes,

@@ -7,7 +7,7 @@ use super::{Call, encryption};
 use crate::archive::unavailable;
 use crate::response::{ApiResponse, api_error};
 use evenkeel_archive_format::gaps::{Gap, Span};
-use evenkeel_client::{CreateTable, Error, IndexCapacity, RestoreTable};
+use evenkeel_client::{CreateTable, Error, IndexCapacity, RestoreTable, index_tables};
 use evenkeel_dynamodb::reply::{ContinuousBackups, RestoreSource, table_arn, time_text};
 use evenkeel_dynamodb::request::{self, Overrides, RestoredTable};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
@@ -31,7 +31,8 @@ pub async fn to_point_in_time(call: &Call<'_>) -> Result<ApiResponse, ApiError> 
         error => backing_up(source, error),
     })?;
     let arn = table_arn(call.region, source);
-    let content = Content { row: &cut.table, time: cut.time, parts: cut.parts, source: (&arn, None) };
+    let indexes = index_tables::read(call.client, &cut.table).await.map_err(api_error)?;
+    let content = Content { row: &cut.table, indexes, time: cut.time, parts: cut.parts, source: (&arn, None) };
     restore(call, &request.target, &request.overrides, content).await
 }
 
@@ -44,6 +45,7 @@ pub async fn from_backup(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let arn = table_arn(call.region, &found.table.name);
     let content = Content {
         row: &found.table,
+indexes: index_tables::of_backup(&found.backup),
         time: found.backup.time,
         parts: found.backup.parts,
         source: (&arn, Some(&request.backup.asked)),
@@ -108,6 +110,8 @@ fn table_exists(name: &str) -> ApiError {
 struct Content<'a> {
     /// The source table's row at that time.
     row: &'a TableRow,
+    /// The hidden tables of its global indexes.
+    indexes: Vec<TableRow>,
     time: Timestamp,
     parts: Vec<Part>,
     /// The ARNs of that table and, if there is one, of the backup.
@@ -120,8 +124,8 @@ async fn restore(
     overrides: &Overrides,
     content: Content<'_>,
 ) -> Result<ApiResponse, ApiError> {
-    let Content { row, time, parts, source: (table, backup) } = content;
-    let RestoredTable { throughput, settings, duties, throughputs, index_settings } = overrides.apply(row)?;
+    let Content { row, indexes, time, parts, source: (table, backup) } = content;
+    let RestoredTable { throughput, settings, duties, throughputs, index_settings } = overrides.apply(row, &indexes)?;
     let capacity = IndexCapacity::new(throughputs, index_settings);
     call.archive()?.check_restorable(&parts).await?;
     let order = RestoreTable {
@@ -137,8 +141,10 @@ async fn restore(
         restored: Restored { source: row.id, at_ms: ms_of(time) },
         parts,
     };
-    let made = match capacity == IndexCapacity::default() && duties.local.len() == row.duties.local.len() {
-        true => call.client.restore_table(order).await,
+    let requested = overrides.apply(row, &[])?;
+    let is_inherited = requested.throughputs.is_empty() && requested.index_settings.is_empty();
+    let made = match is_inherited && duties.local.len() == row.duties.local.len() {
+        true => index_tables::restore(call.client, order, capacity).await,
         false => call.client.restore_table_with(order, capacity).await,
     };
     let made = made.map_err(|error| match error {

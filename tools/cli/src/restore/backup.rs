@@ -6,7 +6,7 @@ use super::{RestoreError, order, print_restored, until_active};
 use crate::archive::{LocationArguments, StoredBackup, exact_moment, parse_moment};
 use crate::cluster::ClusterArguments;
 use clap::Args;
-use evenkeel_client::Client;
+use evenkeel_client::{Client, index_tables};
 use evenkeel_model::Timestamp;
 use evenkeel_model::catalogue::TableRow;
 
@@ -42,7 +42,8 @@ impl BackupRestore {
         check_resolved(&archive, &backup.parts, time).await?;
         self.target.open(client, &self.cluster, &archive).await?.copy_table(cluster, table.id).await?;
         let row = TableRow { name: self.table.clone(), ..table.clone() };
-        client.restore_table(order(&row, true, time, backup.parts)).await?;
+        let capacity = index_tables::capacity(&table, &index_tables::of_backup(&backup));
+index_tables::restore(client, order(&row, true, time, backup.parts), capacity).await?;
         until_active(client, &self.table).await?;
         print_restored((&table.name, &self.table), time, self.cluster.output)
     }

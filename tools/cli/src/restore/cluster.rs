@@ -17,7 +17,7 @@ use clap::Args;
 use evenkeel_archive::names::{Folder, parent_in};
 use evenkeel_archive::{MissingData, RebuildError, RebuildLimit, RebuildRequest, Watermarks, children, plan};
 use evenkeel_client::{
-    Client, Error, ExpiryChange, FeaturesChange, RecoveryChange, StreamChange, TableChange,
+    Client, Error, ExpiryChange, FeaturesChange, RecoveryChange, StreamChange, TableChange, index_tables,
 };
 use evenkeel_host::Objects;
 use evenkeel_model::catalogue::streams::remnant_of;
@@ -401,20 +401,20 @@ impl ClusterRestore {
                 table.name
             ));
         }
-        let parts = parts_of(found);
+        let (parts, capacity) = (parts_of(found), index_tables::capacity(table, &catalogue.tables));
         if parts.is_empty() {
             let (asked, settings) = like(table, false);
             let asked = super::without_unknown_zone(client, asked).await?;
             let mut duties = kept_features(table);
             duties.stream = duties.stream.filter(|stream| stream.is_on);
-            client.create_full_table(asked, settings, &duties, Vec::new()).await?;
+            client.create_table_with_policy(asked, settings, &duties, capacity, Vec::new(), None).await?;
         } else {
             let time = time.unwrap_or(catalogue.time);
             if deleted.contains(&table.id) {
                 check_resolved(archive, &parts, time).await?;
             }
             target.copy_table(archive.cluster, table.id).await?;
-            client.restore_table(order(table, false, time, parts.clone())).await?;
+            index_tables::restore(client, order(table, false, time, parts.clone()), capacity).await?;
         }
         Ok(parts)
     }

@@ -1,7 +1,7 @@
 //! The indexes that a restored table keeps: all or some of its source's.
 
 use super::keys::{GLOBAL_KEY_ELEMENTS_MAX, KEY_ELEMENTS_MAX};
-use super::{Element, NewIndexes, RequestedIndex};
+use super::{Element, IndexRates, NewIndexes, RequestedIndex};
 use crate::constraint::Constraints;
 use crate::error::ApiError;
 use evenkeel_model::KeyAttribute;
@@ -45,20 +45,35 @@ pub fn kept_local(asked: Option<&[RequestedIndex]>, source: &TableRow) -> Result
     Ok(kept)
 }
 
-/// The global indexes to keep, under the requested names, for a table with this throughput.
+/// The global indexes to keep, under the requested names, for a table with this throughput. Unless overridden, they keep
+/// the provisioned throughput or on-demand limits of their `hidden` tables. Backups in DynamoDB have no warm throughput.
 ///
 /// # Errors
 /// If the source lacks an index, or its capacity does not match the billing mode.
 pub fn kept_global(
     asked: Option<&[RequestedIndex]>,
     source: &TableRow,
+    hidden: &[TableRow],
     throughput: Option<Throughput>,
 ) -> Result<NewIndexes, ApiError> {
     let there = || source.duties.global.iter().filter(|index| index.status != IndexStatus::Deleting);
-    let Some(asked) = asked else {
-        return Ok(NewIndexes { global: there().cloned().collect(), ..NewIndexes::default() });
-    };
     let mut kept = NewIndexes::default();
+    let mut keep = |index: &GlobalIndex, name: &str, own: Option<Throughput>, rates: IndexRates| {
+        let former = hidden.iter().find(|row| row.id == index.table);
+        let own = throughput.map(|table| own.or(former.and_then(|row| row.throughput)).unwrap_or(table));
+        if own != throughput {
+            kept.throughputs.push((name.to_owned(), own));
+        }
+        let limits = former.filter(|_| own.is_none()).map(|row| row.settings.on_demand_max);
+        let on_demand = rates.on_demand.or(limits.unwrap_or_default());
+        kept.settings.extend(IndexRates { on_demand, ..rates }.change(name, own, None)?);
+        kept.global.push(GlobalIndex { name: name.to_owned(), ..index.clone() });
+        Ok::<(), ApiError>(())
+    };
+    let Some(asked) = asked else {
+        there().try_for_each(|index| keep(index, &index.name, None, IndexRates::default()))?;
+        return Ok(kept);
+    };
     for asked in asked {
         let projection = asked.projection()?;
         let same = there().find(|index| {
@@ -71,11 +86,7 @@ pub fn kept_global(
                 "Invalid Request: Cannot override ProvisionedThroughput unless BillingMode is PROVISIONED for index {name}"
             )));
         }
-        if own.is_some() && own != throughput {
-            kept.throughputs.push((name.to_owned(), own));
-        }
-        kept.settings.extend(asked.rates().change(name, own.or(throughput), None)?);
-        kept.global.push(GlobalIndex { name: name.to_owned(), ..index.clone() });
+        keep(index, name, own, asked.rates())?;
     }
     Ok(kept)
 }
