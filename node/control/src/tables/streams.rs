@@ -2,12 +2,14 @@
 //!
 //! A stream is retired in the catalogue write that replaces it or marks its table DELETING. A table with retired streams
 //! is not dropped. Its partitions stop serving items, and one write then renames it to its remnant, which frees the name.
-//! The remnant is repaired like any table, and deleted when its last stream expires.
+//! The remnant is repaired like any table, and deleted when its last stream expires, or earlier to bound resources.
 
 use crate::background::BackgroundTask;
 use crate::catalogue::Term;
+use crate::catalogue::view::Subset;
 use crate::control::controller;
 use crate::limits::RETRY_PAUSE;
+use crate::placement::{is_full, shard_count};
 use crate::{Control, ControlError, StepError};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::features::Stream;
@@ -19,9 +21,11 @@ use evenkeel_model::catalogue::{
     FIRST_VERSION, SecurityRow, TableFeatures, TableRow, TableStatus, recovery_key, security_key, table_key,
     table_security_name,
 };
-use evenkeel_model::encode_item;
+use evenkeel_model::{NodeStatus, ShardAddr, encode_item};
 use evenkeel_model::limits::STREAM_KEPT_MS;
 use evenkeel_policy::{Holder, INHERITED_POLICY, RETIRED_POLICY};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -31,6 +35,10 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 const GRACE_MS: u64 = 15 * 60 * 1000;
 /// If its partitions take no writes for this long, as on full disks, a table is deleted together with its streams.
 const SEAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The most remnants. Each costs memory on every node and router, and slows the next deletion.
+const REMNANTS_MAX: usize = 256;
+/// The most partitions of remnants, per shard of the cluster.
+const PARTITIONS_PER_SHARD_MAX: usize = 256;
 
 /// A key, and its new row unless it is deleted.
 type RowChange = (Vec<u8>, Option<Vec<u8>>);
@@ -41,6 +49,26 @@ fn put_setting(row: &SecurityRow) -> RowChange {
 
 fn put_table(row: &TableRow) -> RowChange {
     (table_key(&row.name), Some(encode_item(&row.to_attributes())))
+}
+
+/// What is left for remnants, which are admitted newest first.
+struct Budget {
+    tables: usize,
+    partitions: usize,
+}
+
+impl Budget {
+    fn new(shards: usize) -> Budget {
+        Budget { tables: REMNANTS_MAX, partitions: shards * PARTITIONS_PER_SHARD_MAX }
+    }
+
+    /// Whether the next remnant stays. The last one may overdraw, so that no table is too large to keep its stream.
+    fn admit(&mut self, partitions: usize) -> bool {
+        let is_admitted = self.tables > 0 && self.partitions > 0;
+        self.tables = self.tables.saturating_sub(1);
+        self.partitions = self.partitions.saturating_sub(partitions);
+        is_admitted
+    }
 }
 
 controller! {
@@ -92,7 +120,7 @@ impl StreamController<'_> {
         }
         let remnant = remnant(table);
         let is_sealed = remnant_of(&table.name).is_none() && self.seal(term, &remnant).await?;
-        let _turn = self.catalogue.turn_of(&table.name).await?;
+        let turn = self.catalogue.turn_of(&table.name).await?;
         if self.catalogue.table(&table.name).await?.is_none_or(|current| current.id != table.id) {
             return Ok(true);
         }
@@ -117,7 +145,52 @@ impl StreamController<'_> {
         let keys = keys.chain([recovery_key(table.id), table_key(&table.name)]);
         let changes: Vec<_> = keys.map(|key| (key, None)).chain([put_table(&remnant)]).collect();
         self.catalogue.write_all(term, &changes).await?;
+        drop(turn);
+        // The name is free, so this deletion must not run again. The expiry task retries.
+        if let Err(error) = self.evict(term).await {
+            tracing::debug!("evicting the streams of deleted tables: {error}");
+        }
         Ok(true)
+    }
+
+    /// Deletes the remnants that exceed the limits or have a replica on a full disk.
+    async fn evict(self, term: Term) -> Result<(), ControlError> {
+        for (name, reason) in self.excess().await? {
+            let _turn = self.catalogue.turn_of(&name).await?;
+            let remnant = self.catalogue.table(&name).await?;
+            let Some(remnant) = remnant.filter(|row| row.status == TableStatus::Active) else { continue };
+            let remnant = self.control.tables().give_up(term, remnant).await?;
+            tracing::info!(table = name, reason, "discarding the streams of a deleted table early");
+            self.control.tables().finish_in_background(term, remnant, Vec::new());
+        }
+        Ok(())
+    }
+
+    /// The names of the remnants to evict, each with the reason.
+    async fn excess(self) -> Result<Vec<(String, &'static str)>, ControlError> {
+        let rows = self.catalogue.security_rows(RETIRED_PREFIX).await?;
+        let mut streams: Vec<_> = rows.iter().filter_map(RetiredStream::from_row).collect();
+        streams.sort_by_key(|retired| Reverse((retired.retired_ms, retired.table.id)));
+        let nodes = self.control.registry().nodes_to_place_on().await?;
+        let mut full = BTreeSet::new();
+        for node in nodes.iter().filter(|node| node.life == NodeStatus::Up) {
+            let shards = node.shards.iter().enumerate().filter(|(_, load)| is_full(load));
+            full.extend(shards.map(|(shard, _)| (node.id, shard)));
+        }
+        let is_on_full = |at: ShardAddr| full.contains(&(at.node, usize::from(at.shard.0)));
+        let mut budget = Budget::new(shard_count(&nodes));
+        let (view, mut seen, mut excess) = (self.catalogue.view().await?, BTreeSet::new(), Vec::new());
+        let is_remnant = |row: &&TableRow| row.status == TableStatus::Active && remnant_of(&row.name).is_some();
+        for id in streams.iter().map(|retired| retired.table.id).filter(|id| seen.insert(*id)) {
+            let Some(remnant) = view.table(id).filter(is_remnant) else { continue };
+            let mut replicas = view.rows(Subset::Table(id)).flat_map(|row| &row.replicas);
+            if !full.is_empty() && replicas.any(|replica| is_on_full(replica.place)) {
+                excess.push((remnant.name.clone(), "a disk is nearly full"));
+            } else if !budget.admit(view.ids(Subset::Table(id)).len()) {
+                excess.push((remnant.name.clone(), "too many tables or partitions were deleted since"));
+            }
+        }
+        Ok(excess)
     }
 
     /// Sends a remnant's row to the partitions, which close their shards and stop serving items. Returns whether all did.
@@ -179,6 +252,7 @@ impl StreamController<'_> {
                 }
                 self.runtime.yield_if_due().await;
             }
+            self.evict(term).await?;
             if rows.is_empty() || self.catalogue.sleep_while_leading(EXPIRY_INTERVAL).await {
                 return Ok(());
             }
@@ -226,5 +300,18 @@ fn remnant(table: &TableRow) -> TableRow {
         is_split: table.is_split,
         duties: TableFeatures { version, told: version, stream, ..TableFeatures::default() },
         ..TableRow::new(table.id, remnant_name(table), table.schema.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Budget;
+
+    #[test]
+    fn remnants_are_limited_by_count_and_by_partitions() {
+        for (partitions, expected) in [(1, 256), (64, 8), (10_000, 1)] {
+            let mut budget = Budget::new(2);
+            assert_eq!((0..1000).filter(|_| budget.admit(partitions)).count(), expected);
+        }
     }
 }

@@ -1,12 +1,12 @@
 //! Retired streams, and the remnants of deleted tables.
 
 use crate::control::features::{TABLE, lose_control_in};
-use crate::control::world::{TIMEOUT, World};
+use crate::control::world::{TIMEOUT, World, place};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::features::{Stream, StreamView};
 use evenkeel_model::catalogue::streams::{RetiredStream, remnant_name};
 use evenkeel_model::catalogue::{TableFeatures, TableRow, security_key};
-use evenkeel_wire::message::{StreamChange, UpdateFullTable};
+use evenkeel_wire::message::{ShardLoad, ShardReport, StreamChange, UpdateFullTable};
 use std::time::Duration;
 
 fn create(world: &World) -> TableRow {
@@ -79,4 +79,28 @@ fn streams_go_early_if_the_remnant_is_deleted_or_partitions_take_no_writes() {
         skip_hours(&world, 0);
         assert_eq!((world.table(TABLE), is_retired(&world, &table), partitions(&world)), (None, false, 0));
     }
+}
+
+#[test]
+fn remnants_are_evicted_from_a_full_disk() {
+    let world = World::new();
+    let first = create(&world);
+    delete(&world, TABLE);
+    create(&world);
+    assert!(is_retired(&world, &first));
+    for shard in 0..2 {
+        let report = ShardReport {
+            place: place(shard),
+            incarnation: 1,
+            load: ShardLoad { used_bytes: 1000, ..ShardLoad::default() },
+            map_version: 0,
+            changed: Vec::new(),
+            upto: 0,
+            led: Vec::new(),
+        };
+        world.run(world.control.hear(&report)).unwrap();
+    }
+    delete(&world, TABLE);
+    world.runtime.pass(&world.disk, Duration::from_secs(2));
+    assert_eq!((is_retired(&world, &first), partitions(&world)), (false, 0));
 }
