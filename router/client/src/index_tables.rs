@@ -66,7 +66,11 @@ pub fn capacity(table: &TableRow, rows: &[TableRow]) -> IndexCapacity {
 ///
 /// # Errors
 /// Those of [`Client::restore_table`].
-pub async fn restore(client: &Client, order: RestoreTable, capacity: IndexCapacity) -> Result<TableRow, Error> {
+pub async fn restore(
+    client: &Client,
+    order: RestoreTable,
+    capacity: IndexCapacity,
+) -> Result<TableRow, Error> {
     if capacity != IndexCapacity::default() {
         // The rejections of this release and of 564a2dec, which have no error variants of their own.
         match client.restore_table_with(order.clone(), capacity).await {
@@ -74,7 +78,10 @@ pub async fn restore(client: &Client, order: RestoreTable, capacity: IndexCapaci
             Err(Error::Internal { message }) if message.contains("are not known here") => {}
             result => return result,
         }
-        tracing::warn!(table = order.table.name, "during an upgrade, restored indexes get the default capacity");
+        tracing::warn!(
+            table = order.table.name,
+            "during an upgrade, restored indexes get the default capacity"
+        );
     }
     client.restore_table(order).await
 }

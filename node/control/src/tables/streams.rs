@@ -21,8 +21,8 @@ use evenkeel_model::catalogue::{
     FIRST_VERSION, SecurityRow, TableFeatures, TableRow, TableStatus, recovery_key, security_key, table_key,
     table_security_name,
 };
-use evenkeel_model::{NodeStatus, ShardAddr, encode_item};
 use evenkeel_model::limits::STREAM_KEPT_MS;
+use evenkeel_model::{NodeStatus, ShardAddr, encode_item};
 use evenkeel_policy::{Holder, INHERITED_POLICY, RETIRED_POLICY};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -180,7 +180,8 @@ impl StreamController<'_> {
         let is_on_full = |at: ShardAddr| full.contains(&(at.node, usize::from(at.shard.0)));
         let mut budget = Budget::new(shard_count(&nodes));
         let (view, mut seen, mut excess) = (self.catalogue.view().await?, BTreeSet::new(), Vec::new());
-        let is_remnant = |row: &&TableRow| row.status == TableStatus::Active && remnant_of(&row.name).is_some();
+        let is_remnant =
+            |row: &&TableRow| row.status == TableStatus::Active && remnant_of(&row.name).is_some();
         for id in streams.iter().map(|retired| retired.table.id).filter(|id| seen.insert(*id)) {
             let Some(remnant) = view.table(id).filter(is_remnant) else { continue };
             let mut replicas = view.rows(Subset::Table(id)).flat_map(|row| &row.replicas);

@@ -260,7 +260,9 @@ impl Client {
         };
         let mut names = Vec::new();
         loop {
-            rest.items_max = u32::try_from(wanted - names.len()).unwrap_or(u32::MAX);
+            // Pages grow, because hundreds of hidden tables may precede the next name.
+            let missing = u32::try_from(wanted - names.len()).unwrap_or(u32::MAX);
+            rest.items_max = missing.max(rest.items_max.saturating_mul(8));
             let page = self.range_encoded(catalogue_table(), &rest).await?;
             for (key, _) in page.rows() {
                 names.extend(Some(table_name(key)?).filter(|name| !is_hidden(name)));

@@ -111,6 +111,16 @@ async fn tables_are_listed_in_pages_and_described() {
 }
 
 #[tokio::test]
+async fn a_listing_passes_many_hidden_tables_and_keeps_its_limit() {
+    let cluster = Cluster::start(1);
+    let hidden = (0..30).map(|id| format!("alpha:#deleted-{id}"));
+    for (id, name) in (5..).zip(hidden.chain(["beta", "delta", "gamma"].map(str::to_owned))) {
+        cluster.add_table(&table_row(id, &name, None), 1);
+    }
+    assert_eq!(cluster.client().await.list_tables(None, 1).await, Ok((vec!["beta".to_owned()], true)));
+}
+
+#[tokio::test]
 async fn operators_see_the_partitions_that_the_catalogue_lists() {
     let cluster = Cluster::start(2).with_table("spread", 3);
     cluster.add_table(&table_row(6, "plain", None), 1);

@@ -32,7 +32,8 @@ pub async fn to_point_in_time(call: &Call<'_>) -> Result<ApiResponse, ApiError> 
     })?;
     let arn = table_arn(call.region, source);
     let indexes = index_tables::read(call.client, &cut.table).await.map_err(api_error)?;
-    let content = Content { row: &cut.table, indexes, time: cut.time, parts: cut.parts, source: (&arn, None) };
+    let content =
+        Content { row: &cut.table, indexes, time: cut.time, parts: cut.parts, source: (&arn, None) };
     restore(call, &request.target, &request.overrides, content).await
 }
 
@@ -45,7 +46,7 @@ pub async fn from_backup(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let arn = table_arn(call.region, &found.table.name);
     let content = Content {
         row: &found.table,
-indexes: index_tables::of_backup(&found.backup),
+        indexes: index_tables::of_backup(&found.backup),
         time: found.backup.time,
         parts: found.backup.parts,
         source: (&arn, Some(&request.backup.asked)),
@@ -125,7 +126,8 @@ async fn restore(
     content: Content<'_>,
 ) -> Result<ApiResponse, ApiError> {
     let Content { row, indexes, time, parts, source: (table, backup) } = content;
-    let RestoredTable { throughput, settings, duties, throughputs, index_settings } = overrides.apply(row, &indexes)?;
+    let RestoredTable { throughput, settings, duties, throughputs, index_settings } =
+        overrides.apply(row, &indexes)?;
     let capacity = IndexCapacity::new(throughputs, index_settings);
     call.archive()?.check_restorable(&parts).await?;
     let order = RestoreTable {

@@ -43,7 +43,7 @@ impl BackupRestore {
         self.target.open(client, &self.cluster, &archive).await?.copy_table(cluster, table.id).await?;
         let row = TableRow { name: self.table.clone(), ..table.clone() };
         let capacity = index_tables::capacity(&table, &index_tables::of_backup(&backup));
-index_tables::restore(client, order(&row, true, time, backup.parts), capacity).await?;
+        index_tables::restore(client, order(&row, true, time, backup.parts), capacity).await?;
         until_active(client, &self.table).await?;
         print_restored((&table.name, &self.table), time, self.cluster.output)
     }
