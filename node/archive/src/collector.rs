@@ -246,6 +246,15 @@ impl<R: Runtime> Collector<R> {
         self.over.iter().chain(self.open.values())
     }
 
+    /// Marks the runs whose gap may be a closed run of their parent: an older partition that ends where they begin.
+    pub fn note_parents(&mut self) {
+        let ends: Vec<_> = self.over.iter().map(|run| (run.partition, (run.table, run.upto().next()))).collect();
+        for run in self.over.iter_mut().chain(self.open.values_mut()) {
+            run.awaits_parent = run.apart_since_ns.is_some()
+                && ends.iter().any(|&(id, end)| id < run.partition && end == (run.table, run.first()));
+        }
+    }
+
     /// Takes out the due runs: the closed ones if `is_over`, otherwise the open ones.
     pub fn take_due(&mut self, is_over: bool, is_due: impl Fn(&LogRun) -> bool) -> Vec<LogRun> {
         if is_over {

@@ -53,6 +53,8 @@ pub struct LogRun {
     pub rests_until_ns: u64,
     /// Since when a gap before this run has been known.
     pub apart_since_ns: Option<u64>,
+    /// Whether this core still held its parent's last entries when the current round of uploads began.
+    pub awaits_parent: bool,
     /// The preceding entry; `None` if it is not in the WAL.
     before: Option<Position>,
     first: Slot,
@@ -101,6 +103,7 @@ impl LogRun {
             due_ns: u64::MAX,
             rests_until_ns: 0,
             apart_since_ns: None,
+            awaits_parent: false,
             before,
             first,
             chosen: None,
@@ -121,6 +124,11 @@ impl LogRun {
     /// The last position known to be chosen, if any.
     pub fn place(&self) -> Option<Position> {
         self.chosen.or(self.before)
+    }
+
+    /// The slot of its first entry.
+    pub fn first(&self) -> Slot {
+        self.first
     }
 
     /// Whether it has chosen entries.

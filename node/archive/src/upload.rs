@@ -245,6 +245,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     /// Processes all due runs.
     async fn settle(self: &Rc<Self>) {
         let mut in_log = Vec::new();
+        self.log.borrow_mut().note_parents();
         // Children need the end of their parent first.
         for is_over in [true, false] {
             let urgent = self.urgent();
@@ -331,8 +332,9 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     fn handle_gap(self: &Rc<Self>, mut stretch: LogRun, is_first: bool) {
         let (now_ns, every_ns) = (self.runtime.now_ns(), self.every_ns());
         let since_ns = *stretch.apart_since_ns.get_or_insert(now_ns);
-        // Longer than followers wait for their leader before uploading.
-        let is_late = now_ns >= since_ns + 3 * every_ns + 8 * self.pause_ns();
+        // Longer than followers wait for their leader before uploading. Entries that this core has yet to upload are
+        // not lost, however long that takes.
+        let is_late = !stretch.awaits_parent && now_ns >= since_ns + 3 * every_ns + 8 * self.pause_ns();
         let (id, generation) = (stretch.partition, stretch.generation);
         if self.led(id, generation).is_some() {
             if is_late || is_first {

@@ -69,6 +69,24 @@ fn a_partition_that_is_split_before_anything_was_sent_is_whole_in_the_archive() 
 }
 
 #[test]
+fn slow_uploads_leave_no_gap_after_a_split() {
+    for latency_s in [2, 5, 10] {
+        let world = World::without_marks(latency_s);
+        world.write_all("archived");
+        world.until_archived();
+        world.store.set_faults(StoreFaults { latency_ns: latency_s * 1_000_000_000, ..StoreFaults::default() });
+        world.write_all("of the parent");
+        world.split(20, [11, 12]);
+        world.split(25, [13, 14]);
+        world.write_all("of the children");
+        world.pass(30 * latency_s as u32 * SECOND);
+        world.store.set_faults(StoreFaults::default());
+        world.until_archived();
+        assert_eq!(world.gap_count(), 0, "latency={latency_s}");
+    }
+}
+
+#[test]
 fn what_no_core_had_sent_is_sent_after_all_of_them_have_restarted() {
     for seed in seeds(6) {
         let mut world = World::new(seed);
