@@ -248,7 +248,8 @@ impl<R: Runtime> Collector<R> {
 
     /// Marks the runs whose gap may be a closed run of their parent: an older partition that ends where they begin.
     pub fn note_parents(&mut self) {
-        let ends: Vec<_> = self.over.iter().map(|run| (run.partition, (run.table, run.upto().next()))).collect();
+        let ends: Vec<_> =
+            self.over.iter().map(|run| (run.partition, (run.table, run.upto().next()))).collect();
         for run in self.over.iter_mut().chain(self.open.values_mut()) {
             run.awaits_parent = run.apart_since_ns.is_some()
                 && ends.iter().any(|&(id, end)| id < run.partition && end == (run.table, run.first()));

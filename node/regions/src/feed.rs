@@ -12,8 +12,6 @@ use std::time::Duration;
 
 /// Once the feed is exhausted, the next batch collects writes for this long.
 const LINGER_NS: u64 = 5_000_000;
-/// The assumed size of a write, until one is read.
-const ROW_BYTES_INITIAL: usize = 16 * 1024;
 
 /// The end of a batch in the feed.
 #[derive(Clone, Copy, Default)]
@@ -32,8 +30,6 @@ pub(crate) struct Feed<'a, D: Disk, R: Runtime> {
     follower: &'a Follower<D, R>,
     slicer: Slicer<R>,
     next_read_ns: Cell<u64>,
-    /// The recent size of a write. The change log is read by row count, which must shrink for large items.
-    row_bytes: Cell<usize>,
 }
 
 impl<'a, D: Disk, R: Runtime> Feed<'a, D, R> {
@@ -42,7 +38,6 @@ impl<'a, D: Disk, R: Runtime> Feed<'a, D, R> {
             follower,
             slicer: Slicer::new(&follower.core.runtime, Urgency::Low),
             next_read_ns: Cell::new(0),
-            row_bytes: Cell::new(ROW_BYTES_INITIAL),
         }
     }
 }
@@ -74,17 +69,14 @@ impl<D: Disk, R: Runtime> Source for Feed<'_, D, R> {
     }
 
     async fn read(&self, from: &FeedCursor, bytes_max: usize) -> Result<Batch<FeedCursor>, String> {
-        let Follower { core, partition, term, inherited, .. } = self.follower;
+        let Follower { core, partition, inherited, .. } = self.follower;
         let (global, applied) = (partition.global(), partition.applied());
         let (mut next, mut rows) = (FeedCursor { slot: applied, rows: 0, oldest: None, ..*from }, Vec::new());
         if global.outgoing_end() > from.slot {
-            let rows_max = bytes_max.div_ceil(self.row_bytes.get()).min(core.settings().batch_rows_max);
-            let page = global.outgoing(*term, from.slot, rows_max, bytes_max).await;
+            let page = self.follower.outgoing(from.slot, core.settings().batch_rows_max, bytes_max).await;
             let page = page.map_err(|error| format!("reading the change log: {error}"))?;
             let bytes = from.bytes + if page.upto > *inherited { page.bytes } else { 0 };
             next = FeedCursor { slot: page.upto, bytes, rows: page.rows.len() as u64, oldest: page.oldest };
-            let average = (page.bytes as usize).checked_div(page.rows.len());
-            self.row_bytes.set(average.unwrap_or(self.row_bytes.get() / 2).max(1));
             rows = page.rows;
         }
         if global.outgoing_end() <= next.slot {

@@ -16,7 +16,7 @@ use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::global::Peer;
 use evenkeel_model::{Slot, Timestamp};
-use evenkeel_partition::{GlobalState, Job, Link, Partition, VersionedRow};
+use evenkeel_partition::{GlobalState, Job, Link, OutgoingPage, Partition, VersionedRow, WriteError};
 use evenkeel_wire::message::{MergeRows, ReplicaLink, ReplicatedRow, RowsMerged};
 use evenkeel_wire::{Frame, decode, encode};
 use futures_util::future::LocalBoxFuture;
@@ -29,6 +29,8 @@ use std::rc::Rc;
 const TIMEOUT_INTERVALS: u64 = 10;
 /// Progress is logged this many intervals after it changes.
 const SAVE_INTERVALS: u64 = 5;
+/// The assumed size of a change, until one is read.
+const CHANGE_BYTES_INITIAL: usize = 16 * 1024;
 
 pub(crate) struct Follower<D: Disk, R: Runtime> {
     pub core: Rc<Core<R>>,
@@ -56,6 +58,8 @@ pub(crate) struct Follower<D: Disk, R: Runtime> {
     pub applied: Signal,
     /// Notified when progress, notes or runs change.
     pub changed: Signal,
+    /// The recent size of a change in the log.
+    change_bytes: Cell<usize>,
     is_stopped: Cell<bool>,
 }
 
@@ -94,6 +98,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
             errors: Default::default(),
             applied: Signal::default(),
             changed: Signal::default(),
+            change_bytes: Cell::new(CHANGE_BYTES_INITIAL),
             is_stopped: Cell::new(false),
         }
     }
@@ -118,6 +123,19 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
     pub fn stop(&self) {
         self.is_stopped.set(true);
         self.changed.notify();
+    }
+
+    /// Reads local writes after a slot. Storage reads changes by count, which must shrink for large ones.
+    pub async fn outgoing(
+        &self,
+        after: Slot,
+        rows_max: usize,
+        bytes_max: usize,
+    ) -> Result<OutgoingPage, WriteError> {
+        let rows_max = bytes_max.div_ceil(self.change_bytes.get()).min(rows_max);
+        let page = self.partition.global().outgoing(self.term, after, rows_max, bytes_max).await?;
+        self.change_bytes.update(|before| page.change_bytes.unwrap_or(before));
+        Ok(page)
     }
 
     /// Encodes rows, unless there are none.

@@ -4,6 +4,7 @@ use crate::add;
 use crate::digest::{digest_rows, summarize};
 use crate::follower::Follower;
 use crate::leader::Leader;
+use crate::merges::batch_id;
 use crate::verifier::{PAGE_BATCHES, PAGE_BYTES, Repair, rewrite_unless_newer};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::global::{ReplicaId, Version};
@@ -13,6 +14,7 @@ use evenkeel_wire::message::{
     ArchivedMergeRows, DigestRange, RangeDigest, ReplicaLink, RewriteKey, RowsMerged, VerifyProgress,
     VerifyReplicas,
 };
+use futures_util::TryFutureExt;
 use std::rc::Rc;
 
 /// Why a partition did not serve a replication request.
@@ -24,6 +26,9 @@ pub enum RequestError {
     /// The workers have not caught up with an election or a membership change.
     #[error("replication is starting on this partition; retry shortly")]
     Starting,
+    /// The same batch or an overdue one is being merged.
+    #[error("the partition is still merging earlier rows; retry shortly")]
+    Merging,
     /// The sender is in another epoch.
     #[error("the sender is in membership epoch {sender}, the receiver in epoch {own}")]
     Epoch {
@@ -68,10 +73,11 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
         });
         let sender = ReplicaId(link.from);
         let batch = RemoteBatch { global_table: link.table, epoch: link.epoch, sender, rows: rows.collect() };
-        let merged = self.partition.global().merge(&batch).await.map_err(|error| match error {
+        let merging = self.partition.global().merge(&batch).map_err(|error| match error {
             MergeError::Epoch { own } => RequestError::Epoch { sender: link.epoch, own },
             MergeError::Write(error) => error.into(),
-        })?;
+        });
+        let merged = self.merges.run(&self.core.runtime, batch_id(&batch), Box::pin(merging)).await?;
         add(&self.core.counts.merged, merged.applied);
         if merged.conflicts > 0
             && !request.is_resync

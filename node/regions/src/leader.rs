@@ -1,6 +1,7 @@
 //! Supervises the workers of each global table's partition that is led on this core.
 
 use crate::follower::Follower;
+use crate::merges::Merges;
 use crate::remote::{Environment, RegionLimits};
 use crate::signal::Signal;
 use crate::{Counts, RequestError, Settings};
@@ -67,8 +68,8 @@ impl<D: Disk, R: Runtime> Replicator<D, R> {
     pub fn start(self: &Rc<Self>, partition: &Rc<Partition<D, R>>) {
         let Some(term) = partition.term().filter(|_| self.leader(partition).is_err()) else { return };
         let (core, partition, id) = (Rc::clone(&self.core), Rc::clone(partition), partition.row().id);
-        let (followers, tombstones, applied) = Default::default();
-        let leader = Rc::new(Leader { core, partition, term, followers, tombstones, applied });
+        let (followers, merges, tombstones, applied) = Default::default();
+        let leader = Rc::new(Leader { core, partition, term, followers, merges, tombstones, applied });
         self.leaders.borrow_mut().insert(id, Rc::downgrade(&leader));
         let replicator = Rc::clone(self);
         self.core.runtime.spawn(attributed(id, async move {
@@ -101,6 +102,7 @@ pub struct Leader<D: Disk, R: Runtime> {
     pub(crate) term: u64,
     /// In the order of the configured peers.
     pub(crate) followers: RefCell<Vec<Rc<Follower<D, R>>>>,
+    pub(crate) merges: Merges,
     /// The last count of tombstones.
     pub(crate) tombstones: Cell<u64>,
     /// Notified when entries are applied.

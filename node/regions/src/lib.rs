@@ -17,6 +17,7 @@ mod feed;
 mod follower;
 mod handlers;
 mod leader;
+mod merges;
 pub mod mutants;
 mod notes;
 mod pipeline;

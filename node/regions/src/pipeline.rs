@@ -19,9 +19,9 @@ use std::time::Duration;
 const WINDOW_MAX: usize = 64;
 /// The window of a new pipeline.
 const WINDOW_INITIAL: usize = 16;
-/// The target size of a batch.
+/// The target size of a batch at the largest window.
 pub(crate) const BATCH_BYTES: usize = 256 * 1024;
-/// The target size of the first batch after a failure.
+/// The target size of the first batch after a failure, and of all batches at a small window.
 const PROBE_BYTES: usize = 16 * 1024;
 /// Charged per batch for its futures and timers. It also limits the number of calls in flight.
 const OVERHEAD_BYTES: usize = 2 * 1024;
@@ -84,7 +84,7 @@ impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
     async fn send_until_failure(&self, window: &Window) -> String {
         let (mut in_flight, mut position) = (FuturesOrdered::new(), self.source.acknowledged());
         let error = loop {
-            let (mut reading, mut is_reading) = (pin!(self.next_batch(position)), false);
+            let (mut reading, mut is_reading) = (pin!(self.next_batch(position, window)), false);
             let next = poll_fn(|context| {
                 while let Poll::Ready(Some(delivered)) = in_flight.poll_next_unpin(context) {
                     match delivered {
@@ -109,11 +109,15 @@ impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
         error
     }
 
-    async fn next_batch(&self, from: S::Position) -> Result<(Batch<S::Position>, Permit<'_>), String> {
+    async fn next_batch(
+        &self,
+        from: S::Position,
+        window: &Window,
+    ) -> Result<(Batch<S::Position>, Permit<'_>), String> {
         self.source.ready(&from).await;
         let is_probe = self.error.borrow().is_some();
         let (budget, bytes_max) =
-            if is_probe { (self.probes, PROBE_BYTES) } else { (self.budget, BATCH_BYTES) };
+            if is_probe { (self.probes, PROBE_BYTES) } else { (self.budget, window.batch_bytes()) };
         // A batch ends with the row that crosses the limit.
         let mut bytes = bytes_max + bytes_max / 4;
         loop {
@@ -165,6 +169,11 @@ struct Window {
 impl Window {
     fn new(size: usize) -> Window {
         Window { size: Cell::new(size), fastest: Cell::new(Duration::MAX) }
+    }
+
+    /// Batches shrink with the window, because a slow receiver may not merge even one full batch before its timeout.
+    fn batch_bytes(&self) -> usize {
+        (BATCH_BYTES * self.size.get() / WINDOW_MAX).max(PROBE_BYTES)
     }
 
     fn shrink(&self) {

@@ -77,7 +77,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
             if after >= global.outgoing_end().min(self.partition.applied()) {
                 return Ok((0, 0));
             }
-            let page = global.outgoing(self.term, after, SAMPLE_ROWS, SAMPLE_BYTES).await?;
+            let page = self.outgoing(after, SAMPLE_ROWS, SAMPLE_BYTES).await?;
             if let Some(oldest) = page.oldest {
                 // What an earlier leader wrote is extrapolated from the sample.
                 let inherited_slots = self.inherited.0.saturating_sub(after.0);

@@ -12,7 +12,7 @@ use crate::partition::encoding::checked;
 use crate::partition::entry_size::{BATCH_BYTES_MAX, WriteSize, check_item_key, check_row_bytes};
 use crate::partition::multi_write::{ExtraRows, Write};
 use evenkeel_host::join::at_most;
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::{Disk, Runtime, Slicer, Urgency};
 use evenkeel_model::changes::Cause;
 use evenkeel_model::global::{ReplicaId, Version};
 use evenkeel_model::system_rows::is_item;
@@ -104,7 +104,11 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     /// See [`MergeError`]. If a row is invalid or belongs to another partition, none is applied.
     pub async fn merge(self, batch: &RemoteBatch<'_>) -> Result<Merged, MergeError> {
         self.partition.count_request();
-        batch.rows.iter().try_for_each(|row| self.check_row(row))?;
+        let slicer = Slicer::new(&self.hub().runtime, Urgency::Low);
+        for rows in batch.rows.chunks(LATCHED_MAX) {
+            slicer.yield_if_due().await;
+            rows.iter().try_for_each(|row| self.check_row(row))?;
+        }
         self.partition.lead().await?;
         let (term, transactions) = (self.partition.life.term(), self.partition.transactions());
         self.floor_for(batch)?;

@@ -24,6 +24,8 @@ pub struct OutgoingPage {
     pub oldest: Option<Timestamp>,
     /// The size of their keys and items.
     pub bytes: u64,
+    /// The average size of the changes that were read, including old images and merged rows.
+    pub change_bytes: Option<usize>,
 }
 
 impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
@@ -74,7 +76,10 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let changes =
             self.partition.changelog().changes(FeedPosition::first_of(after.next()), rows_max, bytes_max);
         let changes = changes.await.map_err(WriteError::from_read)?;
-        let mut page = OutgoingPage { upto: after.max(changes.applied), ..OutgoingPage::default() };
+        let read_bytes: usize = changes.rows.iter().map(|(_, image)| image.len()).sum();
+        let change_bytes = read_bytes.checked_div(changes.rows.len());
+        let mut page =
+            OutgoingPage { upto: after.max(changes.applied), change_bytes, ..OutgoingPage::default() };
         for (_, image) in &changes.rows {
             let Some(time) = outgoing_time(image) else { continue };
             let malformed = || ItemError::Malformed("invalid change record".to_owned());

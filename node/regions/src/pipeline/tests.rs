@@ -132,3 +132,46 @@ fn large_failing_batches_stay_within_the_budget_and_block_no_other_source() {
     world.run(&[&one, &two, &healthy], 1000);
     assert_eq!((one.acknowledged.get(), healthy.acknowledged.get()), (0, 200));
 }
+
+/// An endless backlog, and a receiver that merges 100 KB per second, also for calls that time out after two seconds.
+struct SlowReceiver<'a> {
+    runtime: &'a TestRuntime,
+    busy_until_ns: Cell<u64>,
+    acknowledged_bytes: Cell<usize>,
+}
+
+impl Source for &SlowReceiver<'_> {
+    type Position = usize;
+
+    fn acknowledged(&self) -> usize {
+        self.acknowledged_bytes.get()
+    }
+
+    fn acknowledge(&self, position: usize) {
+        self.acknowledged_bytes.set(position);
+    }
+
+    async fn ready(&self, _: &usize) {}
+
+    async fn read(&self, from: &usize, bytes_max: usize) -> Result<Batch<usize>, String> {
+        Ok((Some(vec![0; bytes_max].into()), from + bytes_max))
+    }
+
+    async fn send(&self, request: Bytes) -> Result<(), CallError> {
+        let (now_ns, timeout) = (self.runtime.now_ns(), Duration::from_secs(2));
+        self.busy_until_ns.update(|until_ns| until_ns.max(now_ns) + request.len() as u64 * 10_000);
+        let wait = Duration::from_nanos(self.busy_until_ns.get() - now_ns);
+        self.runtime.sleep(wait.min(timeout)).await;
+        fails_if(wait > timeout)
+    }
+}
+
+#[test]
+fn a_slow_receiver_spends_most_of_its_time_on_new_rows() {
+    let World { runtime, budget, probes, .. } = &World::new();
+    let source = &SlowReceiver { runtime, busy_until_ns: Cell::new(0), acknowledged_bytes: Cell::new(0) };
+    let (backoff_max, error) = (Duration::from_secs(1), &RefCell::default());
+    let sending = Pipeline { source, runtime, budget, probes, backoff_max, error }.run();
+    runtime.block_on(&MemoryDisk::automatic(), runtime.within(Duration::from_secs(100), sending));
+    assert!(source.acknowledged() > 6_000_000, "{} of 10 MB", source.acknowledged());
+}

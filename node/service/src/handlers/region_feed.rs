@@ -21,7 +21,7 @@ impl From<RequestError> for Rejection {
         let code = match error {
             RequestError::Partition(error) => return error.into(),
             RequestError::NotGlobal | RequestError::NotMember(_) => RefusalCode::Invalid,
-            RequestError::Starting => RefusalCode::Overloaded,
+            RequestError::Starting | RequestError::Merging => RefusalCode::Overloaded,
             RequestError::Epoch { .. } | RequestError::NoHorizon | RequestError::TooManyRuns => {
                 RefusalCode::TableInUse
             }

@@ -74,7 +74,9 @@ fn slow_uploads_leave_no_gap_after_a_split() {
         let world = World::without_marks(latency_s);
         world.write_all("archived");
         world.until_archived();
-        world.store.set_faults(StoreFaults { latency_ns: latency_s * 1_000_000_000, ..StoreFaults::default() });
+        world
+            .store
+            .set_faults(StoreFaults { latency_ns: latency_s * 1_000_000_000, ..StoreFaults::default() });
         world.write_all("of the parent");
         world.split(20, [11, 12]);
         world.split(25, [13, 14]);

@@ -111,6 +111,17 @@ fn merges_commute_and_ordered_versions_all_reach_the_stream() {
 }
 
 #[test]
+fn a_page_of_merged_rows_reports_the_size_of_its_changes() {
+    on_leader(&mut start(expiry(), &[]).0, async |partition| {
+        let before = partition.applied();
+        merge(partition, 1, 1, Some(&item(&"x".repeat(50_000)))).await.unwrap();
+        partition.put(&key(2), &item("a")).await.unwrap();
+        let page = partition.global().outgoing(term(partition), before, 1, usize::MAX).await.unwrap();
+        assert!(page.rows.is_empty() && page.change_bytes > Some(50_000));
+    });
+}
+
+#[test]
 fn a_remote_row_waits_for_a_transaction() {
     check_rule(&[mutants::MERGE_IGNORES_LOCK], async |partition| {
         prepare(partition, 1, Change::Put(&item("local")), false).await.unwrap();
