@@ -83,7 +83,10 @@ impl BackupController<'_> {
             self.need_archive().await?;
         }
         let turn = self.catalogue.turn_of(&name).await?;
-        let table = self.control.tables().active_table(name).await?;
+        let table = match change {
+            RecoveryChange::On(_) => self.complete_table(name).await?,
+            RecoveryChange::Off => self.control.tables().active_table(name).await?,
+        };
         let known = self.catalogue.recovery(table.id).await?;
         match change {
             RecoveryChange::Off if known.is_none() => {}
@@ -101,6 +104,15 @@ impl BackupController<'_> {
             }
         }
         Ok(table.id)
+    }
+
+    /// The row of a table that can be backed up. A new replica of a global table lacks items until it serves.
+    async fn complete_table(self, name: String) -> Result<TableRow, ControlError> {
+        let table = self.control.tables().active_table(name).await?;
+        if self.control.replicas().is_joining(&table).await? {
+            return Err(ControlError::InUse { name: table.name, status: TableStatus::Creating });
+        }
+        Ok(table)
     }
 
     async fn described(self, table: TableId, row: Option<RecoveryRow>) -> Recovery {

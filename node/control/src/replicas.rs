@@ -107,6 +107,17 @@ impl<'a> ReplicaController<'a> {
         Ok(self.row_of(table).await?.is_some_and(|row| row.is_global()))
     }
 
+    /// Whether a table is a new replica that has never served.
+    pub(crate) async fn is_joining(self, table: &TableRow) -> Result<bool, ControlError> {
+        Ok(self.row_of(table).await?.is_some_and(|row| !row.is_backfilled))
+    }
+
+    /// Whether such a replica has yet to receive some items. Its indexes become active after that, and then it serves.
+    pub(crate) async fn lacks_items(self, table: &TableRow) -> Result<bool, ControlError> {
+        let row = self.row_of(table).await?;
+        Ok(row.is_some_and(|row| !row.is_backfilled && progress::least(&row, |link| link.inbound).is_none()))
+    }
+
     async fn row(self, name: &str) -> Result<GlobalTableRow, ControlError> {
         self.catalogue.global_table(name).await?.ok_or_else(|| ControlError::NotFound(name.to_owned()))
     }

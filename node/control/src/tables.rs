@@ -239,7 +239,7 @@ impl TableController<'_> {
         if table.deletion_protection {
             return Err(ControlError::Protected(table.name));
         }
-        if has_index_in_flight(&table) {
+        if has_index_in_flight(&table) && !self.control.replicas().is_joining(&table).await? {
             return Err(ControlError::IndexInProgress(table.name));
         }
         if self.control.replicas().is_global(&table).await? {

@@ -58,7 +58,7 @@ impl BackupController<'_> {
         time: Option<Timestamp>,
         max_wait: Duration,
     ) -> Result<TableRestorePoint, ControlError> {
-        let table = self.control.tables().active_table(table_name(table)?).await?;
+        let table = self.complete_table(table_name(table)?).await?;
         self.need_archive().await?;
         let (began_ns, now_ns) = (self.runtime.now_ns(), self.control.shard.wall_ns());
         if time.is_some_and(|time| time.0 > now_ns + AHEAD_MAX.as_nanos() as u64) {

@@ -88,6 +88,7 @@ impl ReplicaController<'_> {
         let (term, tables, now_ms) = (turn.term, self.control.tables(), self.control.now_ms());
         let TableRow { name, schema, mut duties, .. } = template::of_table(&row.descriptor.template);
         duties.stream = duties.stream.map(|stream| Stream { made_ms: now_ms, ..stream });
+        duties.global.iter_mut().for_each(|index| index.status = IndexStatus::Backfilling);
         let (throughput, settings) = template::local_settings(row);
         let settings = TableSettings::new(settings);
         let mut table = TableRow { duties, settings, ..new_table(name, schema, throughput, now_ms) };

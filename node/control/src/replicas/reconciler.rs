@@ -7,6 +7,7 @@ use super::membership::{self, Exchange, Exit};
 use super::partitions::Responses;
 use super::{ReplicaController, progress};
 use crate::catalogue::Term;
+use crate::tables::indexes::has_index_in_flight;
 use crate::{ControlError, DropGuard, StepError, mutants};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::{all, unless};
@@ -139,6 +140,8 @@ impl ReplicaController<'_> {
         exchanges: &[Exchange<'_>],
         edit: impl FnOnce(&mut GlobalTableRow),
     ) -> Result<GlobalTableRow, ControlError> {
+        let awaits_indexes = !known.is_backfilled
+            && self.catalogue.table(known.name()).await?.as_ref().is_some_and(has_index_in_flight);
         let (now_ms, mut deletes) = (self.control.now_ms(), false);
         let checks_counters = !self.runtime.mutant_enabled(mutants::ROLLBACK_COUNTER_IGNORED);
         let step = |row: &mut GlobalTableRow| {
@@ -147,7 +150,9 @@ impl ReplicaController<'_> {
                 exchanges.iter().find_map(|exchange| exchange.absorb(row, now_ms, checks_counters));
             if excluded.is_none() {
                 membership::drop_departed(row, now_ms);
-                progress::finish_backfill(row);
+                if !awaits_indexes {
+                    progress::finish_backfill(row);
+                }
                 row.horizon = row.horizon.max(self.horizon(row).unwrap_or_default());
             }
             match excluded.or_else(|| progress::exit(row)) {

@@ -15,7 +15,7 @@ use crate::DropGuard;
 use crate::catalogue::Term;
 use crate::control::controller;
 use crate::groups::reconfiguration::waiting;
-use crate::limits::{GROUPS_AT_ONCE, ORDER_AGAIN_AFTER, ORDER_AGAIN_AFTER_MAX};
+use crate::limits::{GROUPS_AT_ONCE, ORDER_AGAIN_AFTER, ORDER_AGAIN_AFTER_MAX, RETRY_PAUSE};
 use crate::tables::index_capacity::IndexCapacity;
 use crate::tables::new_table;
 use crate::{ControlError, StepError};
@@ -38,6 +38,8 @@ enum Need {
     Finish(String),
     /// Partitions must finish the backfill.
     Fill,
+    /// A new replica of a global table must receive its items.
+    Replicate,
 }
 
 /// The backfill progress of an index.
@@ -162,6 +164,10 @@ impl IndexController<'_> {
                 Need::Propagate => self.control.tables().propagate_settings(term, id, name).await?,
                 Need::Finish(hidden) => self.finish_index(term, hidden).await?,
                 Need::Fill => self.ask_for_items(&mut filling).await?,
+                Need::Replicate if self.control.is_closing() => {
+                    return Err(StepError::Waiting("the next catalogue leader resumes polling".to_owned()));
+                }
+                Need::Replicate => self.catalogue.back_off(RETRY_PAUSE).await,
             }
         }
         Ok(())
@@ -184,7 +190,16 @@ impl IndexController<'_> {
             return Ok(Some(Need::Propagate));
         }
         let at = table.duties.global.iter().position(|index| index.status != IndexStatus::Active);
-        let Some(at) = at else { return Ok(None) };
+        let Some(mut at) = at else { return Ok(None) };
+        if self.control.replicas().lacks_items(&table).await? {
+            // No backfill may end yet, but an index can be created or deleted.
+            let can_advance =
+                |index: &GlobalIndex| matches!(index.status, IndexStatus::Creating | IndexStatus::Deleting);
+            let Some(other) = table.duties.global.iter().position(can_advance) else {
+                return Ok(Some(Need::Replicate));
+            };
+            at = other;
+        }
         let (before, were) = (table.for_partitions(), table.duties.clone());
         let index = &mut table.duties.global[at];
         let hidden = index_table(name, &index.name);

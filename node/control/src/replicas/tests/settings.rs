@@ -1,7 +1,7 @@
 //! Shared, overridden and regional settings.
 
 use super::fails;
-use super::world::World;
+use super::world::{TABLE, TIMEOUT, World};
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus};
 use evenkeel_model::catalogue::global::Overrides;
 use evenkeel_model::catalogue::table_security_name;
@@ -95,5 +95,38 @@ fn sse_is_shared_but_its_key_is_regional() {
         let key =
             |at| world.run(world.control(at).catalogue.security(&name(at))).unwrap().map(|row| row.value);
         assert_eq!(["a", "b"].map(key), expected.map(|key| key.map(Vec::from)));
+    }
+}
+
+#[test]
+fn a_joining_replica_has_no_readable_index_and_no_restore_point() {
+    for cancels in [false, true] {
+        let world = World::new(&[]);
+        let change = |change| {
+            world.update("a", |update| update.index = Some(change)).unwrap();
+            world.pass(3000);
+        };
+        let statuses = || -> Vec<_> { world.table("b").unwrap().duties.global.iter().map(|index| index.status).collect() };
+        change(index("one", "x"));
+        change(index("two", "y"));
+        world.stalled.set("ab");
+        world.add("a", "b").unwrap();
+        world.pass(5000);
+        assert_eq!(statuses(), [IndexStatus::Backfilling; 2]);
+        fails(world.run(world.control("b").cut_table(TABLE, None, TIMEOUT)).map(drop), "Creating");
+        change(IndexChange::Delete("two".to_owned()));
+        assert_eq!(statuses(), [IndexStatus::Backfilling]);
+        if cancels {
+            world.delete("b", "b").unwrap();
+            world.pass(5000);
+            assert_eq!((world.members("a").as_str(), world.table("b")), ("a1", None));
+            continue;
+        }
+        world.stalled.set("");
+        for _ in 0..400 {
+            world.pass(20);
+            assert!(!world.row("b").is_backfilled || statuses() == [IndexStatus::Active]);
+        }
+        assert_eq!(world.members("a"), "a1 b2");
     }
 }
