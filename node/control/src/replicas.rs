@@ -8,10 +8,11 @@
 //! |---|---|
 //! | `membership`, `progress` | the protocol, as functions on the row |
 //! | `template` | the shared settings, as functions on the descriptor |
-//! | `reconciler`, `partitions`, `local_table` | the background task, and its effects in this region |
+//! | `reconciler`, `partitions`, `local_table`, `final_backup` | the background task, and its effects in this region |
 //! | `requests`, `ordering` | users' changes, and how they reach the ordering replica |
 //! | `inbound` | calls from other regions |
 
+mod final_backup;
 mod inbound;
 mod local_table;
 mod membership;
@@ -30,9 +31,9 @@ use crate::catalogue::Term;
 use crate::control::controller;
 use crate::{ControlError, Reply};
 use evenkeel_host::Runtime;
-use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::catalogue::{PartitionRow, TableRow};
 use evenkeel_model::catalogue::global::GlobalTableRow;
-use evenkeel_model::{ShardAddr, Timestamp};
+use evenkeel_model::{Backup, ShardAddr, Timestamp};
 use evenkeel_wire::message::{
     AskPartitionReport, ConfigureReplication, PartitionReport, RegionError, ReplicaReply, ReplicaRequest,
 };
@@ -70,6 +71,12 @@ pub trait Regions {
 
     /// Queries a partition's leader for its progress.
     fn report<'a>(&'a self, at: ShardAddr, request: &'a AskPartitionReport) -> Reply<'a, PartitionReport>;
+
+    /// Queries a partition's estimated items and bytes.
+    fn count<'a>(&'a self, at: ShardAddr, row: &'a PartitionRow) -> Reply<'a, (u64, u64)>;
+
+    /// Checks that a backup's content is archived, and stores it unless its id exists. `own` is the calling shard.
+    fn store_backup<'a>(&'a self, own: ShardAddr, backup: &'a Backup) -> Reply<'a, ()>;
 }
 
 /// The state of the [`ReplicaController`].

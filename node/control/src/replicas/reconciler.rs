@@ -17,6 +17,7 @@ use evenkeel_model::catalogue::{TableRow, TableStatus};
 use evenkeel_wire::message::ReplicaRequest;
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 use tokio::sync::Notify;
 
 /// The timeout of a background call to another region, in [`super::Regions::interval`]s.
@@ -29,6 +30,8 @@ const PARTITIONS_PER_INTERVAL: usize = 200;
 const TABLES_PER_INTERVAL: usize = 10;
 /// The rate of rounds right after a change.
 const ROUNDS_PER_INTERVAL_MAX: u32 = 20;
+/// How long a round waits for a deleted replica's last writes to be archived.
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Messages to a running reconciler.
 #[derive(Default)]
@@ -129,6 +132,15 @@ impl ReplicaController<'_> {
                 .for_each(|one| one.state = MemberState::Active);
             self.propose(&row, next, timeout).await?;
         }
+        if let (true, Some(Exit::Delete), Some(last_write)) = (row.is_backfilled, progress::exit(&row), row.drain_to) {
+            let backup = Box::pin(self.final_backup(&table, last_write.0 / 1_000_000, BACKUP_TIMEOUT));
+            backup.await.map_err(|error| {
+                StepError::Waiting(format!(
+                    "no final backup yet ({error}); disable point-in-time recovery to delete it without one"
+                ))
+            })?;
+            self.delete_local(&row).await?;
+        }
         applied?;
         polled.map(|()| false)
     }
@@ -157,7 +169,8 @@ impl ReplicaController<'_> {
             }
             match excluded.or_else(|| progress::exit(row)) {
                 Some(Exit::Detach(reason)) => self.detach(row, reason),
-                Some(Exit::Delete) => deletes = true,
+                // A replica that has served needs a final backup, for which only the reconciler has time.
+                Some(Exit::Delete) => deletes = !row.is_backfilled,
                 None => {}
             }
         };

@@ -6,6 +6,7 @@ use super::{ReplicaController, SharedChange, membership, template};
 use crate::tables::indexes::has_index_in_flight;
 use crate::tables::validation::table_name;
 use crate::{Completion, ControlError};
+use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::global::{Descriptor, GlobalTableRow, Member, MemberState, Overrides};
 use evenkeel_model::catalogue::{TableRow, TableStatus, split_table_security_name};
 use evenkeel_model::encode_item;
@@ -142,6 +143,11 @@ impl ReplicaController<'_> {
         let (deadline, row) = (self.deadline(max_wait), self.row(&table.name).await?);
         let row = self.leave(&row, &row.local().region, MemberState::Deleting, deadline).await?;
         if !row.is_global() {
+            // The router has left the backup to this region's control plane.
+            let backup = Box::pin(self.final_backup(&table, self.control.now_ms(), self.left(deadline)));
+            if !matches!(self.runtime.within(self.left(deadline), backup).await, Some(Ok(()))) {
+                return Err(ControlError::Busy(format!("table {} has no final backup yet; retry shortly", table.name)));
+            }
             return self.control.delete_table(&table.name, self.left(deadline)).await;
         }
         while matches!(self.catalogue.table(&table.name).await, Ok(Some(now)) if now.id == table.id)

@@ -3,7 +3,7 @@
 
 use super::recovery::{backing_up, exists, ms_of};
 use super::tables::counts;
-use super::{Call, respond};
+use super::{Call, replicas, respond};
 use crate::archive::{Archive, JobFilter, new_id, now_ms, store_error};
 use crate::response::{ApiResponse, api_error, malformed};
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use evenkeel_dynamodb::reply::{self, BackupDescription};
 use evenkeel_dynamodb::request::{self, no_such_job};
 use evenkeel_dynamodb::{ApiError, ArnKind, ErrorKind, JobArn};
 use evenkeel_host::{ObjectError, Objects};
+use evenkeel_model::catalogue::features::IndexStatus;
 use evenkeel_model::catalogue::{Restored, RowError, TableRow};
 use evenkeel_model::{Backup, BackupKind, ItemView, JobId};
 use std::time::Duration;
@@ -75,6 +76,21 @@ pub(super) async fn before_deletion(call: &Call<'_>, archive: &Archive, table: &
     }
     let row = call.client.describe_table(table).await.map_err(|error| backing_up(table, error))?;
     if row.status != TableStatus::Active || row.deletion_protection {
+        return Ok(());
+    }
+    // Reject here: if the change ended before the control plane's check, the table would be deleted without a backup.
+    let busy = |what: &str| {
+        let text = format!("Attempt to change a resource which is still in use: table {table} {what}");
+        Err(ApiError::new(ErrorKind::ResourceInUse, text))
+    };
+    if row.duties.global.iter().any(|index| index.status != IndexStatus::Active) {
+        return busy("is creating or deleting an index");
+    }
+    if let Some(global) = replicas::of_table(call, table).await? {
+        if global.peers().all(|peer| peer.state.is_leaving()) || global.local().state.is_leaving() {
+            return busy("is removing a replica");
+        }
+        // The control plane backs up a replica, after its last write.
         return Ok(());
     }
     let name = format!("{table}$DeletedTableBackup");

@@ -9,7 +9,7 @@ use evenkeel_model::catalogue::global::{GlobalTableRow, Overrides};
 use evenkeel_model::catalogue::{self, NodeRow, PartitionRow, SettingsChange, TableRow, node_key};
 use evenkeel_model::global::{Peer, ReplicationConfig};
 use evenkeel_model::{
-    ClusterId, MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId,
+    Backup, ClusterId, MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId,
     Timestamp,
 };
 use evenkeel_wire::message::{
@@ -272,6 +272,14 @@ impl Regions for Region {
                 || ReplicationConfig { horizon: known.horizon, ..new.clone() } == *known
         );
         Box::pin(ready(Ok(Timestamp(self.world.clock.wall_ns()))))
+    }
+
+    fn count<'a>(&'a self, _: ShardAddr, _: &'a PartitionRow) -> Reply<'a, (u64, u64)> {
+        Box::pin(ready(Err(UNUSED)))
+    }
+
+    fn store_backup<'a>(&'a self, _: ShardAddr, _: &'a Backup) -> Reply<'a, ()> {
+        Box::pin(ready(Err(UNUSED)))
     }
 
     fn report<'a>(
