@@ -169,11 +169,12 @@ impl ReplicaController<'_> {
             let exchange =
                 self.exchange(row, orderer.id, ReplicaRequest::Propose(next.encode()), timeout).await;
             if let Err(fault) = &exchange.response {
+                tracing::info!(table = row.name(), "a change is unconfirmed: {}", fault.message);
                 return Err(ControlError::Busy(format!(
-                    "region {} did not confirm the change to global table {}, which may still take effect: {}",
+                    "region {} did not confirm the change to global table {}, which may still take effect; see \
+                     `evenkeel region status`",
                     orderer.region,
-                    row.name(),
-                    fault.message
+                    row.name()
                 )));
             }
             self.advance(row, &[exchange], |_| ()).await?
@@ -207,14 +208,15 @@ fn check_orderer(row: &GlobalTableRow) -> Result<(), ControlError> {
 
 /// The error of a request that needs a region with this fault.
 pub(super) fn unavailable(table: &str, region: &str, fault: &Fault) -> ControlError {
-    match fault.kind {
-        FaultKind::Unreachable => ControlError::Busy(format!(
-            "this change to table {table} needs region {region}: {}. Retry later, or see `evenkeel region remove` if \
-             the region is lost",
-            fault.message
-        )),
-        _ => ControlError::Invalid(fault.message.clone()),
+    if fault.kind != FaultKind::Unreachable {
+        return ControlError::Invalid(fault.message.clone());
     }
+    // The cause may contain gateway addresses, which are not for users.
+    tracing::info!(table, region, "a change was rejected: {}", fault.message);
+    ControlError::Busy(format!(
+        "this change to table {table} needs region {region}, which is unreachable or busy. Retry later, or see \
+         `evenkeel region status`, and `evenkeel region remove` if the region is lost"
+    ))
 }
 
 /// The error of a failed local pairing check.
