@@ -162,7 +162,9 @@ impl ActionJson {
             index_read_units: indexes
                 .into_iter()
                 .filter_map(|index| {
-                    index.index_name.zip(index.provisioned_throughput_override.map(provisioned))
+                    // A new replica has no override to remove, so 0 only makes the control plane check the name.
+                    let default = (action == ReplicaAction::Create).then_some(0);
+                    index.index_name.zip(index.provisioned_throughput_override.map(provisioned).or(default))
                 })
                 .collect(),
         };
@@ -193,6 +195,9 @@ mod tests {
         let (a, b) = (&parsed[0].overrides, &parsed[1].overrides);
         assert_eq!((a.read_units, &a.index_read_units), (Some(0), &vec![("by-day".to_owned(), 7)]));
         assert_eq!((b.read_units, b.on_demand_read_units_max), (None, Some(0)));
+        let create = json!([{ "Create": { "RegionName": "a", "GlobalSecondaryIndexes": [{ "IndexName": "by-day" }] } }]);
+        let parsed = parse(&create, json!({})).unwrap().replicas;
+        assert_eq!(parsed[0].overrides.index_read_units, [("by-day".to_owned(), 0)]);
     }
 
     #[test]
