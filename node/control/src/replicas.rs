@@ -31,8 +31,8 @@ use crate::catalogue::Term;
 use crate::control::controller;
 use crate::{ControlError, Reply};
 use evenkeel_host::Runtime;
-use evenkeel_model::catalogue::{PartitionRow, TableRow};
 use evenkeel_model::catalogue::global::GlobalTableRow;
+use evenkeel_model::catalogue::{PartitionRow, TableRow};
 use evenkeel_model::{Backup, ShardAddr, Timestamp};
 use evenkeel_wire::message::{
     AskPartitionReport, ConfigureReplication, PartitionReport, RegionError, ReplicaReply, ReplicaRequest,

@@ -277,12 +277,15 @@ async fn a_difference_is_reported_until_it_is_repaired_and_a_lost_region_is_remo
 async fn each_deletion_of_a_replica_leaves_one_backup_unless_it_is_rejected() {
     let directory = data_directory();
     let (_dev, [us, eu]) = &start(directory.path(), [US, EU], &[]).await;
-    let backups = async || eu.call("ListBackups", &json!({ "BackupType": "SYSTEM" })).await["BackupSummaries"].take();
-    let recovery = on_table(json!({ "PointInTimeRecoverySpecification": { "PointInTimeRecoveryEnabled": true } }));
+    let backups =
+        async || eu.call("ListBackups", &json!({ "BackupType": "SYSTEM" })).await["BackupSummaries"].take();
+    let recovery =
+        on_table(json!({ "PointInTimeRecoverySpecification": { "PointInTimeRecoveryEnabled": true } }));
     let (table, delete) = (on_table(json!({})), replica_update(TABLE, "Delete", EU));
     create(us).await;
     put(us, "a", "us").await;
-    for (count, from, operation, request) in [(1, eu, "DeleteTable", &table), (2, us, "UpdateTable", &delete)] {
+    for (count, from, operation, request) in [(1, eu, "DeleteTable", &table), (2, us, "UpdateTable", &delete)]
+    {
         us.replicate(TABLE, eu).await;
         eu.call("UpdateContinuousBackups", &recovery).await;
         put(eu, "b", "eu").await;
@@ -291,7 +294,8 @@ async fn each_deletion_of_a_replica_leaves_one_backup_unless_it_is_rejected() {
             eu.rejects(operation, request, "needs region").await;
             eu.link("restore").await;
         }
-        until("the deletion is accepted", async || from.send(operation, request).await.status.is_success()).await;
+        until("the deletion is accepted", async || from.send(operation, request).await.status.is_success())
+            .await;
         us.until_replicas(TABLE, &[]).await;
         assert_eq!(backups().await.as_array().map(Vec::len), Some(count));
     }

@@ -132,7 +132,9 @@ impl ReplicaController<'_> {
                 .for_each(|one| one.state = MemberState::Active);
             self.propose(&row, next, timeout).await?;
         }
-        if let (true, Some(Exit::Delete), Some(last_write)) = (row.is_backfilled, progress::exit(&row), row.drain_to) {
+        if let (true, Some(Exit::Delete), Some(last_write)) =
+            (row.is_backfilled, progress::exit(&row), row.drain_to)
+        {
             let backup = Box::pin(self.final_backup(&table, last_write.0 / 1_000_000, BACKUP_TIMEOUT));
             backup.await.map_err(|error| {
                 StepError::Waiting(format!(

@@ -146,7 +146,10 @@ impl ReplicaController<'_> {
             // The router has left the backup to this region's control plane.
             let backup = Box::pin(self.final_backup(&table, self.control.now_ms(), self.left(deadline)));
             if !matches!(self.runtime.within(self.left(deadline), backup).await, Some(Ok(()))) {
-                return Err(ControlError::Busy(format!("table {} has no final backup yet; retry shortly", table.name)));
+                return Err(ControlError::Busy(format!(
+                    "table {} has no final backup yet; retry shortly",
+                    table.name
+                )));
             }
             return self.control.delete_table(&table.name, self.left(deadline)).await;
         }

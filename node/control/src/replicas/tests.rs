@@ -130,7 +130,10 @@ fn invalid_changes_are_rejected_without_effect() {
     fails(update(Overrides { read_units: Some(1), ..Overrides::default() }), "PROVISIONED");
     world.cut.replace(vec!["ab"]);
     fails(world.delete("a", "a"), "needs region b");
-    assert!(!world.delete("a", "b").unwrap_err().to_string().contains("no response"), "the cause may name hosts");
+    assert!(
+        !world.delete("a", "b").unwrap_err().to_string().contains("no response"),
+        "the cause may name hosts"
+    );
     assert_eq!(world.row("a").descriptor, before);
 }
 

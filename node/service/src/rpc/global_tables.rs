@@ -8,8 +8,8 @@ use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Backup, ClusterId, ShardAddr, Timestamp};
 use evenkeel_wire::message::{
-    AskPartitionReport, ConfigureReplication, PartitionCounts, PartitionReport, PartitionStatistics, RegionError, ReplicaCall, ReplicaReply,
-    ReplicaRequest, ReplicationConfigured, TrafficClass,
+    AskPartitionReport, ConfigureReplication, PartitionCounts, PartitionReport, PartitionStatistics,
+    RegionError, ReplicaCall, ReplicaReply, ReplicaRequest, ReplicationConfigured, TrafficClass,
 };
 use evenkeel_wire::{Frame, Kind, Message, Refusal, decode};
 use std::rc::{Rc, Weak};
@@ -97,8 +97,13 @@ impl<D: Disk, R: Runtime> Regions for GlobalTableClient<D, R> {
         Box::pin(async move {
             let failed = |message| CallError::InProgress { place: own, message };
             let service = self.service().map_err(|error| failed(error.to_string()))?;
-            let store = service.archive.store_proxy().ok_or_else(|| failed("archiving has not started".to_owned()))?;
-            put_backup(&store, service.identity.cluster, backup).await.map_err(|error| failed(error.to_string()))
+            let store = service
+                .archive
+                .store_proxy()
+                .ok_or_else(|| failed("archiving has not started".to_owned()))?;
+            put_backup(&store, service.identity.cluster, backup)
+                .await
+                .map_err(|error| failed(error.to_string()))
         })
     }
 }

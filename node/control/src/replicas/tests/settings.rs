@@ -106,7 +106,9 @@ fn a_joining_replica_has_no_readable_index_and_no_restore_point() {
             world.update("a", |update| update.index = Some(change)).unwrap();
             world.pass(3000);
         };
-        let statuses = || -> Vec<_> { world.table("b").unwrap().duties.global.iter().map(|index| index.status).collect() };
+        let statuses = || -> Vec<_> {
+            world.table("b").unwrap().duties.global.iter().map(|index| index.status).collect()
+        };
         change(index("one", "x"));
         change(index("two", "y"));
         world.stalled.set("ab");

@@ -9,8 +9,8 @@ use evenkeel_model::catalogue::global::{GlobalTableRow, Overrides};
 use evenkeel_model::catalogue::{self, NodeRow, PartitionRow, SettingsChange, TableRow, node_key};
 use evenkeel_model::global::{Peer, ReplicationConfig};
 use evenkeel_model::{
-    Backup, ClusterId, MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId,
-    Timestamp,
+    Backup, ClusterId, MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr,
+    ShardId, Timestamp,
 };
 use evenkeel_wire::message::{
     self as wire, RegionError, ReplicaCall, ReplicaChange, ReplicaReply, ReplicaRequest,
