@@ -301,6 +301,7 @@ impl Simulation {
     /// Restarts a whole region on these disks, or on empty ones if there are none.
     pub fn replace_disks(&self, region: usize, disks: Vec<MemoryDisk>) {
         self.close_replica(region, Fate::Lost);
+        self.regions[region].replaced_ns.set(self.now_ns());
         let (mut world, mut disks) = (self.world(region), disks.into_iter());
         world.drop_messages();
         (0..world.shape.nodes).for_each(|node| world.crash(node, Crash::Kill, 100 * MS));

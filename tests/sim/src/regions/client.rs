@@ -119,7 +119,11 @@ impl Simulation {
         self.seen.note("write acknowledged");
     }
 
-    fn observe(&self, replica: usize, key: usize, value: Value, start_ns: u64) {
+    fn observe(&self, region: usize, replica: usize, key: usize, value: Value, start_ns: u64) {
+        // A request that spans a rollback is answered from other disks than those of the journal's replica.
+        if start_ns <= self.regions[region].replaced_ns.get() {
+            return;
+        }
         let read = Read { replica, key, value, start_ns, end_ns: self.now_ns(), is_final: false };
         self.oracle.borrow_mut().reads.push(read);
     }
@@ -153,7 +157,7 @@ impl Simulation {
         if returns_old {
             let old = written.old.as_deref().and_then(mark_in);
             self.oracle.borrow_mut().writes[index].replaced = old;
-            self.observe(replica, key, old, start_ns);
+            self.observe(region, replica, key, old, start_ns);
         }
         Ok(index as u64)
     }
@@ -187,7 +191,7 @@ impl Simulation {
         let item =
             Caller(client).get(get, options(client)).await.map_err(|error| self.failed(region, &error))?;
         let value = item.as_deref().and_then(mark_in);
-        self.observe(replica, key, value, start_ns);
+        self.observe(region, replica, key, value, start_ns);
         Ok(value)
     }
 

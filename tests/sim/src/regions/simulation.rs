@@ -46,6 +46,8 @@ pub struct Region {
     pub is_active: Cell<bool>,
     /// The least offset from true time that any of its wall clocks has had.
     pub slowest_ns: Cell<i64>,
+    /// When it last restarted on old or empty disks.
+    pub replaced_ns: Cell<u64>,
 }
 
 /// One run.
@@ -120,6 +122,7 @@ impl Region {
             replica: Cell::default(),
             is_active: Cell::default(),
             slowest_ns: Cell::default(),
+            replaced_ns: Cell::default(),
         }
     }
 }
