@@ -64,6 +64,10 @@ async fn replicas_join_converge_after_an_outage_share_settings_and_leave() {
     let table = eu.describe(TABLE).await;
     assert_eq!(table["GlobalTableVersion"], "2019.11.21");
     assert_eq!(table["StreamSpecification"]["StreamViewType"], "NEW_AND_OLD_IMAGES");
+    let scaling = us.call("DescribeTableReplicaAutoScaling", &on_table(json!({}))).await;
+    let replica = &scaling["TableAutoScalingDescription"]["Replicas"][1];
+    assert_eq!(replica["RegionName"], EU);
+    assert_eq!(replica["ReplicaProvisionedWriteCapacityAutoScalingSettings"]["AutoScalingDisabled"], true);
     us.rejects("UpdateTable", &replica_update(TABLE, "Update", EU), "no actions specified").await;
     us.fails(&["region", "remove", EU, "--yes"], "is reachable");
 

@@ -49,7 +49,19 @@ pub async fn describe_kinesis(call: &Call<'_>) -> Result<ApiResponse, ApiError> 
 /// DescribeTableReplicaAutoScaling: no replica has auto scaling settings.
 pub async fn describe_auto_scaling(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let table = named_row(call.client, &call.read(DescribeOfTable::parse).await?.table).await?;
-    let description = json!({ "TableName": table.name, "TableStatus": table.status.name(), "Replicas": [] });
+    let (disabled, mut replicas) = (json!({ "AutoScalingDisabled": true }), Vec::new());
+    if let Some(row) = super::replicas::of_table(call, &table.name).await? {
+        replicas.extend(row.descriptor.members.iter().map(|member| {
+            json!({
+                "RegionName": member.region,
+                "ReplicaStatus": row.status(member),
+                "ReplicaProvisionedReadCapacityAutoScalingSettings": disabled,
+                "ReplicaProvisionedWriteCapacityAutoScalingSettings": disabled,
+            })
+        }));
+    }
+    let description =
+        json!({ "TableName": table.name, "TableStatus": table.status.name(), "Replicas": replicas });
     Ok(respond(&json!({ "TableAutoScalingDescription": description })))
 }
 
