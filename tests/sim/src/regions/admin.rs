@@ -231,7 +231,7 @@ impl Simulation {
     }
 
     pub async fn until_deleted(&self, region: usize) -> Checked {
-        self.until_removed(region).await?;
+        self.until_removed(region, 0).await?;
         self.close_replica(region, Fate::Drained);
         self.note(region, "replica deleted");
         Ok(())
@@ -247,7 +247,9 @@ impl Simulation {
             !row.is_global() || row.local().state == MemberState::Disassociating
         })
         .await?;
-        self.until_removed(region).await?;
+        // It waits until every other region's clock has passed the time of its last write.
+        let skews = self.regions.iter().map(|other| self.fastest_ns.get().abs_diff(other.slowest_ns.get()));
+        self.until_removed(region, skews.max().unwrap_or(0)).await?;
         self.note(region, "replica disassociated");
         Ok(())
     }
@@ -260,12 +262,12 @@ impl Simulation {
         self.trace(via, format_args!("expels {}", NAMES[region]));
         let expel = ExpelReplica { table: TABLE.to_owned(), region: NAMES[region].to_owned() };
         self.insist(via, &expel, |row| row.descriptor.member_in(NAMES[region]).is_none()).await?;
-        self.until_removed(region).await
+        self.until_removed(region, 0).await
     }
 
-    async fn until_removed(&self, region: usize) -> Checked {
+    async fn until_removed(&self, region: usize, delay_ns: u64) -> Checked {
         for member in self.members().into_iter().filter(|&member| member != region) {
-            self.until("a removal", async || {
+            self.until_delayed("a removal", delay_ns, async || {
                 // That member may itself be joining or leaving.
                 if self.table(member).await?.is_none() {
                     return Ok(());

@@ -265,8 +265,18 @@ impl Simulation {
     }
 
     /// Polls until `check` succeeds. After a timeout, fails with its last error.
-    pub async fn until<T>(&self, what: &str, mut check: impl AsyncFnMut() -> Checked<T>) -> Checked<T> {
-        let deadline_ns = self.now_ns() + TIMEOUT_MS * MS;
+    pub async fn until<T>(&self, what: &str, check: impl AsyncFnMut() -> Checked<T>) -> Checked<T> {
+        self.until_delayed(what, 0, check).await
+    }
+
+    /// Like [`Simulation::until`], for something that the protocol may first delay by `delay_ns`.
+    pub async fn until_delayed<T>(
+        &self,
+        what: &str,
+        delay_ns: u64,
+        mut check: impl AsyncFnMut() -> Checked<T>,
+    ) -> Checked<T> {
+        let deadline_ns = self.now_ns() + delay_ns + TIMEOUT_MS * MS;
         loop {
             match check().await {
                 Ok(value) => return Ok(value),
