@@ -9,7 +9,7 @@ use super::{assert_same, expected, items_of, opens_whole, stored, unpack};
 use crate::archive::{ask_until, restore_backup};
 use crate::http_cases::carry_out;
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The commit whose cluster it was.
@@ -70,7 +70,7 @@ async fn new_records(http: &mut Http, streams: &Value) -> Vec<Value> {
     let mut new = Vec::new();
     for (stream, noted) in streams.as_object().expect("streams by their ARNs") {
         let noted = noted.as_object().expect("shards by their ids");
-        let shards = open_shards(http, stream).await;
+        let shards = open_shards(http, stream, noted).await;
         assert!(shards.keys().eq(noted.keys()), "{stream}: {:?}", shards.keys());
         for (shard, records) in shards {
             let (count, last) = (noted[&shard]["records"].as_u64(), noted[&shard]["last"].as_str());
@@ -84,8 +84,10 @@ async fn new_records(http: &mut Http, streams: &Value) -> Vec<Value> {
     new
 }
 
-/// The open shards of a stream, each with its records. There are few enough for one response.
-async fn open_shards(http: &mut Http, stream: &str) -> BTreeMap<String, Records> {
+/// The open shards of a stream, each with its records.
+///
+/// The noted shards are overdue, and rotate within a minute of the start. A child is listed as its parent's continuation.
+async fn open_shards(http: &mut Http, stream: &str, noted: &Map<String, Value>) -> BTreeMap<String, Records> {
     let described = http.call("DescribeStream", json!({ "StreamArn": stream })).await;
     let mut found = BTreeMap::new();
     for shard in described["StreamDescription"]["Shards"].as_array().expect("a list") {
@@ -93,17 +95,26 @@ async fn open_shards(http: &mut Http, stream: &str) -> BTreeMap<String, Records>
             continue;
         }
         let id = shard["ShardId"].as_str().expect("text");
-        let place = json!({ "StreamArn": stream, "ShardId": id, "ShardIteratorType": "TRIM_HORIZON" });
-        let place = http.call("GetShardIterator", place).await;
-        let page = http.call("GetRecords", place).await;
-        let record = |record: &Value| {
-            let change = &record["dynamodb"];
-            (change["SequenceNumber"].as_str().expect("text").to_owned(), change["Keys"].clone())
-        };
-        let records = page["Records"].as_array().expect("a list").iter().map(record).collect();
-        found.insert(id.to_owned(), records);
+        let parent = shard["ParentShardId"].as_str().filter(|parent| noted.contains_key(*parent));
+        let mut all = Records::new();
+        for id in parent.into_iter().chain([id]) {
+            all.extend(records(http, stream, id).await);
+        }
+        assert!(found.insert(parent.unwrap_or(id).to_owned(), all).is_none(), "{described}");
     }
     found
+}
+
+/// The records of a shard. There are few enough for one response.
+async fn records(http: &mut Http, stream: &str, shard: &str) -> Records {
+    let place = json!({ "StreamArn": stream, "ShardId": shard, "ShardIteratorType": "TRIM_HORIZON" });
+    let place = http.call("GetShardIterator", place).await;
+    let page = http.call("GetRecords", place).await;
+    let record = |record: &Value| {
+        let change = &record["dynamodb"];
+        (change["SequenceNumber"].as_str().expect("text").to_owned(), change["Keys"].clone())
+    };
+    page["Records"].as_array().expect("a list").iter().map(record).collect()
 }
 
 /// Makes a table of the backup, which must have what the table had when the cluster was killed.

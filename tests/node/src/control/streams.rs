@@ -86,6 +86,8 @@ fn remnants_are_evicted_from_a_full_disk() {
     let world = World::new();
     let first = create(&world);
     delete(&world, TABLE);
+    // Streams are named by their creation time, and this disk takes none.
+    world.runtime.pass(&world.disk, Duration::from_millis(10));
     create(&world);
     assert!(is_retired(&world, &first));
     for shard in 0..2 {
