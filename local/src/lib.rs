@@ -453,7 +453,7 @@ fn start_processes(
         let addresses = routers::addresses(config)?;
         layout::write_clients(config, &made, &entries, &addresses)?;
         metadata::write(config, &made, &entries)?;
-        await_catalogue(config, std::future::pending())?;
+        await_catalogue(config, &entries, std::future::pending())?;
         Ok((addresses, processes::start(others, |_| false, &config.given_up)?))
     });
     match starting {

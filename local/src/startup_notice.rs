@@ -3,6 +3,8 @@
 use crate::layout::CLIENT_FILE;
 use crate::{LocalConfig, LocalError, tell};
 use evenkeel_client::{Client, ClientConfig};
+use evenkeel_model::NodeStatus;
+use evenkeel_node::config::NodeEntry;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
@@ -15,6 +17,8 @@ const SILENCE: Duration = Duration::from_secs(3);
 const REMINDER: Duration = Duration::from_secs(10);
 /// Timeout for switching the WALs to the latest format. Startup does not block on it.
 const ADOPT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for the nodes to register changed ports. A node that failed to start never does.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Polling interval for cancellation.
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
@@ -38,11 +42,15 @@ impl StartupNotice {
     }
 }
 
-/// Waits until the catalogue is readable, which routers need first, or until a node stops.
+/// Waits until the catalogue is readable and has the nodes' current ports, or until a node stops.
 ///
 /// # Errors
 /// If startup is cancelled or the client configuration is unusable.
-pub fn await_catalogue(config: &LocalConfig, ended: impl Future<Output = ()>) -> Result<(), LocalError> {
+pub fn await_catalogue(
+    config: &LocalConfig,
+    entries: &[NodeEntry],
+    ended: impl Future<Output = ()>,
+) -> Result<(), LocalError> {
     let _waiting = StartupNotice::until("the catalogue has elected a leader");
     let fault = |error: &dyn std::fmt::Display| LocalError::Router(error.to_string());
     let client = ClientConfig::from_file(&config.data.join(CLIENT_FILE)).map_err(|error| fault(&error))?;
@@ -51,7 +59,10 @@ pub fn await_catalogue(config: &LocalConfig, ended: impl Future<Output = ()>) ->
     let connected = async {
         loop {
             match Client::connect(client.clone()).await {
-                Ok(client) => return client,
+                Ok(client) => {
+                    let _ = tokio::time::timeout(REGISTRATION_TIMEOUT, await_ports(&client, entries)).await;
+                    return client;
+                }
                 Err(_) => tokio::time::sleep(LOOK_PAUSE).await,
             }
         }
@@ -73,6 +84,18 @@ pub fn await_catalogue(config: &LocalConfig, ended: impl Future<Output = ()>) ->
         thread::spawn(move || runtime.block_on(adopt_formats(&client)));
     }
     Ok(())
+}
+
+/// Waits until the catalogue lists no node at a previous port, where clients could not reach it.
+async fn await_ports(client: &Client, entries: &[NodeEntry]) {
+    let is_stale = |id, port| entries.iter().any(|entry| entry.id == id && entry.port != port);
+    while let Ok(state) = client.cluster_state().await {
+        let mut members = state.nodes.iter().filter(|node| node.life != NodeStatus::Gone);
+        if !members.any(|node| is_stale(node.address.id.0, node.address.port_base)) {
+            return;
+        }
+        tokio::time::sleep(LOOK_PAUSE).await;
+    }
 }
 
 /// Switches all WALs to the latest format, since all local nodes run the same binary. A failure is retried at the next

@@ -72,7 +72,7 @@ impl Threads {
             _ => routers::addresses(config)?,
         };
         let files = layout::write_clients(config, &made, entries, &addresses)?;
-        await_catalogue(config, any_ended(&mut self.nodes))?;
+        await_catalogue(config, entries, any_ended(&mut self.nodes))?;
         self.metadata = metadata::start(config, &metadata::write(config, &made, entries)?)?;
         self.routers = routers::start(config, &files)?;
         Ok(())

@@ -166,6 +166,19 @@ async fn what_44672fb_left_when_it_was_killed_opens_whole() {
     opens_whole("44672fb", "killed.tar.zst").await;
 }
 
+#[test]
+fn nodes_with_changed_ports_are_reachable_as_soon_as_dev_is_ready() {
+    let directory = data_directory();
+    let data = unpack(stored("44672fb", "stopped.tar.zst"), directory.path());
+    for arguments in [&[][..], &["--processes"], &[]] {
+        give_free_ports(&data);
+        let dev = Dev::start_with(&data, arguments);
+        let nodes = dev.json_of(&["node", "versions"]);
+        assert!((0..3).all(|index| nodes[index]["program"].is_string()), "{nodes}");
+        dev.stop();
+    }
+}
+
 /// All files below a directory, with what is in them.
 fn content(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
