@@ -1,10 +1,15 @@
 //! Node versions, for rolling upgrades.
 
 use crate::client::Client;
+use crate::transport::exchange::ask_within;
 use evenkeel_caller::{Error, Target, join_all};
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId};
 use evenkeel_wire::message::{AdoptFormats, AskVersions, NodeAddress, Versions};
 use evenkeel_wire::{Kind, decode};
+use std::time::Duration;
+
+/// Timeout for one shard's format switch, which may have to wait for a new WAL segment on a busy disk.
+const ADOPT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The versions reported by a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +49,8 @@ impl Client {
     pub async fn adopt_formats(&self) -> Result<Vec<Adoption>, Error> {
         let mut adoptions = Vec::new();
         for core in self.cores().await? {
-            let answer = self.inner().ask_replica(&core, &AdoptFormats {}, Kind::Done).await;
+            let link = self.inner().links.link(&core);
+            let answer = ask_within(&link, &AdoptFormats {}, Kind::Done, ADOPT_TIMEOUT).await;
             adoptions.push(Adoption { core: core.place, result: answer.map(drop) });
         }
         Ok(adoptions)
