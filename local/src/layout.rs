@@ -43,9 +43,11 @@ pub const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const WAL_SEGMENT_BYTES: u64 = 8 << 20;
 /// Minimum memory per shard.
 const SHARD_MEMORY_BYTES_MIN: u64 = 32 << 20;
-/// 1/N of a shard's memory is reserved for overhead: frames, buffers, connections, code.
-const MEMORY_TO_REST: u64 = 8;
-/// 1/N of all memory buffers responses that clients have not read yet: half of the overhead reserve.
+/// Reserved per shard for its buffers and the log entries that it retains for followers.
+const SHARD_OVERHEAD_BYTES: u64 = 64 << 20;
+/// A further 1/N of memory is reserved for routers, connections and code.
+const OVERHEAD_DIVISOR: u64 = 8;
+/// 1/N of all memory buffers responses that clients have not read yet: half of that reserve.
 const ANSWERS_PART: usize = 16;
 /// WAL space per shard.
 const WAL_BYTES_MAX: u64 = 512 << 20;
@@ -355,8 +357,8 @@ pub fn storage_section(memory_mib: u32, made: &StoredSettings) -> Result<Storage
             least_mib: (shards * SHARD_MEMORY_BYTES_MIN) >> 20,
         });
     }
-    let rest = (of_shard / MEMORY_TO_REST).min(of_shard - SHARD_MEMORY_BYTES_MIN);
-    let half = (of_shard - rest) / 2;
+    let overhead = (SHARD_OVERHEAD_BYTES + of_shard / OVERHEAD_DIVISOR).min(of_shard / 2);
+    let half = (of_shard - overhead).max(SHARD_MEMORY_BYTES_MIN) / 2;
     Ok(StorageSection {
         wal_segment_bytes: WAL_SEGMENT_BYTES,
         wal_bytes_max: WAL_BYTES_MAX,
@@ -509,6 +511,26 @@ mod tests {
         assert_eq!(zones(6, Some(3)), "abcabc");
         assert_eq!(zones(4, None), "abcd");
         assert_eq!(zones(2, Some(3)), "ab");
+    }
+
+    #[test]
+    fn memtables_and_caches_leave_memory_for_overhead() {
+        let made = StoredSettings {
+            cluster: String::new(),
+            nodes: 3,
+            zones: None,
+            cores_per_node: 1,
+            formed: false,
+            encryption: None,
+        };
+        let storage_mib = |mib| {
+            let storage = storage_section(mib, &made).ok()?;
+            Some((3 * (storage.table_bytes_max + storage.page_cache_bytes)) >> 20)
+        };
+        assert_eq!(
+            [95, 96, 384, 768, 1536].map(storage_mib),
+            [None, Some(96), Some(192), Some(480), Some(1152)]
+        );
     }
 
     #[test]

@@ -89,7 +89,7 @@ pub struct LocalConfig {
     pub authentication: AuthenticationMode,
     /// Whether the router accepts settings that would protect data although they have no effect.
     pub accept_without_effect: bool,
-    /// Total memory of all shards, in MiB: half for memtables, half for the page cache.
+    /// Total memory in MiB, for memtables, page caches and overhead.
     pub memory_mib: u32,
     /// How long a node may be down before its replicas are recreated elsewhere; `None` for the default.
     pub replace_after_seconds: Option<u32>,
