@@ -113,7 +113,7 @@ pub struct DevArguments {
     /// How long a shard polls without sleeping after its last datagram. Needs a free CPU per shard.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=1_000_000))]
     busy_poll_microseconds: u32,
-    /// Total memory in MiB, for memtables, page caches, buffers and the program. Allow 256 per shard for heavy load.
+    /// Total memory in MiB, for memtables, page caches, buffers and the program.
     #[arg(long, value_name = "MIB", default_value_t = memory_mib_default())]
     memory_mib: u32,
     #[command(flatten)]
