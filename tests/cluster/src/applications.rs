@@ -1,11 +1,11 @@
 //! Background load: each client increments its own item and retries like an SDK. Each request must apply exactly once.
 
 use crate::http::{Http, attempt, is_throttled};
-use crate::processes::GOES_ON_WITHIN;
+use crate::{Wait, until};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -40,11 +40,8 @@ impl Applications {
     /// Waits for this many more acknowledged requests.
     pub async fn more(&self, requests: u64) {
         let count = || self.run.acknowledged.load(Ordering::Relaxed);
-        let (wanted, began) = (count() + requests, Instant::now());
-        while count() < wanted {
-            assert!(began.elapsed() < GOES_ON_WITHIN, "requests do not go on: {} of {wanted}", count());
-            sleep(Duration::from_millis(10)).await;
-        }
+        let wanted = count() + requests;
+        until!(acknowledged = count(), acknowledged >= wanted);
     }
 
     /// Stops the clients, checks that each request applied once, and returns the sums.
@@ -83,9 +80,9 @@ async fn tally(run: Arc<Run>, address: String, client: usize, mut sum: u64) -> u
 
 /// Retries a request like an SDK, with the same bytes and id.
 async fn insist(connection: &mut Option<Http>, address: &str, id: &str, body: &Value) {
-    let began = Instant::now();
+    let wait = Wait::new("the request succeeds");
     for number in 1.. {
-        assert!(began.elapsed() < GOES_ON_WITHIN, "request {id} is not answered");
+        wait.check(&id);
         if connection.is_none() {
             *connection = Http::connect(address).await.ok();
         }

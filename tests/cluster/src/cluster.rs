@@ -1,22 +1,18 @@
 //! A cluster whose processes the test manages, so it can change each one's configuration and binary.
 
 use crate::http::Http;
-use crate::native;
-use crate::processes::{GOES_ON_WITHIN, signal};
+use crate::processes::signal;
+use crate::{HANG_TIMEOUT, free_address, native, until};
 use evenkeel_client::{Client, PartitionDescription};
 use std::ffi::OsStr;
-use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
-use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use toml::Table;
 
-/// Timeout of a start or graceful stop.
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// What the status of a process that was killed says.
 const SIGKILL: i32 = 9;
 
@@ -44,7 +40,7 @@ async fn start(program: &Path, arguments: &[&OsStr]) -> Child {
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().expect("the program starts");
     let (mut output, mut line) = (BufReader::new(child.stdout.take().expect("piped")), String::new());
-    let read = timeout(TIMEOUT, output.read_line(&mut line)).await;
+    let read = timeout(HANG_TIMEOUT, output.read_line(&mut line)).await;
     assert!(read.is_ok() && line.starts_with("ready"), "{program:?} {arguments:?} said {line:?}");
     child
 }
@@ -52,7 +48,7 @@ async fn start(program: &Path, arguments: &[&OsStr]) -> Child {
 /// Sends a process a signal that ends it, and waits.
 async fn end(child: &mut Child, name: &str) -> ExitStatus {
     signal(name, child.id().expect("it was not reaped"));
-    timeout(TIMEOUT, child.wait()).await.expect("it ends").expect("it is our child")
+    timeout(HANG_TIMEOUT, child.wait()).await.expect("it ends").expect("it is our child")
 }
 
 async fn stop(child: &mut Child) {
@@ -65,11 +61,6 @@ impl Process {
         let child = start(program, &[command.as_ref(), "--config".as_ref(), config.as_ref()]).await;
         Process { command, config, child }
     }
-}
-
-fn free_address() -> String {
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-    free.expect("there are free ports").to_string()
 }
 
 /// The configuration file of a node.
@@ -117,25 +108,25 @@ pub async fn until_whole(client: &Client) {
 
 /// The same, with a limit on the entries that a replica may lack.
 pub async fn until_lag_at_most(client: &Client, entries: u64) {
-    let began = Instant::now();
-    loop {
-        let partitions = client.partitions().await.unwrap_or_default();
-        if !partitions.is_empty() && partitions.iter().all(|partition| is_whole(partition, entries)) {
-            return;
-        }
-        assert!(began.elapsed() < GOES_ON_WITHIN, "not whole: {partitions:?}");
-        sleep(Duration::from_millis(100)).await;
-    }
+    until!(
+        partitions = client.partitions().await.unwrap_or_default(),
+        !partitions.is_empty() && partitions.iter().all(|partition| is_whole(partition, entries))
+    );
 }
 
 impl Cluster {
     /// Creates a cluster with `program`, so that its files match a user's, and starts each process. `change` first
     /// edits each node's configuration.
     pub async fn start(program: &Path, data: &Path, change: impl Fn(&mut Table)) -> Cluster {
+        Cluster::create(program, data, &change).await
+    }
+
+    /// Not generic, so that it is not compiled for each test.
+    async fn create(program: &Path, data: &Path, change: &dyn Fn(&mut Table)) -> Cluster {
         let dev = ["dev", "--processes", "--port", "0", "--data"].map(OsStr::new);
         stop(&mut start(program, &[&dev[..], &[data.as_os_str()]].concat()).await).await;
-        (1..=3).for_each(|id| change_file(&node_file(data, id), &change));
-        let (address, router) = (free_address(), data.join("router.toml"));
+        (1..=3).for_each(|id| change_file(&node_file(data, id), change));
+        let (address, router) = (free_address().to_string(), data.join("router.toml"));
         // It stays the same however often the router is started.
         change_file(&router, |router| {
             let http = router["http"].as_table_mut().expect("a section");
@@ -164,7 +155,7 @@ impl Cluster {
 
     /// Gives a process an admin port from its next start on; returns the address.
     pub fn add_admin_port(&self, at: usize) -> String {
-        let address = free_address();
+        let address = free_address().to_string();
         let admin = Table::from_iter([("listen".to_owned(), address.clone().into())]);
         change_file(&self.processes[at].config, |config| {
             drop(config.insert("admin".to_owned(), admin.into()))

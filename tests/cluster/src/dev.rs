@@ -3,8 +3,8 @@
 //! The process is killed when its handle is dropped, so no test leaves one behind. `EVENKEEL_TEST_ENCRYPT=1` adds
 //! `--encrypt`.
 
-use crate::binary;
 use crate::http::{Answer, Http};
+use crate::{HANG_TIMEOUT, binary, until};
 use http_body_util::Full;
 use hyper::Request;
 use serde_json::Value;
@@ -19,13 +19,8 @@ use tempfile::TempDir;
 /// Logged when a catalogue replica has lost data. If no other is intact, the cluster does not become ready.
 const ACCEPT_LOSS: &str = "recover 0 --accept-loss";
 const LOSS_NOTICED_WITHIN: Duration = Duration::from_secs(2);
-/// Far more than a start takes on a busy machine; only benches check times.
-const READY_WITHIN: Duration = Duration::from_secs(60);
-const STOPPED_WITHIN: Duration = Duration::from_secs(60);
 const READY: &str = "ready: http://";
 const ADMIN: &str = "admin:       http://";
-/// Timeout for the admin address to be printed.
-const SAID_WITHIN: Duration = Duration::from_secs(30);
 
 /// A running `evenkeel dev`.
 pub struct Dev {
@@ -111,7 +106,7 @@ impl Dev {
         let has_lost = || stops_at_loss && said.lock().expect("no listener panics").contains(ACCEPT_LOSS);
         let heard = loop {
             match is_ready.recv_timeout(LOSS_NOTICED_WITHIN) {
-                Err(mpsc::RecvTimeoutError::Timeout) if !has_lost() && started.elapsed() < READY_WITHIN => {}
+                Err(mpsc::RecvTimeoutError::Timeout) if !has_lost() && started.elapsed() < HANG_TIMEOUT => {}
                 heard => break heard,
             }
         };
@@ -129,7 +124,9 @@ impl Dev {
             Ok(_) => Ok(dev),
             Err(mpsc::RecvTimeoutError::Disconnected) => Err(dev.wait()),
             Err(mpsc::RecvTimeoutError::Timeout) if has_lost => Err(dev.kill()),
-            Err(mpsc::RecvTimeoutError::Timeout) => panic!("not ready after 60 s: {}", dev.said()),
+            Err(mpsc::RecvTimeoutError::Timeout) => {
+                panic!("not ready after {HANG_TIMEOUT:?}: {}", dev.said())
+            }
         }
     }
 
@@ -185,16 +182,13 @@ impl Dev {
 
     /// `host:port` of the admin endpoint.
     pub async fn admin_address(&self) -> String {
-        let deadline = Instant::now() + SAID_WITHIN;
-        loop {
-            let said = self.said();
-            let admin = said.split_once(ADMIN).and_then(|(_, rest)| rest.split_once("/metrics"));
-            if let Some((admin, _)) = admin {
-                return admin.to_owned();
-            }
-            assert!(Instant::now() < deadline, "it does not say where its admin endpoint is: {said}");
-            tokio::task::yield_now().await;
-        }
+        self.printed_after(ADMIN).await.split('/').next().expect("an address").to_owned()
+    }
+
+    /// Waits until it has printed this text; returns the rest of that line.
+    pub async fn printed_after(&self, text: &str) -> String {
+        let said = until!(said = self.said(), said.contains(text));
+        said.lines().find_map(|line| line.split_once(text)).expect("it is on one line").1.to_owned()
     }
 
     /// A page of the admin endpoint.
@@ -224,8 +218,8 @@ impl Dev {
 
     /// Waits until it has exited.
     pub fn wait(&mut self) -> Exit {
-        if let Err(mpsc::RecvTimeoutError::Timeout) = self.silent.recv_timeout(STOPPED_WITHIN) {
-            panic!("still running after 60 s: {}", self.said());
+        if let Err(mpsc::RecvTimeoutError::Timeout) = self.silent.recv_timeout(HANG_TIMEOUT) {
+            panic!("still running after {HANG_TIMEOUT:?}: {}", self.said());
         }
         let status = self.child.wait().expect("it is our child");
         Exit { status, said: self.said() }

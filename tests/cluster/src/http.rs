@@ -2,6 +2,7 @@
 //!
 //! Each response must have a request id, a length and a correct checksum.
 
+use crate::{HANG_TIMEOUT, until};
 use bytes::Bytes;
 use evenkeel_authentication::{AccessKey, sign};
 use evenkeel_http::Connection;
@@ -11,13 +12,9 @@ use hyper::header::HeaderValue;
 use hyper::{HeaderMap, Request, StatusCode};
 use serde_json::{Value, json};
 use std::error::Error;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 pub use evenkeel_http::is_throttled;
-
-/// Longest time that any request may take; a test that waits longer has found a hang.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-const TABLE_ACTIVE_WITHIN: Duration = Duration::from_secs(30);
 
 /// One connection.
 pub struct Http {
@@ -85,7 +82,7 @@ impl Http {
     /// # Errors
     /// Why there is no complete response.
     pub async fn request(&mut self, request: Request<Full<Bytes>>) -> Result<Answer, NoAnswer> {
-        let response = tokio::time::timeout(ANSWER_WITHIN, self.connection.send(request, usize::MAX));
+        let response = tokio::time::timeout(HANG_TIMEOUT, self.connection.send(request, usize::MAX));
         let (parts, body) = response.await??.into_parts();
         Ok(Answer { status: parts.status, headers: parts.headers, body })
     }
@@ -122,28 +119,25 @@ impl Http {
     /// Waits until a table is ACTIVE; returns the statuses seen.
     pub async fn wait_until_active(&mut self, name: &str) -> Vec<String> {
         let mut seen = Vec::new();
-        let deadline = Instant::now() + TABLE_ACTIVE_WITHIN;
-        loop {
-            let described = self.call("DescribeTable", json!({ "TableName": name })).await;
-            let status = status_of(&described["Table"]);
-            if seen.last() != Some(&status) {
+        until!(
+            status = status_of(&self.call("DescribeTable", json!({ "TableName": name })).await["Table"]),
+            {
                 seen.push(status.clone());
+                status == "ACTIVE"
             }
-            if status == "ACTIVE" {
-                return seen;
-            }
-            assert!(Instant::now() < deadline, "table {name} is {status} after 30 s");
-        }
+        );
+        seen.dedup();
+        seen
     }
 
     /// Deletes a table and waits until it is gone.
     pub async fn delete_table(&mut self, name: &str) {
         self.call("DeleteTable", json!({ "TableName": name })).await;
-        let deadline = Instant::now() + TABLE_ACTIVE_WITHIN;
         let described = json!({ "TableName": name });
-        while self.try_call("DescribeTable", &described).await.expect("an answer").status == StatusCode::OK {
-            assert!(Instant::now() < deadline, "table {name} is still there after 30 s");
-        }
+        until!(
+            answer = self.try_call("DescribeTable", &described).await.expect("an answer"),
+            answer.status != StatusCode::OK
+        );
     }
 
     /// Writes an item.

@@ -15,12 +15,16 @@ pub mod http;
 pub mod import;
 pub mod native;
 pub mod pairing;
+pub mod ports;
 pub mod processes;
 pub mod regions;
 pub mod router;
+pub mod wait;
 
 pub use cluster::Cluster;
 pub use data::Random;
 pub use dev::{Dev, Exit, data_directory, stopped_cluster};
 pub use http::{Answer, Http};
+pub use ports::{free_address, free_port};
 pub use router::Router;
+pub use wait::{HANG_TIMEOUT, Wait};

@@ -1,13 +1,9 @@
 //! Pairs clusters as regions and adds replicas, with the commands and requests that an operator uses.
 
-use crate::Http;
 use crate::binary::printed;
+use crate::{Http, Wait};
 use serde_json::json;
 use std::path::Path;
-use std::time::{Duration, Instant};
-
-/// Far more than a backfill takes on a busy machine.
-const ACTIVE_WITHIN: Duration = Duration::from_secs(300);
 
 /// Pairs all these regions for all tables. Each is given by its name and the directory of its `client.toml`.
 pub async fn pair(regions: &[(&str, &Path)]) {
@@ -28,7 +24,7 @@ pub async fn pair(regions: &[(&str, &Path)]) {
 pub async fn add_replica(http: &mut Http, table: &str, region: &str) {
     let updates = json!([{ "Create": { "RegionName": region } }]);
     http.call("UpdateTable", json!({ "TableName": table, "ReplicaUpdates": updates })).await;
-    let began = Instant::now();
+    let mut wait = Wait::new("the table and its replicas are ACTIVE");
     loop {
         let described = http.call("DescribeTable", json!({ "TableName": table })).await["Table"].take();
         let replicas = described["Replicas"].as_array().expect("a global table lists its replicas");
@@ -38,7 +34,6 @@ pub async fn add_replica(http: &mut Http, table: &str, region: &str) {
         {
             return;
         }
-        assert!(began.elapsed() < ACTIVE_WITHIN, "{replicas:?}");
-        tokio::time::sleep(Duration::from_millis(250)).await;
+        wait.pause(replicas).await;
     }
 }

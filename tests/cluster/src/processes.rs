@@ -1,6 +1,6 @@
 //! Process guards, signals, and the pids and health of `evenkeel dev --processes`.
 
-use crate::Dev;
+use crate::{Dev, block_until, until};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::ops::{Deref, DerefMut};
@@ -9,10 +9,7 @@ use std::process::{Child, Command, ExitStatus};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
-
-/// Far more than an election takes on a busy machine; gaps are measured in benches.
-pub const GOES_ON_WITHIN: Duration = Duration::from_secs(60);
+use std::time::Duration;
 
 /// A process that is killed when this is dropped.
 pub struct ChildGuard(pub Child);
@@ -30,16 +27,11 @@ impl ChildGuard {
         line
     }
 
-    /// Waits until the process exits; panics after the timeout.
-    pub fn wait_within(&mut self, timeout: Duration) -> ExitStatus {
-        let began = Instant::now();
-        loop {
-            if let Some(status) = self.0.try_wait().expect("it is our child") {
-                return status;
-            }
-            assert!(began.elapsed() < timeout, "still running after {timeout:?}");
-            thread::sleep(Duration::from_millis(10));
-        }
+    /// Waits until the process exits.
+    #[track_caller]
+    pub fn until_exit(&mut self) -> ExitStatus {
+        block_until!(status = self.0.try_wait().expect("it is our child"), status.is_some())
+            .expect("it has exited")
     }
 }
 
@@ -132,7 +124,6 @@ pub async fn partitions(dev: &Dev) -> Vec<Value> {
 
 /// Waits until every partition of a cluster with one table has three replicas that answer.
 pub async fn until_whole(dev: &Dev) {
-    let began = Instant::now();
     let is_whole = |partition: &Value| {
         let replicas = partition["replicas"].as_array().expect("an array");
         partition["leader"].is_object()
@@ -141,12 +132,5 @@ pub async fn until_whole(dev: &Dev) {
                 .iter()
                 .all(|replica| replica["role"].is_string() && replica["lag"].as_u64() < Some(100))
     };
-    loop {
-        let listed = partitions(dev).await;
-        if listed.len() == 4 && listed.iter().all(is_whole) {
-            return;
-        }
-        assert!(began.elapsed() < GOES_ON_WITHIN, "not whole: {listed:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    until!(listed = partitions(dev).await, listed.len() == 4 && listed.iter().all(is_whole));
 }

@@ -1,7 +1,7 @@
 //! The regions of `evenkeel dev --regions`, as applications and operators use them.
 
 use crate::http::{now_s, post};
-use crate::{Answer, Dev, Http, binary};
+use crate::{Answer, Dev, Http, binary, until};
 use bytes::Bytes;
 use evenkeel_authentication::{AccessKey, sign};
 use http_body_util::Full;
@@ -9,11 +9,6 @@ use hyper::Request;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Output;
-use std::time::{Duration, Instant};
-
-/// Far more than any step takes on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// One region's endpoint and data directory.
 #[derive(Clone)]
@@ -28,15 +23,6 @@ pub struct Region {
     pub key: AccessKey,
 }
 
-/// Waits until a condition holds.
-pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let began = Instant::now();
-    while !condition().await {
-        assert!(began.elapsed() < TIMEOUT, "timed out waiting until {what}");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
 /// Starts paired regions.
 pub async fn start<const N: usize>(
     data: &Path,
@@ -46,7 +32,7 @@ pub async fn start<const N: usize>(
     let dev = Dev::start_with(data, &[&["--regions", &names.join(",")], arguments].concat());
     let address =
         |name: &str| Some(dev.said().split_once(&format!(" {name} http://"))?.1.lines().next()?.to_owned());
-    until("all regions are announced", async || names.iter().all(|name| address(name).is_some())).await;
+    until!(names.iter().all(|name| address(name).is_some()));
     let regions = names.map(|name| Region {
         name,
         address: address(name).expect("it was announced"),
@@ -105,14 +91,12 @@ impl Region {
 
     /// Waits until a table and exactly these replicas are ACTIVE.
     pub async fn until_replicas(&self, table: &str, regions: &[&str]) {
-        until(&format!("{table} in {} has the replicas {regions:?}", self.name), async || {
-            let table = self.describe(table).await;
+        until!(table = self.describe(table).await, {
             let replicas = || table["Replicas"].as_array().into_iter().flatten();
             table["TableStatus"] == "ACTIVE"
                 && replicas().map(|replica| &replica["RegionName"]).eq(regions)
                 && replicas().all(|replica| replica["ReplicaStatus"] == "ACTIVE")
-        })
-        .await;
+        });
     }
 
     /// Gives a table its first replica.

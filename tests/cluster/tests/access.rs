@@ -15,7 +15,7 @@ use evenkeel_client::{
 };
 use evenkeel_cluster_tests::http::access_key;
 use evenkeel_cluster_tests::processes::{KeptDown, pid, signal};
-use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
+use evenkeel_cluster_tests::{Dev, HANG_TIMEOUT, binary, data_directory, native, until};
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::features::ledger::{self, LedgerRow, State};
 use evenkeel_model::{AttributeValue, Generation, PartitionId, encode_item};
@@ -28,7 +28,7 @@ use peer::{Peer, is_denied, request};
 use serde_json::json;
 use std::fs;
 use std::path::PathBuf;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 /// Users and their permissions.
 const USERS: [(&str, &str); 5] = [
@@ -58,16 +58,6 @@ async fn issue(dev: &Dev, user: Option<&str>) -> PathBuf {
         Some(user) => directory.join(user).join("client.toml"),
         None => client_file(dev, "unbound/client"),
     }
-}
-
-/// Waits until the nodes have seen a change.
-pub async fn eventually(holds: impl AsyncFn() -> bool) {
-    let poll = async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), poll).await.expect("the change takes effect");
 }
 
 fn is_forbidden<T>(result: Result<T, Error>) -> bool {
@@ -121,9 +111,7 @@ async fn an_application_has_the_current_permissions_of_its_user() {
     for table in ["t-one", "t-two"] {
         create_table(&bob, table).await;
     }
-    let both = |second: &str| {
-        bob.within(Duration::from_secs(60)).transaction().put("t-one", &item).put(second, &item)
-    };
+    let both = |second: &str| bob.within(HANG_TIMEOUT).transaction().put("t-one", &item).put(second, &item);
     for _ in 0..2 {
         both("t-two").named(7).await.unwrap();
     }
@@ -138,8 +126,8 @@ async fn an_application_has_the_current_permissions_of_its_user() {
     );
 
     dev.json_of(&["user", "allow", "Bob@web", "read:secrets"]);
-    eventually(async || is_forbidden(bob.items("t-two").get("a").await)).await;
-    eventually(async || bob.items("secrets").get("a").await.is_ok()).await;
+    until!(is_forbidden(bob.items("t-two").get("a").await));
+    until!(bob.items("secrets").get("a").await.is_ok());
     let statements = json!([
         { "Effect": "Allow", "Action": "dynamodb:Query", "Resource": "*" },
         { "Effect": "Allow", "Action": "dynamodb:PutItem", "Resource": "*", "Condition": { "Null": { "dynamodb:LeadingKeys": "false" } } },
@@ -148,20 +136,20 @@ async fn an_application_has_the_current_permissions_of_its_user() {
     let policy = file.with_file_name("policy.json");
     fs::write(&policy, json!({ "Version": "2012-10-17", "Statement": statements }).to_string()).unwrap();
     dev.text_of(&["policy", "put", "--user", "Bob@web", "--name", "queries", policy.to_str().unwrap()]);
-    eventually(async || is_forbidden(bob.items("secrets").get("a").await)).await;
-    eventually(async || bob.items("t-two").query("a").await.is_ok()).await;
+    until!(is_forbidden(bob.items("secrets").get("a").await));
+    until!(bob.items("t-two").query("a").await.is_ok());
     assert!(
         is_forbidden(bob.items("t-two").scan().await) && is_forbidden(bob.items("t-two").put(&item).await)
     );
     dev.text_of(&["user", "delete", "Bob@web"]);
-    eventually(async || is_forbidden(bob.items("t-two").query("a").await)).await;
+    until!(is_forbidden(bob.items("t-two").query("a").await));
 
     let unbound = issue(&dev, None).await;
     let connect = async || Client::connect(ClientConfig::from_file(&unbound).unwrap()).await;
     assert!(is_forbidden(connect().await) && !dev.text_of(&["status"]).contains("enforcement"));
     dev.text_of(&["security", "warn"]);
     assert!(dev.text_of(&["status"]).contains("warning: security enforcement is off"));
-    eventually(async || connect().await.is_ok()).await;
+    until!(connect().await.is_ok());
     let old = connect().await.unwrap();
     assert_eq!(
         old.security_rows().await.unwrap().with_prefix("user/").count(),
@@ -171,7 +159,7 @@ async fn an_application_has_the_current_permissions_of_its_user() {
     let output = binary::run(&["security", "enforce", "--cluster", unbound.to_str().unwrap()]).await;
     assert!(!output.status.success(), "it would lock itself out");
     assert_eq!(dev.json_of(&["security", "enforce"])["enforcement"], "enforce");
-    eventually(async || is_forbidden(old.items("secrets").get("a").await)).await;
+    until!(is_forbidden(old.items("secrets").get("a").await));
     dev.stop();
 }
 
@@ -183,27 +171,26 @@ async fn a_restarted_node_loads_permissions_without_the_catalogue() {
     let file = issue(&dev, Some("ghost")).await;
     let source = Peer::connect_to(&file, 5).await.unwrap();
     create_table(&native::connect(&dev.client_file()).await, "orders").await;
-    eventually(async || {
+    until!({
         let response = source.call(&request(&AskMetadata {})).await;
         decode::<MetadataState>(&response).is_ok_and(|state| state.is_whole && state.tables > 0)
-    })
-    .await;
+    });
     let _catalogue = KeptDown::new(data, &["node-1", "node-2", "node-3"]);
     let before = pid(data, "node-4").unwrap();
     signal("KILL", before);
-    eventually(async || pid(data, "node-4").is_some_and(|pid| pid != before)).await;
+    until!(pid(data, "node-4").is_some_and(|pid| pid != before));
     // Until it has the permissions, a node responds with a retryable error.
-    eventually(async || {
-        let Some(node) = Peer::connect_to(&file, 4).await else { return false };
-        is_denied(&node.call(&request(&DeleteTable { name: "orders".to_owned() })).await)
-    })
-    .await;
+    let delete = request(&DeleteTable { name: "orders".to_owned() });
+    until!(match Peer::connect_to(&file, 4).await {
+        Some(node) => is_denied(&node.call(&delete).await),
+        None => false,
+    });
 }
 
 #[tokio::test]
 async fn a_transaction_belongs_to_its_user() {
     let dev = Dev::temporary(&ONE_SHARD);
-    let admin = native::connect(&dev.client_file()).await.within(Duration::from_secs(60));
+    let admin = native::connect(&dev.client_file()).await.within(HANG_TIMEOUT);
     create_table(&admin, "orders").await;
     admin.transaction().delete("orders", "b").named(1).await.unwrap();
     let connect = async |user| {
@@ -240,7 +227,7 @@ async fn a_transaction_belongs_to_its_user() {
 
     // The node cancels a prepared transaction after a few seconds, so a slow machine needs another one.
     let (partition, generation) = ann.route("orders", &item_key).await;
-    eventually(async || {
+    until!({
         let part = prepare((partition, generation), &item_key, false);
         let prepared = ann.call(&request(&part)).await;
         let is_ready =
@@ -257,7 +244,6 @@ async fn a_transaction_belongs_to_its_user() {
         let is_protected = is_denied(&bob.call(&finish).await) && is_denied(&bob.call(&request(&part)).await);
         assert_eq!(ann.call(&finish).await.header.kind, Kind::Done as u16);
         is_ready && is_protected
-    })
-    .await;
+    });
     dev.stop();
 }

@@ -1,18 +1,16 @@
 //! Point-in-time recovery, backups, exports and imports through the API of `evenkeel dev`.
 
 use evenkeel_cluster_tests::http::create_table;
-use evenkeel_cluster_tests::{Dev, Http};
+use evenkeel_cluster_tests::{Dev, Http, until};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 const TABLE: &str = "orders";
 const KEYS: [(&str, &str); 1] = [("id", "S")];
 const BUCKET: &str = "exports";
 /// As many as a batch may have.
 const ITEMS: usize = 25;
-/// Far more than any of these steps takes.
-const DONE_WITHIN: Duration = Duration::from_secs(60);
 
 /// Items by their ids.
 type Items = BTreeMap<String, Value>;
@@ -33,16 +31,10 @@ pub async fn read(http: &mut Http, table: &str) -> Items {
     items.into_iter().map(|item| (id(&item), item)).collect()
 }
 
-/// Waits until a table is ACTIVE.
-async fn until_active(http: &mut Http, table: &str) {
-    ask_until(http, "DescribeTable", &named(table), |answer| answer["Table"]["TableStatus"] == "ACTIVE")
-        .await;
-}
-
 /// Restores a backup, and waits until the new table is ACTIVE.
 pub async fn restore_backup(http: &mut Http, arn: &Value, table: &str) {
     http.call("RestoreTableFromBackup", json!({ "BackupArn": arn, "TargetTableName": table })).await;
-    until_active(http, table).await;
+    http.wait_until_active(table).await;
 }
 
 /// Polls until the response matches.
@@ -52,14 +44,7 @@ pub async fn ask_until(
     body: &Value,
     is_it: impl Fn(&Value) -> bool,
 ) -> Value {
-    let deadline = Instant::now() + DONE_WITHIN;
-    loop {
-        let answer = http.call(operation, body.clone()).await;
-        if is_it(&answer) {
-            return answer;
-        }
-        assert!(Instant::now() < deadline, "{operation}: {answer}");
-    }
+    until!(answer = http.call(operation, body.clone()).await, is_it(&answer))
 }
 
 /// Waits until the table can be restored to the present moment; returns that, in seconds since 1970.
@@ -105,7 +90,7 @@ async fn a_table_comes_back_from_a_second_from_a_backup_and_from_an_export() {
     let from_backup = json!({ "BackupArn": details["BackupArn"], "TargetTableName": "from-backup" });
     http.call("RestoreTableFromBackup", from_backup).await;
     for (table, expected) in [("from-moment", &placed), ("from-backup", &paid)] {
-        until_active(http, table).await;
+        http.wait_until_active(table).await;
         assert_eq!(&read(http, table).await, expected, "{table}");
     }
     // The archive may have nothing of such a table yet.

@@ -4,10 +4,9 @@ use crate::archive::{export, import, read, restorable, restore_backup, write};
 use crate::disaster_recovery::assert_fails;
 use evenkeel_cluster_tests::binary::printed;
 use evenkeel_cluster_tests::cluster::cluster_id;
-use evenkeel_cluster_tests::{Dev, data_directory};
+use evenkeel_cluster_tests::{Dev, data_directory, until};
 use serde_json::json;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 const SECRET: &str = "confidential";
 
@@ -45,23 +44,15 @@ async fn a_restored_cluster_has_its_security_settings_and_a_table_that_was_just_
     let created = http.call("CreateBackup", back_up("orders")).await;
 
     // The watermarks from before the copy hold the restore point back.
-    let (archive, began) = (lost.path().join("archive"), Instant::now());
+    let archive = lost.path().join("archive");
     let watermarks = archive.join(format!("{}/watermark/{:016x}-{:016x}", cluster_id(lost.path()), 1, 0));
-    let wait = async |what: &str| {
-        assert!(began.elapsed() < Duration::from_secs(120), "the archive lacks {what}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    };
-    while !watermarks.exists() {
-        wait("watermarks").await;
-    }
+    until!(watermarks.exists());
     let early = std::fs::read(&watermarks).unwrap();
     restore_backup(http, &created["BackupDetails"]["BackupArn"], "copy").await;
     http.call("CreateBackup", back_up("copy")).await;
     let url = format!("--url=file://{}", archive.display());
     let key = format!("--root-key={}/root.key", lost.path().display());
-    while !printed(&["archive", "list", &url, &key]).await.contains("copy") {
-        wait("the copy").await;
-    }
+    until!(listed = printed(&["archive", "list", &url, &key]).await, listed.contains("copy"));
     dev.kill();
     std::fs::write(watermarks, early).unwrap();
 

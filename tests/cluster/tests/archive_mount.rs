@@ -2,14 +2,12 @@
 
 use crate::archive::restore_backup;
 use evenkeel_cluster_tests::binary::{printed, run};
-use evenkeel_cluster_tests::{Cluster, binary, data_directory};
+use evenkeel_cluster_tests::{Cluster, HANG_TIMEOUT, binary, data_directory, until};
 use serde_json::json;
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 const TABLE: &str = "orders";
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Points the link of a node at a target, atomically.
 fn mount(data: &Path, node: u32, target: &str) {
@@ -19,19 +17,11 @@ fn mount(data: &Path, node: u32, target: &str) {
 
 /// Waits until this many nodes report a failure with this text.
 async fn until_failing(cluster: &Cluster, text: &str, count: usize) {
-    let began = Instant::now();
-    loop {
-        let cores = cluster.client.archive_states().await.expect("the cluster runs");
+    until!(cores = cluster.client.archive_states().await.expect("the cluster runs"), {
         let states =
             cores.iter().filter(|core| core.core.shard.0 == 0).filter_map(|core| core.state.as_ref().ok());
-        if states.filter(|state| state.failure.as_ref().is_some_and(|why| why.contains(text))).count()
-            == count
-        {
-            return;
-        }
-        assert!(began.elapsed() < TIMEOUT, "{text}: {cores:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        states.filter(|state| state.failure.as_ref().is_some_and(|why| why.contains(text))).count() == count
+    });
 }
 
 async fn write(cluster: &Cluster, id: &str) {
@@ -61,7 +51,7 @@ async fn retention_moves_on_when_its_node_loses_the_store_or_fails() {
     until_failing(&cluster, "", 0).await;
     cluster.http().await.create_table(TABLE, &[("id", "S")]).await;
     let on = Some(evenkeel_client::RecoveryChange::On(None));
-    cluster.client.within(TIMEOUT).recovery(TABLE, on).await.unwrap();
+    cluster.client.within(HANG_TIMEOUT).recovery(TABLE, on).await.unwrap();
     // A complete pass deletes the cursor.
     let cursor =
         fs::read_dir(data.join("archive")).unwrap().next().unwrap().unwrap().path().join("retention");
@@ -74,11 +64,7 @@ async fn retention_moves_on_when_its_node_loses_the_store_or_fails() {
             cluster.kill(1).await;
         }
         cluster.start_again(successor, binary::evenkeel()).await;
-        let began = Instant::now();
-        while cursor.exists() {
-            assert!(began.elapsed() < TIMEOUT, "node {} does not take over", successor + 1);
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+        until!(!cursor.exists());
     }
 }
 

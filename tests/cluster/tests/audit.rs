@@ -3,25 +3,13 @@
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 use evenkeel_cluster_tests::http::{access_key, create_table, now_s, signed};
-use evenkeel_cluster_tests::{Dev, binary, data_directory};
+use evenkeel_cluster_tests::{Dev, Wait, binary, data_directory, until};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
 
 const VALUE: &str = "a confidential value";
 
 fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
-}
-
-async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = attempt().await {
-            return found;
-        }
-        assert!(began.elapsed() < Duration::from_secs(60), "never found: {what}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
 }
 
 fn events(dev: &Dev, filter: &str) -> Vec<Value> {
@@ -30,8 +18,11 @@ fn events(dev: &Dev, filter: &str) -> Vec<Value> {
 }
 
 /// Waits for a queued event.
-async fn event(dev: &Dev, filter: &str) -> Value {
-    eventually(filter, async || events(dev, filter).pop()).await
+async fn event(dev: &Dev, filter: &str) {
+    let mut wait = Wait::new("an event matches");
+    while events(dev, filter).is_empty() {
+        wait.pause(&filter).await;
+    }
 }
 
 #[tokio::test]
@@ -56,18 +47,20 @@ async fn actions_denials_and_selected_data_access_are_recorded_through_both_apis
     dev.text_of(&words("table create others --partition-key pk"));
     dev.text_of(&words("audit enable orders --events write"));
     let key = json!({ "pk": { "S": VALUE } });
-    let recorded = eventually("data events", async || {
+    let access = async || {
         for table in ["others", "orders"] {
             call(&ann, "Scan", json!({ "TableName": table })).await;
             call(&ann, "PutItem", json!({ "TableName": table, "Item": key })).await;
             dev.run(&["scan", table]);
             dev.run(&["put", table, &key.to_string()]);
         }
-        let recorded = events(dev, "--category data");
+        events(dev, "--category data")
+    };
+    let recorded = until!(recorded = access().await, {
         let has = |user: &&str| recorded.iter().any(|event| event["userIdentity"]["userName"] == *user);
-        ["ann", "admin"].iter().all(has).then_some(recorded)
+        ["ann", "admin"].iter().all(has)
     });
-    for event in recorded.await {
+    for event in recorded {
         assert_eq!(
             (&event["eventName"], &event["resources"][0]["name"]),
             (&json!("PutItem"), &json!("orders"))
@@ -124,9 +117,10 @@ async fn the_archive_has_the_chain_and_verify_finds_changes_to_it() {
     http.create_table("orders", &[("pk", "S")]).await;
     http.call("CreateBackup", json!({ "TableName": "orders", "BackupName": "nightly" })).await;
     event(&dev, "--action CreateBackup --table orders").await;
-    let trail = || dev.json_of(&["audit", "status"])["trails"][0].take();
-    eventually("the upload", async || Some(trail()).filter(|trail| trail["archived"] == trail["events"]))
-        .await;
+    until!(
+        trail = dev.json_of(&["audit", "status"])["trails"][0].take(),
+        trail["archived"] == trail["events"]
+    );
 
     let url = format!("file://{}", archive.display());
     let verdicts = async || {

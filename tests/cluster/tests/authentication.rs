@@ -2,11 +2,8 @@
 
 use evenkeel_authentication::AccessKey;
 use evenkeel_cluster_tests::http::{Answer, access_key, list_tables, now_s};
-use evenkeel_cluster_tests::{Dev, Http, data_directory};
+use evenkeel_cluster_tests::{Dev, Http, data_directory, until};
 use hyper::StatusCode;
-use std::time::{Duration, Instant};
-
-const FOLLOWED_WITHIN: Duration = Duration::from_secs(30);
 
 fn refused_as(answer: &Answer, name: &str) -> String {
     answer.check();
@@ -17,15 +14,7 @@ fn refused_as(answer: &Answer, name: &str) -> String {
 
 /// Polls until the router has caught up with the catalogue.
 async fn until(http: &mut Http, key: &AccessKey, token: Option<&str>, status: StatusCode) -> Answer {
-    let began = Instant::now();
-    loop {
-        let answer = list_tables(http, key, token, now_s()).await;
-        if answer.status == status {
-            return answer;
-        }
-        assert!(began.elapsed() < FOLLOWED_WITHIN, "{}", answer.text());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until!(answer = list_tables(http, key, token, now_s()).await, answer.status == status)
 }
 
 #[tokio::test]

@@ -2,12 +2,10 @@
 
 use evenkeel_client::{AvailabilityRecord, now_s};
 use evenkeel_cluster_tests::http::attempt;
-use evenkeel_cluster_tests::processes::{GOES_ON_WITHIN, KeptDown};
-use evenkeel_cluster_tests::{Dev, data_directory, native};
+use evenkeel_cluster_tests::processes::KeptDown;
+use evenkeel_cluster_tests::{Dev, data_directory, native, until};
 use serde_json::{Value, json};
 use std::path::Path;
-use std::time::{Duration, Instant};
-use tokio::time::sleep;
 
 const TABLE: &str = "ships";
 const DAY_S: u64 = 86_400;
@@ -29,11 +27,7 @@ async fn counted(dev: &Dev, metric: &str, labels: &[&str]) -> u64 {
 }
 
 async fn until_counted(dev: &Dev, metric: &str, labels: &[&str], expected: u64) {
-    let began = Instant::now();
-    while counted(dev, metric, labels).await != expected {
-        assert!(began.elapsed() < GOES_ON_WITHIN, "{metric} {labels:?} is not {expected}");
-        sleep(Duration::from_millis(100)).await;
-    }
+    until!(found = (metric, labels, counted(dev, metric, labels).await), found.2 == expected);
 }
 
 /// Successful and failed writes reported for the table.
@@ -82,11 +76,8 @@ async fn routers_tell_what_became_of_requests_by_whose_fault_it_was() {
 
     // On graceful shutdown a router reports the rest, unless the cluster is overloaded.
     for _ in 0..10 {
-        let (mut http, began) = (dev.http().await, Instant::now());
-        while !http.try_call("PutItem", &put("name")).await.is_ok_and(|answer| answer.status.is_success()) {
-            assert!(began.elapsed() < GOES_ON_WITHIN, "the nodes do not come back");
-            sleep(Duration::from_millis(100)).await;
-        }
+        let mut http = dev.http().await;
+        until!(http.try_call("PutItem", &put("name")).await.is_ok_and(|answer| answer.status.is_success()));
         assert_eq!(dev.stop().status.code(), Some(0));
         dev = start(directory.path());
         if told(&dev).await.0 > 0 {

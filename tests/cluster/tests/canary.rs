@@ -4,7 +4,7 @@ use evenkeel_client::{AvailabilityRecord, CreateTable, EventKind, KeyType, Repor
 use evenkeel_cluster_tests::cluster::read_toml;
 use evenkeel_cluster_tests::http::access_key;
 use evenkeel_cluster_tests::processes::{ChildGuard, KeptDown};
-use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
+use evenkeel_cluster_tests::{Dev, HANG_TIMEOUT, binary, data_directory, native, until};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -12,10 +12,7 @@ use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::thread;
-use std::time::{Duration, Instant};
 
-/// Far more than it takes on a busy machine.
-const SEEN_WITHIN: Duration = Duration::from_secs(60);
 const DAY_S: u64 = 86_400;
 
 /// `evenkeel canary`, killed on drop.
@@ -46,24 +43,12 @@ impl Canary {
         answer
     }
 
-    fn is_ready(&self) -> bool {
-        self.get("/readyz").starts_with("HTTP/1.1 200")
-    }
-
     /// How many operations have ended so.
     fn count(&self, outcome: &str) -> u64 {
         let (metrics, outcome) = (self.get("/metrics"), format!("outcome=\"{outcome}\""));
         let series = metrics.lines().filter(|line| line.starts_with("evenkeel_canary_requests_total{"));
         let counts = series.filter(|line| line.contains(&outcome)).filter_map(|line| line.rsplit(' ').next());
         counts.map(|count| count.parse::<u64>().expect("a number")).sum()
-    }
-
-    fn until(&self, is_so: impl Fn(&Canary) -> bool) {
-        let began = Instant::now();
-        while !is_so(self) {
-            assert!(began.elapsed() < SEEN_WITHIN, "{}{}", self.get("/readyz"), self.get("/metrics"));
-            thread::sleep(Duration::from_millis(50));
-        }
     }
 
     /// Stops it gracefully.
@@ -121,9 +106,9 @@ async fn an_outage_is_noticed_and_known_afterwards() {
     let file = directory.path().join("canary.toml");
     std::fs::write(&file, configure(&dev, watched, webhook)).expect("dev wrote beside it");
     let canary = Canary::start(&file);
-    canary.until(Canary::is_ready);
+    until!(response = canary.get("/readyz"), response.starts_with("HTTP/1.1 200"));
 
-    let message = messages.recv_timeout(SEEN_WITHIN).expect("the disk is full");
+    let message = messages.recv_timeout(HANG_TIMEOUT).expect("the disk is full");
     let message: Value = serde_json::from_str(&message).expect("JSON");
     let alert = &message["alerts"][0];
     assert_eq!(alert["labels"]["alertname"], "EvenkeelDiskFull", "{message}");
@@ -131,17 +116,14 @@ async fn an_outage_is_noticed_and_known_afterwards() {
 
     let (lost, away) =
         (canary.count("lost"), KeptDown::new(directory.path(), &["node-1", "node-2", "node-3"]));
-    canary.until(|canary| canary.count("lost") > lost);
+    until!(count = canary.count("lost"), count > lost);
     drop(away);
     let done = canary.count("done");
-    canary.until(|canary| canary.count("done") > done);
+    until!(count = canary.count("done"), count > done);
 
     let client = native::connect(&dev.client_file()).await;
     let today = now_s() / DAY_S;
-    let began = Instant::now();
-    while let Err(error) = client.told_of(today, drop).await {
-        assert!(began.elapsed() < SEEN_WITHIN, "its partition has no leader: {error}");
-    }
+    until!(error = client.told_of(today, drop).await.err(), error.is_none());
     assert!(canary.stop().success());
     let is_resolution =
         |message: &String| message.contains("EvenkeelDiskFull") && message.contains("\"resolved\"");
@@ -190,7 +172,7 @@ async fn probes_that_another_region_serves_count_as_globally_available() {
     );
     std::fs::write(&file, config.replace("per_second = 20", "per_second = 5")).expect("it is writable");
     let canary = Canary::start(&file);
-    canary.until(|canary| canary.count("lost") >= 15);
+    until!(count = canary.count("lost"), count >= 15);
     assert!(canary.stop().success());
 
     // The command shows only windows that have ended, so the reports are copied to an hour ago.

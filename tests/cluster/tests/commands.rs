@@ -1,6 +1,6 @@
 //! Tables and items from the command line: what the commands do and print.
 
-use evenkeel_cluster_tests::{Dev, data_directory};
+use evenkeel_cluster_tests::{Dev, binary, data_directory};
 use serde_json::{Value, json};
 
 #[test]
@@ -118,4 +118,33 @@ fn dev_throttles_a_table_only_if_configured_to() {
         assert!(throttle || (0..200).any(|_| is_key_named()), "{partitions:?}");
         dev.stop();
     }
+}
+
+#[test]
+fn what_partition_commands_cannot_find_is_named() {
+    let dev = Dev::temporary(&[]);
+    let cases: [(&[&str], &str); 2] = [
+        (&["partition", "describe", "99"], "partition 99 does not exist"),
+        (&["partition", "list", "--table", "nothing"], "table nothing does not exist"),
+    ];
+    for (arguments, expected) in cases {
+        let output = dev.run(arguments);
+        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.code() == Some(1) && said.contains(expected), "{arguments:?}: {said}");
+    }
+    let described = dev.json_of(&["partition", "describe", "0"]);
+    assert_eq!(
+        (&described["partition"], described["replicas"].as_array().map(Vec::len)),
+        (&json!(0), Some(3))
+    );
+    let roles: Vec<_> =
+        described["replicas"].as_array().into_iter().flatten().map(|one| &one["role"]).collect();
+    assert_eq!(roles.iter().filter(|role| **role == "leader").count(), 1, "{described}");
+}
+
+#[tokio::test]
+async fn a_binary_that_runs_no_server_is_named() {
+    let output = binary::run(&["bench", "cost", "--binary", "/bin/true"]).await;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && errors.contains("did not start a server"), "{output:?}");
 }

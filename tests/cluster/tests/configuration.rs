@@ -2,16 +2,12 @@
 
 use evenkeel_cluster_tests::cluster::read_toml;
 use evenkeel_cluster_tests::processes::{ChildGuard, signal};
-use evenkeel_cluster_tests::{binary, stopped_cluster};
+use evenkeel_cluster_tests::{HANG_TIMEOUT, binary, stopped_cluster};
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
-use std::time::Duration;
 use toml::Value;
-
-/// Far more than a process takes to say something.
-const SAID_WITHIN: Duration = Duration::from_secs(30);
 
 /// A node or router with its configuration file, killed on drop.
 struct Process {
@@ -39,7 +35,7 @@ impl Process {
         signal("HUP", self.child.id());
         let mut before = Vec::new();
         loop {
-            match self.said.recv_timeout(SAID_WITHIN) {
+            match self.said.recv_timeout(HANG_TIMEOUT) {
                 Ok(line) if line.contains(wanted) => return,
                 Ok(line) => before.push(line),
                 Err(_) => panic!("it did not say {wanted:?}, but {before:?}"),

@@ -2,15 +2,12 @@
 
 use evenkeel_client::{Client, Reporter, ReporterKind, Tally, Windows, now_s};
 use evenkeel_cluster_tests::http::followed;
-use evenkeel_cluster_tests::{Answer, Dev, Http, native};
+use evenkeel_cluster_tests::{Answer, Dev, Http, Wait, native, until};
 use http_body_util::Full;
 use hyper::{Method, Request};
 use serde_json::{Value, json};
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
 
-/// Far more than it takes.
-const SEEN_WITHIN: Duration = Duration::from_secs(30);
 const CONSOLE: &str = "console:     http://";
 
 /// A console, as browsers reach it.
@@ -18,15 +15,7 @@ struct Console(String);
 
 impl Console {
     async fn of(dev: &Dev) -> Console {
-        let deadline = Instant::now() + SEEN_WITHIN;
-        loop {
-            let said = dev.said();
-            if let Some(address) = said.lines().find_map(|line| line.strip_prefix(CONSOLE)) {
-                return Console(address.to_owned());
-            }
-            assert!(Instant::now() < deadline, "it does not say where the console is: {said}");
-            tokio::task::yield_now().await;
-        }
+        Console(dev.printed_after(CONSOLE).await)
     }
 
     /// Asks as a browser that wants to reach this host.
@@ -48,10 +37,7 @@ async fn follow_a_write(dev: &Dev, client: &Client) {
     let body = json!({ "TableName": "voyages", "Item": { "ship": { "S": "Aurora" } } });
     let request = followed(dev.address(), "PutItem", &body);
     dev.http().await.request(request).await.expect("an answer").check();
-    let deadline = Instant::now() + SEEN_WITHIN;
-    while client.slowest(1).await.expect("the nodes answer").is_empty() {
-        assert!(Instant::now() < deadline, "no node was told how the request went");
-    }
+    until!(!client.slowest(1).await.expect("the nodes answer").is_empty());
 }
 
 #[tokio::test]
@@ -114,16 +100,9 @@ async fn only_the_availability_panel_lacks_data_until_it_is_recorded() {
     windows.lock().expect("no thread panics").at(now_s - 900).add(Some("orders"), [reads, Tally::default()]);
     let teller = Reporter { kind: ReporterKind::Client, name: "orders".to_owned(), zone: None, started_s: 1 };
     client.tell_ended(&windows, &teller, now_s).await.expect("the cluster takes it");
-    let deadline = Instant::now() + SEEN_WITHIN;
-    let told = loop {
-        let answer = console.ask(Method::GET, path, "localhost").await;
-        if answer.status == 200 {
-            break answer.json();
-        }
-        assert!(Instant::now() < deadline, "{}", answer.text());
-        // A failure is kept for a moment, too.
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    };
+    // A failure is kept for a moment, too.
+    let told =
+        until!(answer = console.ask(Method::GET, path, "localhost").await, answer.status == 200).json();
     assert_eq!(told["windows"][0]["applications"]["reads"], json!([7]), "{told}");
     client.close().await;
     dev.stop();
@@ -138,7 +117,7 @@ async fn the_live_view_shows_the_writes_of_routers_and_of_native_clients() {
         http.create_table(table, &[("ship", "S")]).await;
     }
     let is_positive = |value: &Value| value.as_f64().is_some_and(|number| number > 0.0);
-    let deadline = Instant::now() + SEEN_WITHIN;
+    let mut wait = Wait::new("the live view shows the writes");
     loop {
         http.put("routed", &json!({ "ship": { "S": "Aurora" } })).await;
         client.items("native").update("Meteor").set("legs", 1).await.expect("the write succeeds");
@@ -151,8 +130,7 @@ async fn the_live_view_shows_the_writes_of_routers_and_of_native_clients() {
         if [&series, nodes.as_flattened(), rows.as_flattened()].concat().into_iter().all(is_positive) {
             break;
         }
-        assert!(Instant::now() < deadline, "{live}\n{tables}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        wait.pause(&(live, tables)).await;
     }
     for path in ["/data/live", "/data/live?minutes=0", "/data/live?minutes=16"] {
         assert_eq!(console.ask(Method::GET, path, "localhost").await.status, 400, "{path}");

@@ -1,14 +1,11 @@
 //! Corrupts all leaves of a running node: no request fails, and its replicas are rebuilt.
 
 use evenkeel_cluster_tests::bit_rot::rot_leaves;
-use evenkeel_cluster_tests::{Dev, Http, data_directory};
+use evenkeel_cluster_tests::{Dev, Http, data_directory, until};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
 
 const TABLE: &str = "rotten";
 const ITEMS: usize = 1_500;
-/// Far more than copies of a few megabytes take.
-const REPAIRED_WITHIN: Duration = Duration::from_secs(120);
 
 /// What `evenkeel partition scrub` says of the table, and whether all replicas are equal.
 fn scrub(dev: &Dev) -> (Value, bool) {
@@ -50,15 +47,11 @@ async fn a_node_whose_leaves_all_rot_fails_no_request_and_is_whole_again() {
         assert!(leaves.len() > 50, "{} leaves", leaves.len());
         let mut http = dev.http().await;
         read_all(&mut http).await;
-        let began = Instant::now();
-        loop {
-            let (found, are_equal) = scrub(&dev);
-            let partitions = found.as_array().expect("an array");
-            if are_equal && partitions.iter().all(|partition| partition["replicas"] == 3) {
-                break;
-            }
-            assert!(began.elapsed() < REPAIRED_WITHIN, "{found}");
-        }
+        until!(result = scrub(&dev), {
+            let (found, are_equal) = &result;
+            *are_equal
+                && found.as_array().expect("an array").iter().all(|partition| partition["replicas"] == 3)
+        });
         read_all(&mut http).await;
         assert!(dev.stop().status.success());
     }

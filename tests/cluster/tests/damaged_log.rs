@@ -2,19 +2,16 @@
 //! operator accepts the loss.
 
 use evenkeel_cluster_tests::bit_rot::frames::rot_frames;
-use evenkeel_cluster_tests::{Dev, Http, data_directory};
+use evenkeel_cluster_tests::{Dev, Http, block_until, data_directory};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 const ITEMS: usize = 40;
 /// The item whose record is damaged, among others before and behind it.
 const LOST: usize = 17;
-/// Far more than new members need to copy a few items.
-const WHOLE_WITHIN: Duration = Duration::from_secs(60);
 
 /// A string unique to one record.
 fn word(table: &str, number: usize) -> String {
@@ -58,21 +55,14 @@ fn partitions(dev: &Dev) -> Vec<Value> {
 /// Waits until every partition has three members that have applied the same; returns for each partition the numbers of
 /// its members.
 fn until_whole(dev: &Dev) -> Vec<Vec<u64>> {
-    let began = Instant::now();
     let whole = |partition: &Value| -> Option<Vec<u64>> {
         let replicas = partition["replicas"].as_array()?;
         let level = replicas.iter().filter(|replica| replica["lag"] == 0);
         let members: Vec<u64> = level.filter_map(|replica| replica["member"].as_u64()).collect();
         (members.len() == 3).then_some(members)
     };
-    loop {
-        let listed = partitions(dev);
-        if let Some(members) = listed.iter().map(whole).collect() {
-            return members;
-        }
-        assert!(began.elapsed() < WHOLE_WITHIN, "not whole: {listed:?}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    let listed = block_until!(listed = partitions(dev), listed.iter().all(|one| whole(one).is_some()));
+    listed.iter().filter_map(whole).collect()
 }
 
 #[tokio::test]

@@ -4,24 +4,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use evenkeel_cluster_tests::binary::{printed, run};
 use evenkeel_cluster_tests::cluster::{change_file, read_toml};
-use evenkeel_cluster_tests::processes::GOES_ON_WITHIN;
-use evenkeel_cluster_tests::{Cluster, Dev, binary, data_directory};
+use evenkeel_cluster_tests::{Cluster, Dev, binary, data_directory, until};
 use evenkeel_model::hex::Hex;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 /// Part of every planted key, value and secret.
 const MARKER: &str = "CONFIDENTIAL";
-
-async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
-    let began = Instant::now();
-    while !is_done().await {
-        assert!(began.elapsed() < 2 * GOES_ON_WITHIN, "timed out waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-}
 
 /// Whether the check exits with `status`, and has `text` in its result.
 async fn check_gives(data: &str, status: i32, text: &str) -> bool {
@@ -42,7 +32,7 @@ async fn plant_items(cluster: &Cluster, data: &str) {
     for index in 0..64 {
         items.put(&item(index)).await.expect("the table is active");
     }
-    until("a boundary and a hot key", async || {
+    until!({
         // A write may be rejected during the split.
         let _ = items.put(&item(0)).await;
         let shows = async |command: &[&str], text: &str| {
@@ -51,8 +41,7 @@ async fn plant_items(cluster: &Cluster, data: &str) {
         };
         shows(&["partition", "list"], &Hex(MARKER.as_bytes()).to_string()).await
             && shows(&["table", "hot", "orders"], MARKER).await
-    })
-    .await;
+    });
 }
 
 /// Adds configuration files with secrets, which no server runs. Returns everything that a bundle must not contain.
@@ -107,7 +96,7 @@ async fn the_check_and_the_bundle_follow_an_outage_and_leak_nothing() {
     cluster.stop(0).await;
     let admin = format!("http://{}", cluster.add_admin_port(0));
     cluster.start_again(0, program).await;
-    until("a healthy cluster", async || check_gives(data, 0, "[]").await).await;
+    until!(check_gives(data, 0, "[]").await);
     let secrets = plant_secrets(data).await;
     plant_items(&cluster, data).await;
     let healthy = bundle(data, &[], &secrets).await;
@@ -116,7 +105,7 @@ async fn the_check_and_the_bundle_follow_an_outage_and_leak_nothing() {
     assert!(healthy["missing"]["metrics of node 1"].is_null());
 
     cluster.kill(0).await;
-    until("a degraded cluster", async || check_gives(data, 4, "node 1 is").await).await;
+    until!(check_gives(data, 4, "node 1 is").await);
     let status = ["status", "--cluster", data, "--check"];
     let (_, checked, degraded) =
         tokio::join!(printed(&status[..3]), run(&status), bundle(data, &[], &secrets));
@@ -144,7 +133,7 @@ async fn the_check_and_the_bundle_follow_an_outage_and_leak_nothing() {
 #[tokio::test]
 async fn a_bundle_of_dev_is_complete_without_flags() {
     let dev = Dev::temporary(&["--nodes", "1"]);
-    until("a healthy cluster", async || dev.run(&["status", "--check"]).status.success()).await;
+    until!(output = dev.run(&["status", "--check"]), output.status.success());
     let bundle: Value = serde_json::from_str(&dev.text_of(&["debug", "bundle", "--out", "-"])).unwrap();
     assert_eq!(bundle["missing"], json!({}));
 }

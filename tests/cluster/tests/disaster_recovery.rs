@@ -4,8 +4,7 @@ mod runbooks;
 
 use evenkeel_cluster_tests::binary::{printed, run};
 use evenkeel_cluster_tests::cluster::until_lag_at_most;
-use evenkeel_cluster_tests::processes::GOES_ON_WITHIN;
-use evenkeel_cluster_tests::{Cluster, Dev, Http, binary, data_directory, native};
+use evenkeel_cluster_tests::{Cluster, Dev, HANG_TIMEOUT, Http, binary, data_directory, native};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -62,8 +61,7 @@ async fn a_survivor_has_every_acknowledged_transaction_and_no_partial_one() {
     let mut acknowledged = BTreeSet::new();
     for (count, processes) in [(50, &[2][..]), (300, &[1, 0, 3])] {
         while acknowledged.len() < count {
-            acknowledged
-                .insert(tokio::time::timeout(GOES_ON_WITHIN, receiver.recv()).await.unwrap().unwrap());
+            acknowledged.insert(tokio::time::timeout(HANG_TIMEOUT, receiver.recv()).await.unwrap().unwrap());
         }
         for &process in processes {
             cluster.kill(process).await;

@@ -2,38 +2,19 @@
 
 use evenkeel_cluster_tests::applications::{Applications, TABLE};
 use evenkeel_cluster_tests::cluster::{Cluster, change_file, node_file};
-use evenkeel_cluster_tests::{binary, data_directory};
+use evenkeel_cluster_tests::{binary, data_directory, free_port, until};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::UdpSocket;
-use std::time::{Duration, Instant};
 
 /// Node 3, among the cluster's processes.
 const NODE: usize = 2;
-const TIMEOUT: Duration = Duration::from_secs(120);
-
-/// A free port, and a socket that reserves the next one.
-fn free_ports() -> (u16, UdpSocket) {
-    let attempt = |_| {
-        let first = UdpSocket::bind("127.0.0.1:0").ok()?;
-        let port = first.local_addr().ok()?.port();
-        UdpSocket::bind(("127.0.0.1", port.checked_add(1)?)).ok().map(|next| (port, next))
-    };
-    (0..100).find_map(attempt).expect("there are free ports")
-}
 
 /// Waits until all nodes are up and all replicas count.
 async fn until_healthy(cluster: &Cluster) {
-    let (began, data) = (Instant::now(), cluster.data.display().to_string());
-    loop {
-        let status = binary::run(&["status", "--check", "--cluster", &data]).await;
-        if status.status.success() {
-            return cluster.until_whole().await;
-        }
-        assert!(began.elapsed() < TIMEOUT, "{status:?}");
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
+    let data = cluster.data.display().to_string();
+    until!(check = binary::run(&["status", "--check", "--cluster", &data]).await, check.status.success());
+    cluster.until_whole().await;
 }
 
 /// The partition and member ids on each shard of node 3.
@@ -52,7 +33,7 @@ async fn members(cluster: &Cluster) -> [BTreeSet<(u64, u32)>; 2] {
 #[tokio::test]
 async fn a_node_grows_and_survives_the_loss_of_its_first_drive() {
     let (directory, program) = (data_directory(), binary::evenkeel());
-    let (port, reserved) = free_ports();
+    let port = free_port();
     let set_port =
         |config: &mut toml::Table| config["cluster"]["nodes"][NODE]["port"] = i64::from(port).into();
     let mut cluster = Cluster::start(program, directory.path(), set_port).await;
@@ -74,7 +55,6 @@ async fn a_node_grows_and_survives_the_loss_of_its_first_drive() {
     cluster.stop(NODE).await;
     set_drives(&["data", "second"]);
     change_file(&file, |config| config["cluster"]["nodes"][NODE]["shards"] = 2.into());
-    drop(reserved);
     cluster.start_again(NODE, program).await;
     until_healthy(&cluster).await;
     let mut http = cluster.http().await;

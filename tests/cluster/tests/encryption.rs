@@ -4,21 +4,18 @@ use evenkeel_cluster_tests::binary::{self, printed};
 use evenkeel_cluster_tests::cluster::{change_file, cluster_id, node_file, read_toml};
 use evenkeel_cluster_tests::http::{Http, create_table};
 use evenkeel_cluster_tests::processes::ChildGuard;
-use evenkeel_cluster_tests::{Dev, data_directory};
+use evenkeel_cluster_tests::{Dev, data_directory, free_port, until};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
 /// Part of every table name, backup name, attribute name, key and value.
 const SECRET: &str = "confidential";
 const TABLE: &str = "confidential-orders";
 const ITEMS: u64 = 40;
 const ALIAS: &str = "arn:aws:kms:eu-west-1:111122223333:key/from-a-template";
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn text(path: &Path) -> String {
     path.display().to_string()
@@ -63,15 +60,7 @@ fn update_sse(specification: Value) -> Value {
 }
 
 async fn until_status(dev: &Dev, expected: &str) {
-    let began = Instant::now();
-    loop {
-        let status = dev.text_of(&["encryption", "status"]);
-        if status.contains(expected) {
-            return;
-        }
-        assert!(began.elapsed() < TIMEOUT, "{status}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    until!(status = dev.text_of(&["encryption", "status"]), status.contains(expected));
 }
 
 async fn create_with_sse(dev: &Dev, http: &mut Http) {
@@ -178,10 +167,8 @@ fn next_node(data: &Path, id: u32) -> PathBuf {
     config["cluster"].as_table_mut().expect("a section").remove("catalogue_nodes");
     let nodes = config["cluster"]["nodes"].as_array_mut().expect("a list");
     let seed = nodes.pop().expect("a node lists itself");
-    let port =
-        UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("a free port").port();
     *nodes = vec![seed.clone(), seed];
-    (nodes[1]["id"], nodes[1]["port"]) = (id.into(), u32::from(port).into());
+    (nodes[1]["id"], nodes[1]["port"]) = (id.into(), u32::from(free_port()).into());
     nodes[1]["zone"] = ["c", "a", "b"][id as usize % 3].into();
     let file = node_file(data, id);
     fs::create_dir(data.join(format!("node-{id}")))
@@ -202,7 +189,7 @@ fn start_encrypted(data: &Path, id: u32) -> ChildGuard {
 
 /// Runs a command that waits for the cluster, with a time limit.
 fn finish(dev: &Dev, arguments: &[&str]) {
-    let status = ChildGuard::spawn(dev.command(arguments).stderr(Stdio::inherit())).wait_within(TIMEOUT);
+    let status = ChildGuard::spawn(dev.command(arguments).stderr(Stdio::inherit())).until_exit();
     assert!(status.success(), "{arguments:?}");
 }
 

@@ -4,8 +4,8 @@ use crate::access::client_file;
 use crate::access::peer::{Peer, request};
 use evenkeel_client::{AttributeValue, KeyValue, encode_item, encode_key};
 use evenkeel_cluster_tests::http::{access_key, create_table, now_s};
-use evenkeel_cluster_tests::regions::{Region, replica_update, start, until};
-use evenkeel_cluster_tests::{Dev, data_directory, native};
+use evenkeel_cluster_tests::regions::{Region, replica_update, start};
+use evenkeel_cluster_tests::{Dev, data_directory, native, until};
 use evenkeel_model::Timestamp;
 use evenkeel_wire::Kind;
 use evenkeel_wire::message::{MergeRows, ReplicaLink, ReplicatedRow, ToPartition};
@@ -95,26 +95,23 @@ async fn outage(us: &Region, eu: &Region) {
     put(eu, "a", "eu").await;
     eu.call("DeleteItem", &on_table(json!({ "Key": { "pk": { "S": "b" } } }))).await;
     us.fails(&["region", "verify", "--timeout", "2s"], "could not be compared");
-    until("the outage is reported", async || {
-        let replica = replica();
+    until!(
+        replica = replica(),
         replica["link"] == "unreachable" && replica["backlog_bytes"] != 0 && replica["lag_ms"] != 0
-    })
-    .await;
+    );
     us.fails(&["status", "--check"], "replication with region eu-west-1 is interrupted");
     us.fails(&["region", "remove", EU], "not confirmed");
     eu.link("restore").await;
     for region in [us, eu] {
-        until("the last writers win", async || items(region, None).await == "a=eu c=us").await;
+        until!(found = items(region, None).await, found == "a=eu c=us");
     }
     let verified = us.json_of(&["region", "verify"]);
     assert_eq!((&verified["equal"], &verified["comparisons"][0]["items"]), (&json!(true), &json!(2)));
-    until("the status shows the conflicts and the verification", async || {
-        let replica = replica();
+    until!(replica = replica(), {
         // The region that discards a write counts the conflict.
         let conflicts = eu.json_of(&["status"])["global_tables"][0]["replicas"][0]["conflicts"].as_u64();
         conflicts >= Some(2) && replica["verification"]["items"] == 2 && replica["backlog_bytes"] == 0
-    })
-    .await;
+    });
 }
 
 async fn shared_settings(us: &Region, eu: &Region) {
@@ -130,9 +127,10 @@ async fn shared_settings(us: &Region, eu: &Region) {
     });
     eu.call("UpdateTable", &on_table(index)).await;
     for region in [us, eu] {
-        let is_built =
-            async || region.describe(TABLE).await["GlobalSecondaryIndexes"][0]["IndexStatus"] == "ACTIVE";
-        until("the index is built", is_built).await;
+        until!(
+            table = region.describe(TABLE).await,
+            table["GlobalSecondaryIndexes"][0]["IndexStatus"] == "ACTIVE"
+        );
         assert_eq!(items(region, Some("by-v")).await, "a=eu c=us");
     }
     let (mut update, class) = (replica_update(TABLE, "Update", EU), "STANDARD_INFREQUENT_ACCESS");
@@ -199,13 +197,12 @@ async fn only_regional_settings_are_forwarded_and_both_regions_authorize_them() 
             (US, true) => "site",
             _ => r#""Tags":[]"#,
         };
-        until(expected, async || forwarded.send("ListTagsOfResource", &tags).await.text().contains(expected))
-            .await;
+        until!(text = forwarded.send("ListTagsOfResource", &tags).await.text(), text.contains(expected));
     }
 
     put(&forwarded, "a", "us").await;
     forwarded.call("DeleteTable", &on_table(json!({}))).await;
-    until("the local replica is deleted", async || us.describe(TABLE).await.is_null()).await;
+    until!(us.describe(TABLE).await.is_null());
     eu.until_replicas(TABLE, &[]).await;
     assert_eq!(items(eu, None).await, "a=us");
 }
@@ -248,7 +245,7 @@ async fn a_difference_is_reported_until_it_is_repaired_and_a_lost_region_is_remo
     }
     let planted_ms = (now_s() + 2) * 1000;
     let horizon = || us.json_of(&["status"])["global_tables"][0]["horizon_ms"].as_i64();
-    until("the horizon passes the planted writes", async || horizon() > Some(planted_ms)).await;
+    until!(horizon() > Some(planted_ms));
     let output = us.run(&["region", "verify", "-o", "json"]);
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     let keys = report["comparisons"][0]["keys"].as_array().unwrap().iter();
@@ -259,7 +256,7 @@ async fn a_difference_is_reported_until_it_is_repaired_and_a_lost_region_is_remo
         let is_gauge = |line: &str| line.starts_with("evenkeel_region_differences{") && line.ends_with(value);
         dev.admin("/metrics").await.text().lines().any(is_gauge)
     };
-    until("the alarm's gauge rises", async || gauge_is(" 3").await).await;
+    until!(gauge_is(" 3").await);
     us.fails(&["status", "--check"], "differs from region eu-west-1");
     assert_eq!(items(us, None).await, "a=bad c=good d=bad");
 
@@ -268,7 +265,7 @@ async fn a_difference_is_reported_until_it_is_repaired_and_a_lost_region_is_remo
         3
     );
     assert_eq!([items(us, None).await, items(eu, None).await], ["a=good b=good c=good"; 2]);
-    until("the gauge falls", async || gauge_is(" 0").await).await;
+    until!(gauge_is(" 0").await);
 
     us.link("cut").await;
     eu.json_of(&["region", "remove", US, "--yes"]);
@@ -298,8 +295,7 @@ async fn each_deletion_of_a_replica_leaves_one_backup_unless_it_is_rejected() {
             eu.rejects(operation, request, "needs region").await;
             eu.link("restore").await;
         }
-        until("the deletion is accepted", async || from.send(operation, request).await.status.is_success())
-            .await;
+        until!(answer = from.send(operation, request).await, answer.status.is_success());
         us.until_replicas(TABLE, &[]).await;
         assert_eq!(backups().await.as_array().map(Vec::len), Some(count));
     }

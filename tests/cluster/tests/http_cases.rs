@@ -18,13 +18,10 @@
 //! The files `agreed_*.json` began as requests that the random comparison with another implementation
 //! answered alike, kept here so that they stay so without it.
 
-use evenkeel_cluster_tests::{Dev, Http, data_directory};
+use evenkeel_cluster_tests::{Dev, Http, data_directory, until};
 use serde_json::Value;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
-/// For how long a step is repeated.
-const SOON: Duration = Duration::from_secs(30);
 /// Most characters of a step that is shown because it went wrong.
 const SHOWN: usize = 3000;
 
@@ -75,14 +72,9 @@ fn repeated(text: &str) -> String {
     out
 }
 
-/// Runs a step, with retries if it has `soon`. The error describes the actual response.
+/// Runs a step. The error describes the actual response. A step with `soon` is retried, and panics on a timeout.
 pub async fn carry_out(http: &mut Http, step: &Value) -> Result<(), String> {
-    let deadline = Instant::now() + SOON;
-    let mut outcome = carry_out_once(http, step).await;
-    while outcome.is_err() && step["soon"] == true && Instant::now() < deadline {
-        outcome = carry_out_once(http, step).await;
-    }
-    outcome
+    until!(tried = (carry_out_once(http, step).await, step), tried.0.is_ok() || step["soon"] != true).0
 }
 
 async fn carry_out_once(http: &mut Http, step: &Value) -> Result<(), String> {

@@ -1,12 +1,11 @@
 //! `evenkeel inspect` accepts a killed cluster's files and detects a corrupt byte, as does a running node's scrub.
 
-use evenkeel_cluster_tests::{Dev, binary, data_directory};
+use evenkeel_cluster_tests::{Dev, binary, data_directory, until};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Output;
-use std::time::{Duration, Instant};
 
 const TABLE: &str = "inspected";
 /// More than half the memtable budget, to force a flush.
@@ -15,8 +14,6 @@ const ITEM_BYTES: usize = 40_000;
 /// Of both halves, for one shard.
 const MEMORY_MIB: &str = "32";
 const BLOCK_BYTES: usize = 4096;
-/// Far more than the scrub takes to read all of it once.
-const FOUND_WITHIN: Duration = Duration::from_secs(120);
 
 fn inspect(data: &Path, arguments: &[&str]) -> Output {
     binary::command(&["inspect", "--data"]).arg(data).args(arguments).output().expect("the binary starts")
@@ -132,11 +129,7 @@ async fn a_running_node_finds_it(data: &Path, pages: &Path) {
     let flipped: Vec<Flipped> =
         blocks.iter().map(|&offset| Flipped::new(pages.to_owned(), offset + 99)).collect();
     let dev = Dev::start(data);
-    let deadline = Instant::now() + FOUND_WITHIN;
-    while !dev.said().contains("disk corruption: page of partition") {
-        assert!(Instant::now() < deadline, "no corrupt page was reported: {}", dev.said());
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    dev.printed_after("disk corruption: page of partition").await;
     let mut http = dev.http().await;
     let mut refused = Vec::new();
     for number in 0..ITEMS {
@@ -177,11 +170,7 @@ async fn a_first_start_tells_of_no_damage() {
     let directory = data_directory();
     // Only one shard of each node founds the catalogue; the others write nothing of their own.
     let dev = Dev::start_with(directory.path(), &["--cores-per-node", "2"]);
-    let deadline = Instant::now() + FOUND_WITHIN;
-    while shards_looked_through(&dev).await != 6 {
-        assert!(Instant::now() < deadline, "not all shards were looked through: {}", dev.said());
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    until!(shards = shards_looked_through(&dev).await, shards == 6);
     let exit = dev.stop();
     assert!(!["damage", "corrupt", "ERROR"].iter().any(|word| exit.said.contains(word)), "{}", exit.said);
 }

@@ -1,7 +1,7 @@
 //! What load balancers rely on at the API port: health checks, HTTP rules, the idle timeout and draining.
 
 use evenkeel_cluster_tests::processes::signal;
-use evenkeel_cluster_tests::{Dev, Http, Router, data_directory};
+use evenkeel_cluster_tests::{Dev, Http, Router, block_until, data_directory};
 use hyper::Request;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -56,21 +56,12 @@ fn kept_alive(address: &str, body: &str) -> TcpStream {
     stream
 }
 
-#[track_caller]
-fn wait_until(condition: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !condition() {
-        assert!(began.elapsed() < TIMEOUT, "timed out");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 #[tokio::test]
 async fn the_api_port_reports_readiness_and_follows_the_http_rules() {
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     let lines = ["GET /readyz", "GET /", "HEAD /readyz", "HEAD /"];
-    wait_until(|| check(dev.address(), "HEAD /") == "200 ");
+    block_until!(response = check(dev.address(), "HEAD /"), response == "200 ");
     assert_eq!(
         lines.map(|line| check(dev.address(), line)),
         ["200 ready\n", "200 healthy: it ", "200 ", "200 "]
@@ -91,7 +82,7 @@ async fn the_api_port_reports_readiness_and_follows_the_http_rules() {
     }
 
     dev.kill();
-    wait_until(|| check(router.address(), "HEAD /") == "503 ");
+    block_until!(response = check(router.address(), "HEAD /"), response == "503 ");
     assert_eq!(
         lines.map(|line| check(router.address(), line)),
         ["503 not ready\n", "503 not ready\n", "503 ", "503 "]
@@ -109,7 +100,7 @@ fn a_stopping_router_fails_health_checks_and_finishes_its_requests() {
     let mut router =
         Router::start_with(directory.path(), &[("EVENKEEL__HTTP__SHUTDOWN_DELAY_SECONDS", "3600")]);
     let (address, pid, served) = (router.address(), router.child.0.id(), format!("200 {NO_TABLES}"));
-    wait_until(|| check(address, "HEAD /readyz") == "200 ");
+    block_until!(response = check(address, "HEAD /readyz"), response == "200 ");
     let idle = BODIES.map(|body| kept_alive(address, body));
     let mut unfinished = Vec::new();
     for body in BODIES {
@@ -123,7 +114,7 @@ fn a_stopping_router_fails_health_checks_and_finishes_its_requests() {
     }
 
     signal("TERM", pid);
-    wait_until(|| check(address, "HEAD /readyz") == "503 ");
+    block_until!(response = check(address, "HEAD /readyz"), response == "503 ");
     for body in BODIES {
         assert_eq!(last_response(send(address, &list_tables(HOST, body))), served);
     }
@@ -136,5 +127,6 @@ fn a_stopping_router_fails_health_checks_and_finishes_its_requests() {
         stream.write_all(rest.as_bytes()).unwrap();
         assert_eq!(last_response(stream), served);
     }
-    assert!(router.child.wait_within(TIMEOUT).success());
+    let began = Instant::now();
+    assert!(router.child.until_exit().success() && began.elapsed() < TIMEOUT);
 }

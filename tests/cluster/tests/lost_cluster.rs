@@ -6,19 +6,14 @@ use evenkeel_client::{
 };
 use evenkeel_cluster_tests::binary::{printed, run};
 use evenkeel_cluster_tests::cluster::cluster_id;
-use evenkeel_cluster_tests::{Cluster, binary, data_directory};
+use evenkeel_cluster_tests::{Cluster, HANG_TIMEOUT, Wait, binary, data_directory};
 use evenkeel_model::catalogue::SettingsChange;
 use serde_json::Value;
 use std::path::Path;
-use std::time::{Duration, Instant};
-use tokio::time::sleep;
 
 const TABLE: &str = "ships";
 /// It is made a moment before the cluster is lost.
 const NEW: &str = "harbours";
-/// Far more than it takes to send what was written.
-const SENT_WITHIN: Duration = Duration::from_secs(60);
-const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
 /// Enables or disables TTL and point-in-time recovery.
 async fn switch(client: &Client, is_on: bool) {
@@ -49,7 +44,7 @@ async fn create(client: &Client, table: &str) {
 
 /// Waits until an archive has a table and knows its name; returns the table's number.
 async fn until_archived(config: &str, table: &str) -> u64 {
-    let began = Instant::now();
+    let mut wait = Wait::new("the archive lists the table");
     loop {
         let listed = run(&["archive", "list", "--config", config, "--output", "json"]).await;
         let tables: Value = serde_json::from_slice(&listed.stdout).unwrap_or_default();
@@ -57,8 +52,7 @@ async fn until_archived(config: &str, table: &str) -> u64 {
         if let Some(found) = found {
             return found["id"].as_u64().expect("each table has a number");
         }
-        assert!(began.elapsed() < SENT_WITHIN, "{table} is not sent: {listed:?}");
-        sleep(LOOK_PAUSE).await;
+        wait.pause(&(table, listed)).await;
     }
 }
 
@@ -85,7 +79,7 @@ async fn a_lost_cluster_comes_back_even_if_that_is_interrupted() {
     printed(&["policy", "put", "--table", TABLE, file.to_str().unwrap(), "--cluster", data]).await;
     let item: Attributes = [("name", AttributeValue::S("Meteor".to_owned()))].into_iter().collect();
     client.put(TABLE, item.clone()).await.expect("the table is ACTIVE");
-    client.within(SENT_WITHIN).cut_table(TABLE, None).await.expect("the archive gets everything");
+    client.within(HANG_TIMEOUT).cut_table(TABLE, None).await.expect("the archive gets everything");
     until_archived(&config, TABLE).await;
     create(&client, NEW).await;
     let new = until_archived(&config, NEW).await;

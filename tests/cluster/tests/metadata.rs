@@ -2,8 +2,8 @@
 //! metadata outage.
 
 use evenkeel_cluster_tests::http::create_table;
-use evenkeel_cluster_tests::processes::{GOES_ON_WITHIN, KeptDown, until_whole};
-use evenkeel_cluster_tests::{Dev, Http, Router, data_directory};
+use evenkeel_cluster_tests::processes::{KeptDown, until_whole};
+use evenkeel_cluster_tests::{Dev, Http, Router, Wait, data_directory, until};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,6 +16,8 @@ const KEYS: u64 = 40;
 const CONNECTIONS: u64 = 32;
 /// Cores publish metrics once per second.
 const COPIED_WITHIN: Duration = Duration::from_secs(3);
+/// Surplus connections must not last longer.
+const CLOSED_WITHIN: Duration = Duration::from_secs(60);
 
 fn item(key: u64) -> Value {
     json!({ "k": { "S": format!("key {key}") } })
@@ -33,19 +35,19 @@ async fn get(http: &mut Http, key: u64) {
 
 /// Look-ups served, once the count is stable and at least `least`.
 async fn look_ups(dev: &Dev, least: u64) -> u64 {
-    let (began, mut before) = (Instant::now(), None);
-    loop {
+    let served = async || -> u64 {
         let shown = dev.admin("/metrics").await.text();
         let lines = shown.lines().filter(|line| line.starts_with("evenkeel_metadata_lookups_total"));
         let count = |line: &str| line.rsplit(' ').next().and_then(|count| count.parse::<u64>().ok());
-        let sum: u64 = lines.map(|line| count(line).unwrap_or_else(|| panic!("{line}"))).sum();
-        let stands_still = before == Some(sum) && sum >= least;
-        if stands_still || began.elapsed() > GOES_ON_WITHIN {
-            return sum;
+        lines.map(|line| count(line).unwrap_or_else(|| panic!("{line}"))).sum()
+    };
+    until!(
+        sum = served().await,
+        sum >= least && {
+            sleep(COPIED_WITHIN).await;
+            served().await == sum
         }
-        before = Some(sum);
-        sleep(COPIED_WITHIN).await;
-    }
+    )
 }
 
 #[tokio::test]
@@ -89,13 +91,12 @@ async fn lookups_spread_over_all_nodes_and_connections_do_not_grow_with_cores() 
     http.create_table(TABLE, &[("k", "S")]).await;
     http.put(TABLE, &item(0)).await;
     let served = async || per_core(&dev.admin("/metrics").await.text(), "evenkeel_metadata_lookups_total");
-    let began = Instant::now();
+    let mut wait = Wait::new("every node has served a lookup");
     while served().await.values().filter(|&&count| count > 0).count() < NODES as usize {
-        assert!(began.elapsed() < GOES_ON_WITHIN, "{:?}", served().await);
         for _ in 0..KEYS {
             get(&mut http, 0).await;
         }
-        sleep(Duration::from_millis(500)).await;
+        wait.pause(&served().await).await;
     }
     let (expected, before) = (look_ups(&dev, 0).await + REQUESTS, served().await);
     for _ in 0..REQUESTS {
@@ -118,7 +119,7 @@ async fn lookups_spread_over_all_nodes_and_connections_do_not_grow_with_cores() 
             break;
         }
         // On a busy machine, a connection that bypassed a stalled core may still be open.
-        assert!(began.elapsed() < GOES_ON_WITHIN, "{all:?}, {links:?}, {clients:?}");
+        assert!(began.elapsed() < CLOSED_WITHIN, "{all:?}, {links:?}, {clients:?}");
         sleep(COPIED_WITHIN).await;
     }
     dev.stop();
@@ -172,10 +173,6 @@ async fn tables_in_use_need_no_metadata_server_and_new_ones_wait_for_one() {
     let answer = http.try_call("PutItem", &first).await.expect("an answer");
     assert!(answer.status.is_server_error(), "its location is unknown: {}", answer.text());
     drop(all);
-    let began = Instant::now();
-    while !http.try_call("PutItem", &first).await.is_ok_and(|answer| answer.status.is_success()) {
-        assert!(began.elapsed() < GOES_ON_WITHIN, "the table is not found");
-        sleep(Duration::from_millis(100)).await;
-    }
+    until!(http.try_call("PutItem", &first).await.is_ok_and(|answer| answer.status.is_success()));
     assert_eq!(dev.stop().status.code(), Some(0));
 }

@@ -2,8 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
-use evenkeel_cluster_tests::processes::{ChildGuard, GOES_ON_WITHIN, signal};
-use evenkeel_cluster_tests::{Dev, Http, binary, data_directory};
+use evenkeel_cluster_tests::processes::{ChildGuard, signal};
+use evenkeel_cluster_tests::{Dev, HANG_TIMEOUT, Http, binary, data_directory};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -148,7 +148,7 @@ async fn differences_and_stream_gaps_are_reported_and_repaired() {
 
 /// Responds to one event with `status`, and returns the new image of its first record.
 async fn receive(listener: &TcpListener, status: u16) -> Value {
-    let (stream, _) = tokio::time::timeout(GOES_ON_WITHIN, listener.accept()).await.unwrap().unwrap();
+    let (stream, _) = tokio::time::timeout(HANG_TIMEOUT, listener.accept()).await.unwrap().unwrap();
     let (mut stream, mut head) = (tokio::io::BufReader::new(stream), String::new());
     while stream.read_line(&mut head).await.unwrap() > 2 {}
     let mut body =
@@ -197,6 +197,6 @@ async fn changes_are_printed_and_forwarded_from_the_checkpoint() {
             assert_eq!(receive(&listener, status).await, *expected);
         }
         signal("TERM", forwarder.id());
-        assert!(forwarder.wait_within(GOES_ON_WITHIN).success());
+        assert!(forwarder.until_exit().success());
     }
 }

@@ -1,8 +1,7 @@
 //! What `evenkeel status`, the console and the survivor's log show when two of three nodes are lost.
 
 use evenkeel_cluster_tests::binary::{printed, run};
-use evenkeel_cluster_tests::processes::GOES_ON_WITHIN;
-use evenkeel_cluster_tests::{Cluster, Http, binary, data_directory};
+use evenkeel_cluster_tests::{Cluster, HANG_TIMEOUT, Http, binary, data_directory};
 use hyper::Request;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
@@ -23,7 +22,7 @@ async fn after(output: &mut Option<impl AsyncRead + Unpin>, text: &str) -> Strin
         }
         panic!("the process ended without printing {text:?}");
     };
-    tokio::time::timeout(GOES_ON_WITHIN, find).await.expect(text)
+    tokio::time::timeout(HANG_TIMEOUT, find).await.expect(text)
 }
 
 async fn console_state(address: &str) -> Value {

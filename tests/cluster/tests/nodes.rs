@@ -2,15 +2,10 @@
 //! is drained, switched off and removed.
 
 use evenkeel_cluster_tests::processes::ChildGuard;
-use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
+use evenkeel_cluster_tests::{Dev, binary, block_until, data_directory, free_port, native, until};
 use serde_json::{Value, json};
 use std::fs;
-use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
-
-/// Far more than reports and the last members of a new table take on a busy machine.
-const SHOWN_WITHIN: Duration = Duration::from_secs(60);
 
 /// Why a command failed.
 fn refused(dev: &Dev, arguments: &[&str]) -> String {
@@ -20,15 +15,9 @@ fn refused(dev: &Dev, arguments: &[&str]) -> String {
 }
 
 /// Waits until `evenkeel status` shows something.
+#[track_caller]
 fn until_status(dev: &Dev, shows: impl Fn(&Value) -> bool) {
-    let began = Instant::now();
-    loop {
-        let status = dev.json_of(&["status"]);
-        if shows(&status) {
-            return;
-        }
-        assert!(began.elapsed() < SHOWN_WITHIN, "{status}");
-    }
+    block_until!(status = dev.json_of(&["status"]), shows(&status));
 }
 
 #[tokio::test]
@@ -72,17 +61,12 @@ async fn leaders_of_a_table_and_its_index_move_to_its_leader_zone() {
     let update = json!({ "TableName": "orders", "DeletionProtectionEnabled": true });
     dev.http().await.call("UpdateTable", update).await;
     assert_eq!(zone("table leader-zone orders"), "b");
-    let began = Instant::now();
-    loop {
-        let partitions = dev.json_of(&["partition", "list"]);
-        let is_in_b = |partition: &&Value| partition["partition"] != 0 && partition["leader"]["node"] == 2;
-        if partitions.as_array().expect("a list").iter().filter(is_in_b).count() == 6 {
-            break;
-        }
-        // A failed transfer is repeated after a minute.
-        assert!(began.elapsed() < 3 * SHOWN_WITHIN, "{partitions}");
-        tokio::time::sleep(Duration::from_millis(500)).await;
-    }
+    let is_in_b = |partition: &&Value| partition["partition"] != 0 && partition["leader"]["node"] == 2;
+    // A failed transfer is repeated after a minute.
+    until!(
+        partitions = dev.json_of(&["partition", "list"]),
+        partitions.as_array().expect("a list").iter().filter(is_in_b).count() == 6
+    );
     assert_eq!(zone("table leader-zone orders --off"), Value::Null);
 }
 
@@ -103,13 +87,10 @@ fn run_on_without_a_removed_node(arguments: &[&str]) {
     dev.json_of(&["node", "drain", "4", "--wait"]);
     assert_eq!(dev.json_of(&["node", "remove", "4"])["life"], "gone");
     assert_eq!(dev.stop().status.code(), Some(0));
-    let (dev, began) = (start(), Instant::now());
+    let dev = start();
     // The supervisor removes this file when it will not restart the process.
     let is_watched = || directory.path().join("node-4.pid").exists();
-    while !dev.said().contains("the other nodes run without it") || is_watched() {
-        assert!(began.elapsed() < SHOWN_WITHIN, "{}", dev.said());
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    block_until!(dev.said().contains("the other nodes run without it") && !is_watched());
     assert!(!dev.said().contains("restarting it"), "{}", dev.said());
     assert_eq!(dev.json_of(&["node", "list"]).as_array().map(Vec::len), Some(3));
     assert_eq!(dev.stop().status.code(), Some(0));
@@ -119,8 +100,6 @@ fn run_on_without_a_removed_node(arguments: &[&str]) {
 fn write_fourth(data: &Path) -> PathBuf {
     let known = fs::read_to_string(data.join("node-2/node.toml")).expect("dev has written it");
     let mut file: toml::Table = known.parse().expect("dev has written TOML");
-    let socket = UdpSocket::bind("127.0.0.1:0").expect("there are free ports");
-    let port = socket.local_addr().expect("it is bound").port();
     file["node"]["id"] = 4_i64.into();
     let cluster = file["cluster"].as_table_mut().expect("a section");
     cluster.remove("catalogue_nodes");
@@ -128,7 +107,7 @@ fn write_fourth(data: &Path) -> PathBuf {
     nodes.retain(|node| node["id"].as_integer() == Some(2));
     let mut fourth = nodes[0].clone();
     fourth["id"] = 4_i64.into();
-    fourth["port"] = i64::from(port).into();
+    fourth["port"] = i64::from(free_port()).into();
     nodes.push(fourth);
     file["tls"]["certificate"] = "../certs/node-4.pem".into();
     file["tls"]["key"] = "../certs/node-4.key".into();
@@ -154,7 +133,7 @@ fn a_node_joins_by_any_other_one_and_leaves_for_good_when_it_holds_nothing() {
     assert_eq!(dev.json_of(&["node", "remove", "4"])["life"], "gone");
     assert_eq!(dev.json_of(&["node", "list"]).as_array().map(Vec::len), Some(3));
     let mut removed = start_fourth();
-    let status = removed.wait_within(SHOWN_WITHIN).code();
+    let status = removed.until_exit().code();
     let said = std::io::read_to_string(removed.stderr.take().expect("piped")).expect("text");
     assert_eq!(status, Some(3), "{said}");
     assert!(said.contains("node 4 was permanently removed from the cluster"), "{said}");

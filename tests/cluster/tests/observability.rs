@@ -2,14 +2,10 @@
 
 use evenkeel_client::Client;
 use evenkeel_cluster_tests::http::followed;
-use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
+use evenkeel_cluster_tests::{Dev, Wait, binary, data_directory, native};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
-
-/// Far more than it takes.
-const SEEN_WITHIN: Duration = Duration::from_secs(30);
 
 #[tokio::test]
 async fn every_metric_says_what_it_means_as_the_docs_do() {
@@ -57,7 +53,7 @@ async fn requests_fill_the_histograms_without_legacy_metrics() {
         ("event_loop_stall", "shard="),
         ("event_loop_stall", "server="),
     ];
-    let deadline = Instant::now() + SEEN_WITHIN;
+    let mut wait = Wait::new("no histogram is empty");
     let text = loop {
         http.get("voyages", json!({ "ship": { "S": "Aurora" } })).await;
         let text = dev.admin("/metrics").await.text();
@@ -66,8 +62,7 @@ async fn requests_fill_the_histograms_without_legacy_metrics() {
             !text.lines().any(|line| line.starts_with(&sum) && line.contains(label) && !line.ends_with(" 0"))
         };
         let Some(empty) = expected.into_iter().find(is_empty) else { break text };
-        assert!(Instant::now() < deadline, "{empty:?} is empty:\n{text}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        wait.pause(&empty).await;
     };
     assert!(
         text.contains("\nevenkeel_router_request_duration_seconds_count{operation=\"PutItem\"} 1\n"),
@@ -97,7 +92,7 @@ async fn a_request_is_followed_from_the_router_to_the_disks_if_it_asks_for_that(
     let body = json!({ "TableName": "voyages", "Item": { "ship": { "S": "Aurora" } } });
     let answer = http.request(followed(dev.address(), "PutItem", &body)).await.expect("an answer");
     answer.check();
-    let (id, deadline) = (answer.header("x-amzn-requestid"), Instant::now() + SEEN_WITHIN);
+    let (id, mut wait) = (answer.header("x-amzn-requestid"), Wait::new("the trace has its origin"));
     let parts = loop {
         // The router submits its trace after responding.
         let output = dev.run(&["trace", id, "-o", "json"]);
@@ -105,7 +100,7 @@ async fn a_request_is_followed_from_the_router_to_the_disks_if_it_asks_for_that(
         if parts[0]["is_origin"] == true {
             break parts;
         }
-        assert!(Instant::now() < deadline, "{output:?}");
+        wait.pause(&output).await;
     };
     let steps = |part: &Value| -> Vec<String> {
         let steps = part["steps"].as_array().expect("a list").iter();

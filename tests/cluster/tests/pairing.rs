@@ -2,11 +2,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
+use crate::access::client_file;
 use crate::access::peer::{Peer, request};
-use crate::access::{client_file, eventually};
 use evenkeel_client::{Client, ClientConfig};
 use evenkeel_cluster_tests::processes::KeptDown;
-use evenkeel_cluster_tests::{Dev, binary, data_directory};
+use evenkeel_cluster_tests::{Dev, binary, data_directory, until};
 use evenkeel_wire::message::{
     CallRegion, DeleteTable, PingRegion, PollRegionCall, RegionCallPending, RegionError, RegionResponse,
     TrafficClass,
@@ -75,12 +75,11 @@ async fn a_peer_can_do_only_what_its_current_pairing_allows() {
     assert_eq!(us.json_of(&["region", "pair", &eu_file])["peer"]["forwarding"], true);
 
     let gateway = Peer::connect(&client_file(&us, "node-1")).await;
-    let becomes =
-        async |table, text| eventually(async || outcome(&gateway, table).await.contains(text)).await;
+    let becomes = async |table, text| until!(found = outcome(&gateway, table).await, found.contains(text));
     eu.text_of(&["region", "pair", &ap_file, "--tables", "*"]);
     becomes("orders", "certificate").await;
     eu.text_of(&["region", "pair", &us_file, "--tables", "orders"]);
-    eventually(async || outcome(&gateway, "orders").await == "ok").await;
+    until!(outcome(&gateway, "orders").await == "ok");
     assert!(outcome(&gateway, "app-1").await.starts_with("eu does not allow table app-1"));
     assert!(outcome(&gateway, "other").await.starts_with("us does not allow table other"));
     let refusal = call(&gateway, "orders", &DeleteTable { name: "orders".to_owned() }).await.unwrap();
@@ -121,14 +120,14 @@ async fn requests_fail_over_from_dead_gateways_on_both_sides() {
     own.gateways.iter_mut().for_each(|gateway| gateway.shard.node.0 += 3);
     client.set_local_region(&own).await.unwrap();
     let gateway = Peer::connect_to(&client_file(&dev, "node-1"), 4).await.unwrap();
-    eventually(async || outcome(&gateway, "orders").await == "ok").await;
+    until!(outcome(&gateway, "orders").await == "ok");
 
     let remote = KeptDown::new(&directory.path().join("eu"), &["node-1", "node-2"]);
     assert_eq!(outcome(&gateway, "orders").await, "ok", "a single call outlasts the failover");
     drop(remote);
     for node in ["node-4", "node-5"] {
         let _local = KeptDown::new(&directory.path().join("us"), &[node]);
-        eventually(async || client.ping_region("eu").await.is_ok_and(|ping| ping.is_ok())).await;
+        until!(client.ping_region("eu").await.is_ok_and(|ping| ping.is_ok()));
     }
     assert!(dev.stop().status.success());
 }
@@ -157,7 +156,7 @@ async fn local_regions_have_delayed_links_that_can_be_cut() {
     assert!(matches!(ping("eu").await, Err(RegionError::Unreachable(_))));
     assert!(ping("ap").await.is_ok());
     assert!(link(&["restore"]).status.success());
-    eventually(async || ping("eu").await.is_ok()).await;
+    until!(ping("eu").await.is_ok());
     // Returns only when the regions have exited too, because they share its standard error.
     dev.kill();
 }

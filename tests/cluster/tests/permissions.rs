@@ -2,12 +2,9 @@
 
 use evenkeel_authentication::AccessKey;
 use evenkeel_cluster_tests::http::{access_key, create_table, now_s, signed};
-use evenkeel_cluster_tests::{Dev, Http, Router, data_directory};
+use evenkeel_cluster_tests::{Dev, Http, Router, data_directory, until};
 use hyper::StatusCode;
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
-
-const FOLLOWED_WITHIN: Duration = Duration::from_secs(30);
 
 /// The error name of an operation, or `None` on success.
 async fn outcome(http: &mut Http, key: &AccessKey, (operation, body): (&str, &Value)) -> Option<String> {
@@ -21,15 +18,7 @@ async fn outcome(http: &mut Http, key: &AccessKey, (operation, body): (&str, &Va
 
 /// Asks until the router has followed the catalogue.
 async fn until(http: &mut Http, key: &AccessKey, asked: (&str, &Value), expected: Option<&str>) {
-    let began = Instant::now();
-    loop {
-        let found = outcome(http, key, asked).await;
-        if found.as_deref() == expected {
-            return;
-        }
-        assert!(began.elapsed() < FOLLOWED_WITHIN, "{asked:?}: {found:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until!(found = (asked, outcome(http, key, asked).await), found.1.as_deref() == expected);
 }
 
 /// Every operation that names tables, for a table whose key is `pk`.
@@ -160,12 +149,12 @@ async fn imports_and_exports_need_a_bucket_permission_and_never_reach_the_archiv
     }
     std::fs::write(data.join("archive/object"), "pk\na\n").unwrap();
     std::os::unix::fs::symlink("../../archive/object", data.join("files/team/link")).unwrap();
-    let mut job = signed(http, &team, None, "ImportTable", &import("files", "team/"), now_s()).await.json();
+    let job = signed(http, &team, None, "ImportTable", &import("files", "team/"), now_s()).await.json();
     let describe = json!({ "ImportArn": job["ImportTableDescription"]["ImportArn"] });
-    while job["ImportTableDescription"]["ImportStatus"] == "IN_PROGRESS" {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        job = signed(http, &team, None, "DescribeImport", &describe, now_s()).await.json();
-    }
+    let job = until!(
+        job = signed(http, &team, None, "DescribeImport", &describe, now_s()).await.json(),
+        job["ImportTableDescription"]["ImportStatus"] != "IN_PROGRESS"
+    );
     assert_eq!(job["ImportTableDescription"]["FailureCode"], "S3AccessDenied", "{job}");
 
     dev.text_of(&["security", "warn"]);

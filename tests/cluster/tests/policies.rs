@@ -2,10 +2,9 @@
 
 use evenkeel_authentication::AccessKey;
 use evenkeel_cluster_tests::http::{access_key, create_table, now_s, signed};
-use evenkeel_cluster_tests::{Dev, Http, data_directory};
+use evenkeel_cluster_tests::{Dev, Http, data_directory, until};
 use hyper::StatusCode;
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
 
 const ORDERS: &str = "arn:aws:dynamodb:us-west-2:123456789012:table/orders";
 const OK: &str = "";
@@ -38,11 +37,7 @@ impl User {
 
     /// Repeats a request until a change has reached the router.
     async fn until(&mut self, expected: &str, operation: &str, body: &Value) {
-        let began = Instant::now();
-        while self.send(operation, body).await.0 != expected {
-            assert!(began.elapsed() < Duration::from_secs(60), "{operation} {body}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        until!(found = (operation, body, self.send(operation, body).await.0), found.2 == expected);
     }
 }
 

@@ -5,16 +5,14 @@
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 use evenkeel_cluster_tests::processes::{ChildGuard, partitions, pid, signal, until_whole};
-use evenkeel_cluster_tests::{Dev, binary, data_directory};
+use evenkeel_cluster_tests::{Dev, binary, data_directory, until};
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
 const TABLE: &str = "poisoned";
 const ITEMS: u64 = 30;
-const TIMEOUT: Duration = Duration::from_secs(90);
 const EXITS: &str = "a core panicked: the process exits";
 
 async fn fill(dev: &Dev, table: &str) {
@@ -38,37 +36,26 @@ fn injection(data: &Path, node: u32) -> PathBuf {
     data.join(format!("node-{node}/data/shard-0000/inject-flush-panic"))
 }
 
-async fn until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !is_done() {
-        assert!(started.elapsed() < TIMEOUT, "timed out waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-}
-
 /// Forces flushes of a partition until the cluster has logged this many panics.
 async fn crash(dev: &Dev, id: &str, panics: usize) {
     let mut command = dev.command(&["partition", "scrub", id]);
     let mut scrub = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-    until("a panic", || {
+    until!({
         if scrub.try_wait().unwrap().is_some() {
             scrub = ChildGuard(command.spawn().unwrap());
         }
         dev.said().matches(EXITS).count() >= panics
-    })
-    .await;
+    });
 }
 
 /// Waits until `status` reports this many quarantined replicas.
 async fn until_quarantined(dev: &Dev, replicas: usize) {
-    until("the status", || {
-        let status = String::from_utf8(dev.run(&["status"]).stdout).unwrap();
-        let is_named = |line: &&str| {
-            [TABLE, "quarantined", "injected flush panic"].iter().all(|word| line.contains(word))
-        };
+    let is_named =
+        |line: &&str| [TABLE, "quarantined", "injected flush panic"].iter().all(|word| line.contains(word));
+    until!(
+        status = String::from_utf8(dev.run(&["status"]).stdout).unwrap(),
         !status.is_empty() && status.lines().filter(is_named).count() == replicas
-    })
-    .await;
+    );
 }
 
 /// Crashes a whole cluster twice, and starts it with all replicas of a partition quarantined.
@@ -134,7 +121,7 @@ async fn a_table_is_deleted_although_all_replicas_of_a_partition_are_quarantined
     let directory = data_directory();
     let (dev, _) = quarantine_all(directory.path()).await;
     dev.http().await.delete_table(TABLE).await;
-    until("a clean status", || !dev.text_of(&["status"]).contains("quarantined")).await;
+    until!(status = dev.text_of(&["status"]), !status.contains("quarantined"));
     fill(&dev, TABLE).await;
 }
 

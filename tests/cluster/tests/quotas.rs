@@ -3,15 +3,12 @@
 use evenkeel_client::{Client, CreateTable, Error, Quota};
 use evenkeel_cluster_tests::cluster::{change_file, node_file};
 use evenkeel_cluster_tests::processes::{pid, signal};
-use evenkeel_cluster_tests::{Dev, data_directory, native};
+use evenkeel_cluster_tests::{Dev, Wait, data_directory, native};
 use evenkeel_model::catalogue::Throughput;
 use evenkeel_model::{AttributeValue, Attributes, KeyType};
 use std::path::Path;
-use std::time::{Duration, Instant};
 use toml::Value;
 
-/// Far more than it takes until new limits are known everywhere.
-const REFUSED_WITHIN: Duration = Duration::from_secs(60);
 /// A partition's capacity units per second.
 const PARTITION_UNITS: i64 = 100;
 
@@ -35,14 +32,14 @@ async fn create(client: &Client, name: &str, throughput: Option<Throughput>) {
 async fn until_refused(client: &Client, table: &str, bytes: usize, wanted: Quota) -> String {
     let (key, text) = (AttributeValue::S("a".to_owned()), AttributeValue::S("x".repeat(bytes)));
     let item = Attributes::from_iter([("pk", key), ("text", text)]);
-    let deadline = Instant::now() + REFUSED_WITHIN;
+    let wait = Wait::new("the quota is exhausted");
     loop {
         match client.put(table, item.clone()).await {
             Err(Error::Throttled { quota, message }) if quota == wanted => return message,
             Ok(()) | Err(Error::Throttled { .. } | Error::Overloaded { .. }) => {}
             Err(error) => panic!("{error}"),
         }
-        assert!(Instant::now() < deadline, "{wanted:?} of {table} is never used up");
+        wait.check(&(table, &wanted));
     }
 }
 

@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use evenkeel_cluster_tests::processes::ChildGuard;
-use evenkeel_cluster_tests::{Dev, binary, data_directory, stopped_cluster};
+use evenkeel_cluster_tests::{Dev, binary, block_until, data_directory, free_address, stopped_cluster};
 use evenkeel_local::ca::{CertificateAuthority, Owner, Validity};
 use evenkeel_local::certificates;
 use evenkeel_model::NodeId;
@@ -12,10 +12,6 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
-
-/// Far more than it takes to notice.
-const SEEN_WITHIN: Duration = Duration::from_secs(30);
 
 /// A process with an admin endpoint, killed on drop.
 struct Process {
@@ -62,21 +58,10 @@ impl Process {
     }
 
     /// Waits until it is ready, or not, and says something.
-    fn until_it_says(&self, ready: bool, wanted: impl Fn(&str) -> bool) -> String {
-        let began = Instant::now();
-        loop {
-            match self.readyz() {
-                Some((is_ready, text)) if is_ready == ready && wanted(&text) => return text,
-                seen => assert!(began.elapsed() < SEEN_WITHIN, "still {seen:?}"),
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
+    fn until_it_says(&self, ready: bool, wanted: fn(&str) -> bool) -> String {
+        let is_wanted = |(is_ready, text): &(bool, String)| *is_ready == ready && wanted(text);
+        block_until!(seen = self.readyz(), seen.as_ref().is_some_and(is_wanted)).expect("it has responded").1
     }
-}
-
-fn free_address() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("there are free ports");
-    listener.local_addr().expect("it listens")
 }
 
 /// An address that others than this machine can reach; and the same, as this machine reaches it.
@@ -259,12 +244,8 @@ fn admin_ports_that_others_can_reach_ask_who_looks() {
     let first = first.ready();
     let router = Process::spawn(&["router"], &router_file(cluster, on_router.0), on_router.1).ready();
     for process in [first, router] {
-        let began = Instant::now();
         // A node hears of users when the cluster answers.
-        while process.get("/metrics", Some(&watcher)).is_none_or(|(status, _)| status != 200) {
-            assert!(began.elapsed() < SEEN_WITHIN, "{:?}", process.get("/metrics", Some(&watcher)));
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        block_until!(response = process.get("/metrics", Some(&watcher)), matches!(response, Some((200, _))));
         let status = |visitor: Option<&str>| process.get("/metrics", visitor).expect("an answer").0;
         assert_eq!((status(None), status(Some("watcher:guess")), status(Some(&writer))), (401, 401, 403));
         process.until(true);

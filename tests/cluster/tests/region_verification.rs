@@ -5,8 +5,8 @@
 use crate::access::peer::{Peer, request};
 use evenkeel_client::{Client, KeyValue, RegionComparison, VerifyOptions, encode_key};
 use evenkeel_cluster_tests::http::create_table;
-use evenkeel_cluster_tests::regions::{Region, replica_update, start, until};
-use evenkeel_cluster_tests::{data_directory, native};
+use evenkeel_cluster_tests::regions::{Region, replica_update, start};
+use evenkeel_cluster_tests::{data_directory, native, until};
 use evenkeel_model::{AttributeValue, Attributes, Timestamp, encode_item};
 use evenkeel_wire::Kind;
 use evenkeel_wire::message::{MergeRows, ReplicaLink, ReplicatedRow, ToPartition};
@@ -68,12 +68,10 @@ async fn assert_equal(us: &Client, items: u64) {
 }
 
 async fn until_status_shows(us: &Client, differences: u64) {
-    until("the status shows the result", async || {
-        let links = us.global_table(TABLE).await.unwrap().unwrap().links;
+    until!(links = us.global_table(TABLE).await.unwrap().unwrap().links, {
         let found = links.iter().map(|link| link.verification.as_ref().map(|last| last.differences));
         found.sum::<Option<u64>>() == Some(differences)
-    })
-    .await;
+    });
 }
 
 #[tokio::test]

@@ -3,13 +3,10 @@
 use bytes::Bytes;
 use evenkeel_authentication::{AccessKey, sign};
 use evenkeel_cluster_tests::http::{Answer, create_table, now_s, post};
-use evenkeel_cluster_tests::{Dev, Http, data_directory};
+use evenkeel_cluster_tests::{Dev, Http, Wait, data_directory};
 use http_body_util::Full;
 use hyper::{Request, StatusCode};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
-
-const KNOWN_WITHIN: Duration = Duration::from_secs(30);
 
 fn gzip(plain: &[u8]) -> Bytes {
     crate::import_files::gzip(plain).into()
@@ -43,9 +40,7 @@ async fn bodies_may_come_compressed_and_are_signed_as_they_are_sent() {
     let dev = Dev::temporary(&["--authentication", "enforce"]);
     let http = &mut dev.http().await;
     // The key is printed behind the line that says that requests are answered.
-    while !dev.said().contains("AWS_SECRET_ACCESS_KEY") {
-        tokio::task::yield_now().await;
-    }
+    dev.printed_after("AWS_SECRET_ACCESS_KEY").await;
     let key = printed_key(&dev);
     let now_s = now_s();
     let mut item = json!({ "pk": { "S": "a" } });
@@ -67,7 +62,7 @@ async fn bodies_may_come_compressed_and_are_signed_as_they_are_sent() {
     ];
     for (operation, encoding, body, status, text) in cases {
         let headers: Vec<_> = encoding.iter().map(|encoding| ("content-encoding", *encoding)).collect();
-        let began = Instant::now();
+        let mut wait = Wait::new("the router knows the user and the table");
         loop {
             let mut parts = request(operation, dev.address(), &headers);
             sign(&mut parts, &body, &key, None, "eu-west-1", now_s).expect("plain characters");
@@ -76,7 +71,7 @@ async fn bodies_may_come_compressed_and_are_signed_as_they_are_sent() {
             // The user, and the table that the first case makes, are known a moment later.
             let later = ["UnrecognizedClientException", "ResourceNotFoundException"];
             if later.iter().any(|error| answer.text().contains(error)) {
-                assert!(began.elapsed() < KNOWN_WITHIN, "{}", answer.text());
+                wait.pause(&answer).await;
                 continue;
             }
             let found = (answer.status.as_u16(), answer.text().contains(text));

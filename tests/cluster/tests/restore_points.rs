@@ -2,14 +2,12 @@
 
 use crate::archive::restore_backup;
 use evenkeel_cluster_tests::binary::printed;
-use evenkeel_cluster_tests::{Dev, Http, data_directory};
+use evenkeel_cluster_tests::{Dev, Http, Wait, data_directory};
 use serde_json::{Value, json};
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 /// Each transaction adds 1 to a counter in both.
 const PAIR: [&str; 2] = ["debits", "credits"];
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn increment(http: &mut Http, tables: &[&str]) {
     let update = |table| {
@@ -66,7 +64,7 @@ async fn lose_cluster(data: &Path, url: &str, new: &Dev) -> LostCluster {
     increment(http, &PAIR).await;
     let first_backup = back_up(http, PAIR[0]).await;
     increment(http, &PAIR).await;
-    let (complete, mut total, began) = (2, 2, Instant::now());
+    let (complete, mut total, mut wait) = (2, 2, Wait::new("the archive is complete"));
     let now =
         evenkeel_model::time::time_text((evenkeel_cluster_tests::http::now_s().unsigned_abs() + 1) * 1000);
     // The time is checked before the table's name.
@@ -76,10 +74,9 @@ async fn lose_cluster(data: &Path, url: &str, new: &Dev) -> LostCluster {
         if said.contains("has no table absent") && !said.contains("warning") {
             break;
         }
-        assert!(began.elapsed() < TIMEOUT, "{said}");
         increment(http, &PAIR).await;
         total += 1;
-        tokio::time::sleep(Duration::from_millis(300)).await;
+        wait.pause(&said).await;
     }
     increment(http, &PAIR).await;
     back_up(http, PAIR[0]).await;

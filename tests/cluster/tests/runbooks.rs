@@ -5,18 +5,19 @@ mod site;
 
 use evenkeel_client::{Client, ClientConfig};
 use evenkeel_cluster_tests::http::{access_key, now_s};
-use evenkeel_cluster_tests::native;
-use evenkeel_cluster_tests::processes::GOES_ON_WITHIN;
+use evenkeel_cluster_tests::{block_until, native};
 use evenkeel_http::{Connections, Endpoint, Fault};
 use hyper::HeaderMap;
 use serde_json::{Value, json};
-use site::{HOSTS, Site, until};
+use site::{HOSTS, Site};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 
+/// A longer stall counts as downtime.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const PAGE: &str = include_str!("../../../docs/security.md");
 
 /// All shell blocks of a runbook.
@@ -110,7 +111,7 @@ fn every_leaked_secret_is_retired_under_traffic() {
         "for app in app1 app2; do evenkeel certs client --user web --machine $app --dir evenkeel-cluster; done
          cp -r evenkeel-cluster/app1 evenkeel-cluster/app2 .",
     );
-    let application = Native::connect(&site, "app2", GOES_ON_WITHIN);
+    let application = Native::connect(&site, "app2", REQUEST_TIMEOUT);
     let native = Traffic::start(move || application.put());
 
     retire_access_keys(&site);
@@ -131,7 +132,7 @@ fn every_leaked_secret_is_retired_under_traffic() {
         site.restart(host, "node");
     }
     site.restart("db1", "router");
-    until(|| bucket.lock().unwrap().uploads > uploads);
+    block_until!(bucket.lock().unwrap().uploads > uploads);
     site.run(verify);
 
     regain_access(&site);
@@ -141,8 +142,8 @@ fn every_leaked_secret_is_retired_under_traffic() {
     // Without a quorum, only the disk knows the list.
     HOSTS.into_iter().for_each(|host| site.stop(host, "node"));
     site.spawn("db1", "node");
-    until(|| site.metric("node", "evenkeel_revoked_certificates{") == 7);
-    until(|| site.metric("node", "evenkeel_revocation_list_age_seconds{") > 1);
+    block_until!(value = site.metric("node", "evenkeel_revoked_certificates{"), value == 7);
+    block_until!(value = site.metric("node", "evenkeel_revocation_list_age_seconds{"), value > 1);
 }
 
 fn is_rejected(result: Result<(), Fault>) -> bool {
@@ -153,10 +154,10 @@ fn retire_access_keys(site: &Site) {
     let [rotate, password] = runbook("An access key");
     let leaked = sdk(site, "create shop");
     site.run(rotate);
-    until(|| is_rejected(leaked()));
+    block_until!(is_rejected(leaked()));
 
     // Admin ports compare with this hash, but take no passwords on loopback.
-    let admin = Native::start(native::config(&site.path("evenkeel-data/client.toml")), GOES_ON_WITHIN);
+    let admin = Native::start(native::config(&site.path("evenkeel-data/client.toml")), REQUEST_TIMEOUT);
     let [old, new] = [(); 2].map(|()| {
         site.run(password);
         let users = admin.runtime.block_on(admin.client.users()).expect("the catalogue is up");
@@ -193,17 +194,17 @@ fn retire_certificates(site: &Site) {
     let leaked = Native::connect(site, "app1", Duration::from_secs(1));
     site.run("evenkeel certs renew app1 --dir evenkeel-cluster; cp -r evenkeel-cluster/operator leaked");
     site.run(runbook::<1>("An application certificate")[0]);
-    until(|| leaked.put().is_err_and(|error| error.to_string().contains("is revoked")));
+    block_until!(leaked.put().is_err_and(|error| error.to_string().contains("is revoked")));
     site.fails("evenkeel get orders sdk --cluster app1", "is revoked");
 
     site.fails("evenkeel certs revoke evenkeel-cluster/db1/node.pem --replace --timeout 1s", "node 1 on");
     site.run(&runbook::<3>("A cluster certificate")[..2].concat());
     site.fails("evenkeel user list --cluster leaked", "is revoked");
     for role in ["node", "router", "metadata", "canary"] {
-        until(|| site.metric(role, "evenkeel_revoked_certificates{") == 5);
+        block_until!(value = site.metric(role, "evenkeel_revoked_certificates{"), value == 5);
         assert!(!site.admin("db1", role, "/readyz").contains("is revoked"), "{role} has a new key");
     }
-    until(|| site.path("db1/router.revoked").exists() && site.path("db1/metadata.revoked").exists());
+    block_until!(site.path("db1/router.revoked").exists() && site.path("db1/metadata.revoked").exists());
 }
 
 fn retire_ca(site: &Site) {
@@ -219,24 +220,26 @@ fn retire_ca(site: &Site) {
     site.run("cp evenkeel-cluster/app2/* app2; cp evenkeel-cluster/ca.pem new.pem; mv new.pem sdk.pem");
     site.run(finish);
     site.run("cp evenkeel-cluster/ca.pem app2; cp evenkeel-cluster/ca.pem new.pem; mv new.pem sdk.pem");
-    until(|| leaked.put().is_err());
+    block_until!(leaked.put().is_err());
     site.fails("evenkeel user list --cluster old", "certificate");
     assert!(!warns());
     // Its pooled connections were closed with the change of CAs.
     let done = site.metric("canary", "outcome=\"done\"");
-    until(|| site.metric("canary", "outcome=\"done\"") > done);
+    block_until!(value = site.metric("canary", "outcome=\"done\""), value > done);
 }
 
 fn regain_access(site: &Site) {
     // It may be disconnected before it gets the response.
     site.try_run("evenkeel certs revoke evenkeel-data/client.pem --force --timeout 1ms");
-    until(|| site.metric("node", "evenkeel_revoked_certificates{") == 6);
+    block_until!(value = site.metric("node", "evenkeel_revoked_certificates{"), value == 6);
     site.run(runbook::<3>("A cluster certificate")[2]);
     site.run("evenkeel user list");
 }
 
 fn cut_off_a_node(site: &Site) {
     site.run("evenkeel certs revoke db3/node.pem");
-    until(|| String::from_utf8_lossy(&site.try_run("evenkeel certs revoked").stdout).contains("is revoked"));
+    block_until!(
+        String::from_utf8_lossy(&site.try_run("evenkeel certs revoked").stdout).contains("is revoked")
+    );
     site.fails("evenkeel certs revoke db2/node.pem", "quorum");
 }

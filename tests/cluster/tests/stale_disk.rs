@@ -3,7 +3,7 @@
 
 use evenkeel_client::Client;
 use evenkeel_cluster_tests::processes::{ChildGuard, signal};
-use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
+use evenkeel_cluster_tests::{Dev, binary, data_directory, native, until};
 use evenkeel_model::{AttributeValue, Attributes, Number};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 const TABLE: &str = "kept";
 /// Long enough for several exchanges of WAL positions.
 const WRITTEN_FOR: Duration = Duration::from_secs(1);
-/// Far more than it takes on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// On a busy machine, one write may take all of that time.
+const WRITES_MIN: u64 = 50;
 
 /// `evenkeel node`, killed on drop.
 struct Node {
@@ -43,14 +43,8 @@ impl Node {
 
     /// Waits until it ends by itself.
     async fn ended(&mut self) -> ExitStatus {
-        let began = Instant::now();
-        loop {
-            if let Some(status) = self.child.try_wait().expect("it is our child") {
-                return status;
-            }
-            assert!(began.elapsed() < TIMEOUT, "still running: {}", self.said());
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        until!(self.child.try_wait().expect("it is our child").is_some());
+        self.child.until_exit()
     }
 }
 
@@ -72,16 +66,13 @@ fn key(number: u64) -> Attributes {
 
 /// Retries a put until it is acknowledged, since nodes may have just stopped or started.
 async fn put(client: &Client, number: u64) {
-    let began = Instant::now();
-    while let Err(error) = client.put(TABLE, key(number)).await {
-        assert!(began.elapsed() < TIMEOUT, "two nodes are enough: {error}");
-    }
+    until!(error = client.put(TABLE, key(number)).await.err(), error.is_none());
 }
 
 /// Writes for a while, from this number on; returns the number after the last one.
 async fn write(client: &Client, mut next: u64) -> u64 {
-    let began = Instant::now();
-    while began.elapsed() < WRITTEN_FOR {
+    let (began, first) = (Instant::now(), next);
+    while began.elapsed() < WRITTEN_FOR || next < first + WRITES_MIN {
         put(client, next).await;
         next += 1;
     }

@@ -5,9 +5,6 @@ use evenkeel_cluster_tests::{binary, processes, stopped_cluster};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::ExitStatus;
-use std::time::Duration;
-
-const ENDED_WITHIN: Duration = Duration::from_secs(30);
 
 fn spawn(arguments: &[&str], path: &Path) -> ChildGuard {
     ChildGuard::spawn(binary::command(arguments).arg(path))
@@ -25,7 +22,7 @@ fn await_line(child: &mut ChildGuard, wanted: &str) -> String {
 
 fn signal(child: &mut ChildGuard, name: &str) -> ExitStatus {
     processes::signal(name, child.id());
-    child.wait_within(ENDED_WITHIN)
+    child.until_exit()
 }
 
 /// A wiped node must rejoin before it is ready.

@@ -14,14 +14,13 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use evenkeel_authentication::AccessKey;
 use evenkeel_cluster_tests::cluster::{change_file, node_file};
 use evenkeel_cluster_tests::http::{list_tables, now_s};
-use evenkeel_cluster_tests::{Dev, Http, binary, data_directory};
+use evenkeel_cluster_tests::{Dev, Http, binary, data_directory, free_port};
 use evenkeel_model::hex::Hex;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read};
-use std::net::{Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 /// Where `dev` of that commit had its data, in the archive.
@@ -43,13 +42,12 @@ fn unpack(archive: impl Read, to: &Path) -> PathBuf {
 
 /// Other clusters from the same archive may run beside this one: none may take another's node for its own.
 fn give_free_ports(data: &Path) {
-    let sockets = [(); 3].map(|()| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("there are free ports"));
+    let ports = [(); 3].map(|()| free_port());
     for id in 1..=3 {
         change_file(&node_file(data, id), |configuration| {
             let nodes = configuration["cluster"]["nodes"].as_array_mut().expect("a list of nodes");
-            assert_eq!(nodes.len(), sockets.len());
-            for (node, socket) in nodes.iter_mut().zip(&sockets) {
-                let port = socket.local_addr().expect("it is bound").port();
+            assert_eq!(nodes.len(), ports.len());
+            for (node, port) in nodes.iter_mut().zip(ports) {
                 node.as_table_mut().expect("a node").insert("port".to_owned(), i64::from(port).into());
             }
         });

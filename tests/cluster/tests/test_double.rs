@@ -2,15 +2,14 @@
 
 use evenkeel_cluster_tests::cluster::read_toml;
 use evenkeel_cluster_tests::http::create_table;
-use evenkeel_cluster_tests::processes::{ChildGuard, GOES_ON_WITHIN, signal};
-use evenkeel_cluster_tests::{Cluster, Dev, Http, Router, binary, data_directory};
+use evenkeel_cluster_tests::processes::{ChildGuard, signal};
+use evenkeel_cluster_tests::{Cluster, Dev, Http, Router, Wait, binary, data_directory};
 use serde_json::{Value, json};
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
 
 const TABLE: &str = "orders";
 const INDEX: &str = "byState";
@@ -46,7 +45,7 @@ async fn an_ephemeral_cluster_leaves_nothing_behind() {
             binary::printed(&health).await;
             signal("TERM", dev.id());
         }
-        assert_eq!(dev.wait_within(GOES_ON_WITHIN).success(), name != "KILL");
+        assert_eq!(dev.until_exit().success(), name != "KILL");
         if name == "KILL" {
             // The pipe closes when the nodes and the cleanup process have exited.
             std::io::read_to_string(dev.stderr.take().expect("piped")).expect("text");
@@ -163,9 +162,9 @@ async fn index_reads_see_earlier_writes_while_the_table_and_the_index_split() {
         large["padding"] = json!({ "S": "x".repeat(100_000) });
         writer.put(TABLE, &large).await;
     }
-    let began = Instant::now();
+    let wait = Wait::new("the table and its index have split");
     while partition_counts().await.iter().zip(before).any(|(now, before)| *now <= before) {
-        assert!(began.elapsed() < GOES_ON_WITHIN, "the table and its index did not split");
+        wait.check(&before);
         check_index_reads(&mut writer, &mut reader, 0).await;
     }
     // Only queries: a scan would need several pages.

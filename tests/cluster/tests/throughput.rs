@@ -1,7 +1,7 @@
 //! What applications see of the throughput of tables.
 
 use evenkeel_cluster_tests::http::create_table;
-use evenkeel_cluster_tests::{Dev, Router, data_directory};
+use evenkeel_cluster_tests::{Dev, Router, block_until, data_directory};
 use serde_json::{Value, json};
 
 const EXCEEDED: &str = "ProvisionedThroughputExceededException";
@@ -47,4 +47,31 @@ async fn a_table_is_throttled_by_what_it_has_used_and_says_so() {
     );
     assert_eq!(http.refused("GetItem", get).await.0, EXCEEDED);
     lenient.call("PutItem", put(1)).await;
+}
+
+#[tokio::test]
+async fn partitions_know_the_throughput_of_their_table_also_after_a_restart() {
+    let directory = data_directory();
+    let dev = Dev::start(directory.path());
+    let mut http = dev.http().await;
+    http.create_table("known", &[("pk", "S")]).await;
+    let units = json!({ "ReadCapacityUnits": 5, "WriteCapacityUnits": 6 });
+    let update =
+        json!({ "TableName": "known", "BillingMode": "PROVISIONED", "ProvisionedThroughput": units });
+    http.call("UpdateTable", update).await;
+    let listed = dev.json_of(&["partition", "list", "--table", "known"]);
+    let ids: Vec<String> =
+        listed.as_array().into_iter().flatten().map(|row| row["partition"].to_string()).collect();
+    assert!(!ids.is_empty(), "{listed}");
+    let wait_until_known = |dev: &Dev| {
+        for id in &ids {
+            block_until!(
+                known = dev.json_of(&["partition", "describe", id])["settings"].take(),
+                known["read_units"] == 5 && known["write_units"] == 6
+            );
+        }
+    };
+    wait_until_known(&dev);
+    assert_eq!(dev.stop().status.code(), Some(0));
+    wait_until_known(&Dev::start(directory.path()));
 }

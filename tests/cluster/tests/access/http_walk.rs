@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use evenkeel_authentication::{AccessKey, sign};
 use evenkeel_cluster_tests::http::{create_table, now_s, post};
-use evenkeel_cluster_tests::{Dev, Http};
+use evenkeel_cluster_tests::{Dev, Http, until};
 use evenkeel_dynamodb::{Operation, Rule};
 use evenkeel_model::catalogue::Permission;
 use http_body_util::Full;
@@ -137,7 +137,7 @@ pub async fn run(dev: &Dev, keys: &[(&str, AccessKey)]) {
         let described = as_owner(Operation::DescribeStream, json!({ "StreamArn": stream })).await;
         described["StreamDescription"]["Shards"][0]["ShardId"].clone()
     };
-    super::eventually(async || first_shard().await.is_string()).await;
+    until!(first_shard().await.is_string());
     let shard = json!({ "StreamArn": stream, "ShardId": first_shard().await, "ShardIteratorType": "LATEST" });
     let iterator = as_owner(Operation::GetShardIterator, shard.clone()).await;
     let (http, mut wrong) = (&mut dev.http().await, Vec::new());

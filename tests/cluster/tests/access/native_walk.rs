@@ -1,10 +1,10 @@
 //! Sends every kind of native message with every kind of certificate.
 
 use super::peer::{Peer, is_denied, request};
-use super::{USERS, client_file, eventually, issue, prepare};
+use super::{USERS, client_file, issue, prepare};
 use bytes::Bytes;
 use evenkeel_client::{KeyValue, ReturnContent, encode_key};
-use evenkeel_cluster_tests::Dev;
+use evenkeel_cluster_tests::{Dev, until};
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::{
     self, SettingsChange, security_prefix, table_key, tables_prefix, user_key, users_prefix,
@@ -243,7 +243,7 @@ pub async fn run(dev: &Dev) {
         if mode == "warn" {
             dev.text_of(&["security", "warn"]);
             let node = Peer::connect(&files[0].1).await;
-            eventually(async || !is_denied(&node.call(&empty(Kind::ChangeUser)).await)).await;
+            until!(!is_denied(&node.call(&empty(Kind::ChangeUser)).await));
         }
         for (role, file) in &files {
             let peer = Peer::connect(file).await;

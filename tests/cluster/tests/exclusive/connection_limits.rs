@@ -4,12 +4,10 @@
 
 use evenkeel_client::{Client, ClientConfig};
 use evenkeel_cluster_tests::cluster::until_whole;
-use evenkeel_cluster_tests::processes::GOES_ON_WITHIN;
-use evenkeel_cluster_tests::{Cluster, Http, binary, data_directory, native};
+use evenkeel_cluster_tests::{Cluster, Http, binary, data_directory, native, until};
 use http_body_util::Full;
 use hyper::Request;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 /// Starts a cluster with a setting under `[node]`. Returns it with a configuration whose only seed is node 1, and that
 /// node's admin address.
@@ -29,19 +27,14 @@ async fn start(data: &Path, key: &str, value: i64) -> (Cluster, ClientConfig, St
 
 /// Waits until a shard reports at least this value.
 async fn until_metric(admin: &str, name: &str, least: f64) {
-    let began = Instant::now();
-    loop {
+    let values = async || -> Vec<f64> {
         let mut http = Http::connect(admin).await.expect("the admin port is open");
         let request = Request::get("/metrics").header("host", admin).body(Full::default());
         let text = http.request(request.expect("a valid request")).await.expect("a response").text();
         let value = |line: &str| line.strip_prefix(name)?.strip_prefix('{')?.rsplit(' ').next()?.parse().ok();
-        let values: Vec<f64> = text.lines().filter_map(value).collect();
-        if values.iter().any(|value| *value >= least) {
-            return;
-        }
-        assert!(began.elapsed() < GOES_ON_WITHIN, "{name}: {values:?}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+        text.lines().filter_map(value).collect()
+    };
+    until!(found = (name, values().await), found.1.iter().any(|value| *value >= least));
 }
 
 /// Restarts node 3, and checks the cluster as an operator would.
@@ -51,11 +44,7 @@ async fn check_rejoin_and_status(cluster: &mut Cluster, config: ClientConfig) {
     cluster.start_again(2, binary::evenkeel()).await;
     until_whole(&operator).await;
     let data = cluster.data.to_str().expect("a UTF-8 path");
-    let began = Instant::now();
-    while !binary::printed(&["status", "--cluster", data]).await.contains("3 up") {
-        assert!(began.elapsed() < GOES_ON_WITHIN, "node 3 is not reported as up");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    until!(status = binary::printed(&["status", "--cluster", data]).await, status.contains("3 up"));
 }
 
 #[tokio::test]

@@ -37,10 +37,3 @@ async fn a_request_makes_one_lookup_and_few_allocations() {
         }
     }
 }
-
-#[tokio::test]
-async fn a_binary_that_runs_no_server_is_named() {
-    let output = binary::run(&["bench", "cost", "--binary", "/bin/true"]).await;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && errors.contains("did not start a server"), "{output:?}");
-}

@@ -3,15 +3,14 @@
 //! `EVENKEEL_LONG=1` makes the import ten times as long.
 
 use evenkeel_client::{Client, Error};
-use evenkeel_cluster_tests::processes::{GOES_ON_WITHIN, partitions, pid, signal, until_whole};
-use evenkeel_cluster_tests::{Dev, data_directory, native};
+use evenkeel_cluster_tests::processes::{partitions, pid, signal, until_whole};
+use evenkeel_cluster_tests::{Dev, data_directory, native, until};
 use evenkeel_model::{AttributeValue, Attributes, Number};
 use serde_json::json;
 use std::io::Write;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 
 const TABLE: &str = "survivors";
 const WRITERS: u64 = 4;
@@ -55,11 +54,8 @@ impl Log {
 
     /// Waits for this many more writes.
     async fn more(&self, writes: u64) {
-        let (wanted, began) = (self.count() + writes as usize, Instant::now());
-        while self.count() < wanted {
-            assert!(began.elapsed() < GOES_ON_WITHIN, "writes do not go on: {} of {wanted}", self.count());
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let wanted = self.count() + writes as usize;
+        until!(count = self.count(), count >= wanted);
     }
 }
 
@@ -193,27 +189,4 @@ async fn an_import_passes_while_nodes_are_killed_and_come_back_in_turn() {
     }
     client.close().await;
     assert_eq!(dev.stop().status.code(), Some(0));
-}
-
-#[tokio::test]
-async fn what_partition_commands_cannot_find_is_named() {
-    let _turn = crate::take_turn(module_path!()).await;
-    let dev = Dev::temporary(&[]);
-    let cases: [(&[&str], &str); 2] = [
-        (&["partition", "describe", "99"], "partition 99 does not exist"),
-        (&["partition", "list", "--table", "nothing"], "table nothing does not exist"),
-    ];
-    for (arguments, expected) in cases {
-        let output = dev.run(arguments);
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.code() == Some(1) && said.contains(expected), "{arguments:?}: {said}");
-    }
-    let described = dev.json_of(&["partition", "describe", "0"]);
-    assert_eq!(
-        (&described["partition"], described["replicas"].as_array().map(Vec::len)),
-        (&json!(0), Some(3))
-    );
-    let roles: Vec<_> =
-        described["replicas"].as_array().into_iter().flatten().map(|one| &one["role"]).collect();
-    assert_eq!(roles.iter().filter(|role| **role == "leader").count(), 1, "{described}");
 }

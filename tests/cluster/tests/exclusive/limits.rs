@@ -48,7 +48,7 @@ fn configure(node: &mut toml::Table) {
 }
 
 async fn until_active(cluster: &Cluster, table: &str) {
-    eventually("waiting for a table and its indexes", async || {
+    eventually("a table and its indexes are ACTIVE", async || {
         let described = call(cluster, "DescribeTable", json!({ "TableName": table })).await;
         let mut indexes = described["Table"]["GlobalSecondaryIndexes"].as_array().into_iter().flatten();
         let is_active = described["Table"]["TableStatus"] == "ACTIVE"
@@ -86,7 +86,7 @@ async fn expire(cluster: &Cluster, workload: &mut Workload, at: usize) {
 
 /// Waits until a table and a global index have been split between two of the longest keys.
 async fn until_split(cluster: &Cluster) {
-    eventually("waiting for splits", async || {
+    eventually("a table and an index have split", async || {
         let partitions = cluster.client.partitions().await.map_err(|error| error.to_string())?;
         let split = partitions.iter().filter(|partition| partition.lower.len() > 2 * PARTITION_KEY_BYTES_MAX);
         let of_index: Vec<bool> = split.map(|partition| partition.table.contains(':')).collect();

@@ -1,4 +1,6 @@
-//! Cluster tests that keep every core busy or expect responses within seconds. Only tests of the same module overlap.
+//! Cluster tests that keep every core busy or expect responses within seconds.
+//!
+//! `cargo xtask test` runs one of them at a time. Under `cargo test`, only tests of the same module overlap.
 
 mod connection_limits;
 mod cost;

@@ -2,9 +2,7 @@
 
 use evenkeel_cluster_tests::applications::{Applications, TABLE};
 use evenkeel_cluster_tests::processes::{pid, signal, until_whole};
-use evenkeel_cluster_tests::{Dev, data_directory};
-use std::time::Duration;
-use tokio::time::sleep;
+use evenkeel_cluster_tests::{Dev, data_directory, until};
 
 const CLIENTS: usize = 6;
 /// Acknowledged requests before a process is stopped, and again before the next one is.
@@ -23,9 +21,7 @@ async fn a_rolling_restart_shows_applications_nothing_but_retries() {
         applications.more(REQUESTS).await;
         let before = pid(data, name).expect("each process has its file");
         signal("TERM", before);
-        while pid(data, name).is_none_or(|after| after == before) {
-            sleep(Duration::from_millis(10)).await;
-        }
+        until!(pid(data, name).is_some_and(|after| after != before));
         until_whole(&dev).await;
     }
     applications.more(REQUESTS).await;

@@ -1,19 +1,15 @@
 //! A table is usable when CreateTable returns, and gone when DeleteTable returns.
 
 use evenkeel_cluster_tests::http::create_table;
-use evenkeel_cluster_tests::{Dev, Http, Router, data_directory, native};
+use evenkeel_cluster_tests::{Dev, Http, Router, data_directory, native, until};
 use evenkeel_model::{AttributeValue, Attributes, Number};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 /// Tables of one test that are made at the same time.
 const TOGETHER: usize = 200;
-/// Far more than it takes to make them, or to delete them.
-const DONE_WITHIN: Duration = Duration::from_secs(60);
 /// How long DeleteTable waits until its table is gone.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout for table settings to propagate.
-const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn named(table: &str) -> Value {
     json!({ "TableName": table })
@@ -33,11 +29,11 @@ async fn make(http: &mut Http, table: &str, keys: &[(&str, &str)]) {
 /// Creates one of many concurrent tables and waits for ACTIVE. CreateTable returns CREATING if it runs out of time.
 async fn make_and_wait(http: &mut Http, table: &str, keys: &[(&str, &str)]) {
     let mut made = http.call("CreateTable", create_table(table, keys)).await["TableDescription"].take();
-    let deadline = Instant::now() + DONE_WITHIN;
-    while made["TableStatus"] == "CREATING" {
-        assert!(Instant::now() < deadline, "{made}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        made = http.call("DescribeTable", named(table)).await["Table"].take();
+    if made["TableStatus"] == "CREATING" {
+        made = until!(
+            found = http.call("DescribeTable", named(table)).await["Table"].take(),
+            found["TableStatus"] != "CREATING"
+        );
     }
     assert_eq!(made["TableStatus"], "ACTIVE", "{made}");
 }
@@ -46,12 +42,8 @@ async fn make_and_wait(http: &mut Http, table: &str, keys: &[(&str, &str)]) {
 async fn delete_and_wait(http: &mut Http, table: &str) {
     let began = Instant::now();
     http.call("DeleteTable", named(table)).await;
-    let has_waited_in_vain = began.elapsed() >= TIMEOUT;
-    while has_waited_in_vain
-        && http.try_call("DescribeTable", &named(table)).await.expect("an answer").status.is_success()
-    {
-        assert!(began.elapsed() < DONE_WITHIN, "{table} stays");
-        tokio::time::sleep(Duration::from_millis(100)).await;
+    if began.elapsed() >= TIMEOUT {
+        until!(!http.try_call("DescribeTable", &named(table)).await.expect("an answer").status.is_success());
     }
     assert_eq!(http.refused("DescribeTable", named(table)).await.0, "ResourceNotFoundException");
 }
@@ -107,36 +99,4 @@ async fn many_tables_are_made_used_and_deleted_at_the_same_time() {
     let listed = dev.http().await.call("ListTables", json!({})).await;
     assert_eq!(listed, json!({ "TableNames": [] }));
     assert_eq!(dev.stop().status.code(), Some(0));
-}
-
-#[tokio::test]
-async fn partitions_know_the_throughput_of_their_table_also_after_a_restart() {
-    let _turn = crate::take_turn(module_path!()).await;
-    let directory = data_directory();
-    let dev = Dev::start(directory.path());
-    let mut http = dev.http().await;
-    make(&mut http, "known", &[("pk", "S")]).await;
-    let units = json!({ "ReadCapacityUnits": 5, "WriteCapacityUnits": 6 });
-    let update =
-        json!({ "TableName": "known", "BillingMode": "PROVISIONED", "ProvisionedThroughput": units });
-    http.call("UpdateTable", update).await;
-    let listed = dev.json_of(&["partition", "list", "--table", "known"]);
-    let ids: Vec<String> =
-        listed.as_array().into_iter().flatten().map(|row| row["partition"].to_string()).collect();
-    assert!(!ids.is_empty(), "{listed}");
-    let wait_until_known = |dev: &Dev| {
-        let deadline = Instant::now() + PROPAGATION_TIMEOUT;
-        for id in &ids {
-            loop {
-                let known = dev.json_of(&["partition", "describe", id])["settings"].clone();
-                if (&known["read_units"], &known["write_units"]) == (&json!(5), &json!(6)) {
-                    break;
-                }
-                assert!(Instant::now() < deadline, "partition {id} knows {known}");
-            }
-        }
-    };
-    wait_until_known(&dev);
-    assert_eq!(dev.stop().status.code(), Some(0));
-    wait_until_known(&Dev::start(directory.path()));
 }

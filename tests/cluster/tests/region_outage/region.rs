@@ -12,7 +12,7 @@ use evenkeel_wire::message::{MergeRows, ReplicaLink, ReplicatedRow, ToPartition}
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 const NODES: [u16; 3] = [1, 2, 3];
 const HTTP_PORT: u16 = 8000;
@@ -136,7 +136,7 @@ impl Region {
     pub fn stop(self) {
         for mut process in self.processes.into_iter().rev() {
             signal("TERM", process.id());
-            assert!(process.wait_within(Duration::from_secs(60)).success());
+            assert!(process.until_exit().success());
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A cluster from `evenkeel init`. Each machine is a loopback address, with a directory in place of /etc/evenkeel.
 
-use evenkeel_cluster_tests::processes::{ChildGuard, GOES_ON_WITHIN};
-use evenkeel_cluster_tests::{binary, data_directory};
+use evenkeel_cluster_tests::processes::ChildGuard;
+use evenkeel_cluster_tests::{binary, block_until, data_directory};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -9,7 +9,6 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 pub const HOSTS: [&str; 3] = ["db1", "db2", "db3"];
@@ -32,16 +31,6 @@ pub struct Site {
     /// The API's port. It also makes the machines' addresses unique.
     pub port: u16,
     _reserved: TcpListener,
-}
-
-/// Waits for a condition.
-#[track_caller]
-pub fn until(mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < GOES_ON_WITHIN, "timed out");
-        thread::sleep(Duration::from_millis(100));
-    }
 }
 
 impl Site {
@@ -118,7 +107,7 @@ impl Site {
     pub fn stop(&mut self, host: &'static str, role: &'static str) {
         if let Some(mut child) = self.processes.remove(&(host, role)) {
             drop(child.stdin.take());
-            child.wait_within(GOES_ON_WITHIN);
+            child.until_exit();
         }
     }
 
@@ -129,7 +118,7 @@ impl Site {
     }
 
     fn until_ready(&self, host: &str, role: &str) {
-        until(|| self.admin(host, role, "/readyz").starts_with("HTTP/1.1 200"));
+        block_until!(response = self.admin(host, role, "/readyz"), response.starts_with("HTTP/1.1 200"));
     }
 
     /// The response of an admin endpoint; empty if there is none.

@@ -3,8 +3,8 @@
 use super::{assert_same, expected, items_of, scanned, stored, unpack};
 use crate::disaster_recovery::survivor;
 use evenkeel_cluster_tests::binary::printed;
-use evenkeel_cluster_tests::regions::{Region, replica_update, start, until};
-use evenkeel_cluster_tests::{Dev, data_directory};
+use evenkeel_cluster_tests::regions::{Region, replica_update, start};
+use evenkeel_cluster_tests::{Dev, data_directory, until};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,7 +18,7 @@ async fn assert_holds(region: &Region, orders: &BTreeSet<String>) {
     assert_same(&items_of(http, TABLE, TABLE).await, orders, region.name);
     for index in ["by-g", "by-l"] {
         let scan = json!({ "TableName": TABLE, "IndexName": index, "Select": "ALL_ATTRIBUTES" });
-        until("the index is complete", async || scanned(http, scan.clone(), TABLE).await == *orders).await;
+        until!(scanned(http, scan.clone(), TABLE).await == *orders);
     }
     assert_eq!(region.json_of(&["region", "verify", TABLE])["comparisons"][0]["items"], orders.len());
 }
@@ -59,7 +59,7 @@ async fn a_table_of_564a2dec_becomes_global_and_a_rebuilt_region_rejoins_as_a_ne
         eu.call("DeleteItem", &json!({ "TableName": TABLE, "Key": { "pk": item["pk"], "sk": item["sk"] } }))
             .await;
         let link = || eu.json_of(&["region", "status"])["global_tables"][0]["replicas"][0]["link"].take();
-        until("the replica is missed", async || link() == "absent").await;
+        until!(link() == "absent");
         let removal = eu.json_of(&["region", "remove", us.name, "--keep-pairing", "--yes"]);
         assert!(removal["removed"][0]["received_until_ms"].is_u64(), "{removal}");
         eu.until_replicas(TABLE, &[]).await;

@@ -7,10 +7,8 @@
 //! | `zeros` | an item with a list of 160,000 zeros | followers reject the entry, so the partition takes no more writes |
 
 use super::{stored, unpack};
-use evenkeel_cluster_tests::processes::GOES_ON_WITHIN;
-use evenkeel_cluster_tests::{Dev, cluster, data_directory, native};
+use evenkeel_cluster_tests::{Dev, cluster, data_directory, native, until};
 use serde_json::json;
-use std::time::{Duration, Instant};
 
 #[tokio::test]
 async fn a_cluster_that_valid_requests_left_stuck_recovers() {
@@ -26,11 +24,7 @@ async fn a_cluster_that_valid_requests_left_stuck_recovers() {
         ("collection", Some("local2"), 30),
     ] {
         let scan = json!({ "TableName": table, "IndexName": index, "ProjectionExpression": "p" });
-        let deadline = Instant::now() + GOES_ON_WITHIN;
-        while http.pages("Scan", scan.clone()).await.0.len() != count {
-            assert!(Instant::now() < deadline, "{table} {index:?} never has {count} items");
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
+        until!(found = (table, index, http.pages("Scan", scan.clone()).await.0.len()), found.2 == count);
     }
     // No key is locked any more, and every partition takes writes.
     let sort_keys = (0..30).map(|number| ("collection", number));

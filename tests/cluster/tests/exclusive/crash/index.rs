@@ -1,6 +1,6 @@
 //! Imports a package index and verifies it, with and without a crash.
 
-use evenkeel_cluster_tests::{Dev, Http, Random, data_directory, native};
+use evenkeel_cluster_tests::{Dev, Http, Random, Wait, data_directory, native};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -156,7 +156,10 @@ async fn read(http: &mut Http, table: &str) -> Items {
 /// Polls until the table has this many items.
 async fn wait_for_items(dev: &Dev, table: &str, enough: u64) {
     let client = native::connect(&dev.client_file()).await;
+    // No backoff: the import must still be running afterwards.
+    let wait = Wait::new("the table has enough items");
     loop {
+        wait.check(&enough);
         // Until the import has made the table there is none.
         if let Ok(row) = client.describe_table(table).await
             && let Ok((items, _)) = client.table_counts(&row).await

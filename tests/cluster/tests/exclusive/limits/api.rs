@@ -1,24 +1,20 @@
 //! Calls of the HTTP API with the retries of an SDK, and waiting for background work.
 
 use bytes::Bytes;
-use evenkeel_cluster_tests::{Answer, Cluster};
+use evenkeel_cluster_tests::{Answer, Cluster, Wait};
 use serde_json::Value;
-use std::time::{Duration, Instant};
 
-/// Far more than any step takes on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(120);
 /// Errors with status 400 that tell the caller to try again.
 const RETRYABLE: [&str; 3] = ["Throttling", "ProvisionedThroughputExceeded", "TransactionInProgress"];
 
 /// Polls until `check` succeeds; fails the test with its last error.
 pub async fn eventually<T>(what: &str, mut check: impl AsyncFnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
+    let mut wait = Wait::new(what);
     loop {
         match check().await {
             Ok(value) => return value,
-            Err(error) => assert!(Instant::now() < deadline, "{what}: {error:.1000}"),
+            Err(error) => wait.pause(&error).await,
         }
-        tokio::time::sleep(Duration::from_millis(250)).await;
     }
 }
 

@@ -81,7 +81,7 @@ pub async fn stream(cluster: &Cluster, table: &Table) {
 /// Flushes every replica's memtable; all replicas of a partition must then have the same content.
 pub async fn flush_and_compare_replicas(cluster: &Cluster) {
     let mut compared = BTreeSet::new();
-    eventually("comparing replicas", async || {
+    eventually("all replicas are compared", async || {
         // A split or an election interrupts a comparison, so the partitions are listed again after that.
         for partition in cluster.client.partitions().await.map_err(|error| error.to_string())? {
             let id = partition.partition;
@@ -100,7 +100,7 @@ pub async fn flush_and_compare_replicas(cluster: &Cluster) {
 
 /// The node with this admin address has installed a snapshot, so the run has covered that path.
 pub async fn installed_a_snapshot(admin: &str) {
-    eventually("waiting for a snapshot", async || {
+    eventually("a snapshot is installed", async || {
         let request =
             Request::get("/metrics").header("host", admin).body(Full::default()).expect("it is valid");
         let mut http = Http::connect(admin).await.map_err(|error| error.to_string())?;
