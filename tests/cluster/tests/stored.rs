@@ -42,12 +42,13 @@ fn unpack(archive: impl Read, to: &Path) -> PathBuf {
 
 /// Other clusters from the same archive may run beside this one: none may take another's node for its own.
 fn give_free_ports(data: &Path) {
-    let ports = [(); 3].map(|()| free_port());
-    for id in 1..=3 {
+    let ids = (1..).take_while(|id| node_file(data, *id).exists());
+    let ports: Vec<_> = ids.clone().map(|_| free_port()).collect();
+    for id in ids {
         change_file(&node_file(data, id), |configuration| {
             let nodes = configuration["cluster"]["nodes"].as_array_mut().expect("a list of nodes");
             assert_eq!(nodes.len(), ports.len());
-            for (node, port) in nodes.iter_mut().zip(ports) {
+            for (node, &port) in nodes.iter_mut().zip(&ports) {
                 node.as_table_mut().expect("a node").insert("port".to_owned(), i64::from(port).into());
             }
         });
@@ -139,6 +140,11 @@ fn access_key(commit: &str) -> AccessKey {
 }
 
 async fn opens_whole(commit: &str, archive: &str) {
+    opens_whole_and(commit, archive, async |_| ()).await;
+}
+
+/// Checks the items before and after a kill, then runs `check`, which may change them, then checks the access key.
+async fn opens_whole_and(commit: &str, archive: &str, check: impl AsyncFnOnce(&mut Http)) {
     let directory = data_directory();
     let data = unpack(stored(commit, archive), directory.path());
     let expected = expected(commit);
@@ -148,6 +154,7 @@ async fn opens_whole(commit: &str, archive: &str) {
     dev.kill();
     let dev = Dev::start(&data);
     assert_same(&found(&dev).await, &expected, "after it was killed");
+    check(&mut dev.http().await).await;
     assert_eq!(dev.stop().status.code(), Some(0));
     let dev = Dev::start_with(&data, &["--authentication", "enforce"]);
     let listed = list_tables(&mut dev.http().await, &access_key(commit), None, now_s()).await;
@@ -162,6 +169,16 @@ async fn what_44672fb_stopped_in_order_opens_whole() {
 #[tokio::test]
 async fn what_44672fb_left_when_it_was_killed_opens_whole() {
     opens_whole("44672fb", "killed.tar.zst").await;
+}
+
+#[tokio::test]
+async fn what_412d0969_left_when_it_was_killed_opens_with_its_indexes_and_backup() {
+    opens_whole_and("412d0969", "killed.tar.zst", orders::check_features).await;
+}
+
+#[tokio::test]
+async fn what_412d0969_encrypted_opens_with_its_indexes_and_backup() {
+    opens_whole_and("412d0969-encrypted", "killed.tar.zst", orders::check_features).await;
 }
 
 #[test]

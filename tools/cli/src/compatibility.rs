@@ -4,8 +4,10 @@ use crate::Arguments;
 use clap::{Arg, Command, CommandFactory, Parser};
 use evenkeel_process::keys::{Section, find};
 
-/// Every command, flag, flag value, configuration key and metric of a release, one per line. Never edit this file.
-const SURFACE: &str = include_str!("../surface/564a2dec.txt");
+/// Every command, flag, flag value, configuration key and metric of each release, one per line, and the number of
+/// lines. Never edit these files.
+const SURFACES: [(&str, usize); 2] =
+    [(include_str!("../surface/564a2dec.txt"), 882), (include_str!("../surface/412d0969.txt"), 1602)];
 
 /// Command lines that have each flag once at least.
 const LINES: &str = "\
@@ -246,9 +248,11 @@ fn metrics_of_earlier_versions_are_reported() {
 }
 
 #[test]
-fn the_whole_surface_of_564a2dec_is_still_there() {
-    assert_eq!(SURFACE.lines().count(), 882);
-    assert_eq!(missing(SURFACE), Vec::<&str>::new());
+fn the_whole_surface_of_each_release_is_still_there() {
+    for (surface, line_count) in SURFACES {
+        assert_eq!(surface.lines().count(), line_count);
+        assert_eq!(missing(surface), Vec::<&str>::new());
+    }
 }
 
 #[test]
@@ -297,5 +301,8 @@ fn argument<'a>(command: &'a Command, flag: &str) -> Option<&'a Arg> {
 
 /// A test beside the dashboard checks that this page lists exactly the metrics that exist.
 fn has_metric(name: &str) -> bool {
-    include_str!("../../../docs/metrics.md").contains(&format!("\n| `{name}` |"))
+    let page = include_str!("../../../docs/metrics.md");
+    let histogram = ["_bucket", "_count", "_sum"].iter().find_map(|suffix| name.strip_suffix(suffix));
+    page.contains(&format!("\n| `{name}` |"))
+        || histogram.is_some_and(|name| page.contains(&format!("\n| `{name}` | histogram |")))
 }

@@ -1,7 +1,7 @@
 //! The directory of 564a2dec. Its table `orders` was written by transactions and has a global and a local index, a
-//! stream, TTL, point-in-time recovery and a backup of its first 600 items.
+//! stream, TTL, point-in-time recovery and a backup of its first 600 items. The directories of 412d0969 have the same table.
 
-use super::{assert_same, expected, found, items_of, opens_whole, scanned, stored, unpack};
+use super::{assert_same, expected, found, items_of, opens_whole_and, scanned, stored, unpack};
 use crate::archive::{ask_until, restore_backup};
 use evenkeel_cluster_tests::binary::printed;
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
@@ -14,16 +14,8 @@ const TABLE: &str = "orders";
 const INDEXES: [&str; 2] = ["by-g", "by-l"];
 
 #[tokio::test]
-async fn what_564a2dec_left_when_it_was_killed_opens_whole() {
-    opens_whole(COMMIT, KILLED).await;
-}
-
-#[tokio::test]
-async fn indexes_settings_and_the_backup_of_564a2dec_still_work() {
-    let directory = data_directory();
-    let dev = Dev::start(&unpack(stored(COMMIT, KILLED), directory.path()));
-    check_features(&mut dev.http().await).await;
-    assert_eq!(dev.stop().status.code(), Some(0));
+async fn what_564a2dec_left_when_it_was_killed_opens_with_its_indexes_and_backup() {
+    opens_whole_and(COMMIT, KILLED, check_features).await;
 }
 
 /// Checks the table's indexes, settings and backup, and deletes 20 items.
