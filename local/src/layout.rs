@@ -304,6 +304,7 @@ fn node_config(
 ) -> NodeConfig {
     let copies = catalogue_copies(entries);
     NodeConfig {
+        commit: None,
         log: LogFormat::Text,
         node: NodeSection {
             id,
@@ -413,6 +414,7 @@ pub fn write_clients(
 
 fn router_config(config: &LocalConfig, made: &StoredSettings, entries: &[NodeEntry]) -> RouterConfig {
     RouterConfig {
+        commit: None,
         log: LogFormat::Text,
         http: HttpSection {
             listen: config.http,

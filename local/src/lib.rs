@@ -115,6 +115,8 @@ pub struct LocalConfig {
     pub metrics: MetricsRenderer,
     /// Whether the admin endpoint exports legacy series too.
     pub legacy_metrics: bool,
+    /// The commit of the running binary, if known.
+    pub commit: Option<&'static str>,
     /// Set to cancel startup.
     pub given_up: Arc<AtomicBool>,
 }
@@ -160,6 +162,7 @@ impl LocalConfig {
             routers: 1,
             legacy_metrics: true,
             metrics: Arc::new(String::new),
+            commit: None,
             given_up: Arc::default(),
         }
     }

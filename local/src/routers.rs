@@ -76,8 +76,9 @@ pub fn start(config: &LocalConfig, files: &[PathBuf]) -> Result<Vec<RouterHandle
 
 fn start_one(config: &LocalConfig, file: &Path) -> Result<RouterHandle, LocalError> {
     let fault = |reason: String| LocalError::Router(reason);
-    let router_config = RouterConfig::load_with(file, &config.overrides("router"))
+    let mut router_config = RouterConfig::load_with(file, &config.overrides("router"))
         .map_err(|error| fault(error.to_string()))?;
+    router_config.commit = config.commit;
     evenkeel_router::start(router_config, config.metrics.clone()).map_err(|error| fault(error.to_string()))
 }
 

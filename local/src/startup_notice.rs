@@ -101,6 +101,6 @@ async fn await_ports(client: &Client, entries: &[NodeEntry]) {
 /// Switches all WALs to the latest format, since all local nodes run the same binary. A failure is retried at the next
 /// start.
 async fn adopt_formats(client: &Client) {
-    let _ = tokio::time::timeout(ADOPT_TIMEOUT, client.adopt_formats()).await;
+    let _ = tokio::time::timeout(ADOPT_TIMEOUT, client.adopt_formats_unchecked()).await;
     client.close().await;
 }

@@ -158,7 +158,10 @@ fn start_nodes(
     let files: Vec<PathBuf> = entries.iter().map(|entry| node_file(data, entry.id)).collect();
     let started: Vec<Result<NodeHandle, NodeError>> = std::thread::scope(|scope| {
         let start = |file| {
-            move || evenkeel_node::start(NodeConfig::load_with(file, &config.overrides("node"))?, given_up)
+            move || {
+                let loaded = NodeConfig::load_with(file, &config.overrides("node"))?;
+                evenkeel_node::start(NodeConfig { commit: config.commit, ..loaded }, given_up)
+            }
         };
         let starting: Vec<_> = files.iter().map(|file| scope.spawn(start(file))).collect();
         let joined =

@@ -234,7 +234,7 @@ fn wait_for_catalogue(client_file: &Path) -> Result<(), BenchError> {
     };
     block_on(async {
         let client = timeout(TIMEOUT, connect).await.phase("waiting for the catalogue's leader")?;
-        let adopted = client.adopt_formats().await;
+        let adopted = client.adopt_formats_unchecked().await;
         client.close().await;
         adopted.map(drop).phase(PHASE)
     })

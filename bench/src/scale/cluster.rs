@@ -90,7 +90,7 @@ impl Cluster {
         let client = cluster.wait_for("the catalogue's leader", connect).await?;
         cluster.wait_until_healthy(&client).await?;
         cluster
-            .wait_for("the formats", async |_: &Cluster| client.adopt_formats().await.phase(PHASE))
+            .wait_for("the formats", async |_: &Cluster| client.adopt_formats_unchecked().await.phase(PHASE))
             .await?;
         Ok((cluster, client))
     }

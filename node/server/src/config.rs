@@ -42,6 +42,9 @@ const PARTITION_UNITS: RangeInclusive<u32> = 100..=1_000_000;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
+    /// The commit of the running binary, if known. Set by the host process, not by the file.
+    #[serde(skip)]
+    pub commit: Option<&'static str>,
     /// The process log format.
     #[serde(default)]
     pub log: LogFormat,

@@ -139,6 +139,8 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
     let limits = raise_limits();
     tracing::info!(
         node = config.node.id,
+        version = env!("CARGO_PKG_VERSION"),
+        commit = config.commit,
         shards = config.own().shards,
         memory_bytes = config.node.memory_bytes,
         ?limits,
@@ -153,6 +155,7 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
     let (mut node, names) =
         (NodeState::new(random(), config.own().shards, &settings(&config)), Arc::<DnsCache>::default());
     node.trust = trust;
+    node.commit = config.commit;
     let config = Arc::new(config);
     let (stop, stopped) = watch::channel(false);
     let archive_keys = archive.as_ref().map(ArchiveThread::keys);

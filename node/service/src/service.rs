@@ -61,6 +61,8 @@ pub struct Identity {
 pub struct NodeState {
     /// Chosen at random when the node starts.
     pub incarnation: u64,
+    /// The commit of the running binary, if known.
+    pub commit: Option<&'static str>,
     /// The reloadable settings.
     pub settings: Arc<LiveSettings>,
     /// Users, table names and security settings.
@@ -82,6 +84,7 @@ impl NodeState {
     pub fn new(incarnation: u64, shards: u16, settings: &Settings) -> NodeState {
         NodeState {
             incarnation,
+            commit: None,
             settings: Arc::new(LiveSettings::new(settings)),
             trust: Trust::new(None),
             reports: Arc::default(),

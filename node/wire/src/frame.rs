@@ -53,10 +53,9 @@ pub const POLICIES_SINCE_VERSION: u16 = 5;
 /// The versions of frames between the cores of nodes.
 pub const LINKS: VersionSupport = VersionSupport { lowest: 3, highest: 3, written: 3 };
 
-/// The previous release's [`REQUESTS`] and [`LINKS`]. Both releases must interoperate during an upgrade. Before the
-/// first release, these equal the current values.
+/// The previous release's [`REQUESTS`] and [`LINKS`]. Both releases must interoperate during an upgrade.
 const FORMER: [VersionSupport; 2] = [
-    VersionSupport { lowest: 2, highest: 2, written: 2 },
+    VersionSupport { lowest: 2, highest: 5, written: 2 },
     VersionSupport { lowest: 3, highest: 3, written: 3 },
 ];
 

@@ -27,6 +27,9 @@ const IDLE_TIMEOUT_SECONDS_DEFAULT: u32 = 75;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RouterConfig {
+    /// The commit of the running binary, if known. Set by the host process, not by the file.
+    #[serde(skip)]
+    pub commit: Option<&'static str>,
     /// How the log of the process is written.
     #[serde(default)]
     pub log: LogFormat,

@@ -219,6 +219,7 @@ fn host_name() -> String {
 /// The router's `/status` content.
 fn status_of(config: &RouterConfig, http_address: SocketAddr) -> Status {
     let status = Status::new("router");
+    status.set("commit", config.commit);
     status.set("cluster", config.cluster.id.as_str());
     status.set("zone", config.cluster.zone.clone());
     status.set("http", http_address.to_string());

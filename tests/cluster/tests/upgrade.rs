@@ -69,10 +69,34 @@ impl Upgraded {
             self.cluster.stop(at).await;
             self.cluster.start_again(at, program).await;
             self.cluster.until_whole().await;
+            if at == 0 {
+                self.finish_too_early().await;
+            }
         }
         applications.more(REQUESTS).await;
         self.sums = applications.stop(&mut self.cluster.http().await).await;
         self.check().await;
+    }
+
+    /// With one node exchanged, finalizing must change no WAL, and must fail if the releases' formats differ.
+    async fn finish_too_early(&self) {
+        let nodes = self.cluster.client.node_versions().await.expect("the nodes are known");
+        let protocols: BTreeSet<u16> =
+            nodes.into_iter().map(|node| node.versions.expect("it answers").requests.highest).collect();
+        let before = self.log_version().await;
+        let finished = self.finish().await;
+        assert_eq!(finished.status.code(), Some(i32::from(protocols.len() > 1)), "{finished:?}");
+        assert_eq!(self.log_version().await, before);
+    }
+
+    /// Runs `rollout --finish` as a script would, without `--yes`.
+    async fn finish(&self) -> Output {
+        let file = self.cluster.data.join("client.toml");
+        output(
+            binary::evenkeel(),
+            &["rollout".as_ref(), "--finish".as_ref(), "--cluster".as_ref(), file.as_ref()],
+        )
+        .await
     }
 
     /// Checks that idle data is unchanged and all replicas are equal.
@@ -142,9 +166,8 @@ async fn a_cluster_goes_up_and_back_under_load_until_its_formats_are_adopted() {
     upgraded.exchange(present).await;
     assert_eq!(upgraded.log_version().await, former_log, "logs keep their version until it is adopted");
     let advises_finish = upgraded.versions().await.contains("`evenkeel rollout --finish`");
-    for adoption in upgraded.cluster.client.adopt_formats().await.expect("the nodes are known") {
-        assert_eq!(adoption.result, Ok(()), "{}", adoption.core);
-    }
+    let finished = upgraded.finish().await;
+    assert!(finished.status.success(), "{finished:?}");
     assert!(!upgraded.versions().await.contains("rollout"), "none waits");
     let has_new_format = upgraded.log_version().await > former_log;
     assert_eq!(advises_finish, has_new_format, "`node versions` reports logs that wait, and only those");

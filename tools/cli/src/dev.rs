@@ -190,6 +190,7 @@ impl DevArguments {
         let (api, admin) = (self.addresses.api(PORT_DEFAULT), self.addresses.admin());
         self.regions.check([api.port(), admin.port(), self.beside.console_port.unwrap_or(0)])?;
         Ok(LocalConfig {
+            commit: crate::build_info::commit(),
             data: self.data.clone().unwrap_or_else(|| DATA_DEFAULT.into()),
             nodes: self.nodes,
             zones: self.zones,

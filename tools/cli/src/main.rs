@@ -7,6 +7,7 @@
 mod archive;
 mod audit;
 mod availability;
+mod build_info;
 mod canary;
 mod certs;
 mod clock;
@@ -62,12 +63,9 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The version, with the commit (build.rs).
-const VERSION: &str = env!("EVENKEEL_VERSION");
-
 /// The DynamoDB architecture as software anyone can run.
 #[derive(Parser)]
-#[command(name = "evenkeel", version = VERSION, max_term_width = 100, after_help = exit::help())]
+#[command(name = "evenkeel", version = build_info::version(), max_term_width = 100, after_help = exit::help())]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -238,7 +236,9 @@ fn main() -> ExitCode {
         Command::Archive(arguments) => archive::run(&arguments).map_err(Into::into),
         Command::Restore(arguments) => restore::run(&arguments).map_err(Into::into),
         Command::Recover(arguments) => recover::run(&arguments).map_err(Into::into),
-        Command::Bench(arguments) => evenkeel_bench::run(arguments, VERSION).map_err(Into::into),
+        Command::Bench(arguments) => {
+            evenkeel_bench::run(arguments, build_info::version()).map_err(Into::into)
+        }
         Command::Completions(arguments) => completions::run(&arguments).map_err(Into::into),
         Command::Manual(arguments) => manual::run(&arguments).map_err(Into::into),
     };

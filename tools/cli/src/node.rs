@@ -70,7 +70,7 @@ impl Server for NodeHandle {
     }
 
     fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, NodeError> {
-        evenkeel_node::start(config, given_up)
+        evenkeel_node::start(NodeConfig { commit: crate::build_info::commit(), ..config }, given_up)
     }
 
     async fn ended(&mut self) {

@@ -60,9 +60,11 @@ pub struct RolloutArguments {
     #[arg(long)]
     dry_run: bool,
     /// Finalize the upgrade: switch all nodes to the latest WAL format. Rollback is then impossible.
+    ///
+    /// Changes nothing unless every node responds, and all nodes and connected routers support the format.
     #[arg(long, conflicts_with_all = ["next", "former", "dry_run", "from"])]
     finish: bool,
-    /// Confirm --finish: nodes cannot be downgraded afterwards.
+    /// Confirm --finish: nodes cannot be downgraded afterwards. Required only in a terminal.
     #[arg(long, requires = "finish")]
     yes: bool,
 }

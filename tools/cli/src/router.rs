@@ -94,6 +94,7 @@ pub fn run(arguments: &RouterArguments) -> Result<(), RouterCommandError> {
 
 fn load(arguments: &RouterArguments) -> Result<RouterConfig, ConfigError> {
     let mut config = RouterConfig::load_with(&arguments.config, &Overrides::among(std::env::vars_os()))?;
+    config.commit = crate::build_info::commit();
     if let Some(port) = arguments.admin_port {
         config.admin.listen.set_port(port);
     }

@@ -112,6 +112,7 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
     let load = || S::load(file, &Overrides::among(std::env::vars_os()));
     let config = load().map_err(NodeError::from)?;
     let ServerInfo { log, needs, admin, status, cluster } = S::outline(&config);
+    status.set("commit", crate::build_info::commit());
     telemetry::log_as(log);
     let (readiness, status, known) = (Arc::<Readiness>::default(), Arc::new(status), UserSource::default());
     let legacy_metrics = admin.as_ref().is_some_and(AdminSection::exports_legacy_metrics);

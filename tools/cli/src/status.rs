@@ -10,12 +10,13 @@ use crate::encryption::EncryptionReport;
 use crate::nodes::life;
 use crate::output::{Output, columns, print, print_json, span};
 use crate::secrets::{CA_REPLACEMENT, CA_WARNING};
-use crate::{region, security};
+use crate::{region, security, versions};
 use clap::Args;
 use evenkeel_client::global_tables::GlobalTableRow;
 use evenkeel_client::health::{self, ClusterHealth, Problems};
 use evenkeel_client::{
     Blame, Client, ClusterState, CoreArchive, EndangeredPartition, HealingState, MetadataReport, NodeState,
+    NodeVersions,
 };
 use evenkeel_console::json_view::{self, awaited, has_single_copies, present};
 use evenkeel_console::outage::RECOVER;
@@ -57,6 +58,7 @@ pub struct Report {
     /// Out-of-sync replicas, failing jobs and stuck transactions.
     pub problems: Problems,
     servers: Vec<MetadataReport>,
+    versions: Vec<NodeVersions>,
     archive: Vec<CoreArchive>,
     encryption: EncryptionReport,
     global_tables: Vec<GlobalTableRow>,
@@ -73,14 +75,18 @@ impl Report {
         let servers = client.metadata_servers().await.unwrap_or_default();
         let rows = client.security_rows().await?;
         let (is_enforced, trusts_old_ca) = (rows.is_enforced(), rows.get(CA_REPLACEMENT).is_some());
-        let (archive, encryption) =
-            tokio::try_join!(client.archive_states(), EncryptionReport::read(client))?;
+        let (archive, encryption, versions) = tokio::try_join!(
+            client.archive_states(),
+            EncryptionReport::read(client),
+            client.node_versions()
+        )?;
         Ok(Report {
             is_enforced,
             trusts_old_ca,
             state,
             problems,
             servers,
+            versions,
             archive,
             encryption,
             global_tables: client.global_tables().await?,
@@ -97,6 +103,7 @@ impl Report {
         shown["security"]["trusts_old_ca"] = self.trusts_old_ca.into();
         shown["encryption"] = self.encryption.as_json();
         shown["global_tables"] = regions::as_json(&self.global_tables);
+        shown["versions"] = self.versions.iter().map(versions::as_json).collect();
         shown["check"] = check::as_json(&check::reasons(self));
         shown
     }
@@ -110,6 +117,7 @@ impl Report {
             + if self.is_enforced { "" } else { security::WARNING }
             + if self.trusts_old_ca { CA_WARNING } else { "" }
             + &region::status::summary(&self.global_tables, *now_ms)
+            + &versions::summary(&self.versions)
     }
 }
 

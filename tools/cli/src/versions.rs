@@ -5,7 +5,7 @@ use crate::output::{Output, columns, print, print_json};
 use evenkeel_client::{NodeVersions, VersionSupport, Versions};
 use evenkeel_storage::LOG_VERSION;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Runs the command.
 pub fn run(cluster: &ClusterArguments) -> Result<(), ClusterError> {
@@ -34,18 +34,36 @@ fn text(nodes: &[NodeVersions]) -> String {
             text += &format!("node {node} did not report its versions: {reason}\n");
         }
     }
-    let programs: BTreeSet<&str> = answers(nodes).map(|versions| versions.program.as_str()).collect();
-    if programs.len() > 1 {
+    let builds: BTreeSet<_> = answers(nodes).map(|of| (&of.program, of.requests.highest)).collect();
+    if builds.len() > 1 {
         text += "The nodes do not all run the same version yet. Finish this upgrade before you begin another one.\n";
     }
     text + &waiting(nodes).unwrap_or_default()
 }
 
-/// The WALs that await a format upgrade, if every node runs this build.
-fn waiting(nodes: &[NodeVersions]) -> Option<String> {
-    let is_done = nodes.iter().all(|node| {
-        node.versions.as_ref().is_ok_and(|versions| versions.program == env!("CARGO_PKG_VERSION"))
+/// One line with the version of the nodes that responded, or with the nodes of each version if there are several.
+pub fn summary(nodes: &[NodeVersions]) -> String {
+    let mut builds: BTreeMap<(&str, u16), Vec<String>> = BTreeMap::new();
+    for NodeVersions { node, versions } in nodes {
+        if let Ok(Versions { program, requests, .. }) = versions {
+            builds.entry((program, requests.highest)).or_default().push(node.to_string());
+        }
+    }
+    if builds.len() <= 1 {
+        return builds.keys().next().map_or_else(String::new, |(program, _)| format!("version {program}\n"));
+    }
+    let groups = builds.iter().map(|((program, protocol), nodes)| {
+        let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+        format!("{program} (protocol {protocol}) on {noun} {}", nodes.join(", "))
     });
+    format!("mixed versions: {}\n", groups.collect::<Vec<_>>().join("; "))
+}
+
+/// The WALs that await a format upgrade, if every node reads this build's formats.
+fn waiting(nodes: &[NodeVersions]) -> Option<String> {
+    let protocol = Versions::own(LOG_VERSION).requests.highest;
+    let is_done =
+        nodes.iter().all(|node| node.versions.as_ref().is_ok_and(|of| of.requests.highest == protocol));
     let is_older = |node: &&NodeVersions| node.versions.as_ref().is_ok_and(|of| of.log < LOG_VERSION);
     let older: Vec<String> = nodes.iter().filter(is_older).map(|node| node.node.to_string()).collect();
     (is_done && !older.is_empty()).then(|| {
@@ -67,13 +85,15 @@ fn range(spoken: VersionSupport) -> String {
     if lowest == highest { lowest.to_string() } else { format!("{lowest}-{highest}") }
 }
 
-fn as_json(node: &NodeVersions) -> Value {
+/// A node's versions, or the reason why it reported none.
+pub fn as_json(node: &NodeVersions) -> Value {
     let spoken =
         |of: VersionSupport| json!({ "lowest": of.lowest, "highest": of.highest, "written": of.written });
     match &node.versions {
         Ok(Versions { program, requests, links, log }) => json!({
             "node": node.node.0,
-            "program": program,
+            "program": program.split('+').next(),
+            "commit": program.split_once('+').map(|(_, commit)| commit),
             "requests": spoken(*requests),
             "links": spoken(*links),
             "log": log,
@@ -102,13 +122,27 @@ mod tests {
     }
 
     #[test]
-    fn logs_that_wait_are_named_once_every_node_runs_this_program() {
-        let this = env!("CARGO_PKG_VERSION");
-        let mut nodes = [node(1, this), node(2, this)];
+    fn the_commit_is_part_of_the_version_in_text_and_separate_in_json() {
+        let nodes = [node(1, "0.2.0+0123456789ab"), node(2, "0.1.0"), node(3, "0.1.0")];
+        assert_eq!(summary(&nodes[..1]), "version 0.2.0+0123456789ab\n");
+        assert_eq!(
+            summary(&nodes),
+            "mixed versions: 0.1.0 (protocol 3) on nodes 2, 3; 0.2.0+0123456789ab (protocol 3) on node 1\n"
+        );
+        let [new, old, _] = nodes.each_ref().map(as_json);
+        assert_eq!([&new["program"], &new["commit"], &old["program"]], ["0.2.0", "0123456789ab", "0.1.0"]);
+        assert_eq!(old["commit"], Value::Null);
+    }
+
+    #[test]
+    fn logs_that_wait_are_named_once_every_node_reads_the_latest_formats() {
+        let mut nodes =
+            [1, 2].map(|id| NodeVersions { node: NodeId(id), versions: Ok(Versions::own(LOG_VERSION)) });
         assert_eq!(waiting(&nodes), None);
         nodes[1].versions.as_mut().unwrap().log -= 1;
         assert!(text(&nodes).contains("rolled back: 2. Run `evenkeel rollout --finish`"), "{}", text(&nodes));
-        nodes[0] = node(1, "0.0.1");
+        nodes[0] = node(1, env!("CARGO_PKG_VERSION"));
+        assert!(text(&nodes).contains("do not all run the same version"), "{}", text(&nodes));
         assert_eq!(waiting(&nodes), None, "the upgrade comes first");
     }
 

@@ -10,20 +10,10 @@ fn said(arguments: &[&str]) -> String {
 }
 
 #[test]
-fn the_version_names_the_commit_of_a_checkout() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let commit = Command::new("git").args(["rev-parse", "HEAD"]).current_dir(&root).output().ok();
-    let commit = commit.filter(|output| output.status.success() && root.join(".git").exists());
-    let version = said(&["--version"]);
-    let release = concat!("evenkeel ", env!("CARGO_PKG_VERSION"));
-    let rest = version.strip_prefix(release).expect("the release comes first");
-    match commit {
-        Some(commit) => {
-            let commit = String::from_utf8(commit.stdout).expect("hexadecimal digits");
-            assert!(rest.starts_with(&format!(" ({} 20", &commit[..12])), "{version}");
-        }
-        None => assert_eq!(rest, "\n"),
-    }
+fn the_version_names_only_a_commit_that_the_build_was_given() {
+    let commit = option_env!("EVENKEEL_COMMIT").map(str::trim).filter(|commit| !commit.is_empty());
+    let suffix = commit.map(|commit| format!(" ({commit})")).unwrap_or_default();
+    assert_eq!(said(&["--version"]), format!("evenkeel {}{suffix}\n", env!("CARGO_PKG_VERSION")));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_storage::{AdoptError, Refused};
+use evenkeel_storage::{AdoptError, LOG_VERSION, Refused};
 use evenkeel_wire::message::{AdoptFormats, AskVersions, Done, Versions};
 use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::time::Duration;
@@ -12,10 +12,18 @@ use std::time::Duration;
 /// Polling interval until the WAL has a file for its next segment.
 const AGAIN_AFTER: Duration = Duration::from_millis(5);
 
+// Nodes report the WAL version that they write. Clients infer the one that they can read from the request version.
+const _: () =
+    assert!(LOG_VERSION == 5, "raise `REQUESTS.highest` with each WAL version, then update this check");
+
 impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) fn versions(&self, frame: &Frame) -> Result<Bytes, Rejection> {
         decode::<AskVersions>(frame).map_err(malformed)?;
-        Ok(reply(&frame.header, &Versions::own(self.shard.log_version())))
+        let mut versions = Versions::own(self.shard.log_version());
+        if let Some(commit) = self.node.commit {
+            versions.program.extend(["+", commit]);
+        }
+        Ok(reply(&frame.header, &versions))
     }
 
     /// Switches the WAL to the latest format, then notifies the other cores.

@@ -10,7 +10,7 @@ pub struct AskVersions {}
 /// The response to [`AskVersions`].
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct Versions {
-    /// The version of the program.
+    /// The version of the program, with its commit as build metadata if known: `0.2.0+0123456789ab`.
     pub program: String,
     /// The versions of requests.
     pub requests: VersionSupport,

@@ -4,6 +4,7 @@ use crate::client::Client;
 use crate::transport::exchange::ask_within;
 use evenkeel_caller::{Error, Target, join_all};
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId};
+use evenkeel_wire::frame::POLICIES_SINCE_VERSION;
 use evenkeel_wire::message::{AdoptFormats, AskVersions, NodeAddress, Versions};
 use evenkeel_wire::{Kind, decode};
 use std::time::Duration;
@@ -45,8 +46,25 @@ impl Client {
     /// earlier versions cannot read that format.
     ///
     /// # Errors
-    /// Read errors, if the nodes cannot be listed.
+    /// [`Error::Invalid`] if a node does not respond, or a node or connected router does not support the latest formats.
+    /// Read errors, if the nodes cannot be listed. In both cases no shard was switched.
     pub async fn adopt_formats(&self) -> Result<Vec<Adoption>, Error> {
+        let protocol = common_protocol(&self.node_versions().await?).map_err(Error::invalid)?;
+        // Earlier nodes do not track routers, and their formats need nothing of them.
+        if protocol >= POLICIES_SINCE_VERSION
+            && self.loaded_credentials().await?.iter().any(|report| report.has_old_routers)
+        {
+            return Err(Error::invalid(
+                "a connected router or canary does not support the latest formats; upgrade it first, or wait 30 s \
+                 if it has just stopped",
+            ));
+        }
+        self.adopt_formats_unchecked().await
+    }
+
+    /// [`Client::adopt_formats`] for callers that started every process from one binary. Nodes may be down.
+    #[doc(hidden)]
+    pub async fn adopt_formats_unchecked(&self) -> Result<Vec<Adoption>, Error> {
         let mut adoptions = Vec::new();
         for core in self.cores().await? {
             let link = self.inner().links.link(&core);
@@ -79,14 +97,34 @@ impl Client {
     }
 }
 
+/// The highest request version, if all nodes read it. Each WAL version comes with a new request version, so these nodes
+/// also read the same WAL versions. Program versions prove nothing: releases with different formats have shared one.
+fn common_protocol(nodes: &[NodeVersions]) -> Result<u16, String> {
+    let reported = nodes.iter().filter_map(|node| node.versions.as_ref().ok());
+    let latest = reported.map(|versions| versions.requests.highest).max().unwrap_or_default();
+    let obstacle = |NodeVersions { node, versions }: &NodeVersions| match versions {
+        Err(reason) => {
+            Some(format!("node {node} did not report its version ({reason}); start it, or remove it"))
+        }
+        Ok(Versions { program, requests, .. }) if requests.highest < latest => Some(format!(
+            "node {node} cannot read the latest formats: it runs {program} with protocol {}, not {latest}; upgrade it first",
+            requests.highest
+        )),
+        Ok(_) => None,
+    };
+    let obstacles: Vec<String> = nodes.iter().filter_map(obstacle).collect();
+    if obstacles.is_empty() { Ok(latest) } else { Err(obstacles.join("\n")) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::testing::Cluster;
     use crate::testing::inside::IncomingRequest;
     use evenkeel_caller::lock;
-    use evenkeel_wire::message::{ClusterState, NodeState, ShardLoad};
-    use std::sync::Mutex;
+    use evenkeel_trust::Credentials;
+    use evenkeel_wire::message::{ClusterState, CredentialReports, Done, NodeState, ShardLoad};
+    use std::sync::{Arc, Mutex};
 
     /// A cluster state with these nodes.
     fn state(nodes: &[NodeAddress]) -> ClusterState {
@@ -108,6 +146,66 @@ mod tests {
             waiting: Vec::new(),
             replace_after_ms: 0,
         }
+    }
+
+    /// A node that still writes WAL version 4.
+    fn release(program: &str, protocol: u16) -> Versions {
+        let mut versions = Versions { program: program.to_owned(), ..Versions::own(4) };
+        versions.requests.highest = protocol;
+        versions
+    }
+
+    /// Adopts formats on nodes of these releases, and checks that either all shards or none were switched.
+    async fn adopt(releases: [(&str, u16); 3], has_old_routers: bool) -> Result<(), String> {
+        let cluster = Cluster::with_nodes(3);
+        let state = state(&cluster.data().nodes);
+        let shards: u16 = state.nodes.iter().map(|node| node.address.shards).sum();
+        let versions = Mutex::new(releases.map(|(program, protocol)| release(program, protocol)).to_vec());
+        let mut credentials = Credentials::default();
+        credentials.has_old_routers = has_old_routers;
+        let reports = CredentialReports { reports: vec![(1, 0, credentials.encode())] };
+        let switched = Arc::new(Mutex::new(0));
+        let counter = switched.clone();
+        cluster.intercept(move |request| {
+            match request.kind() {
+                Some(Kind::DescribeCluster) => request.send(request.reply(&state)),
+                Some(Kind::AskVersions) => request.send(request.reply(&lock(&versions).pop().unwrap())),
+                Some(Kind::ListCredentials) => request.send(request.reply(&reports)),
+                Some(Kind::AdoptFormats) => {
+                    *lock(&counter) += 1;
+                    request.send(request.reply(&Done {}));
+                }
+                _ => return Some(request),
+            }
+            None
+        });
+        let result = cluster.client().await.adopt_formats().await;
+        assert_eq!(*lock(&switched), if result.is_ok() { shards } else { 0 }, "{result:?}");
+        result.map(drop).map_err(|error| error.to_string())
+    }
+
+    #[tokio::test]
+    async fn adoption_depends_on_readable_formats_and_not_on_version_strings() {
+        let error = adopt([("0.1.0", 5), ("0.1.0", 4), ("0.1.0", 4)], false).await.unwrap_err();
+        assert_eq!(error.matches("runs 0.1.0 with protocol 4, not 5").count(), 2, "{error}");
+        assert_eq!(adopt([("0.1.0", 5), ("0.2.0", 5), ("0.2.0+0123456789ab", 5)], false).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn an_old_router_prevents_adoption_unless_the_nodes_are_as_old() {
+        let error = adopt([("0.2.0", 5); 3], true).await.unwrap_err();
+        assert!(error.contains("router"), "{error}");
+        assert_eq!(adopt([("0.1.0", 4); 3], true).await, Ok(()));
+    }
+
+    #[test]
+    fn an_unreachable_node_prevents_adoption() {
+        let nodes = [
+            NodeVersions { node: NodeId(1), versions: Ok(release("0.2.0", 5)) },
+            NodeVersions { node: NodeId(2), versions: Err("timeout".to_owned()) },
+        ];
+        let error = common_protocol(&nodes).unwrap_err();
+        assert!(error.starts_with("node 2 did not report its version (timeout)"), "{error}");
     }
 
     #[tokio::test]

@@ -35,7 +35,8 @@ async fn a_table_of_564a2dec_becomes_global_and_a_rebuilt_region_rejoins_as_a_ne
     let mut orders = expected(COMMIT);
     orders.retain(|line| line.parse::<Value>().unwrap()["table"] == TABLE);
     let dev = Dev::start(&data);
-    dev.text_of(&["rollout", "--finish"]);
+    let finished = dev.text_of(&["rollout", "--finish"]);
+    assert!(finished.starts_with(concat!("version ", env!("CARGO_PKG_VERSION"))), "{finished}");
     dev.stop();
     let (dev, [us, eu]) = start(directory.path(), REGIONS, &[]).await;
     us.replicate(TABLE, &eu).await;

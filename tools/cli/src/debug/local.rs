@@ -58,7 +58,7 @@ pub async fn collect(arguments: &BundleArguments, missing: &Missing) -> Value {
     let client = AdminClient { credentials, authorities, bytes_max: RESPONSE_BYTES_MAX };
     let scrapes = addresses.iter().map(|address| scrape(address, &client, missing));
     json!({
-        "version": crate::VERSION,
+        "version": crate::build_info::version(),
         "system": {
             "kernel": evenkeel_driver::kernel_release(),
             "architecture": std::env::consts::ARCH,

@@ -91,6 +91,8 @@ impl Executor {
                 Step::Replace(machines, Package::Former) => self.take_back(&machines).await,
                 Step::Watch(lasts) => self.watch(lasts).await,
                 Step::Done => {
+                    let nodes = self.client.node_versions().await.unwrap_or_default();
+                    crate::versions::summary(&nodes).lines().for_each(announce);
                     announce(
                         "all machines run the new version; `evenkeel rollout --finish` finalizes the \
                          upgrade and rules out a rollback",

@@ -2,8 +2,8 @@
 
 use super::RolloutError;
 use crate::output::announce;
-use evenkeel_client::{Adoption, Client, ClientConfig, NodeVersions};
-use std::collections::BTreeSet;
+use crate::versions;
+use evenkeel_client::{Adoption, Client, ClientConfig, Error};
 use std::io::{self, IsTerminal};
 use std::path::Path;
 
@@ -20,34 +20,16 @@ pub async fn run(cluster: &Path, is_sure: bool) -> Result<(), RolloutError> {
 }
 
 async fn finish(client: &Client) -> Result<(), RolloutError> {
-    common_program(&client.node_versions().await?).map_err(RolloutError::Unfinished)?;
-    let adoptions = client.adopt_formats().await?;
+    versions::summary(&client.node_versions().await?).lines().for_each(announce);
+    let adoptions = client.adopt_formats().await.map_err(|error| match error {
+        Error::Invalid { message } => RolloutError::Refused(message),
+        error => error.into(),
+    })?;
     match left(&adoptions) {
         Some(left) => Err(RolloutError::Unfinished(left)),
         None => {
             announce(format_args!("all {} cores write the latest WAL format", adoptions.len()));
             Ok(())
-        }
-    }
-}
-
-/// Fails unless all nodes report the same build, since another might not read the new format.
-fn common_program(nodes: &[NodeVersions]) -> Result<(), String> {
-    let mut programs = BTreeSet::new();
-    for NodeVersions { node, versions } in nodes {
-        let versions = versions.as_ref().map_err(|reason| {
-            format!("node {node} did not report its version ({reason}); start it, or remove it")
-        })?;
-        programs.insert(versions.program.as_str());
-    }
-    match programs.len() {
-        0 | 1 => Ok(()),
-        _ => {
-            let programs: Vec<&str> = programs.into_iter().collect();
-            Err(format!(
-                "the nodes run different versions: {}; complete the rollout first",
-                programs.join(", ")
-            ))
         }
     }
 }
@@ -65,24 +47,7 @@ fn left(adoptions: &[Adoption]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_client::{VersionSupport, Versions};
     use evenkeel_model::{NodeId, ShardAddr, ShardId};
-
-    #[test]
-    fn a_cluster_is_finished_only_if_all_nodes_run_one_program() {
-        let node = |id: u32, program: Option<&str>| {
-            let spoken = VersionSupport { lowest: 2, highest: 3, written: 3 };
-            let program = program.map(str::to_owned).ok_or_else(|| "no answer".to_owned());
-            let versions =
-                program.map(|program| Versions { program, requests: spoken, links: spoken, log: 2 });
-            NodeVersions { node: NodeId(id), versions }
-        };
-        assert_eq!(common_program(&[node(1, Some("1.0")), node(2, Some("1.0"))]), Ok(()));
-        let mixed = common_program(&[node(1, Some("1.0")), node(2, Some("1.1"))]).unwrap_err();
-        assert!(mixed.contains("1.0, 1.1"), "{mixed}");
-        let silent = common_program(&[node(1, Some("1.0")), node(2, None)]).unwrap_err();
-        assert!(silent.contains("node 2") && silent.contains("no answer"), "{silent}");
-    }
 
     #[test]
     fn each_core_that_did_not_follow_is_named() {

@@ -74,6 +74,7 @@ mod tests {
         let (problems, servers, archive, encryption) = Default::default();
         let state = state(vec![node(1, "a", NodeStatus::Up, 7)]);
         let mut report = Report {
+            versions: Vec::new(),
             state,
             problems,
             servers,
