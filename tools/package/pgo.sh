@@ -8,7 +8,7 @@ set -euo pipefail
 
 directory=$(realpath -m "${1:?usage: pgo.sh DIRECTORY}")
 host=$(rustc --print host-tuple)
-binary=$directory/$host/release/evenkeel
+binary=$directory/$host/dist/evenkeel
 profdata=${LLVM_PROFDATA:-$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata}
 llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 if [[ $("$profdata" --version 2>&1) != *"version $llvm."* ]]; then
@@ -23,7 +23,7 @@ trap '[ -z "$server" ] || { kill "$server" && wait "$server"; } || true; rm -rf 
 
 # With --target, the flag does not apply to build scripts.
 build() {
-    RUSTFLAGS="${RUSTFLAGS:-} $1" cargo build --release --target "$host" --target-dir "$directory"
+    RUSTFLAGS="${RUSTFLAGS:-} $1" cargo build --profile dist --target "$host" --target-dir "$directory"
 }
 
 build -Cprofile-generate

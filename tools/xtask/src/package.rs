@@ -1,15 +1,17 @@
-//! `cargo xtask package`: builds the Debian package of the release build.
+//! `cargo xtask package`: builds the Debian package and the tarball.
 //!
 //! It lays out a tree for dpkg-deb. cargo-deb would be an extra install, and would not generate completions, manual
 //! pages or notices either.
 
 mod notices;
 mod shared_libraries;
+mod version;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use self::shared_libraries::SharedLibraries;
+use self::version::{BinaryVersion, COMMIT_VARIABLE, commit_of_checkout};
 use crate::failure::Failure;
 use crate::run::Call;
 use crate::workspace::Workspace;
@@ -35,6 +37,17 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "usr/share/zsh/vendor-completions/_evenkeel"),
 ];
 
+/// Arguments of `cargo xtask package`.
+#[derive(clap::Args)]
+pub struct Arguments {
+    /// Optimise with a profile of a training run; builds twice, and needs llvm-profdata
+    #[arg(long)]
+    pgo: bool,
+    /// Package this binary instead of building one; it determines the version and commit
+    #[arg(long, value_name = "FILE", conflicts_with = "pgo")]
+    binary: Option<PathBuf>,
+}
+
 /// The files of a package, as they are installed.
 struct Tree(PathBuf);
 
@@ -47,33 +60,40 @@ struct Build {
     installed_kib: String,
 }
 
-/// Builds the program and the package; the last line that it prints is the package's path.
-pub fn run(workspace: &Workspace, pgo: bool) -> Result<(), Failure> {
+/// Builds both packages. The last two lines that it prints are the paths of the tarball and the Debian package.
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
     let target = workspace.metadata()?.target_directory.into_std_path_buf();
-    let binary = if pgo {
-        Call::new("bash tools/package/pgo.sh").path(&target.join("pgo")).run(&workspace.root)?;
-        target.join("pgo/evenkeel")
-    } else {
-        Call::new("cargo build --release").run(&workspace.root)?;
-        target.join("release/evenkeel")
+    let binary = match &arguments.binary {
+        Some(binary) => fs::canonicalize(binary).map_err(Failure::file(binary))?,
+        None => build_binary(workspace, &target, arguments.pgo)?,
     };
+    let said = |call: Call| call.output(&workspace.root).map(text);
+    let line = said(evenkeel(&binary, "--version"))?;
+    let version = BinaryVersion::parse(&line).ok_or_else(|| Failure::Format {
+        path: binary.clone(),
+        message: format!("unexpected output of --version: {:?}", line.lines().next().unwrap_or_default()),
+    })?;
+    if version.commit.is_none() {
+        println!("package: warning: the binary has no commit; build it with {COMMIT_VARIABLE} set");
+    }
     let needs = SharedLibraries::of(&binary, &workspace.root)?;
     judge(&needs.missing())?;
     // What an earlier run has left must not get into the package, or be taken for it.
-    let (tree, packages) = (Tree(target.join("debian-tree")), target.join("debian"));
-    for directory in [&tree.0, &packages] {
+    let (tree, packages, tarballs) =
+        (Tree(target.join("debian-tree")), target.join("debian"), target.join("tarball"));
+    for directory in [&tree.0, &packages, &tarballs] {
         if directory.exists() {
             fs::remove_dir_all(directory).map_err(Failure::file(directory))?;
         }
         fs::create_dir_all(directory).map_err(Failure::file(directory))?;
     }
     lay_out(workspace, &tree, &binary)?;
-    let said = |call: Call| Ok::<_, Failure>(text(call.output(&workspace.root)?));
-    let commit = said(commit_call())?;
-    let (commit, seconds) = commit.split_once(' ').unwrap_or((commit.as_str(), "0"));
+    let (minute, seconds) = version.commit_time(&workspace.root).unzip();
+    // Fixed file times make the packages reproducible.
+    let seconds = seconds.as_deref().unwrap_or("0");
     let size = said(Call::new("du --summarize --apparent-size --block-size=1024").path(&tree.0))?;
     let build = Build {
-        version: format!("{}+git{commit}", env!("CARGO_PKG_VERSION")),
+        version: version.package_version(minute),
         architecture: said(Call::new("dpkg --print-architecture"))?,
         glibc: needs.glibc(),
         installed_kib: size.split_whitespace().next().unwrap_or("0").to_owned(),
@@ -83,10 +103,26 @@ pub fn run(workspace: &Workspace, pgo: bool) -> Result<(), Failure> {
     Call::new("chmod --recursive u=rwX,go=rX").path(&tree.0).run(&workspace.root)?;
     let package = packages.join(format!("evenkeel_{}_{}.deb", build.version, build.architecture));
     let pack = Call::new("dpkg-deb --root-owner-group -Zxz --build").path(&tree.0).path(&package);
-    // Make the package reproducible.
     pack.with("SOURCE_DATE_EPOCH", seconds).run(&workspace.root)?;
-    println!("{}", package.display());
+    let name = format!("evenkeel-{}-linux-{}", build.version, build.architecture);
+    let tarball = tarballs.join(format!("{name}.tar.gz"));
+    let tar = format!(
+        "tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner --mtime=@{seconds} \
+         --transform=s,^usr,{name}, usr/bin usr/share --file"
+    );
+    Call::new(&tar).path(&tarball).run(&tree.0)?;
+    println!("{}\n{}", tarball.display(), package.display());
     Ok(())
+}
+
+/// Builds the binary with its commit, and returns its path.
+fn build_binary(workspace: &Workspace, target: &Path, pgo: bool) -> Result<PathBuf, Failure> {
+    let (call, binary) = match pgo {
+        true => (Call::new("bash tools/package/pgo.sh").path(&target.join("pgo")), "pgo/evenkeel"),
+        false => (Call::new("cargo build --profile dist"), "dist/evenkeel"),
+    };
+    call.with(COMMIT_VARIABLE, commit_of_checkout(&workspace.root)?).run(&workspace.root)?;
+    Ok(target.join(binary))
 }
 
 /// Fails if the binary links libraries that a system may lack. Checks the test build, which links the same ones as a
@@ -114,25 +150,18 @@ fn lay_out(workspace: &Workspace, tree: &Tree, binary: &Path) -> Result<(), Fail
     let settings = FILES.iter().filter(|(_, to)| to.starts_with("etc/")).map(|(_, to)| format!("/{to}\n"));
     tree.write("DEBIAN/conffiles", settings.collect::<String>())?;
     tree.write("usr/share/doc/evenkeel/copyright", notices::text(workspace)?)?;
-    let evenkeel = |command: &str| {
-        let mut call = Call::new(command);
-        call.words.insert(0, binary.display().to_string());
-        call
-    };
     for (shell, path) in COMPLETIONS {
-        tree.write(path, evenkeel(&format!("completions {shell}")).output(&workspace.root)?)?;
+        tree.write(path, evenkeel(binary, &format!("completions {shell}")).output(&workspace.root)?)?;
     }
     let pages = tree.0.join("usr/share/man/man1");
-    evenkeel("manual").path(&pages).run(&workspace.root)?;
+    evenkeel(binary, "manual").path(&pages).run(&workspace.root)?;
     let changes = tree.0.join("usr/share/doc/evenkeel/changelog");
     Call::new("gzip --best --no-name --recursive").path(&pages).path(&changes).run(&workspace.root)
 }
 
-/// Queries git for the commit and its time, which form an increasing version, and for that time in seconds.
-fn commit_call() -> Call {
-    let line = "git -c log.showSignature=false log -1 --abbrev=12 --date=format-local:%Y%m%d%H%M";
-    let mut call = Call::new(line).with("TZ", "UTC");
-    call.words.push("--format=%cd.%h %ct".to_owned());
+fn evenkeel(binary: &Path, command: &str) -> Call {
+    let mut call = Call::new(command);
+    call.words.insert(0, binary.display().to_string());
     call
 }
 
