@@ -1,11 +1,11 @@
 //! One attempt at one replica, and what its reply implies for the next one.
 
-use crate::{Caller, Deadline, LaneChoice, Outcome, Replicas, Route, Target, Transport, lock};
+use crate::{Caller, Deadline, LaneChoice, Outcome, Replicas, RequestWriter, Route, Target, Transport, lock};
 use evenkeel_model::{NodeId, ShardAddr};
 use evenkeel_wire::message::{
     ArchivedLookupResponse, ArchivedRedirect, LookupResponse, NodeAddress, Redirect,
 };
-use evenkeel_wire::{Frame, Kind, Message, Refusal, RefusalCode, decode};
+use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode};
 use std::sync::Arc;
 
 /// What a failed attempt implies for the next one.
@@ -85,11 +85,10 @@ impl<T: Transport> Caller<'_, T> {
         link: &T::Link,
         hint: &mut Hint,
         lane: LaneChoice,
-        message: &impl Message,
+        encode: impl FnOnce(RequestWriter<'_>),
         deadline: T::Instant,
     ) -> Result<Frame, Failure> {
-        let reply =
-            self.0.exchange(link, lane, |out| out.write(message), self.deadline(deadline, None)).await;
+        let reply = self.0.exchange(link, lane, encode, self.deadline(deadline, None)).await;
         self.classify(link, hint, reply)
     }
 

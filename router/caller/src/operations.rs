@@ -115,7 +115,10 @@ pub struct GetItem<'a> {
 
 impl Request for GetItem<'_> {
     type Answer = Option<StoredItem>;
-    const EFFECT: Effect = Effect::Read;
+
+    fn effect(&self) -> Effect {
+        Effect::Read
+    }
 
     fn is_eventual(&self) -> bool {
         self.consistency == Consistency::Eventual
@@ -152,7 +155,10 @@ pub struct WriteItem<'a> {
 impl Request for WriteItem<'_> {
     /// A failed condition is a reply, and does not count as a failed request.
     type Answer = Result<Written, Error>;
-    const EFFECT: Effect = Effect::RepeatableWrite;
+
+    fn effect(&self) -> Effect {
+        Effect::RepeatableWrite
+    }
 
     fn payload_bytes(&self) -> usize {
         let change = match self.change {

@@ -16,11 +16,13 @@ const _: () = assert!(STORED_ITEM_BYTES_MAX <= PAYLOAD_BYTES_MAX, "every item fi
 pub trait Request {
     /// The decoded reply.
     type Answer;
-    /// Whether it writes, and may be retried.
-    const EFFECT: Effect;
-    /// Which lane it takes.
-    const LANE: LaneChoice = LaneChoice::BySize;
 
+    /// Whether it writes, and may be retried.
+    fn effect(&self) -> Effect;
+    /// Which lane it takes.
+    fn lane(&self) -> LaneChoice {
+        LaneChoice::BySize
+    }
     /// Whether any replica may answer it from its own state.
     fn is_eventual(&self) -> bool {
         false

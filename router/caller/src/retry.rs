@@ -54,19 +54,23 @@ struct Progress<'o, T: Transport> {
 
 impl<'t, T: Transport> Caller<'t, T> {
     /// Runs a request, with retries, until its deadline.
-    pub async fn call<Q: Request>(self, request: &Q, options: Options<'_, T>) -> Result<Q::Answer, Error> {
+    pub async fn call<Q: Request + ?Sized>(
+        self,
+        request: &Q,
+        options: Options<'_, T>,
+    ) -> Result<Q::Answer, Error> {
         self.counters().requests.add(1);
         let mut progress =
             self.begin(request, options).await.inspect_err(|error| self.counters().failed(error))?;
         self.retry_loop(request, &mut progress).await.inspect_err(|error| self.counters().failed(error))
     }
 
-    async fn begin<'o, Q: Request>(
+    async fn begin<'o, Q: Request + ?Sized>(
         self,
         request: &Q,
         mut options: Options<'o, T>,
     ) -> Result<Progress<'o, T>, Error> {
-        let mut call = self.new_call(Q::EFFECT, options.deadline);
+        let mut call = self.new_call(request.effect(), options.deadline);
         let resolved = self.resolve(&request.destination(), &mut options, &mut call).await?;
         check_payload(request.payload_bytes())?;
         Ok(Progress { call, resolved, options, hint: Hint::default() })
@@ -91,7 +95,7 @@ impl<'t, T: Transport> Caller<'t, T> {
             }
             let hint = self.hedge_replica(request, &route).filter(|_| lock(hedging).may_ask_again());
             let Some(hint) = hint else { return first.await };
-            let call = self.new_call(Q::EFFECT, options.deadline);
+            let call = self.new_call(request.effect(), options.deadline);
             let options = Options { now: None, ..options };
             let mut second = Progress { call, resolved: Resolution::known(route), options, hint };
             self.first_success(first, pin!(self.retry_loop(request, &mut second))).await
@@ -129,7 +133,7 @@ impl<'t, T: Transport> Caller<'t, T> {
         result
     }
 
-    async fn retry_loop<Q: Request>(
+    async fn retry_loop<Q: Request + ?Sized>(
         self,
         request: &Q,
         progress: &mut Progress<'_, T>,
@@ -153,18 +157,18 @@ impl<'t, T: Transport> Caller<'t, T> {
                 }
             };
             // Boxed to keep the futures of requests small.
-            Box::pin(self.prepare_retry(request.destination(), Q::EFFECT, progress, failure)).await?;
+            Box::pin(self.prepare_retry(request.destination(), request.effect(), progress, failure)).await?;
         }
     }
 
     /// Sends an attempt, and the look-up if that is still due.
-    fn send<Q: Request>(
+    fn send<Q: Request + ?Sized>(
         self,
         request: &Q,
         link: &T::Link,
         Progress { call, resolved, options, .. }: &mut Progress<'_, T>,
     ) -> impl Future<Output = Result<Frame, Failure>> {
-        self.piggyback_lookup(link, Q::EFFECT, &request.destination(), resolved, options.deadline);
+        self.piggyback_lookup(link, request.effect(), &request.destination(), resolved, options.deadline);
         let (route, is_repeated, trace) = (&*resolved.route, call.is_uncertain(), options.trace);
         let untraced = move |out: RequestWriter<'_>| match is_repeated {
             false => request.encode(route, out),
@@ -175,7 +179,7 @@ impl<'t, T: Transport> Caller<'t, T> {
             None => untraced(out),
         };
         trace.inspect(|trace| T::trace_attempt(trace, T::peer(link)));
-        self.0.exchange(link, Q::LANE, encode, self.deadline(options.deadline, options.now.take()))
+        self.0.exchange(link, request.lane(), encode, self.deadline(options.deadline, options.now.take()))
     }
 
     /// Backs off and updates the route after a failed attempt, or ends the request with its error.
@@ -222,7 +226,12 @@ impl<'t, T: Transport> Caller<'t, T> {
     }
 
     /// The first attempt of an eventually consistent read stays in the client's zone.
-    fn replica_for<'a>(self, request: &impl Request, hint: &'a Hint, route: &'a Route) -> &'a Target {
+    fn replica_for<'a>(
+        self,
+        request: &(impl Request + ?Sized),
+        hint: &'a Hint,
+        route: &'a Route,
+    ) -> &'a Target {
         let zone = self.0.state().zone.as_ref().filter(|_| request.is_eventual() && hint.avoid.is_none());
         let near = zone.and_then(|zone| route.replicas.near(zone, |target| self.0.is_usable(target)));
         near.unwrap_or_else(|| self.next_replica(hint, &route.replicas))
@@ -257,8 +266,8 @@ impl<'t, T: Transport> Caller<'t, T> {
 }
 
 /// If the reply to a write is malformed, the outcome is unknown.
-fn decode_reply<Q: Request>(request: &Q, route: &Route, frame: &Frame) -> Result<Q::Answer, Error> {
-    request.read(route, frame).map_err(|error| match Q::EFFECT {
+fn decode_reply<Q: Request + ?Sized>(request: &Q, route: &Route, frame: &Frame) -> Result<Q::Answer, Error> {
+    request.read(route, frame).map_err(|error| match request.effect() {
         Effect::Read => Error::internal(error),
         Effect::Write | Effect::RepeatableWrite => Error::OutcomeUnknown { message: error.to_string() },
     })

@@ -2,6 +2,7 @@
 
 use crate::admin::control::{Control, ControlMessage, control_requests};
 use crate::client::Client;
+use crate::erased::{AnyAnswer, AnyRequest, BoxFuture, Erased};
 use bytes::BytesMut;
 use evenkeel_caller::{Destination, Effect, Error, Request, RequestWriter, Route};
 use evenkeel_wire::message::{AppendAudit, AuditAck, OnBehalf, ReadAudit};
@@ -65,24 +66,34 @@ fn read_page(frame: &Frame) -> Result<AuditPage, DecodeError> {
 
 impl Client {
     /// Sends a change to the control plane, together with the user that it is made for.
-    pub(crate) async fn manage<M: ControlMessage>(&self, message: &M) -> Result<M::Answer, Error> {
-        let deadline = self.deadline();
-        if let Some(Delegation { event, is_recorded }) = self.delegation.as_deref() {
-            match self.inner().call(&Delegated(event, Control(message)), deadline).await {
-                Err(error) if is_unsupported(&error, Kind::OnBehalf) => {}
-                result => return result.inspect(|_| is_recorded.store(true, Ordering::Relaxed)),
+    pub(crate) async fn submit<M: ControlMessage>(&self, message: &M) -> Result<M::Answer, Error> {
+        self.manage(&Erased(&Control(message))).await.map(AnyAnswer::downcast)
+    }
+
+    /// The non-generic part of [`submit`](Client::submit). The gate checks that the binary has one copy of it.
+    fn manage<'a>(&'a self, request: &'a AnyRequest<'a>) -> BoxFuture<'a, Result<AnyAnswer, Error>> {
+        Box::pin(async move {
+            let deadline = self.deadline();
+            if let Some(Delegation { event, is_recorded }) = self.delegation.as_deref() {
+                match self.inner().call_any(&Delegated(event, request), deadline).await {
+                    Err(error) if is_unsupported(&error, Kind::OnBehalf) => {}
+                    result => return result.inspect(|_| is_recorded.store(true, Ordering::Relaxed)),
+                }
             }
-        }
-        self.inner().call(&Control(message), deadline).await
+            self.inner().call_any(request, deadline).await
+        })
     }
 }
 
 /// A request wrapped with its event.
-struct Delegated<'a, Q>(&'a str, Q);
+struct Delegated<'a>(&'a str, &'a AnyRequest<'a>);
 
-impl<Q: Request> Request for Delegated<'_, Q> {
-    type Answer = Q::Answer;
-    const EFFECT: Effect = Q::EFFECT;
+impl Request for Delegated<'_> {
+    type Answer = AnyAnswer;
+
+    fn effect(&self) -> Effect {
+        self.1.effect()
+    }
 
     fn destination(&self) -> Destination<'_> {
         self.1.destination()
@@ -94,7 +105,7 @@ impl<Q: Request> Request for Delegated<'_, Q> {
         out.write(&OnBehalf { event: self.0.to_owned(), frame: frame.into() });
     }
 
-    fn read(&self, route: &Route, frame: &Frame) -> Result<Q::Answer, DecodeError> {
+    fn read(&self, route: &Route, frame: &Frame) -> Result<AnyAnswer, DecodeError> {
         self.1.read(route, frame)
     }
 }

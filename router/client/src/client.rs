@@ -6,6 +6,7 @@ use crate::admin::user_cache::{UserCache, run_asker, run_follower};
 use crate::api::streams::{FeedShard, StreamId};
 use crate::audit::Delegation;
 use crate::config::ClientConfig;
+use crate::erased::{AnyAnswer, AnyRequest, BoxFuture, Erased};
 use crate::file::ClientFileError;
 use crate::limits::{CATALOGUE_READ_TIMEOUT, TIMEOUT_MAX};
 use crate::routing::catalogue::CatalogueReplicas;
@@ -116,53 +117,59 @@ impl Client {
     /// [`Error::Invalid`] for a configuration that cannot be used; [`Error::Seeds`] with the failure of each seed; failures
     /// to read the catalogue, of which one row is enough.
     pub async fn connect(config: ClientConfig) -> Result<Client, Error> {
-        if config.tells_as.as_deref() == Some("") {
-            return Err(Error::invalid("report_as (tells_as): the application name must not be empty"));
-        }
-        let hedging = config.hedge.map(Hedging::new).transpose()?.map(Mutex::new);
-        let counters = Arc::new(Counters::default());
-        let links = Arc::new(Links::new(Arc::new(dialer(&config, counters.clone())?)));
-        let routes_max = config.cached_routes;
-        let inner = Arc::new(Inner {
-            lookups: Arc::new(Lookups::new(links.clone(), counters.clone(), routes_max, random())),
-            links,
-            holders: CatalogueReplicas::default(),
-            shards: FanOutCache::default(),
-            counts: FanOutCache::default(),
-            index_samples: FanOutCache::default(),
-            tables_as_of: AtomicU64::new(0),
-            mirror: UserCache::new(),
-            state: CallerState {
-                retry: config.retry,
-                budget: Mutex::new(RetryBudget::new(config.retry_budget, 0)),
-                zone: config.zone.clone(),
-                hedging,
-                tokens: Tokens::new(u128::from(random()) << 64 | u128::from(random())),
-                counters,
-                closed: AtomicBool::new(false),
-            },
-            timing: Timing::new(),
-            started: Instant::now(),
-            in_flight: InFlight::default(),
-            observed: AvailabilityRecorder::new(&config),
-            config,
-        });
-        if let Err(error) = inner.begin().await {
-            inner.close();
-            return Err(error);
-        }
-        let mut tasks =
-            vec![tokio::spawn(run_finder(inner.clone())), tokio::spawn(poll_revocations(inner.clone()))];
-        if inner.config.follow_users {
-            tasks.push(tokio::spawn(run_asker(inner.clone())));
-            tasks.push(tokio::spawn(run_follower(inner.clone())));
-        }
-        let tasks = tasks.iter().map(JoinHandle::abort_handle).collect();
-        let client = Client::of(Arc::new(Owner { inner, tasks }));
-        if client.inner().observed.is_some() {
-            tokio::spawn(run_teller(client.weak()));
-        }
-        Ok(client)
+        Client::start(config).await
+    }
+
+    fn start(config: ClientConfig) -> BoxFuture<'static, Result<Client, Error>> {
+        Box::pin(async move {
+            if config.tells_as.as_deref() == Some("") {
+                return Err(Error::invalid("report_as (tells_as): the application name must not be empty"));
+            }
+            let hedging = config.hedge.map(Hedging::new).transpose()?.map(Mutex::new);
+            let counters = Arc::new(Counters::default());
+            let links = Arc::new(Links::new(Arc::new(dialer(&config, counters.clone())?)));
+            let routes_max = config.cached_routes;
+            let inner = Arc::new(Inner {
+                lookups: Arc::new(Lookups::new(links.clone(), counters.clone(), routes_max, random())),
+                links,
+                holders: CatalogueReplicas::default(),
+                shards: FanOutCache::default(),
+                counts: FanOutCache::default(),
+                index_samples: FanOutCache::default(),
+                tables_as_of: AtomicU64::new(0),
+                mirror: UserCache::new(),
+                state: CallerState {
+                    retry: config.retry,
+                    budget: Mutex::new(RetryBudget::new(config.retry_budget, 0)),
+                    zone: config.zone.clone(),
+                    hedging,
+                    tokens: Tokens::new(u128::from(random()) << 64 | u128::from(random())),
+                    counters,
+                    closed: AtomicBool::new(false),
+                },
+                timing: Timing::new(),
+                started: Instant::now(),
+                in_flight: InFlight::default(),
+                observed: AvailabilityRecorder::new(&config),
+                config,
+            });
+            if let Err(error) = inner.begin().await {
+                inner.close();
+                return Err(error);
+            }
+            let mut tasks =
+                vec![tokio::spawn(run_finder(inner.clone())), tokio::spawn(poll_revocations(inner.clone()))];
+            if inner.config.follow_users {
+                tasks.push(tokio::spawn(run_asker(inner.clone())));
+                tasks.push(tokio::spawn(run_follower(inner.clone())));
+            }
+            let tasks = tasks.iter().map(JoinHandle::abort_handle).collect();
+            let client = Client::of(Arc::new(Owner { inner, tasks }));
+            if client.inner().observed.is_some() {
+                tokio::spawn(run_teller(client.weak()));
+            }
+            Ok(client)
+        })
     }
 
     fn of(owner: Arc<Owner>) -> Client {
@@ -257,9 +264,23 @@ impl Client {
 
 impl Inner {
     /// Runs an operation that consists of one untraced request.
-    pub(crate) async fn call<Q: Request>(&self, request: &Q, deadline: Instant) -> Result<Q::Answer, Error> {
-        let _begun = self.in_flight.begin()?;
-        Caller(self).call(request, Options::until(deadline)).await
+    pub(crate) async fn call<Q>(&self, request: &Q, deadline: Instant) -> Result<Q::Answer, Error>
+    where
+        Q: Request<Answer: Send + Sync + 'static> + Sync,
+    {
+        self.call_any(&Erased(request), deadline).await.map(AnyAnswer::downcast)
+    }
+
+    /// Like [`call`](Inner::call), for an erased request.
+    pub(crate) fn call_any<'a>(
+        &'a self,
+        request: &'a AnyRequest<'a>,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<AnyAnswer, Error>> {
+        Box::pin(async move {
+            let _begun = self.in_flight.begin()?;
+            Caller(self).call(request, Options::until(deadline)).await
+        })
     }
 
     /// Finds the cluster and its metadata servers.

@@ -4,12 +4,13 @@ pub use evenkeel_wire::message::{ArchiveKeyState, ChangeKeys, EncryptionState, N
 
 use crate::admin::control::{Control, control_requests};
 use crate::client::Client;
+use crate::erased::AnyMessage;
 use crate::limits::CONNECT_TIMEOUT;
 use crate::transport::exchange::ask_within;
 use evenkeel_caller::{Error, join_all};
 use evenkeel_model::{NodeId, ShardId};
 use evenkeel_wire::message::AskEncryption;
-use evenkeel_wire::{Kind, Message, decode};
+use evenkeel_wire::{Kind, decode};
 use std::time::Duration;
 
 /// The prefix of the security rows that name the root key for `KMSMasterKeyId`.
@@ -47,7 +48,7 @@ pub async fn change_keys(client: &Client, nodes: &[NodeId], change: ChangeKeys) 
 async fn ask_all(
     client: &Client,
     nodes: &[NodeId],
-    request: &impl Message,
+    request: &dyn AnyMessage,
     timeout: Duration,
 ) -> Result<NodeKeys, Error> {
     let mut targets = if nodes.is_empty() { Vec::new() } else { client.cores().await? };

@@ -35,14 +35,14 @@ impl Client {
     /// [`Client::update_table`].
     pub async fn change_replicas(&self, table: &str, change: ReplicaChange) -> Result<GlobalTableRow, Error> {
         let request = ChangeReplicas { table: name_of(table).to_owned(), change };
-        self.manage(&request).await.map_err(|error| with_name(error, table))
+        self.submit(&request).await.map_err(|error| with_name(error, table))
     }
 
     /// Removes a replica without its region's consent. Its writes after [`Link::received`] may be lost. The returned
     /// row lists it as [`GlobalTableRow::expelled`] if a remaining region has yet to agree.
     pub async fn expel_replica(&self, table: &str, region: &str) -> Result<GlobalTableRow, Error> {
         let request = ExpelReplica { table: name_of(table).to_owned(), region: region.to_owned() };
-        self.manage(&request).await.map_err(|error| with_name(error, table))
+        self.submit(&request).await.map_err(|error| with_name(error, table))
     }
 }
 

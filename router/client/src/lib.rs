@@ -50,6 +50,7 @@ mod client;
 mod config;
 #[doc(hidden)]
 pub mod encryption;
+mod erased;
 mod failover;
 mod file;
 #[doc(hidden)]

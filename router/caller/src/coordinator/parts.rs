@@ -56,8 +56,11 @@ impl<H: TransactionHost> PreparePart<'_, H> {
 
 impl<H: TransactionHost> Request for PreparePart<'_, H> {
     type Answer = Answer;
+
     // Prepares are deduplicated by attempt ID, and one-phase commits by token.
-    const EFFECT: Effect = Effect::RepeatableWrite;
+    fn effect(&self) -> Effect {
+        Effect::RepeatableWrite
+    }
 
     fn destination(&self) -> Destination<'_> {
         self.attempt.actions[self.places[0]].part().destination()
@@ -105,7 +108,10 @@ pub(super) struct FinishPart<'a> {
 
 impl Request for FinishPart<'_> {
     type Answer = ();
-    const EFFECT: Effect = Effect::RepeatableWrite;
+
+    fn effect(&self) -> Effect {
+        Effect::RepeatableWrite
+    }
 
     fn destination(&self) -> Destination<'_> {
         self.action.part().destination()
@@ -140,7 +146,10 @@ pub(super) struct FoundPart {
 
 impl Request for ReadPart<'_> {
     type Answer = FoundPart;
-    const EFFECT: Effect = Effect::Read;
+
+    fn effect(&self) -> Effect {
+        Effect::Read
+    }
 
     fn destination(&self) -> Destination<'_> {
         let (table, key) = &self.keys[self.places[0]];

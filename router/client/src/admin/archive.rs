@@ -72,7 +72,7 @@ impl Client {
     pub async fn recovery(&self, table: &str, change: Option<RecoveryChange>) -> Result<Recovery, Error> {
         let request = message::ChangeRecovery { table: name_of(table).to_owned(), change };
         match request.change {
-            Some(_) => self.manage(&request).await,
+            Some(_) => self.submit(&request).await,
             None => self.inner().call(&Control(&request), self.deadline()).await,
         }
     }
@@ -101,7 +101,7 @@ impl Client {
     /// # Errors
     /// Those of [`Client::create_table`]; [`Error::Internal`] from a cluster without an archive.
     pub async fn restore_table(&self, order: RestoreTable) -> Result<TableRow, Error> {
-        table_row(&self.manage(&order.into_message()).await?)
+        table_row(&self.submit(&order.into_message()).await?)
     }
 
     /// Like [`Client::restore_table`], for a table that leaves out local indexes or gives global ones their own capacity.
@@ -114,7 +114,7 @@ impl Client {
         capacity: IndexCapacity,
     ) -> Result<TableRow, Error> {
         let request = message::TableRequest::Restore(order.into_message(), billings(capacity.throughputs));
-        table_row(&self.manage(&message::WithIndexSettings { request, settings: capacity.settings }).await?)
+        table_row(&self.submit(&message::WithIndexSettings { request, settings: capacity.settings }).await?)
     }
 
     /// Returns the progress of a restore.

@@ -5,8 +5,8 @@ use evenkeel_caller::{Destination, Effect, Request, RequestWriter, Route};
 use evenkeel_wire::{DecodeError, Frame, Message};
 
 /// A message that the control plane handles.
-pub(crate) trait ControlMessage: Message {
-    type Answer;
+pub(crate) trait ControlMessage: Message + Sync {
+    type Answer: Send + Sync + 'static;
     const EFFECT: Effect;
 
     fn read(frame: &Frame) -> Result<Self::Answer, DecodeError>;
@@ -17,7 +17,10 @@ pub(crate) struct Control<'a, M>(pub(crate) &'a M);
 
 impl<M: ControlMessage> Request for Control<'_, M> {
     type Answer = M::Answer;
-    const EFFECT: Effect = M::EFFECT;
+
+    fn effect(&self) -> Effect {
+        M::EFFECT
+    }
 
     fn destination(&self) -> Destination<'_> {
         Destination::owner(catalogue_table(), b"")

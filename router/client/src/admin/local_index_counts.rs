@@ -5,6 +5,7 @@
 
 use crate::api::encoded::RangeRequest;
 use crate::client::Client;
+use crate::erased::BoxFuture;
 use crate::limits::HEARD_LATELY;
 use evenkeel_caller::{Consistency, Error};
 use evenkeel_model::catalogue::TableRow;
@@ -90,29 +91,31 @@ impl Client {
             .scaled_to(table_items))
     }
 
-    async fn sample_items(&self, table: &TableRow) -> Result<IndexSample, Error> {
-        let mut sample =
-            IndexSample { indexes: vec![(0, 0); table.duties.local.len()], ..IndexSample::default() };
-        let mut rest = RangeRequest {
-            lower: Vec::new(),
-            upper: None,
-            consistency: Consistency::Eventual,
-            reverse: false,
-            items_max: u32::MAX,
-            bytes_max: PAGE_BYTES,
-            filter: None,
-        };
-        while sample.bytes < SAMPLE_BYTES_MAX && !sample.is_complete {
-            let page = self.range_encoded(table, &rest).await?;
-            for (_, item) in page.rows() {
-                sample.add(table, &ItemView::parse(item).map_err(Error::internal)?.to_attributes());
+    fn sample_items<'a>(&'a self, table: &'a TableRow) -> BoxFuture<'a, Result<IndexSample, Error>> {
+        Box::pin(async move {
+            let mut sample =
+                IndexSample { indexes: vec![(0, 0); table.duties.local.len()], ..IndexSample::default() };
+            let mut rest = RangeRequest {
+                lower: Vec::new(),
+                upper: None,
+                consistency: Consistency::Eventual,
+                reverse: false,
+                items_max: u32::MAX,
+                bytes_max: PAGE_BYTES,
+                filter: None,
+            };
+            while sample.bytes < SAMPLE_BYTES_MAX && !sample.is_complete {
+                let page = self.range_encoded(table, &rest).await?;
+                for (_, item) in page.rows() {
+                    sample.add(table, &ItemView::parse(item).map_err(Error::internal)?.to_attributes());
+                }
+                match page.last_key().filter(|_| page.more) {
+                    Some(last) => rest.lower = [last, &[0]].concat(),
+                    None => sample.is_complete = true,
+                }
             }
-            match page.last_key().filter(|_| page.more) {
-                Some(last) => rest.lower = [last, &[0]].concat(),
-                None => sample.is_complete = true,
-            }
-        }
-        Ok(sample)
+            Ok(sample)
+        })
     }
 }
 

@@ -1,6 +1,7 @@
 //! Operator queries to metadata servers: their state, and the route of a key.
 
 use crate::client::Client;
+use crate::erased::{AnyMessage, BoxFuture};
 use crate::transport::exchange::ask_once;
 use evenkeel_caller::{Error, Target, Transport};
 use evenkeel_model::ShardId;
@@ -8,7 +9,7 @@ use evenkeel_wire::message::{
     AskMetadata, LookUps, Lookup, LookupResponse, LookupTarget, MetadataServer, MetadataState,
     PartitionLocation,
 };
-use evenkeel_wire::{Frame, Kind, Message, decode};
+use evenkeel_wire::{Frame, Kind, decode};
 
 /// The state of a metadata server or another shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,20 +68,25 @@ impl Client {
     }
 
     /// Queries the servers concurrently and returns the reports in order.
-    async fn metadata_reports(&self, servers: Vec<MetadataServer>) -> Result<Vec<MetadataReport>, Error> {
-        let ask = |server: MetadataServer| {
-            let client = self.clone();
-            tokio::spawn(async move {
-                let state = client.metadata_state(&server).await;
-                MetadataReport { server, state }
-            })
-        };
-        let asked: Vec<_> = servers.into_iter().map(ask).collect();
-        let mut reports = Vec::with_capacity(asked.len());
-        for report in asked {
-            reports.push(report.await.map_err(Error::internal)?);
-        }
-        Ok(reports)
+    fn metadata_reports(
+        &self,
+        servers: Vec<MetadataServer>,
+    ) -> BoxFuture<'_, Result<Vec<MetadataReport>, Error>> {
+        Box::pin(async move {
+            let ask = |server: MetadataServer| {
+                let client = self.clone();
+                tokio::spawn(async move {
+                    let state = client.metadata_state(&server).await;
+                    MetadataReport { server, state }
+                })
+            };
+            let asked: Vec<_> = servers.into_iter().map(ask).collect();
+            let mut reports = Vec::with_capacity(asked.len());
+            for report in asked {
+                reports.push(report.await.map_err(Error::internal)?);
+            }
+            Ok(reports)
+        })
     }
 
     async fn metadata_state(&self, server: &MetadataServer) -> Result<MetadataState, String> {
@@ -88,10 +94,10 @@ impl Client {
         decode::<MetadataState>(&frame).map(MetadataState::from).map_err(|error| error.to_string())
     }
 
-    async fn ask_server<M: Message>(
+    async fn ask_server(
         &self,
         server: &MetadataServer,
-        question: &M,
+        question: &dyn AnyMessage,
         wanted: Kind,
     ) -> Result<Frame, String> {
         let links = &self.inner().links;

@@ -35,7 +35,7 @@ impl Client {
 
     /// Measures a round trip to a region, through the gateways of both sides.
     pub async fn ping_region(&self, region: &str) -> Result<Result<Duration, RegionError>, Error> {
-        self.manage(&PingRegion { region: region.to_owned() }).await
+        self.submit(&PingRegion { region: region.to_owned() }).await
     }
 }
 

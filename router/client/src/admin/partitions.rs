@@ -1,6 +1,7 @@
 //! Partition administration: replicas, their progress, and consistency checks.
 
 use crate::client::Client;
+use crate::erased::{AnyMessage, BoxFuture};
 use crate::limits::PARTITIONS_ASKED_MAX;
 use evenkeel_caller::{Error, Replicas, Route, Target, Transport, leader};
 use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, TableRow, partition_key, tables_prefix};
@@ -11,7 +12,7 @@ use evenkeel_wire::message::{
     ArchivedCompareResponse, ArchivedMemberDifference, AskSettings, ComparePartition, CompareResponse,
     KnownSettings, PartitionState, ReplicaState,
 };
-use evenkeel_wire::{Frame, Kind, Message, decode};
+use evenkeel_wire::{Frame, Kind, decode};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -167,17 +168,22 @@ impl Client {
     }
 
     /// Describes these partitions, each paired with its table name, with bounded concurrency.
-    async fn described(&self, routes: Vec<(String, Route)>) -> Result<Vec<PartitionDescription>, Error> {
-        let (mut asked, mut found) = (JoinSet::new(), Vec::with_capacity(routes.len()));
-        for (table, route) in routes {
-            if asked.len() >= PARTITIONS_ASKED_MAX {
-                found.extend(asked.join_next().await.transpose().map_err(Error::internal)?);
+    fn described(
+        &self,
+        routes: Vec<(String, Route)>,
+    ) -> BoxFuture<'_, Result<Vec<PartitionDescription>, Error>> {
+        Box::pin(async move {
+            let (mut asked, mut found) = (JoinSet::new(), Vec::with_capacity(routes.len()));
+            for (table, route) in routes {
+                if asked.len() >= PARTITIONS_ASKED_MAX {
+                    found.extend(asked.join_next().await.transpose().map_err(Error::internal)?);
+                }
+                let client = self.clone();
+                asked.spawn(async move { client.describe(table, route).await });
             }
-            let client = self.clone();
-            asked.spawn(async move { client.describe(table, route).await });
-        }
-        found.extend(asked.join_all().await);
-        Ok(found)
+            found.extend(asked.join_all().await);
+            Ok(found)
+        })
     }
 
     /// Queries a partition's replicas concurrently. The catalogue lags membership changes, so the leader's member list
@@ -301,20 +307,24 @@ impl Client {
     }
 
     /// The route to a partition, from its catalogue row.
-    pub(crate) async fn route_of(&self, partition: PartitionId) -> Result<Route, Error> {
-        let (inner, deadline) = (self.inner(), self.deadline());
-        let (prefix, convert) = (partition_key(partition), PartitionRow::from_attributes);
-        let (rows, _) = inner.read_rows(prefix, None, deadline, convert).await?;
-        match rows.into_iter().find(|row| row.id == partition) {
-            Some(row) => {
-                let nodes = inner.listed_nodes(deadline).await?;
-                let route = Route::of_row(row, |place| Target::find(&nodes, place));
-                let message = format!("partition {partition} is on nodes that the cluster does not list");
-                route.ok_or(Error::Unavailable { message })
+    pub(crate) fn route_of(&self, partition: PartitionId) -> BoxFuture<'_, Result<Route, Error>> {
+        Box::pin(async move {
+            let (inner, deadline) = (self.inner(), self.deadline());
+            let (prefix, convert) = (partition_key(partition), PartitionRow::from_attributes);
+            let (rows, _) = inner.read_rows(prefix, None, deadline, convert).await?;
+            match rows.into_iter().find(|row| row.id == partition) {
+                Some(row) => {
+                    let nodes = inner.listed_nodes(deadline).await?;
+                    let route = Route::of_row(row, |place| Target::find(&nodes, place));
+                    let message = format!("partition {partition} is on nodes that the cluster does not list");
+                    route.ok_or(Error::Unavailable { message })
+                }
+                None if partition == PartitionId::CATALOGUE => {
+                    Ok(Route::clone(&*inner.catalogue(None).await?))
+                }
+                None => Err(Error::invalid(format!("there is no partition {partition}"))),
             }
-            None if partition == PartitionId::CATALOGUE => Ok(Route::clone(&*inner.catalogue(None).await?)),
-            None => Err(Error::invalid(format!("there is no partition {partition}"))),
-        }
+        })
     }
 
     /// The last comparison of a partition's leader, with its number.
@@ -326,10 +336,10 @@ impl Client {
     }
 
     /// Tries a partition's replicas in turn until the leader responds.
-    pub(crate) async fn ask_leader<M: Message>(
+    pub(crate) async fn ask_leader(
         &self,
         route: &Route,
-        question: &M,
+        question: &dyn AnyMessage,
         wanted: Kind,
     ) -> Result<Frame, String> {
         let mut reason = "it has no replicas".to_owned();

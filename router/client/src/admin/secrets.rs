@@ -2,6 +2,7 @@
 
 use crate::admin::control::{Control, control_requests};
 use crate::client::{Client, Inner, random};
+use crate::erased::AnyMessage;
 use crate::now_s;
 use crate::transport::exchange::ask_once;
 use evenkeel_caller::{Error, Target, join_all};
@@ -10,7 +11,7 @@ use evenkeel_trust::{Credentials, Fingerprint};
 use evenkeel_wire::message::{
     CredentialReports, Done, ListCredentials, NewAccessKey, ReadRevocations, ResealSecret, Revocations,
 };
-use evenkeel_wire::{Frame, Kind, Message, decode};
+use evenkeel_wire::{Frame, Kind, decode};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -89,7 +90,7 @@ impl Client {
 
     async fn ask_each_node(
         &self,
-        request: &impl Message,
+        request: &dyn AnyMessage,
         wanted: Kind,
     ) -> Result<Vec<(NodeId, Result<Frame, String>)>, Error> {
         let nodes = self.cores().await?.into_iter().filter(|core| core.place.shard == ShardId(0));

@@ -24,7 +24,7 @@ impl Client {
         expected_revision: Option<u64>,
     ) -> Result<Option<u64>, Error> {
         let request = ChangeSecurity { name: name.to_owned(), value, expected_revision };
-        let revision = self.manage(&request).await?;
+        let revision = self.submit(&request).await?;
         // The change is durable. If this fails, the cache catches up by itself.
         let _ = self.inner().refresh_users(self.deadline()).await;
         Ok(revision)

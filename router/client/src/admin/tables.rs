@@ -5,6 +5,7 @@ use crate::api::attributes::Bounds;
 use crate::api::encoded::RangeRequest;
 use crate::api::table_lookup::name_of;
 use crate::client::Client;
+use crate::erased::BoxFuture;
 use crate::limits::{HEARD_LATELY, PARTITIONS_COUNTED_MAX};
 use crate::routing::catalogue::catalogue_table;
 use crate::routing::fan_out::ask_each;
@@ -134,8 +135,8 @@ impl Client {
         let table = table.into_message();
         // Nodes of earlier builds know the plain request only.
         let row = match settings == SettingsChange::default() {
-            true => self.manage(&table).await?,
-            false => self.manage(&message::CreateTableWith { table, settings }).await?,
+            true => self.submit(&table).await?,
+            false => self.submit(&message::CreateTableWith { table, settings }).await?,
         };
         table_row(&row)
     }
@@ -224,7 +225,7 @@ impl Client {
     where
         R: ControlMessage<Answer = Bytes>,
     {
-        let result = self.manage(request).await;
+        let result = self.submit(request).await;
         let row = result.map_err(|error| match error {
             Error::TableNotFound { .. } => Error::TableNotFound { table: name.to_owned() },
             other => other,
@@ -326,13 +327,19 @@ impl Client {
         Ok(counts.iter().fold((0, 0), add))
     }
 
-    async fn count_partitions(&self, table: &TableRow, deadline: Instant) -> Result<Vec<(u64, u64)>, Error> {
-        let table = Arc::new(table.clone());
-        ask_each(|key| {
+    fn count_partitions<'a>(
+        &'a self,
+        table: &'a TableRow,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Vec<(u64, u64)>, Error>> {
+        Box::pin(async move {
+            let table = Arc::new(table.clone());
+            ask_each(|key| {
             let (client, table) = (self.clone(), table.clone());
             async move { client.inner().call(&CountPartition { table: &table, key: &key }, deadline).await }
         })
         .await
+        })
     }
 }
 
@@ -368,7 +375,10 @@ struct CountPartition<'a> {
 
 impl Request for CountPartition<'_> {
     type Answer = (Bounds, (u64, u64));
-    const EFFECT: Effect = Effect::Read;
+
+    fn effect(&self) -> Effect {
+        Effect::Read
+    }
 
     fn destination(&self) -> Destination<'_> {
         Destination::owner(self.table, self.key)

@@ -208,8 +208,14 @@ struct Step {
 
 impl Request for RangeStep<'_> {
     type Answer = Step;
-    const EFFECT: Effect = Effect::Read;
-    const LANE: LaneChoice = LaneChoice::Bulk;
+
+    fn effect(&self) -> Effect {
+        Effect::Read
+    }
+
+    fn lane(&self) -> LaneChoice {
+        LaneChoice::Bulk
+    }
 
     fn is_eventual(&self) -> bool {
         self.range.consistency == Consistency::Eventual

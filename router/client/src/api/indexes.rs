@@ -68,7 +68,7 @@ impl Client {
     ) -> Result<TableRow, Error> {
         let (table, duties, billings) = (table.into_message(), duties.encode(), billings(throughputs));
         let asked = message::CreateFullTable { table, settings, duties: &duties, billings };
-        table_row(&self.manage(&asked).await?)
+        table_row(&self.submit(&asked).await?)
     }
 
     /// Like [`Client::create_full_table`], with an encoded resource policy, an SSE key or both. For routers.
@@ -88,9 +88,9 @@ impl Client {
         let (request, settings) =
             (message::CreateTableWithPolicy { table, policy, sse_key }, capacity.settings);
         table_row(&match settings.is_empty() {
-            true => self.manage(&request).await?,
+            true => self.submit(&request).await?,
             false => {
-                self.manage(&WithIndexSettings { request: TableRequest::Create(request), settings }).await?
+                self.submit(&WithIndexSettings { request: TableRequest::Create(request), settings }).await?
             }
         })
     }
@@ -200,7 +200,10 @@ struct GetCollectionSize<'a> {
 
 impl Request for GetCollectionSize<'_> {
     type Answer = u64;
-    const EFFECT: Effect = Effect::Read;
+
+    fn effect(&self) -> Effect {
+        Effect::Read
+    }
 
     fn destination(&self) -> Destination<'_> {
         Destination::owner(self.table, self.key)

@@ -2,6 +2,7 @@
 
 use crate::api::attributes::Bounds;
 use crate::client::Client;
+use crate::erased::BoxFuture;
 use crate::limits::HEARD_LATELY;
 use crate::routing::fan_out::ask_each;
 use evenkeel_caller::{
@@ -133,19 +134,25 @@ impl Client {
         self.inner().call(&request.0, deadline).await
     }
 
-    async fn ask_shards(&self, table: &TableRow, deadline: Instant) -> Result<Vec<FeedShard>, Error> {
-        let table = Arc::new(table.clone());
-        let feeds = ask_each(|key| {
-            let (client, table) = (self.clone(), table.clone());
-            async move { client.shards_at(&table, &key, deadline).await }
-        });
-        let mut shards = Vec::new();
-        for feed in feeds.await? {
-            shards.extend(feed.shards.iter().map(|shard| FeedShard::of(shard, &feed)));
-        }
-        // Children start later than their parents.
-        shards.sort_by_key(|shard| (shard.began_ms, shard.begins, shard.partition));
-        Ok(shards)
+    fn ask_shards<'a>(
+        &'a self,
+        table: &'a TableRow,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Vec<FeedShard>, Error>> {
+        Box::pin(async move {
+            let table = Arc::new(table.clone());
+            let feeds = ask_each(|key| {
+                let (client, table) = (self.clone(), table.clone());
+                async move { client.shards_at(&table, &key, deadline).await }
+            });
+            let mut shards = Vec::new();
+            for feed in feeds.await? {
+                shards.extend(feed.shards.iter().map(|shard| FeedShard::of(shard, &feed)));
+            }
+            // Children start later than their parents.
+            shards.sort_by_key(|shard| (shard.began_ms, shard.begins, shard.partition));
+            Ok(shards)
+        })
     }
 
     /// Reads up to `records_max` records at or after `from`. The shard may have ended since it was listed.
@@ -203,7 +210,10 @@ pub(super) struct ListShards<'a> {
 
 impl Request for ListShards<'_> {
     type Answer = (Bounds, FeedState);
-    const EFFECT: Effect = Effect::Read;
+
+    fn effect(&self) -> Effect {
+        Effect::Read
+    }
 
     fn destination(&self) -> Destination<'_> {
         Destination::owner(self.table, self.key)
@@ -224,7 +234,10 @@ struct ListShardsOfStream<'a>(ListShards<'a>);
 
 impl Request for ListShardsOfStream<'_> {
     type Answer = (Bounds, FeedState);
-    const EFFECT: Effect = Effect::Read;
+
+    fn effect(&self) -> Effect {
+        Effect::Read
+    }
 
     fn destination(&self) -> Destination<'_> {
         self.0.destination()
@@ -249,7 +262,10 @@ struct Seek<'a> {
 
 impl Request for Seek<'_> {
     type Answer = (FeedPosition, FeedPosition);
-    const EFFECT: Effect = Effect::Read;
+
+    fn effect(&self) -> Effect {
+        Effect::Read
+    }
 
     fn destination(&self) -> Destination<'_> {
         Destination::owner(self.table, self.key)
@@ -277,8 +293,14 @@ struct ReadShard<'a> {
 
 impl Request for ReadShard<'_> {
     type Answer = FeedPage;
-    const EFFECT: Effect = Effect::Read;
-    const LANE: LaneChoice = LaneChoice::Bulk;
+
+    fn effect(&self) -> Effect {
+        Effect::Read
+    }
+
+    fn lane(&self) -> LaneChoice {
+        LaneChoice::Bulk
+    }
 
     fn destination(&self) -> Destination<'_> {
         Destination::owner(self.table, &self.shard.lower)

@@ -2,6 +2,7 @@
 //! and the partition.
 
 use crate::client::Client;
+use crate::erased::BoxFuture;
 use crate::limits::CONFIRM_TIMEOUT;
 use evenkeel_caller::{Error, LookupMode, lock};
 use evenkeel_model::catalogue::TableRow;
@@ -48,21 +49,26 @@ impl Client {
         if let Some(table) = self.known_table(name) {
             return Ok((self.clone(), table));
         }
-        // Boxed to keep the future small on a cache hit.
-        Box::pin(self.fetch_table(name, hint())).await
+        self.fetch_table(name, hint()).await
     }
 
-    async fn fetch_table(&self, name: &str, hint: KeyHint) -> Result<(Client, Arc<TableRow>), Error> {
-        let (sought, key) = match &hint {
-            KeyHint::Nothing => (LookupTarget::Nothing, b"".as_slice()),
-            KeyHint::Encoded(key) => (LookupTarget::Owner, key.as_slice()),
-            KeyHint::Item(item) => (LookupTarget::Item, item.as_slice()),
-        };
-        let look_up = Lookup { table: name, sought, key };
-        let (table, route) = self.caller().find_table(look_up, self.is_sure, self.deadline()).await?;
-        let mut client = self.clone();
-        client.prefetched = route.map(Arc::new);
-        Ok((client, table))
+    fn fetch_table<'a>(
+        &'a self,
+        name: &'a str,
+        hint: KeyHint,
+    ) -> BoxFuture<'a, Result<(Client, Arc<TableRow>), Error>> {
+        Box::pin(async move {
+            let (sought, key) = match &hint {
+                KeyHint::Nothing => (LookupTarget::Nothing, b"".as_slice()),
+                KeyHint::Encoded(key) => (LookupTarget::Owner, key.as_slice()),
+                KeyHint::Item(item) => (LookupTarget::Item, item.as_slice()),
+            };
+            let look_up = Lookup { table: name, sought, key };
+            let (table, route) = self.caller().find_table(look_up, self.is_sure, self.deadline()).await?;
+            let mut client = self.clone();
+            client.prefetched = route.map(Arc::new);
+            Ok((client, table))
+        })
     }
 
     /// The table of this name, being created or active.
@@ -106,22 +112,24 @@ impl Client {
     }
 
     /// Clears the table cache if the catalogue has changed since `version`, once the metadata server has caught up.
-    async fn renew_tables(&self, version: u64, deadline: Instant) -> bool {
-        let (inner, lookups) = (self.inner(), &self.inner().lookups);
-        let latest = match inner.find_leader(deadline).await {
-            Ok(leader) if leader.applied.0 > version => leader.applied.0,
-            _ => return false,
-        };
-        if !lookups.servers.are_missing() {
-            // No table has an empty name. The server responds once it has caught up with all tables.
-            let nothing = Lookup { table: "", sought: LookupTarget::Nothing, key: b"" };
-            lookups.servers.pin();
-            if lookups.ask(LookupMode::Consistent, nothing, deadline).answer(deadline).await.is_err() {
-                return false;
+    fn renew_tables(&self, version: u64, deadline: Instant) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let (inner, lookups) = (self.inner(), &self.inner().lookups);
+            let latest = match inner.find_leader(deadline).await {
+                Ok(leader) if leader.applied.0 > version => leader.applied.0,
+                _ => return false,
+            };
+            if !lookups.servers.are_missing() {
+                // No table has an empty name. The server responds once it has caught up with all tables.
+                let nothing = Lookup { table: "", sought: LookupTarget::Nothing, key: b"" };
+                lookups.servers.pin();
+                if lookups.ask(LookupMode::Consistent, nothing, deadline).answer(deadline).await.is_err() {
+                    return false;
+                }
             }
-        }
-        lock(&lookups.cache).forget_tables();
-        inner.tables_as_of.fetch_max(latest, Ordering::Relaxed);
-        true
+            lock(&lookups.cache).forget_tables();
+            inner.tables_as_of.fetch_max(latest, Ordering::Relaxed);
+            true
+        })
     }
 }

@@ -4,6 +4,7 @@ use crate::admin::control::{Control, control_requests};
 use crate::admin::tables::{answered_row, table_row};
 use crate::api::table_lookup::KeyHint;
 use crate::client::{Client, Inner};
+use crate::erased::BoxFuture;
 use crate::telemetry::latency::Operation;
 use bytes::Bytes;
 use evenkeel_availability::{READS, WRITES};
@@ -27,13 +28,23 @@ impl Client {
         actions: &[Transact],
         name: Option<TransactName>,
     ) -> Result<TransactOutcome, Error> {
-        check_actions(actions)?;
-        let _begun = self.inner().in_flight.begin()?;
-        let timed = self.inner().timing.begin(Operation::Transact, actions[0].table.id);
-        let done = transact(&Host(self.clone()), actions, name, self.options()).await;
-        timed.end();
-        self.inner().count_each(actions.iter().map(|action| &*action.table), WRITES, &done);
-        done
+        self.coordinate(actions, name).await
+    }
+
+    fn coordinate<'a>(
+        &'a self,
+        actions: &'a [Transact],
+        name: Option<TransactName>,
+    ) -> BoxFuture<'a, Result<TransactOutcome, Error>> {
+        Box::pin(async move {
+            check_actions(actions)?;
+            let _begun = self.inner().in_flight.begin()?;
+            let timed = self.inner().timing.begin(Operation::Transact, actions[0].table.id);
+            let done = transact(&Host(self.clone()), actions, name, self.options()).await;
+            timed.end();
+            self.inner().count_each(actions.iter().map(|action| &*action.table), WRITES, &done);
+            done
+        })
     }
 
     /// Reads a consistent snapshot of several items, by table and encoded key.
@@ -41,13 +52,22 @@ impl Client {
     /// # Errors
     /// See [`Error`]; nothing was changed.
     pub async fn get_together(&self, keys: &[(Arc<TableRow>, Vec<u8>)]) -> Result<TransactGetOutcome, Error> {
-        check_items(keys.iter().map(|(table, key)| (&**table, key.as_slice())))?;
-        let _begun = self.inner().in_flight.begin()?;
-        let timed = self.inner().timing.begin(Operation::Together, keys[0].0.id);
-        let got = self.caller().get_together(keys, self.options()).await;
-        timed.end();
-        self.inner().count_each(keys.iter().map(|(table, _)| &**table), READS, &got);
-        got
+        self.read_snapshot(keys).await
+    }
+
+    fn read_snapshot<'a>(
+        &'a self,
+        keys: &'a [(Arc<TableRow>, Vec<u8>)],
+    ) -> BoxFuture<'a, Result<TransactGetOutcome, Error>> {
+        Box::pin(async move {
+            check_items(keys.iter().map(|(table, key)| (&**table, key.as_slice())))?;
+            let _begun = self.inner().in_flight.begin()?;
+            let timed = self.inner().timing.begin(Operation::Together, keys[0].0.id);
+            let got = self.caller().get_together(keys, self.options()).await;
+            timed.end();
+            self.inner().count_each(keys.iter().map(|(table, _)| &**table), READS, &got);
+            got
+        })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::api::page::Part;
 use crate::client::Inner;
+use crate::erased::{AnyMessage, BoxFuture};
 use crate::limits::{CATALOGUE_PAUSE_FIRST, RANGE_BYTES_MAX};
 use arc_swap::ArcSwapOption;
 use evenkeel_caller::{Caller, Error, Hint, LaneChoice, Outcome, Replicas, Route, Target};
@@ -12,7 +13,7 @@ use evenkeel_model::{
     AttributeValue, Attributes, Ballot, Generation, ItemView, Number, PartitionId, Slot, TableId,
 };
 use evenkeel_wire::message::{Page, Range};
-use evenkeel_wire::{Frame, Message, RefusalCode, decode};
+use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::sync::{Arc, LazyLock};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -88,62 +89,73 @@ impl CatalogueReplicas {
 impl Inner {
     /// The route to the catalogue. If the `lost` route is unreachable, rediscovers the cluster, unless another task
     /// already has.
-    pub(crate) async fn catalogue(&self, lost: Option<&Arc<Route>>) -> Result<Arc<Route>, Error> {
-        let known = || self.holders.route().filter(|known| lost.is_none_or(|lost| !Arc::ptr_eq(known, lost)));
-        if let Some(known) = known() {
-            return Ok(known);
-        }
-        let _looking = self.holders.looking.lock().await;
-        match known() {
-            Some(known) => Ok(known),
-            None => Ok(self.holders.keep(self.locate(&self.links.dialer().nodes()).await?)),
-        }
+    pub(crate) fn catalogue<'a>(
+        &'a self,
+        lost: Option<&'a Arc<Route>>,
+    ) -> BoxFuture<'a, Result<Arc<Route>, Error>> {
+        Box::pin(async move {
+            let known =
+                || self.holders.route().filter(|known| lost.is_none_or(|lost| !Arc::ptr_eq(known, lost)));
+            if let Some(known) = known() {
+                return Ok(known);
+            }
+            let _looking = self.holders.looking.lock().await;
+            match known() {
+                Some(known) => Ok(known),
+                None => Ok(self.holders.keep(self.locate(&self.links.dialer().nodes()).await?)),
+            }
+        })
     }
 
     /// Sends a request to the catalogue's leader, retrying while there is none.
-    pub(crate) async fn ask_catalogue<M: Message>(
-        &self,
+    pub(crate) fn ask_catalogue<'a>(
+        &'a self,
         lane: LaneChoice,
-        message: &M,
+        message: &'a dyn AnyMessage,
         deadline: Instant,
-    ) -> Result<Frame, Error> {
-        let late =
-            |cause: &str| Error::Expired { message: format!("the catalogue request timed out{cause}") };
-        let mut cause = String::new();
-        let mut route = self.catalogue(None).await?;
-        let (mut hint, mut failures, mut was_lost) = (Hint::default(), 0, false);
-        loop {
-            let link = self.links.link(Caller(self).next_replica(&hint, &route.replicas));
-            let failure = match Caller(self).attempt(&link, &mut hint, lane, message, deadline).await {
-                Ok(frame) => {
-                    self.holders.lead(&route, link.target(), &hint);
-                    return Ok(frame);
-                }
-                Err(failure) => failure,
-            };
-            match failure.outcome {
-                Outcome::Redirect { known: true } => {}
-                Outcome::Redirect { known: false } => sleep(CATALOGUE_PAUSE_FIRST).await,
-                Outcome::ConnectionLost { .. } | Outcome::Refusal(RefusalCode::WrongPartition) => {
-                    cause = format!("; an earlier attempt failed: {}", failure.message);
-                    failures += 1;
-                    if failures < route.replicas.targets().len() {
-                        continue;
+    ) -> BoxFuture<'a, Result<Frame, Error>> {
+        Box::pin(async move {
+            let late =
+                |cause: &str| Error::Expired { message: format!("the catalogue request timed out{cause}") };
+            let mut cause = String::new();
+            let mut route = self.catalogue(None).await?;
+            let (mut hint, mut failures, mut was_lost) = (Hint::default(), 0, false);
+            loop {
+                let link = self.links.link(Caller(self).next_replica(&hint, &route.replicas));
+                let failure = match Caller(self)
+                    .attempt(&link, &mut hint, lane, |out| message.write_to(out), deadline)
+                    .await
+                {
+                    Ok(frame) => {
+                        self.holders.lead(&route, link.target(), &hint);
+                        return Ok(frame);
                     }
-                    if was_lost {
-                        let message = format!("the catalogue cannot be reached: {}", failure.message);
-                        return Err(Error::Unavailable { message });
+                    Err(failure) => failure,
+                };
+                match failure.outcome {
+                    Outcome::Redirect { known: true } => {}
+                    Outcome::Redirect { known: false } => sleep(CATALOGUE_PAUSE_FIRST).await,
+                    Outcome::ConnectionLost { .. } | Outcome::Refusal(RefusalCode::WrongPartition) => {
+                        cause = format!("; an earlier attempt failed: {}", failure.message);
+                        failures += 1;
+                        if failures < route.replicas.targets().len() {
+                            continue;
+                        }
+                        if was_lost {
+                            let message = format!("the catalogue cannot be reached: {}", failure.message);
+                            return Err(Error::Unavailable { message });
+                        }
+                        let found = timeout_at(deadline, self.catalogue(Some(&route))).await;
+                        route = found.map_err(|_| late(&cause))??;
+                        (hint, failures, was_lost) = (Hint::default(), 0, true);
                     }
-                    let found = timeout_at(deadline, self.catalogue(Some(&route))).await;
-                    route = found.map_err(|_| late(&cause))??;
-                    (hint, failures, was_lost) = (Hint::default(), 0, true);
-                }
-                Outcome::Timeout { .. } => return Err(late(&cause)),
-                Outcome::Refusal(_) | Outcome::UnknownRefusal => {
-                    return Err(Error::refused(failure.code(), failure.message));
+                    Outcome::Timeout { .. } => return Err(late(&cause)),
+                    Outcome::Refusal(_) | Outcome::UnknownRefusal => {
+                        return Err(Error::refused(failure.code(), failure.message));
+                    }
                 }
             }
-        }
+        })
     }
 
     /// Reads the rows with this key prefix page by page, passing each key and item to `take`. Returns the lowest slot

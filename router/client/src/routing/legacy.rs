@@ -2,6 +2,7 @@
 //! limit its load. The user cache is reloaded completely on every catalogue change.
 
 use crate::client::Inner;
+use crate::erased::BoxFuture;
 use crate::limits::{CATALOGUE_READ_TIMEOUT, WATCH_TIMEOUT};
 use crate::routing::catalogue::{CATALOGUE_GENERATION, of_table};
 use evenkeel_caller::{Error, LaneChoice, LookupOutcome, lock};
@@ -17,40 +18,42 @@ use tokio::time::Instant;
 
 impl Inner {
     /// Emulates a metadata server's look-up by reading the catalogue.
-    pub(crate) async fn look_up_in_catalogue(
-        &self,
-        table: &str,
+    pub(crate) fn look_up_in_catalogue<'a>(
+        &'a self,
+        table: &'a str,
         sought: LookupTarget,
-        key: &[u8],
+        key: &'a [u8],
         deadline: Instant,
-    ) -> Result<LookupOutcome, Error> {
-        let (mut map, mut found) = (Map::new(), None);
-        let put = |map: &mut Map, key: &[u8], row: &[u8]| {
-            if let Err(error) = map.put(key, row) {
-                tracing::warn!(%error, "a row of the catalogue cannot be read");
+    ) -> BoxFuture<'a, Result<LookupOutcome, Error>> {
+        Box::pin(async move {
+            let (mut map, mut found) = (Map::new(), None);
+            let put = |map: &mut Map, key: &[u8], row: &[u8]| {
+                if let Err(error) = map.put(key, row) {
+                    tracing::warn!(%error, "a row of the catalogue cannot be read");
+                }
+            };
+            let of_name = table_key(table);
+            let read = |key: &[u8], row: &[u8]| {
+                if key == of_name {
+                    let view = ItemView::parse(row).ok();
+                    found = view.and_then(|view| TableRow::from_attributes(&view.to_attributes()).ok());
+                }
+                put(&mut map, key, row);
+            };
+            self.read_pages(of_name.clone(), None, deadline, read).await?;
+            if let Some(TableRow { id, .. }) = found {
+                self.read_pages(nodes_prefix(), None, deadline, |key, row| put(&mut map, key, row)).await?;
+                let filter = of_table(id);
+                let read = |key: &[u8], row: &[u8]| put(&mut map, key, row);
+                self.read_pages(partitions_prefix(), Some(&filter), deadline, read).await?;
             }
-        };
-        let of_name = table_key(table);
-        let read = |key: &[u8], row: &[u8]| {
-            if key == of_name {
-                let view = ItemView::parse(row).ok();
-                found = view.and_then(|view| TableRow::from_attributes(&view.to_attributes()).ok());
-            }
-            put(&mut map, key, row);
-        };
-        self.read_pages(of_name.clone(), None, deadline, read).await?;
-        if let Some(TableRow { id, .. }) = found {
-            self.read_pages(nodes_prefix(), None, deadline, |key, row| put(&mut map, key, row)).await?;
-            let filter = of_table(id);
-            let read = |key: &[u8], row: &[u8]| put(&mut map, key, row);
-            self.read_pages(partitions_prefix(), Some(&filter), deadline, read).await?;
-        }
-        let asked = LookUps { is_sure: true, asked: vec![Lookup { table, sought, key }] };
-        let asked = frame::open(encode(&asked, 0, 0)).map_err(Error::internal)?;
-        let answer = map.look_up(decode::<LookUps>(&asked).map_err(Error::internal)?);
-        let answer = frame::open(encode(&answer, 0, 0)).map_err(Error::internal)?;
-        let answer = decode::<LookupResponse>(&answer).map_err(Error::internal)?;
-        Ok(lock(&self.lookups.cache).take([table], answer).pop().unwrap_or_default())
+            let asked = LookUps { is_sure: true, asked: vec![Lookup { table, sought, key }] };
+            let asked = frame::open(encode(&asked, 0, 0)).map_err(Error::internal)?;
+            let answer = map.look_up(decode::<LookUps>(&asked).map_err(Error::internal)?);
+            let answer = frame::open(encode(&answer, 0, 0)).map_err(Error::internal)?;
+            let answer = decode::<LookupResponse>(&answer).map_err(Error::internal)?;
+            Ok(lock(&self.lookups.cache).take([table], answer).pop().unwrap_or_default())
+        })
     }
 
     /// Emulates a metadata server's user comparison, for a cache at this slot. With `waits`, long-polls for a catalogue

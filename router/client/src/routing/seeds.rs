@@ -1,6 +1,7 @@
 //! Cluster discovery: any reachable node lists all nodes and the catalogue's replicas.
 
 use crate::client::Inner;
+use crate::erased::BoxFuture;
 use crate::limits::CONNECT_HEAD_START;
 use crate::routing::router_seed;
 use crate::transport::race::first;
@@ -11,13 +12,15 @@ use evenkeel_wire::message::NodeAddress;
 impl Inner {
     /// Tries the seeds, then previously known nodes, and returns the catalogue's replicas. An unresponsive node does
     /// not block the next attempt.
-    pub(crate) async fn locate(&self, known: &[NodeAddress]) -> Result<Replicas, Error> {
-        let known = known.iter().filter_map(|node| Target::of(node, ShardId(0)));
-        let known = known.map(|target| target.address.to_string());
-        let seeds = self.config.seeds.iter().cloned().chain(known);
-        let asked = seeds.map(|seed| self.ask_seed(seed)).collect();
-        let found = first(asked, CONNECT_HEAD_START).await;
-        found.map_err(|failures| Error::Seeds { seeds: failures.into_iter().flatten().collect() })
+    pub(crate) fn locate<'a>(&'a self, known: &'a [NodeAddress]) -> BoxFuture<'a, Result<Replicas, Error>> {
+        Box::pin(async move {
+            let known = known.iter().filter_map(|node| Target::of(node, ShardId(0)));
+            let known = known.map(|target| target.address.to_string());
+            let seeds = self.config.seeds.iter().cloned().chain(known);
+            let asked = seeds.map(|seed| self.ask_seed(seed)).collect();
+            let found = first(asked, CONNECT_HEAD_START).await;
+            found.map_err(|failures| Error::Seeds { seeds: failures.into_iter().flatten().collect() })
+        })
     }
 
     /// Tries the nodes that a seed resolves to.

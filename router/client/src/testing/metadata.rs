@@ -96,7 +96,12 @@ mod tests {
     use evenkeel_wire::message::{AskMetadata, MapPart, MapsCompared};
     use evenkeel_wire::{Frame, Kind, Message};
 
-    async fn ask<M: Message>(client: &Client, node: &NodeAddress, question: &M, answer: Kind) -> Frame {
+    async fn ask<M: Message + Sync>(
+        client: &Client,
+        node: &NodeAddress,
+        question: &M,
+        answer: Kind,
+    ) -> Frame {
         client.inner().ask_replica(&Target::of(node, ShardId(0)).unwrap(), question, answer).await.unwrap()
     }
 

@@ -128,8 +128,7 @@ impl Transport for Inner {
     async fn catalogue_route(&self, unreachable: Option<&Arc<Route>>) -> Result<Arc<Route>, Error> {
         match self.holders.route().filter(|_| unreachable.is_none()) {
             Some(route) => Ok(route),
-            // Boxed to keep the futures of requests small.
-            None => Box::pin(self.catalogue(unreachable)).await,
+            None => self.catalogue(unreachable).await,
         }
     }
 

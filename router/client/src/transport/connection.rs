@@ -1,5 +1,6 @@
 //! A connection to one shard: two lanes and their in-flight requests.
 
+use crate::erased::{AnyMessage, BoxFuture};
 use crate::limits::{
     CONNECT_HEAD_START, CONNECT_TIMEOUT, CONNECTION_UNACKNOWLEDGED_BYTES_MAX, CONNECTION_WINDOW_BYTES,
     DATAGRAM_SENT_BYTES_MAX, IDLE_TIMEOUT_MS, KEEP_ALIVE, LANE_WINDOW_BYTES, REQUESTS_IN_FLIGHT_MAX,
@@ -15,7 +16,7 @@ use evenkeel_caller::{Counters, LaneChoice, RequestWriter, Target, lock};
 use evenkeel_model::{ClusterId, ShardAddr};
 use evenkeel_trust::Trust;
 use evenkeel_wire::message::{ArchivedWelcome, Hello, NodeAddress, Ping, Welcome};
-use evenkeel_wire::{Frame, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, decode, encode};
+use evenkeel_wire::{Frame, Kind, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, decode, encode};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, IdleTimeout, MtuDiscoveryConfig, VarInt};
 use std::fmt::Display;
@@ -154,16 +155,22 @@ impl Dialer {
     }
 
     /// Like [`dial`](Dialer::dial), but expects this certificate name.
-    pub(crate) async fn dial_as(&self, address: &str, name: &str) -> Result<Connection, ConnectFailure> {
-        let result = self.dial_any(address, name).await;
-        match &result {
-            Ok(connection) => {
-                self.learn(&connection.greeting().nodes);
-                self.counters.connections.add(1);
+    pub(crate) fn dial_as<'a>(
+        &'a self,
+        address: &'a str,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Connection, ConnectFailure>> {
+        Box::pin(async move {
+            let result = self.dial_any(address, name).await;
+            match &result {
+                Ok(connection) => {
+                    self.learn(&connection.greeting().nodes);
+                    self.counters.connections.add(1);
+                }
+                Err(_) => self.counters.connections_failed.add(1),
             }
-            Err(_) => self.counters.connections_failed.add(1),
-        }
-        result
+            result
+        })
     }
 
     async fn dial_any(&self, address: &str, name: &str) -> Result<Connection, ConnectFailure> {
@@ -307,11 +314,11 @@ impl Connection {
     /// Sends a message and waits for the response. Only the node observes the timeout.
     pub(crate) async fn request(
         &self,
-        message: &impl Message,
+        message: &dyn AnyMessage,
         timeout_us: u64,
     ) -> Result<Frame, ConnectionLost> {
         let mut request = self.open(LaneChoice::BySize).await?;
-        request.write(|out| out.write(message), timeout_us);
+        request.write(|out| message.write_to(out), timeout_us);
         request.reply().await
     }
 

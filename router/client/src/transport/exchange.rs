@@ -4,11 +4,12 @@
 //! pending at its connection's next liveness check.
 
 use crate::client::Inner;
+use crate::erased::{AnyMessage, BoxFuture};
 use crate::limits::{CONNECT_MAX_WAIT, CONNECT_TIMEOUT, WATCH_TICK};
 use crate::transport::connection::{Connection, OpenRequest};
 use crate::transport::links::Link;
 use evenkeel_caller::{Deadline, Failure, LaneChoice, RequestWriter, Target, refusal};
-use evenkeel_wire::{Frame, Kind, Message};
+use evenkeel_wire::{Frame, Kind};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -69,50 +70,57 @@ pub(crate) fn microseconds_until(deadline: Instant, now: Instant) -> u64 {
 }
 
 /// The link's connection, unless connecting takes so long that another replica should be tried.
-pub(crate) async fn connected(link: &Arc<Link>) -> Result<Arc<Connection>, String> {
-    let late = |_| format!("no connection within {CONNECT_MAX_WAIT:?}");
-    timeout(CONNECT_MAX_WAIT, link.connection()).await.map_err(late)?.map_err(|failure| failure.to_string())
+pub(crate) fn connected(link: &Arc<Link>) -> BoxFuture<'_, Result<Arc<Connection>, String>> {
+    Box::pin(async move {
+        let late = |_| format!("no connection within {CONNECT_MAX_WAIT:?}");
+        timeout(CONNECT_MAX_WAIT, link.connection())
+            .await
+            .map_err(late)?
+            .map_err(|failure| failure.to_string())
+    })
 }
 
 /// Sends one request, ignoring leadership. Returns a response of the expected kind or an error.
-pub(crate) async fn ask_once<M: Message>(
+pub(crate) async fn ask_once(
     link: &Arc<Link>,
-    question: &M,
+    question: &dyn AnyMessage,
     wanted: Kind,
 ) -> Result<Frame, String> {
     ask_within(link, question, wanted, CONNECT_TIMEOUT).await
 }
 
 /// Like [`ask_once`], with another time limit.
-pub(crate) async fn ask_within<M: Message>(
-    link: &Arc<Link>,
-    question: &M,
+pub(crate) fn ask_within<'a>(
+    link: &'a Arc<Link>,
+    question: &'a dyn AnyMessage,
     wanted: Kind,
     limit: Duration,
-) -> Result<Frame, String> {
-    let timeout_us = limit.as_micros() as u64;
-    let asking = async {
-        let connection = link.connection().await.map_err(|failure| failure.to_string())?;
-        connection.request(question, timeout_us).await.map_err(|lost| lost.to_string())
-    };
-    let late = |_| format!("no answer within {limit:?}");
-    let frame = timeout(limit, asking).await.map_err(late)??;
-    if frame.header.kind == wanted as u16 {
-        return Ok(frame);
-    }
-    if [Kind::Redirect as u16, Kind::LookupResponse as u16].contains(&frame.header.kind) {
-        return Err("not the leader".to_owned());
-    }
-    let refused = refusal(&frame).map(|(_, message)| message);
-    Err(refused.unwrap_or_else(|| "unexpected response".to_owned()))
+) -> BoxFuture<'a, Result<Frame, String>> {
+    Box::pin(async move {
+        let timeout_us = limit.as_micros() as u64;
+        let asking = async {
+            let connection = link.connection().await.map_err(|failure| failure.to_string())?;
+            connection.request(question, timeout_us).await.map_err(|lost| lost.to_string())
+        };
+        let late = |_| format!("no answer within {limit:?}");
+        let frame = timeout(limit, asking).await.map_err(late)??;
+        if frame.header.kind == wanted as u16 {
+            return Ok(frame);
+        }
+        if [Kind::Redirect as u16, Kind::LookupResponse as u16].contains(&frame.header.kind) {
+            return Err("not the leader".to_owned());
+        }
+        let refused = refusal(&frame).map(|(_, message)| message);
+        Err(refused.unwrap_or_else(|| "unexpected response".to_owned()))
+    })
 }
 
 impl Inner {
     /// Sends one request to a replica, ignoring leadership.
-    pub(crate) async fn ask_replica<M: Message>(
+    pub(crate) async fn ask_replica(
         &self,
         target: &Target,
-        question: &M,
+        question: &dyn AnyMessage,
         wanted: Kind,
     ) -> Result<Frame, String> {
         ask_once(&self.links.link(target), question, wanted).await
