@@ -10,6 +10,7 @@ use evenkeel_local::{LocalCluster, LocalConfig};
 use serde::Serialize;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -94,7 +95,11 @@ pub fn with_cluster<T>(
 
 /// Runs `work` on a new runtime that can spawn local tasks.
 pub fn block_on<T>(work: impl Future<Output = Result<T, BenchError>>) -> Result<T, BenchError> {
-    load::runtime().phase("runtime")?.block_on(LocalSet::new().run_until(work))
+    let mut result = None;
+    // Erased, so that tokio's scheduler loop is compiled once.
+    let work: Pin<Box<dyn Future<Output = ()>>> = Box::pin(async { result = Some(work.await) });
+    load::runtime().phase("runtime")?.block_on(LocalSet::new().run_until(work));
+    result.expect("the work has ended")
 }
 
 /// Runs `work` with a new client, and closes the client.

@@ -24,10 +24,13 @@ use crate::{
 use evenkeel_host::{Runtime, runtime::yield_now};
 use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder};
 use std::{
+    any::Any,
     future::Future,
     io,
+    marker::PhantomData,
     net::SocketAddr,
     path::Path,
+    pin::Pin,
     rc::Rc,
     thread,
     time::{Duration, Instant},
@@ -207,20 +210,26 @@ impl Core {
 #[derive(Debug)]
 pub struct CoreHandle<T> {
     name: String,
-    thread: thread::JoinHandle<Result<T, CoreError>>,
+    thread: thread::JoinHandle<Result<Output, CoreError>>,
+    output: PhantomData<fn() -> T>,
 }
 
-impl<T> CoreHandle<T> {
+/// The main future and its output are erased, so that the executors are compiled once.
+type Main = Box<dyn FnOnce(Core) -> Pin<Box<dyn Future<Output = Output>>> + Send>;
+type Output = Box<dyn Any + Send>;
+
+impl<T: 'static> CoreHandle<T> {
     /// Waits for the core to exit and returns its future's output.
     ///
     /// # Errors
     /// The core failed to start or panicked.
     pub fn join(self) -> Result<T, CoreError> {
-        self.thread.join().unwrap_or_else(|panic| {
+        let output = self.thread.join().unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<&str>().map(ToString::to_string);
             let message = text.or_else(|| panic.downcast_ref::<String>().cloned());
             Err(CoreError::Panicked { name: self.name, message: message.unwrap_or_default() })
-        })
+        })?;
+        Ok(*output.downcast().expect("the main future returns this type"))
     }
 
     /// Whether the core has ended.
@@ -240,7 +249,18 @@ where
     Run: Future<Output = T> + 'static,
 {
     let name = config.name.clone();
-    let thread = thread::Builder::new().name(config.name.clone()).spawn(move || {
+    let main: Main = Box::new(|core| {
+        let run = Box::pin(make(core));
+        Box::pin(async { Box::new(run.await) as Output })
+    });
+    match spawn_core(config, main) {
+        Ok(thread) => Ok(CoreHandle { name, thread, output: PhantomData }),
+        Err(error) => Err(CoreError::Start { name, reason: diagnostics::exhausted(&error) }),
+    }
+}
+
+fn spawn_core(config: CoreConfig, make: Main) -> io::Result<thread::JoinHandle<Result<Output, CoreError>>> {
+    thread::Builder::new().name(config.name.clone()).spawn(move || {
         system::forgo_huge_pages();
         let (reactor, glommio) = start(&config)?;
         let mailbox = Mailbox::new().map_err(|error| start_error(&config, error))?;
@@ -250,7 +270,7 @@ where
             move |queue| {
                 let core = Core { reactor, backend, queue, origin_ns: system::boot_ns() };
                 core.spawn(wake_for_others(mailbox, core.reactor()));
-                Box::pin(make(core))
+                make(core)
             }
         };
         let Some(glommio) = glommio else {
@@ -266,11 +286,7 @@ where
             scheduler.await;
             output.expect("only the main task ends the core")
         }))
-    });
-    match thread {
-        Ok(thread) => Ok(CoreHandle { name, thread }),
-        Err(error) => Err(CoreError::Start { name, reason: diagnostics::exhausted(&error) }),
-    }
+    })
 }
 
 /// Delivers wake-ups from other threads.

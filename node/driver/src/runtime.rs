@@ -10,6 +10,7 @@ use glommio::TaskQueueHandle;
 use std::{
     future::Future,
     panic::Location,
+    pin::Pin,
     time::{Duration, SystemTime},
 };
 
@@ -37,6 +38,10 @@ impl CoreRuntime {
 
 impl Runtime for CoreRuntime {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        self.spawn_unboxed(Box::pin(task) as Pin<Box<dyn Future<Output = ()>>>);
+    }
+
+    fn spawn_unboxed(&self, task: impl Future<Output = ()> + 'static) {
         let task = TrackedFuture::new(Location::caller().file(), self.priority, task);
         match self.queue {
             TaskQueue::Glommio(queue) => {

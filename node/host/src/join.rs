@@ -17,33 +17,33 @@ pub async fn at_most<F: Future>(limit: usize, futures: impl IntoIterator<Item = 
     assert!(limit > 0, "otherwise none would ever begin");
     let mut waiting = futures.into_iter().enumerate();
     let mut running: Vec<(usize, Pin<Box<F>>)> = Vec::new();
-    let mut ended: Vec<(usize, F::Output)> = Vec::new();
+    let mut outputs: Vec<Option<F::Output>> = Vec::new();
     poll_fn(|context| {
         loop {
             while running.len() < limit
                 && let Some((index, future)) = waiting.next()
             {
                 running.push((index, Box::pin(future)));
+                outputs.push(None);
             }
             if running.is_empty() {
                 return Poll::Ready(());
             }
-            let before = ended.len();
+            let before = running.len();
             running.retain_mut(|(index, future)| match future.as_mut().poll(context) {
                 Poll::Ready(output) => {
-                    ended.push((*index, output));
+                    outputs[*index] = Some(output);
                     false
                 }
                 Poll::Pending => true,
             });
-            if ended.len() == before {
+            if running.len() == before {
                 return Poll::Pending;
             }
         }
     })
     .await;
-    ended.sort_unstable_by_key(|(index, _)| *index);
-    ended.into_iter().map(|(_, output)| output).collect()
+    outputs.into_iter().map(|output| output.expect("every future has ended")).collect()
 }
 
 /// Returns the future's result, or `None` if `end` completes first.

@@ -40,6 +40,13 @@ pub trait Runtime: Clone + 'static {
     #[track_caller]
     fn spawn(&self, task: impl Future<Output = ()> + 'static);
 
+    /// Like [`spawn`](Runtime::spawn), for the request path. It saves an allocation, but compiles the executor's task
+    /// code again for each type of task.
+    #[track_caller]
+    fn spawn_unboxed(&self, task: impl Future<Output = ()> + 'static) {
+        self.spawn(task);
+    }
+
     /// Renames the calling task, for stall reports.
     fn set_task_name(&self, name: &'static str) {
         let _ = name;

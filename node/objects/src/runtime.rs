@@ -2,6 +2,7 @@
 
 use evenkeel_host::Runtime;
 use std::io;
+use std::pin::Pin;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::task::LocalSet;
@@ -38,6 +39,8 @@ where
 
 impl Runtime for TokioRuntime {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        // Erased, so that tokio's task code is compiled once.
+        let task: Pin<Box<dyn Future<Output = ()>>> = Box::pin(task);
         drop(tokio::task::spawn_local(task));
     }
 

@@ -187,12 +187,16 @@ pub fn read<C: DeserializeOwned>(
         }
     }
     overrides.apply(sections, &mut given)?;
-    match given.clone().try_into() {
+    // Through text, because `Table::try_into` would compile a second deserializer for every section.
+    match toml::from_str(&given.to_string()) {
         Ok(config) => Ok((config, given)),
         // If the file alone has the same error, that one includes the position.
-        Err(fault) => Err(malformed(match toml::from_str::<C>(&text) {
+        Err(mut fault) => Err(malformed(match toml::from_str::<C>(&text) {
             Err(placed) if placed.message() == fault.message() => placed,
-            _ => fault,
+            _ => {
+                fault.set_input(None);
+                fault
+            }
         })),
     }
 }

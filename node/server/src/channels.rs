@@ -115,7 +115,7 @@ impl Delayed {
         let count = self.lanes.borrow().len();
         if count == 1 {
             let delayed = Rc::clone(self);
-            self.runtime.spawn(async move {
+            self.runtime.spawn_unboxed(async move {
                 delayed.runtime.sleep(DELAY).await;
                 delayed.flush();
             });

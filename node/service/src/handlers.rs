@@ -81,7 +81,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     fn spawn_request(self: &Rc<Self>, channel: Rc<dyn Channel>, frame: Frame, began_ns: u64) {
         let (service, kind) = (Rc::clone(self), Kind::from_number(frame.header.kind));
-        self.runtime.spawn(async move {
+        self.runtime.spawn_unboxed(async move {
             let _end = DropGuard(|| service.end_request(channel.session()));
             let access = service.audited_access(channel.session(), &frame);
             // Boxed here, because spawning moves a future several times.

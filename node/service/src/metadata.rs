@@ -113,7 +113,7 @@ impl<R: Runtime> MetadataService<R> {
     fn spawn_request(self: &Rc<Self>, channel: Rc<dyn Channel>, frame: Frame) {
         self.tasks.set(self.tasks.get() + 1);
         let service = Rc::clone(self);
-        self.runtime.spawn(async move {
+        self.runtime.spawn_unboxed(async move {
             let _end = DropGuard(|| {
                 channel.session().end();
                 service.tasks.set(service.tasks.get() - 1);

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use evenkeel_dynamodb::ApiError;
+use std::any::Any;
 use std::panic::resume_unwind;
 
 /// Maximum bytes handled inline; they take a few hundred microseconds.
@@ -19,8 +20,10 @@ pub async fn sized<T: Send + 'static>(bytes: usize, work: impl FnOnce() -> T + S
 
 /// Runs work that may be large on a thread of the pool.
 pub async fn elsewhere<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    // Erased, so that tokio's task code is compiled once.
+    let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(|| Box::new(work()));
     match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done,
+        Ok(done) => *done.downcast().expect("the work returns this type"),
         // Pools are never shut down under a request, so it can only have panicked.
         Err(error) => resume_unwind(error.into_panic()),
     }

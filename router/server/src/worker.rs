@@ -30,6 +30,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -145,26 +146,26 @@ impl Worker {
             archive: self.archive,
             audit: Audit::default(),
         });
-        tokio::task::spawn_local(report(
+        spawn_background(report(
             self.index,
             front.clone(),
             self.pulse,
             self.windows.clone(),
             self.activity.clone(),
         ));
-        tokio::task::spawn_local(watch_stalls(self.index));
-        tokio::task::spawn_local(follow_shares(front.clone()));
-        tokio::task::spawn_local(run_audit(front.clone()));
+        spawn_background(watch_stalls(self.index));
+        spawn_background(follow_shares(front.clone()));
+        spawn_background(run_audit(front.clone()));
         if let Some(teller) = self.teller.clone() {
-            tokio::task::spawn_local(sampler::run(front.clone(), teller.name.clone(), self.activity));
+            spawn_background(sampler::run(front.clone(), teller.name.clone(), self.activity));
             let (front, windows) = (front.clone(), self.windows.clone());
-            tokio::task::spawn_local(async move { front.client.tell_windows(&windows, &teller).await });
+            spawn_background(async move { front.client.tell_windows(&windows, &teller).await });
         }
         if self.index == 0 {
-            tokio::task::spawn_local(forwarded_calls::serve(front.clone(), self.stop.clone()));
+            spawn_background(forwarded_calls::serve(front.clone(), self.stop.clone()));
             let (front, https, mut stop) = (front.clone(), self.https.clone(), self.stop.clone());
             look(&front.health, &front.client, &front.access, https.as_ref()).await;
-            tokio::task::spawn_local(async move {
+            spawn_background(async move {
                 tokio::select! {
                     () = probe(&front.health, &front.client, &front.access, https.as_ref()) => {}
                     _ = stop.wait_for(|stop| *stop) => {}
@@ -241,6 +242,11 @@ async fn report(
         front.throughput.report(now_s().unsigned_abs(), &windows);
         front.throughput.consumption().observed.activity.flush(&activity);
     }
+}
+
+/// Spawns an erased task, so that tokio's task code is compiled once.
+fn spawn_background(task: impl Future<Output = ()> + 'static) {
+    tokio::task::spawn_local(Box::pin(task) as Pin<Box<dyn Future<Output = ()>>>);
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ pub(crate) fn detach<R: Runtime, T: 'static>(
 ) -> Detached<T> {
     let detached = Detached::awaited();
     let own = detached.clone();
-    runtime.spawn(async move { own.end(work.await) });
+    runtime.spawn_unboxed(async move { own.end(work.await) });
     detached
 }
 
