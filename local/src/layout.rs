@@ -3,6 +3,7 @@
 use crate::certificates::{self, IdentityFiles};
 use crate::client_keys::CLIENT_KEYS;
 use crate::encryption::{self, ROOT_KEY_FILE};
+use crate::ports::reserve_port;
 use crate::routers::{self, Addresses};
 use crate::{LocalConfig, LocalError, metadata};
 use evenkeel_client::{ClientFile, TlsFiles};
@@ -248,7 +249,9 @@ pub fn former_entries(config: &LocalConfig, made: &StoredSettings) -> Option<Vec
 pub fn choose_entries(made: &StoredSettings, metadata_servers: u16) -> Result<Vec<NodeEntry>, LocalError> {
     let ports = made.nodes * made.cores_per_node + metadata_servers;
     let span = PORTS.end - PORTS.start - ports;
-    let free = |base: u16| (base..base + ports).all(|port| UdpSocket::bind((HOST, port)).is_ok());
+    let free = |base: u16| {
+        (base..base + ports).all(|port| reserve_port(port) && UdpSocket::bind((HOST, port)).is_ok())
+    };
     let bases = (0..64).map(|_| PORTS.start + (random_u64() % u64::from(span)) as u16);
     let base = bases.into_iter().find(|base| free(*base)).ok_or(LocalError::Ports {
         ports,

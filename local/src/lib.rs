@@ -32,6 +32,7 @@ mod fallback;
 mod layout;
 mod metadata;
 mod overrides;
+mod ports;
 mod processes;
 mod routers;
 mod startup_notice;
@@ -40,6 +41,7 @@ mod threads;
 pub use client_keys::CLIENT_KEYS;
 pub use ephemeral::EphemeralDirectory;
 pub use layout::new_cluster_id;
+pub use ports::reserve_port;
 
 use certificates::CertificateError;
 use evenkeel_authentication::{KeyFileError, SealingKey};

@@ -70,6 +70,7 @@ pub fn node_file(data: &Path, id: u32) -> PathBuf {
 
 /// Starts the nodes together, because they wait for each other, and then the router.
 async fn start_all(program: &Path, data: &Path) -> Vec<Process> {
+    crate::ports::reserve_node_ports(data);
     let node = |id: u32| Process::start(program, "node", node_file(data, id));
     let (one, two, three) = tokio::join!(node(1), node(2), node(3));
     vec![one, two, three, Process::start(program, "router", data.join("router.toml")).await]

@@ -58,6 +58,7 @@ pub fn stopped_cluster() -> TempDir {
     let directory = data_directory();
     let exit = Dev::start(directory.path()).stop();
     assert!(exit.status.success(), "{exit:?}");
+    crate::ports::reserve_node_ports(directory.path());
     directory
 }
 

@@ -1,9 +1,10 @@
 //! Ports that stay free until a child process binds them, and while it restarts.
 
+use crate::cluster::{node_file, read_toml};
+use evenkeel_local::reserve_port;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{self as unix, UnixDatagram};
+use std::path::Path;
 
 /// Above the ports of `evenkeel dev` and the kernel's ephemeral ones, which any client may take at any time.
 const PORTS: Range<u16> = 61_000..65_000;
@@ -15,7 +16,9 @@ pub fn free_port() -> u16 {
         TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
     };
     let mut ports = PORTS.step_by(2);
-    ports.find(|&port| lock(port) && is_free(port) && is_free(port + 1)).expect("there are free ports")
+    ports
+        .find(|&port| reserve_port(port) && is_free(port) && is_free(port + 1))
+        .expect("there are free ports")
 }
 
 /// A loopback address with a [`free_port`].
@@ -23,8 +26,12 @@ pub fn free_address() -> SocketAddr {
     (Ipv4Addr::LOCALHOST, free_port()).into()
 }
 
-/// The lock is an abstract socket name: it has the same scope as ports, and the kernel releases it on exit.
-fn lock(port: u16) -> bool {
-    let name = unix::SocketAddr::from_abstract_name(format!("evenkeel-test-port-{port}"));
-    UnixDatagram::bind_addr(&name.expect("the name is short")).map(std::mem::forget).is_ok()
+/// Keeps other clusters off the node ports of a directory that `evenkeel dev` has written and left.
+pub fn reserve_node_ports(data: &Path) {
+    for node in read_toml(&node_file(data, 1))["cluster"]["nodes"].as_array().expect("a list") {
+        let number = |key: &str| node.get(key).and_then(toml::Value::as_integer).unwrap_or(1) as u16;
+        for port in number("port")..number("port") + number("shards") {
+            reserve_port(port);
+        }
+    }
 }
