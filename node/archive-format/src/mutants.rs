@@ -20,3 +20,6 @@ pub const UNCONFIRMED_TRUSTED: Mutant = Mutant("archive: a base that nothing has
 /// A parent's objects are deleted while a child still needs them.
 pub const PARENT_COLLECTED: Mutant =
     Mutant("archive: a split partition is deleted before its halves can do without");
+
+/// A gap starts after the prepare of a transaction whose outcome it has lost.
+pub const GAP_IGNORES_PREPARED: Mutant = Mutant("archive: a gap ignores open transactions");

@@ -260,6 +260,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             .max();
         let wanted = crate::RebuildRequest::all(folder, RebuildLimit::Slot(end.slot));
         match self.store_proxy.oldest_unresolved(wanted, closed.unwrap_or_default()).await {
+            Ok(_) if self.runtime.mutant_enabled(crate::mutants::GAP_IGNORES_PREPARED) => Ok(end_time),
             Ok(oldest) => Ok(oldest.map_or(end_time, |prepared| Timestamp(prepared.0.saturating_sub(1)))),
             // Damaged objects must not prevent the snapshot that replaces them.
             Err(RebuildError::Lacking(_) | RebuildError::Corrupt { .. }) => Ok(end_time),

@@ -25,3 +25,36 @@ pub const FIRST_WATERMARK_NOT_CLOSED: Mutant =
     Mutant("control: a new replica does not close its first watermark");
 /// A region that has lost acknowledged writes stays a member.
 pub const ROLLBACK_COUNTER_IGNORED: Mutant = Mutant("control: a region that was rolled back is not detected");
+
+/// A replica whose leader and row are both gone stays as long as that leader's core is alive.
+pub const DESERTED_REPLICA_KEPT: Mutant = Mutant("control: a replica follows a leader that is gone");
+
+/// An orphan waits for an unreachable peer although most of its group is gone.
+pub const ORPHAN_AWAITS_ALL_PEERS: Mutant = Mutant("control: an orphan waits for every peer");
+
+/// A new table keeps the partition ids that shards reject after losing WAL records.
+pub const REJECTED_LAYOUT_KEPT: Mutant = Mutant("control: a new table waits for shards that wait for it");
+
+/// A new group that has lost one initial member waits for another on an unreachable node.
+pub const LAYOUT_AWAITS_ABSENT_NODE: Mutant = Mutant("control: a new table waits for an unreachable node");
+
+/// A replacement locks a leaderless group, which delays the creation of its missing initial member.
+pub const LEADERLESS_GROUP_LOCKED: Mutant = Mutant("control: a replacement locks out an initial member");
+
+/// A replacement keeps the lock of a split group, which delays the rows of its children.
+pub const SPLIT_GROUP_LOCKED: Mutant = Mutant("control: a replacement locks out a split");
+
+/// A log replica that cannot be admitted blocks all other changes of its group.
+pub const LOG_REPLICA_JOIN_UNBOUNDED: Mutant = Mutant("control: adding a log replica never times out");
+
+/// An orphan without data is kept while a member of its group is unreachable.
+pub const EMPTY_ORPHAN_KEPT: Mutant = Mutant("control: an empty orphan waits for an unreachable node");
+
+/// A replica that ran out of space is still rejected after it has found some.
+pub const FREED_SPACE_IGNORED: Mutant = Mutant("control: a shard with space still counts as full");
+
+/// A leader does not replace a log replica that is missing from its shard.
+pub const MISSING_LOG_REPLICA_IGNORED: Mutant = Mutant("control: a missing log replica is not replaced");
+
+/// Anti-entropy spends rounds on shards that no longer host the catalogue.
+pub const FORMER_HOSTS_COMPARED: Mutant = Mutant("control: routes are compared with former catalogue hosts");

@@ -152,3 +152,19 @@ pub const NO_RESYNC_ON_REMOVAL: Mutant = Mutant("partition: a new epoch resyncs 
 pub const EPOCH_IGNORED: Mutant = Mutant("partition: remote rows of any epoch are applied");
 /// Global tables: a joining replica accepts local writes.
 pub const SERVES_BEFORE_WATERMARKS: Mutant = Mutant("partition: a joining replica accepts local writes");
+
+/// The payload of a rejected proposal is logged for the next entry that consensus creates.
+pub const REJECTED_PAYLOAD_KEPT: Mutant = Mutant("partition: a rejected proposal leaves its payload behind");
+
+/// A replica applies chosen entries that its failed WAL did not accept.
+pub const HALTED_REPLICA_APPLIES: Mutant = Mutant("partition: a halted replica applies entries");
+
+/// A damaged replica that missed its split delays the creation of the children.
+pub const DAMAGED_PARENT_AWAITED: Mutant = Mutant("partition: children wait for a damaged parent");
+
+/// A damaged leader does not transfer to a lagging member that the log replica could supply.
+pub const LAGGING_SUCCESSOR_IGNORED: Mutant =
+    Mutant("partition: a lagging member waits for a damaged leader");
+
+/// A replica that a full WAL has halted does not stop its shard, and so is never restarted.
+pub const HALT_NOT_REPORTED: Mutant = Mutant("partition: a halted replica is not reported");

@@ -174,7 +174,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Stops all writes, because the WAL is completely full or the partition was dropped.
     pub(crate) fn halt(&self, refused: &storage::Refused) {
-        self.hub.registry.borrow_mut().halted.insert(self.row.id);
+        if !self.mutant_enabled(mutants::HALT_NOT_REPORTED) {
+            self.hub.registry.borrow_mut().halted.insert(self.row.id);
+        }
         self.life.halt_with(WriteError::Refused(refused.clone()));
     }
 

@@ -250,7 +250,9 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         };
         let first = proposed.inspect_err(|_| {
             // Otherwise an entry that consensus itself puts into this slot later would be taken for this one.
-            group.incoming.clear();
+            if !self.mutant_enabled(mutants::REJECTED_PAYLOAD_KEPT) {
+                group.incoming.clear();
+            }
         })?;
         assert_eq!(first, slot, "a proposal follows the end of the log");
         self.perform(group);
@@ -374,8 +376,9 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Applies chosen entries and wakes their waiters.
     fn advance(self, group: &mut Group, slot: Slot) {
         // If the WAL has failed or rejected an entry, there is nothing to apply.
-        if slot <= self.partition.applied() || self.partition.life.is_halted() || self.partition.life.rests()
-        {
+        let is_halted =
+            self.partition.life.is_halted() && !self.mutant_enabled(mutants::HALTED_REPLICA_APPLIES);
+        if slot <= self.partition.applied() || is_halted || self.partition.life.rests() {
             return;
         }
         if group.is_log_replica() {

@@ -59,3 +59,9 @@ pub const REPLAY_STARTS_LATE: Mutant = Mutant("replay skips segments with unflus
 
 /// A snapshot taken before a split does not hold the pages that the children release.
 pub const PIN_LOST_IN_SPLIT: Mutant = Mutant("a split ends the pins of the parent");
+
+/// A checkpoint releases pending entries before their rewritten records are durable.
+pub const REWRITE_NOT_AWAITED: Mutant = Mutant("a checkpoint does not wait for rewritten entries");
+
+/// Replay reads the original records of rewritten entries, whose predecessors may be gone.
+pub const SUPERSEDED_RECORDS_REPLAYED: Mutant = Mutant("replay reads superseded records");

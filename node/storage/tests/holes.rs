@@ -100,5 +100,12 @@ fn run(seed: u64, mutants: &'static [Mutant]) -> u64 {
 #[test]
 fn power_cuts_lose_nothing_and_no_hole_is_written() {
     assert!(seeds(10).map(|seed| run(seed, &[])).sum::<u64>() > 0);
-    assert!((0..10).any(|seed| std::panic::catch_unwind(|| run(seed, &[HOLES_FORGOTTEN])).is_err()));
+}
+
+#[test]
+#[should_panic(expected = "a write into a hole")]
+fn forgotten_holes_are_noticed() {
+    for seed in 0..20 {
+        run(seed, &[HOLES_FORGOTTEN]);
+    }
 }

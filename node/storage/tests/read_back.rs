@@ -9,7 +9,7 @@ use evenkeel_host::{
 };
 use evenkeel_model::{Ballot, Slot};
 use evenkeel_storage::{EngineConfig, Entry, mutants::RIVAL_READ_BACK};
-use std::{panic::catch_unwind, time::Duration};
+use std::time::Duration;
 
 const ITEMS: u64 = 200;
 
@@ -103,11 +103,15 @@ impl KnownLog {
     fn read(&self, after: u64) -> Option<usize> {
         let read = self.runtime.block_on(&self.disk, self.engine.read_back(P1, Slot(after), 0))?;
         let before = after.checked_sub(1).map_or(0, |at| self.entries[at as usize].1);
-        assert_eq!((read.after.slot.0, read.after.checksum), (after, before));
+        assert_eq!((read.after.slot.0, read.after.checksum), (after, before), "not the chosen entry");
         assert!(!read.entries.is_empty() && after + read.entries.len() as u64 <= self.applied);
         for ((entry, checksum), (expected, sum)) in read.entries.iter().zip(&self.entries[after as usize..]) {
-            assert_eq!((entry.slot, &entry.operations), (expected.slot, &expected.operations));
-            assert_eq!(checksum, sum);
+            assert_eq!(
+                (entry.slot, &entry.operations),
+                (expected.slot, &expected.operations),
+                "not the chosen entry"
+            );
+            assert_eq!(checksum, sum, "not the chosen entry");
         }
         Some(read.entries.len())
     }
@@ -143,9 +147,11 @@ fn what_is_read_back_is_what_was_chosen() {
 }
 
 #[test]
+#[should_panic(expected = "not the chosen entry")]
 fn that_a_rival_is_read_back_is_noticed() {
-    let is_noticed = |seed| catch_unwind(|| run(seed, &[RIVAL_READ_BACK])).is_err();
-    assert!((0..6).any(is_noticed));
+    for seed in 0..20 {
+        run(seed, &[RIVAL_READ_BACK]);
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod health;
 mod heartbeat;
 mod indexes;
 mod leader_zone;
+mod liveness;
 mod metadata;
 mod placement;
 mod replicas;

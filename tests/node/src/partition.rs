@@ -26,6 +26,7 @@ mod local_indexes;
 mod log_replicas;
 mod many_groups;
 mod members;
+mod rejections;
 mod replacement;
 mod restore;
 mod settings;

@@ -162,25 +162,3 @@ impl Archive {
         self.inner.cut.borrow().clone()
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn it_answers_at_once_and_is_asked_by_all_cores() {
-        let archive = Archive::new(1, &[]);
-        let name = GapName { from: Timestamp(5), to: Timestamp(7), partition: partition_id(3) };
-        let folder = wanted(3, &Part::default(), RebuildLimit::End).folder;
-        for gap in [name, GapName { from: Timestamp(0), ..name }] {
-            let name = gap.in_folder(folder);
-            let put =
-                archive.ask(async |store_proxy: StoreProxy| store_proxy.put(name, Default::default()).await);
-            assert_eq!(put, Ok(()));
-        }
-        assert_eq!(Vec::from_iter(archive.gaps()), [name]);
-        assert_eq!(archive.missing().len(), 2);
-        let empty = archive.rebuild(&wanted(3, &Part::default(), RebuildLimit::End));
-        assert!(matches!(empty, Err(RebuildError::Lacking(_))), "{empty:?}");
-    }
-}

@@ -470,7 +470,8 @@ impl<M> Clone for Outbox<M> {
 }
 
 impl<M> Outbox<M> {
-    pub(crate) fn new(seen: Coverage, watch: PromiseChecker) -> Outbox<M> {
+    /// An empty outbox.
+    pub fn new(seen: Coverage, watch: PromiseChecker) -> Outbox<M> {
         Outbox { outgoing: Rc::default(), seen, watch }
     }
 
@@ -494,7 +495,8 @@ impl<M> Outbox<M> {
         self.seen.note(event);
     }
 
-    pub(crate) fn take(&self) -> Vec<Outgoing<M>> {
+    /// Removes and returns everything sent so far.
+    pub fn take(&self) -> Vec<Outgoing<M>> {
         self.outgoing.take()
     }
 }

@@ -96,7 +96,7 @@ pub fn draw<C: Core>(world: &mut World<C>, late: &[Command], only_crashes: bool)
     let node = below(random, nodes);
     let place = CoreAddr { node, core: below(random, cores) };
     let other = (node + 1 + below(random, nodes)) % (nodes + 1);
-    let for_ns = 5_000_000 << random.below(10);
+    let for_ns = swarm.fault_ns_min.max(5_000_000 << random.below(10));
     let link = [End::Node(node), if other == nodes { End::Clients } else { End::Node(other) }];
     let [from, to] = if random.once_in(2) { link } else { [link[1], link[0]] };
     let transfer = Command::Transfer { partition };
@@ -164,7 +164,7 @@ fn crashes(node: usize, nodes: usize, swarm: &Swarm, random: &mut Random) -> Vec
     let victim = |step: u64| {
         let crash = if swarm.power_cuts && random.once_in(2) { Crash::PowerCut } else { Crash::Kill };
         let step = usize::try_from(step).expect("there are few nodes");
-        ((node + step) % nodes, crash, 1_000_000 << random.below(12))
+        ((node + step) % nodes, crash, swarm.down_ns_max.min(1_000_000 << random.below(12)))
     };
     (0..count).map(victim).collect()
 }

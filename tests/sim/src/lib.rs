@@ -23,6 +23,7 @@
 
 pub mod archives;
 mod census;
+pub mod cli;
 pub mod client;
 pub mod clock;
 pub mod cluster;
@@ -48,11 +49,13 @@ pub mod routes;
 pub mod run;
 pub mod scenario;
 pub mod scripted;
-mod split_requests;
+#[doc(hidden)]
+pub mod split_requests;
 pub mod swarm;
 pub mod sweep;
 pub mod tables;
-mod transactions;
+#[doc(hidden)]
+pub mod transactions;
 pub mod violation;
 pub mod watch;
 pub mod world;
@@ -60,7 +63,3 @@ pub mod world;
 pub use cluster::{Command, Core, CoreAddr, Outbox, ReplicaLocation, Shape, Start};
 pub use run::{Plan, Report, run};
 pub use violation::{Failure, Violation};
-
-/// With the system's allocator a seed takes a tenth longer.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

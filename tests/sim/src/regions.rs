@@ -10,7 +10,8 @@ mod checks;
 mod client;
 mod coverage;
 mod node;
-mod oracle;
+#[doc(hidden)]
+pub mod oracle;
 mod random;
 mod rules;
 mod simulation;

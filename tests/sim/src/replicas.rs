@@ -5,7 +5,8 @@ mod commands;
 pub(crate) mod contents;
 mod coverage;
 mod forwarding;
-pub(crate) mod message_tap;
+#[doc(hidden)]
+pub mod message_tap;
 mod metadata;
 pub(crate) mod node;
 mod observers;
@@ -13,7 +14,8 @@ mod replica_reader;
 mod splits;
 mod tamper;
 mod throughput;
-pub(crate) mod transport;
+#[doc(hidden)]
+pub mod transport;
 
 pub(crate) use node::settings;
 
@@ -23,6 +25,7 @@ use crate::cluster::{
 use crate::maps::ClusterView;
 use crate::names::{address, part, partition_id, partition_number, place, sitting};
 use crate::run::{Plan, Report, run};
+use crate::sweep::{Sweep, sweep};
 use crate::tables::{Feed, Rows};
 use crate::violation::Failure;
 use catalogue_reader::Listing;
@@ -44,6 +47,7 @@ use replica_reader::ReplicaReads;
 use splits::Splits;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -94,8 +98,15 @@ impl Replicas {
     ///
     /// # Errors
     /// If a promise is broken.
+    #[inline(never)]
     pub fn run(plan: &Plan) -> Result<Report, Box<Failure>> {
         run::<Replicas>(plan)
+    }
+
+    /// Runs a range of seeds, each by this plan.
+    #[inline(never)]
+    pub fn sweep(seeds: Range<u64>, threads: usize, plan: &Plan) -> Sweep {
+        sweep::<Replicas>(seeds, threads, plan)
     }
 }
 

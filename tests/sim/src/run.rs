@@ -38,6 +38,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A seed counts only with at least this many operations of clients.
 pub const OPERATIONS_MIN: u64 = 1_000;
+/// The operations in a short scenario.
+const OPERATIONS_SHORT: u64 = 300;
 /// A seed counts only with at least this many crashes of nodes.
 pub const CRASHES_MIN: u64 = 3;
 /// One seed in this many has items that do not fit into the part of the outcomes' memory kept for items.
@@ -128,8 +130,9 @@ pub struct Plan {
     pub archives: bool,
     /// Whether the run ends with the loss of the cluster, even if this seed would not.
     pub disaster: bool,
-    /// Leaves disks unencrypted whatever the seed, so that a pinned seed keeps its course.
-    pub is_plaintext: bool,
+    /// Omits what only some seed numbers add to a run, such as encryption, an archive or a final drain, and
+    /// shortens the workload of most scenarios.
+    pub omits_extras: bool,
 }
 
 impl Plan {
@@ -140,7 +143,12 @@ impl Plan {
 
     /// Whether the run encrypts disks.
     pub fn is_encrypted(&self) -> bool {
-        !self.is_plaintext && self.seed % ENCRYPTED_EVERY == 6
+        self.has_extra(ENCRYPTED_EVERY, 6)
+    }
+
+    /// Whether the run has an extra that one seed in `every` gets.
+    fn has_extra(&self, every: u64, remainder: u64) -> bool {
+        !self.omits_extras && self.seed % every == remainder
     }
 
     /// Whether anything is left out, so that the run need not reach the counts of a full seed.
@@ -178,7 +186,7 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
         keys: 1 + usize::from(random.once_in(2)) * 5,
         segments: if random.once_in(2) { (64 * 1024, 16) } else { (32 * 1024, 12) },
         cache_bytes: if random.once_in(2) { 64 * 1024 } else { 8 * 1024 },
-        padding_bytes: if plan.seed % LARGE_ITEMS_EVERY == 5 { OUTCOMES_BYTES_MAX / 4 } else { 0 },
+        padding_bytes: if plan.has_extra(LARGE_ITEMS_EVERY, 5) { OUTCOMES_BYTES_MAX / 4 } else { 0 },
         items: None,
         is_encrypted: plan.is_encrypted(),
         region: None,
@@ -192,12 +200,16 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
         _ => Throttle::None,
     };
     if let Some(scenario) = plan.scenario {
+        if plan.omits_extras && scenario.is_short() {
+            workload.operations = OPERATIONS_SHORT;
+        }
         scenario.apply(&mut shape, &mut swarm, &mut workload);
     }
     if plan.calm_network {
         (swarm.drop, swarm.duplicate, swarm.delay) = (0, 0, 0);
     }
-    let disaster = plan.scenario.is_none() && disaster::begin::<C>(plan, &mut shape, &mut swarm);
+    let disaster =
+        (plan.disaster || plan.scenario.is_none()) && disaster::begin::<C>(plan, &mut shape, &mut swarm);
     let plan = &Plan { disaster, ..plan.clone() };
     let focus = features::begin::<C>(plan, &mut shape, &mut swarm, &mut workload);
     let archive = archive::begin::<C>(plan, &mut shape, &mut swarm);
@@ -338,9 +350,9 @@ impl<C: Core> Simulation<C> {
     /// tables are deleted.
     fn recover(&mut self) -> Result<(), Violation> {
         let has_steady_clocks = !self.world.swarm.wall_jumps;
-        let waits_fully = self.plan.seed % FULL_WAIT_EVERY == 1 && has_steady_clocks;
+        let waits_fully = self.plan.has_extra(FULL_WAIT_EVERY, 1) && has_steady_clocks;
         let may_move = C::OUTLIVES_A_DISK && self.world.shape.nodes > REPLICAS;
-        let is_rainy = self.plan.seed % RAINY_EVERY == 2 && has_steady_clocks && may_move;
+        let is_rainy = self.plan.has_extra(RAINY_EVERY, 2) && has_steady_clocks && may_move;
         self.world.trace(|| "everything is healed".to_owned());
         self.world.heal();
         self.clients.rest();

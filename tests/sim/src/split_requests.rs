@@ -74,7 +74,7 @@ pub fn request_index_changes<C: Core>(world: &mut World<C>, catalogue: &Catalogu
 }
 
 /// A partition's median key, or `None` if it has none after its first.
-fn middle(shape: &Shape, part: &Part) -> Option<usize> {
+pub fn middle(shape: &Shape, part: &Part) -> Option<usize> {
     let is_inside = |key: &usize| {
         let key = shape.encoded(*key);
         part.owns(&key) && part.lower < key
@@ -101,37 +101,5 @@ pub fn notice<C: Core>(world: &World<C>, before: &Catalogue, now: &Catalogue) {
         if partitions.any(|planned| planned.is_splitting && planned.part.table == table.id) {
             world.seen.note("table deleted while it was split");
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_partition_is_split_in_the_middle_of_its_keys_until_each_has_its_own() {
-        let shape = Shape {
-            nodes: 3,
-            cores: 1,
-            partitions: 3,
-            keys: 6,
-            segments: (0, 0),
-            cache_bytes: 0,
-            padding_bytes: 0,
-            items: None,
-            is_encrypted: false,
-            region: None,
-            throttle: crate::cluster::Throttle::None,
-        };
-        let part = |from: usize, to: usize| Part {
-            lower: shape.encoded(from),
-            upper: Some(shape.encoded(to)),
-            ..Part::default()
-        };
-        let first = Part { lower: Vec::new(), ..part(0, 6) };
-        assert_eq!(middle(&shape, &first), Some(3));
-        assert_eq!(middle(&shape, &part(3, 6)), Some(5));
-        assert_eq!(middle(&shape, &part(3, 5)), Some(4));
-        assert_eq!(middle(&shape, &part(3, 4)), None);
     }
 }

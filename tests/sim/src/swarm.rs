@@ -99,6 +99,10 @@ pub struct Swarm {
     pub duties: bool,
     /// How long it takes on average until the next fault.
     pub fault_pause_ns: u64,
+    /// Minimum duration of a temporary fault other than a crash.
+    pub fault_ns_min: u64,
+    /// Maximum downtime after a crash fault.
+    pub down_ns_max: u64,
 }
 
 impl Swarm {
@@ -142,6 +146,8 @@ impl Swarm {
             news: RouteUpdates::All,
             duties: false,
             fault_pause_ns: 1_000_000_000,
+            fault_ns_min: 0,
+            down_ns_max: u64::MAX,
         }
     }
 
@@ -213,20 +219,5 @@ impl Swarm {
             (self.rot, self.lost_writes, self.misdirected_writes) = (false, false, false);
             (self.corrupt_frames, self.emptied_disks) = (false, false);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_metadata_servers_hear_is_limited_in_a_third_of_all_seeds() {
-        let seeds: Vec<Swarm> = (0..600).map(|seed| Swarm::draw(&mut Random::new(seed))).collect();
-        for news in [RouteUpdates::Reported, RouteUpdates::Compared] {
-            let limited = seeds.iter().filter(|swarm| swarm.news == news);
-            assert!((60..140).contains(&limited.count()), "{news:?}");
-        }
-        assert!(seeds.iter().all(|swarm| swarm.metadata || swarm.news == RouteUpdates::All));
     }
 }

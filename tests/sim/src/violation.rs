@@ -96,7 +96,8 @@ pub enum Violation {
     },
     /// A log replica does not keep what another member lacks.
     #[error(
-        "let go early: log replica {member} of partition {partition} keeps nothing up to slot {upto}, and {place}          has slots to {end} only"
+        "let go early: log replica {member} of partition {partition} keeps nothing up to slot {upto}, and {place} \
+         has slots to {end} only"
     )]
     LetGoEarly {
         /// The partition.

@@ -12,7 +12,7 @@ use crate::agent::reconfiguration::{Change, Reconfigurator};
 use crate::limits::{MEMBER_ANSWERS_WITHIN, MISSING_AFTER, ORPHANS_AT_ONCE};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{PartitionId, ReplicaDescriptor, Slot};
+use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor, Slot};
 use evenkeel_partition::Partition;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -74,6 +74,11 @@ async fn replace_if_missing<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     descriptor: ReplicaDescriptor,
 ) {
+    if descriptor.kind == MemberKind::Log
+        && reconfigurator.runtime.mutant_enabled(crate::mutants::MISSING_LOG_REPLICA_IGNORED)
+    {
+        return;
+    }
     let (id, generation) = (partition.row().id, partition.row().generation);
     let asking = reconfigurator.is_missing(partition, &descriptor);
     let is_missing = reconfigurator.runtime.within(MEMBER_ANSWERS_WITHIN, asking).await == Some(true);

@@ -164,7 +164,7 @@ async fn refresh_membership<D: Disk, R: Runtime>(
     if let Ok(Some(stored)) = &row {
         learn_membership(reconfigurator, partition, &listed(partition, stored)).await;
     }
-    matches!(row, Ok(None))
+    matches!(row, Ok(None)) && !reconfigurator.runtime.mutant_enabled(mutants::DESERTED_REPLICA_KEPT)
 }
 
 /// Queries these replicas in turn for the group's membership. Returns whether one responded authoritatively.
@@ -328,6 +328,7 @@ async fn ask<D: Disk, R: Runtime>(
             Err(_) => unheard += 1,
         }
     }
-    let is_kept = present > 0 && reconfigurator.runtime.mutant_enabled(mutants::ORPHAN_KEEPS_ORPHAN);
+    let is_kept = present > 0 && reconfigurator.runtime.mutant_enabled(mutants::ORPHAN_KEEPS_ORPHAN)
+        || unheard > 0 && reconfigurator.runtime.mutant_enabled(mutants::ORPHAN_AWAITS_ALL_PEERS);
     Answer::NoLeader { is_gone: !is_kept && (unheard == 0 || 2 * absent > others.len()) }
 }

@@ -533,7 +533,10 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
                 self.avoid(node);
                 return Err(format!("node {node} is unreachable"));
             }
-            if is_log && now_ns - began_ns >= LOG_REPLICA_JOIN_TIMEOUT.as_nanos() as u64 {
+            if is_log
+                && now_ns - began_ns >= LOG_REPLICA_JOIN_TIMEOUT.as_nanos() as u64
+                && !self.runtime.mutant_enabled(crate::mutants::LOG_REPLICA_JOIN_UNBOUNDED)
+            {
                 return Err("cannot add the log replica".to_owned());
             }
             if now_ns - asked_ns >= JOIN_PROBE_INTERVAL.as_nanos() as u64 {

@@ -11,6 +11,7 @@ use crate::limits::{ORDER_AGAIN_AFTER, ORDER_AGAIN_AFTER_MAX, ORDER_FAILURES_MAX
 use crate::members::{CallError, MemberState};
 use crate::placement::Step;
 use crate::{Control, StepError};
+use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_partition::Membership;
@@ -91,7 +92,9 @@ impl GroupController<'_> {
     ) -> Result<(), StepError> {
         let (partition, generation, kind) = (row.id, row.generation, MemberKind::Storage);
         let order = Command::Replace(ReplaceMember { partition, generation, lost: lost.member, to, kind });
-        if row.unmade.iter().any(|member| *member != lost.member) {
+        if row.unmade.iter().any(|member| *member != lost.member)
+            && !self.runtime.mutant_enabled(crate::mutants::LEADERLESS_GROUP_LOCKED)
+        {
             // The group may lack a majority until that initial member is created, which this lock would block.
             self.leader_of(row).await?;
         }
@@ -120,7 +123,7 @@ impl GroupController<'_> {
             // A split group has no leader, and this lock keeps its children from getting rows.
             let may_be_split = row.split.is_some() && matches!(error, StepError::Waiting(_));
             if failures >= ORDER_FAILURES_MAX
-                || may_be_split
+                || may_be_split && !self.runtime.mutant_enabled(crate::mutants::SPLIT_GROUP_LOCKED)
                 || hold.busy.is_unwanted.get()
                 || self.control.is_closing()
             {

@@ -78,7 +78,9 @@ impl<R: Runtime> MapUpdater<R> {
             self.until(|| self.is_whole()).await;
             let (mut holders, map) = (self.holders(), self.nodes.map());
             // Skip former catalogue hosts.
-            holders.retain(|holder| map.catalogue.is_empty() || map.catalogue.contains(holder));
+            let keeps_all = map.catalogue.is_empty()
+                || self.runtime.mutant_enabled(crate::mutants::FORMER_HOSTS_COMPARED);
+            holders.retain(|holder| keeps_all || map.catalogue.contains(holder));
             if let Some(&holder) = holders.get(turn % holders.len().max(1)) {
                 match self.compare_with(holder, MapPart::Words, false).await {
                     Ok(repaired) => {

@@ -9,6 +9,7 @@ use crate::control::controller;
 use crate::groups::reconfiguration::waiting;
 use crate::limits::GROUPS_AT_ONCE;
 use crate::{ControlError, StepError};
+use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
 use evenkeel_model::{Generation, PartitionId, ShardAddr, TableId};
@@ -83,6 +84,7 @@ impl<'a> RejoinController<'a> {
         let rejoining = self.rejoining.borrow();
         let known = rejoining.get(&at).filter(|known| !known.is_done);
         known.and_then(|known| known.fresh).is_some_and(|fresh| id < fresh)
+            && !self.runtime.mutant_enabled(crate::mutants::REJECTED_LAYOUT_KEPT)
     }
 
     /// Replaces a shard's damaged or missing replicas of partitions below `fresh`. Returns whether there were any.

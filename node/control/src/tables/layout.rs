@@ -8,6 +8,7 @@ use crate::members::CallError;
 use crate::placement::NodeView;
 use crate::tables::indexes::table_of;
 use crate::{ControlError, StepError, placement};
+use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::features::Role;
 use evenkeel_model::catalogue::{PartitionRow, Rates, TableRow, TableStatus};
@@ -106,7 +107,10 @@ impl TableController<'_> {
                 .is_some_and(|descriptor| self.control.rejoins().may_be_forgotten(descriptor.place, row.id))
         };
         let is_lost = |(member, error): &&(MemberId, StepError)| {
-            is_gone(*member) || is_refused(error) || matches!(error, StepError::Away(_))
+            is_gone(*member)
+                || is_refused(error)
+                || matches!(error, StepError::Away(_))
+                    && !self.runtime.mutant_enabled(crate::mutants::LAYOUT_AWAITS_ABSENT_NODE)
         };
         let lost = left.iter().filter(is_lost).count();
         // Otherwise another layout would fare no better.

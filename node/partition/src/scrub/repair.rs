@@ -102,8 +102,11 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     /// candidate it fetches the missing entries from the log replica.
     fn lagging_successor(self, group: &Group) -> Option<MemberId> {
         let has_log = group.replica.configuration().members().any(|member| member.kind == MemberKind::Log);
-        (group.leads() && has_log && self.partition.is_damaged())
-            .then(|| self.whole_members(group).first().copied())?
+        (group.leads()
+            && has_log
+            && self.partition.is_damaged()
+            && !self.partition.mutant_enabled(crate::mutants::LAGGING_SUCCESSOR_IGNORED))
+        .then(|| self.whole_members(group).first().copied())?
     }
 
     /// The reachable peers not known to be damaged.

@@ -79,7 +79,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let names_it = |halves: [(PartitionId, Generation); 2]| halves.contains(&(row.id, row.generation));
         let since = present.life.miss_split(self.core.hub.now());
         // A damaged replica is not worth the wait, and blocks WAL trimming.
-        let may_come = !present.is_damaged() && self.core.hub.now() < since.after(MISSED_AFTER_NS);
+        let is_intact = !present.is_damaged() || present.mutant_enabled(mutants::DAMAGED_PARENT_AWAITED);
+        let may_come = is_intact && self.core.hub.now() < since.after(MISSED_AFTER_NS);
         // A sole replica is never discarded.
         if may_come || founders.len() == 1 || present.children_in_log().is_some_and(names_it) {
             let (here, asked) = (present.member(), member.id);

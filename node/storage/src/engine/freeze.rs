@@ -107,7 +107,18 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         state: &[u8],
     ) -> Result<Frozen, CheckpointError> {
         let Some(mut marked) = partition.content.take_marked() else {
-            return freeze(log, id, partition, state);
+            let runtime = &self.inner.runtime;
+            let superseded = runtime
+                .mutant_enabled(mutants::SUPERSEDED_RECORDS_REPLAYED)
+                .then(|| partition.row(id, log.ring.current(), log.newest_frame()).log.frame);
+            let mut frozen = freeze(log, id, partition, state)?;
+            if let Some(frame) = superseded {
+                frozen.checkpoint.log.frame = frame;
+            }
+            if runtime.mutant_enabled(mutants::REWRITE_NOT_AWAITED) {
+                frozen.moved_frame = 0;
+            }
+            return Ok(frozen);
         };
         if self.inner.runtime.mutant_enabled(mutants::MARK_OVERRUN) {
             marked.memtable = partition.content.pin(partition.tail.applied().slot)?;

@@ -13,6 +13,7 @@ mod fault_profile;
 mod key_rotation;
 mod loads;
 mod mutations;
+mod rewrites;
 mod salvages;
 mod splits;
 mod world;
@@ -36,7 +37,7 @@ const SEEDS_LONG: u64 = 100_000;
 
 /// Runs one seed, treating a panic as a failure.
 fn caught(seed: u64, fault_profile: FaultProfile, mutants: &'static [Mutant]) -> Result<Coverage, String> {
-    panic::catch_unwind(|| run(seed, fault_profile, mutants)).unwrap_or_else(|panic| {
+    panic::catch_unwind(|| run(seed, fault_profile, mutants, None)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         Err(text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default())
     })

@@ -1,54 +1,132 @@
-//! Mutation tests: the model must quickly catch any disabled format guarantee.
+//! Mutation tests: disabling a format guarantee must cause the violation that it prevents.
 
-use super::{caught, fault_profile::FaultProfile};
-use evenkeel_host::Mutant;
+use super::{
+    caught,
+    common::*,
+    fault_profile::FaultProfile,
+    world::{End, Step, World, run},
+};
+use evenkeel_host::{BLOCK_BYTES, FileId, Mutant, memory::TestRuntime};
+use evenkeel_model::PartitionId;
 use evenkeel_storage::mutants::{
     ACKNOWLEDGED_UNFLUSHED, CHAIN_IGNORED, CLIP_FORGOTTEN, DURABLE_MARK_IGNORED, GAP_IGNORED,
     INSTALLED_UNCOMMITTED, MARK_OVERRUN, ONE_PAIR, PAGE_UNCHECKED, REMOVAL_OMITTED, REPLAY_STARTS_LATE,
     RUN_LEFT_OUT, SPLIT_RECORD_IGNORED, SUPERBLOCK_FIRST,
 };
+use evenkeel_storage::space::anchor::COPY_BLOCKS;
+use std::time::Duration;
 
-/// Number of seeds within which each mutant must be caught.
-const NOTICED_WITHIN: u64 = 100;
+/// A mutant that survives this many seeds needs a favoured operation or a script.
+const SEEDS: u64 = 20;
 
-/// Number of seeds until the first failure, under a fault profile that permits no corruption reports.
-fn noticed(fault_profile: FaultProfile, mutants: &'static [Mutant]) -> Option<(u64, String)> {
-    (0..NOTICED_WITHIN).find_map(|seed| Some((seed + 1, caught(seed, fault_profile, mutants).err()?)))
+const NO_PREFIX: &str = "what was found is not what any";
+const SILENT_LOSS: &str = "changed and what was acknowledged is gone";
+const NO_CREATION: &str = "expected the creation of partition";
+
+/// Each mutant, a part of the message of its violation, and the operation that its runs favour.
+static MUTANTS: [([Mutant; 1], &str, Option<Step>); 11] = [
+    ([ACKNOWLEDGED_UNFLUSHED], NO_PREFIX, None),
+    ([DURABLE_MARK_IGNORED], SILENT_LOSS, None),
+    ([SUPERBLOCK_FIRST], "expected a manifest chunk", None),
+    ([PAGE_UNCHECKED], SILENT_LOSS, None),
+    ([MARK_OVERRUN], "after a merge, and was", Some(flush_past_a_consistency_point)),
+    ([INSTALLED_UNCOMMITTED], NO_PREFIX, Some(World::install)),
+    ([GAP_IGNORED], "is taken for whole", None),
+    ([CLIP_FORGOTTEN], "is not what was appended", Some(split_and_read)),
+    ([SPLIT_RECORD_IGNORED], NO_CREATION, Some(split_and_read)),
+    ([REMOVAL_OMITTED], "free extent", None),
+    ([REPLAY_STARTS_LATE], NO_CREATION, None),
+];
+
+fn flush_past_a_consistency_point(world: &mut World, id: PartitionId) -> Result<(), End> {
+    world.mark(id);
+    world.apply_and_compare(id)?;
+    world.checkpoint(id);
+    world.runtime.pass(&world.disk, Duration::from_millis(20));
+    Ok(())
+}
+
+fn split_and_read(world: &mut World, id: PartitionId) -> Result<(), End> {
+    if world.random.once_in(4) {
+        world.split(id);
+    }
+    world.apply_and_compare(id)
 }
 
 #[test]
-fn every_mutant_is_noticed() {
-    let memtable: [(&str, FaultProfile, &'static [Mutant]); 13] = [
-        ("flush before acknowledging", FaultProfile::Calm, &[ACKNOWLEDGED_UNFLUSHED]),
-        ("run in the checksum, and its chain", FaultProfile::Storm, &[RUN_LEFT_OUT, CHAIN_IGNORED]),
-        ("`durable` mark", FaultProfile::Calm, &[DURABLE_MARK_IGNORED]),
-        ("manifest after pages, superblock after both", FaultProfile::Calm, &[SUPERBLOCK_FIRST]),
-        ("superblock pairs", FaultProfile::Calm, &[ONE_PAIR]),
-        ("checksum in the parent", FaultProfile::Calm, &[PAGE_UNCHECKED]),
-        ("a merge's end at its mark", FaultProfile::Calm, &[MARK_OVERRUN]),
-        ("checkpoint before an install is reported", FaultProfile::Calm, &[INSTALLED_UNCOMMITTED]),
-        ("doubt behind a gap in the log", FaultProfile::Calm, &[GAP_IGNORED]),
-        ("what is whose of a shared tree", FaultProfile::Calm, &[CLIP_FORGOTTEN]),
-        ("the record of a split", FaultProfile::Calm, &[SPLIT_RECORD_IGNORED]),
-        ("removed rows in a delta", FaultProfile::Calm, &[REMOVAL_OMITTED]),
-        ("the start of replay", FaultProfile::Calm, &[REPLAY_STARTS_LATE]),
-    ];
-    let mut unnoticed = Vec::new();
-    for (what, fault_profile, mutants) in memtable {
-        match noticed(fault_profile, mutants) {
-            Some((seeds, how)) => println!("| {what} | {seeds} | {} |", how.lines().next().unwrap_or("")),
-            None => unnoticed.push(what),
-        }
+fn every_mutant_causes_its_violation() {
+    for (mutant, violation, favoured) in &MUTANTS {
+        let run = |seed, mutants| run(seed, FaultProfile::Calm, mutants, *favoured).err();
+        let detects = |seed: &u64| {
+            let error = std::panic::catch_unwind(|| run(*seed, mutant)).ok().flatten();
+            println!("{mutant:?}, seed={seed}: {error:?}");
+            error.is_some_and(|error| error.contains(violation))
+        };
+        let seed =
+            (0..SEEDS).find(detects).unwrap_or_else(|| panic!("{mutant:?} does not cause `{violation}`"));
+        assert_eq!(run(seed, &[]), None, "seed={seed} fails without {mutant:?}");
     }
-    assert!(unnoticed.is_empty(), "{NOTICED_WITHIN} seeds did not notice that this was off: {unnoticed:?}");
+}
+
+#[test]
+fn a_checkpoint_survives_the_loss_of_one_pair_of_superblocks() {
+    for mutants in [&[][..], &[ONE_PAIR]] {
+        let (runtime, disk, engine) = started_with(config());
+        flush_and_commit(&runtime, &disk, &engine, P1, b"old");
+        runtime.set_mutants(mutants);
+        flush_and_commit(&runtime, &disk, &engine, P1, b"new");
+        let disk = disk.cut_power(|_, _, _| false);
+        COPY_BLOCKS[..2].iter().for_each(|block| disk.rot(FileId::Pages, block * BLOCK_BYTES as u64 + 40, 0));
+        let (_, recovery) = open(&TestRuntime::new(2), &disk, config()).unwrap();
+        let expected = if mutants.is_empty() { b"new" } else { b"old" };
+        assert_eq!(recovery.partitions[0].begun.as_deref(), Some(&expected[..]));
+    }
+}
+
+/// Of two frames in flight only the second lands. The next run appends `later` entries, and crashes too. Returns whether
+/// recovery then takes the stale frame for a part of the WAL.
+fn replays_a_stale_frame(mutants: &'static [Mutant], earlier: u64, later: u64) -> bool {
+    let mut disk = started_with(config()).1.cut_power(|_, _, _| false);
+    let mut last = 0;
+    for (seed, durable, in_flight) in [(2, earlier, 2), (3, later, 0), (4, 0, 0)] {
+        let runtime = TestRuntime::new(seed);
+        runtime.set_mutants(mutants);
+        let engine = match open(&runtime, &disk, config()) {
+            Ok((engine, _)) if engine.end(P1).slot.0 == last => engine,
+            Err(error) if !error.to_string().contains("expected a slot") => panic!("{error}"),
+            _ => return true,
+        };
+        let append = |slot| engine.append_next(P1, put(slot, "k", &[1; 3000])).unwrap();
+        for _ in 0..durable {
+            last += 1;
+            runtime.block_on(&disk, append(last)).unwrap();
+        }
+        disk.set_automatic(false);
+        for offset in 1..=in_flight {
+            drop(append(last + offset));
+            runtime.run_ready();
+        }
+        if let Some(&second) = disk.in_flight().get(1) {
+            disk.complete(second);
+        }
+        disk = disk.cut_power(|_, _, _| false);
+        runtime.stop();
+    }
+    false
 }
 
 /// The run and the chain of checksums back each other up: what one lets through, the other stops.
 #[test]
-fn the_run_and_the_chain_each_suffice() {
-    for mutants in [&[RUN_LEFT_OUT], &[CHAIN_IGNORED]] {
-        let found = noticed(FaultProfile::Storm, mutants);
-        assert!(found.is_none(), "{mutants:?} is noticed by itself after all: {found:?}");
+fn the_run_and_the_chain_each_suffice_to_reject_a_stale_frame() {
+    // The frames take every position in a segment.
+    let replays =
+        |mutants| (0..8).any(|earlier| (0..3).any(|later| replays_a_stale_frame(mutants, earlier, later)));
+    assert!(replays(&[RUN_LEFT_OUT, CHAIN_IGNORED]));
+    for mutants in [&[][..], &[RUN_LEFT_OUT], &[CHAIN_IGNORED]] {
+        assert!(!replays(mutants), "{mutants:?}");
+        for seed in 0..SEEDS {
+            assert_eq!(caught(seed, FaultProfile::Storm, mutants).err(), None, "{mutants:?}, seed={seed}");
+        }
     }
 }
 

@@ -50,7 +50,12 @@ pub fn broken(error: impl std::fmt::Display) -> End {
     End::Broken(error.to_string())
 }
 
+/// An operation on a partition.
+pub type Step = fn(&mut World, PartitionId) -> Result<(), End>;
+
 pub struct World {
+    /// Takes the place of a third of the random operations.
+    favoured: Option<Step>,
     pub fault_profile: FaultProfile,
     pub mutants: &'static [Mutant],
     seed: u64,
@@ -106,6 +111,7 @@ impl World {
         let calm = FaultProfile::Calm.faults(seed);
         let disk = if is_lying { MemoryDisk::held() } else { MemoryDisk::faulty(calm) };
         World {
+            favoured: None,
             fault_profile,
             mutants,
             seed,
@@ -333,7 +339,7 @@ impl World {
     }
 
     /// Applies a part of what was appended and compares everything that can be read.
-    fn apply_and_compare(&mut self, id: PartitionId) -> Result<(), End> {
+    pub fn apply_and_compare(&mut self, id: PartitionId) -> Result<(), End> {
         self.compare_marks()?;
         let Some(partition) = self.newest.get(&id) else { return Ok(()) };
         let from = self.applied[&id];
@@ -557,6 +563,11 @@ impl World {
         }
         let id = PARTITIONS[self.random.below(PARTITIONS.len() as u64) as usize];
         self.rotate_keys();
+        if let Some(favoured) = self.favoured
+            && self.random.once_in(3)
+        {
+            return favoured(self, id);
+        }
         match self.random.below(52) {
             0 => (0..self.random.below(60)).for_each(|_| self.append(id)),
             1..=17 => self.append(id),
@@ -652,8 +663,13 @@ fn not_refused<F: Future<Output = Result<(), PartitionError>>>(
 }
 
 /// Runs one seed; returns its coverage counts or the violated invariant.
-pub fn run(seed: u64, fault_profile: FaultProfile, mutants: &'static [Mutant]) -> Result<Coverage, String> {
-    let mut world = World::new(seed, fault_profile, mutants);
+pub fn run(
+    seed: u64,
+    fault_profile: FaultProfile,
+    mutants: &'static [Mutant],
+    favoured: Option<Step>,
+) -> Result<Coverage, String> {
+    let mut world = World { favoured, ..World::new(seed, fault_profile, mutants) };
     match world.play() {
         Ok(()) => {}
         Err(End::Reported) => world.coverage.reported += 1,

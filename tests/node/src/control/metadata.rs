@@ -1,14 +1,15 @@
 //! Metadata maps on four nodes, three of which host the catalogue, with lost responses.
 
 use crate::control::cluster::{Cluster, SECOND, TestPartition, TestShard, place};
+use crate::harness::holds_unless;
 use evenkeel_control::metadata::{LedGroups, MapUpdater, Sources};
-use evenkeel_control::{CallError, Nodes, Reply};
+use evenkeel_control::{CallError, Nodes, Reply, mutants};
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::TestRuntime;
 use evenkeel_metadata::{Comparison, Map};
 use evenkeel_model::catalogue::{sequence_key, table_key};
 use evenkeel_model::{PartitionId, ShardAddr, ShardId, Slot, TableId};
-use evenkeel_wire::message::{AskLed, CompareMaps, LedResponse, MapPart, MapsCompared};
+use evenkeel_wire::message::{AskLed, ClusterMap, CompareMaps, LedResponse, MapPart, MapsCompared};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
@@ -34,6 +35,8 @@ struct Maps {
     are_versions_compared: Cell<bool>,
     /// The number of queries for the catalogue leader's applied slot.
     latest: Cell<u32>,
+    /// The shards with which route versions were compared.
+    compared: RefCell<Vec<ShardAddr>>,
 }
 
 /// One node's transport.
@@ -91,6 +94,9 @@ impl Maps {
 impl Sources for Port {
     fn compare<'a>(&'a self, at: ShardAddr, question: &'a CompareMaps) -> Reply<'a, MapsCompared> {
         Box::pin(async move {
+            if question.part == MapPart::Words {
+                self.maps.compared.borrow_mut().push(at);
+            }
             let is_heard = question.part != MapPart::Words || self.maps.are_versions_compared.get();
             let map_updater = self.maps.map_updaters.borrow().get(&at.node.0).and_then(Weak::upgrade);
             let answer = match map_updater.filter(|_| is_heard && at.node.0 != self.own) {
@@ -136,6 +142,7 @@ fn cluster() -> (Cluster, Rc<Maps>) {
         hearer: Cell::default(),
         are_versions_compared: Cell::new(true),
         latest: Cell::default(),
+        compared: RefCell::default(),
     });
     for node in 1..=NODES {
         let port = Rc::new(Port { maps: maps.clone(), own: node });
@@ -256,4 +263,21 @@ fn a_question_that_waits_does_not_hold_up_a_keeper_that_is_closed() {
     map_updater.close();
     cluster.pass(SECOND / 10);
     assert!(is_answered.get());
+}
+
+#[test]
+fn route_versions_are_not_compared_with_former_catalogue_hosts() {
+    holds_unless(&[mutants::FORMER_HOSTS_COMPARED], |mutants| {
+        let (cluster, maps) = cluster();
+        cluster.runtime.set_mutants(mutants);
+        let (nodes, former) = (Rc::new(Nodes::new(Vec::new(), Vec::new())), place(9));
+        nodes.take_map(ClusterMap { catalogue: (1..=3).map(place).collect(), ..ClusterMap::default() });
+        nodes.record_holder(former);
+        let port = Rc::new(Port { maps: maps.clone(), own: ELSEWHERE });
+        let (map_updater, shard) =
+            (Rc::new(MapUpdater::new(cluster.runtime.clone(), port, nodes)), maps.shards[&ELSEWHERE].clone());
+        cluster.runtime.spawn(async move { map_updater.run(|| catalogue(&shard)).await });
+        cluster.pass(30 * SECOND);
+        !maps.compared.take().contains(&former)
+    });
 }

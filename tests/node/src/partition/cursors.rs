@@ -1,12 +1,14 @@
 //! Index rows and their cursor are one entry, so the next leader has both or neither.
 
-use crate::harness::SECOND;
+use crate::harness::{SECOND, holds_unless};
 use crate::partition::world::*;
 use evenkeel_host::{Mutant, Runtime};
-use evenkeel_model::Slot;
-use evenkeel_model::catalogue::TableFeatures;
 use evenkeel_model::catalogue::features::Role;
-use evenkeel_partition::mutants::CURSOR_APART;
+use evenkeel_model::catalogue::{PlannedSplit, TableFeatures};
+use evenkeel_model::{PartitionId, Slot};
+use evenkeel_partition::mutants::{
+    CURSOR_APART, CURSORS_LOST_IN_SPLIT, CURSORS_READ_EARLY, FEATURES_AS_APPLIED,
+};
 use evenkeel_partition::{Batch, WriteError};
 
 /// Three items of this size fill a replication message, so later proposals go into the next.
@@ -49,4 +51,57 @@ fn goes_back(mutants: &'static [Mutant]) -> bool {
 fn a_late_batch_changes_nothing_under_any_leader() {
     assert!(!goes_back(&[]));
     assert!(goes_back(&[CURSOR_APART]));
+}
+
+fn index() -> TableFeatures {
+    TableFeatures { role: Role::Index, ..TableFeatures::default() }
+}
+
+#[test]
+fn a_new_leader_has_the_features_of_the_entries_that_it_adopts() {
+    holds_unless(&[FEATURES_AS_APPLIED], |mutants| {
+        let (mut world, leader) = World::with_leader(3);
+        world.runtime.set_mutants(mutants);
+        let partition = world.partition(leader);
+        let next = world.fail_over_during(leader, async move {
+            drop(partition.changelog().renew_table(&table(5, index())).await)
+        });
+        let partition = world.partition(next);
+        world.run(5 * SECOND, async move { take(&partition, (0, 5), "new").await }).unwrap().is_ok()
+    });
+}
+
+#[test]
+fn a_new_leader_has_the_cursors_of_the_entries_that_it_adopts() {
+    holds_unless(&[CURSORS_READ_EARLY], |mutants| {
+        let (mut world, leader) = World::with_leader(3);
+        world.runtime.set_mutants(mutants);
+        renew(&mut world, leader, 5, index()).unwrap();
+        let partition = world.partition(leader);
+        let next = world.fail_over_during(leader, async move { drop(take(&partition, (0, 5), "new").await) });
+        let partition = world.partition(next);
+        world.run(5 * SECOND, async move { take(&partition, (0, 3), "old").await }).unwrap().unwrap()
+            == Slot(5)
+    });
+}
+
+#[test]
+fn both_children_of_a_split_have_the_cursors() {
+    holds_unless(&[CURSORS_LOST_IN_SPLIT], |mutants| {
+        let (mut world, leader) = World::with_leader(3);
+        world.runtime.set_mutants(mutants);
+        renew(&mut world, leader, 5, index()).unwrap();
+        let partition = world.partition(leader);
+        world.run(5 * SECOND, async move { take(&partition, (0, 5), "new").await }).unwrap().unwrap();
+        world.settle(&[0, 1, 2]);
+        let partition = world.partition(leader);
+        let split = PlannedSplit { key: vec![15], left: PartitionId(11), right: PartitionId(12) };
+        world.run(5 * SECOND, async move { partition.splitter().split(&split).await }).unwrap().unwrap();
+        (0..2).all(|side| {
+            let child = half(&mut world, side);
+            let late = Batch { feed: 7, after: Slot(0), upto: Slot(3), rows: Vec::new() };
+            let cursor = world.run(5 * SECOND, async move { child.index_writer().take_changes(&late).await });
+            cursor.unwrap().unwrap() == Slot(5)
+        })
+    });
 }

@@ -1,11 +1,11 @@
 //! Writes retried with their token are applied once and return their first outcome.
 
-use crate::harness::SECOND;
+use crate::harness::{SECOND, holds_unless};
 use crate::partition::world::*;
 use evenkeel_host::Runtime;
 use evenkeel_model::item::{ReturnContent, stored_item_bytes};
 use evenkeel_model::{AttributeValue, Attributes, encode_item};
-use evenkeel_partition::{RequestToken, WriteError, WriteOptions, Written};
+use evenkeel_partition::{RequestToken, WriteError, WriteOptions, Written, mutants};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -120,4 +120,29 @@ fn where_only_sizes_are_wanted_all_outcomes_are_known() {
             assert!(told.len() < 100 && stored_item_bytes(&told) > 100 << 10, "{} bytes", told.len());
         }
     }
+}
+
+#[test]
+fn a_leader_that_has_a_write_only_from_a_snapshot_does_not_repeat_it() {
+    holds_unless(&[mutants::TOKENS_LOST_IN_SNAPSHOT], |mutants| {
+        let mut world = World::new(5, 0);
+        world.runtime.set_mutants(mutants);
+        let increment = |world: &mut World, core, sequence| {
+            let partition = world.partition(core);
+            world
+                .run(5 * SECOND, async move { count_up(&partition, &[11], token(sequence)).await })
+                .unwrap()
+                .unwrap()
+        };
+        let leader = world.leader();
+        let behind = (leader + 1) % 3;
+        world.crash(behind);
+        (1..=3).for_each(|sequence| assert_eq!(increment(&mut world, leader, sequence), sequence));
+        world.start(behind);
+        world.settle(&[0, 1, 2]);
+        world.pass(5 * SECOND);
+        world.partition(leader).transfer(Some(descriptor(behind).member));
+        assert!(world.until(5 * SECOND, |world| world.partition(behind).serves()));
+        increment(&mut world, behind, 2) == 2
+    });
 }

@@ -1,9 +1,9 @@
 //! A group with a log replica: what it retains and trims, and the effect on other members.
 
-use crate::harness::SECOND;
+use crate::harness::{SECOND, holds_unless};
 use crate::partition::world::*;
 use evenkeel_model::ReplicaDescriptor;
-use evenkeel_partition::{ReadError, WriteError};
+use evenkeel_partition::{ReadError, WriteError, mutants};
 use evenkeel_paxos::MemberKind;
 
 /// The log replica's core.
@@ -145,4 +145,24 @@ fn writes_are_held_up_before_a_log_replica_has_no_room_left() {
     assert!(!is_urgent(&world));
     put(&mut world, leader, [14, 0], "later").unwrap();
     world.settle(&[leader, other]);
+}
+
+#[test]
+fn a_member_behind_a_damaged_leader_catches_up_from_the_log_replica() {
+    holds_unless(&[mutants::LAGGING_SUCCESSOR_IGNORED], |mutants| {
+        let (mut world, leader, other) = with_log_replica(1);
+        world.runtime.set_mutants(mutants);
+        world.crash(other);
+        for number in 0..60 {
+            insist(&mut world, [13, number], &"x".repeat(1000));
+        }
+        world.pass(4 * MARK_INTERVAL);
+        world.crash(leader);
+        world.rot_leaves(leader);
+        world.start(leader);
+        assert!(world.until(10 * SECOND, |world| world.partition(leader).serves()));
+        let applied = world.partition(leader).applied();
+        world.start(other);
+        world.until(20 * SECOND, |world| world.partition(other).applied() >= applied)
+    });
 }

@@ -1,12 +1,12 @@
 //! A split completes whichever members crash or are unreachable.
 
-use crate::harness::SECOND;
+use crate::harness::{SECOND, holds_unless};
 use crate::partition::world::*;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, PlannedSplit};
 use evenkeel_model::{Generation, PartitionId, Slot, encode_item};
 use evenkeel_partition::{
-    Change, CreateError, Outcome, RangeRequest, RequestToken, WriteError, WriteOptions,
+    Change, CreateError, Outcome, RangeRequest, RequestToken, WriteError, WriteOptions, mutants,
 };
 use std::ops::Range;
 use std::rc::Rc;
@@ -388,4 +388,27 @@ fn a_half_can_be_split_at_once_and_what_comes_of_it_survives_a_restart() {
             assert_eq!(found.map(|item| text(&item)).as_deref(), Some("second"), "{key}");
         }
     }
+}
+
+#[test]
+fn a_damaged_member_that_missed_the_split_gives_way_at_once() {
+    holds_unless(&[mutants::DAMAGED_PARENT_AWAITED], |mutants| {
+        let (mut world, leader) = World::with_leader(5);
+        world.runtime.set_mutants(mutants);
+        write_each(&mut world, "first", 0);
+        let behind = (leader + 1) % 3;
+        assert!(world.until(4 * MARK_INTERVAL, |world| world.partition(behind).report().mark.is_some()));
+        world.pass(SECOND);
+        world.cut_off(behind, true);
+        order(&mut world, leader).unwrap();
+        write_each(&mut world, "second", 100);
+        world.crash(behind);
+        world.rot_leaves(behind);
+        world.start(behind);
+        let parent = world.partition(behind);
+        world.run(5 * SECOND, async move { parent.get_eventual(&[KEYS.start]).await });
+        assert!(world.partition(behind).is_damaged());
+        let child = world.shard(leader).children(ID)[0].row().clone();
+        make(&mut world, behind, &child).is_ok()
+    });
 }

@@ -20,6 +20,9 @@ const C: usize = 2;
 /// It is in the right child of every split.
 const KEY: usize = KEYS - 1;
 
+const LOST_WRITE: &str = "the last writer does not win";
+const ALARM: &str = "verification reports a difference";
+
 /// A mutant, and the schedule that catches it.
 #[derive(Debug)]
 pub struct Rule {
@@ -27,49 +30,55 @@ pub struct Rule {
     pub name: &'static str,
     /// The mutant.
     pub mutant: [Mutant; 1],
+    /// The start of the message of the violation that it must cause.
+    pub violation: &'static str,
     schedule: Schedule,
 }
 
-const fn rule(name: &'static str, mutant: Mutant, schedule: Schedule) -> Rule {
-    Rule { name, mutant: [mutant], schedule }
+const fn rule(name: &'static str, mutant: Mutant, violation: &'static str, schedule: Schedule) -> Rule {
+    Rule { name, mutant: [mutant], violation, schedule }
 }
 
 /// All mutants of global tables.
 pub static RULES: [Rule; 17] = [
-    rule("1", partition::VERSION_TIE_KEPT, |sim| Box::pin(tie(sim))),
-    rule("2", partition::LOCAL_WRITE_BLIND, |sim| Box::pin(overwrite_with_slow_clock(sim))),
-    rule("3", partition::NOOP_WRITE_NOT_REPLICATED, |sim| Box::pin(writes_without_effect(sim))),
-    rule("4", partition::MERGE_IGNORES_LOCK, |sim| Box::pin(merge_during_transaction(sim))),
-    rule("5a", control::HORIZON_BY_AGE, |sim| Box::pin(delete_in_dropped_backlog(sim))),
-    rule("5b", control::HORIZON_INBOUND_ONLY, |sim| Box::pin(delete_in_dropped_backlog(sim))),
-    rule("6a", partition::FLOOR_IGNORED, |sim| Box::pin(replay_after_purge(sim))),
-    rule("6b", partition::FLOOR_LOST_IN_SPLIT, |sim| Box::pin(replay_after_purge(sim))),
-    rule("7", partition::TTL_IGNORES_FLOOR, |sim| Box::pin(renewal_during_outage(sim))),
-    rule("8a", partition::NO_RESYNC_ON_REMOVAL, |sim| Box::pin(half_replicated_write(sim))),
-    rule("8b", regions::RESYNC_SKIPS_TOMBSTONES, |sim| Box::pin(delete_in_dropped_backlog(sim))),
-    rule("9", partition::EPOCH_IGNORED, |sim| Box::pin(batch_of_removed_replica(sim))),
-    rule("10a", partition::SERVES_BEFORE_WATERMARKS, |sim| Box::pin(join_with_slow_clock(sim))),
-    rule("10b", control::FIRST_WATERMARK_NOT_CLOSED, |sim| Box::pin(join_with_slow_clock(sim))),
-    rule("11", regions::BACKLOG_DROPPED_WITHOUT_ROUND, |sim| Box::pin(overflow_after_split(sim))),
-    rule("12", regions::VERIFY_INCLUDES_NEWER, |sim| Box::pin(verification(sim))),
-    rule("rollback", control::ROLLBACK_COUNTER_IGNORED, |sim| Box::pin(rollback(sim))),
+    rule("1", partition::VERSION_TIE_KEPT, "the replicas differ", |sim| Box::pin(tie(sim))),
+    rule("2", partition::LOCAL_WRITE_BLIND, LOST_WRITE, |sim| Box::pin(overwrite_with_slow_clock(sim))),
+    rule("3", partition::NOOP_WRITE_NOT_REPLICATED, LOST_WRITE, |sim| Box::pin(writes_without_effect(sim))),
+    rule("4", partition::MERGE_IGNORES_LOCK, "a write is not atomic", |sim| {
+        Box::pin(merge_during_transaction(sim))
+    }),
+    rule("5a", control::HORIZON_BY_AGE, ALARM, |sim| Box::pin(delete_in_dropped_backlog(sim))),
+    rule("5b", control::HORIZON_INBOUND_ONLY, ALARM, |sim| Box::pin(delete_in_dropped_backlog(sim))),
+    rule("6a", partition::FLOOR_IGNORED, ALARM, |sim| Box::pin(replay_after_purge(sim))),
+    rule("6b", partition::FLOOR_LOST_IN_SPLIT, ALARM, |sim| Box::pin(replay_after_purge(sim))),
+    rule("7", partition::TTL_IGNORES_FLOOR, LOST_WRITE, |sim| Box::pin(renewal_during_outage(sim))),
+    rule("8a", partition::NO_RESYNC_ON_REMOVAL, LOST_WRITE, |sim| Box::pin(half_replicated_write(sim))),
+    rule("8b", regions::RESYNC_SKIPS_TOMBSTONES, LOST_WRITE, |sim| Box::pin(delete_in_dropped_backlog(sim))),
+    rule("9", partition::EPOCH_IGNORED, LOST_WRITE, |sim| Box::pin(batch_of_removed_replica(sim))),
+    rule("10a", partition::SERVES_BEFORE_WATERMARKS, ALARM, |sim| Box::pin(join_with_slow_clock(sim))),
+    rule("10b", control::FIRST_WATERMARK_NOT_CLOSED, ALARM, |sim| Box::pin(join_with_slow_clock(sim))),
+    rule("11", regions::BACKLOG_DROPPED_WITHOUT_ROUND, LOST_WRITE, |sim| Box::pin(overflow_after_split(sim))),
+    rule("12", regions::VERIFY_INCLUDES_NEWER, ALARM, |sim| Box::pin(verification(sim))),
+    rule("rollback", control::ROLLBACK_COUNTER_IGNORED, "a replica that has lost writes is ACTIVE", |sim| {
+        Box::pin(rollback(sim))
+    }),
 ];
 
 impl Rule {
     /// Runs the schedule without and with the mutant. Returns the violation that the mutant causes.
     ///
     /// # Errors
-    /// The schedule fails without the mutant, or no check of the data catches the mutant.
+    /// The schedule fails without the mutant, or the mutant does not cause its violation.
     pub fn check(&'static self, seed: u64, tracing: bool) -> Result<String, String> {
         let name = self.name;
         let run = |mutants| run(seed, setup(), mutants, tracing, self.schedule);
         run(&[]).map_err(|violation| format!("rule {name} fails without its mutant: {violation}"))?;
         match run(&self.mutant) {
             Ok(_) => Err(format!("the mutant of rule {name} is not caught")),
-            Err(other) if other.starts_with("timed out") || other.starts_with("panic") => {
-                Err(format!("the mutant of rule {name} only derails its schedule: {other}"))
+            Err(violation) if violation.starts_with(self.violation) => Ok(violation),
+            Err(other) => {
+                Err(format!("the mutant of rule {name} must cause `{}`, not: {other}", self.violation))
             }
-            Err(violation) => Ok(violation),
         }
     }
 }

@@ -265,33 +265,3 @@ impl Transport for Connections {
     /// Simulated nodes write the latest version from the start.
     fn announce_log_version(&self, _: u16) {}
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cluster::Outgoing;
-    use evenkeel_host::memory::MemoryDisk;
-    use evenkeel_model::{NodeId, ShardId};
-
-    #[test]
-    fn a_lost_request_times_out_and_a_duplicate_is_delivered_once() {
-        let place = |node| ShardAddr { node: NodeId(node), shard: ShardId(0) };
-        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
-        let outbox = Outbox::new(Default::default(), Default::default());
-        let calls = Rc::new(Calls::new(place(1), runtime.clone(), outbox.clone()));
-        let call =
-            || runtime.block_on(&disk, calls.exchange(place(2), calls.encode(&encoder(&hello(CLUSTER, 1)))));
-        assert!(matches!(call(), Err(CallError::Unreachable { .. })));
-
-        let echo = Rc::clone(&calls);
-        runtime.spawn(async move {
-            for sent in outbox.take() {
-                let Outgoing::Message { message, .. } = sent else { panic!("there is no client") };
-                let Payload::Request(request) = message.said else { panic!("{message} is no request") };
-                assert!(echo.is_new(&request) && !echo.is_new(&request));
-                echo.complete(request);
-            }
-        });
-        assert!(call().is_ok());
-    }
-}

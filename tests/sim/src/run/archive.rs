@@ -57,7 +57,7 @@ pub(super) struct Archived {
 
 /// Has a run keep an archive, if it should.
 pub(super) fn begin<C: Core>(plan: &Plan, shape: &mut Shape, swarm: &mut Swarm) -> Option<Archive> {
-    if !C::KEEPS_ARCHIVES || !plan.archives && !plan.disaster && plan.seed % ARCHIVES_EVERY != 4 {
+    if !C::KEEPS_ARCHIVES || !plan.archives && !plan.disaster && !plan.has_extra(ARCHIVES_EVERY, 4) {
         return None;
     }
     shape.segments.1 = SEGMENTS;

@@ -47,14 +47,17 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             if !self.may_return(asked.at) {
                 return waits("its node has not been stable for long enough");
             }
-            if self.remembers(&self.full, id, asked.at) {
+            if self.remembers(&self.full, id, asked.at)
+                && !self.runtime.mutant_enabled(crate::mutants::FREED_SPACE_IGNORED)
+            {
                 // It has found space after all.
                 self.full.borrow_mut().remove(&id);
             }
             return self.change(id, generation, Change::Replace { lost, to: asked.at, kind: asked.kind });
         }
         // An orphan without data is then of no use, and may block the member that must be added.
-        let has_copy = asked.kind == MemberKind::Storage;
+        let has_copy = asked.kind == MemberKind::Storage
+            || self.runtime.mutant_enabled(crate::mutants::EMPTY_ORPHAN_KEPT);
         if has_copy && members.places.iter().any(|place| self.shard.is_silent(place.node)) {
             return waits("another replica is on an unreachable node");
         }

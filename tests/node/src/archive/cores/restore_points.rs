@@ -1,9 +1,10 @@
 //! The times that an archive claims to hold: restore points, watermarks and the reported lag.
 
 use super::world::*;
+use crate::harness::holds_unless;
 use evenkeel_archive::names::GapName;
 use evenkeel_archive::{
-    ArchiverError, RebuildLimit, RebuildRequest, Watermark, Watermarks, oldest_unresolved, plan,
+    ArchiverError, RebuildLimit, RebuildRequest, Watermark, Watermarks, mutants, oldest_unresolved, plan,
 };
 use evenkeel_host::memory::StoreFaults;
 use evenkeel_model::{PartitionId, Timestamp};
@@ -175,4 +176,29 @@ fn a_partition_in_the_future_gets_one_gap_from_its_last_watermark() {
     let ([gap], future) = (&gaps[..], watermark(&world, ID)) else { panic!("{gaps:?}") };
     assert!((closed..jumped).contains(&gap.from) && gap.to > world.now(), "{gap:?}");
     assert!(future.is_future && future.clock > gap.to && future.settled < world.now(), "{future:?}");
+}
+
+#[test]
+fn a_gap_starts_before_a_transaction_whose_outcome_it_has_lost() {
+    holds_unless(&[mutants::GAP_IGNORES_PREPARED], |mutants| {
+        let world = reliable_world();
+        world.runtime.set_mutants(mutants);
+        let prepared = prepare(&world, 12);
+        world.pass(SECOND);
+        world.write(11, "while it is open");
+        world.pass(5 * EVERY);
+        let kept = world.store.names();
+        world.run(world.owner(12).1.transactions().finish(12, true, prepared)).unwrap();
+        let gap = || world.store.names().iter().find_map(|name| GapName::parse(name));
+        world.until("that the loss is noticed", |world| {
+            world.write(11, "a consistency point needs a write");
+            for name in world.store.names() {
+                if name.starts_with(&folder(ID).logs()) && !kept.contains(&name) {
+                    world.store.lose(&name);
+                }
+            }
+            gap().is_some()
+        });
+        gap().unwrap().from < prepared
+    });
 }

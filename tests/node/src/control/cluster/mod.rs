@@ -64,6 +64,10 @@ pub struct Network {
     pub slow: Cell<Option<u32>>,
     /// Whether leaders are too busy to respond to orphan polls.
     pub are_leaders_busy: Cell<bool>,
+    /// The nodes that reject new replicas, as a shard does with initial members after losing WAL records.
+    pub rejecting: RefCell<Vec<u32>>,
+    /// Whether the responses to split commands are lost.
+    pub are_split_responses_lost: Cell<bool>,
     /// The replicas whose remote creation was requested, in order.
     pub ordered: RefCell<Vec<(PartitionId, MemberId)>>,
     pub archive: Archive,
@@ -134,6 +138,12 @@ impl Members for Port {
         Box::pin(async move {
             let machine = self.reach(at).await?;
             self.network.ordered.borrow_mut().push((order.partition, order.member));
+            if self.network.rejecting.borrow().contains(&at.node.0) {
+                return Err(refusal(
+                    at,
+                    &CreateError::Forgotten { partition: order.partition, member: order.member },
+                ));
+            }
             if self.network.slow.get() == Some(at.node.0) {
                 self.network.runtime.sleep(MADE_SLOWLY_IN).await;
             }
@@ -169,6 +179,9 @@ impl Members for Port {
         Box::pin(async move {
             let machine = self.reach(at).await?;
             let parted = commands::split_partition(&machine.shard, order, SECOND).await;
+            if self.network.are_split_responses_lost.get() {
+                return Err(CallError::Unknown { place: at });
+            }
             parted.map_err(|unfinished| unfinished.at(at))
         })
     }
@@ -324,6 +337,8 @@ impl Cluster {
             uninformed: Cell::new(None),
             slow: Cell::new(None),
             are_leaders_busy: Cell::new(false),
+            rejecting: RefCell::default(),
+            are_split_responses_lost: Cell::new(false),
             ordered: RefCell::default(),
             archive: Archive::default(),
         });

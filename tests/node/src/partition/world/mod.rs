@@ -329,6 +329,25 @@ impl World {
         });
     }
 
+    /// Lets the followers accept what `propose` proposes, and crashes the leader before it learns of that. Returns the next
+    /// leader at the moment of its election.
+    pub fn fail_over_during(&mut self, leader: usize, propose: impl Future<Output = ()> + 'static) -> usize {
+        self.are_disks_prompt = true;
+        self.settle(&[0, 1, 2]);
+        let others = [(leader + 1) % 3, (leader + 2) % 3];
+        others.iter().for_each(|&core| self.cut(core, leader, true));
+        assert!(self.run(Duration::from_millis(100), propose).is_none());
+        self.crash(leader);
+        let next = |world: &World| others.into_iter().find(|&core| world.partition(core).term().is_some());
+        assert!(self.until(Duration::from_secs(10), |world| next(world).is_some()));
+        next(self).unwrap()
+    }
+
+    /// Makes all further appends and syncs of a core fail.
+    pub fn break_disk(&self, core: usize) {
+        self.disks[core].break_down();
+    }
+
     /// The disk of a core as it is now, without what is being written.
     pub fn copy_disk(&self, core: usize) -> MemoryDisk {
         self.disks[core].cut_power(|_, _, _| false)

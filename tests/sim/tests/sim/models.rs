@@ -5,6 +5,7 @@
 mod model;
 
 use evenkeel_host::Mutant;
+use evenkeel_sim::scenario::Scenario;
 use evenkeel_sim::sweep::sweep;
 use evenkeel_sim::{Plan, Violation, run};
 use model::{Model, mutants};
@@ -71,29 +72,28 @@ fn the_same_seed_runs_the_same_way_and_another_does_not() {
     assert_ne!(digest(5), digest(6));
 }
 
-/// The first violation that a model shows, and how many seeds it took.
-fn found(mutant: &'static [Mutant; 1]) -> (u64, Violation) {
-    let [Mutant(name)] = mutant;
-    // A seed that is known to show the one rare mutant goes first.
-    let known = (*mutant == [mutants::NO_SYNC_AT_START]).then_some(197);
-    for seed in known.into_iter().chain(0..10 * SEEDS) {
-        if let Err(failure) = run::<Model>(&Plan { mutants: mutant, ..Plan::of(seed) }) {
-            println!("{name}, after {} seeds: {failure}", seed + 1);
-            return (seed + 1, failure.violation);
-        }
-    }
-    panic!("{name}: not found in {} seeds", 10 * SEEDS);
+/// The first violation that a model shows.
+fn found(mutant: &'static [Mutant; 1]) -> Violation {
+    found_in(None, mutant)
+}
+
+fn found_in(scenario: Option<Scenario>, mutant: &'static [Mutant; 1]) -> Violation {
+    let failure =
+        (0..20).find_map(|seed| run::<Model>(&Plan { mutants: mutant, scenario, ..Plan::of(seed) }).err());
+    let failure = failure.unwrap_or_else(|| panic!("{mutant:?} is not found in 20 seeds"));
+    println!("{mutant:?}: {failure}");
+    failure.violation
 }
 
 #[test]
 fn an_answer_before_the_write_is_durable_is_found() {
-    let (_, violation) = found(&[mutants::ANSWER_BEFORE_DURABLE]);
+    let violation = found(&[mutants::ANSWER_BEFORE_DURABLE]);
     assert!(matches!(violation, Violation::Lost(_) | Violation::NotLinearizable(_)), "{violation}");
 }
 
 #[test]
 fn a_read_of_what_is_not_durable_is_found() {
-    let (_, violation) = found(&[mutants::READ_BEFORE_DURABLE]);
+    let violation = found(&[mutants::READ_BEFORE_DURABLE]);
     assert!(
         matches!(violation, Violation::NotLinearizable(_) | Violation::CopiesDiffer { .. }),
         "{violation}"
@@ -102,79 +102,79 @@ fn a_read_of_what_is_not_durable_is_found() {
 
 #[test]
 fn a_repeated_attempt_that_is_applied_again_is_found() {
-    let (_, violation) = found(&[mutants::NO_TOKENS]);
+    let violation = found(&[mutants::NO_TOKENS]);
     assert!(matches!(violation, Violation::NotLinearizable(_) | Violation::Unchosen(_)), "{violation}");
 }
 
 #[test]
 fn a_strong_read_from_a_copy_is_found() {
-    let (_, violation) = found(&[mutants::STRONG_READ_FROM_COPY]);
+    let violation = found(&[mutants::STRONG_READ_FROM_COPY]);
     assert!(matches!(violation, Violation::NotLinearizable(_)), "{violation}");
 }
 
 #[test]
 fn a_copy_that_differs_is_found() {
-    let (_, violation) = found(&[mutants::COPY_DIFFERS]);
+    let violation = found(&[mutants::COPY_DIFFERS]);
     assert!(matches!(violation, Violation::CopiesDiffer { .. } | Violation::Unchosen(_)), "{violation}");
 }
 
 #[test]
 fn a_core_that_does_not_come_back_is_found() {
-    let (_, violation) = found(&[mutants::NO_RECOVERY]);
+    let violation = found(&[mutants::NO_RECOVERY]);
     assert!(matches!(violation, Violation::NoRecovery { .. }), "{violation}");
 }
 
 #[test]
 fn an_assertion_that_fails_is_a_violation_of_its_seed() {
-    let (_, violation) = found(&[mutants::PANIC]);
+    let violation = found(&[mutants::PANIC]);
     assert!(matches!(&violation, Violation::Panic(said) if said == "slot 40 is too much"), "{violation}");
 }
 
 #[test]
 fn two_cores_that_serve_at_once_are_found() {
-    let (_, violation) = found(&[mutants::ALL_SERVE]);
+    let violation = found(&[mutants::ALL_SERVE]);
     assert!(matches!(violation, Violation::TwoServe { .. }), "{violation}");
 }
 
 #[test]
 fn keys_that_two_partitions_serve_are_found() {
-    let (_, violation) = found(&[mutants::KEYS_SHARED]);
+    let violation = found(&[mutants::KEYS_SHARED]);
     assert!(matches!(violation, Violation::KeysServedTwice { .. }), "{violation}");
 }
 
 #[test]
 fn keys_without_an_owner_are_found() {
-    let (_, violation) = found(&[mutants::KEYS_WITHOUT_OWNER]);
+    let violation = found(&[mutants::KEYS_WITHOUT_OWNER]);
     assert!(matches!(&violation, Violation::Wrong(what) if what.contains("not whole")), "{violation}");
 }
 
 #[test]
 fn a_map_with_a_partition_that_the_catalogue_never_had_is_found() {
-    let (_, violation) = found(&[mutants::MAP_INVENTED]);
+    let violation = found(&[mutants::MAP_INVENTED]);
     assert!(matches!(&violation, Violation::Wrong(what) if what.contains("never had")), "{violation}");
 }
 
 #[test]
 fn a_map_that_does_not_hear_who_leads_is_found() {
-    let (_, violation) = found(&[mutants::MAP_OUTDATED]);
+    let violation = found(&[mutants::MAP_OUTDATED]);
     assert!(matches!(&violation, Violation::NoRecovery { what, .. } if what.contains("map")), "{violation}");
 }
 
 #[test]
 fn a_number_that_two_members_have_is_found() {
-    let (_, violation) = found(&[mutants::NUMBER_REUSED]);
+    let violation = found(&[mutants::NUMBER_REUSED]);
     assert!(matches!(violation, Violation::NumberReused { .. }), "{violation}");
 }
 
 #[test]
 fn a_member_that_is_gone_and_counted_on_is_found() {
-    let (_, violation) = found(&[mutants::MEMBER_GONE]);
+    let violation = found(&[mutants::MEMBER_GONE]);
     assert!(matches!(violation, Violation::Vanished { .. }), "{violation}");
 }
 
 #[test]
 fn a_log_that_is_believed_before_it_is_synced_is_found() {
-    let (_, violation) = found(&[mutants::NO_SYNC_AT_START]);
+    let violation = found_in(Some(Scenario::PowerCuts), &[mutants::NO_SYNC_AT_START]);
     let lost = matches!(violation, Violation::Lost(_) | Violation::NotLinearizable(_));
     assert!(lost || matches!(violation, Violation::CopiesDiffer { .. }), "{violation}");
 }
@@ -194,13 +194,13 @@ fn a_sweep_names_what_failed_last_and_what_never_happened() {
 #[test]
 fn mutants_in_the_retries_of_writes_are_found() {
     use evenkeel_caller::mutants::{LOST_WRITE_REPORTED_FAILED, RESENT_AS_NEW};
-    for (_, violation) in [found(&[RESENT_AS_NEW]), found(&[LOST_WRITE_REPORTED_FAILED])] {
+    for violation in [found(&[RESENT_AS_NEW]), found(&[LOST_WRITE_REPORTED_FAILED])] {
         assert!(matches!(violation, Violation::NotLinearizable(_) | Violation::Unchosen(_)), "{violation}");
     }
 }
 
 #[test]
 fn a_skipped_look_up_is_found() {
-    let (_, violation) = found(&[evenkeel_caller::mutants::HIT_NOT_ASKED]);
+    let violation = found(&[evenkeel_caller::mutants::HIT_NOT_ASKED]);
     assert!(matches!(&violation, Violation::Wrong(what) if what.contains("0 look-ups")), "{violation}");
 }

@@ -3,34 +3,16 @@
 //! `EVENKEEL_LONG=1` runs 20,000 seeds; `EVENKEEL_SEEDS=a..b` and `EVENKEEL_SEED=n` choose others. The same
 //! seeds run in the binary, which can also print what happens: `evenkeel-sim --seed N --trace`.
 
-#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
-
 use evenkeel_control::mutants;
 use evenkeel_host::memory::seeds;
 use evenkeel_sim::Plan;
 use evenkeel_sim::replicas::Replicas;
 use evenkeel_sim::scenario::Scenario;
 use evenkeel_sim::scripted::orphans;
-use evenkeel_sim::sweep::sweep;
 use std::time::Instant;
 
 const SEEDS: u64 = 300;
 const SEEDS_LONG: u64 = 20_000;
-
-#[test]
-fn seeds_that_failed_once_pass() {
-    let list = include_str!("../failing-seeds.txt");
-    let lines = list.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let seeds: Vec<u64> = lines.map(|line| line.parse().unwrap()).collect();
-    assert!(!seeds.is_empty());
-    for seed in seeds {
-        println!("seed={seed}");
-        let encrypted = Some(Plan::of(seed)).filter(Plan::is_encrypted);
-        for plan in encrypted.into_iter().chain([Plan { is_plaintext: true, ..Plan::of(seed) }]) {
-            Replicas::run(&plan).unwrap_or_else(|failure| panic!("{failure}"));
-        }
-    }
-}
 
 #[test]
 fn many_seeds_keep_every_promise_and_see_every_event() {
@@ -38,7 +20,7 @@ fn many_seeds_keep_every_promise_and_see_every_event() {
     let seeds = seeds(if long { SEEDS_LONG } else { SEEDS });
     let threads = std::thread::available_parallelism().unwrap().get();
     let (count, start) = (seeds.end - seeds.start, Instant::now());
-    let sweep = sweep::<Replicas>(seeds, threads, &Plan::default());
+    let sweep = Replicas::sweep(seeds, threads, &Plan::default());
     println!("{}", sweep.summary(start.elapsed(), true));
     assert_eq!(sweep.failure, None);
     assert_eq!(sweep.passed, count);
@@ -51,7 +33,7 @@ fn many_seeds_keep_every_promise_and_see_every_event() {
 fn nodes_lose_drives_and_gain_shards() {
     for scenario in [Scenario::LostDrives, Scenario::AddedShards] {
         let plan = Plan { scenario: Some(scenario), ..Plan::default() };
-        assert_eq!(sweep::<Replicas>(seeds(8), 1, &plan).failure, None, "{scenario:?}");
+        assert_eq!(Replicas::sweep(seeds(8), 1, &plan).failure, None, "{scenario:?}");
     }
 }
 

@@ -1,0 +1,14 @@
+//! All tests of the simulator. They reach the real cluster only through non-generic functions of the library.
+
+#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
+
+mod archive;
+mod models;
+mod mutations;
+mod regions;
+mod seeds;
+mod unit;
+
+/// With the system's allocator a seed takes a tenth longer.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
