@@ -35,6 +35,8 @@ mod settings;
 mod shard;
 mod snapshot;
 mod split;
+#[cfg(feature = "testing")]
+pub mod testing;
 mod transactions;
 mod ttl;
 

@@ -22,6 +22,8 @@ mod pace;
 mod partition;
 mod partitions;
 pub mod space;
+#[cfg(feature = "testing")]
+pub mod testing;
 pub mod tree;
 pub mod wal;
 

@@ -1,18 +1,20 @@
 //! The in-memory stack that all tests share. Each area adds the network and the faults that it needs.
 
+use evenkeel_host::Mutant;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::{
     AttributeValue, Attributes, Generation, KeyAttribute, KeySchema, KeyType, NodeId, ReplicaDescriptor,
     ShardAddr, ShardId, encode_item,
 };
-use evenkeel_partition::{CoreConfig, OUTCOMES_KEPT_NS, Partition, Shard};
+use evenkeel_partition::{OUTCOMES_KEPT_NS, Partition};
 use evenkeel_paxos::{MemberId, MemberKind};
-use evenkeel_storage::{Engine, EngineConfig, Recovery};
+use evenkeel_storage::{EngineConfig, Recovery};
 use evenkeel_wire::message::{Billing, CreateTable};
 use std::time::Duration;
 
-pub type TestEngine = Engine<MemoryDisk, TestRuntime>;
-pub type TestShard = Shard<MemoryDisk, TestRuntime>;
+pub use evenkeel_partition::testing::{TestShard, open_alone};
+pub use evenkeel_storage::testing::TestEngine;
+
 pub type TestPartition = Partition<MemoryDisk, TestRuntime>;
 
 pub const SECOND: Duration = Duration::from_secs(1);
@@ -47,12 +49,13 @@ pub fn small_engine(place: ShardAddr, table_bytes_max: u64) -> EngineConfig {
 }
 
 pub fn open_engine(runtime: &TestRuntime, disk: &MemoryDisk, config: EngineConfig) -> (TestEngine, Recovery) {
-    runtime.block_on(disk, Engine::open(disk.clone(), runtime.clone(), config)).unwrap()
+    evenkeel_storage::testing::open(runtime, disk, config).unwrap()
 }
 
-/// Opens a shard without peers.
-pub fn open_alone(runtime: &TestRuntime, disk: &MemoryDisk, config: EngineConfig) -> TestShard {
-    let core = CoreConfig::alone(ShardAddr { node: config.node, shard: config.shard });
-    let (engine, recovery) = open_engine(runtime, disk, config);
-    Shard::open(engine, runtime.clone(), core, &recovery).unwrap()
+/// Runs a script that returns whether one property held. It must hold, and the mutant must violate it. A mutant that
+/// only derails the script panics, and so fails the test.
+#[track_caller]
+pub fn holds_unless(mutant: &'static [Mutant], script: fn(&'static [Mutant]) -> bool) {
+    assert!(script(&[]), "the property is violated");
+    assert!(!script(mutant), "{mutant:?} is not detected");
 }

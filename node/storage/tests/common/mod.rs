@@ -6,21 +6,14 @@ pub mod shard;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::{Ballot, ClusterId, Generation, NodeId, PartitionId, ShardId, Slot, Timestamp};
 use evenkeel_storage::{
-    DataKey, DataKeys, Durable, Engine, EngineConfig, Entry, Limits, OpenError, Operation, PageSettings,
-    RangeQuery, ReadError, RecoveredPartition, Recovery, Refused, WalConfig,
+    DataKey, DataKeys, Durable, EngineConfig, Entry, Limits, Operation, PageSettings, RecoveredPartition,
+    Refused, WalConfig,
 };
-use std::{
-    cell::RefCell,
-    ops::ControlFlow,
-    pin::pin,
-    rc::Rc,
-    task::{Context, Waker},
-    time::Duration,
-};
+use std::{cell::RefCell, ops::ControlFlow, rc::Rc, time::Duration};
 
-pub type TestEngine = Engine<MemoryDisk, TestRuntime>;
+pub use evenkeel_storage::testing::{Items, TestEngine, flush_and_commit, is_due, open, try_items};
+
 pub type TestPinned = evenkeel_storage::Pinned<MemoryDisk, TestRuntime>;
-pub type Items = Vec<(Vec<u8>, Vec<u8>)>;
 
 pub const P1: PartitionId = PartitionId(7);
 pub const P2: PartitionId = PartitionId(8);
@@ -120,14 +113,6 @@ impl Appends for TestEngine {
     }
 }
 
-pub fn open(
-    runtime: &TestRuntime,
-    disk: &MemoryDisk,
-    config: EngineConfig,
-) -> Result<(TestEngine, Recovery), OpenError> {
-    runtime.block_on(disk, Engine::open(disk.clone(), runtime.clone(), config))
-}
-
 /// An engine without partitions on a new disk that completes at once.
 pub fn empty_engine(config: EngineConfig) -> (TestRuntime, MemoryDisk, TestEngine) {
     let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
@@ -165,47 +150,7 @@ pub fn restarted_with(
     (runtime, disk, engine, recovery.partitions.remove(0))
 }
 
-/// Flushes a partition and commits the checkpoint.
-#[track_caller]
-pub fn flush_and_commit(
-    runtime: &TestRuntime,
-    disk: &MemoryDisk,
-    engine: &TestEngine,
-    id: PartitionId,
-    state: &[u8],
-) {
-    runtime.block_on(disk, engine.checkpoint(id, state)).expect("the flush succeeds");
-    runtime.block_on(disk, engine.commit_checkpoint()).expect("the commit succeeds");
-}
-
-/// Whether a flush or checkpoint commit is due.
-pub fn is_due(engine: &TestEngine) -> bool {
-    let mut due = pin!(engine.checkpoints_due());
-    due.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready()
-}
-
 /// Everything in a partition, through pages of three.
 pub fn items(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine, id: PartitionId) -> Items {
     try_items(runtime, disk, engine, id).expect("the partition is there, and its pages are whole")
-}
-
-/// Everything in a partition, unless a part of it cannot be read.
-pub fn try_items(
-    runtime: &TestRuntime,
-    disk: &MemoryDisk,
-    engine: &TestEngine,
-    id: PartitionId,
-) -> Result<Items, ReadError> {
-    let mut found = Items::new();
-    let mut lower = Vec::new();
-    loop {
-        let query = RangeQuery { lower, upper: None, reverse: false, items_max: 3, bytes_max: usize::MAX };
-        let page = runtime.block_on(disk, engine.range(id, query))?;
-        found.extend(page.items.iter().map(|(key, image)| (key.to_vec(), image.to_vec())));
-        if !page.more {
-            return Ok(found);
-        }
-        lower = found.last().expect("more items follow some").0.clone();
-        lower.push(0);
-    }
 }

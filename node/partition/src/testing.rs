@@ -1,0 +1,51 @@
+//! A shard on an in-memory disk, for tests.
+//!
+//! These functions are not generic, so the code that they reach is compiled here, once for all test binaries.
+
+#![expect(clippy::unwrap_used, reason = "a fixture fails the test that calls it")]
+
+use crate::{CoreConfig, OUTCOMES_KEPT_NS, Shard};
+use evenkeel_host::memory::{MemoryDisk, TestRuntime};
+use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
+use evenkeel_model::{Generation, NodeId, PartitionId, ShardAddr, ShardId, TableId, encode_item};
+use evenkeel_storage::EngineConfig;
+use evenkeel_storage::testing::open;
+
+/// A shard in memory.
+pub type TestShard = Shard<MemoryDisk, TestRuntime>;
+
+/// The partition that [`with_partition`] creates.
+pub const WHOLE: PartitionId = PartitionId(7);
+/// Its generation.
+pub const GENERATION: Generation = Generation(1);
+/// Its table.
+pub const TABLE: TableId = TableId(3);
+
+/// Opens a shard without peers.
+pub fn open_alone(runtime: &TestRuntime, disk: &MemoryDisk, config: EngineConfig) -> TestShard {
+    let core = CoreConfig::alone(ShardAddr { node: config.node, shard: config.shard });
+    let (engine, recovery) = open(runtime, disk, config).unwrap();
+    Shard::open(engine, runtime.clone(), core, &recovery).unwrap()
+}
+
+/// A shard with one partition, which owns the keys from 10 to 20.
+pub fn with_partition(runtime: &TestRuntime, disk: &MemoryDisk) -> TestShard {
+    let place = ShardAddr { node: NodeId(1), shard: ShardId(0) };
+    let shard = open_alone(runtime, disk, EngineConfig::small(place, OUTCOMES_KEPT_NS));
+    let row = PartitionRow {
+        table: TABLE,
+        id: WHOLE,
+        lower: vec![10],
+        upper: Some(vec![20]),
+        ..PartitionRow::catalogue(Vec::new())
+    };
+    runtime.block_on(disk, shard.create(WHOLE, &encode_item(&row.to_attributes()))).unwrap();
+    shard
+}
+
+/// Splits that partition at 15, into 8 and 9.
+pub fn split(runtime: &TestRuntime, disk: &MemoryDisk, shard: &TestShard) {
+    let split = PlannedSplit { key: vec![15], left: PartitionId(8), right: PartitionId(9) };
+    let whole = shard.serving(WHOLE, GENERATION).unwrap();
+    runtime.block_on(disk, whole.splitter().split(&split)).unwrap();
+}
