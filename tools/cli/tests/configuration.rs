@@ -1,6 +1,6 @@
 //! `docs/configuration.md` has every key of every configuration file, as the tables of the program describe it.
 //!
-//! `EVENKEEL_WRITE=1 cargo test --package evenkeel --test all configuration` writes the tables of the page anew.
+//! `EVENKEEL_WRITE=1 cargo xtask test cli configuration` writes the tables of the page anew.
 
 use evenkeel_process::aliases;
 use evenkeel_process::keys::{Key, Section, WhenAbsent};

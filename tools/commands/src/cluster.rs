@@ -6,6 +6,7 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use evenkeel_client::{Client, ClientConfig, ClientFileError};
 use evenkeel_model::ClusterId;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 
 /// The file that `evenkeel dev` writes in its data directory.
 pub const FILE: &str = "client.toml";
@@ -45,6 +46,9 @@ pub enum ClusterError {
     Print(#[from] PrintError),
 }
 
+/// A command's requests. Erased, so that the code around them is compiled once.
+type Work<'a> = Box<dyn FnOnce(Client) -> Pin<Box<dyn Future<Output = Result<(), ClusterError>> + 'a>> + 'a>;
+
 impl ClusterArguments {
     /// The cluster of this client configuration.
     pub fn new(cluster: PathBuf, output: Output) -> ClusterArguments {
@@ -69,11 +73,15 @@ impl ClusterArguments {
         &self,
         question: impl AsyncFnOnce(&Client) -> Result<(), ClusterError>,
     ) -> Result<(), ClusterError> {
+        self.connect_and_run(Box::new(|client| Box::pin(async move { question(&client).await })))
+    }
+
+    fn connect_and_run(&self, work: Work<'_>) -> Result<(), ClusterError> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let config = ClientConfig::from_file(&self.cluster)?.for_operator();
         runtime.block_on(async {
             let client = Client::connect(config).await?;
-            let done = question(&client).await;
+            let done = work(client.clone()).await;
             client.close().await;
             done
         })

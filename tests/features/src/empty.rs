@@ -1,0 +1,1 @@
+//! Cargo requires a target. The manifest explains this package.
