@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::failure::Failure;
-use crate::run::{Call, SummaryFormat, TestCounts};
+use crate::run::Call;
 use crate::workspace::Workspace;
-use crate::{deny, layers, package, scripts, tidy};
+use crate::{build_checks, compile_times, deny, layers, package, scripts, test, tidy};
 
 /// Commands that README.md promises to work.
-const TEST: &str = "cargo test --workspace";
+const TEST: &str = "cargo xtask test";
 const DEMO: &str = "cargo run --release -- dev --demo";
 
 #[derive(clap::Args)]
@@ -28,21 +28,21 @@ type Step<'run> = (&'static str, Box<dyn FnOnce() -> Result<(), Failure> + 'run>
 
 /// Runs all steps.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
-    let cargo = |line: &'static str| Box::new(move || Call::new(line).run(&workspace.root));
-    let built = |line: &'static str| Box::new(move || run_built(workspace, &Call::new(line)));
-    let demo = || run_built(workspace, &readme_command(workspace, DEMO)?);
+    let measured = |line: &'static str| Box::new(move || compile_times::measure(workspace, Call::new(line)));
+    let program = workspace.program("debug")?;
     in_order(vec![
-        ("fmt", cargo("cargo fmt --all --check")),
+        ("fmt", Box::new(|| Call::new("cargo fmt --all --check").run(&workspace.root))),
         ("layers", Box::new(|| layers::run(workspace))),
         ("deny", Box::new(|| deny::run(workspace))),
         ("tidy", Box::new(|| tidy::run(workspace))),
         ("scripts", Box::new(|| scripts::run(workspace))),
-        ("clippy", cargo("cargo clippy --workspace --all-targets -- -D warnings")),
-        ("test", Box::new(|| test(workspace, arguments))),
-        ("bench", built("cargo run --release -- bench quick --check")),
+        ("clippy", measured("cargo clippy --workspace --all-targets -- -D warnings")),
+        ("build", measured("cargo test --workspace --no-run")),
+        ("rebuild", Box::new(|| build_checks::nothing_is_rebuilt(workspace))),
+        ("copies", Box::new(|| build_checks::client_is_compiled_once(&program))),
         ("needs", Box::new(|| package::check_libraries(workspace))),
-        ("engine", built("cargo run --release -- bench engine --quick --check")),
-        ("demo", Box::new(demo)),
+        ("test", Box::new(|| run_tests(workspace, arguments))),
+        ("program", Box::new(|| program_and_compiler_checks(workspace, &program))),
     ])
 }
 
@@ -71,14 +71,55 @@ fn in_order(steps: Vec<Step<'_>>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The compiler passes that run during the tests, most of which wait rather than compute. At the lowest priority they
-/// only take idle CPU time.
-fn background_checks(workspace: &Workspace) -> Result<(), Failure> {
-    let cargo = |line: &str| Call::new(&format!("nice -n 19 cargo {line}"));
+fn run_tests(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
+    println!("$ {}", readme_command(workspace, TEST)?.line());
+    let counts = test::run(workspace, &test::Arguments::default())?;
+    if counts.skipped > 0 {
+        return Err(Failure::not_run("the skipped tests", "the gate needs a machine that allows io_uring"));
+    }
+    match &arguments.counts {
+        Some(path) => std::fs::write(path, format!("{counts}\n")).map_err(Failure::file(path)),
+        None => Ok(()),
+    }
+}
+
+/// The checks of the program mostly wait, so the remaining compiler passes run beside them.
+fn program_and_compiler_checks(workspace: &Workspace, program: &Path) -> Result<(), Failure> {
+    std::thread::scope(|scope| {
+        let compiler = scope.spawn(|| compiler_checks(workspace));
+        program_checks(workspace, program).and(compiler.join().expect("checks do not panic"))
+    })
+}
+
+fn program_checks(workspace: &Workspace, program: &Path) -> Result<(), Failure> {
+    let run = |call: Call| with_program(program, &call).run(&workspace.root);
+    let built = |line: &'static str| Box::new(move || run(Call::new(line)));
+    // `cargo xtask` would wait for the lock that the compiler passes hold.
+    let long = |part: &str| {
+        Call::new(&format!("long {part} --binary"))
+            .path(program)
+            .under(&[&format!("/proc/{}/exe", std::process::id())])
+    };
+    in_order(vec![
+        ("bench", built("cargo run --release -- bench quick --check")),
+        ("engine", built("cargo run --release -- bench engine --quick --check")),
+        ("demo", Box::new(|| run(readme_command(workspace, DEMO)?))),
+        (
+            "clients",
+            Box::new(|| long("clients").with("EVENKEEL_CLIENTS", "boto3 botocore").run(&workspace.root)),
+        ),
+        ("proxies", Box::new(|| long("proxies").run(&workspace.root))),
+    ])
+}
+
+fn compiler_checks(workspace: &Workspace) -> Result<(), Failure> {
+    let cargo = |line: &str| Call::new(&format!("cargo {line}")).when_idle();
     // The program must also compile without the features that only tests enable. With xtask, serde keeps the features
     // it had under clippy, so third-party crates are not checked again.
     cargo("check -p evenkeel -p xtask").run(&workspace.root)?;
-    cargo("doc --workspace --no-deps").with("RUSTDOCFLAGS", "-Dwarnings").run(&workspace.root)?;
+    as_clippy(workspace, cargo(&format!("doc --workspace --no-deps {}", test::TEST_FEATURES)))?
+        .with("RUSTDOCFLAGS", "-Dwarnings")
+        .run(&workspace.root)?;
     let target = workspace.metadata()?.target_directory;
     for directory in ["router/client/python", "tests/fuzz"] {
         let check = format!("check --locked --no-default-features --manifest-path {directory}/Cargo.toml");
@@ -87,42 +128,12 @@ fn background_checks(workspace: &Workspace) -> Result<(), Failure> {
     Ok(())
 }
 
-fn test(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
-    // This builds the program too, so the cluster tests need not run cargo, whose lock the background checks hold.
-    let call = readme_command(workspace, TEST)?.with("EVENKEEL_PREBUILT", 1);
-    println!("$ {}", call.line());
-    let (mut counts, mut skipped) = (TestCounts::default(), None);
-    std::thread::scope(|scope| {
-        let mut background = None;
-        let outcome = call.pass_on(&workspace.root, &mut std::io::stdout(), |line| {
-            // Standard output stays empty until the build is done.
-            background.get_or_insert_with(|| scope.spawn(|| background_checks(workspace)));
-            counts.add_line(line, SummaryFormat::Cargo);
-            skipped = skipped.take().or_else(|| skipped_test(line).map(str::to_owned));
-        });
-        println!("{counts}");
-        outcome.and(background.map_or(Ok(()), |checks| checks.join().expect("checks do not panic")))
-    })?;
-    if counts == TestCounts::default() {
-        return Err(Failure::not_run(TEST, "it ran no test"));
-    }
-    if let Some(test) = skipped {
-        return Err(Failure::not_run(test, "it was skipped; the gate needs a machine that allows io_uring"));
-    }
-    match &arguments.counts {
-        Some(path) => std::fs::write(path, format!("{counts}\n")).map_err(Failure::file(path)),
-        None => Ok(()),
-    }
-}
-
-/// The test that a line of output reports as skipped.
-fn skipped_test(line: &str) -> Option<&str> {
-    Some(line.strip_prefix("test ")?.split_once("... ignored")?.0.trim())
-}
-
-/// Runs a `cargo run --release` command with the test build instead; only correctness is checked.
-fn run_built(workspace: &Workspace, call: &Call) -> Result<(), Failure> {
-    with_program(&workspace.program("debug")?, call).run(&workspace.root)
+/// Sets the environment of `cargo clippy -- -D warnings`, so that a command reuses its type-checked crates.
+fn as_clippy(workspace: &Workspace, cargo: Call) -> Result<Call, Failure> {
+    let sysroot = Call::new("rustc --print sysroot").output(&workspace.root)?;
+    let driver = format!("{}/bin/clippy-driver", String::from_utf8_lossy(&sysroot).trim());
+    let arguments = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
+    Ok(cargo.with("RUSTC_WORKSPACE_WRAPPER", driver).with("CLIPPY_ARGS", arguments))
 }
 
 /// The program with the arguments that a call of `cargo run` gives it.
@@ -161,12 +172,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn skipped_tests_are_recognised() {
-        assert_eq!(skipped_test("test io_uring::a    ... ignored\n"), Some("io_uring::a"));
-        assert_eq!(skipped_test("test is_ignored ... ok\n"), None);
-    }
-
-    #[test]
     fn commands_are_read_from_fenced_blocks_only() {
         let readme =
             "cargo a\n```sh\n$ cargo b --c   # why\ncargo d\n```\ncargo e\n  ```\n  cargo f\n  ```\n";
@@ -178,12 +183,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let workspace = Workspace { root: directory.path().to_path_buf() };
         let said = |workspace: &Workspace| readme_command(workspace, TEST).unwrap_err().to_string();
-        assert!(said(&workspace).starts_with("NOT RUN: cargo test --workspace: "));
-        for text in ["", "cargo test --workspace\n", "```\ncargo test --workspace --release\n```\n"] {
+        assert!(said(&workspace).starts_with("NOT RUN: cargo xtask test: "));
+        for text in ["", "cargo xtask test\n", "```\ncargo xtask test --release\n```\n"] {
             std::fs::write(directory.path().join("README.md"), text).unwrap();
             assert!(said(&workspace).ends_with("README.md does not give it in a fenced block"), "{text}");
         }
-        std::fs::write(directory.path().join("README.md"), "```sh\ncargo test --workspace\n```\n").unwrap();
+        std::fs::write(directory.path().join("README.md"), "```sh\ncargo xtask test\n```\n").unwrap();
         assert_eq!(readme_command(&workspace, TEST).unwrap(), Call::new(TEST));
     }
 

@@ -8,6 +8,8 @@ use std::path::PathBuf;
 pub enum Failure {
     #[error("{check}: {count} {}", if *.count == 1 { "violation" } else { "violations" })]
     Violations { check: &'static str, count: usize },
+    #[error("{failed} of the tests failed")]
+    Tests { failed: u64 },
     #[error("`{command}` failed: {status}")]
     Command { command: String, status: std::process::ExitStatus },
     #[error("NOT RUN: {what}: {reason}")]

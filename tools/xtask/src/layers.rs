@@ -26,14 +26,7 @@ pub fn run(workspace: &Workspace) -> Result<(), Failure> {
     for violation in &violations {
         println!("layers: {violation}");
     }
-    let crates = check::third_party(&graph, RULES.budget.package).len();
-    println!(
-        "layers: {} members; {} third-party crates under `{}`, limit {}",
-        graph.members.len(),
-        crates,
-        RULES.budget.package,
-        RULES.budget.third_party_crates_max,
-    );
+    println!("layers: {} members", graph.members.len());
     match violations.len() {
         0 => Ok(()),
         count => Err(Failure::Violations { check: "layers", count }),

@@ -117,8 +117,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     for call in calls {
         let closing = if call.words[0] == "bash" { SummaryFormat::Plain } else { SummaryFormat::Cargo };
         let (more, result) = call.run_counted(&workspace.root, closing);
-        counts.passed += more.passed;
-        counts.failed += more.failed;
+        counts += more;
         outcome = result;
         if outcome.is_err() {
             break;
@@ -127,13 +126,11 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     println!("long {}: {counts}", name(arguments.part));
     outcome?;
     match counts {
-        TestCounts { passed: 0, failed: 0 } => {
+        TestCounts { passed: 0, failed: 0, .. } => {
             Err(Failure::not_run(format!("long {}", name(arguments.part)), "it ran no test"))
         }
         TestCounts { failed: 0, .. } => Ok(()),
-        TestCounts { failed, .. } => {
-            Err(Failure::Violations { check: "long", count: failed.try_into().unwrap_or(usize::MAX) })
-        }
+        TestCounts { failed, .. } => Err(Failure::Tests { failed }),
     }
 }
 
@@ -193,7 +190,7 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
             })
         }
         Part::Sim => {
-            let line = "cargo test --profile quick -p evenkeel-sim --test seeds -- --nocapture";
+            let line = "cargo test --profile quick -p evenkeel-sim --test sim seeds:: -- --nocapture";
             vec![arguments.configure(Call::new(line).with("EVENKEEL_LONG", 1))]
         }
         Part::Chaos => {
@@ -204,7 +201,7 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
             vec![both, import, arguments.configure(call)]
         }
         Part::Regions => {
-            let line = "cargo test --profile quick -p evenkeel-sim --test regions -- --nocapture";
+            let line = "cargo test --profile quick -p evenkeel-sim --test sim regions:: -- --nocapture";
             let seeds = arguments.configure(Call::new(line).with("EVENKEEL_LONG", 1));
             [vec![seeds], on_program(Call::new("bash tests/cluster/regions/run.sh"))].concat()
         }
@@ -215,7 +212,7 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
 impl Part {
     /// The profile of the tested binary. Only a part that publishes timings waits for LTO.
     fn profile(self) -> &'static str {
-        if matches!(self, Part::Archive | Part::Migrate) { "release" } else { "quick" }
+        if matches!(self, Part::Archive | Part::Migrate) { "dist" } else { "quick" }
     }
 }
 

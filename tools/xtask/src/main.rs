@@ -2,7 +2,9 @@
 //!
 //! One file per subcommand. It depends on no workspace crate, so it builds even when they do not.
 
+mod build_checks;
 mod ci;
+mod compile_times;
 mod deny;
 mod failure;
 mod layers;
@@ -46,14 +48,10 @@ enum Command {
     Tidy,
     /// Lint Python and shell scripts
     Scripts,
-    /// Build and run the tests of one crate
+    /// Build and run all tests, or those of one crate
     Test(test::Arguments),
-    /// Build the Debian package
-    Package {
-        /// Optimise with a profile of a training run; builds twice, and needs llvm-profdata
-        #[arg(long)]
-        pgo: bool,
-    },
+    /// Build the Debian package and the tarball
+    Package(package::Arguments),
     /// Run a part of the long checks
     Long(long::Arguments),
 }
@@ -78,8 +76,8 @@ fn run(line: CommandLine) -> Result<(), Failure> {
         Command::Deny => deny::run(&workspace),
         Command::Tidy => tidy::run(&workspace),
         Command::Scripts => scripts::run(&workspace),
-        Command::Test(arguments) => test::run(&workspace, arguments),
-        Command::Package { pgo } => package::run(&workspace, *pgo),
+        Command::Test(arguments) => test::run(&workspace, arguments).map(drop),
+        Command::Package(arguments) => package::run(&workspace, arguments),
         Command::Long(arguments) => long::run(&workspace, arguments),
     }
 }

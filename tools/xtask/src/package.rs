@@ -122,6 +122,7 @@ fn build_binary(workspace: &Workspace, target: &Path, pgo: bool) -> Result<PathB
         false => (Call::new("cargo build --profile dist"), "dist/evenkeel"),
     };
     call.with(COMMIT_VARIABLE, commit_of_checkout(&workspace.root)?).run(&workspace.root)?;
+    crate::build_checks::client_is_compiled_once(&target.join(binary))?;
     Ok(target.join(binary))
 }
 

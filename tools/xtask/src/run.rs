@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 use crate::failure::Failure;
 
@@ -27,6 +28,7 @@ pub enum SummaryFormat {
 pub struct TestCounts {
     pub passed: u64,
     pub failed: u64,
+    pub skipped: u64,
 }
 
 impl Call {
@@ -44,6 +46,27 @@ impl Call {
     pub fn path(mut self, path: &Path) -> Call {
         self.words.push(path.to_string_lossy().into_owned());
         self
+    }
+
+    /// Adds arguments, which may contain spaces.
+    pub fn arguments(mut self, arguments: &[impl ToString]) -> Call {
+        self.words.extend(arguments.iter().map(ToString::to_string));
+        self
+    }
+
+    /// Runs the program through a wrapper command.
+    pub fn under(mut self, wrapper: &[&str]) -> Call {
+        self.words.splice(..0, wrapper.iter().map(ToString::to_string));
+        self
+    }
+
+    /// Gives the program only CPU time that others do not need. Unlike `nice`, the idle policy yields at once to a
+    /// thread that wakes up, but some sandboxes reject it.
+    pub fn when_idle(self) -> Call {
+        const IDLE: &[&str] = &["chrt", "--idle", "0"];
+        static HAS_POLICY: LazyLock<bool> =
+            LazyLock::new(|| Call::new("true").under(IDLE).capture(Path::new(".")).1.is_ok());
+        self.under(if *HAS_POLICY { IDLE } else { &["nice", "-n", "19"] })
     }
 
     /// The call as a person would type it.
@@ -85,6 +108,21 @@ impl Call {
         Ok(output.stdout)
     }
 
+    /// Runs to completion without printing. Returns stdout and stderr together, also after a failure.
+    pub fn capture(&self, directory: &Path) -> (String, Result<(), Failure>) {
+        let run = || -> std::io::Result<_> {
+            // A pipe would stay open for as long as any process that the program leaves behind.
+            let log = tempfile::NamedTempFile::new()?;
+            let (stdout, stderr) = (log.as_file().try_clone()?, log.as_file().try_clone()?);
+            let status = self.command(directory).stdout(stdout).stderr(stderr).status()?;
+            Ok((std::fs::read(&log)?, status))
+        };
+        match run() {
+            Ok((output, status)) => (String::from_utf8_lossy(&output).into_owned(), self.judge(status)),
+            Err(error) => (String::new(), Err(Failure::not_run(self.line(), error))),
+        }
+    }
+
     /// Runs to the end with the output passed through, and counts the tests in standard output.
     /// The counts are also given for a run that failed.
     pub fn run_counted(&self, directory: &Path, closing: SummaryFormat) -> (TestCounts, Result<(), Failure>) {
@@ -95,7 +133,7 @@ impl Call {
     }
 
     /// Runs to the end; copies standard output to `sink` and shows each line to `see`.
-    pub fn pass_on(
+    fn pass_on(
         &self,
         directory: &Path,
         sink: &mut impl Write,
@@ -135,17 +173,27 @@ impl TestCounts {
         let mut parts = counts.split(separator);
         let passed = parts.next().and_then(|part| part.strip_suffix(" passed"));
         let failed = parts.next().and_then(|part| part.strip_suffix(" failed"));
+        let skipped =
+            parts.next().and_then(|part| part.strip_suffix(" ignored").or(part.strip_suffix(" skipped")));
         let number = |text: Option<&str>| text.and_then(|text| text.parse::<u64>().ok());
         if let (Some(passed), Some(failed)) = (number(passed), number(failed)) {
-            self.passed += passed;
-            self.failed += failed;
+            *self += TestCounts { passed, failed, skipped: number(skipped).unwrap_or(0) };
         }
+    }
+}
+
+impl std::ops::AddAssign for TestCounts {
+    fn add_assign(&mut self, other: TestCounts) {
+        self.passed += other.passed;
+        self.failed += other.failed;
+        self.skipped += other.skipped;
     }
 }
 
 impl std::fmt::Display for TestCounts {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "{} passed, {} failed", self.passed, self.failed)
+        write!(formatter, "{} passed, {} failed", self.passed, self.failed)?;
+        if self.skipped > 0 { write!(formatter, ", {} skipped", self.skipped) } else { Ok(()) }
     }
 }
 
@@ -171,7 +219,7 @@ mod tests {
         ] {
             let mut counts = TestCounts::default();
             counts.add_line(line, closing);
-            assert_eq!(counts, TestCounts { passed, failed }, "{closing:?} {line}");
+            assert_eq!((counts.passed, counts.failed), (passed, failed), "{closing:?} {line}");
         }
     }
 

@@ -1,35 +1,62 @@
-//! `cargo xtask test CRATE [FILTER]`: builds and runs the tests of one crate.
+//! `cargo xtask test [CRATE] [FILTER]`: builds and runs all tests, or those of one crate.
+//!
+//! It uses the same binaries as `cargo test --workspace`, but overlaps the tests that wait with those that compute.
+
+mod build;
+mod runner;
+
+pub use build::{Selection, TEST_FEATURES};
 
 use crate::failure::Failure;
-use crate::run::{Call, SummaryFormat};
+use crate::run::TestCounts;
 use crate::workspace::Workspace;
 
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub struct Arguments {
-    /// A directory or a package: `node/storage`, `storage` or `evenkeel-storage`
+    /// A directory or a package: `node/storage`, `storage` or `evenkeel-storage` [default: all]
     #[arg(value_name = "CRATE")]
-    name: String,
-    /// Arguments of `cargo test`: a filter on test names, `--lib` to build only the unit tests
-    #[arg(value_name = "FILTER", allow_hyphen_values = true)]
-    rest: Vec<String>,
+    name: Option<String>,
+    /// Run only the tests whose names contain one of these
+    #[arg(value_name = "FILTER")]
+    filters: Vec<String>,
+    /// Build only the unit tests
+    #[arg(long)]
+    lib: bool,
+    /// Build only this test target
+    #[arg(long, value_name = "NAME")]
+    test: Vec<String>,
+    /// Build the tests without running them
+    #[arg(long)]
+    no_run: bool,
+    /// Options of the test harness: `--skip FILTER`, `--exact`, or `--nocapture` to see the output of passing tests
+    #[arg(last = true, value_name = "OPTION")]
+    harness: Vec<String>,
 }
 
-/// Runs the tests; fails if the filter matches none.
-pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
-    let (name, rest) = (arguments.name.trim_end_matches('/'), &arguments.rest);
-    let has_target = rest.iter().any(|word| word == "--test" || word == "--lib");
-    let mut call = match package(name)? {
-        // These need the program. With the workspace's features, both share one build of their dependencies.
-        "evenkeel-cluster-tests" if !has_target => {
-            Call::new("cargo test --workspace --test cluster --test exclusive")
-        }
-        package => Call::new(&format!("cargo test -p {package}")),
-    };
-    call.words.extend_from_slice(rest);
-    let (counts, outcome) = call.run_counted(&workspace.root, SummaryFormat::Cargo);
-    outcome?;
+/// Runs the tests; fails if one fails or the filters match none.
+pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<TestCounts, Failure> {
+    let metadata = workspace.metadata()?;
+    let package = arguments.name.as_deref().map(|name| package(name.trim_end_matches('/'))).transpose()?;
+    let selection = Selection::new(&metadata, package, arguments.lib, &arguments.test);
+    let build = selection.build(workspace)?;
+    if arguments.no_run {
+        return Ok(TestCounts::default());
+    }
+    let options = [&arguments.filters[..], &arguments.harness].concat();
+    let mut jobs = Vec::new();
+    for binary in &build.binaries {
+        jobs.extend(runner::list(binary, &options)?);
+    }
+    jobs.extend(selection.doctests(&options).map(|call| runner::Job::doctests(call, &workspace.root)));
+    let is_verbose =
+        options.iter().any(|word| ["--nocapture", "--no-capture", "--show-output"].contains(&&**word));
+    let counts = runner::run(jobs, is_verbose);
     println!("{counts}");
-    if counts.passed == 0 { Err(Failure::not_run(call.line(), "no test matches")) } else { Ok(()) }
+    match counts {
+        TestCounts { passed: 0, failed: 0, .. } => Err(Failure::not_run("test", "no test matches")),
+        TestCounts { failed: 0, .. } => Ok(counts),
+        TestCounts { failed, .. } => Err(Failure::Tests { failed }),
+    }
 }
 
 fn package(name: &str) -> Result<&'static str, Failure> {

@@ -16,7 +16,7 @@ impl Workspace {
     /// The workspace at `root`, or the one around the current directory.
     pub fn open(root: Option<PathBuf>) -> Result<Workspace, Failure> {
         let root = match root {
-            Some(root) => root,
+            Some(root) => root.canonicalize().map_err(Failure::file(root))?,
             None => {
                 let current = std::env::current_dir().map_err(Failure::file("."))?;
                 let is_root = |path: &&Path| path.join("Cargo.lock").is_file();

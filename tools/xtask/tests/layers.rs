@@ -83,7 +83,7 @@ fn the_manifests_as_they_are_pass() {
     let copy = copy();
     let (output, text) = layers(copy.path());
     assert!(output.status.success(), "{text}");
-    assert!(text.contains("third-party crates under `evenkeel`, limit 320"), "{text}");
+    assert!(text.contains(&format!("layers: {} members", members().len())), "{text}");
 }
 
 #[test]

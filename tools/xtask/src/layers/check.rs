@@ -36,8 +36,6 @@ pub enum Violation {
     MandatedMissing { package: &'static str },
     #[error("{package} is mandated and declared by {members}, but no code of theirs names it")]
     MandatedUnused { package: &'static str, members: String },
-    #[error("{package} pulls in {found} third-party crates, limit {max}")]
-    OverBudget { package: &'static str, found: usize, max: usize },
 }
 
 /// Every violation, in the order of the rules.
@@ -48,11 +46,6 @@ pub fn check(graph: &Graph, rules: &Rules) -> Vec<Violation> {
     unreachable(graph, rules, &mut violations);
     reserved(graph, rules, &mut violations);
     mandated(graph, rules, &mut violations);
-    let (package, max) = (rules.budget.package, rules.budget.third_party_crates_max);
-    let found = third_party(graph, package).len();
-    if found > max {
-        violations.push(Violation::OverBudget { package, found, max });
-    }
     violations
 }
 

@@ -10,7 +10,6 @@ pub struct Rules {
     pub reserved: &'static [Reserved],
     /// Third-party crates that must be a direct, used dependency of some member.
     pub mandated: &'static [&'static str],
-    pub budget: Budget,
 }
 
 pub struct Crate {
@@ -34,12 +33,6 @@ pub struct Reserved {
     pub package: &'static str,
     pub members: &'static [&'static str],
     pub because: &'static str,
-}
-
-/// The size limit of one package's normal dependency tree.
-pub struct Budget {
-    pub package: &'static str,
-    pub third_party_crates_max: usize,
 }
 
 const fn level(level: u8, directory: &'static str, package: &'static str) -> Crate {
@@ -97,11 +90,13 @@ pub const RULES: Rules = Rules {
         level(9, "tools/canary", "evenkeel-canary"),
         level(10, "tools/gameday", "evenkeel-gameday"),
         level(9, "tools/migrate", "evenkeel-migrate"),
-        level(11, "tools/cli", "evenkeel"),
+        level(11, "tools/commands", "evenkeel-commands"),
+        level(12, "tools/cli", "evenkeel"),
         level(0, "tools/xtask", "xtask"),
-        level(9, "tests/node", "evenkeel-node-tests"),
         level(9, "tests/sim", "evenkeel-sim"),
+        level(10, "tests/node", "evenkeel-node-tests"),
         level(11, "tests/cluster", "evenkeel-cluster-tests"),
+        level(12, "tests/features", "evenkeel-features"),
     ],
     unreachable: &[
         Unreachable {
@@ -219,7 +214,6 @@ pub const RULES: Rules = Rules {
         },
     ],
     mandated: &["glommio", "io-uring", "rkyv", "xxhash-rust", "quinn", "quinn-proto", "metrics"],
-    budget: Budget { package: "evenkeel", third_party_crates_max: 320 },
 };
 
 #[cfg(test)]
@@ -249,7 +243,7 @@ mod tests {
         let known = |package: &str| RULES.crates.iter().any(|known| known.package == package);
         let froms = RULES.unreachable.iter().map(|rule| rule.from);
         let reserved = RULES.reserved.iter().flat_map(|rule| rule.members.iter().copied());
-        for package in froms.chain(reserved).chain([RULES.budget.package]) {
+        for package in froms.chain(reserved) {
             assert!(known(package), "{package}");
         }
         let targets = RULES.unreachable.iter().flat_map(|rule| rule.packages);

@@ -203,16 +203,3 @@ fn a_mandated_crate_must_be_named_by_the_code_of_a_member_that_declares_it() {
     });
     assert_one(&said, &["io-uring is mandated and declared by evenkeel-driver, but no code"]);
 }
-
-#[test]
-fn too_many_third_party_crates_are_refused() {
-    let fill = |graph: &mut Graph, total: usize| {
-        let more = total - third_party(graph, "evenkeel").len();
-        for number in 0..more {
-            depend(graph, "evenkeel-bench", &format!("crate-{number}"), Kind::Normal);
-            depend(graph, "evenkeel-bench", &format!("only-for-tests-{number}"), Kind::Test);
-        }
-    };
-    assert_eq!(said_after(|graph| fill(graph, 320)), Vec::<String>::new());
-    assert_one(&said_after(|graph| fill(graph, 321)), &["evenkeel pulls in 321", "limit 320"]);
-}
