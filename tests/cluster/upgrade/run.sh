@@ -48,7 +48,7 @@ former=${EVENKEEL_FORMER:-$(build_former)}
 
 cd "$root"
 if EVENKEEL_LONG=1 EVENKEEL_BINARY=$binary EVENKEEL_FORMER=$former \
-    cargo test --profile quick -p evenkeel-cluster-tests --test upgrade -- --nocapture; then
+    cargo test --workspace --test upgrade -- --nocapture; then
     echo "1 passed, 0 failed"
 else
     echo "0 passed, 1 failed"
