@@ -217,6 +217,27 @@ mod tests {
     }
 
     #[test]
+    fn forgetting_a_table_also_drops_the_route_of_a_split_parent() {
+        let (routes, runtime) = (Routes::new(Rc::new(Script::default())), TestRuntime::new(1));
+        let [table, other] = ["t", "t2"].map(|name| TableRef { name, id: None });
+        let owner = |table| match runtime.block_on(&MemoryDisk::automatic(), routes.owner(table, &[17])) {
+            Owner::At(at) => at,
+            _ => panic!("every key has an owner"),
+        };
+        owner(other);
+        let (parent, child) = (owner(table), partition(15, 7));
+        let redirect = WorkerReply::Elsewhere(Some(Box::new(child.clone())));
+        routes.observe(table, &parent, &redirect);
+        routes.observe(table, &child, &WorkerReply::NoTable);
+        assert!(Rc::ptr_eq(&owner(table), &parent), "dropping one route uncovers the parent's");
+
+        routes.observe(table, &parent, &redirect);
+        routes.forget_table("t");
+        assert!(routes.remembered(table, &[17]).is_none());
+        assert!(routes.remembered(other, &[17]).is_some());
+    }
+
+    #[test]
     fn a_later_table_of_the_same_name_is_another_one() {
         let client = Rc::new(Script::default());
         let (routes, runtime) = (Routes::new(client.clone()), TestRuntime::new(1));

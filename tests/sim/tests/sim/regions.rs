@@ -30,8 +30,3 @@ fn every_rule_has_a_mutant_that_is_caught() {
 fn a_seed_of_regions_runs_the_same_way_again() {
     assert_eq!(run(3, &[], false).unwrap().digest, run(3, &[], false).unwrap().digest);
 }
-
-#[test]
-fn a_gateway_forgets_the_split_partitions_of_a_deleted_replica() {
-    run(121, &[], false).unwrap();
-}
