@@ -123,7 +123,9 @@ fn compiler_checks(workspace: &Workspace) -> Result<(), Failure> {
     let target = workspace.metadata()?.target_directory;
     for directory in ["router/client/python", "tests/fuzz"] {
         let check = format!("check --locked --no-default-features --manifest-path {directory}/Cargo.toml");
-        cargo(&check).with("CARGO_TARGET_DIR", &target).run(&workspace.root)?;
+        // These are workspaces of their own, with cargo's default profile.
+        let check = cargo(&check).with("CARGO_INCREMENTAL", 0).with("CARGO_PROFILE_DEV_DEBUG", false);
+        check.with("CARGO_TARGET_DIR", &target).run(&workspace.root)?;
     }
     Ok(())
 }
