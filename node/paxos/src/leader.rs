@@ -255,7 +255,7 @@ impl Replica {
         for &checksum in checksums {
             self.log.append(Vote { ballot, checksum, kind });
         }
-        debug_assert!(self.log.chosen().slot == before || cfg!(feature = "traps"));
+        assert!(self.log.chosen().slot == before || cfg!(feature = "traps"));
         let record = Record::Accept { ballot, after, chosen: self.log.chosen().slot };
         let token =
             self.persist(step, record, checksums.iter().map(|&checksum| Vote { ballot, checksum, kind }));
@@ -273,8 +273,7 @@ impl Replica {
     pub(crate) fn on_own_persisted<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let durable = self.durable;
         let Role::Leading(leading) = &mut self.role else { return };
-        while let Some(&(token, upto)) = leading.writes.front().filter(|write| write.0 <= durable) {
-            debug_assert!(token <= durable);
+        while let Some(&(_, upto)) = leading.writes.front().filter(|write| write.0 <= durable) {
             leading.own = leading.own.max(upto);
             leading.writes.pop_front();
         }

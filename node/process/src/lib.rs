@@ -42,3 +42,6 @@ pub use renewal::Renewal;
 pub use status::Status;
 pub use usage::{CERTIFICATE_EXPIRES, ProcessUsage, process_metrics, thread_cpu_time};
 pub use web::{RequestHead, Site, WebServer};
+
+/// Whether this is a build with the default profile, in which tests can inject faults.
+pub const IS_TEST_BUILD: bool = cfg!(debug_assertions);

@@ -37,7 +37,7 @@ impl Work {
     /// Takes the connections to serve, in exchange for an empty list whose memory is reused. They stay
     /// marked as queued until the caller has finished with them.
     pub fn take(&self, empty: &mut Vec<Rc<ConnectionState>>) {
-        debug_assert!(empty.is_empty());
+        assert!(empty.is_empty());
         std::mem::swap(&mut *self.connections.borrow_mut(), empty);
     }
 

@@ -44,8 +44,9 @@ impl Quarantine {
                 engine.suspend_checkpoints(found.id);
             }
         }
-        #[cfg(debug_assertions)]
-        if let Ok(Ok(id)) = std::fs::read_to_string(directory.join("inject-flush-panic")).map(|id| id.parse())
+        if evenkeel_process::IS_TEST_BUILD
+            && let Ok(Ok(id)) =
+                std::fs::read_to_string(directory.join("inject-flush-panic")).map(|id| id.parse())
         {
             engine.inject_flush_panic(PartitionId(id));
         }

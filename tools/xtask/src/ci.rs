@@ -123,8 +123,19 @@ fn compiler_checks(workspace: &Workspace) -> Result<(), Failure> {
     let target = workspace.metadata()?.target_directory;
     for directory in ["router/client/python", "tests/fuzz"] {
         let check = format!("check --locked --no-default-features --manifest-path {directory}/Cargo.toml");
-        // These are workspaces of their own, with cargo's default profile.
-        let check = cargo(&check).with("CARGO_INCREMENTAL", 0).with("CARGO_PROFILE_DEV_DEBUG", false);
+        // These are workspaces of their own, and reuse third-party crates only with this one's profile.
+        let profile = [
+            "opt-level=1",
+            "debug=false",
+            "debug-assertions=false",
+            "overflow-checks=true",
+            "incremental=false",
+            "lto='off'",
+            "codegen-units=1",
+        ];
+        let check = cargo(
+            &profile.iter().fold(check, |line, setting| format!("{line} --config=profile.dev.{setting}")),
+        );
         check.with("CARGO_TARGET_DIR", &target).run(&workspace.root)?;
     }
     Ok(())

@@ -29,7 +29,7 @@ impl Digits {
             let sum = *digit + other + carry;
             (*digit, carry) = (sum % 10, sum / 10);
         }
-        debug_assert_eq!(carry, 0, "there is room for one digit more than any number has");
+        assert_eq!(carry, 0, "there is room for one digit more than any number has");
     }
 
     /// Subtracts a magnitude that is not greater.
@@ -39,7 +39,7 @@ impl Digits {
             let difference = 10 + *digit - other - borrow;
             (*digit, borrow) = (difference % 10, 1 - difference / 10);
         }
-        debug_assert_eq!(borrow, 0, "the greater magnitude is on the left");
+        assert_eq!(borrow, 0, "the greater magnitude is on the left");
     }
 
     fn number(&self, negative: bool) -> Result<Number, NumberError> {

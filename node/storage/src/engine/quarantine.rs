@@ -27,7 +27,6 @@ use std::{collections::HashMap, rc::Rc};
 pub(crate) struct Quarantine {
     /// The chunks of each spill, by its index.
     pub(super) chunks: HashMap<PageReference, Vec<StateReference>>,
-    #[cfg(debug_assertions)]
     failing: Option<PartitionId>,
 }
 
@@ -102,7 +101,6 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     /// Makes every flush of a partition panic, to test how a node contains that.
-    #[cfg(debug_assertions)]
     pub fn inject_flush_panic(&self, id: PartitionId) {
         self.inner.partitions.borrow_mut().quarantine.failing = Some(id);
     }
@@ -117,7 +115,6 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         pace: &Pacer<D, R>,
     ) -> Result<bool, SpaceError> {
         let Isolation::Unsaved(found) = &frozen.isolation else {
-            #[cfg(debug_assertions)]
             assert!(self.inner.partitions.borrow().quarantine.failing != Some(of.id), "injected flush panic");
             return Ok(false);
         };

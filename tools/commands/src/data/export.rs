@@ -112,7 +112,7 @@ async fn export_offline(arguments: &ExportArguments) -> Result<(), DataError> {
     let root =
         arguments.root_key.root_key().map_err(|error| recover::RecoverError::Directory(error.into()))?;
     let survivors = Survivors::open(&arguments.data, root.as_ref()).await?;
-    let plan = Plan::build(survivors, None, arguments.accept_loss).await?;
+    let plan = Plan::build(survivors, None, arguments.accept_loss, false).await?;
     let table = plan.table(&arguments.table)?;
     table.losses().into_iter().try_for_each(|loss| plan.scanner.report_loss(loss))?;
     for transaction in &plan.transactions {
