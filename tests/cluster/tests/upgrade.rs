@@ -81,11 +81,12 @@ impl Upgraded {
     /// With one node exchanged, finalizing must change no WAL, and must fail if the releases' formats differ.
     async fn finish_too_early(&self) {
         let nodes = self.cluster.client.node_versions().await.expect("the nodes are known");
-        let protocols: BTreeSet<u16> =
-            nodes.into_iter().map(|node| node.versions.expect("it answers").requests.highest).collect();
+        let versions = nodes.iter().map(|node| node.versions.as_ref().expect("it answers"));
+        let releases: BTreeSet<_> =
+            versions.map(|one| (one.program.split('+').next(), one.requests.highest)).collect();
         let before = self.log_version().await;
         let finished = self.finish().await;
-        assert_eq!(finished.status.code(), Some(i32::from(protocols.len() > 1)), "{finished:?}");
+        assert_eq!(finished.status.code(), Some(i32::from(releases.len() > 1)), "{finished:?}");
         assert_eq!(self.log_version().await, before);
     }
 

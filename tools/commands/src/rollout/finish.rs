@@ -4,6 +4,7 @@ use super::RolloutError;
 use crate::output::announce;
 use crate::versions;
 use evenkeel_client::{Adoption, Client, ClientConfig, Error};
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::path::Path;
 
@@ -20,7 +21,10 @@ pub async fn run(cluster: &Path, is_sure: bool) -> Result<(), RolloutError> {
 }
 
 async fn finish(client: &Client) -> Result<(), RolloutError> {
-    versions::summary(&client.node_versions().await?).lines().for_each(announce);
+    let nodes = client.node_versions().await?;
+    versions::summary(&nodes).lines().for_each(announce);
+    let programs = nodes.iter().filter_map(|node| Some(node.versions.as_ref().ok()?.program.as_str()));
+    check_one_release(programs).map_err(RolloutError::Refused)?;
     let adoptions = client.adopt_formats().await.map_err(|error| match error {
         Error::Invalid { message } => RolloutError::Refused(message),
         error => error.into(),
@@ -32,6 +36,16 @@ async fn finish(client: &Client) -> Result<(), RolloutError> {
             Ok(())
         }
     }
+}
+
+/// Success means that the rollout is complete, even if both releases have the same formats.
+fn check_one_release<'a>(programs: impl Iterator<Item = &'a str>) -> Result<(), String> {
+    let releases: BTreeSet<&str> = programs.filter_map(|program| program.split('+').next()).collect();
+    if releases.len() <= 1 {
+        return Ok(());
+    }
+    let releases = Vec::from_iter(releases).join(", ");
+    Err(format!("the nodes run different versions: {releases}; complete the rollout first"))
 }
 
 /// The cores that were not upgraded, with reasons.
@@ -48,6 +62,12 @@ fn left(adoptions: &[Adoption]) -> Option<String> {
 mod tests {
     use super::*;
     use evenkeel_model::{NodeId, ShardAddr, ShardId};
+
+    #[test]
+    fn nodes_may_differ_in_commit_but_not_in_release() {
+        assert_eq!(check_one_release(["0.2.0+abc", "0.2.0"].into_iter()), Ok(()));
+        assert!(check_one_release(["0.2.0+abc", "0.1.0"].into_iter()).unwrap_err().contains("0.1.0, 0.2.0;"));
+    }
 
     #[test]
     fn each_core_that_did_not_follow_is_named() {
