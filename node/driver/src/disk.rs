@@ -270,7 +270,7 @@ impl Inner {
         self.helper.call(move || files::holes(&directory, file)).await
     }
 
-    /// Durably allocates and zeroes byte ranges.
+    /// Allocates and zeroes byte ranges.
     async fn fill(&self, file: FileId, ranges: &[Range<u64>]) -> io::Result<()> {
         let open = self.file(file)?;
         for bytes in ranges.iter().filter(|bytes| !bytes.is_empty()) {
@@ -278,8 +278,7 @@ impl Inner {
             self.helper.call(move || files::reserve(&directory, file, reserved)).await?;
             self.fill_with_zeros(&open, bytes.clone(), 1, || false).await?;
         }
-        // The file system needs the length to read the blocks back, so the sync includes it.
-        self.reactor.sync(&open).await
+        Ok(())
     }
 
     /// Writes every block, so later writes change no metadata. With one slice in flight, each write is followed by an

@@ -30,7 +30,7 @@ pub fn create(directory: &Path, file: FileId, bytes: u64) -> io::Result<bool> {
     files::publish(directory, file).map(|()| true)
 }
 
-/// Durably makes `bytes` a hole at the end of a file. Returns false instead if the shard is no longer small.
+/// Makes `bytes` a hole at the end of a file. Returns false instead if the shard is no longer small.
 pub fn extend(directory: &Path, file: FileId, bytes: Range<u64>) -> io::Result<bool> {
     if reserve_if_large(directory, None)? {
         return Ok(false);
@@ -38,8 +38,7 @@ pub fn extend(directory: &Path, file: FileId, bytes: Range<u64>) -> io::Result<b
     let opened = fs::OpenOptions::new().write(true).open(files::path(directory, file))?;
     // Discards what an earlier process wrote there without committing it.
     opened.set_len(bytes.start)?;
-    opened.set_len(bytes.end)?;
-    opened.sync_all().map(|()| true)
+    opened.set_len(bytes.end).map(|()| true)
 }
 
 /// Whether the shard has outgrown sparse files. If so, reserves blocks for the remaining holes, except in `skipped`.

@@ -64,8 +64,10 @@ pub trait Disk: Clone + 'static {
     fn hurry(&self, _file: FileId) {}
 
     /// Fills `file` with zeros from byte `from` to byte `to`, by real writes in paced slices, and makes it longer if it
-    /// ends before `to`. Zeros and length are durable when the future resolves. A crash before that may leave any
-    /// length in between, and the same call completes the work.
+    /// ends before `to`. Zeros and length are durable after the next [`sync`](Disk::sync). A crash before that may
+    /// leave any length in between, and the same call completes the work.
+    ///
+    /// It must not sync by itself: Linux reports a lost write to only one sync, which the file's owner has to see.
     fn extend(&self, file: FileId, from: u64, to: u64) -> impl Future<Output = Result<(), DiskError>>;
 
     /// Returns byte ranges of `file` to the file system. They must be [filled](Disk::fill_holes) before they are written.
@@ -78,7 +80,8 @@ pub trait Disk: Clone + 'static {
         async move { Err(DiskError::new("punch", Some(file), 0, &io::ErrorKind::Unsupported.into())) }
     }
 
-    /// Durably allocates and zeroes byte ranges inside `file`, so that writes to them succeed on a full disk.
+    /// Allocates and zeroes byte ranges inside `file`, so that writes to them succeed on a full disk. Like
+    /// [`extend`](Disk::extend), it does not sync.
     fn fill_holes(&self, file: FileId, ranges: &[Range<u64>]) -> impl Future<Output = Result<(), DiskError>> {
         async move {
             for range in ranges {

@@ -384,7 +384,8 @@ impl Partitions {
         rows: &mut BTreeMap<PartitionId, ManifestRow>,
     ) -> Option<PartitionId> {
         let Some(id) = self.changed_rows.pop_first() else {
-            debug_assert!(self.map.iter().all(|(id, one)| one.content.checkpoint() == rows.get(id)));
+            #[cfg(feature = "testing")]
+            assert!(self.map.iter().all(|(id, one)| one.content.checkpoint() == rows.get(id)));
             return None;
         };
         match self.get(id).and_then(|partition| partition.content.checkpoint()) {

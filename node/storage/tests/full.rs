@@ -209,6 +209,12 @@ fn a_full_disk_takes_deletions_and_starts_and_all_else_once_there_is_room() {
     assert!(engine.is_disk_full());
     slot += 1;
     runtime.block_on(&disk, engine.append_next(P1, delete(slot, "a")).unwrap()).unwrap();
+    // In a table with a stream or a global index, a delete also writes a change.
+    slot += 1;
+    let mut entry = put(slot, "change", &evenkeel_model::item::system_row_image(&[1; 3000]));
+    assert_eq!(engine.append_next(P1, entry.clone()).err(), Some(Refused::DiskFull));
+    entry.operations.extend(delete(slot, "b").operations);
+    runtime.block_on(&disk, engine.append_next(P1, entry).unwrap()).unwrap();
     runtime.stop();
 
     let disk = disk.cut_power(|_, _, _| false);

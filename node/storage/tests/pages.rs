@@ -211,6 +211,19 @@ fn after_a_failed_write_or_sync_nothing_is_written_any_more_and_pages_are_still_
 }
 
 #[test]
+fn a_sync_that_runs_out_of_space_during_growth_stops_the_file() {
+    let (disk, runtime, pages) = new();
+    runtime.block_on(&disk, async {
+        disk.set_faults(Faults { sync_error_ppm: CERTAIN_PPM, ..Faults::default() });
+        let mut batch = pages.batch();
+        let failed = batch.write(&page(1, 300), PageKind::Leaf).await.unwrap_err();
+        assert!(matches!(&failed, SpaceError::Failed(error) if error.operation == "sync"), "{failed}");
+        disk.set_faults(Faults::default());
+        assert_eq!(pages.commit_checkpoint(&Manifest::default(), &mut Vec::new()).await, Err(failed));
+    });
+}
+
+#[test]
 fn a_checkpoint_whose_caller_left_is_finished_before_the_next_one() {
     let (disk, runtime, pages) = new();
     let manifest = Manifest::default();

@@ -272,7 +272,8 @@ impl State {
         for sector in gone {
             found.cached.remove(&sector);
         }
-        Err(failure("sync", file, 0, io::ErrorKind::Other))
+        // Buffered writes can run out of space this late, which looks like a harmless full disk.
+        Err(failure("sync", file, 0, io::ErrorKind::StorageFull))
     }
 
     fn find_space(

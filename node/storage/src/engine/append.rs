@@ -18,6 +18,7 @@ use crate::{
     },
 };
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::item::is_system_row;
 use evenkeel_model::{Ballot, Generation, PartitionId, Slot, Timestamp};
 use std::ops::ControlFlow;
 
@@ -73,10 +74,13 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             if let Err(too_large @ Refused::TooLarge { .. }) = logged {
                 return Err(too_large);
             }
-            let fits = partitions.check_space(id, &entry.operations);
-            fits.map_err(
-                |refused| if self.inner.upkeep.is_out_of_space() { Refused::DiskFull } else { refused },
-            )?;
+            match partitions.check_space(id, &entry.operations) {
+                Ok(()) => {}
+                Err(refused) if !self.inner.upkeep.is_out_of_space() => return Err(refused),
+                // No flush can make room for their system rows. The remaining WAL bounds them.
+                Err(_) if only_deletes(entry) => {}
+                Err(_) => return Err(Refused::DiskFull),
+            }
             if log.ring.is_nearly_full() {
                 partitions.check_log_share(id, bytes as u64, log.config().wal_bytes_max)?;
             }
@@ -316,8 +320,20 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
 /// Delete-only entries free space. So do catalogue entries, since they are needed to delete tables.
 fn class_of(id: PartitionId, entry: &Entry) -> Class {
-    let removes = entry.operations.iter().all(|operation| matches!(operation, Operation::Delete { .. }));
-    if removes || id == PartitionId::CATALOGUE { Class::Relief } else { Class::Entry }
+    if only_deletes(entry) || id == PartitionId::CATALOGUE { Class::Relief } else { Class::Entry }
+}
+
+/// Whether an entry puts nothing but the system rows that accompany a delete: changes, tombstones and cursors.
+fn only_deletes(entry: &Entry) -> bool {
+    let mut has_delete = entry.operations.is_empty();
+    for operation in &entry.operations {
+        match operation {
+            Operation::Delete { .. } => has_delete = true,
+            Operation::Put { image, .. } if is_system_row(image) => {}
+            Operation::Put { .. } => return false,
+        }
+    }
+    has_delete
 }
 
 /// Rewrites pending entries of older segments if they are few or stalled, so that their partition does not block

@@ -84,14 +84,27 @@ fn no_pair(decoded: &[Result<Superblock, SuperblockFault>]) -> Result<Option<Sup
     })
 }
 
+/// The copies that are written together. The first pair is durable before the second is touched.
+pub const PAIRS: [[usize; 2]; 2] = [[0, 1], [2, 3]];
+
 /// Makes `superblock` the valid one. Everything that it refers to must be durable already.
 pub async fn write<D: Disk>(disk: &D, superblock: &Superblock) -> Result<(), DiskError> {
-    write_copies(disk, superblock, &[0, 1]).await?;
-    write_copies(disk, superblock, &[2, 3]).await
+    write_copies(disk, superblock, &PAIRS[0]).await?;
+    write_copies(disk, superblock, &PAIRS[1]).await
 }
 
 /// Writes some of the copies, durably.
 pub async fn write_copies<D: Disk>(
+    disk: &D,
+    superblock: &Superblock,
+    copies: &[usize],
+) -> Result<(), DiskError> {
+    write_unsynced(disk, superblock, copies).await?;
+    disk.sync(FileId::Pages).await
+}
+
+/// Writes some of the copies, for a caller that shares the file's syncs with other writers.
+pub async fn write_unsynced<D: Disk>(
     disk: &D,
     superblock: &Superblock,
     copies: &[usize],
@@ -106,7 +119,7 @@ pub async fn write_copies<D: Disk>(
     for write in writes {
         write.await?;
     }
-    disk.sync(FileId::Pages).await
+    Ok(())
 }
 
 #[cfg(test)]

@@ -255,10 +255,12 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             return self.write_chunks(chunks).await;
         }
         self.write_chunks(chunks).await?;
-        if self.runtime.mutant_enabled(mutants::ONE_PAIR) {
-            return anchor::write_copies(&self.disk, superblock, &[0, 1]).await;
+        let pair_count = if self.runtime.mutant_enabled(mutants::ONE_PAIR) { 1 } else { 2 };
+        for pair in &anchor::PAIRS[..pair_count] {
+            anchor::write_unsynced(&self.disk, superblock, pair).await?;
+            self.sync().await?;
         }
-        anchor::write(&self.disk, superblock).await
+        Ok(())
     }
 
     fn end_checkpoint(

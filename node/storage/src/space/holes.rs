@@ -165,13 +165,16 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Makes some holes of at least `blocks` free again. Returns whether there were any.
-    pub(super) async fn fill_holes(&self, blocks: u64) -> Result<bool, DiskError> {
+    pub(super) async fn fill_holes(self: &Rc<Self>, blocks: u64) -> Result<bool, DiskError> {
         let wanted = blocks.max(self.config.step_bytes / BLOCK);
         let runs = take_runs(wanted, |max| self.space.borrow_mut().holes.map.take_long(blocks, max));
         if runs.is_empty() {
             return Ok(false);
         }
-        let filled = self.disk.fill_holes(FileId::Pages, &byte_ranges(&runs)).await;
+        let filled = match self.disk.fill_holes(FileId::Pages, &byte_ranges(&runs)).await {
+            Ok(()) => self.sync().await,
+            failed => failed,
+        };
         let space = &mut *self.space.borrow_mut();
         for run in runs {
             match filled {

@@ -406,14 +406,15 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         SpaceError::Full { used: used * BLOCK_BYTES as u64, max: self.config.bytes_max }
     }
 
-    async fn grow_now(&self, blocks: u64) -> Result<(), SpaceError> {
+    async fn grow_now(self: &Rc<Self>, blocks: u64) -> Result<(), SpaceError> {
         let block_bytes = BLOCK_BYTES as u64;
         let from = self.space.borrow().extents.blocks_total() * block_bytes;
         let steps = (blocks * block_bytes).div_ceil(self.config.step_bytes);
         let to = (from + steps * self.config.step_bytes).min(self.config.bytes_max);
         let can_extend = to >= from + blocks * block_bytes;
         let failed = |error: DiskError| match error.source.kind {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => self.full(),
+            // A failed sync has stopped the file, whatever its reason.
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded if self.check().is_ok() => self.full(),
             _ => self.fail(error),
         };
         // As a last resort, short holes may join free blocks to a run that is long enough.
@@ -424,6 +425,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             return Err(self.full());
         }
         self.disk.extend(FileId::Pages, from, to).await.map_err(failed)?;
+        self.sync().await.map_err(failed)?;
         self.space.borrow_mut().extents.grow(to / block_bytes);
         self.count(|counts| counts.growths += 1);
         Ok(())
