@@ -26,6 +26,8 @@ pub struct Keyring {
     pub(crate) cluster: ClusterId,
     root: Option<RootKey>,
     may_create: bool,
+    /// Whether the root key is known to be the cluster's. No key is added before.
+    is_confirmed: tokio::sync::watch::Sender<bool>,
     state: Mutex<State>,
     /// Held while keys are loaded or stored, so that concurrent requests share the work.
     update: tokio::sync::Mutex<()>,
@@ -64,12 +66,24 @@ pub async fn clusters(store: &impl Objects) -> Result<Vec<ClusterId>, ObjectErro
 impl Keyring {
     /// The keyring of a process that is configured with the cluster's root key, or with none.
     pub fn new(cluster: ClusterId, root: Option<RootKey>) -> Keyring {
-        Keyring { cluster, root, may_create: true, state: Mutex::default(), update: Default::default() }
+        Keyring {
+            cluster,
+            root,
+            may_create: true,
+            is_confirmed: tokio::sync::watch::Sender::new(true),
+            state: Mutex::default(),
+            update: Default::default(),
+        }
     }
 
     /// The same for a root key that may not be the cluster's, and so must not encrypt an empty archive.
     pub fn existing(cluster: ClusterId, root: Option<RootKey>) -> Keyring {
         Keyring { may_create: false, ..Keyring::new(cluster, root) }
+    }
+
+    /// Sets whether the root key is known to be the cluster's. Writes that need a new data key wait until it is.
+    pub fn set_confirmed(&self, is_confirmed: bool) {
+        self.is_confirmed.send_replace(is_confirmed);
     }
 
     /// The root key.
@@ -231,6 +245,11 @@ impl Keyring {
     }
 
     async fn add_key(&self, store: &impl Objects) -> Result<(), ObjectError> {
+        self.is_confirmed
+            .subscribe()
+            .wait_for(|is_confirmed| *is_confirmed)
+            .await
+            .expect("the sender is ours");
         let key = Arc::new(DataKey::random());
         let sequence = self.current().map_or(1, |(name, _)| name.sequence.saturating_add(1));
         let name = KeyName { cluster: self.cluster, sequence, id: key.id };

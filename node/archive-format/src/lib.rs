@@ -28,5 +28,5 @@ pub use plan::{Plan, cover, plan};
 pub use rebuild::rebuild;
 pub use request::{MissingData, RebuildError, RebuildLimit, RebuildRequest, RebuildSummary};
 pub use retry::{RetryStore, StoreLimits};
-pub use unresolved::oldest_unresolved;
+pub use unresolved::{oldest_unresolved, visit_entries};
 pub use walk::{Group, Walk};

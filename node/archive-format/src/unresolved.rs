@@ -9,6 +9,7 @@ use evenkeel_host::Objects;
 use evenkeel_model::system_rows::{SystemRow, is_item, kind_of};
 use evenkeel_model::{StoredHeader, Timestamp};
 use evenkeel_record::PayloadView;
+use evenkeel_record::record::RecordView;
 use std::collections::BTreeMap;
 
 /// When each prepared row was written, by key.
@@ -28,25 +29,39 @@ pub async fn oldest_unresolved(
         Some((folder, base)) => read_base(store, folder, &base).await?,
         None => PrepareTimes::new(),
     };
-    for (folder, log) in plan.legs.iter().filter(|(_, log)| log.time > resolved_until) {
-        let name = log.in_folder(*folder);
-        let object = store.get(&name).await?;
-        let replayed = Log::open(log, *folder, &object).and_then(|log| replay(&log, &mut prepared));
-        replayed.map_err(|fault| corrupt(&name, fault))?;
-    }
-    Ok(prepared.into_values().min())
-}
-
-fn replay(log: &Log, prepared: &mut PrepareTimes) -> Result<(), FormatError> {
-    for record in log.records() {
-        let record = record?;
-        let payload = PayloadView::read(record.payload)?;
+    let mut replay = |record: &RecordView<'_>, payload: &PayloadView<'_>| {
         for (key, image) in payload.changes().filter(|(key, _)| kind_of(key) == Some(SystemRow::Prepared)) {
             match image {
                 Some(_) => prepared.insert(key.to_vec(), record.header.timestamp),
                 None => prepared.remove(key),
             };
         }
+    };
+    visit_entries(store, plan, resolved_until, &mut replay).await?;
+    Ok(prepared.into_values().min())
+}
+
+/// Passes the entries of a plan's log objects to `visit`, except for objects that end by the time `after`.
+///
+/// # Errors
+/// The store fails, or an object is corrupt.
+pub async fn visit_entries(
+    store: &impl Objects,
+    plan: &Plan,
+    after: Timestamp,
+    visit: &mut dyn FnMut(&RecordView<'_>, &PayloadView<'_>),
+) -> Result<(), RebuildError> {
+    for (folder, log) in plan.legs.iter().filter(|(_, log)| log.time > after) {
+        let name = log.in_folder(*folder);
+        let object = store.get(&name).await?;
+        let visited = Log::open(log, *folder, &object).and_then(|log| {
+            log.records().try_for_each(|record| {
+                let record = record?;
+                visit(&record, &PayloadView::read(record.payload)?);
+                Ok(())
+            })
+        });
+        visited.map_err(|fault| corrupt(&name, fault))?;
     }
     Ok(())
 }

@@ -29,7 +29,7 @@ use bytes::Bytes;
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{ClusterId, Generation, MemberKind, PartitionId, TableId};
+use evenkeel_model::{ClusterId, Generation, MemberKind, PartitionId, Slot, TableId};
 use evenkeel_partition::{Partition, Redirect, Shard};
 use evenkeel_storage::Engine;
 use evenkeel_wire::message::ArchiveState;
@@ -176,6 +176,15 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             differences: self.counts.differences.get(),
             failure: self.store_proxy.failing().map(|(_, words)| words),
         }
+    }
+
+    /// Whether the store has every entry of the local replica that writes anything. Needs no leader.
+    pub async fn has_all_writes(&self, row: &PartitionRow) -> bool {
+        let Ok(plan) = self.store_proxy.plan(self.wanted(row, RebuildLimit::End)).await else { return false };
+        let is_empty = |slot| {
+            self.engine.entry(row.id, Slot(slot)).is_some_and(|(entry, _)| entry.operations.is_empty())
+        };
+        (plan.end.slot.0 + 1..=self.engine.end(row.id).slot.0).all(is_empty)
     }
 
     /// The archiver's counters.

@@ -9,9 +9,10 @@
 //! | `membership`, `progress` | the protocol, as functions on the row |
 //! | `template` | the shared settings, as functions on the descriptor |
 //! | `reconciler`, `partitions`, `local_table`, `final_backup` | the background task, and its effects in this region |
-//! | `requests`, `ordering` | users' changes, and how they reach the ordering replica |
+//! | `requests`, `ordering`, `capacity` | users' changes, and how they reach the ordering replica |
 //! | `inbound` | calls from other regions |
 
+mod capacity;
 mod final_backup;
 mod inbound;
 mod local_table;
@@ -35,7 +36,8 @@ use evenkeel_model::catalogue::global::GlobalTableRow;
 use evenkeel_model::catalogue::{PartitionRow, TableRow};
 use evenkeel_model::{Backup, ShardAddr, Timestamp};
 use evenkeel_wire::message::{
-    AskPartitionReport, ConfigureReplication, PartitionReport, RegionError, ReplicaReply, ReplicaRequest,
+    AskCatchUp, AskPartitionReport, CatchUp, ConfigureReplication, PartitionReport, RegionError,
+    ReplicaReply, ReplicaRequest,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -123,6 +125,16 @@ impl<'a> ReplicaController<'a> {
     pub(crate) async fn lacks_items(self, table: &TableRow) -> Result<bool, ControlError> {
         let row = self.row_of(table).await?;
         Ok(row.is_some_and(|row| !row.is_backfilled && progress::least(&row, |link| link.inbound).is_none()))
+    }
+
+    /// See [`crate::Control::catch_up`].
+    pub(crate) async fn catch_up(self, request: AskCatchUp) -> Result<CatchUp, ControlError> {
+        let mut total = CatchUp { region: self.regions()?.local_region(), ..CatchUp::default() };
+        let since_ms = self.control.now_ms().saturating_sub(request.age_ms_max);
+        for row in self.catalogue.global_tables().await? {
+            progress::add_catch_up(&mut total, &row, request.lag_ms_max, since_ms);
+        }
+        Ok(total)
     }
 
     async fn row(self, name: &str) -> Result<GlobalTableRow, ControlError> {

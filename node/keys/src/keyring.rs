@@ -95,6 +95,16 @@ impl Keyring {
         &self.stored.wrapped.root_key
     }
 
+    /// The root key.
+    pub fn root(&self) -> &RootKey {
+        &self.root
+    }
+
+    /// Checks that the root key still unwraps the keyring, as a restart requires.
+    pub fn check_root_key(&self) -> Result<(), KeyError> {
+        self.root.unwrap(&self.stored.wrapped).map(drop)
+    }
+
     /// Adds a random key with the next id.
     pub fn add_key(&mut self) -> Result<(), KeyError> {
         let mut keys = self.keys.clone();

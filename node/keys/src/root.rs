@@ -113,6 +113,20 @@ impl RootKey {
         Ok(self.wrap(b"probe")?.root_key)
     }
 
+    /// Starts a thread that renews the Vault token, if there is one, for as long as any clone of this handle exists.
+    pub fn keep_token_alive(&self) -> std::io::Result<()> {
+        if matches!(*self.0, Source::File(_)) {
+            return Ok(());
+        }
+        let source = Arc::downgrade(&self.0);
+        let renew = move || match &*source.upgrade()? {
+            Source::Vault(vault, _) => Some(vault.renew_token()),
+            Source::File(_) => None,
+        };
+        let thread = std::thread::Builder::new().name("vault-token".to_owned());
+        thread.spawn(move || std::iter::from_fn(renew).for_each(std::thread::sleep)).map(drop)
+    }
+
     /// Encrypts a secret with the current key.
     pub fn wrap(&self, secret: &[u8]) -> Result<Wrapped, KeyError> {
         let wrapped = match &*self.0 {

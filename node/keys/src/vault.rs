@@ -1,4 +1,4 @@
-//! A client of the transit engine of Vault or OpenBao. It uses only `encrypt` and `decrypt`.
+//! A client of the transit engine of Vault or OpenBao. It uses only `encrypt` and `decrypt`, and renews its token.
 
 use crate::error::{KeyError, failed};
 use crate::{EncryptionSection, Wrapped};
@@ -11,11 +11,15 @@ use std::time::Duration;
 use zeroize::Zeroizing;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// Bounds on the time between two renewals of the token. Its file may get one with a shorter lease at any time.
+const RENEWAL_PAUSE_MIN: Duration = Duration::from_secs(1);
+const RENEWAL_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub struct Vault {
     /// The URL of the transit engine.
     engine: String,
+    renewal_url: String,
     key: String,
     namespace: Option<String>,
     token_file: Option<PathBuf>,
@@ -41,6 +45,7 @@ impl Vault {
         }
         Ok(Vault {
             engine: format!("{}/v1/{mount}", address.as_str().trim_end_matches('/')),
+            renewal_url: format!("{}/v1/auth/token/renew-self", address.as_str().trim_end_matches('/')),
             key,
             namespace: section.vault_namespace.clone(),
             token_file: section.vault_token_file.clone(),
@@ -63,6 +68,20 @@ impl Vault {
         }
         let text = self.call("decrypt", &json!({ "ciphertext": wrapped.ciphertext }), "plaintext")?;
         BASE64_STANDARD.decode(Zeroizing::new(text)).map(Zeroizing::new).map_err(|_| KeyError::Damaged)
+    }
+
+    /// Renews the token, and returns the time until the next renewal. Many tokens need none or allow none, so a failure is
+    /// no error: a token that has expired fails the next use of the key.
+    pub fn renew_token(&self) -> Duration {
+        let renew = || self.post(&self.renewal_url, self.token()?, self.roots()?, &json!({}));
+        match renew() {
+            Ok((status, body)) if !status.is_server_error() => {
+                let lease_s = body["auth"]["lease_duration"].as_u64().filter(|&seconds| seconds > 0);
+                (Duration::from_secs(lease_s.unwrap_or(u64::MAX)) / 3)
+                    .clamp(RENEWAL_PAUSE_MIN, RENEWAL_PAUSE_MAX)
+            }
+            _ => TIMEOUT,
+        }
     }
 
     /// Calls an operation, and returns one field of its result.
@@ -172,6 +191,34 @@ mod tests {
             ("https://v", "a", "k/x"),
         ] {
             assert_eq!(engine(address, mount, key), None, "{address} {mount} {key}");
+        }
+    }
+
+    #[test]
+    fn the_token_is_renewed_repeatedly() {
+        use std::io::{BufRead, BufReader, Write};
+
+        let (listener, token) =
+            (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), tempfile::NamedTempFile::new().unwrap());
+        std::fs::write(token.path(), "secret\n").unwrap();
+        let section = EncryptionSection {
+            vault_address: Some(format!("http://{}", listener.local_addr().unwrap())),
+            vault_key: Some("k".to_owned()),
+            vault_token_file: Some(token.path().to_owned()),
+            ..Default::default()
+        };
+        let root = crate::RootKey::new(&section).unwrap().unwrap();
+        root.keep_token_alive().unwrap();
+        for stream in listener.incoming().take(2) {
+            let (mut stream, mut request) = (stream.unwrap(), Vec::new());
+            BufReader::new(&stream).read_until(b'}', &mut request).unwrap();
+            let request = String::from_utf8(request).unwrap();
+            assert!(
+                request.starts_with("POST /v1/auth/token/renew-self ")
+                    && request.contains("x-vault-token: secret\r")
+            );
+            let body = r#"{"auth":{"lease_duration":3}}"#;
+            write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
         }
     }
 

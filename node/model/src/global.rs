@@ -4,8 +4,10 @@
 //! |---|---|---|---|
 //! | item | the item's | version time | replica id; 0 if written while the table was not global |
 //! | tombstone | the item's, marker, kind 8 | version time | replica id |
+//! | tombstone of an expiry | the same | version time | 2^63 + the expired item's version time |
 //! | purge schedule | margin, kind 7, version time (u64 big-endian), item key | entry time | 0 |
 //! | change | see [`crate::changes`] | entry time | version time if it is sent to other regions, or 0 |
+//! | change of an expiry | the same | entry time | the expired item's version time + 1, which is below the entry time |
 //!
 //! Tombstones and schedule rows are system rows without a body. This module is not part of the client's API.
 
@@ -13,12 +15,15 @@ use crate::item::{HEADER_BYTES, ItemError, ORIGIN, StoredHeader, is_system_row};
 use crate::system_rows::{SystemRange, SystemRow};
 use crate::time::Timestamp;
 use rkyv::{Archive, Deserialize, Serialize};
+use std::cmp::Ordering;
 use std::fmt;
 
 // `SystemRow` is a released exhaustive type, so these two kinds are not among its variants.
 const SCHEDULE: u8 = 7;
 const TOMBSTONE: u8 = 8;
 const TOMBSTONE_SUFFIX: [u8; 4] = [0, 0, 0, TOMBSTONE];
+/// Marks the replica id of an expiry.
+const EXPIRY_BIT: u64 = 1 << 63;
 
 /// A replica of a global table. Ids start at 1 and are never reused.
 #[derive(
@@ -27,9 +32,10 @@ const TOMBSTONE_SUFFIX: [u8; 4] = [0, 0, 0, TOMBSTONE];
 pub struct ReplicaId(pub u64);
 
 /// The version of an item or tombstone. The greater one wins.
-#[derive(
-    Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash,
-)]
+///
+/// Versions are ordered by time, then replica. An [expiry](Version::expiry) is the exception: it ranks just above the
+/// item that expired, while floors, purges and verification go by its time as usual.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Version {
     /// At least the timestamp of the log entry that wrote it first.
     pub time: Timestamp,
@@ -94,7 +100,31 @@ impl From<&ArchivedReplicationConfig> for ReplicationConfig {
     }
 }
 
+impl Ord for Version {
+    fn cmp(&self, other: &Version) -> Ordering {
+        let rank =
+            |version: &Version| (version.expired().unwrap_or(version.time), version.replica, version.time);
+        rank(self).cmp(&rank(other))
+    }
+}
+
+impl PartialOrd for Version {
+    fn partial_cmp(&self, other: &Version) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
 impl Version {
+    /// The version of a TTL delete at `time`, of an item whose version time is `expired`.
+    pub fn expiry(time: Timestamp, expired: Timestamp) -> Version {
+        Version { time, replica: ReplicaId(EXPIRY_BIT | expired.0) }
+    }
+
+    /// The version time of the item that expired, if this is an expiry.
+    pub fn expired(self) -> Option<Timestamp> {
+        self.replica.0.checked_sub(EXPIRY_BIT).map(Timestamp)
+    }
+
     /// The version of a stored item or tombstone.
     ///
     /// # Errors
@@ -115,14 +145,19 @@ fn origin(image: &[u8]) -> Option<u64> {
     Some(u64::from_le_bytes(image.get(ORIGIN)?.try_into().ok()?))
 }
 
-/// Marks a stamped change as a local write with this version time.
-pub fn mark_outgoing(change: &mut [u8], time: Timestamp) {
-    change[ORIGIN].copy_from_slice(&time.0.to_le_bytes());
+/// Marks a stamped change as a local write with this version.
+pub fn mark_outgoing(change: &mut [u8], version: Version) {
+    let time = version.expired().map_or(version.time.0, |expired| expired.0 + 1);
+    change[ORIGIN].copy_from_slice(&time.to_le_bytes());
 }
 
-/// The version time of a change, if it is sent to other regions.
-pub fn outgoing_time(change: &[u8]) -> Option<Timestamp> {
-    origin(change).filter(|&time| time > 0).map(Timestamp)
+/// The version of a change in this replica, if it is sent to other regions.
+pub fn outgoing_version(change: &[u8], replica: ReplicaId) -> Option<Version> {
+    let time = Timestamp(origin(change).filter(|&time| time > 0)?);
+    Some(match StoredHeader::read(change) {
+        Ok(entry) if time < entry.timestamp => Version::expiry(entry.timestamp, Timestamp(time.0 - 1)),
+        _ => Version { time, replica },
+    })
 }
 
 /// The key of an item's tombstone.

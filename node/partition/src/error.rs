@@ -136,6 +136,12 @@ pub enum WriteError {
     /// The table's replica in this region is joining its global table or being deleted; nothing was done.
     #[error("{NOT_SERVING}")]
     NotServing,
+    /// The other regions have dropped this replica, so a write would reach none of them; nothing was done.
+    #[error(
+        "this replica was removed from its global table and is read-only; use another region, or run `evenkeel region \
+         detach` to keep it as an ordinary table"
+    )]
+    Fenced,
     /// The WAL has failed, so the write's durability is unknown.
     #[error(transparent)]
     Log(#[from] storage::WalFailed),
@@ -286,6 +292,11 @@ pub enum RecoverError {
     /// The partition has other replicas.
     #[error("partition {0} has other replicas: this one is rebuilt from them once a majority is up")]
     HasOthers(PartitionId),
+    /// The last replica has no complete data.
+    #[error(
+        "the last replica of partition {0} is damaged or has no items; restore its table from the archive"
+    )]
+    Incomplete(PartitionId),
     /// There is no such partition.
     #[error("there is no partition {0}")]
     Unknown(PartitionId),

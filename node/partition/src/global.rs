@@ -90,9 +90,10 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         self.active.with(|leader| !leader.state.config.peers.is_empty()).unwrap_or(false)
     }
 
-    /// Rejects a local write while the replica joins or drains.
+    /// Rejects a local write while the replica joins or drains, or is fenced.
     pub(crate) fn check_serving(self) -> Result<(), WriteError> {
         match self.active.with(|leader| leader.state.config.is_serving) {
+            Some(false) if !self.has_peers() => Err(WriteError::Fenced),
             Some(false) if !self.mutant_enabled(mutants::SERVES_BEFORE_WATERMARKS) => {
                 Err(WriteError::NotServing)
             }
@@ -100,12 +101,14 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         }
     }
 
-    /// Rejects a client's read at such a replica, which may lack items. Followers check this too.
+    /// Rejects a client's read at a joining or draining replica, which may lack items. Followers check this too.
     #[inline]
     pub(crate) fn check_readable(self) -> Result<(), ReadError> {
         match &self.partition.group.borrow().meta.kept.global {
             Some(state)
-                if !state.config.is_serving && !self.mutant_enabled(mutants::SERVES_BEFORE_WATERMARKS) =>
+                if !state.config.is_serving
+                    && !state.config.peers.is_empty()
+                    && !self.mutant_enabled(mutants::SERVES_BEFORE_WATERMARKS) =>
             {
                 Err(ReadError::NotServing)
             }

@@ -18,6 +18,10 @@ pub const DUPLICATE_APPLIED_TWICE: Mutant = Mutant("partition: a duplicate is ap
 /// A retried write whose outcome was evicted is treated as new.
 pub const FORGOTTEN_APPLIED_AGAIN: Mutant =
     Mutant("partition: a write whose outcome is forgotten is applied again");
+/// After an early eviction, every retry with an unknown token is rejected.
+pub const EVICTED_TOKENS_DROPPED: Mutant = Mutant("partition: evicted tokens are not remembered");
+/// A retry leaves nothing that stops its delayed first attempt.
+pub const RETRY_NOT_MARKED: Mutant = Mutant("partition: a retry logs no marker");
 /// A new leader does not look for tokens in the log that it adopts.
 pub const PENDING_TOKENS_FORGOTTEN: Mutant =
     Mutant("partition: a new leader forgets the tokens of what it adopts");
@@ -146,6 +150,8 @@ pub const FLOOR_LOST_IN_SPLIT: Mutant = Mutant("partition: a split loses the flo
 /// Global tables: an item expires before the floor has passed its TTL.
 pub const TTL_IGNORES_FLOOR: Mutant =
     Mutant("partition: an item expires before the floor has passed its TTL");
+/// Global tables: an expiry is versioned like a client's delete.
+pub const EXPIRY_BEATS_LATER_WRITE: Mutant = Mutant("partition: an expiry deletes a later write");
 /// Global tables: a new epoch resyncs only new replicas.
 pub const NO_RESYNC_ON_REMOVAL: Mutant = Mutant("partition: a new epoch resyncs only new replicas");
 /// Global tables: remote rows of any epoch are applied.

@@ -14,6 +14,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod local_index;
 pub(crate) mod multi_write;
 pub(crate) mod read;
+mod retry;
 pub(crate) mod scan;
 pub(crate) mod write;
 

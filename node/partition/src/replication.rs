@@ -33,7 +33,7 @@ use crate::mutants;
 use crate::partition::{Partition, component};
 use crate::replication::journal::Writes;
 use crate::scrub::consistency_points::ConsistencySchedule;
-use crate::sessions::RequestToken;
+use crate::sessions::{Marker, RequestToken};
 use crate::split::Split;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
@@ -406,7 +406,10 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         }
         self.partition.life.set_applied(slot);
         let most = self.engine().remember(self.id(), group.meta.sessions.bytes() as u64);
-        group.meta.sessions.shrink(usize::try_from(most).unwrap_or(usize::MAX));
+        group.meta.sessions.limit(usize::try_from(most).unwrap_or(usize::MAX));
+        if self.mutant_enabled(mutants::EVICTED_TOKENS_DROPPED) {
+            group.meta.sessions.shrink_evicted(0);
+        }
         self.partition.retention().keep_back(group);
         if group.split.is_some() {
             self.partition.splitter().end(group);
@@ -605,7 +608,9 @@ pub(crate) fn first_image(entry: &Entry) -> Option<&Rc<[u8]>> {
     }
 }
 
-/// The slot of the pending write with this token.
+/// The slot of the pending write with this token, or of its pending rejection.
 pub(crate) fn pending_slot(group: &RefCell<Group>, token: RequestToken) -> Option<Slot> {
-    group.borrow().pending_tokens.get(&(token.session, token.sequence)).copied()
+    let pending = &group.borrow().pending_tokens;
+    let slot = |token: RequestToken| pending.get(&(token.session, token.sequence)).copied();
+    slot(token).or_else(|| slot(token.marker(Marker::Rejected)))
 }

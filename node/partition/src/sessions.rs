@@ -2,25 +2,26 @@
 //!
 //! A token is a session and a sequence number. An outcome is derived from the entry alone when it is applied, so it is
 //! identical on every replica. It is kept for 90 s of log time, or until the session's lowest unacknowledged sequence
-//! passes it. Failed conditions are not recorded. A forward jump of the wall clock barely advances log time; otherwise
-//! a retry could then be applied twice.
+//! passes it. A forward jump of the wall clock barely advances log time; otherwise a retry could then be applied twice.
 //!
-//! Memory is bounded. Item images are evicted first, oldest first, and their writes remain known. If outcomes
-//! themselves are evicted early, an unknown retry may be one of them. In both cases the response is that the outcome is
-//! forgotten, and nothing is written again.
+//! Memory is bounded. Item images are evicted first, oldest first. If outcomes themselves are evicted early, their
+//! tokens stay in a compact filter. In both cases a retry is told that the outcome is forgotten, and writes nothing.
 
+mod evicted;
 mod format;
 mod outcome_queue;
+mod token_filter;
 
 use evenkeel_model::item::{HEADER_BYTES, ReturnContent, outline, stored_item_bytes};
 use evenkeel_model::{LogTime, Slot, Timestamp};
+use evicted::EvictedTokens;
 use outcome_queue::{CompactOutcome, ItemSummary, OUTCOME_BYTES, OutcomeQueue};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Outcome retention, in log time.
 pub const OUTCOMES_KEPT_NS: u64 = 90_000_000_000;
-/// Maximum bytes of outcomes per partition. They fit into one WAL frame with the rest of a snapshot's state.
+/// Maximum bytes of outcomes per partition.
 pub const OUTCOMES_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// 1/N of the outcome memory is reserved for item images.
 const IMAGES_SHARE: usize = 4;
@@ -41,6 +42,35 @@ pub struct RequestToken {
     pub lowest: u64,
 }
 
+impl RequestToken {
+    /// Session and sequence in one number. It is stored, so it must not change.
+    fn id(self) -> u128 {
+        self.session ^ u128::from(self.sequence).wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835)
+    }
+
+    /// The token under which a marker of this write is logged.
+    pub(crate) fn marker(self, marker: Marker) -> RequestToken {
+        RequestToken { session: self.id(), sequence: marker as u64, lowest: 0 }
+    }
+}
+
+/// An entry without operations, by which a retry stops earlier attempts that are still on their way. It is logged as a
+/// write with a derived token, which releases without markers store and never look up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u64)]
+pub(crate) enum Marker {
+    /// It follows the retry's write, and only matters once its outcome is evicted.
+    Retried = 0xFFFF_FFFF_6D72_6B00,
+    /// The retry was rejected because of the item that it found.
+    Rejected = 0xFFFF_FFFF_6D72_6B01,
+}
+
+impl Marker {
+    fn is_sequence(sequence: u64) -> bool {
+        sequence == Marker::Retried as u64 || sequence == Marker::Rejected as u64
+    }
+}
+
 /// The outcome of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RecordedOutcome {
@@ -56,6 +86,8 @@ pub(crate) enum TokenStatus {
     Fresh,
     /// Its entry is applied.
     Done(RecordedOutcome),
+    /// It has a [`Marker::Rejected`], with this old item.
+    Rejected(Option<Rc<[u8]>>),
     /// It may have been applied, but its outcome was evicted.
     Forgotten,
     /// The client already has the response.
@@ -95,25 +127,42 @@ pub(crate) struct Sessions {
     images: BTreeMap<Slot, Images>,
     images_bytes: usize,
     time: LogTime,
-    /// The write time of the last outcome evicted early.
+    /// The write time of the last outcome evicted early, for readers that lack `evicted`.
     forgotten_ns: Option<u64>,
+    evicted: Option<Box<EvictedTokens>>,
+    /// How many of the outcomes are markers.
+    marker_count: usize,
 }
 
 impl Sessions {
     /// The status of a token. `is_repeated` if an earlier attempt may have arrived.
     pub fn known(&self, token: RequestToken, is_repeated: bool) -> TokenStatus {
-        if self.writers.get(&token.session).is_some_and(|writer| token.sequence < writer.lowest) {
+        if self.writers.get(&token.session).is_some_and(|writer| token.sequence < writer.lowest)
+            || self.evicted.as_ref().is_some_and(|evicted| evicted.is_acknowledged(token))
+        {
             return TokenStatus::Stale;
         }
-        if let Some(kept) = self.recent.find(token).or_else(|| self.older.find(token)) {
+        if let Some(kept) = self.find(token) {
             return self.recorded(kept).map_or(TokenStatus::Forgotten, TokenStatus::Done);
         }
-        let since = |made_ns: u64| made_ns.saturating_add(OUTCOMES_KEPT_NS) >= self.time.elapsed_ns;
-        if is_repeated && self.forgotten_ns.is_some_and(since) {
+        if self.marker_count > 0
+            && let Some(kept) = self.find(token.marker(Marker::Rejected))
+        {
+            return self
+                .recorded(kept)
+                .map_or(TokenStatus::Forgotten, |found| TokenStatus::Rejected(found.old));
+        }
+        let was_retried = self.marker_count > 0 && self.find(token.marker(Marker::Retried)).is_some();
+        if was_retried || self.evicted.as_ref().is_some_and(|evicted| evicted.may_contain(token, is_repeated))
+        {
             TokenStatus::Forgotten
         } else {
             TokenStatus::Fresh
         }
+    }
+
+    fn find(&self, token: RequestToken) -> Option<&CompactOutcome> {
+        self.recent.find(token).or_else(|| self.older.find(token))
     }
 
     /// An outcome with its items, if they are there.
@@ -126,13 +175,39 @@ impl Sessions {
 
     /// Its memory usage.
     pub fn bytes(&self) -> usize {
+        self.outcome_bytes() + self.evicted_bytes()
+    }
+
+    pub fn evicted_bytes(&self) -> usize {
+        self.evicted.as_ref().map_or(0, |evicted| evicted.bytes())
+    }
+
+    fn outcome_bytes(&self) -> usize {
         let count = self.recent.len() + self.older.len() + self.writers.len();
         count * OUTCOME_BYTES + self.images_bytes
     }
 
-    /// Evicts the oldest images and outcomes down to `bytes_max`.
+    /// Limits all memory, of which outcomes keep at least a quarter.
+    pub fn limit(&mut self, bytes_max: usize) {
+        loop {
+            self.shrink_evicted(bytes_max / 4 * 3);
+            if self.bytes() <= bytes_max || self.older.len() + self.recent.len() == 0 {
+                return;
+            }
+            self.shrink(bytes_max - self.evicted_bytes());
+        }
+    }
+
+    /// Drops the oldest evicted tokens down to `bytes_max`.
+    pub fn shrink_evicted(&mut self, bytes_max: usize) {
+        if let Some(evicted) = &mut self.evicted {
+            evicted.shrink(bytes_max);
+        }
+    }
+
+    /// Evicts the oldest images and outcomes until they take at most `bytes_max`.
     pub fn shrink(&mut self, bytes_max: usize) {
-        while self.bytes() > bytes_max {
+        while self.outcome_bytes() > bytes_max {
             if self.images_bytes > bytes_max / IMAGES_SHARE {
                 let (_, images) = self.images.pop_first().expect("their bytes are counted");
                 self.images_bytes -= images.bytes();
@@ -141,6 +216,8 @@ impl Sessions {
             let Some(kept) = self.older.pop().or_else(|| self.recent.pop()) else { return };
             if self.is_of_use(&kept) {
                 self.forgotten_ns = Some(kept.made_ns);
+                let lowest = self.writers.get(&kept.session).map(|writer| writer.lowest);
+                self.evicted.get_or_insert_default().insert(&kept, lowest);
             }
             self.forget(&kept);
         }
@@ -154,7 +231,8 @@ impl Sessions {
         timestamp: Timestamp,
         new: Option<&Rc<[u8]>>,
     ) {
-        let made_ns = self.time.advance(timestamp);
+        self.pass(timestamp);
+        let made_ns = self.time.elapsed_ns;
         self.keep_noted(note, slot, made_ns, new);
         let is_old = |kept: &CompactOutcome| kept.made_ns.saturating_add(OUTCOMES_KEPT_NS) < made_ns;
         while self.older.oldest().is_some_and(|kept| is_old(kept) || !self.is_of_use(kept)) {
@@ -167,9 +245,18 @@ impl Sessions {
         }
     }
 
-    /// Advances log time for an entry without a token.
+    /// Advances log time.
     pub fn pass(&mut self, timestamp: Timestamp) {
         self.time.advance(timestamp);
+        self.expire_evicted();
+    }
+
+    fn expire_evicted(&mut self) {
+        let before_ns = self.time.elapsed_ns.saturating_sub(OUTCOMES_KEPT_NS);
+        self.evicted.take_if(|evicted| {
+            evicted.expire(before_ns);
+            self.forgotten_ns < Some(before_ns)
+        });
     }
 
     /// The highest known timestamp of an applied entry. Recovery skips entries without metadata.
@@ -208,6 +295,7 @@ impl Sessions {
         if let Some(writer) = self.writers.get_mut(&kept.session) {
             writer.outcomes += 1;
         }
+        self.marker_count += usize::from(Marker::is_sequence(kept.sequence));
         self.recent.push(kept);
         if self.recent.len() > RECENT_MAX {
             let kept = self.recent.pop().expect("the queue is over its limit");
@@ -222,6 +310,7 @@ impl Sessions {
 
     /// Releases the state of a removed outcome.
     fn forget(&mut self, kept: &CompactOutcome) {
+        self.marker_count -= usize::from(Marker::is_sequence(kept.sequence));
         if let Some(images) = self.images.remove(&kept.slot) {
             self.images_bytes -= images.bytes();
         }
@@ -265,7 +354,7 @@ mod tests {
     fn slot(sessions: &Sessions, sequence: u64) -> Option<u64> {
         match sessions.known(token(sequence, 0), false) {
             TokenStatus::Done(recorded) => Some(recorded.slot.0),
-            TokenStatus::Fresh | TokenStatus::Forgotten | TokenStatus::Stale => None,
+            _ => None,
         }
     }
 
@@ -336,11 +425,17 @@ mod tests {
             panic!("the last ten are known");
         };
         assert_eq!((new.len(), stored_item_bytes(&new)), (outline(0).len(), 77), "a size takes no item");
+        assert_eq!(sessions.known(token(2, 0), true), TokenStatus::Forgotten);
+        assert_eq!(sessions.known(token(13, 0), true), TokenStatus::Fresh, "the filter does not have it");
+        sessions.limit(OUTCOME_BYTES);
+        assert!(sessions.bytes() <= OUTCOME_BYTES);
         for sequence in [2, 13] {
             assert_eq!(sessions.known(token(sequence, 0), false), TokenStatus::Fresh);
             assert_eq!(sessions.known(token(sequence, 0), true), TokenStatus::Forgotten);
         }
-        (3..=100).for_each(|at| sessions.pass(Timestamp(at * SECOND)));
+        (13..=100).for_each(|at| sessions.pass(Timestamp(at * SECOND)));
+        assert_eq!(sessions.known(token(13, 0), true), TokenStatus::Forgotten, "write 11 is 89 s old");
+        (101..=103).for_each(|at| sessions.pass(Timestamp(at * SECOND)));
         assert_eq!(sessions.known(token(13, 0), true), TokenStatus::Fresh, "all that was forgotten is old");
     }
 }

@@ -4,6 +4,7 @@ pub(crate) mod broken;
 mod epoch;
 pub(crate) mod failures;
 pub(crate) mod load;
+mod lost_quorum;
 pub(crate) mod quarantine;
 pub(crate) mod recovery;
 pub(crate) mod replacement;
@@ -62,6 +63,8 @@ pub(crate) struct Inner<D: Disk, R: Runtime> {
     pub broken: RefCell<FxHashMap<PartitionId, BrokenState>>,
     /// Partitions whose local replicas have rejected a new member, and may have missed their own replacement.
     pub doubted: RefCell<BTreeSet<PartitionId>>,
+    /// Partitions from this id on were created after this start, if that is known.
+    pub first_new: Cell<Option<PartitionId>>,
     /// Recently dropped partitions, whose create commands may still be in flight.
     pub dropped: RefCell<BTreeSet<(PartitionId, Generation)>>,
     /// Restores in progress.
@@ -97,8 +100,19 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let journal = Journal::new();
         runtime.spawn(journal.clone().run());
         let progress = Cell::new((0, hub.now()));
-        let (partitions, broken, doubted, dropped, foundings) = Default::default();
-        let core = Inner { engine, hub, journal, partitions, broken, doubted, dropped, foundings, progress };
+        let (partitions, broken, doubted, first_new, dropped, foundings) = Default::default();
+        let core = Inner {
+            engine,
+            hub,
+            journal,
+            partitions,
+            broken,
+            doubted,
+            first_new,
+            dropped,
+            foundings,
+            progress,
+        };
         let shard = Shard { core: Rc::new(core) };
         let due = shard.core.engine.finish_recovery(recovery);
         for found in &recovery.partitions {

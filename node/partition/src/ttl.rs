@@ -166,7 +166,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
                     // The deletion is stamped after the expiry, even before the cluster time is verified.
                     let expiry_ns = due.at_ms.saturating_mul(1_000_000);
                     self.partition.observe(Timestamp(expiry_ns.min(self.partition.wall_ns())));
-                    let versioning = self.partition.global().versioning(&key, Some(&image), true).await?;
+                    let versioning = self.partition.global().expiry_versioning(&key, &image).await?;
                     writes.push(Write {
                         key,
                         before: Some(image),
@@ -232,6 +232,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
             Role::Ledger if item.get(ledger::STATE).is_some() => SweepAction::Settles,
             // The claim of a request token. There is one per transaction, so the TTL rate limit must not apply.
             Role::Ledger => SweepAction::Forgotten,
+            Role::Table if !self.partition.global().is_below_floor(&image) => SweepAction::Stays,
             Role::Table | Role::Index => SweepAction::Expires(image),
         })
     }

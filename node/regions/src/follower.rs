@@ -50,6 +50,8 @@ pub(crate) struct Follower<D: Disk, R: Runtime> {
     /// The greatest floor that the peer has reported.
     pub remote_floor: Cell<Timestamp>,
     pub notes: RefCell<Notes>,
+    /// When this follower last completed a comparison, in Unix milliseconds; 0 if it has not.
+    pub compared_ms: Cell<u64>,
     /// Requested comparisons, oldest first.
     pub runs: RefCell<Vec<Rc<Run>>>,
     /// Why the feed and the resync fail, if they do.
@@ -94,6 +96,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
             resync: RefCell::new(progress.resync.clone()),
             remote_floor: Cell::default(),
             notes: RefCell::new(Notes::decode(&progress.notes, &partition.row().lower).unwrap_or_default()),
+            compared_ms: Cell::new(0),
             runs: RefCell::default(),
             errors: Default::default(),
             applied: Signal::default(),

@@ -5,7 +5,7 @@
 //! | 1 | format, 1 |
 //! | 8 | hash of the partition's lower bound, so that the right child of a split starts afresh |
 //! | 8 | conflicts |
-//! | 32 | the last comparison: end time (0 if there is none), items, skipped, differences |
+//! | 32 | the last comparison: covered time (0 if there is none), items, skipped, differences |
 //! | 32 | the same for the running one |
 //! | … | the key at which it resumes; empty if none is running |
 

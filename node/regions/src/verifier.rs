@@ -64,7 +64,11 @@ struct Page {
 }
 
 impl Page {
-    fn add_to(&self, total: &mut Verification) {
+    /// A comparison is dated by the time up to which all its pages cover every write.
+    fn add_to(&self, total: &mut Verification, covered: Timestamp) {
+        let covered_ms = (covered.0 / 1_000_000).max(1);
+        total.finished_ms =
+            if total.finished_ms == 0 { covered_ms } else { total.finished_ms.min(covered_ms) };
         total.items += self.comparison.items;
         total.skipped += self.comparison.in_flight.len() as u64;
         total.differences += self.comparison.differences.len() as u64;
@@ -148,8 +152,8 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
         let period = Duration::from_millis(settings.verify_interval_ms.max(1));
         // The alarm should clear soon after a repair that was run in another region.
         let period = if notes.last.differences > 0 { period.min(longest) } else { period };
-        let age =
-            Duration::from_millis((self.partition.wall_ns() / 1_000_000).abs_diff(notes.last.finished_ms));
+        let last_ms = notes.last.finished_ms.max(self.compared_ms.get());
+        let age = Duration::from_millis((self.partition.wall_ns() / 1_000_000).abs_diff(last_ms));
         let is_due = !notes.resume.is_empty() || notes.last.finished_ms == 0 || age >= period;
         (!is_due).then(|| period.saturating_sub(age).min(longest))
     }
@@ -157,21 +161,21 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
     /// Adds a page to the continuous comparison.
     fn record(&self, page: Page) {
         let mut total = self.notes.borrow().running.clone();
-        page.add_to(&mut total);
-        let Some(next) = page.next else { return self.finish(&mut total) };
+        page.add_to(&mut total, page.horizon);
+        let Some(next) = page.next else { return self.finish(&total) };
         let mut notes = self.notes.borrow_mut();
         (notes.running, notes.resume) = (total, next);
         self.changed.notify();
     }
 
     /// Publishes the result of a complete comparison, which supersedes any partial one.
-    fn finish(&self, total: &mut Verification) {
+    fn finish(&self, total: &Verification) {
         let mut notes = self.notes.borrow_mut();
         if total.differences > notes.last.differences {
             let (partition, region, keys) = (self.partition.row().id.0, &self.region, total.differences);
             tracing::error!(partition, %region, keys, "items differ between regions; run `evenkeel region verify`");
         }
-        total.finished_ms = (self.partition.wall_ns() / 1_000_000).max(1);
+        self.compared_ms.set(self.partition.wall_ns() / 1_000_000);
         (notes.last, notes.running, notes.resume) = (total.clone(), Verification::default(), Vec::new());
         self.changed.notify();
     }
@@ -185,7 +189,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
                 Ok(None) => {
                     let mut state = run.state.borrow_mut();
                     state.is_done = true;
-                    return self.finish(&mut state.result);
+                    return self.finish(&state.result);
                 }
                 Err(error) => {
                     run.state.borrow_mut().blocked = Some(error.to_string());
@@ -218,7 +222,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
             run.state.borrow_mut().repaired += differences.len() as u64;
         }
         let mut state = run.state.borrow_mut();
-        page.add_to(&mut state.result);
+        page.add_to(&mut state.result, page.horizon.max(run.started));
         let free = KEYS_MAX - state.keys.len();
         state.keys.extend(differences.iter().take(free).cloned());
         state.blocked = None;

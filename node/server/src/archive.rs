@@ -55,7 +55,7 @@ pub enum ArchiveError {
 /// The object store thread.
 pub struct ArchiveThread {
     archive: Archive,
-    keys: ArchiveKeys,
+    keys: (ArchiveKeys, Arc<Keyring>),
     thread: JoinHandle<()>,
     /// The thread ends when this is dropped.
     stop: oneshot::Sender<()>,
@@ -71,6 +71,8 @@ impl ArchiveThread {
         let keyring = Arc::new(Keyring::new(cluster, config.root_key()));
         let scratch = ScratchStore::new(Store::directory(&emptied(data.join(SCRATCH))?)?, &keyring);
         let (keys, key_worker) = ArchiveKeys::channel();
+        keyring.set_confirmed(false);
+        let keys = (keys, keyring.clone());
         let (store_proxy, runner) = store_proxy(cluster, StoreLimits::default());
         let attachment = Arc::new(load_attachment(data, cluster, section));
         let every = Duration::from_secs(section.every_seconds.into());
@@ -111,8 +113,8 @@ impl ArchiveThread {
         self.archive.clone()
     }
 
-    /// A handle to the archive's keyring.
-    pub fn keys(&self) -> ArchiveKeys {
+    /// The client of the archive's key changes, and its keyring.
+    pub fn keys(&self) -> (ArchiveKeys, Arc<Keyring>) {
         self.keys.clone()
     }
 

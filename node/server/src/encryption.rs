@@ -4,7 +4,7 @@
 //! every shard has reported that it no longer needs it.
 
 use crate::config::NodeConfig;
-use evenkeel_archive_encryption::ArchiveKeys;
+use evenkeel_archive_encryption::{ArchiveKeys, Keyring as ArchiveKeyring};
 use evenkeel_host::join::unless;
 use evenkeel_keys::{KeyError, Keyring};
 use evenkeel_model::{NodeStatus, ShardId};
@@ -24,12 +24,12 @@ use tokio::time::{sleep, timeout};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// How often the keyring's copies are checked and repaired.
-const SCRUB_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the keyring's copies are checked and repaired, and the root key is checked.
+const SCRUB_INTERVAL: Duration = Duration::from_secs(15);
 const QUEUE_DEPTH_MAX: usize = 4;
 
 type Edit = fn(&mut Keyring) -> Result<(), KeyError>;
-type Request = (Edit, oneshot::Sender<Result<(), String>>);
+type Request = Box<dyn FnOnce(&NodeKeys, &mut Keyring) + Send>;
 
 /// What an encrypted node's shards share with its key thread.
 pub struct NodeKeys {
@@ -38,6 +38,7 @@ pub struct NodeKeys {
     node: u32,
     drives: Vec<PathBuf>,
     archive: Option<ArchiveKeys>,
+    archive_keyring: Option<Arc<ArchiveKeyring>>,
     requests: mpsc::Sender<Request>,
     state: watch::Sender<NodeKeyState>,
     /// The oldest key that each shard needs; 0 until it reports.
@@ -50,7 +51,7 @@ impl NodeKeys {
     pub fn start(
         config: &NodeConfig,
         keyring: Keyring,
-        archive: Option<ArchiveKeys>,
+        archive: Option<(ArchiveKeys, Arc<ArchiveKeyring>)>,
         mut stop: watch::Receiver<bool>,
     ) -> io::Result<Arc<NodeKeys>> {
         let key_file =
@@ -62,19 +63,22 @@ impl NodeKeys {
                 file.display()
             );
         }
+        keyring.root().keep_token_alive()?;
+        let (archive, archive_keyring) = archive.unzip();
         let (requests, received) = mpsc::channel(QUEUE_DEPTH_MAX);
         let keys = Arc::new(NodeKeys {
             data: DataKeys::new(data_keys(&keyring)),
             node: config.node.id,
             drives: config.node.data.to_vec(),
             archive,
+            archive_keyring,
             requests,
             state: watch::Sender::new(state_of(&keyring)),
             oldest_ids: (0..config.own().shards).map(|_| AtomicU32::new(0)).collect(),
             is_cluster_encrypted: AtomicBool::new(false),
         });
         // A full disk must not prevent a start. The failure is reported, and the thread retries.
-        let _ = keys.commit(&keyring);
+        let _ = keys.commit(&keyring, None);
         let shared = keys.clone();
         apart("keys".to_owned(), move |_| async move {
             tokio::task::spawn_local(shared.clone().encrypt_archive());
@@ -98,9 +102,8 @@ impl NodeKeys {
         loop {
             let has_failed = self.state.borrow().failure.is_some();
             let pause = if has_failed { RETRY_INTERVAL } else { POLL_INTERVAL };
-            if let Ok(Some((edit, reply))) = timeout(pause, requests.recv()).await {
-                let result = edit(&mut keyring).and_then(|()| self.commit(&keyring));
-                let _ = reply.send(result.map_err(|error| error.to_string()));
+            if let Ok(Some(request)) = timeout(pause, requests.recv()).await {
+                request(self, &mut keyring);
                 continue;
             }
             let needed = self.oldest_ids.iter().map(|id| id.load(Ordering::Acquire)).min().unwrap_or(0);
@@ -108,21 +111,28 @@ impl NodeKeys {
                 Ok(false) if !has_failed && scrubbed.elapsed() < SCRUB_INTERVAL => {}
                 Ok(_) => {
                     scrubbed = Instant::now();
-                    let _ = self.commit(&keyring);
+                    let failure =
+                        keyring.check_root_key().err().map(|error| format!("a restart would fail: {error}"));
+                    let _ = self.commit(&keyring, failure);
                 }
                 Err(error) => self.record_failure(&error),
             }
         }
     }
 
-    /// Saves the keyring, and then gives its keys to the shards.
-    fn commit(&self, keyring: &Keyring) -> Result<(), KeyError> {
+    /// Saves the keyring, and then gives its keys to the shards. `failure` is a problem with the root key.
+    fn commit(&self, keyring: &Keyring, failure: Option<String>) -> Result<(), KeyError> {
         keyring.save(&self.drives).inspect_err(|error| self.record_failure(error))?;
-        let state = state_of(keyring);
+        let state = NodeKeyState { failure, ..state_of(keyring) };
         if *self.state.borrow() != state {
             data_keys(keyring).for_each(|key| self.data.add(key));
             self.data.remove_below(state.data_keys[0]);
-            tracing::info!(node = self.node, root_key = state.root_key, data_keys = ?state.data_keys, "keyring saved");
+            match &state.failure {
+                Some(failure) => tracing::error!(node = self.node, "{failure}"),
+                None => {
+                    tracing::info!(node = self.node, root_key = state.root_key, data_keys = ?state.data_keys, "keyring saved")
+                }
+            }
             self.state.send_replace(state);
         }
         Ok(())
@@ -149,9 +159,23 @@ impl NodeKeys {
     }
 
     async fn edit(&self, edit: Edit) -> Result<(), String> {
+        self.call(move |keys, keyring| edit(keyring).and_then(|()| keys.commit(keyring, None))).await
+    }
+
+    /// Runs work on the key thread.
+    async fn call<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&NodeKeys, &mut Keyring) -> Result<T, KeyError> + Send + 'static,
+    ) -> Result<T, String> {
         let (reply, response) = oneshot::channel();
-        self.requests.try_send((edit, reply)).map_err(|_| "other key changes are still in progress")?;
-        response.await.map_err(|_| "the node is stopping")?
+        let request: Request = Box::new(move |keys, keyring| {
+            // After a slow call to Vault, the caller may have given up.
+            if !reply.is_closed() {
+                drop(reply.send(work(keys, keyring)));
+            }
+        });
+        self.requests.try_send(request).map_err(|_| "other key changes are still in progress")?;
+        response.await.map_err(|_| "the node is stopping")?.map_err(|error| error.to_string())
     }
 }
 
@@ -172,6 +196,27 @@ impl KeyManager for NodeKeys {
                 failure: status.failure,
             })
         })
+    }
+
+    fn proof(&self) -> KeyFuture<'_, Result<String, String>> {
+        Box::pin(self.call(|_, keyring| {
+            keyring.check_root_key()?;
+            Ok(keyring.root().wrap(b"evenkeel root key proof")?.to_string())
+        }))
+    }
+
+    fn accepts(&self, proof: String) -> KeyFuture<'_, Option<bool>> {
+        let accepts = self.call(move |_, keyring| match keyring.root().unwrap(&proof.parse()?) {
+            Ok(_) => Ok(true),
+            Err(error) if error.is_transient() => Err(error),
+            // It is a mismatch only if the key works otherwise.
+            Err(_) => keyring.check_root_key().map(|()| false),
+        });
+        Box::pin(async { accepts.await.ok() })
+    }
+
+    fn confirm(&self) {
+        self.archive_keyring.iter().for_each(|keyring| keyring.set_confirmed(true));
     }
 
     fn change(&self, change: ChangeKeys) -> KeyFuture<'_, Result<(), String>> {

@@ -6,7 +6,7 @@
 mod connections;
 
 use crate::shard::{CoreService, ShardPlan};
-use connections::{Connections, GatewayHandler};
+use connections::{Connections, GatewayHandler, REMOVED};
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::unless;
@@ -118,7 +118,7 @@ impl<'a> GatewayPort<'a> {
     }
 }
 
-/// A verifier per paired region, and all their CAs as PEM. An unusable CA affects only its own region.
+/// A verifier per paired region and one for all removed ones, and all their CAs as PEM. An unusable CA affects only its own region.
 fn trust_roots(pairings: &Pairings) -> (BTreeMap<String, NodeVerifier>, String) {
     let (mut verifiers, mut roots) = (BTreeMap::new(), String::new());
     for peer in pairings.peers.values() {
@@ -129,6 +129,13 @@ fn trust_roots(pairings: &Pairings) -> (BTreeMap<String, NodeVerifier>, String) 
             }
             Err(error) => tracing::error!("the pairing with region {} is unusable: {error}", peer.name),
         }
+    }
+    let is_usable = |ca: &&str| NodeVerifier::new(ca.as_bytes()).is_ok();
+    let removed = pairings.removed.iter().map(|former| former.ca.as_str()).filter(is_usable);
+    let removed = removed.collect::<Vec<_>>().join("\n");
+    if let (false, Ok(verifier)) = (removed.is_empty(), NodeVerifier::new(removed.as_bytes())) {
+        verifiers.insert(REMOVED.to_owned(), verifier);
+        roots.push_str(&removed);
     }
     (verifiers, roots)
 }

@@ -21,9 +21,23 @@ const OF_LINKS: &[Definition<Link>] = &[
     (
         Metric::gauge(
             "evenkeel_region_lag_seconds",
-            "Age of the oldest local write that the region has not acknowledged.",
+            "Age of the oldest local write that the region may lack.",
         ),
         |link| link.lag_ms as f64 / 1e3,
+    ),
+    (
+        Metric::gauge(
+            "evenkeel_region_inbound_lag_seconds",
+            "Age of the oldest write of the region that may be missing here.",
+        ),
+        |link| link.inbound_lag_ms.unwrap_or(0) as f64 / 1e3,
+    ),
+    (
+        Metric::gauge(
+            "evenkeel_region_clock_offset_seconds",
+            "Distance between the clocks of that region and this one.",
+        ),
+        |link| link.clock_offset_ms().unsigned_abs() as f64 / 1e3,
     ),
     (
         Metric::gauge("evenkeel_region_backlog_bytes", "Local writes that the region has not acknowledged."),
@@ -56,7 +70,7 @@ const OF_LINKS: &[Definition<Link>] = &[
     (
         Metric::gauge(
             "evenkeel_region_last_verification_timestamp_seconds",
-            "Unix time since which every partition has been compared with the region; 0 before the first verification.",
+            "Unix time up to which all writes have been compared with the region; 0 before the first verification.",
         ),
         |link| link.verification.as_ref().map_or(0.0, |last| last.finished_ms as f64 / 1e3),
     ),

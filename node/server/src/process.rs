@@ -118,6 +118,8 @@ pub struct NodeHandle {
     live: Arc<LiveSettings>,
     health: Arc<Health>,
     stop: watch::Sender<bool>,
+    /// Gets one message from each shard that has flushed the archive.
+    flushed: std::sync::Mutex<mpsc::Receiver<()>>,
     /// Sent by the first core to exit: whether the cluster rejected the node.
     ended: tokio::sync::mpsc::Receiver<bool>,
     renewal: Renewal,
@@ -164,7 +166,9 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
     node.keys = keys.clone().map(|keys| keys as _);
     let (end, ended) = tokio::sync::mpsc::channel(1);
     let health = Arc::new(Health::new(config.own().shards));
+    let (has_flushed, flushed) = mpsc::channel();
     let mut handle = NodeHandle {
+        flushed: flushed.into(),
         node: config.node.id,
         config: NodeConfig::clone(&config),
         live: node.settings.clone(),
@@ -190,18 +194,21 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
             measurements: measurements.clone(),
             archive: handle.archive.as_ref().map(ArchiveThread::archive),
             stop: stopped.clone(),
+            flushed: has_flushed.clone(),
         };
         let (ready, is_ready) = mpsc::channel();
         let placement = topology.as_ref().map_or(Placement::Unbound, |cpus| cpus.placement(shard.0.into()));
         match start_core(plan, placement, ready, end.clone()) {
             Ok(core) => handle.cores.push((shard, core)),
             Err(source) => {
+                drop(has_flushed);
                 let _ = handle.stop();
                 return Err(NodeError::Core { node: config.node.id, source });
             }
         }
         listening.push(is_ready);
     }
+    drop(has_flushed);
     // A shard that ends before it listens drops its sender. Joining its thread tells why.
     if listening.iter().all(|is_ready| await_ready(is_ready, given_up)) {
         return Ok(handle);
@@ -286,6 +293,7 @@ impl NodeHandle {
     /// The first shard that had failed.
     pub fn stop(self) -> Result<(), NodeError> {
         self.stop.send_replace(true);
+        self.flushed.into_inner().expect("it is never locked").iter().take(self.cores.len()).for_each(drop);
         self.archive.iter().for_each(ArchiveThread::close);
         let node = self.node;
         let mut first = Ok(());

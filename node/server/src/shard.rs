@@ -105,6 +105,8 @@ pub struct ShardPlan {
     pub archive: Option<Archive>,
     /// The shutdown signal.
     pub stop: watch::Receiver<bool>,
+    /// Signals that the shard no longer needs the archive.
+    pub flushed: std::sync::mpsc::Sender<()>,
 }
 
 impl ShardPlan {
@@ -163,6 +165,7 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     });
     let ended = work(&core, &plan, &service, &links, &endpoint, quarantine, ready).await;
     runtime.set_task_name("shutdown");
+    plan.flushed.send(()).ok();
     service.flush_audit().await;
     service.transfer_leaderships().await;
     links.close();
@@ -217,7 +220,10 @@ async fn work(
     };
     let running = unless(quarantine.watch(service), service.run(|| room_bytes(plan, service), on_round));
     // An error means that the node's handle is gone.
-    let stopped = async { drop(stop.wait_for(|stop| *stop).await) };
+    let stopped = async {
+        drop(stop.wait_for(|stop| *stop).await);
+        Box::pin(service.flush_archive()).await;
+    };
     let guard = revocations::guard(core, endpoint, &plan.identity, &plan.node.trust);
     let gateway = GatewayPort::new(core, plan, service);
     let stopped = async {

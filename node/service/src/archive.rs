@@ -1,6 +1,7 @@
 //! A shard's part in archiving: it starts the archiver and the watermarks once the node archives.
 
 mod attachment;
+mod flush;
 mod maintenance;
 mod retention;
 

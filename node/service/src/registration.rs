@@ -3,6 +3,8 @@
 //! Shard 0 retries against the replicas of partition 0 until their leader records the node. A node whose disk id does
 //! not match the record is rejected and must not run.
 
+mod root_key;
+
 use crate::rpc::leader;
 use crate::service::Service;
 use crate::transport::host_port;
@@ -11,12 +13,13 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{ShardAddr, ShardId};
 use evenkeel_wire::message::{Redirect, RegisterNode};
 use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode, encode, frame};
+use std::rc::Rc;
 
 /// Registers the node, if this is its first shard; returns when that is done.
 ///
 /// # Errors
 /// If the cluster refuses the node.
-pub async fn register<D: Disk, R: Runtime>(service: &Service<D, R>) -> Result<(), RegistrationError> {
+pub async fn register<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) -> Result<(), RegistrationError> {
     if service.identity.place.shard != ShardId(0) {
         return Ok(());
     }
@@ -36,7 +39,13 @@ pub async fn register<D: Disk, R: Runtime>(service: &Service<D, R>) -> Result<()
     let waits = |silent: &[ShardAddr]| {
         tracing::warn!("node {} is waiting for the cluster: {}", own.node, awaited(service, silent));
     };
-    registration::register(&service.runtime, own, || service.catalogue(), ask, waits).await
+    let keys = service.node.keys.as_deref();
+    if let Some(keys) = keys {
+        Box::pin(root_key::check(service, keys, waits)).await?;
+    }
+    registration::register(&service.runtime, own, || service.catalogue(), ask, waits).await?;
+    keys.into_iter().for_each(|keys| keys.confirm());
+    Ok(())
 }
 
 /// Describes what the node is waiting for.

@@ -3,8 +3,8 @@
 use crate::service::Service;
 use evenkeel_control::registration::replace_lost;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_wire::Kind;
-use evenkeel_wire::message::Rejoin;
+use evenkeel_wire::message::{Rejoin, Rejoining};
+use evenkeel_wire::{Kind, decode};
 
 /// Resolves when all of this shard's replicas are intact, except in partitions with no other replica.
 pub async fn rejoin<D: Disk, R: Runtime>(service: &Service<D, R>) {
@@ -18,12 +18,16 @@ async fn is_seen_to<D: Disk, R: Runtime>(service: &Service<D, R>) -> bool {
     for holder in service.catalogue() {
         let is_done = if holder == own {
             let control = service.control.borrow().clone();
-            match control {
-                Some(control) => control.rejoin(own, incarnation).await.unwrap_or(false),
-                None => false,
+            let Some(control) = control else { continue };
+            if let Ok(Some(first_new)) = control.first_new_partition(own, incarnation).await {
+                service.shard.set_first_new(first_new);
             }
+            control.rejoin(own, incarnation).await.unwrap_or(false)
         } else {
             let answer = service.transport.ask(holder, &message).await;
+            if let Ok(Ok(rejoining)) = answer.as_ref().map(decode::<Rejoining>) {
+                service.shard.set_first_new((&rejoining.first_new).into());
+            }
             answer.is_ok_and(|frame| frame.header.kind == Kind::Done as u16)
         };
         if is_done {

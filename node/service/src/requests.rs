@@ -6,7 +6,7 @@ use evenkeel_wire::Kind;
 use std::cell::Cell;
 
 /// The request kinds counted individually. Searched linearly, so the most frequent come first.
-pub const COUNTED: [Kind; 103] = [
+pub const COUNTED: [Kind; 105] = [
     Kind::Get,
     Kind::LookUps,
     Kind::Put,
@@ -110,6 +110,8 @@ pub const COUNTED: [Kind; 103] = [
     Kind::OnBehalf,
     Kind::AppendAudit,
     Kind::ReadAudit,
+    Kind::AskKeyProof,
+    Kind::AskCatchUp,
 ];
 
 /// The request kinds with a latency histogram, the most frequent first. Control requests and long polls have none.

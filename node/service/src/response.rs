@@ -181,7 +181,7 @@ impl From<WriteError> for Rejection {
             WriteError::CollectionFull => RefusalCode::CollectionFull,
             WriteError::IndexKey(_) => RefusalCode::IndexKey,
             WriteError::Behind(_) => RefusalCode::TableThroughput,
-            WriteError::NotServing => RefusalCode::Overloaded,
+            WriteError::NotServing | WriteError::Fenced => RefusalCode::Overloaded,
             WriteError::NotForClients => RefusalCode::Invalid,
             WriteError::Refused(refused) => return refusal_of(refused).into(),
             WriteError::LacksCopy { .. } => RefusalCode::LogFull,
@@ -217,9 +217,10 @@ impl From<RecoverError> for Rejection {
     fn from(error: RecoverError) -> Rejection {
         let code = match error {
             RecoverError::Whole(_) => RefusalCode::WrongPartition,
-            RecoverError::HasOthers(_) | RecoverError::Quarantined(_) | RecoverError::Unknown(_) => {
-                RefusalCode::Invalid
-            }
+            RecoverError::HasOthers(_)
+            | RecoverError::Incomplete(_)
+            | RecoverError::Quarantined(_)
+            | RecoverError::Unknown(_) => RefusalCode::Invalid,
             RecoverError::Row(error) => return error.into(),
             RecoverError::Checkpoint(_) => RefusalCode::Failed,
         };

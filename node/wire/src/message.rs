@@ -126,6 +126,8 @@ numbered! {
         ExpelReplica = 0x0221,
         /// [`ReplicaCall`].
         ReplicaCall = 0x0222,
+        /// [`AskCatchUp`].
+        AskCatchUp = 0x0223,
         /// [`CreatePartition`].
         CreatePartition = 0x0020,
         /// [`DropPartition`].
@@ -297,6 +299,8 @@ numbered! {
         ReadAudit = 0x00E2,
         /// [`AskEncryption`].
         AskEncryption = 0x00D8,
+        /// [`AskKeyProof`].
+        AskKeyProof = 0x00DF,
         /// [`ChangeKeys`].
         ChangeKeys = 0x00D9,
         /// [`Welcome`].
@@ -323,6 +327,8 @@ numbered! {
         GlobalTable = 0x8220,
         /// [`ReplicaReply`].
         ReplicaReply = 0x8222,
+        /// [`CatchUp`].
+        CatchUp = 0x8223,
         /// [`Done`], for commands that return no data: those on users, partitions, nodes, membership, leadership,
         /// settings, table features, formats and traces, split requests, and finishing a transaction.
         Done = 0x8020,
@@ -420,6 +426,10 @@ numbered! {
         AuditPage = 0x80E2,
         /// [`EncryptionState`].
         EncryptionState = 0x80D8,
+        /// [`KeyProof`].
+        KeyProof = 0x80DF,
+        /// [`Rejoining`].
+        Rejoining = 0x8024,
         /// [`Redirect`], to a request that only another member can answer.
         Redirect = 0xFFFE,
         /// [`crate::Refusal`], to anything.
@@ -454,7 +464,7 @@ kinds!(
     PartitionState => PartitionState, ReplicaState => ReplicaState,
     ComparePartition => ComparePartition, CompareResponse => CompareResponse,
     Ping => Ping, Redirect => Redirect,
-    RegisterNode => RegisterNode, Rejoin => Rejoin,
+    RegisterNode => RegisterNode, Rejoin => Rejoin, Rejoining => Rejoining,
     ReplaceMember => ReplaceMember, GrowGroup => GrowGroup, TakeBack => TakeBack,
     PassLead => PassLead,
     ChangeSecurity => ChangeSecurity, SecurityChanged => SecurityChanged,
@@ -492,6 +502,7 @@ kinds!(
     ChangeRecovery => ChangeRecovery, Recovery => Recovery, CutTable => CutTable, TableRestorePoint => TableRestorePoint,
     RestoreTable => RestoreTable, AskRestore => AskRestore, Restoring => Restoring,
     AskEncryption => AskEncryption, ChangeKeys => ChangeKeys, EncryptionState => EncryptionState,
+    AskKeyProof => AskKeyProof, KeyProof => KeyProof,
     CompareReference => CompareReference, ReferenceCompared => ReferenceCompared,
 );
 
@@ -588,6 +599,6 @@ mod tests {
     fn every_kind_is_found_by_its_number() {
         let known: Vec<u16> = (0..=u16::MAX).filter(|&number| Kind::from_number(number).is_some()).collect();
         assert!(known.iter().all(|&number| Kind::from_number(number).unwrap() as u16 == number));
-        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (173, Some(Kind::Refusal)));
+        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (178, Some(Kind::Refusal)));
     }
 }

@@ -7,6 +7,7 @@ use crate::api::items::{BatchFailure, TransactionFailure};
 use crate::client::{Client, ConnectError};
 use crate::config::ClientConfig;
 use evenkeel_caller::{Blame, Error, join_all};
+use evenkeel_wire::message::{AskCatchUp, CatchUp};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,6 +25,9 @@ const PROBES_MIN: u32 = 5;
 const PROBES_MAX: u32 = 80;
 /// A region that has served for this long starts over at [`PROBES_MIN`].
 const STABLE_AFTER: Duration = Duration::from_secs(60);
+
+/// A region is not used while it is further behind the others.
+const LAG_MS_MAX: u64 = 2000;
 
 /// A client of several regions, which sends each request to the first healthy one. Clones share their state.
 ///
@@ -151,11 +155,12 @@ impl FailoverClient {
             let (client, is_healthy, failed) = Default::default();
             all.push(Arc::new(Region { name, config, client, is_healthy, failed }));
         }
-        let probes: Vec<_> = all.iter().map(|region| region.probe()).collect();
+        let probes: Vec<_> = all.iter().map(|region| region.probe(Duration::MAX)).collect();
         let (results, mut failures) = (join_all(probes).await, Vec::new());
         for (region, result) in all.iter().zip(results) {
             match result {
-                Ok(()) => region.is_healthy.store(true, Ordering::Relaxed),
+                Ok(state) if state.is_behind => region.failed.notify_one(),
+                Ok(_) => region.is_healthy.store(true, Ordering::Relaxed),
                 Err(Error::Invalid { message }) => {
                     return Err(Error::invalid(format!("region {}: {message}", region.name)));
                 }
@@ -169,8 +174,10 @@ impl FailoverClient {
         if failures.len() == all.len() {
             return Err(Error::Unavailable { message: failures.join("; ") });
         }
-        let monitors =
-            all.iter().map(|region| tokio::spawn(region.clone().monitor()).abort_handle()).collect();
+        let monitors = all
+            .iter()
+            .map(|region| tokio::spawn(region.clone().monitor(all.clone())).abort_handle())
+            .collect();
         Ok(FailoverClient(Arc::new(Regions { all, monitors, failovers: AtomicU64::new(0) })))
     }
 
@@ -270,27 +277,52 @@ impl FailoverClient {
 }
 
 impl Region {
-    /// Connects, or makes a consistent read of the catalogue.
-    async fn probe(&self) -> Result<(), Error> {
-        if let Some(client) = self.client.get() {
-            return client.inner().find_leader(client.deadline()).await.map(drop);
+    /// Connects if necessary, and asks the control plane for a replication lag that is at most `age_max` old.
+    async fn probe(&self, age_max: Duration) -> Result<CatchUp, Error> {
+        let client = match self.client.get() {
+            Some(client) => client,
+            None => {
+                let client = Client::connect(self.config.clone()).await?;
+                self.client.get_or_init(|| client)
+            }
+        };
+        let age_ms_max = u64::try_from(age_max.as_millis()).unwrap_or(u64::MAX);
+        match client.submit(&AskCatchUp { lag_ms_max: LAG_MS_MAX, age_ms_max }).await {
+            // Earlier releases do not know the request.
+            Err(Error::Internal { .. } | Error::Forbidden { .. }) => {
+                client.inner().find_leader(client.deadline()).await.map(|_| CatchUp::default())
+            }
+            state => state,
         }
-        let client = Client::connect(self.config.clone()).await?;
-        self.client.get_or_init(|| client);
-        Ok(())
     }
 
-    /// Returns the region to service after each failure.
-    async fn monitor(self: Arc<Self>) {
+    /// Whether the region has the writes of all regions that this client can use.
+    fn has_caught_up(&self, state: &CatchUp, all: &[Arc<Region>]) -> bool {
+        // If the application has its own names for regions, any interruption may concern one of them.
+        let are_names_shared = state.region.as_ref() == Some(&self.name);
+        let is_cut_off = |other: &Arc<Region>| {
+            other.is_healthy.load(Ordering::Relaxed)
+                && state.interrupted.iter().any(|name| !are_names_shared || *name == other.name)
+        };
+        !state.is_behind && !all.iter().any(is_cut_off)
+    }
+
+    /// Returns the region to service after each failure, once it has the writes that the others took meanwhile.
+    async fn monitor(self: Arc<Self>, all: Vec<Arc<Region>>) {
         let (mut required, mut recovered) = (PROBES_MIN, None::<Instant>);
         loop {
             self.failed.notified().await;
             let is_flapping = recovered.is_some_and(|at| at.elapsed() < STABLE_AFTER);
             required = if is_flapping { PROBES_MAX.min(2 * required) } else { PROBES_MIN };
-            let mut passed = 0;
-            while passed < required {
+            let (mut passed, mut failed_at) = (0, Instant::now());
+            loop {
                 sleep(PROBE_INTERVAL).await;
-                passed = if self.probe().await.is_ok() { passed + 1 } else { 0 };
+                passed += 1;
+                match self.probe(failed_at.elapsed()).await {
+                    Ok(state) if passed >= required && self.has_caught_up(&state, &all) => break,
+                    Ok(_) => {}
+                    Err(_) => (passed, failed_at) = (0, Instant::now()),
+                }
             }
             tracing::info!(region = self.name, "the region is in use again");
             self.is_healthy.store(true, Ordering::Relaxed);

@@ -8,17 +8,21 @@ use crate::api::table_lookup::name_of;
 use crate::client::Client;
 use crate::routing::catalogue::catalogue_table;
 use evenkeel_caller::{Consistency, Error};
-use evenkeel_wire::message::{ChangeReplicas, ExpelReplica, GlobalTable};
+use evenkeel_wire::message::{AskCatchUp, CatchUp, ChangeReplicas, ExpelReplica, GlobalTable};
 use evenkeel_wire::{DecodeError, Frame, decode};
 
 #[doc(hidden)]
 impl Client {
     /// The local row of a table that has replicas in other regions. Contacts no other region.
     pub async fn global_table(&self, table: &str) -> Result<Option<GlobalTableRow>, Error> {
+        Ok(self.replica_row(table).await?.filter(GlobalTableRow::is_global))
+    }
+
+    /// The local row of a table that is or was global.
+    pub async fn replica_row(&self, table: &str) -> Result<Option<GlobalTableRow>, Error> {
         let key = global_table_key(name_of(table));
         let stored = self.get_encoded(catalogue_table(), &key, Consistency::Strong).await?;
-        let row = stored.map(|stored| decode_row(&stored)).transpose().map_err(Error::internal)?;
-        Ok(row.filter(GlobalTableRow::is_global))
+        stored.map(|stored| decode_row(&stored)).transpose().map_err(Error::internal)
     }
 
     /// The rows of all global tables by name, and of those that are [`GlobalTableRow::detached`].
@@ -62,3 +66,4 @@ fn read_row(frame: &Frame) -> Result<GlobalTableRow, DecodeError> {
 }
 
 control_requests!(ChangeReplicas => GlobalTableRow, read_row; ExpelReplica => GlobalTableRow, read_row);
+control_requests!(as RepeatableWrite: AskCatchUp => CatchUp, |frame| decode::<CatchUp>(frame).map(CatchUp::from));

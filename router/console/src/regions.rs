@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 
 /// A longer replication lag is a problem.
 const LAG_MS_MAX: u64 = 60_000;
+/// So is a larger difference between the clocks of two regions. A slow call can look like half of this.
+const CLOCK_OFFSET_MS_MAX: u64 = 10_000;
 
 /// The other replicas of a table, each with its link.
 pub fn links(table: &GlobalTableRow) -> impl Iterator<Item = (&Member, &Link)> {
@@ -20,7 +22,7 @@ pub fn link_state(link: &Link) -> &'static str {
         Some(FaultKind::Absent) => "absent",
         Some(FaultKind::Forked) => "forked",
         Some(FaultKind::RolledBack) => "rolled-back",
-        None if link.outbound.is_none() => "resyncing",
+        None if link.outbound.is_none() || link.is_resyncing_inbound == Some(true) => "resyncing",
         None => "replicating",
     }
 }
@@ -35,9 +37,13 @@ pub fn problems(tables: &[GlobalTableRow]) -> Vec<String> {
     let mut lines = Vec::new();
     for table in tables {
         let name = table.name();
-        lines.extend(
-            table.detached.iter().map(|reason| format!("table {name} is no longer replicated: {reason}")),
-        );
+        let fence = if table.is_fenced() { "It rejects writes. " } else { "" };
+        lines.extend(table.detached.iter().map(|reason| {
+            format!(
+                "table {name} is no longer replicated: {reason}. {fence}Delete it to rejoin, or keep it with `evenkeel \
+                 region detach {name}`"
+            )
+        }));
         for (Member { region, id, .. }, link) in links(table) {
             if let count @ 1.. = differences(link) {
                 lines.push(format!(
@@ -58,9 +64,25 @@ pub fn problems(tables: &[GlobalTableRow]) -> Vec<String> {
                 lines
                     .push(format!("table {name}: region {region} is {} s behind{cause}", link.lag_ms / 1000));
             }
+            lines.extend(inbound_problem(link).map(|problem| format!("table {name}: {problem}")));
+            let offset_ms = link.clock_offset_ms();
+            if offset_ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX {
+                lines.push(format!(
+                    "table {name}: the clock of region {region} is {} s {} this region's; check NTP in both",
+                    offset_ms.unsigned_abs() / 1000,
+                    if offset_ms > 0 { "ahead of" } else { "behind" }
+                ));
+            }
         }
     }
     lines
+}
+
+fn inbound_problem(link: &Link) -> Option<String> {
+    let lag_ms = link.inbound_lag_ms.filter(|_| link.fault.is_none())?;
+    let resync = if link.awaits_dropped_writes() { ", and may lack items until its resync ends" } else { "" };
+    (lag_ms > LAG_MS_MAX || link.awaits_dropped_writes())
+        .then(|| format!("this region is {} s behind region {}{resync}", lag_ms / 1000, link.region))
 }
 
 /// A watermark in Unix milliseconds, if there is one.
@@ -80,6 +102,7 @@ pub fn as_json(tables: &[GlobalTableRow]) -> Value {
             "measured_ms": table.measured_ms,
             "tombstones": table.tombstones,
             "detached": table.detached,
+            "rejects_writes": table.is_fenced(),
             "replicas": links(table).map(|(peer, link)| replica(table, peer, link)).collect::<Value>(),
         })
     };
@@ -98,6 +121,8 @@ fn replica(table: &GlobalTableRow, peer: &Member, link: &Link) -> Value {
         "error": link.fault.as_ref().map(|fault| &fault.message).or(link.error.as_ref()),
         "contact_ms": link.contact_ms,
         "lag_ms": link.lag_ms,
+        "inbound_lag_ms": link.inbound_lag_ms,
+        "clock_offset_ms": link.clock_offset_ms(),
         "backlog_bytes": link.backlog_bytes,
         "conflicts": link.conflicts,
         "sent_until_ms": unix_ms(link.outbound),

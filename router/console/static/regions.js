@@ -4,7 +4,7 @@ import { byId, count, duration, several, size, span } from './ask.js';
 import { fill, make, table } from './draw.js';
 
 const LISTED_MAX = 50;
-const COLUMNS = ['Table', 'Region', 'Status', 'Link', 'Lag', 'Backlog', 'Conflicts', 'Last verification'];
+const COLUMNS = ['Table', 'Region', 'Status', 'Link', 'Lag out', 'Lag in', 'Backlog', 'Conflicts', 'Last verification'];
 
 function verified(last) {
   if (!last) return ['not yet'];
@@ -18,7 +18,7 @@ export function showRegions(tables = []) {
     head,
     cells: [
       [replica.region], [replica.status], [replica.link, replica.error !== null], [duration(replica.lag_ms)],
-      [size(replica.backlog_bytes)], [count(replica.conflicts)], verified(replica.verification),
+      [duration(replica.inbound_lag_ms ?? 0)], [size(replica.backlog_bytes)], [count(replica.conflicts)], verified(replica.verification),
     ],
   })));
   const isBad = ({ cells }) => cells.some(([, bad]) => bad);

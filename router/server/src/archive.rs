@@ -110,8 +110,9 @@ impl Archive {
 
     /// Unwraps new data keys until the router stops, so that backups work during a Vault outage.
     pub fn watch_keys(&self) -> Result<(), StoreError> {
-        if self.store.keyring().root_key().is_none() {
-            return Ok(());
+        let Some(root) = self.store.keyring().root_key() else { return Ok(()) };
+        if let Err(error) = root.keep_token_alive() {
+            tracing::warn!("the Vault token will not be renewed: {error}");
         }
         let (store, mut stop) = (self.another()?.store, self.shared.stop.clone());
         let thread = apart("archive-keys".to_owned(), move |_| async move {

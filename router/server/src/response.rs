@@ -160,6 +160,14 @@ pub fn api_error(error: Error) -> ApiError {
     ApiError::new(kind, told(&error)).because(error.to_string())
 }
 
+/// Corrects the error of a step that follows a committed part of the request.
+pub fn after_commit(error: ApiError) -> ApiError {
+    ApiError {
+        message: error.message.replace("nothing was done", "the request was applied in part"),
+        ..error
+    }
+}
+
 /// The caller-visible message of an error.
 pub fn told(error: &Error) -> String {
     let text = match error {

@@ -177,10 +177,14 @@ fn next_node(data: &Path, id: u32) -> PathBuf {
     file
 }
 
-fn start_encrypted(data: &Path, id: u32) -> ChildGuard {
+fn encrypted_node(data: &Path, id: u32, key_file: &str) -> PathBuf {
     let config = next_node(data, id);
-    let section = toml::Table::from_iter([("key_file".to_owned(), "../root.key".into())]);
+    let section = toml::Table::from_iter([("key_file".to_owned(), key_file.into())]);
     change_file(&config, |config| drop(config.insert("encryption".to_owned(), section.into())));
+    config
+}
+
+fn start_node(config: PathBuf) -> ChildGuard {
     let mut node =
         ChildGuard::spawn(binary::command(&["node", "--config"]).arg(config).stderr(Stdio::inherit()));
     assert_eq!(node.first_line(), "ready\n");
@@ -204,7 +208,8 @@ async fn a_cluster_is_converted_by_replacing_its_nodes_and_then_rejects_plaintex
     assert_eq!(dev.json_of(&["status"])["encryption"]["state"], "off");
 
     printed(&["encryption", "new-key", &text(&data.join("root.key"))]).await;
-    let (_nodes, config) = ([4, 5, 6].map(|id| start_encrypted(data, id)), node_file(data, 4));
+    let (_nodes, config) =
+        ([4, 5, 6].map(|id| start_node(encrypted_node(data, id, "../root.key"))), node_file(data, 4));
     assert!(dev.text_of(&["status"]).contains("nodes still in plaintext: 1, 2, 3"));
     let (_, reason) = http.refused("UpdateTable", update_sse(json!({ "Enabled": true }))).await;
     assert!(reason.contains("requires that all nodes"), "{reason}");
@@ -225,4 +230,28 @@ async fn a_cluster_is_converted_by_replacing_its_nodes_and_then_rejects_plaintex
         ["node-4", "node-5", "node-6", "node-7", "archive"].map(|name| leaks(&data.join(name))).concat(),
         Vec::<PathBuf>::new()
     );
+}
+
+#[tokio::test]
+async fn another_root_key_cannot_join_and_a_lost_one_fails_the_health_check() {
+    let directory = data_directory();
+    let (data, dev) = (directory.path(), Dev::start_with(directory.path(), &["--encrypt"]));
+    let [root, other] = ["root.key", "other.key"].map(|name| data.join(name));
+    printed(&["encryption", "new-key", &text(&other)]).await;
+    let config = encrypted_node(data, 4, "../other.key");
+    for _ in 0..2 {
+        fails(&["node", "--config", &text(&config)], "wrong root key: node 4").await;
+    }
+    assert_eq!(dev.json_of(&["encryption", "status"])["nodes"].as_array().map(Vec::len), Some(3));
+
+    // The manual's remedy.
+    fs::write(&other, [fs::read(&root).unwrap(), fs::read(&other).unwrap()].concat()).unwrap();
+    let _node = start_node(config);
+    let reasons = || String::from_utf8_lossy(&dev.run(&["status", "--check"]).stderr).into_owned();
+    until!(said = reasons(), said.contains("several root keys"));
+    dev.text_of(&["encryption", "rotate-root-key"]);
+    assert!(!reasons().contains("root key"));
+
+    fs::remove_file(&root).unwrap();
+    until!(said = reasons(), said.contains("a restart would fail: cannot read the root key file"));
 }

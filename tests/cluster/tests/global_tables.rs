@@ -272,6 +272,19 @@ async fn a_difference_is_reported_until_it_is_repaired_and_a_lost_region_is_remo
     let status = eu.json_of(&["region", "status"]);
     assert_eq!([&status["peers"], &status["global_tables"]], [&json!([]); 2]);
     put(eu, "a", "alone").await;
+    removed_region_returns(us).await;
+}
+
+async fn removed_region_returns(us: &Region) {
+    us.link("restore").await;
+    let delete = on_table(json!({ "Key": { "pk": { "S": "none" } } }));
+    until!(answer = us.send("DeleteItem", &delete).await, answer.text().contains("evenkeel region detach"));
+    assert_eq!(us.describe(TABLE).await["TableStatus"], "REPLICATION_NOT_AUTHORIZED");
+    assert_eq!(items(us, None).await, "a=good b=good c=good");
+    us.fails(&["status", "--check"], "It rejects writes");
+    us.json_of(&["region", "detach", TABLE]);
+    put(us, "a", "detached").await;
+    us.until_replicas(TABLE, &[]).await;
 }
 
 #[tokio::test]

@@ -9,6 +9,7 @@ mod admin;
 mod checks;
 mod client;
 mod coverage;
+mod lost_drives;
 mod node;
 #[doc(hidden)]
 pub mod oracle;
@@ -17,6 +18,7 @@ mod rules;
 mod simulation;
 mod wan;
 
+pub use lost_drives::lose_two_drives;
 pub use rules::{RULES, Rule};
 
 use crate::sweep::{Sweep, sweep_with};

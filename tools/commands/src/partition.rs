@@ -57,8 +57,8 @@ enum PartitionCommand {
         #[arg(long)]
         reference: bool,
     },
-    /// Return a partition's only replica to service without the data that its disk lost. Partitions with other replicas
-    /// are repaired automatically.
+    /// Resume a partition whose only replica is damaged, or that has lost two of its three replicas for good. All other
+    /// partitions are repaired automatically.
     Recover {
         /// Partition id; 0 is the catalogue.
         partition: u64,

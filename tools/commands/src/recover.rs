@@ -3,9 +3,11 @@
 //! The directories are only read. Their tables and users are copied into a new cluster, which has its own identity, CA,
 //! catalogue and archive lineage. So nodes of the old cluster cannot join it, and a failed recovery can be repeated.
 //!
-//! [`survivors`] opens the directories, [`ranges`] chooses the source of each key range, [`transactions`] resolves open
+//! [`survivors`] opens the directories, [`archived`] limits the archive to a consistent cut,
+//! [`ranges`] chooses the source of each key range, [`transactions`] resolves open
 //! transactions, and [`plan`] combines them. [`scan`] reads the items, and [`load`] writes them.
 
+mod archived;
 mod load;
 mod plan;
 mod progress;
@@ -57,6 +59,9 @@ pub struct RecoverArguments {
     /// Continue although data is known to be lost: missing or damaged partitions, corrupt pages, rejected items.
     #[arg(long)]
     accept_loss: bool,
+    /// Also take archived transactions that may be missing in other partitions.
+    #[arg(long, requires = "config")]
+    salvage: bool,
     #[command(flatten)]
     users: UserArguments,
     #[command(flatten)]
@@ -138,7 +143,8 @@ impl RecoverArguments {
         let root = self.root_key.or_config(self.config.as_deref()).map_err(InspectError::RootKey)?;
         let survivors = Survivors::open(&self.data, root.as_ref()).await?;
         let archive = section.map(|section| Archive::open(section, survivors.cluster, root)).transpose()?;
-        let plan = Plan::build(survivors, archive, self.accept_loss || self.into.is_none()).await?;
+        let plan =
+            Plan::build(survivors, archive, self.accept_loss || self.into.is_none(), self.salvage).await?;
         match self.output {
             Output::Table => print(&report::text(&plan))?,
             Output::Json => tell(report::text(&plan).trim_end()),

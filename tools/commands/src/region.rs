@@ -1,5 +1,6 @@
 //! `evenkeel region`: paired regions and their global tables.
 
+mod detach;
 mod pair;
 mod remove;
 pub mod status;
@@ -40,6 +41,10 @@ enum RegionCommand {
     /// Shows which of its writes may be lost, and asks for confirmation. To drop the replica of a reachable region
     /// without loss, use UpdateTable with a Delete in ReplicaUpdates.
     Remove(remove::RemoveArguments),
+    /// Keep a replica that other regions have removed as an ordinary table, and accept writes again.
+    ///
+    /// Its writes reach no other region. To rejoin the global table instead, see docs/regions.md.
+    Detach(detach::DetachArguments),
 }
 
 /// Why the command failed.
@@ -52,6 +57,7 @@ pub fn run(arguments: &RegionArguments) -> Result<(), CommandError> {
         RegionCommand::Status(arguments) => Ok(status::run(arguments)?),
         RegionCommand::Verify(arguments) => verify::run(arguments),
         RegionCommand::Remove(arguments) => remove::run(arguments),
+        RegionCommand::Detach(arguments) => Ok(detach::run(arguments)?),
     }
 }
 

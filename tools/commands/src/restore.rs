@@ -2,6 +2,7 @@
 
 mod backup;
 mod cluster;
+mod cut;
 mod point;
 mod policies;
 mod target;
@@ -28,6 +29,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 pub use cluster::lacks;
+pub use cut::{Cut, tables_as_of};
 pub use policies::{restore_cluster_settings, restore_table_policies};
 pub use target::TargetArguments;
 pub use users::{UserArguments, restore_user};

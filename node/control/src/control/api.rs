@@ -66,6 +66,9 @@ requests! {
     /// Removes a replica by force; durable on return. Waits up to `max_wait` for the other regions to agree.
     replicas.expel_replica(table: &'a str, region: &'a str, max_wait: Duration) -> GlobalTableRow;
 
+    /// Whether this region has the recent writes of the others.
+    replicas.catch_up(request: evenkeel_wire::message::AskCatchUp) -> evenkeel_wire::message::CatchUp;
+
     /// Handles an authenticated call from another region's control plane.
     replicas.replica_call(call: &'a ReplicaCall) -> ReplicaReply;
 
@@ -101,6 +104,9 @@ requests! {
     /// # Errors
     /// If this member does not lead the catalogue.
     rejoins.rejoin(at: ShardAddr, incarnation: u64) -> bool;
+
+    /// The first partition id that a rejoining shard cannot have lost, once it is known.
+    rejoins.first_new_partition(at: ShardAddr, incarnation: u64) -> Option<evenkeel_model::PartitionId>;
 
     /// Creates a table from archived data. Returns its row as a stored item: ACTIVE, or CREATING if that takes longer
     /// than `max_wait`.

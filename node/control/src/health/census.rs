@@ -128,6 +128,20 @@ impl HealthController<'_> {
         self.count_copies(term).await
     }
 
+    /// Takes the replicas that were lost with a drive out of a partition's voters. Describes the partition if it cannot
+    /// recover by itself.
+    fn discount_lost(self, partition: &mut EndangeredPartition) -> Option<String> {
+        let (id, lost) = (partition.partition, self.control.rejoins().lost_on(partition.partition));
+        let count = partition.lost.iter().filter(|node| lost.contains(node)).count();
+        partition.voters = partition.voters.saturating_sub(count as u8);
+        (count > 1).then(|| {
+            format!(
+                "partition {id} has lost its quorum with the data of {count} nodes; `evenkeel partition recover {id} \
+                 --accept-loss` resumes it from its last replica"
+            )
+        })
+    }
+
     pub(super) fn state_of(self, census: &Census) -> ClusterState {
         let (now_ns, now_ms) = (self.runtime.now_ns(), self.control.now_ms());
         let known = self.reports.nodes(now_ns);
@@ -146,17 +160,21 @@ impl HealthController<'_> {
                 traffic: sum.traffic.saturating_add(shard.traffic),
             }),
         });
+        let mut endangered = census.endangered.clone();
+        let without_quorum: Vec<String> =
+            endangered.iter_mut().filter_map(|one| self.discount_lost(one)).collect();
         ClusterState {
             nodes: nodes.collect(),
             copies_wanted: census.wanted as u8,
             partitions: census.totals.partitions,
             stand_ins: census.totals.log_replicas,
             healing: self.counted.progress.get().state(now_ns),
-            endangered: census.endangered.clone(),
+            endangered,
             waiting: self
                 .reports
                 .waiting()
                 .into_iter()
+                .chain(without_quorum)
                 .chain(full)
                 .chain(self.control.restores.lines())
                 .collect(),

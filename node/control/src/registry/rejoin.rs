@@ -12,18 +12,21 @@ use crate::{ControlError, StepError};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
-use evenkeel_model::{Generation, PartitionId, ShardAddr, TableId};
+use evenkeel_model::{Generation, NodeId, PartitionId, ShardAddr, TableId};
 use std::cell::{RefCell, RefMut};
 use std::collections::{HashMap, HashSet};
 
 /// Repair progress for a shard's replicas, in one incarnation of its node.
-#[derive(Clone, Copy)]
 pub(crate) struct RejoinProgress {
     term: Term,
     incarnation: u64,
     /// Partitions from this id on postdate the loss, so the shard cannot have lost them. `None` until known.
     fresh: Option<PartitionId>,
     is_done: bool,
+    /// When the shard first reported its loss, in milliseconds since the Unix epoch.
+    since_ms: u64,
+    /// The partitions whose replica here is known to be lost, and is not replaced yet.
+    lost: HashSet<PartitionId>,
 }
 
 /// The outcome for one member.
@@ -48,7 +51,14 @@ impl<'a> RejoinController<'a> {
         if let Some(known) = self.rejoining(at, term, incarnation) {
             return Ok(known.is_done);
         }
-        let begun = RejoinProgress { term, incarnation, fresh: None, is_done: false };
+        let begun = RejoinProgress {
+            term,
+            incarnation,
+            fresh: None,
+            is_done: false,
+            since_ms: self.control.now_ms(),
+            lost: HashSet::new(),
+        };
         self.rejoining.borrow_mut().insert(at, begun);
         self.control.in_background(
             term,
@@ -65,12 +75,43 @@ impl<'a> RejoinController<'a> {
                 }
                 while control.rejoins().replace_lost(term, at, fresh).await? {}
                 if let Some(mut known) = control.rejoins().rejoining(at, term, incarnation) {
-                    known.is_done = true;
+                    (known.is_done, known.lost) = (true, HashSet::new());
                 }
                 Ok(())
             },
         );
         Ok(false)
+    }
+
+    /// See [`crate::Control::first_new_partition`].
+    pub(crate) async fn first_new_partition(
+        self,
+        at: ShardAddr,
+        incarnation: u64,
+    ) -> Result<Option<PartitionId>, ControlError> {
+        Ok(self.rejoining(at, self.catalogue.term()?, incarnation).and_then(|known| known.fresh))
+    }
+
+    /// The running nodes that are known to have lost their replica of a partition.
+    pub(crate) fn lost_on(self, id: PartitionId) -> Vec<NodeId> {
+        let (rejoining, term) = (self.rejoining.borrow(), self.catalogue.term().ok());
+        let lost = rejoining.iter().filter(|(_, known)| Some(known.term) == term && known.lost.contains(&id));
+        lost.map(|(at, _)| at.node).filter(|&node| !self.control.is_away(node)).collect()
+    }
+
+    /// Whether any of these shards has reported lost replicas since this time, in milliseconds since the Unix epoch.
+    pub(crate) fn has_lost_since(self, includes: impl Fn(ShardAddr) -> bool, time_ms: u64) -> bool {
+        self.rejoining.borrow().iter().any(|(at, known)| includes(*at) && known.since_ms >= time_ms)
+    }
+
+    fn set_lost(self, at: ShardAddr, id: PartitionId, is_lost: bool) {
+        if let Some(known) = self.rejoining.borrow_mut().get_mut(&at) {
+            if is_lost {
+                known.lost.insert(id)
+            } else {
+                known.lost.remove(&id)
+            };
+        }
     }
 
     /// The shard's repair progress for this incarnation, if repair has started.
@@ -98,6 +139,11 @@ impl<'a> RejoinController<'a> {
         // Initial members of later partitions are created after this finishes.
         let is_later = |row: &PartitionRow| fresh <= row.id && unfinished.contains(&row.table);
         rows.retain(|row| !(orphans.contains(&row.id) || is_later(row)));
+        if let Some(known) = self.rejoining.borrow_mut().get_mut(&at) {
+            let is_here = |row: &&PartitionRow| row.replicas.iter().any(|member| member.place == at);
+            known.lost =
+                rows.iter().filter(is_here).map(|row| row.id).filter(|id| known.lost.contains(id)).collect();
+        }
         let (mut waits, mut replaced, mut gone) = (Ok(()), false, Vec::new());
         let looks = rows.iter().map(|row| self.replace_member(term, row, at, &unfinished));
         for (row, found) in rows.iter().zip(at_most(GROUPS_AT_ONCE, looks).await) {
@@ -134,7 +180,9 @@ impl<'a> RejoinController<'a> {
         let Some(lost) = lost else { return Ok(MemberOutcome::Whole) };
         self.catalogue.check(term)?;
         let found = self.control.groups().state_at(at, row).await?;
-        if found.is_some_and(|found| found.member == lost.member) {
+        let is_intact = found.is_some_and(|found| found.member == lost.member);
+        self.set_lost(at, row.id, !is_intact && !unfinished.contains(&row.table));
+        if is_intact {
             return Ok(MemberOutcome::Whole);
         }
         if row.replicas.len() == 1 {
@@ -144,7 +192,14 @@ impl<'a> RejoinController<'a> {
         if unfinished.contains(&row.table) && row.generation != Generation::WITH_CONTENT {
             return Err(waiting(row, "its table is being created"));
         }
+        if self.lost_on(row.id).len() > 1 {
+            // Without a majority the command cannot succeed, and its retries would hold up the other groups.
+            self.control.groups().leader_of(row).await?;
+        }
         let replaced = self.control.groups().replace(term, row, lost, at).await;
+        if replaced.is_ok() {
+            self.set_lost(at, row.id, false);
+        }
         if replaced.is_err() && unfinished.contains(&row.table) && row.founders.len() > 1 {
             // Its data was to be restored here and on one other core, so the group may never elect a leader.
             self.control.restores().begin_anew(&mut vec![row.id]).await?;

@@ -210,7 +210,8 @@ impl RepairController<'_> {
                 unready: survey.unready.borrow().get(&row.id).map(|&(member, _)| member),
                 former: former.and_then(|former| former.place),
                 is_lost_lately: lost_for.is_some_and(|lost_for| lost_for < COPY_EXPECTED_FOR),
-                is_overdue: lost_for.is_some_and(|lost_for| lost_for >= overdue_after),
+                is_overdue: lost_for.is_some_and(|lost_for| lost_for >= overdue_after)
+                    || former.is_some_and(|former| self.is_wiped(row, former)),
                 descriptors: row.replicas.clone(),
             })
         };
@@ -223,6 +224,16 @@ impl RepairController<'_> {
         survey.returns.replace(returns);
         let copysets = self.copysets(&nodes).await?;
         Ok(View { nodes, copysets, groups, is_partial: selected.is_some(), in_flight, now_ms })
+    }
+
+    /// Whether the shard of a replaced replica has returned without its data, so that waiting for it is pointless.
+    fn is_wiped(self, row: &PartitionRow, former: FormerReplica) -> bool {
+        // The row may list the log replica only after the shard is back.
+        const ROW_DELAY_MS_MAX: u64 = 10_000;
+        let has_replica =
+            |node| row.replicas.iter().any(|one| one.kind == MemberKind::Storage && one.place.node == node);
+        let held_it = |at: ShardAddr| former.place.map_or_else(|| !has_replica(at.node), |place| place == at);
+        self.control.rejoins().has_lost_since(held_it, former.lost_ms.saturating_sub(ROW_DELAY_MS_MAX))
     }
 
     /// The groups for the next plan, or `None` if it can take all.

@@ -13,7 +13,10 @@ impl ReplicaController<'_> {
     /// See [`crate::Control::replica_call`].
     pub(crate) async fn replica_call(self, call: &ReplicaCall) -> Result<ReplicaReply, ControlError> {
         match self.serve(call).await {
-            Ok(row) => Ok(ReplicaReply::Row(row.as_ref().map(GlobalTableRow::encode))),
+            Ok(row) => {
+                let clock_ms = Some(self.control.now_ms());
+                Ok(ReplicaReply::Row(row.map(|row| GlobalTableRow { clock_ms, ..row }.encode())))
+            }
             Err(ControlError::Invalid(message)) => Ok(ReplicaReply::Rejected(message)),
             Err(error) => Err(error),
         }

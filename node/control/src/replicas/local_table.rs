@@ -1,6 +1,6 @@
 //! Creates, converts, updates and deletes the table that holds the local replica.
 
-use super::{ReplicaController, membership, template};
+use super::{ReplicaController, capacity, membership, template};
 use crate::catalogue::Term;
 use crate::tables::new_table;
 use crate::{Completion, ControlError};
@@ -55,6 +55,12 @@ impl ReplicaController<'_> {
             GlobalTableRow { is_backfilled: true, ..GlobalTableRow::new(descriptor, 1) }
         };
         let mut row = self.row_of(table).await?.unwrap_or_else(first);
+        if row.is_fenced() {
+            return Err(ControlError::Invalid(format!(
+                "table {0} was removed from its global table; delete it, or run `evenkeel region detach {0}` first",
+                table.name
+            )));
+        }
         let region = self.regions()?.local_region().ok_or_else(|| {
             ControlError::Invalid("this cluster has no region name; see `evenkeel region pair`".to_owned())
         })?;
@@ -76,7 +82,7 @@ impl ReplicaController<'_> {
             ..row.descriptor
         };
         let applied = row.descriptor.settings_version;
-        Ok(GlobalTableRow { applied, detached: None, disassociation_protection: true, ..row })
+        Ok(GlobalTableRow { applied, detached: None, raised: None, disassociation_protection: true, ..row })
     }
 
     /// Atomically writes the rows of a new replica and of its table, unless the name is taken.
@@ -117,7 +123,9 @@ impl ReplicaController<'_> {
         self,
         known: &GlobalTableRow,
     ) -> Result<Option<Completion>, ControlError> {
-        let is_due = |row: &GlobalTableRow| row.is_global() && row.applied < row.descriptor.settings_version;
+        let is_due = |row: &GlobalTableRow| {
+            row.is_global() && (row.applied < row.descriptor.settings_version || row.raised.is_some())
+        };
         if !is_due(known) {
             return Ok(None);
         }
@@ -127,8 +135,9 @@ impl ReplicaController<'_> {
             return Ok(None);
         };
         let old = tables.active_table(row.name().to_owned()).await?;
-        let (mut table, capacity) = (old.clone(), template::index_capacity(&row));
-        let is_complete = template::follow(&row, &mut table, self.control.now_ms());
+        let wanted = GlobalTableRow { descriptor: capacity::effective(&row), ..row.clone() };
+        let (mut table, capacity) = (old.clone(), template::index_capacity(&wanted));
+        let is_complete = template::follow(&wanted, &mut table, self.control.now_ms());
         let mut hidden = indexes.pay_for_indexes(&table, &capacity).await?;
         hidden.extend(tables.or_sweep(term, indexes.lay_out_indexes(term, &mut table, &capacity)).await?);
         let mut delivered = None;
@@ -136,7 +145,7 @@ impl ReplicaController<'_> {
             (_, delivered) = tables.commit_change(term, &old, table, hidden).await?;
         }
         self.apply_sse(term, &old, template::sse_key(&row)).await?;
-        if is_complete {
+        if is_complete && row.applied < row.descriptor.settings_version {
             let applied = row.descriptor.settings_version;
             self.store(term, &row, &mut GlobalTableRow { applied, ..row.clone() }).await?;
         }

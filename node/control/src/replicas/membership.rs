@@ -8,6 +8,7 @@
 use evenkeel_model::catalogue::global::{
     Descriptor, Fault, FaultKind, GlobalTableRow, Link, Member, MemberState,
 };
+use evenkeel_wire::message::REGION_REMOVED;
 
 /// Hashes kept beyond those that the slowest member needs, for responses that are in flight.
 pub(super) const HISTORY_MARGIN: u64 = 16;
@@ -22,6 +23,8 @@ pub(super) enum Exit {
     Delete,
     /// Its table stays, for this reason unless that was requested.
     Detach(Option<String>),
+    /// The others have dropped it for this reason. Its table stays, but rejects writes.
+    Fence(String),
 }
 
 pub(super) fn is_same_replica(a: &GlobalTableRow, b: &GlobalTableRow) -> bool {
@@ -138,7 +141,7 @@ impl Exchange<'_> {
     pub fn absorb(&self, row: &mut GlobalTableRow, now_ms: u64, checks_counters: bool) -> Option<Exit> {
         let link = row.link(self.peer).filter(|_| !row.expelled.contains(&self.peer))?;
         if let Some(reason) = self.exclusion(row, link, checks_counters) {
-            return Some(if row.is_backfilled { Exit::Detach(Some(reason)) } else { Exit::Delete });
+            return Some(if row.is_backfilled { Exit::Fence(reason) } else { Exit::Delete });
         }
         let checked = self.check(row, &link.region, checks_counters);
         if let Ok(Some(theirs)) = checked {
@@ -163,10 +166,19 @@ impl Exchange<'_> {
 
     /// Why the response shows that the local replica is no member any more.
     fn exclusion(&self, row: &GlobalTableRow, link: &Link, checks_counters: bool) -> Option<String> {
-        let (theirs, region) = (self.related()?, &link.region);
+        let region = &link.region;
+        let removed = || Some(format!("region {region} reports that this replica was removed"));
+        if self
+            .response
+            .as_ref()
+            .is_err_and(|fault| fault.kind == FaultKind::Denied && fault.message == REGION_REMOVED)
+        {
+            return removed();
+        }
+        let theirs = self.related()?;
         let is_dropped = row.own < theirs.descriptor.next_id && theirs.descriptor.member(row.own).is_none();
         if is_dropped || theirs.expelled.contains(&row.own) {
-            return Some(format!("region {region} reports that this replica was removed"));
+            return removed();
         }
         let remembered = theirs.link(row.own).filter(|_| theirs.own == self.peer)?.peer_counter;
         (checks_counters && remembered > link.counter)

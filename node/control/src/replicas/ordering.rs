@@ -4,7 +4,7 @@
 //! compare-and-swap, so a repeated proposal has no second effect.
 
 use super::membership::{self, Exchange, HISTORY_MARGIN, Response};
-use super::{ReplicaController, template};
+use super::{ReplicaController, capacity, template};
 use crate::ControlError;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
@@ -136,15 +136,17 @@ impl ReplicaController<'_> {
                     "table {name} has just lost its last other replica"
                 )));
             }
-            let mut next = row.descriptor.clone();
+            let mut next = capacity::effective(&row);
             check_orderer(&row)?;
             edit(&row, &mut next).await?;
+            // If the edit undoes a raise, the local table must still follow.
+            next.settings_version += u64::from(row.raised.is_some());
             if next == row.descriptor {
                 return Ok(row);
             }
             template::count_change(&row.descriptor, &mut next);
-            if let Some(row) = self.propose(&row, next, self.call_timeout(deadline)).await? {
-                return Ok(row);
+            if let Some(ordered) = self.propose(&row, next, self.call_timeout(deadline)).await? {
+                return self.forget_raised(&row, ordered).await;
             }
             if !self.pause(deadline).await {
                 return Err(ControlError::Busy(format!(
@@ -184,7 +186,7 @@ impl ReplicaController<'_> {
 }
 
 /// Fails unless a change can be ordered now.
-fn check_orderer(row: &GlobalTableRow) -> Result<(), ControlError> {
+pub(super) fn check_orderer(row: &GlobalTableRow) -> Result<(), ControlError> {
     let name = row.name();
     for link in &row.links {
         let region = &link.region;

@@ -6,7 +6,13 @@ use super::membership::{Exit, is_lost};
 use evenkeel_model::Timestamp;
 use evenkeel_model::catalogue::global::{GlobalTableRow, Link, MemberState, Verification};
 use evenkeel_model::global::{Peer, ReplicaId, ReplicationConfig};
-use evenkeel_wire::message::PeerReport;
+use evenkeel_wire::message::{CatchUp, PeerReport};
+
+/// A new replica moves its clock forward by at most this much. Transactions carry that time to other tables, which cannot
+/// be restored to the period that it skips.
+const CLOCK_STEP_MS_MAX: u64 = 150_000;
+/// The watermark of an idle partition can be this old without any write being behind it.
+const IDLE_LAG_MS_MAX: u64 = 1000;
 
 /// The configuration for the table's partitions.
 pub(super) fn config(row: &GlobalTableRow) -> ReplicationConfig {
@@ -18,7 +24,7 @@ pub(super) fn config(row: &GlobalTableRow) -> ReplicationConfig {
         replica: ReplicaId(row.own),
         epoch: row.descriptor.epoch,
         peers: row.links.iter().map(peer).collect(),
-        is_serving: row.is_backfilled && row.local().state != MemberState::Deleting,
+        is_serving: row.is_backfilled && !row.is_fenced() && row.local().state != MemberState::Deleting,
         closed: if row.is_backfilled { row.serves_after } else { Timestamp(0) },
         horizon: row.horizon,
     }
@@ -49,7 +55,7 @@ pub(super) fn record_peer(row: &mut GlobalTableRow, theirs: &GlobalTableRow, now
         row.serves_after = row.serves_after.max(theirs.horizon);
     }
     let Some(link) = row.links.iter_mut().find(|link| link.peer == theirs.own) else { return };
-    link.contact_ms = now_ms;
+    (link.contact_ms, link.peer_clock_ms) = (now_ms, theirs.clock_ms);
     // It rises only after a comparison, so a cluster that was rolled back cannot catch up unnoticed.
     link.counter += 1;
     link.peer_revision = link.peer_revision.max(theirs.descriptor.revision);
@@ -61,6 +67,38 @@ pub(super) fn record_peer(row: &mut GlobalTableRow, theirs: &GlobalTableRow, now
         link.inbound = link.inbound.max(reverse.outbound);
         link.received = link.received.max(link.inbound);
         link.peer_watermark = link.peer_watermark.max(least(theirs, |link| link.outbound));
+    }
+    link.is_resyncing_inbound = Some(link.inbound.is_none() || reverse.outbound.is_none());
+    link.inbound_lag_ms = Some(reverse.lag_ms.max(lag_ms(link.received, theirs.measured_ms)));
+}
+
+/// The age of a watermark, by the clock of the region that wrote it.
+fn lag_ms(watermark: Option<Timestamp>, now_ms: u64) -> u64 {
+    let age_ms = watermark.map(|time| now_ms.saturating_sub(time.0 / 1_000_000));
+    age_ms.filter(|&age_ms| age_ms > IDLE_LAG_MS_MAX).unwrap_or(0)
+}
+
+/// A peer that does not respond may have taken writes ever since its last watermark.
+pub(super) fn age_interrupted_links(row: &mut GlobalTableRow, now_ms: u64) {
+    for link in row.links.iter_mut().filter(|link| link.fault.is_some()) {
+        link.inbound_lag_ms =
+            Some(lag_ms(link.received, now_ms.saturating_add_signed(link.clock_offset_ms())));
+    }
+}
+
+/// Adds a table to the answer of whether applications should return to this region. Exchanges before `since_ms` are too
+/// old to tell.
+pub(super) fn add_catch_up(total: &mut CatchUp, row: &GlobalTableRow, lag_ms_max: u64, since_ms: u64) {
+    total.is_behind |= row.is_fenced();
+    let is_active = |id| row.descriptor.member(id).is_some_and(|member| member.state == MemberState::Active);
+    for link in row.links.iter().filter(|link| is_active(row.own) && is_active(link.peer) && !is_lost(link)) {
+        if link.fault.is_none() {
+            total.is_behind |= link.contact_ms < since_ms
+                || link.awaits_dropped_writes()
+                || link.inbound_lag_ms > Some(lag_ms_max);
+        } else if !total.interrupted.contains(&link.region) {
+            total.interrupted.push(link.region.clone());
+        }
     }
 }
 
@@ -74,12 +112,12 @@ pub(super) fn horizon(row: &GlobalTableRow) -> Option<Timestamp> {
     least(row, |link| link.outbound.min(link.peer_watermark))
 }
 
-/// Lets a new replica serve once it has a watermark from every other.
-pub(super) fn finish_backfill(row: &mut GlobalTableRow) {
+/// Lets a new replica serve once it has a watermark from every other. It has then seen each one's last horizon from before
+/// this epoch, and only has to write above those. No single fast clock can raise them.
+pub(super) fn finish_backfill(row: &mut GlobalTableRow, now_ms: u64) {
     let is_waiting = !row.is_backfilled && row.local().state == MemberState::Joining;
-    if let Some(first) = least(row, |link| link.inbound).filter(|_| is_waiting) {
-        (row.is_backfilled, row.serves_after) = (true, row.serves_after.max(first));
-    }
+    let is_clock_near = row.serves_after.0 / 1_000_000 <= now_ms + CLOCK_STEP_MS_MAX;
+    row.is_backfilled |= is_waiting && is_clock_near && least(row, |link| link.inbound).is_some();
 }
 
 /// How the local replica ends, if it is time. The last replica is never deleted as a side effect.
@@ -145,10 +183,12 @@ impl LinkTotals {
         if self.reported == partition_count {
             link.outbound = link.outbound.max(self.watermark);
         }
+        link.sent = link.sent.max(link.outbound);
         if self.is_overflowing {
             (link.round, link.outbound) = (link.round + 1, None);
         }
-        (link.lag_ms, link.backlog_bytes, link.error) = (self.lag_ms, self.backlog_bytes, self.error);
+        link.lag_ms = self.lag_ms.max(lag_ms(link.sent, now_ms));
+        (link.backlog_bytes, link.error) = (self.backlog_bytes, self.error);
         link.conflicts = link.conflicts.max(self.conflicts);
         // One partition can show a difference, but it takes all to show that there is none.
         if self.verified == partition_count {

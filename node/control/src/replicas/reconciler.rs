@@ -4,6 +4,7 @@
 //! follow each other quickly after a change, then slow down to a period that grows with the number of partitions.
 
 use super::membership::{self, Exchange, Exit};
+use super::ordering::check_orderer;
 use super::partitions::Responses;
 use super::{ReplicaController, progress};
 use crate::catalogue::Term;
@@ -113,6 +114,7 @@ impl ReplicaController<'_> {
             return Ok(table.status != TableStatus::Creating);
         }
         let applied = self.audited("UpdateTableReplica", &row, self.apply_settings(&row)).await;
+        let polled_ms = self.control.now_ms();
         let totals = self.poll_partitions(&table, &row, responses).await?;
         let polled = totals.error.clone().map_or(Ok(()), Err);
         let (has_news, timeout) = (signal.has_news.take(), self.regions()?.interval() * CALL_INTERVALS);
@@ -123,7 +125,10 @@ impl ReplicaController<'_> {
         };
         let exchanges =
             all(row.links.iter().filter(|link| !row.expelled.contains(&link.peer)).map(call)).await;
-        let row = self.advance(&row, &exchanges, |row| totals.record(row, self.control.now_ms())).await?;
+        let row = self.advance(&row, &exchanges, |row| totals.record(row, polled_ms)).await?;
+        if row.raised.is_some() && row.is_global() && check_orderer(&row).is_ok() {
+            Box::pin(self.share_raised_capacity(name, timeout)).await?;
+        }
         if row.local().state == MemberState::Joining && row.is_backfilled && row.delivered == row.version {
             let mut next = row.descriptor.clone();
             next.members
@@ -163,14 +168,19 @@ impl ReplicaController<'_> {
             let excluded =
                 exchanges.iter().find_map(|exchange| exchange.absorb(row, now_ms, checks_counters));
             if excluded.is_none() {
+                progress::age_interrupted_links(row, now_ms);
                 membership::drop_departed(row, now_ms);
                 if !awaits_indexes {
-                    progress::finish_backfill(row);
+                    progress::finish_backfill(row, now_ms);
                 }
                 row.horizon = row.horizon.max(self.horizon(row).unwrap_or_default());
             }
             match excluded.or_else(|| progress::exit(row)) {
                 Some(Exit::Detach(reason)) => self.detach(row, reason),
+                Some(Exit::Fence(reason)) => {
+                    self.detach(row, Some(reason));
+                    row.fenced_ms = Some(now_ms);
+                }
                 // A replica that has served needs a final backup, for which only the reconciler has time.
                 Some(Exit::Delete) => deletes = !row.is_backfilled,
                 None => {}

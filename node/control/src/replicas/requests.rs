@@ -25,8 +25,14 @@ impl ReplicaController<'_> {
     ) -> Result<GlobalTableRow, ControlError> {
         let deadline = self.deadline(max_wait);
         let table = self.control.tables().active_table(table_name(&request.table)?).await?;
-        let (name, row) = (&table.name, self.row_of(&table).await?.filter(GlobalTableRow::is_global));
-        match (&request.change, row) {
+        let (name, row) = (&table.name, self.row_of(&table).await?);
+        if let (ReplicaChange::Disassociate(region), Some(row)) = (&request.change, &row)
+            && row.detached.is_some()
+            && *region == row.local().region
+        {
+            return self.update(row, |row| (row.fenced_ms, row.detached) = (None, None)).await;
+        }
+        match (&request.change, row.filter(GlobalTableRow::is_global)) {
             (ReplicaChange::Create(region, overrides), row) => {
                 if self.regions()?.local_region().as_ref() == Some(region) {
                     return Err(ControlError::Invalid(format!(
@@ -91,7 +97,7 @@ impl ReplicaController<'_> {
             }
             Ok(())
         };
-        let row = self.change_descriptor(name, deadline, edit).await?;
+        let row = self.change_settings(name, deadline, edit).await?;
         // The change is durable. If this fails, the reconciler repeats it.
         let _ = self.apply_settings(&row).await;
         Ok(row)
@@ -207,8 +213,9 @@ impl ReplicaController<'_> {
             tables.change_regional(&mut table, change.table).await?;
             change.apply(row, table, next, self.control.now_ms())
         };
-        let row = self.change_descriptor(name, self.deadline(SETTINGS_TIMEOUT), edit).await?;
-        let delivered = self.apply_settings(&row).await?;
+        let row = self.change_settings(name, self.deadline(SETTINGS_TIMEOUT), edit).await?;
+        // The change is durable. If this fails, the reconciler repeats it.
+        let delivered = self.apply_settings(&row).await.unwrap_or_default();
         let turn = self.catalogue.turn_of(name).await?;
         let old = tables.active_table(name.to_owned()).await?;
         let mut table = old.clone();

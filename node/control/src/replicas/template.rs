@@ -261,7 +261,7 @@ pub(super) fn override_settings(
 }
 
 /// Drops the overrides that were removed, or belong to another billing mode or a deleted index.
-fn prune_overrides(next: &mut Descriptor) {
+pub(super) fn prune_overrides(next: &mut Descriptor) {
     let is_provisioned = next.template.throughput.is_some();
     for Member { overrides, .. } in &mut next.members {
         overrides.read_units.take_if(|units| *units == 0 || !is_provisioned);

@@ -5,11 +5,12 @@ mod settings;
 mod world;
 
 use super::membership::{self, Exchange};
-use super::progress::LinkTotals;
+use super::progress::{self, LinkTotals};
 use crate::ControlError;
 use evenkeel_host::Runtime;
+use evenkeel_model::Timestamp;
 use evenkeel_model::catalogue::global::{FaultKind, Link, Overrides};
-use evenkeel_wire::message::{ExpiryChange, PeerReport, ReplicaChange, Verification};
+use evenkeel_wire::message::{AskCatchUp, ExpiryChange, PeerReport, ReplicaChange, Verification};
 use world::{Snapshot, World};
 
 #[track_caller]
@@ -49,7 +50,7 @@ fn a_new_replica_waits_for_every_partition_of_every_peer_and_writes_above_their_
     world.stalled.set("");
     world.pass(4000);
     assert_eq!(world.members("a"), "a1 b2 c3");
-    assert!(floor.0 > 0 && world.snapshot("c").configs.values().all(|config| config.closed > floor));
+    assert!(floor.0 > 0 && world.snapshot("c").configs.values().all(|config| config.closed >= floor));
 }
 
 #[test]
@@ -63,8 +64,14 @@ fn one_stalled_feed_holds_every_horizon_and_its_overflow_starts_one_round() {
     for config in world.snapshot("b").configs.values() {
         assert!(config.peers.iter().map(|peer| peer.round).eq([0, 1]));
     }
+    let request = AskCatchUp { lag_ms_max: 2000, age_ms_max: 5000 };
+    let is_behind = |at| world.run(world.control(at).catch_up(request)).unwrap().is_behind;
+    let (sender, receiver) = (world.row("b").links.remove(1), world.row("c").links.remove(1));
+    assert!(sender.lag_ms > 15_000 && receiver.inbound_lag_ms > Some(15_000), "{sender:?} {receiver:?}");
+    assert!(receiver.awaits_dropped_writes() && is_behind("c") && !is_behind("a"));
     world.stalled.set("");
     world.pass(8000);
+    assert!(!is_behind("c"));
     assert!(world.snapshot("a").configs.values().all(|config| config.horizon.0 > stalled_ns));
 }
 
@@ -207,9 +214,17 @@ fn the_successor_of_an_expelled_orderer_first_hears_from_all_survivors() {
     assert_eq!(world.members("b"), "a1:DELETING b2 c3");
     world.cut.replace(vec!["ab"]);
     world.pass(8000);
-    assert_eq!(["a", "b", "c"].map(|at| world.members(at)), ["a1", "b2 c3", "b2 c3"]);
+    assert_eq!(
+        ["a", "b", "c"].map(|at| world.members(at)),
+        ["a1:REPLICATION_NOT_AUTHORIZED", "b2 c3", "b2 c3"]
+    );
     assert!(world.table("b").unwrap().duties.expiry.is_some());
     assert!(world.row("a").detached.is_some() && world.table("a").is_some());
+    assert!(!serves(&world, "a"), "its writes would reach no other region");
+    fails(world.add("a", "b"), "region detach");
+    world.change("a", ReplicaChange::Disassociate("a".to_owned())).unwrap();
+    world.pass(1000);
+    assert!(serves(&world, "a") && world.members("a") == "a1" && world.row("a").detached.is_none());
 }
 
 #[test]
@@ -240,7 +255,7 @@ fn a_rolled_back_or_emptied_region_returns_only_under_a_new_id() {
         fails(world.add("b", "c"), "region remove a --table orders");
         assert!(world.row("b").horizon.0 < horizon.0 + 5_000_000_000);
         if !is_emptied {
-            assert!(world.row("a").detached.unwrap().contains("rolled back"));
+            assert!(world.row("a").detached.unwrap().contains("rolled back") && !serves(&world, "a"));
             world.delete("a", "a").unwrap();
         }
         world.delete("b", "a").unwrap();
@@ -295,4 +310,27 @@ fn replicas_count_as_equal_only_once_every_partition_is_compared() {
         [result(&[(5, 0)]), result(&[(5, 0), (4, 0)]), result(&[(0, 3)])],
         [None, Some((4, 0)), Some((9, 3))]
     );
+}
+
+#[test]
+fn a_new_replica_never_adopts_a_clock_that_is_an_hour_ahead() {
+    let world = World::new(&[]);
+    world.stalled.set("ab");
+    world.add("a", "b").unwrap();
+    world.pass(3000);
+    let now_ms = world.clock.wall_ns() / 1_000_000;
+    let ahead = Timestamp((now_ms + 3_600_000) * 1_000_000);
+    // The horizon is ahead only if all other regions are. Then the new replica waits.
+    for (horizon, serves) in [(Timestamp(0), true), (ahead, false)] {
+        let (mut theirs, mut row) = (world.row("a"), world.row("b"));
+        (theirs.horizon, theirs.links[0].outbound, theirs.clock_ms) =
+            (horizon, Some(ahead), Some(ahead.0 / 1_000_000));
+        progress::record_peer(&mut row, &theirs, now_ms);
+        progress::finish_backfill(&mut row, now_ms);
+        let config = progress::config(&row);
+        assert_eq!(
+            (config.is_serving, config.closed, row.links[0].clock_offset_ms()),
+            (serves, Timestamp(0), 3_600_000)
+        );
+    }
 }

@@ -49,6 +49,12 @@ record! {
         pub tombstones: u64,
         /// When all partitions last reported, in Unix milliseconds.
         pub measured_ms: u64,
+        /// Since when the table rejects writes, because the other replicas have dropped it, in Unix milliseconds.
+        pub fenced_ms: Option<u64>,
+        /// The descriptor with capacity that was raised here while the ordering replica was away.
+        pub raised: Option<Descriptor>,
+        /// Only in a response to another region: the sender's time, in Unix milliseconds.
+        pub clock_ms: Option<u64>,
     }
 }
 
@@ -86,7 +92,7 @@ record! {
         pub fault: Option<Fault>,
         /// Why some partition's last attempt to send to the peer failed.
         pub error: Option<String>,
-        /// The age of the oldest local write that the peer has not acknowledged.
+        /// The age of the oldest local write that the peer may lack.
         pub lag_ms: u64,
         /// The size of those writes.
         pub backlog_bytes: u64,
@@ -94,6 +100,14 @@ record! {
         pub conflicts: u64,
         /// The last completed comparison with the peer.
         pub verification: Option<Verification>,
+        /// The latest `outbound` of any epoch and round.
+        pub sent: Option<Timestamp>,
+        /// How far the local replica is behind the peer, by the peer's watermark.
+        pub inbound_lag_ms: Option<u64>,
+        /// Whether the peer is resyncing the local replica.
+        pub is_resyncing_inbound: Option<bool>,
+        /// The peer's time at `contact_ms`.
+        pub peer_clock_ms: Option<u64>,
     }
 }
 
@@ -127,7 +141,7 @@ record! {
     /// The result of comparing the whole table with a peer.
     #[derive(Default)]
     pub struct Verification {
-        /// When the oldest of the partitions' comparisons ended, in Unix milliseconds.
+        /// The time up to which it covers all writes, in Unix milliseconds.
         pub finished_ms: u64,
         /// The number of items compared.
         pub items: u64,
@@ -144,6 +158,18 @@ pub fn global_table_key(name: &str) -> Vec<u8> {
 /// The common prefix of the keys of all such rows.
 pub fn global_tables_prefix() -> Vec<u8> {
     collection_prefix(&KeyValue::S(GLOBAL.to_owned()))
+}
+
+impl Link {
+    /// How far the peer's clock is ahead of the local one, to within the duration of a call.
+    pub fn clock_offset_ms(&self) -> i64 {
+        self.peer_clock_ms.map_or(0, |peer_ms| peer_ms.wrapping_sub(self.contact_ms).cast_signed())
+    }
+
+    /// Whether the peer has dropped writes for the local replica, and has not finished sending its items again.
+    pub fn awaits_dropped_writes(&self) -> bool {
+        self.is_resyncing_inbound == Some(true) && self.inbound.is_some()
+    }
 }
 
 impl GlobalTableRow {
@@ -165,6 +191,9 @@ impl GlobalTableRow {
             detached: None,
             tombstones: 0,
             measured_ms: 0,
+            fenced_ms: None,
+            raised: None,
+            clock_ms: None,
         }
     }
 
@@ -176,6 +205,11 @@ impl GlobalTableRow {
     /// Whether the table has replicas in other regions.
     pub fn is_global(&self) -> bool {
         self.descriptor.members.len() > 1
+    }
+
+    /// Whether the table rejects writes until an operator detaches or deletes it.
+    pub fn is_fenced(&self) -> bool {
+        self.fenced_ms.is_some()
     }
 
     /// The local replica.
@@ -198,6 +232,7 @@ impl GlobalTableRow {
         let link = self.link(member.id);
         let is_serving = link.is_none() && self.is_backfilled && self.delivered == self.version;
         match (member.state, link.and_then(|link| link.fault.as_ref()).map(|fault| fault.kind)) {
+            _ if self.is_fenced() => "REPLICATION_NOT_AUTHORIZED",
             _ if self.expelled.contains(&member.id) => "DELETING",
             (MemberState::Deleting, _) => "DELETING",
             (MemberState::Disassociating, _) => "UPDATING",

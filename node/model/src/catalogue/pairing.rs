@@ -10,6 +10,9 @@ use std::collections::BTreeMap;
 pub const LOCAL_REGION_SETTING: &str = "region/own";
 /// With a region's name appended, the setting that holds its [`PeerRegion`].
 pub const PEER_REGION_PREFIX: &str = "region/peer/";
+/// With a cluster id appended, the setting that holds the last [`PeerRegion`] of a region that an operator has removed.
+#[doc(hidden)]
+pub const REMOVED_REGION_PREFIX: &str = "region/removed/";
 const REGION_NAME_BYTES_MAX: usize = 63;
 
 /// A shard that exchanges requests with other regions.
@@ -60,6 +63,9 @@ pub struct Pairings {
     pub own: Option<LocalRegion>,
     /// The paired regions, by name.
     pub peers: BTreeMap<String, PeerRegion>,
+    /// Removed regions that are not paired again. Gateways tell them of their removal, and nothing else.
+    #[doc(hidden)]
+    pub removed: Vec<PeerRegion>,
 }
 
 /// Checks that a name can be used in ARNs, signatures and file names.
@@ -174,14 +180,24 @@ impl PeerRegion {
 impl Pairings {
     /// The pairings of a named region.
     pub fn new(own: LocalRegion, peers: impl IntoIterator<Item = PeerRegion>) -> Pairings {
-        Pairings { own: Some(own), peers: peers.into_iter().map(|peer| (peer.name.clone(), peer)).collect() }
+        Pairings {
+            own: Some(own),
+            peers: peers.into_iter().map(|peer| (peer.name.clone(), peer)).collect(),
+            removed: Vec::new(),
+        }
     }
 
     /// The pairings among a cluster's security settings. An unreadable one is left out, and so not trusted.
     pub fn from_rows(rows: &SecurityRows) -> Pairings {
         let own = rows.get(LOCAL_REGION_SETTING).and_then(|row| decode(&row.value, LocalRegion::read));
         let peers = rows.with_prefix(PEER_REGION_PREFIX).filter_map(|row| PeerRegion::decode(&row.value));
-        own.map(|own| Pairings::new(own, peers)).unwrap_or_default()
+        let pairings = own.map(|own| Pairings::new(own, peers)).unwrap_or_default();
+        let removed =
+            rows.with_prefix(REMOVED_REGION_PREFIX).filter_map(|row| PeerRegion::decode(&row.value));
+        let removed = removed
+            .filter(|former| pairings.peers.values().all(|peer| peer.cluster != former.cluster))
+            .collect();
+        Pairings { removed, ..pairings }
     }
 
     /// The name of this region.

@@ -227,7 +227,7 @@ impl DerivedRows {
             let key = margin.key(SystemRow::Change, &FeedPosition { slot, ordinal }.to_bytes());
             let mut row = put_aside(key, &image, slot, timestamp);
             if let (Some(versioning), Operation::Put { image, .. }) = (outgoing, &mut row) {
-                mark_outgoing(Rc::get_mut(image).expect("made above"), versioning.at(timestamp).time);
+                mark_outgoing(Rc::get_mut(image).expect("made above"), versioning.at(timestamp));
             }
             row
         }));

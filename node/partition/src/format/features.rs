@@ -122,13 +122,11 @@ impl FeatureState {
 
     /// Appends it after the settings in an encoded state. Older releases stop reading before it.
     pub fn write(&self, to: &mut Writer) {
-        if !self.is_none() {
-            to.u8(if self.global.is_some() { VERSION_GLOBAL } else { VERSION });
-            self.standing.write(to);
-            to.optional(self.table.as_ref().map(|table| &table.stored[..]));
-            if let Some(global) = &self.global {
-                global.write(to);
-            }
+        to.u8(if self.global.is_some() { VERSION_GLOBAL } else { VERSION });
+        self.standing.write(to);
+        to.optional(self.table.as_ref().map(|table| &table.stored[..]));
+        if let Some(global) = &self.global {
+            global.write(to);
         }
     }
 
@@ -196,6 +194,7 @@ pub(crate) mod tests {
     fn what_is_kept_survives_being_written_down_and_is_read_whole_or_not_at_all() {
         let standing = TransactionState { prepared: 7, ..TransactionState::default() };
         for kept in [
+            FeatureState::default(),
             FeatureState { global: None, table: None, standing },
             FeatureState { global: None, table: Some(table(5)), standing },
             FeatureState { global: None, table: Some(table(5)), standing: TransactionState::default() },
@@ -206,8 +205,6 @@ pub(crate) mod tests {
             (1..to.bytes.len())
                 .for_each(|end| assert_eq!(FeatureState::read(&mut Reader::new(&to.bytes[..end])), None));
         }
-        let mut to = Writer::default();
-        FeatureState::default().write(&mut to);
-        assert!(to.bytes.is_empty());
+        assert_eq!(FeatureState::read(&mut Reader::new(&[])), Some(FeatureState::default()));
     }
 }

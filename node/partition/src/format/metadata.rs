@@ -28,19 +28,35 @@ impl Metadata {
         self.sessions.write(&mut to);
         to.u8(settings::VERSION);
         settings::write(&self.settings, &mut to);
-        self.kept.write(&mut to);
+        // Release 412d0969 ignores what follows the features.
+        let has_evicted = self.sessions.evicted_bytes() > 0;
+        if has_evicted || !self.kept.is_none() {
+            self.kept.write(&mut to);
+        }
+        if has_evicted {
+            self.sessions.write_evicted(&mut to);
+        }
         Rc::from(&to.bytes[..])
     }
 
     /// Earlier releases stored no settings.
     pub fn decode(state: &[u8]) -> Option<(Membership, Metadata)> {
         let mut from = Reader::new(state);
-        let (membership, sessions) = (Membership::read(&mut from)?, Sessions::read(&mut from)?);
+        let (membership, mut sessions) = (Membership::read(&mut from)?, Sessions::read(&mut from)?);
         let settings = match from.u8() {
             None => PartitionSettings::default(),
             Some(settings::VERSION) => settings::read(&mut from)?,
             Some(_) => return None,
         };
-        Some((membership, Metadata { sessions, settings, kept: FeatureState::read(&mut from)? }))
+        let kept = FeatureState::read(&mut from)?;
+        sessions.read_evicted(&mut from);
+        Some((membership, Metadata { sessions, settings, kept }))
+    }
+
+    /// Shortens an encoded state by dropping its oldest evicted tokens.
+    pub fn shorten(state: &[u8], excess_bytes: usize) -> Rc<[u8]> {
+        let (membership, mut meta) = Metadata::decode(state).expect("it was encoded here");
+        meta.sessions.shrink_evicted(meta.sessions.evicted_bytes().saturating_sub(excess_bytes));
+        meta.encode(&membership)
     }
 }

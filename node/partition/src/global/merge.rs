@@ -132,7 +132,10 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     fn check_row(self, row: &RemoteRow<'_>) -> Result<(), WriteError> {
         self.partition.check_key(row.key)?;
         check_item_key(row.key)?;
-        if !is_item(row.key) || row.version.time > TIME_MAX {
+        if !is_item(row.key)
+            || row.version.time > TIME_MAX
+            || row.item.is_some() && row.version.expired().is_some()
+        {
             return Err(
                 ItemError::Malformed("a replicated row has an invalid key or version".to_owned()).into()
             );
@@ -244,7 +247,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             if before.is_none() || row.item.is_none() { self.tombstone(&key).await? } else { None };
         let stored = before.as_deref().map(Version::of).transpose()?.or(tombstone);
         let tombstone = tombstone.map(|tombstone| tombstone.time);
-        let versioning = Some(Versioning { version: row.version, is_local: false, tombstone });
+        let versioning = Some(Versioning { version: row.version, is_local: false, tombstone, expired: None });
         Ok((stored, Write { key, before, item: None, cause: Cause::Request, versioning }))
     }
 

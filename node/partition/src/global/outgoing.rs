@@ -8,7 +8,7 @@ use super::{GlobalReplica, VersionedRow};
 use crate::error::WriteError;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::changes::{Change, FeedPosition};
-use evenkeel_model::global::{Version, outgoing_time};
+use evenkeel_model::global::outgoing_version;
 use evenkeel_model::{ItemError, Slot, StoredHeader, Timestamp};
 use evenkeel_storage::Refused;
 use std::rc::Rc;
@@ -81,16 +81,12 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let mut page =
             OutgoingPage { upto: after.max(changes.applied), change_bytes, ..OutgoingPage::default() };
         for (_, image) in &changes.rows {
-            let Some(time) = outgoing_time(image) else { continue };
+            let Some(version) = outgoing_version(image, replica) else { continue };
             let malformed = || ItemError::Malformed("invalid change record".to_owned());
             let (header, Change { key, new, .. }) = Change::parse(image).ok_or_else(malformed)?;
             page.oldest.get_or_insert(header.timestamp);
             page.bytes += (key.len() + new.map_or(0, <[u8]>::len)) as u64;
-            page.rows.push(VersionedRow {
-                key: Rc::from(key),
-                version: Version { time, replica },
-                item: new.map(Rc::from),
-            });
+            page.rows.push(VersionedRow { key: Rc::from(key), version, item: new.map(Rc::from) });
         }
         Ok(page)
     }

@@ -26,13 +26,15 @@ pub(crate) struct Versioning {
     pub is_local: bool,
     /// The version time of the key's tombstone, which a delete replaces.
     pub tombstone: Option<Timestamp>,
+    /// The version time of the item, if TTL deletes it here.
+    pub expired: Option<Timestamp>,
 }
 
 impl Versioning {
     /// The version in an entry with this timestamp. Remote times never advance the partition's clock.
     pub fn at(self, timestamp: Timestamp) -> Version {
         let time = if self.is_local { self.version.time.max(timestamp) } else { self.version.time };
-        Version { time, ..self.version }
+        self.expired.map_or(Version { time, ..self.version }, |expired| Version::expiry(time, expired))
     }
 
     /// Writes the version into an image that was just stamped.
@@ -83,7 +85,26 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         Ok(self.local(old.map(|old| Version::of(old)).transpose()?, tombstone))
     }
 
-    /// The same for a table with peers; `None` if it would have to wait.
+    /// The versioning of a TTL delete, which loses to every later write of the key in any region.
+    pub(crate) async fn expiry_versioning(
+        self,
+        key: &[u8],
+        old: &Image,
+    ) -> Result<Option<Versioning>, WriteError> {
+        let expired =
+            Some(Version::of(old)?.time).filter(|_| !self.mutant_enabled(mutants::EXPIRY_BEATS_LATER_WRITE));
+        let versioning = self.versioning(key, Some(old), true).await?;
+        Ok(versioning.map(|versioning| Versioning { expired, ..versioning }))
+    }
+
+    /// Whether an item is below the floor, so that every write still on its way has a later version time.
+    pub(crate) fn is_below_floor(self, item: &[u8]) -> bool {
+        let state =
+            self.proposed().filter(|_| self.has_peers() && !self.mutant_enabled(mutants::TTL_IGNORES_FLOOR));
+        state.is_none_or(|state| Version::of(item).is_ok_and(|version| version.time < state.floor()))
+    }
+
+    /// [`versioning`](Self::versioning) for a table with peers; `None` if it would have to wait.
     pub(crate) fn try_versioning(self, key: &[u8], old: Option<&Image>, deletes: bool) -> Option<Versioning> {
         let version = |image: Option<&Image>| image.map(|image| Version::of(image)).transpose().ok();
         let reads = deletes || old.is_none();
@@ -95,7 +116,12 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let stored = item.or(tombstone).filter(|_| !self.mutant_enabled(mutants::LOCAL_WRITE_BLIND));
         let time = Timestamp(stored.map_or(0, |stored| stored.time.0.saturating_add(1)));
         let version = Version { time, replica: self.proposed()?.config.replica };
-        Some(Versioning { version, is_local: true, tombstone: tombstone.map(|tombstone| tombstone.time) })
+        Some(Versioning {
+            version,
+            is_local: true,
+            tombstone: tombstone.map(|tombstone| tombstone.time),
+            expired: None,
+        })
     }
 
     /// Rejects a write if the table has become global, or ceased to be, since the write read its key.

@@ -10,8 +10,8 @@ use crate::error::{ReadError, WriteError};
 use crate::format::entry_metadata::EntryMetadata;
 use crate::global::versions::Versioning;
 use crate::mutants;
-use crate::replication::{Group, pending_slot};
-use crate::sessions::{RecordedOutcome, RequestToken, TokenMetadata, TokenStatus, size_only};
+use crate::replication::Group;
+use crate::sessions::{RequestToken, TokenMetadata, size_only};
 use evenkeel_expression::{ConditionView, UpdateView};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::changes::Cause;
@@ -40,14 +40,6 @@ pub(crate) enum PreviousItem<'a> {
     Read(Option<&'a Image>, Option<&'a Versioning>),
     /// The same, and the item collection has no space for a larger item.
     Full(Option<&'a Image>, Option<&'a Versioning>),
-}
-
-/// How a write begins, once its key's latch is held.
-enum Start {
-    /// The write was already applied.
-    Known(Outcome),
-    /// The write is to be proposed, to replace this image.
-    Before(LatestImage),
 }
 
 /// The billable sizes of the old and new item in bytes, by DynamoDB's rules. An absent item has size 0; the size is
@@ -203,11 +195,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 latch = None;
             }
             let term = terms.term.unwrap_or(self.life.term());
-            let before = match self.start(&key, terms, reads).await? {
-                Start::Known(outcome) => return Ok(outcome),
-                Start::Before(newest) => newest,
+            if let Some(outcome) = self.replay(&key, change, &terms).await? {
+                return Ok(outcome);
+            }
+            let before = match reads {
+                true => self.newest(&key).await.map_err(WriteError::from_read)?,
+                false => LatestImage::default(),
             };
             if !holds(terms.condition, &before)? {
+                let marker = self.mark_failed_condition(&terms, before.image.as_deref(), term)?;
+                let before = LatestImage { pending: marker.or(before.pending), ..before };
                 drop(latch);
                 return self.condition_failed(before, change, terms, term).await;
             }
@@ -219,7 +216,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 true => PreviousItem::Read(old.as_ref(), versioning.as_ref()),
                 false => PreviousItem::Unread,
             };
-            let (new, proposal) = self.propose_change(&key, change, known, &terms, term)?;
+            let (new, proposal) = match self.propose_change(&key, change, known, &terms, term) {
+                Ok(proposed) => proposed,
+                Err(error) => return Err(Box::pin(self.make_final(error, &terms, term)).await),
+            };
             (old, new, proposal)
         } else {
             self.latches.wait_free(&key).await;
@@ -294,42 +294,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         .await
     }
 
-    /// Under the key's latch, returns the recorded outcome of a replay, or else the current image if the write `reads`
-    /// it.
-    async fn start(&self, key: &Rc<[u8]>, terms: WriteOptions<'_>, reads: bool) -> Result<Start, WriteError> {
-        let Some(token) = terms.token else {
-            return Ok(Start::Before(self.newest(key).await.map_err(WriteError::from_read)?));
-        };
-        let twice = self.mutant_enabled(mutants::DUPLICATE_APPLIED_TWICE);
-        if let Some(slot) = pending_slot(&self.group, token).filter(|_| !twice) {
-            self.life.chosen(Proposal { slot, term: self.life.term() }).await?;
-        }
-        let known = if twice { TokenStatus::Fresh } else { self.known(token, terms.is_repeated) };
-        match known {
-            TokenStatus::Fresh if reads => {
-                Ok(Start::Before(self.newest(key).await.map_err(WriteError::from_read)?))
-            }
-            TokenStatus::Fresh => Ok(Start::Before(LatestImage::default())),
-            TokenStatus::Stale => Err(WriteError::Stale),
-            TokenStatus::Forgotten => Err(WriteError::Forgotten),
-            TokenStatus::Done(RecordedOutcome { slot, old, new }) => {
-                // Only the leader knows that there is no newer state.
-                self.readable().await.map_err(WriteError::from_read)?;
-                let sizes = Sizes::default();
-                Ok(Start::Known(Outcome::Written(Written { slot, old, new, sizes })))
-            }
-        }
-    }
-
-    pub(super) fn known(&self, token: RequestToken, is_repeated: bool) -> TokenStatus {
-        match self.group.borrow().meta.sessions.known(token, is_repeated) {
-            TokenStatus::Forgotten if self.mutant_enabled(mutants::FORGOTTEN_APPLIED_AGAIN) => {
-                TokenStatus::Fresh
-            }
-            known => known,
-        }
-    }
-
     pub(crate) async fn newest(&self, key: &Rc<[u8]>) -> Result<LatestImage, ReadError> {
         if self.mutant_enabled(mutants::CONDITION_ON_APPLIED) {
             let image = self.engine.get(self.row.id, key).await?;
@@ -377,10 +341,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let old = terms.token.and_then(|_| returned(old.cloned(), terms.return_old));
         let note =
             terms.token.map(|token| TokenMetadata { token, new: terms.return_new, old: old.as_deref() });
-        self.propose(key, item, before, note, term).map_err(|error| match (error, change) {
-            (WriteError::IndexKey(fault), Change::Update { .. }) => fault.of_update().into(),
-            (error, _) => error,
-        })
+        let proposed =
+            self.propose(key, item, before, note, term).map_err(|error| match (error, change) {
+                (WriteError::IndexKey(fault), Change::Update { .. }) => fault.of_update().into(),
+                (error, _) => error,
+            })?;
+        self.mark_retry(terms, term);
+        Ok(proposed)
     }
 
     /// Assigns a slot and passes the write to consensus, which persists and sends it concurrently. Nothing is awaited,
@@ -400,13 +367,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if self.locks.holds(key) {
             return Err(WriteError::Conflict);
         }
+        self.global().check_serving()?;
         let mut versioning = None;
         let more = match (self.work.newest(), before) {
             (Some(task), _) if task.is_deleted => return Err(WriteError::NotOwned(self.row.id)),
             (Some(task), _) if task.is_of_index() => return Err(WriteError::NotForClients),
             (Some(task), PreviousItem::Read(old, read) | PreviousItem::Full(old, read)) => {
                 versioning = read.copied();
-                self.global().check_serving()?;
                 self.global().check_versioning(versioning)?;
                 self.changelog()
                     .consequences(&task, key, old, item.map(|(bytes, _)| bytes), Cause::Request)?

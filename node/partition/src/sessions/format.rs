@@ -14,6 +14,7 @@
 //!             as in a token
 //! ```
 
+use super::evicted::EvictedTokens;
 use super::outcome_queue::{CompactOutcome, ItemSummary};
 use super::{Images, RequestToken, Sessions, TokenMetadata};
 use crate::format::bytes::{Reader, Writer};
@@ -93,7 +94,9 @@ impl Sessions {
         }
         let time = LogTime { last: Timestamp(from.u64()?), elapsed_ns: from.u64()? };
         let forgotten_ns = from.u64()?.checked_sub(1);
-        let mut sessions = Sessions { time, forgotten_ns, ..Sessions::default() };
+        let evicted = Some(Box::new(EvictedTokens::lost_until(forgotten_ns)));
+        let mut sessions = Sessions { time, forgotten_ns, evicted, ..Sessions::default() };
+        sessions.expire_evicted();
         for _ in 0..from.u32()? {
             let session = from.u128()?;
             sessions.writers.entry(session).or_default().lowest = from.u64()?;
@@ -112,6 +115,20 @@ impl Sessions {
         Some(sessions)
     }
 
+    /// Appends the evicted tokens, which follow all other state.
+    pub fn write_evicted(&self, to: &mut Writer) {
+        if let Some(evicted) = &self.evicted {
+            evicted.write(to);
+        }
+    }
+
+    /// Reads the evicted tokens. If they are absent or in a newer format, all count as lost.
+    pub fn read_evicted(&mut self, from: &mut Reader<'_>) {
+        if let Some(evicted) = EvictedTokens::read(from) {
+            self.evicted = Some(Box::new(evicted));
+        }
+    }
+
     fn read_version_1(last: Timestamp, from: &mut Reader<'_>) -> Option<Sessions> {
         let time = LogTime { last, elapsed_ns: from.u64()? };
         let mut sessions = Sessions { time, ..Sessions::default() };
@@ -126,8 +143,23 @@ impl Sessions {
 
 #[cfg(test)]
 mod tests {
+    use super::super::TokenStatus;
     use super::super::tests::{SECOND, record, token};
     use super::*;
+
+    #[test]
+    fn an_acknowledged_write_stays_stale_after_its_whole_session_is_evicted() {
+        let mut sessions = Sessions::default();
+        (1..=2).for_each(|sequence| record(&mut sessions, sequence, sequence, sequence * SECOND));
+        sessions.shrink(0);
+        let (mut to, mut again) = (Writer::default(), Sessions::default());
+        sessions.write_evicted(&mut to);
+        again.read_evicted(&mut Reader::new(&to.bytes));
+        for sessions in [sessions, again] {
+            let known = [1, 2, 3].map(|sequence| sessions.known(token(sequence, sequence), true));
+            assert_eq!(known, [TokenStatus::Stale, TokenStatus::Forgotten, TokenStatus::Fresh]);
+        }
+    }
 
     #[test]
     fn outcomes_survive_being_written_down() {
@@ -135,6 +167,7 @@ mod tests {
         (1..=5).for_each(|sequence| record(&mut sessions, sequence, 3, sequence * SECOND));
         sessions.shrink(sessions.bytes() - 1);
         sessions.forgotten_ns = Some(SECOND);
+        sessions.evicted = Some(Box::new(EvictedTokens::lost_until(Some(SECOND))));
         let mut to = Writer::default();
         sessions.write(&mut to);
         let again = Sessions::read(&mut Reader::new(&to.bytes)).unwrap();
@@ -171,7 +204,7 @@ mod tests {
         let sessions = Sessions::read(&mut from).unwrap();
         assert!(from.is_empty());
         let known = |sequence| match sessions.known(token(sequence, 0), true) {
-            super::super::TokenStatus::Done(recorded) => Some((recorded.slot.0, recorded.old, recorded.new)),
+            TokenStatus::Done(recorded) => Some((recorded.slot.0, recorded.old, recorded.new)),
             _ => None,
         };
         let old: Option<Rc<[u8]>> = Some(Rc::from([1; 40]));

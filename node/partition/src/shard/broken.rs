@@ -122,6 +122,11 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.engine.is_forgetful()
     }
 
+    /// Exempts the partitions from this id on, which were created after the shard started.
+    pub fn set_first_new(&self, id: PartitionId) {
+        self.core.first_new.set(Some(self.core.first_new.get().map_or(id, |known| known.min(id))));
+    }
+
     /// Called once every member that the catalogue places here is here or has been replaced.
     pub fn forget_no_more(&self) {
         self.core.engine.forget_no_more();
@@ -163,6 +168,11 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
+    /// Whether a replica of this partition may have been lost here without a trace.
+    pub fn may_have_lost(&self, id: PartitionId) -> bool {
+        self.engine.is_forgetful() && self.first_new.get().is_none_or(|first| id < first)
+    }
+
     async fn accept_loss(&self, broken: &BrokenState) -> Result<Rc<Partition<D, R>>, RecoverError> {
         let id = broken.found.id;
         let bootstrap_record = broken.bootstrap_record.as_ref().filter(|_| broken.is_only);

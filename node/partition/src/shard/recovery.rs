@@ -64,6 +64,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             }
         }
         meta.sessions.shrink(self.hub.config.outcomes_bytes_max);
+        meta.sessions.limit(usize::MAX);
         Ok(RecoveredMember { bootstrap_record, row, membership, meta, split })
     }
 

@@ -72,7 +72,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let Some(broken) = broken.get(&id) else {
             let may_have_been_here =
                 founders.len() > 1 && founders.iter().any(|founder| founder.member == member.id);
-            let forgets = self.engine.is_forgetful() || self.dropped.borrow().contains(&(id, generation));
+            let forgets = self.may_have_lost(id) || self.dropped.borrow().contains(&(id, generation));
             return if forgets && may_have_been_here { Err(forgotten) } else { Ok(None) };
         };
         if broken.is_protected {
@@ -134,7 +134,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 
     /// Stops the local replica, whose records are gone or now belong to another member.
-    fn retire(&self, id: PartitionId) {
+    pub(super) fn retire(&self, id: PartitionId) {
         if let Some(passed_over) = self.leave(id) {
             passed_over.life.close();
             passed_over.retire();
@@ -171,12 +171,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Whether another member can reuse this replica's data.
-    fn is_sound_copy(&self) -> bool {
+    pub(super) fn is_sound_copy(&self) -> bool {
+        self.is_undamaged_copy() && self.applied() > Slot(0)
+    }
+
+    /// The same, except that it may not have applied anything yet.
+    pub(crate) fn is_undamaged_copy(&self) -> bool {
         let is_settled = {
             let group = self.group.borrow();
             !group.is_log_replica() && !group.is_paused()
         };
         let is_whole = !self.is_damaged() && !self.life.rests() && !self.life.is_over();
-        is_settled && is_whole && self.applied() > Slot(0)
+        is_settled && is_whole
     }
 }

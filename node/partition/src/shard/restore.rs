@@ -135,7 +135,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Whether a replica of this partition may have existed here and been replaced. Its group must not be restored
     /// twice.
     fn may_have_had(&self, id: PartitionId, generation: Generation) -> bool {
-        self.engine.is_forgetful()
+        self.may_have_lost(id)
             || self.broken.borrow().contains_key(&id)
             || self.dropped.borrow().contains(&(id, generation))
     }

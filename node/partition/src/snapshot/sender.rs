@@ -4,6 +4,7 @@
 //! acknowledges all earlier pieces. If the receiver has announced a window, the sender reads ahead and keeps that many
 //! bytes in flight. Entries applied after the snapshot go into a [backlog](crate::replication::backlog).
 
+use crate::format::metadata::Metadata;
 use crate::message::{Body, PieceDelta, SnapshotEnd, SnapshotPiece};
 use crate::mutants;
 use crate::partition::{Partition, component};
@@ -21,6 +22,8 @@ use std::time::Duration;
 pub(crate) const WINDOW_ANNOUNCEMENT: Slot = Slot(u64::MAX);
 /// Maximum pieces in flight per transfer.
 pub(crate) const WINDOW_PIECES_MAX: usize = 64;
+/// A piece must fit into a 16 MiB message. Only the largest state beside a huge item exceeds this.
+const PIECE_BYTES_MAX: u64 = 15 * 1024 * 1024;
 /// A piece of an incremental snapshot covers at most this many times the data of a full one.
 const DELTA_PAGES_MAX: usize = 8;
 /// A snapshot stays pinned this long after the last request.
@@ -113,7 +116,11 @@ impl<D: Disk, R: Runtime> Pin<D, R> {
         let PieceContent { items, delta, covered_bytes, next } = content;
         let last = self.pinned.take_if(|_| next.is_none()).map(|_| self.end.clone());
         let number = self.requested + self.in_flight.len() as u64;
-        let piece = SnapshotPiece { base: self.base, number, items, delta, last };
+        let mut piece = SnapshotPiece { base: self.base, number, items, delta, last };
+        let excess_bytes = piece.bytes().saturating_sub(PIECE_BYTES_MAX) as usize;
+        if let Some(end) = piece.last.as_mut().filter(|_| excess_bytes > 0) {
+            end.state = Metadata::shorten(&end.state, excess_bytes);
+        }
         (self.lower, self.unpaid_bytes) = (next.unwrap_or_default(), piece.bytes());
         self.in_flight.push_back(UnackedPiece {
             piece: piece.clone(),

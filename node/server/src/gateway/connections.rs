@@ -24,6 +24,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, oneshot};
 
+/// Stands for the region of a peer that was removed. No pairing has this name, so all its requests are denied.
+pub const REMOVED: &str = "(removed)";
 /// Timeout of name resolution and handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum interval between handshakes with one gateway.
@@ -84,7 +86,9 @@ impl Connections {
     /// Finds the one region whose CA has certified the peer as a node, or closes the connection.
     fn authenticate(&self, connection: &Connection) {
         let (verifiers, mut regions) = (self.verifiers.borrow(), self.regions.borrow_mut());
-        let mut matching = verifiers.iter().filter(|(_, verifier)| verifier.accepts(connection));
+        let matching = verifiers.iter().filter(|(_, verifier)| verifier.accepts(connection));
+        let (removed, paired): (Vec<_>, Vec<_>) = matching.partition(|(region, _)| *region == REMOVED);
+        let mut matching = if paired.is_empty() { removed } else { paired }.into_iter();
         let before = regions.remove(&connection.id());
         match (matching.next(), matching.next()) {
             (Some((region, _)), None) if before.is_none_or(|before| before == *region) => {

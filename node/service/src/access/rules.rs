@@ -36,14 +36,14 @@ pub(crate) enum Rule {
 pub(crate) fn rule(kind: Kind) -> Rule {
     use Kind::*;
     match kind {
-        Hello | Ping | LookUps | AskMetadata | ReadRevocations => Rule::Anyone,
+        Hello | Ping | LookUps | AskMetadata | ReadRevocations | AskCatchUp => Rule::Anyone,
         Get | Put | Delete | Update | Range | RangeOfIndex | WeighCollection | PartitionStatistics | AskFeed
         | ReadChanges | ListStreamShards | SeekStream | Prepare | Finish | GetTogether | Traced | KeepTrace => Rule::Items,
         CreateTable | CreateTableWith | CreateFullTable | UpdateTable | UpdateTableWith | UpdateFullTable
         | ChangeReplicas | DeleteTable | MakeLedger | ChangeRecovery | CutTable | AskRestore => Rule::Tables,
         ExpelReplica => Rule::Admin,
-        ReplicaCall => Rule::Node,
-        GlobalTable | ReplicaReply => Rule::Never,
+        ReplicaCall | AskKeyProof => Rule::Node,
+        GlobalTable | ReplicaReply | CatchUp | KeyProof | Rejoining => Rule::Never,
         Watch | CompareMaps | AskLed | PartitionState | DescribeCluster | DescribeHealth | AskArchive
         | AskSettings | AskHeat | AskClock | AskVersions | FindTrace | AskSlowest | ReadSamples
         | AskEncryption | AppendAudit => Rule::Monitor,

@@ -6,7 +6,7 @@ use crate::service::Service;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ClusterId;
-use evenkeel_wire::message::{Done, RegionError, RegionRequest};
+use evenkeel_wire::message::{Done, REGION_REMOVED, RegionError, RegionRequest};
 use evenkeel_wire::{Frame, decode, frame};
 use std::rc::Rc;
 
@@ -32,7 +32,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         drop(envelope);
         check_size(&call.request)?;
         let _reservation = self.gateway.inbound.reserve(&region, &call)?;
-        let pairings = self.pairings_for(&region, call.table.as_deref()).await?;
+        let pairings = self.pairings_for(&region, call.table.as_deref()).await;
+        let is_removed =
+            self.pairings().is_some_and(|known| known.removed.iter().any(|former| former.cluster == from));
+        if is_removed && to == self.identity.cluster {
+            return Err(RegionError::Denied(REGION_REMOVED.to_owned()));
+        }
+        let pairings = pairings?;
         let (peer, own) = (&pairings.peers[&region], pairings.name().unwrap_or_default());
         if from != peer.cluster {
             return Err(outdated(own, &region));

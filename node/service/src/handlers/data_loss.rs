@@ -1,5 +1,5 @@
-//! Replicas that lost acknowledged data to WAL corruption. They are rebuilt from other replicas, if any. A sole replica
-//! resumes without the data once an operator accepts the loss.
+//! Replicas that lost acknowledged data to WAL corruption. They are rebuilt from other replicas, if any. A sole replica,
+//! or the last of three, resumes without the data once an operator accepts the loss.
 
 use super::control::only_from;
 use crate::response::{Rejection, malformed, reply};
@@ -9,10 +9,12 @@ use bytes::Bytes;
 use evenkeel_control::commands::partition_row;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{PartitionId, ShardAddr, encode_item};
-use evenkeel_partition::{BrokenReplica, RecoverError};
-use evenkeel_wire::message::{AcceptLoss, Done, LossAccepted, Rejoin};
-use evenkeel_wire::{Frame, RefusalCode, decode};
+use evenkeel_model::{PartitionId, ReplicaDescriptor, ShardAddr, encode_item};
+use evenkeel_partition::{BrokenReplica, Partition, RecoverError};
+use evenkeel_wire::message::{
+    AcceptLoss, Done, LossAccepted, PartitionState, Rejoin, Rejoining, ReplicaState,
+};
+use evenkeel_wire::{Frame, Refusal, RefusalCode, decode};
 use std::rc::Rc;
 
 /// Explains why a replica rejects requests, and how it is handled.
@@ -45,6 +47,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         if self.control()?.rejoin(at, asked.incarnation.into()).await? {
             return Ok(reply(&frame.header, &Done {}));
         }
+        if let Some(first_new) = self.control()?.first_new_partition(at, asked.incarnation.into()).await? {
+            return Ok(reply(&frame.header, &Rejoining { first_new }));
+        }
         Err(Rejection::new(RefusalCode::Overloaded, format!("the replicas on {at} are being replaced")))
     }
 
@@ -52,6 +57,15 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) async fn accept_loss(self: &Rc<Self>, frame: &Frame) -> Result<Bytes, Rejection> {
         let asked = decode::<AcceptLoss>(frame).map_err(malformed)?;
         let id = PartitionId::from(&asked.partition);
+        let is_replicated =
+            |one: &Rc<Partition<D, R>>| one.row().id == id && one.redirect().members.places.len() > 1;
+        if let Some(last) = self.shard.partitions().into_iter().find(is_replicated) {
+            Box::pin(self.check_others_lost(&last)).await?;
+            let slot = Box::pin(self.shard.resume_alone(id, last.row().generation)).await?;
+            tracing::warn!("partition {id} resumes from its last replica, at slot {slot}");
+            let lost = format!("any writes after slot {slot} that only its lost replicas had");
+            return Ok(reply(&frame.header, &LossAccepted { lost }));
+        }
         let copy = self.shard.broken_copy(id);
         if copy.is_none_or(|copy| copy.member.is_none()) {
             self.describe_again(id, copy.is_some()).await?;
@@ -68,6 +82,57 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             self.start_control();
         }
         Ok(reply(&frame.header, &LossAccepted { lost }))
+    }
+
+    /// Fails unless the catalogue lists a replica here, and no other member that either knows of can ever return.
+    async fn check_others_lost(self: &Rc<Self>, last: &Partition<D, R>) -> Result<(), Rejection> {
+        let (id, own, members) = (last.row().id, self.identity.place, last.redirect().members);
+        for member in members.descriptors().filter(|member| member.place != own) {
+            self.check_lost(last.row(), member).await?;
+        }
+        if id == PartitionId::CATALOGUE {
+            let text = "the catalogue cannot resume from one replica; use `evenkeel recover` (docs/disaster-recovery.md)";
+            return Err(Rejection::new(RefusalCode::Invalid, text));
+        }
+        let row = self.row_of(id).await?;
+        // The members of a child partition appear when their parents apply the split.
+        if last.is_removed() || row.unmade.len() > 1 || row.replicas.iter().all(|member| member.place != own)
+        {
+            return Err(RecoverError::HasOthers(id).into());
+        }
+        for &member in row.replicas.iter().filter(|member| member.place != own) {
+            self.check_lost(&row, member).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_lost(
+        self: &Rc<Self>,
+        row: &PartitionRow,
+        member: ReplicaDescriptor,
+    ) -> Result<(), Rejection> {
+        let (id, node) = (row.id, member.place.node);
+        if self.identity.nodes.is_gone(node) {
+            return Ok(());
+        }
+        let request = PartitionState { partition: id, generation: row.generation };
+        let Some(response) = self.ask_shard(member.place, &request).await else {
+            let text = format!(
+                "node {node} is unreachable, and may still have partition {id}; start or replace it first"
+            );
+            return Err(Rejection::new(RefusalCode::Invalid, text));
+        };
+        let is_lost = match (decode::<Refusal>(&response), decode::<ReplicaState>(&response)) {
+            // A quarantined replica votes again once it is released.
+            (Ok(refusal), _) => {
+                u16::from(refusal.code) == RefusalCode::WrongPartition as u16
+                    && !refusal.message.contains("quarantined")
+            }
+            // A replacement that was created, but has received nothing.
+            (_, Ok(state)) => state.member != member.member.0 && state.end.0 == 0,
+            _ => false,
+        };
+        if is_lost { Ok(()) } else { Err(RecoverError::HasOthers(id).into()) }
     }
 
     /// Restores a sole replica's partition description if that was lost too. Recreates the replica if nothing is left.

@@ -4,7 +4,9 @@ use crate::response::{Rejection, malformed, reply};
 use crate::service::Service;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_wire::message::{ArchiveKeyState, AskEncryption, ChangeKeys, EncryptionState, NodeKeyState};
+use evenkeel_wire::message::{
+    ArchiveKeyState, AskEncryption, ChangeKeys, EncryptionState, KeyProof, NodeKeyState,
+};
 use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::pin::Pin;
 
@@ -21,6 +23,15 @@ pub trait KeyManager: Send + Sync {
 
     /// Makes a change durable.
     fn change(&self, change: ChangeKeys) -> KeyFuture<'_, Result<(), String>>;
+
+    /// Wraps a public constant with the root key.
+    fn proof(&self) -> KeyFuture<'_, Result<String, String>>;
+
+    /// Whether the root key unwraps another node's proof; `None` while the key is unavailable.
+    fn accepts(&self, proof: String) -> KeyFuture<'_, Option<bool>>;
+
+    /// Reports that the cluster has accepted the node, which may create the archive's keys from now on.
+    fn confirm(&self);
 }
 
 impl<D: Disk, R: Runtime> Service<D, R> {
@@ -34,6 +45,16 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         }
         state.node = keys.map(|keys| keys.node_state());
         Ok(reply(&frame.header, &state))
+    }
+
+    pub(super) async fn key_proof(&self, frame: &Frame) -> Result<Bytes, Rejection> {
+        let wrapped = match &self.node.keys {
+            Some(keys) => {
+                Some(keys.proof().await.map_err(|reason| Rejection::new(RefusalCode::Overloaded, reason))?)
+            }
+            None => None,
+        };
+        Ok(reply(&frame.header, &KeyProof { wrapped }))
     }
 
     pub(super) async fn change_keys(&self, frame: &Frame) -> Result<Bytes, Rejection> {

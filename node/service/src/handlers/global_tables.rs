@@ -8,7 +8,7 @@ use crate::service::Service;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_wire::message::{
-    ChangeReplicas, ExpelReplica, GlobalTable, Redirect, ReplicaCall, ReplicaReply,
+    AskCatchUp, ChangeReplicas, ExpelReplica, GlobalTable, Redirect, ReplicaCall, ReplicaReply,
 };
 use evenkeel_wire::{Frame, Refusal, RefusalCode, decode};
 use std::rc::Rc;
@@ -27,6 +27,11 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             .expel_replica(&request.table, &request.region, table_timeout(&frame.header))
             .await?;
         Ok(reply(&frame.header, &GlobalTable { row: row.encode() }))
+    }
+
+    pub(super) async fn catch_up(&self, frame: &Frame) -> Result<Bytes, Rejection> {
+        let request = AskCatchUp::from(decode::<AskCatchUp>(frame).map_err(malformed)?);
+        Ok(reply(&frame.header, &self.control()?.catch_up(request).await?))
     }
 
     pub(super) async fn replica_call(&self, frame: &Frame) -> Result<Bytes, Rejection> {

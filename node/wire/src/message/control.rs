@@ -234,7 +234,7 @@ pub struct DropPartition {
 }
 
 /// A shard whose WAL lost records requests replacement of the replicas that may be affected. Returns [`Done`] once all
-/// its replicas are intact, and is rejected as overloaded until then.
+/// its replicas are intact. Until then it returns [`Rejoining`], or is rejected as overloaded.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Rejoin {
     /// The shard.
@@ -243,7 +243,14 @@ pub struct Rejoin {
     pub incarnation: u64,
 }
 
-/// Lets a partition's sole replica resume despite losing acknowledged data. Must be sent to that replica's shard.
+/// The response to [`Rejoin`] while replicas are being replaced.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct Rejoining {
+    /// Partitions from this id on were created after the shard started, so it cannot have lost them.
+    pub first_new: PartitionId,
+}
+
+/// Lets a partition's only remaining replica resume despite losing acknowledged data. Must be sent to that replica's shard.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct AcceptLoss {
     /// The partition.

@@ -27,6 +27,17 @@ pub struct AskEncryption {
     pub is_cluster_wide: bool,
 }
 
+/// Asks a node for a [`KeyProof`].
+#[derive(Archive, Serialize, Clone, Copy, Debug)]
+pub struct AskKeyProof {}
+
+/// A public constant, wrapped with a node's root key. Only a node with that key can unwrap it.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct KeyProof {
+    /// Its text form; `None` if the node is not encrypted.
+    pub wrapped: Option<String>,
+}
+
 /// Changes keys. Returns the node's [`EncryptionState`] once the change is durable.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeKeys {
@@ -58,7 +69,7 @@ pub struct NodeKeyState {
     pub root_key: String,
     /// The ids of its data keys. The last encrypts new writes.
     pub data_keys: Vec<u32>,
-    /// Why it could not be saved.
+    /// Why it could not be saved, or would not open at a restart.
     pub failure: Option<String>,
 }
 

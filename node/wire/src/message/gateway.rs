@@ -26,6 +26,9 @@ impl From<&ArchivedTrafficClass> for TrafficClass {
     }
 }
 
+/// The text of the [`RegionError::Denied`] by which a former peer learns of its removal. It must not change.
+pub const REGION_REMOVED: &str = "an operator of that region has removed this one";
+
 /// Why a request to another region got no response from its handler.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RegionError {

@@ -45,6 +45,26 @@ pub struct GlobalTable {
     pub row: Vec<u8>,
 }
 
+/// Asks whether this region has the recent writes of the others, in all global tables. Returns [`CatchUp`].
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
+pub struct AskCatchUp {
+    /// A greater replication lag counts as behind.
+    pub lag_ms_max: u64,
+    /// So does a lag that was measured longer ago.
+    pub age_ms_max: u64,
+}
+
+/// The response to [`AskCatchUp`]. It names no tables or addresses, so every application may see it.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default)]
+pub struct CatchUp {
+    /// The name of this region, if it has one.
+    pub region: Option<String>,
+    /// Whether a table lacks writes of a reachable region, or is fenced.
+    pub is_behind: bool,
+    /// The regions from which replication is interrupted.
+    pub interrupted: Vec<String>,
+}
+
 /// A call from another region's control plane. Returns [`ReplicaReply`]. Duplicates are harmless.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct ReplicaCall {
@@ -82,7 +102,7 @@ pub enum ReplicaReply {
 
 crate::kinds!(
     ChangeReplicas => ChangeReplicas, ExpelReplica => ExpelReplica, GlobalTable => GlobalTable,
-    ReplicaCall => ReplicaCall, ReplicaReply => ReplicaReply,
+    ReplicaCall => ReplicaCall, ReplicaReply => ReplicaReply, AskCatchUp => AskCatchUp, CatchUp => CatchUp,
 );
 
 macro_rules! from_archived {
@@ -95,4 +115,4 @@ macro_rules! from_archived {
         }
     )*};
 }
-from_archived!(ChangeReplicas, ReplicaCall, ReplicaReply);
+from_archived!(AskCatchUp, CatchUp, ChangeReplicas, ReplicaCall, ReplicaReply);

@@ -12,7 +12,7 @@ use evenkeel_wire::message::{AcceptLoss, LossAccepted};
 use evenkeel_wire::{RefusalCode, decode};
 use std::sync::Arc;
 
-/// Lets a partition's only replica resume without its lost data. Returns a description of the loss.
+/// Lets a partition's only remaining replica resume without its lost data. Returns a description of the loss.
 ///
 /// # Errors
 /// [`Error::Seeds`] if no node responds; [`Error::Invalid`] if nothing is lost, or other replicas have the data.
@@ -39,11 +39,14 @@ pub async fn accept_loss(config: ClientConfig, partition: PartitionId) -> Result
     let shards =
         nodes.iter().flat_map(|node| (0..node.shards).map(move |shard| Target::of(node, ShardId(shard))));
     let mut answer = Err(Error::invalid(format!("no replica of partition {partition} has lost data")));
+    let mut has_reason = false;
     for target in shards.flatten() {
         match ask(&dialer, &target, partition).await {
             Ok(None) => {}
             Ok(Some(lost)) => return Ok(lost),
-            Err(error) => answer = Err(error),
+            // Every shard without the last replica says that there are others. Any other reason tells more.
+            Err(error) if has_reason && error.to_string().contains("has other replicas") => {}
+            Err(error) => (answer, has_reason) = (Err(error), true),
         }
     }
     answer

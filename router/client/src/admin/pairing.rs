@@ -4,7 +4,7 @@ use crate::admin::control::control_requests;
 use crate::client::Client;
 use evenkeel_caller::Error;
 use evenkeel_model::catalogue::pairing::{
-    LOCAL_REGION_SETTING, LocalRegion, PEER_REGION_PREFIX, Pairings, PeerRegion,
+    LOCAL_REGION_SETTING, LocalRegion, PEER_REGION_PREFIX, Pairings, PeerRegion, REMOVED_REGION_PREFIX,
 };
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{PingRegion, RegionError, RegionPong};
@@ -25,7 +25,17 @@ impl Client {
     /// Adds or replaces a pairing.
     pub async fn pair_region(&self, peer: &PeerRegion) -> Result<(), Error> {
         let name = format!("{PEER_REGION_PREFIX}{}", peer.name);
-        self.change_security(&name, Some(peer.encode()), None).await.map(drop)
+        self.change_security(&name, Some(peer.encode()), None).await?;
+        self.set_region_removed(peer, false).await
+    }
+
+    /// Sets whether a region is told, once it is unpaired, that its replicas were removed.
+    pub async fn set_region_removed(&self, peer: &PeerRegion, is_removed: bool) -> Result<(), Error> {
+        let name = format!("{REMOVED_REGION_PREFIX}{}", peer.cluster);
+        if is_removed || self.security_row(&name).await?.is_some() {
+            self.change_security(&name, is_removed.then(|| peer.encode()), None).await?;
+        }
+        Ok(())
     }
 
     /// Removes a pairing, if it exists. The gateways close their connections with that region.

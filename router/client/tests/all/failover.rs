@@ -115,3 +115,35 @@ async fn a_region_without_the_table_is_skipped_and_hides_no_outage() {
     eu.client().await.delete_table("ships").await.unwrap();
     assert!(matches!(client.write(put).await, Err(Error::Overloaded { .. })));
 }
+
+#[tokio::test]
+async fn a_region_is_used_only_once_it_has_caught_up() {
+    use evenkeel_wire::{Kind, message::CatchUp};
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    let (us, eu, probes) = (region().await, region().await, Arc::new(AtomicU32::new(0)));
+    let counter = probes.clone();
+    us.intercept(move |request| {
+        if request.kind() != Some(Kind::AskCatchUp) {
+            return Some(request);
+        }
+        // First it is behind, then cut off from the region in use, then only from a third one.
+        let count = counter.fetch_add(1, Ordering::Relaxed);
+        let interrupted = vec![if count == 6 { "eu" } else { "ap" }.to_owned()];
+        request.send(request.reply(&CatchUp {
+            region: Some("us".to_owned()),
+            is_behind: count < 6,
+            interrupted,
+        }));
+        None
+    });
+    let client = connect(&[("us", us.config()), ("eu", eu.config())]).await.unwrap();
+    let back = async {
+        while client.active_region() != "us" {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), back).await.unwrap();
+    assert_eq!(probes.load(Ordering::Relaxed), 8);
+}

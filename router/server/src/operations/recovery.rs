@@ -70,12 +70,17 @@ pub(super) async fn look(
     table: &str,
     change: Option<RecoveryChange>,
 ) -> Result<ContinuousBackups, ApiError> {
+    let is_change = change.is_some();
     let asked = call.client.within(CHANGED_WITHIN).recovery(table, change).await;
     let recovery = asked.map_err(|error| backing_up(table, error))?;
     let mut backups = ContinuousBackups { are_kept: true, days: recovery.days, ..Default::default() };
     if let (Some(earliest_ms), Some(latest_ms)) = (recovery.earliest_ms, recovery.latest_ms) {
         let list = async |folder: String, after: String| archive.store.list(&folder, &after).await;
-        let lacking = lacking((archive.cluster, recovery.table), list).await.map_err(store_error)?;
+        let lacking = match lacking((archive.cluster, recovery.table), list).await {
+            // The change is committed, so the response only goes without the window.
+            Err(_) if is_change => return Ok(backups),
+            lacking => lacking.map_err(store_error)?,
+        };
         let (window, gaps) = cut_out((earliest_ms, latest_ms), lacking);
         (backups.window, backups.gaps) = (window, gaps);
     }

@@ -2,7 +2,7 @@
 
 use super::Call;
 use super::tables::changing;
-use crate::response::api_error;
+use crate::response::{after_commit, api_error};
 use evenkeel_client::Error;
 use evenkeel_client::global_tables::{GlobalTableRow, Overrides, ReplicaChange};
 use evenkeel_dynamodb::request::{IndexUpdate, ReplicaAction, ReplicaUpdate, UpdateTable};
@@ -105,14 +105,17 @@ pub(super) async fn apply(call: &Call<'_>, request: &UpdateTable) -> Result<(), 
             ReplicaAction::Disassociate => ReplicaChange::Disassociate(region),
         });
     let protection = request.disassociation_protection.map(ReplicaChange::SetDisassociationProtection);
-    for change in updates.chain(protection) {
-        call.client.change_replicas(&request.table, change).await.map_err(|error| match error {
+    for (index, change) in updates.chain(protection).enumerate() {
+        let changed = call.client.change_replicas(&request.table, change).await.map_err(|error| match error {
             Error::TableInUse { .. } => api_error(error),
             Error::Internal { message } if message.contains("unknown request kind") => ApiError::validation(
                 "ReplicaUpdates requires a newer release on the nodes; upgrade them, then run `evenkeel rollout --finish`",
             ),
             error => changing(&request.table, error),
-        })?;
+        });
+        changed.map_err(
+            |error| if index > 0 || request.changes_table() { after_commit(error) } else { error },
+        )?;
     }
     Ok(())
 }

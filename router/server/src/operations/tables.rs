@@ -3,7 +3,7 @@
 use super::batch::all;
 use super::stream_tags::StreamTags;
 use super::{Call, backups, encryption, policies, replicas, respond, restores};
-use crate::response::{ApiResponse, api_error};
+use crate::response::{ApiResponse, after_commit, api_error};
 use evenkeel_client::{
     Client, CreateTable, Error, FeaturesChange, IndexCapacity, IndexChange, StreamChange, TableChange,
 };
@@ -20,6 +20,23 @@ use std::time::Duration;
 const NAMES_AT_ONCE: usize = 100;
 /// How long a description waits for the counts of local indexes.
 const LOCAL_COUNTS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Whether a description fails if one of its details cannot be read.
+#[derive(Clone, Copy)]
+enum Details {
+    Required,
+    /// It confirms a committed change. What cannot be read is left out, or counted as 0.
+    Optional,
+}
+
+impl Details {
+    fn check<T: Default>(self, read: Result<T, ApiError>) -> Result<T, ApiError> {
+        match self {
+            Details::Required => read,
+            Details::Optional => Ok(read.unwrap_or_default()),
+        }
+    }
+}
 
 /// CreateTable.
 pub async fn create(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
@@ -67,7 +84,7 @@ pub(super) async fn make(call: &Call<'_>, request: request::CreateTable) -> Resu
         }
     };
     let row = made.map_err(failure)?;
-    encryption::store(call, &row, sse.as_ref()).await?;
+    encryption::store(call, &row, sse.as_ref()).await.map_err(after_commit)?;
     Ok(row)
 }
 
@@ -77,8 +94,9 @@ pub(super) async fn created(
     row: &TableRow,
     source: RestoreSource<'_>,
 ) -> Result<ApiResponse, ApiError> {
-    let indexes = figures(call.client, row).await?;
-    let sse_key = encryption::key_of(call, row).await?;
+    // The table exists, so a detail that cannot be read must not fail the request.
+    let indexes = figures(call.client, row, Details::Optional).await.unwrap_or_default();
+    let sse_key = encryption::key_of(call, row).await.unwrap_or_default();
     let table = TableDescription { indexes: &indexes, source, sse_key: sse_key.as_deref(), ..bare(row) };
     Ok(table_answer("TableDescription", call, &table))
 }
@@ -116,7 +134,7 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         // The first replica enables the stream.
         row = named_row(call.client, &request.table).await.unwrap_or(row);
     }
-    describe_as("TableDescription", call, &row).await
+    describe_as("TableDescription", call, &row, Details::Optional).await
 }
 
 /// Applies what UpdateTable changes besides replicas, and returns the new row.
@@ -146,7 +164,7 @@ async fn change_table(
         }
         error => changing(name, error),
     })?;
-    encryption::store(call, &row, request.encryption.as_ref()).await?;
+    encryption::store(call, &row, request.encryption.as_ref()).await.map_err(after_commit)?;
     Ok(row)
 }
 
@@ -182,15 +200,23 @@ async fn hidden_tables(client: &Client, table: &TableRow) -> Result<Vec<Option<T
 }
 
 /// The throughput and statistics of a table's global indexes, in order.
-async fn figures(client: &Client, table: &TableRow) -> Result<Vec<IndexStatistics>, ApiError> {
+async fn figures(
+    client: &Client,
+    table: &TableRow,
+    details: Details,
+) -> Result<Vec<IndexStatistics>, ApiError> {
     let hidden = hidden_tables(client, table).await?;
-    let figures = all(hidden.iter().map(|index| figures_of(client, index.as_ref()))).await;
+    let figures = all(hidden.iter().map(|index| figures_of(client, index.as_ref(), details))).await;
     figures.into_iter().collect()
 }
 
-async fn figures_of(client: &Client, index: Option<&TableRow>) -> Result<IndexStatistics, ApiError> {
+async fn figures_of(
+    client: &Client,
+    index: Option<&TableRow>,
+    details: Details,
+) -> Result<IndexStatistics, ApiError> {
     let Some(index) = index else { return Ok(IndexStatistics::default()) };
-    let (items, bytes) = counts(client, index).await?;
+    let (items, bytes) = details.check(counts(client, index).await)?;
     Ok(IndexStatistics {
         throughput: index.throughput,
         warm: Some(index.warm()),
@@ -213,15 +239,22 @@ pub(super) async fn counts(client: &Client, table: &TableRow) -> Result<(u64, u6
 }
 
 /// The response that describes a table, as its member `name`.
-async fn describe_as(name: &str, call: &Call<'_>, row: &TableRow) -> Result<ApiResponse, ApiError> {
-    let global = replicas::of_table(call, &row.name).await?;
-    let ((items, bytes), indexes) = (counts(call.client, row).await?, &figures(call.client, row).await?);
+async fn describe_as(
+    name: &str,
+    call: &Call<'_>,
+    row: &TableRow,
+    details: Details,
+) -> Result<ApiResponse, ApiError> {
+    let global = details.check(call.client.replica_row(&row.name).await.map_err(api_error))?;
+    let global = global.filter(|global| global.is_global() || global.is_fenced());
+    let (items, bytes) = details.check(counts(call.client, row).await)?;
+    let indexes = &details.check(figures(call.client, row, details).await)?;
     // The sample can be throttled like any read, which must not fail the description.
     let local_indexes =
         &call.client.within(LOCAL_COUNTS_TIMEOUT).local_index_counts(row, items).await.unwrap_or_default();
-    let source = restores::source_arn(call, row).await?;
+    let source = details.check(restores::source_arn(call, row).await)?;
     let source = RestoreSource { table: source.as_deref(), backup: None };
-    let sse_key = encryption::key_of(call, row).await?;
+    let sse_key = details.check(encryption::key_of(call, row).await)?;
     let (sse_key, global) = (sse_key.as_deref(), global.as_ref());
     Ok(table_answer(
         name,
@@ -307,7 +340,7 @@ pub async fn describe_time_to_live(call: &Call<'_>) -> Result<ApiResponse, ApiEr
 pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::DescribeTable::parse).await?;
     let row = named_row(call.client, &request.table).await?;
-    describe_as("Table", call, &row).await
+    describe_as("Table", call, &row, Details::Required).await
 }
 
 /// ListTables, filtered by the caller's permissions.
@@ -373,7 +406,7 @@ mod tests {
         client.delete_table(&index.name).await.unwrap();
         assert_eq!(index.status, TableStatus::Active);
         assert!(matches!(client.table_counts(&index).await, Err(Error::TableNotFound { .. })));
-        let figures = figures_of(&client, Some(&index)).await.unwrap();
+        let figures = figures_of(&client, Some(&index), Details::Required).await.unwrap();
         assert_eq!((figures.items, figures.bytes), (0, 0));
     }
 }

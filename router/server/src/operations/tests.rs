@@ -333,3 +333,23 @@ fn a_sender_who_gives_up_after_a_second_observed_a_failure() {
     let lost = Tally { failed: 1, lost: 1, ..Tally::default() };
     assert_eq!(observed(&throughput).all, [done(0), lost]);
 }
+
+#[tokio::test]
+async fn a_committed_update_succeeds_although_its_items_cannot_be_counted() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    create_table(&client, "ships", "pk").await;
+    cluster.intercept(|request| {
+        if request.kind() != Some(Kind::PartitionStatistics) {
+            return Some(request);
+        }
+        request.send(
+            request.reply(&evenkeel_wire::Refusal::new(evenkeel_wire::RefusalCode::Damaged, "injected")),
+        );
+        None
+    });
+    assert_eq!(answer(&client, Operation::DescribeTable, r#"{"TableName":"ships"}"#).await.0, 500);
+    let update = r#"{"TableName":"ships","DeletionProtectionEnabled":true}"#;
+    let (status, body) = answer(&client, Operation::UpdateTable, update).await;
+    assert!(status == 200 && body.contains(r#""DeletionProtectionEnabled":true"#), "{body}");
+}

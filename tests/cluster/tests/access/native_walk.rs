@@ -25,7 +25,7 @@ const MANAGERS: &str = "admin router all manager";
 
 /// The kinds whose rule does not depend on their body.
 const BY_ROLE: [(&str, &str); 10] = [
-    (EVERYONE, "Hello LookUps AskMetadata ReadRevocations"),
+    (EVERYONE, "Hello LookUps AskMetadata ReadRevocations AskCatchUp"),
     ("admin router node all reader writer manager other", "KeepTrace"),
     ("admin router all reader writer manager other", "MakeLedger"),
     (
@@ -44,7 +44,7 @@ const BY_ROLE: [(&str, &str); 10] = [
     ),
     (
         "node",
-        "CallRegion PollRegionCall CreatePartition DropPartition RegisterNode ReplaceMember Rejoin GrowGroup TakeBack PassLead SplitPartition \
+        "AskKeyProof CallRegion PollRegionCall CreatePartition DropPartition RegisterNode ReplaceMember Rejoin GrowGroup TakeBack PassLead SplitPartition \
          ShardReport HealthReport ShardWishes RequestBatch ArchiveUpTo BeginWithContent RenewSettings RenewDuties \
          ConfigureReplication \
          TakeChanges ToPartition AskPartitionReport ReplicaCall Join",

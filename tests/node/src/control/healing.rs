@@ -731,3 +731,22 @@ fn a_member_that_is_gone_from_a_shard_that_is_up_is_replaced_there() {
     cluster.pass(SECOND);
     assert_eq!(machine.serving(id).map(|copy| copy.counts().items), Some(2));
 }
+
+#[test]
+fn a_shard_that_returns_without_its_replicas_is_not_waited_for() {
+    let mut cluster = with_table();
+    let lost = cluster.machine(5).shard.partitions().iter().map(|one| one.row().clone()).collect::<Vec<_>>();
+    cluster.kill(5);
+    cluster.pass(6 * SECOND);
+    cluster.start(5);
+    for row in lost {
+        cluster.run(cluster.machine(5).shard.drop_partition(row.id, row.generation, None)).unwrap();
+    }
+    assert!(!all(&cluster, 7, is_copy), "log replicas stand in");
+    cluster.run(cluster.control().rejoin(place(5), 1)).unwrap();
+    assert!(
+        cluster.until(20 * SECOND, |cluster| all(cluster, 7, is_copy)).is_some(),
+        "{:?}",
+        groups(&cluster)
+    );
+}

@@ -2,10 +2,11 @@
 
 use crate::harness::{SECOND, holds_unless};
 use crate::partition::world::*;
+use evenkeel_expression::ConditionView;
 use evenkeel_host::Runtime;
 use evenkeel_model::item::{ReturnContent, stored_item_bytes};
 use evenkeel_model::{AttributeValue, Attributes, encode_item};
-use evenkeel_partition::{RequestToken, WriteError, WriteOptions, Written, mutants};
+use evenkeel_partition::{Change, Outcome, RequestToken, WriteError, WriteOptions, Written, mutants};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -144,5 +145,105 @@ fn a_leader_that_has_a_write_only_from_a_snapshot_does_not_repeat_it() {
         world.partition(leader).transfer(Some(descriptor(behind).member));
         assert!(world.until(5 * SECOND, |world| world.partition(behind).serves()));
         increment(&mut world, behind, 2) == 2
+    });
+}
+
+fn attempt(sequence: u64, is_repeated: bool) -> WriteOptions<'static> {
+    WriteOptions { token: Some(token(sequence)), is_repeated, ..WriteOptions::default() }
+}
+
+/// A group that keeps 16 outcomes.
+fn forgetful_world(mutants: &'static [evenkeel_host::Mutant]) -> World {
+    let world = World::tuned(5, 0, None, |_, core| core.outcomes_bytes_max = 1024);
+    world.runtime.set_mutants(mutants);
+    world
+}
+
+fn increment(world: &mut World, sequence: u64, is_repeated: bool) -> Result<Written, WriteError> {
+    let leader = world.leader();
+    let partition = world.partition(leader);
+    world
+        .run(5 * SECOND, async move { add_one(&partition, &[11], attempt(sequence, is_repeated)).await })
+        .unwrap()
+}
+
+#[test]
+fn after_evictions_a_new_retry_succeeds_and_an_old_one_is_not_applied_again() {
+    holds_unless(&[mutants::EVICTED_TOKENS_DROPPED], |mutants| {
+        let mut world = forgetful_world(mutants);
+        let holds = |world: &mut World, unknown| {
+            assert!(matches!(increment(world, 1, true), Err(WriteError::Forgotten)));
+            increment(world, unknown, true).is_ok()
+        };
+        let first = world.leader();
+        let behind = (first + 1) % 3;
+        world.crash(behind);
+        (1..=40).for_each(|sequence| drop(increment(&mut world, sequence, false).unwrap()));
+        let on_leader = holds(&mut world, 101);
+        world.start(behind);
+        world.settle(&[0, 1, 2]);
+        world.pass(5 * SECOND);
+        assert!(world.network.snapshots.get() > 0);
+        world.partition(first).transfer(Some(descriptor(behind).member));
+        assert!(world.until(5 * SECOND, |world| world.partition(behind).serves()));
+        let after_snapshot = holds(&mut world, 102);
+        world.crash(behind);
+        let after_failover = holds(&mut world, 103);
+        world.start(behind);
+        (0..3).for_each(|core| world.crash(core));
+        (0..3).for_each(|core| world.start(core));
+        on_leader && after_snapshot && after_failover && holds(&mut world, 104)
+    });
+}
+
+#[test]
+fn a_first_attempt_that_arrives_after_its_retry_was_evicted_is_not_applied() {
+    holds_unless(&[mutants::RETRY_NOT_MARKED], |mutants| {
+        let mut world = forgetful_world(mutants);
+        let slot = increment(&mut world, 1, true).unwrap().slot;
+        (2..=40).all(|sequence| {
+            increment(&mut world, sequence, false).unwrap();
+            match increment(&mut world, 1, false) {
+                Ok(written) => written.slot == slot,
+                Err(error) => matches!(error, WriteError::Forgotten),
+            }
+        })
+    });
+}
+
+#[test]
+fn a_rejected_retry_is_final_for_its_delayed_first_attempt() {
+    holds_unless(&[mutants::RETRY_NOT_MARKED], |mutants| {
+        let mut world = forgetful_world(mutants);
+        // Returns the holder that made the condition fail.
+        let take_lock = |world: &mut World, core, is_repeated| {
+            let partition = world.partition(core);
+            let write = async move {
+                let program = text_is("free");
+                let condition = Some(ConditionView::check(&program).unwrap());
+                let options =
+                    WriteOptions { condition, return_old_on_failure: true, ..attempt(1, is_repeated) };
+                match partition.write(&[12], Change::Put(&item("mine")), options).await.unwrap() {
+                    Outcome::ConditionFailed { old, .. } => Some(text(&old.unwrap())),
+                    Outcome::Written(_) => None,
+                }
+            };
+            world.run(5 * SECOND, write).unwrap()
+        };
+        let first = world.leader();
+        put(&mut world, first, 12, "theirs").unwrap().unwrap();
+        assert_eq!(take_lock(&mut world, first, true).as_deref(), Some("theirs"));
+        let partition = world.partition(first);
+        let not_a_number = encode_item(&Attributes::from_iter([("count", AttributeValue::Bool(true))]));
+        world.run(5 * SECOND, async move { partition.put(&[11], &not_a_number).await }).unwrap().unwrap();
+        for _ in 0..2 {
+            assert!(matches!(increment(&mut world, 2, true), Err(WriteError::Update(_))));
+        }
+        world.crash(first);
+        let second = world.leader();
+        [11, 12].into_iter().for_each(|key| put(&mut world, second, key, "free").unwrap().unwrap());
+        take_lock(&mut world, second, false).as_deref() == Some("theirs")
+            && get(&mut world, second, 12).flatten().as_deref() == Some("free")
+            && increment(&mut world, 2, false).is_err()
     });
 }

@@ -90,3 +90,21 @@ fn a_member_whose_log_lost_records_is_silent_and_another_one_takes_its_place_the
         assert_eq!(get(&mut world, next, 11), Some(Some("without it".to_owned())), "seed={seed}");
     }
 }
+
+#[test]
+fn the_last_replica_resumes_alone_with_every_entry_that_it_has_accepted() {
+    let (mut world, last) = World::with_leader(3);
+    put(&mut world, last, 11, "chosen").unwrap().unwrap();
+    (0..3).filter(|&core| core != last).for_each(|core| world.crash(core));
+    assert!(!matches!(put(&mut world, last, 12, "accepted"), Some(Ok(()))));
+    let (shard, old) = (world.shard(last), world.partition(last).member());
+    world.run(5 * SECOND, async move { shard.resume_alone(ID, row().generation).await }).unwrap().unwrap();
+    for _ in 0..2 {
+        assert!(world.until(5 * SECOND, |world| world.partition(last).serves()));
+        assert!(world.partition(last).member() > old);
+        assert_eq!([11, 12].map(|key| get(&mut world, last, key).flatten().unwrap()), ["chosen", "accepted"]);
+        put(&mut world, last, 13, "alone").unwrap().unwrap();
+        world.crash(last);
+        world.start(last);
+    }
+}

@@ -83,7 +83,7 @@ impl Operation {
         match result.inspect_err(|error| client.check_error(error)) {
             Ok(returned) => Outcome::Ok { returned },
             Err(Error::ConditionFailed { old, .. }) => {
-                // Partitions do not remember failed conditions, so an earlier attempt in flight may still pass.
+                // Only the failed condition of a retry is logged, so another attempt in flight may still pass.
                 if may_write() {
                     client.sleep(SILENCE).await;
                 }

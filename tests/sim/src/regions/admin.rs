@@ -44,8 +44,13 @@ impl Simulation {
 
     /// Sends one request to the catalogue's leader.
     async fn request(&self, region: usize, message: &impl Message) -> Checked<Frame> {
-        let (operator, leader) = (&self.regions[region].operator, target(self.catalogue_leader(region)?));
-        let response = operator.round_trip(&leader, |out| out.write(message), REQUEST_TIMEOUT_US).await?;
+        self.request_at(region, self.catalogue_leader(region)?, message).await
+    }
+
+    /// Sends one request to a core.
+    pub async fn request_at(&self, region: usize, place: CoreAddr, message: &impl Message) -> Checked<Frame> {
+        let (operator, core) = (&self.regions[region].operator, target(place));
+        let response = operator.round_trip(&core, |out| out.write(message), REQUEST_TIMEOUT_US).await?;
         match refusal(&response) {
             Some((_, reason)) => Err(reason),
             None if response.header.kind == Kind::Redirect as u16 => Err("the leader has changed".to_owned()),

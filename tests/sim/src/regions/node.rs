@@ -91,6 +91,7 @@ async fn open(links: &Rc<Links>) -> Running {
     let (engine, recovery) = opened.expect("these runs damage no disk");
     let archive = ShardArchive::new(None, node.settings.clone(), &engine, runtime.clone());
     let mut config = CoreConfig::new(own, links.clone());
+    config.epoch = links.start.epoch;
     // A follower that was down soon needs a snapshot.
     (config.tail_bytes_max, config.read_back_bytes) = (8 * 1024, 0);
     let shard = Shard::open(engine.clone(), runtime.clone(), config, &recovery);

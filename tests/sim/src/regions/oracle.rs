@@ -159,14 +159,10 @@ impl Oracle {
         };
         let required: Vec<&Evidence<'_>> = writes.iter().filter(is_required).collect();
         let explains = |candidate: &Evidence<'_>| {
-            let mut newer = required.iter().filter(|write| write.supersedes(candidate));
-            match candidate.write.expires_ns {
-                // It may have expired, unless it was overwritten in time.
-                Some(expires_ns) if read.value.is_none() => {
-                    newer.all(|newer| newer.write.wall_ns.1 >= expires_ns)
-                }
-                _ => candidate.write.value == read.value && newer.next().is_none(),
-            }
+            // An expiry removes only its own item, so it explains nothing once that is superseded.
+            let may_have_expired = read.value.is_none() && candidate.write.expires_ns.is_some();
+            (candidate.write.value == read.value || may_have_expired)
+                && !required.iter().any(|write| write.supersedes(candidate))
         };
         let is_earlier = |Evidence { write, .. }: &&Evidence<'_>| {
             write.start_ns < read.end_ns && (write.replica, write.end_ns) != (read.replica, read.end_ns)

@@ -21,6 +21,7 @@ const C: usize = 2;
 const KEY: usize = KEYS - 1;
 
 const LOST_WRITE: &str = "the last writer does not win";
+const RESURRECTION: &str = "a deleted item has returned";
 const ALARM: &str = "verification reports a difference";
 
 /// A mutant, and the schedule that catches it.
@@ -40,7 +41,7 @@ const fn rule(name: &'static str, mutant: Mutant, violation: &'static str, sched
 }
 
 /// All mutants of global tables.
-pub static RULES: [Rule; 17] = [
+pub static RULES: [Rule; 18] = [
     rule("1", partition::VERSION_TIE_KEPT, "the replicas differ", |sim| Box::pin(tie(sim))),
     rule("2", partition::LOCAL_WRITE_BLIND, LOST_WRITE, |sim| Box::pin(overwrite_with_slow_clock(sim))),
     rule("3", partition::NOOP_WRITE_NOT_REPLICATED, LOST_WRITE, |sim| Box::pin(writes_without_effect(sim))),
@@ -49,9 +50,12 @@ pub static RULES: [Rule; 17] = [
     }),
     rule("5a", control::HORIZON_BY_AGE, ALARM, |sim| Box::pin(delete_in_dropped_backlog(sim))),
     rule("5b", control::HORIZON_INBOUND_ONLY, ALARM, |sim| Box::pin(delete_in_dropped_backlog(sim))),
-    rule("6a", partition::FLOOR_IGNORED, ALARM, |sim| Box::pin(replay_after_purge(sim))),
-    rule("6b", partition::FLOOR_LOST_IN_SPLIT, ALARM, |sim| Box::pin(replay_after_purge(sim))),
-    rule("7", partition::TTL_IGNORES_FLOOR, LOST_WRITE, |sim| Box::pin(renewal_during_outage(sim))),
+    rule("6a", partition::FLOOR_IGNORED, RESURRECTION, |sim| Box::pin(replay_after_purge(sim))),
+    rule("6b", partition::FLOOR_LOST_IN_SPLIT, RESURRECTION, |sim| Box::pin(replay_after_purge(sim))),
+    rule("7a", partition::TTL_IGNORES_FLOOR, "a renewed item has expired", |sim| {
+        Box::pin(renewal_during_outage(sim))
+    }),
+    rule("7b", partition::EXPIRY_BEATS_LATER_WRITE, LOST_WRITE, |sim| Box::pin(rewrite_after_expiry(sim))),
     rule("8a", partition::NO_RESYNC_ON_REMOVAL, LOST_WRITE, |sim| Box::pin(half_replicated_write(sim))),
     rule("8b", regions::RESYNC_SKIPS_TOMBSTONES, LOST_WRITE, |sim| Box::pin(delete_in_dropped_backlog(sim))),
     rule("9", partition::EPOCH_IGNORED, LOST_WRITE, |sim| Box::pin(batch_of_removed_replica(sim))),
@@ -84,7 +88,7 @@ impl Rule {
 }
 
 /// Three regions of one node each.
-fn setup() -> Setup {
+pub fn setup() -> Setup {
     Setup {
         sizes: vec![(1, 1); 3],
         partitions: 1,
@@ -197,7 +201,7 @@ async fn replay_after_purge(sim: &Rc<Simulation>) -> Checked {
     });
     split(sim, B).await?;
     sim.sleep(500).await;
-    Ok(())
+    sim.read(B, KEY).await?.map_or(Ok(()), |_| Err(RESURRECTION.to_owned()))
 }
 
 /// B renews a lease in time, which A does not learn until after its expiry.
@@ -208,7 +212,25 @@ async fn renewal_during_outage(sim: &Simulation) -> Checked {
     sim.isolate(A);
     sim.write(B, KEY, Put).await?;
     sim.sleep(5_000).await;
-    Ok(())
+    sim.read(A, KEY).await?.map(drop).ok_or_else(|| "a renewed item has expired".to_owned())
+}
+
+/// A rewrites an expired item without a TTL. The write is still queued when the floor passes the expiry time in B.
+async fn rewrite_after_expiry(sim: &Simulation) -> Checked {
+    start(sim, &[B]).await?;
+    let mark = sim.write(A, KEY, Lease(2)).await?;
+    sim.until_visible(B, KEY, mark).await?;
+    sim.sleep(200).await;
+    sim.isolate(A);
+    sim.sleep(3_000).await;
+    sim.write(A, KEY, Put).await?;
+    sim.reconnect(A);
+    sim.cut(A, B, Cut::Rows);
+    sim.until("the expiry in B", async || match sim.read(B, KEY).await? {
+        None => Ok(()),
+        Some(mark) => Err(format!("B has item {mark}")),
+    })
+    .await
 }
 
 /// C's write reaches A but not B before C is lost.
@@ -275,9 +297,14 @@ async fn verification(sim: &Simulation) -> Checked {
     for (region, key, action) in [(A, 1, Put), (A, 2, Delete), (B, 3, Put), (B, 20, Delete)] {
         sim.write(region, key, action).await?;
     }
-    let since_ms = sim.runtime.wall_ns() / super::MS + 1_000;
+    // The result leaves out these keys, so it must be dated before their writes.
+    let written_ms = sim.runtime.wall_ns() / super::MS;
+    sim.sleep(3_000).await;
     sim.until_status(A, "continuous verification", |row| {
-        row.links[0].verification.as_ref().is_some_and(|found| found.finished_ms > since_ms)
+        row.links[0]
+            .verification
+            .as_ref()
+            .is_some_and(|found| found.items == KEYS as u64 - 4 && found.finished_ms <= written_ms)
     })
     .await?;
     sim.reconnect(A);

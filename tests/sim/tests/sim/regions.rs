@@ -1,7 +1,7 @@
 //! Global tables in the simulator. `EVENKEEL_LONG=1` runs 2,000 seeds; `EVENKEEL_SEEDS=a..b` chooses others.
 
 use evenkeel_host::memory::seeds;
-use evenkeel_sim::regions::{RULES, run, sweep};
+use evenkeel_sim::regions::{RULES, lose_two_drives, run, sweep};
 use std::time::Instant;
 
 const SEEDS: u64 = 50;
@@ -29,4 +29,15 @@ fn every_rule_has_a_mutant_that_is_caught() {
 #[test]
 fn a_seed_of_regions_runs_the_same_way_again() {
     assert_eq!(run(3, &[], false).unwrap().digest, run(3, &[], false).unwrap().digest);
+}
+
+#[test]
+fn two_lost_drives_cost_only_the_writes_that_the_survivor_has_missed() {
+    let reports: Vec<_> = seeds(16).map(|seed| lose_two_drives(seed).unwrap()).collect();
+    for event in ["lagging survivor", "power cut while resuming", "partition resumed alone"] {
+        assert!(
+            reports.len() < 16 || reports.iter().any(|report| report.seen.of(event) > 0),
+            "no run has this event: {event}"
+        );
+    }
 }

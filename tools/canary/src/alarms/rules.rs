@@ -172,6 +172,16 @@ mod tests {
             ("EvenkeelRegionInterrupted", "max by (table, region) (evenkeel_region_interrupted) > 0", "2m"),
             ("EvenkeelRegionBehind", "max by (table, region) (evenkeel_region_lag_seconds) > 60", "5m"),
             (
+                "EvenkeelRegionStale",
+                "max by (table, region) (evenkeel_region_inbound_lag_seconds) > 60",
+                "2m",
+            ),
+            (
+                "EvenkeelRegionClockOffset",
+                "max by (region) (evenkeel_region_clock_offset_seconds) > 10",
+                "2m",
+            ),
+            (
                 "EvenkeelTombstonesAccumulate",
                 "max by (table) (evenkeel_global_table_tombstones) > 10000000",
                 "30m",

@@ -251,8 +251,8 @@ pub const ALARMS: &[Alarm] = &[
         severity: Critical,
         shown: DisplayUnit::Number,
         summary: "Table {table} has left its global table",
-        remedy: "Its writes no longer reach other regions. Move its clients away, delete the table here, and \
-             create the replica again.",
+        remedy: "Move its clients away, delete the table here, and create the replica again. Or keep it as an \
+             ordinary table with `evenkeel region detach`.",
         page: "regions.md#rejoin-a-region",
     },
     Alarm {
@@ -280,6 +280,30 @@ pub const ALARMS: &[Alarm] = &[
         remedy: "Reads there are stale, and losing this region would lose those writes. Check the link and the \
              load of that region.",
         page: "regions.md#monitor",
+    },
+    Alarm {
+        name: "EvenkeelRegionStale",
+        value: max(&[gauge("evenkeel_region_inbound_lag_seconds")]).by(&["table", "region"]),
+        per: None,
+        when: Threshold::Above(60.0),
+        lasts_s: 2 * MINUTE,
+        severity: Warning,
+        shown: DisplayUnit::Number,
+        summary: "Table {table} is {value} seconds behind region {region}",
+        remedy: "Reads here are stale or miss items. Do not fail back to this region yet.",
+        page: "regions.md#monitor",
+    },
+    Alarm {
+        name: "EvenkeelRegionClockOffset",
+        value: max(&[gauge("evenkeel_region_clock_offset_seconds")]).by(&["region"]),
+        per: None,
+        when: Threshold::Above(10.0),
+        lasts_s: 2 * MINUTE,
+        severity: Warning,
+        shown: DisplayUnit::Number,
+        summary: "The clock of region {region} differs by {value} seconds",
+        remedy: "The faster region wins conflicts, and TTL waits for the slower one. Check NTP in both.",
+        page: "regions.md#clocks",
     },
     Alarm {
         name: "EvenkeelTombstonesAccumulate",

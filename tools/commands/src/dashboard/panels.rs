@@ -475,9 +475,12 @@ const MACHINES: &[Panel] = &[
 const GLOBAL_TABLES: &[Panel] = &[
     panel(
         "Replication lag",
-        "Age of the oldest local write that another region lacks.",
+        "Age of the oldest write that the receiving region may lack.",
         "s",
-        &[("max by (table, region) (evenkeel_region_lag_seconds)", "{{table}} to {{region}}")],
+        &[
+            ("max by (table, region) (evenkeel_region_lag_seconds)", "{{table}} to {{region}}"),
+            ("max by (table, region) (evenkeel_region_inbound_lag_seconds)", "{{table}} from {{region}}"),
+        ],
     ),
     panel(
         "Backlog",

@@ -15,6 +15,8 @@ pub struct EncryptionReport {
     pub(super) nodes: NodeKeys,
 }
 
+const SEVERAL_ROOT_KEYS: &str = "several root keys are in use: give every node all of them, and run `evenkeel encryption rotate-root-key`";
+
 impl EncryptionReport {
     /// Queries the cluster.
     pub async fn read(client: &Client) -> Result<EncryptionReport, Error> {
@@ -51,6 +53,14 @@ impl EncryptionReport {
         node_failures(&self.nodes).chain(of_archive.map(|reason| format!("archive: {reason}"))).collect()
     }
 
+    /// Why a node might not restart, or might not read the archive.
+    pub fn faults(&self) -> Vec<String> {
+        let failed = self
+            .responses()
+            .filter_map(|(node, keys)| Some(format!("keyring of node {node}: {}", keys.failure.as_ref()?)));
+        failed.chain((self.root_keys().len() > 1).then(|| SEVERAL_ROOT_KEYS.to_owned())).collect()
+    }
+
     /// One line, and one for each thing that is unfinished. Empty if encryption is off.
     pub fn summary(&self) -> String {
         if self.nodes.is_empty() {
@@ -60,7 +70,7 @@ impl EncryptionReport {
         let mut lines =
             vec![format!("encryption at rest is {}, with root key {}", self.state(), list(&roots))];
         if roots.len() > 1 {
-            lines.push("several root keys are in use: give all nodes the same one, and run `evenkeel encryption rotate-root-key`".to_owned());
+            lines.push(SEVERAL_ROOT_KEYS.to_owned());
         }
         if !plaintext.is_empty() {
             lines.push(format!(

@@ -1,13 +1,14 @@
 //! What can be recovered, from where, and what is lost.
 
 use super::RecoverError;
+use super::archived::{RecoveryCut, archived_sources};
 use super::ranges::{KeyRange, Overlay, Source, choose};
 use super::scan::Scanner;
 use super::survivors::Survivors;
 use super::transactions::{History, ItemKey, Transaction, transaction_of};
 use crate::archive::{Archive, Catalogue};
-use evenkeel_archive::names::Folder;
-use evenkeel_archive::{Item, RebuildError, RebuildLimit, RebuildRequest, children, plan};
+use crate::restore::tables_as_of;
+use evenkeel_archive::Item;
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::{
     self, NodeRow, PartitionRow, TableRow, TableStatus, is_hidden, nodes_prefix,
@@ -30,6 +31,8 @@ pub struct Plan {
     /// Tables that have replicas but no catalogue row. They are named `#ID`, and can only be exported.
     pub unnamed: Vec<TablePlan>,
     pub transactions: Vec<Transaction>,
+    /// What the archive has beyond the consistent cut, and what became of it.
+    pub notes: Vec<String>,
 }
 
 /// A table and the sources of its items.
@@ -45,13 +48,28 @@ impl Plan {
         survivors: Survivors,
         archive: Option<Archive>,
         accepts_loss: bool,
+        salvages: bool,
     ) -> Result<Plan, RecoverError> {
         let Survivors { cluster, shards, mut replicas, mut history } = survivors;
         let scanner = Scanner::new(shards, archive, accepts_loss);
+        let survived = replicas
+            .values()
+            .flatten()
+            .map(|replica| replica.log.last_timestamp)
+            .fold(history.last_commit(), Ord::max);
+        let cut = match scanner.archive.as_ref().filter(|_| !salvages) {
+            Some(archive) => Some(RecoveryCut::find(archive, survived).await?),
+            None => None,
+        };
         let archived = archived_sources(&scanner, &[&PartitionRow::catalogue(Vec::new())]).await?;
         let own = replicas.remove(&TableId::CATALOGUE).unwrap_or_default();
         let catalogue_range = choose(&own, &archived, &[]).remove(0);
-        let (catalogue, nodes) = read_catalogue(&scanner, &catalogue_range).await?;
+        let (mut catalogue, nodes) = read_catalogue(&scanner, &catalogue_range).await?;
+        let mut notes =
+            Vec::from_iter(salvages.then(|| "--salvage may recover parts of transactions".to_owned()));
+        if let Some(cut) = cut.as_ref().filter(|cut| catalogue_range.time() > Some(cut.time)) {
+            notes = tables_as_of(cut.archive, &mut catalogue, cut.time).await?;
+        }
 
         let (mut tables, mut ledger, mut user_partitions) = (Vec::new(), None, BTreeSet::new());
         for row in &catalogue.tables {
@@ -63,7 +81,14 @@ impl Plan {
                 }
             }
             let listed = catalogue.partitions_of(row.id);
-            let ranges = choose(&own, &archived_sources(&scanner, &listed).await?, &listed);
+            let mut archived = archived_sources(&scanner, &listed).await?;
+            if let Some(cut) = cut.as_ref().filter(|_| row.name != LEDGER) {
+                for source in &mut archived {
+                    let note = cut.trim(source, &own, &mut history).await?;
+                    notes.extend(note.map(|note| format!("table {}: {note}", row.name)));
+                }
+            }
+            let ranges = choose(&own, &archived, &listed);
             let table = TablePlan { row: row.clone(), ranges };
             if row.name == LEDGER { ledger = Some(table) } else { tables.push(table) }
         }
@@ -81,12 +106,15 @@ impl Plan {
             };
             scanner.items(range, add).await?;
         }
+        if let Some(cut) = cut {
+            history.forget_commits_after(cut.time);
+        }
         let mut prepared = BTreeMap::new();
         for table in tables.iter_mut().chain(&mut unnamed) {
             table.resolve_prepared(&scanner, &history, &mut prepared).await?;
         }
         let transactions = history.list(prepared, &tables, ledger.as_ref());
-        Ok(Plan { cluster, scanner, catalogue, catalogue_range, nodes, tables, unnamed, transactions })
+        Ok(Plan { cluster, scanner, catalogue, catalogue_range, nodes, tables, unnamed, transactions, notes })
     }
 
     /// The table of this name.
@@ -189,29 +217,4 @@ async fn read_catalogue(
     catalogue.tables.sort_by(|one, other| one.name.cmp(&other.name));
     nodes.sort_by_key(|node| node.id);
     Ok((catalogue, nodes))
-}
-
-/// The newest archived state of these partitions, of their children, or else of their parents.
-async fn archived_sources(scanner: &Scanner, listed: &[&PartitionRow]) -> Result<Vec<Source>, RebuildError> {
-    let Some(Archive { store, cluster, .. }) = &scanner.archive else { return Ok(Vec::new()) };
-    let (mut rows, mut sources) = (Vec::new(), Vec::new());
-    for &row in listed {
-        rows.extend(children(store, *cluster, row.clone()).await?);
-    }
-    for row in &rows {
-        let parent = row.parent.map(|id| {
-            let left = rows.iter().find(|sibling| sibling.parent == row.parent).unwrap_or(row);
-            PartitionRow { id, lower: left.lower.clone(), ..row.clone() }
-        });
-        for row in [row.clone()].into_iter().chain(parent) {
-            let folder = Folder { cluster: *cluster, table: row.table, partition: row.id };
-            let found = match plan(store, &RebuildRequest::all(folder, RebuildLimit::End)).await {
-                Err(RebuildError::Lacking(_)) => continue,
-                found => found?,
-            };
-            sources.push(Source::archived(row, found.end, found.time));
-            break;
-        }
-    }
-    Ok(sources)
 }

@@ -44,6 +44,7 @@ pub fn text(plan: &Plan) -> String {
         "May be lost: writes after a partition's last entry, which only the lost nodes had.".to_owned(),
     );
     lines.extend(plan.losses().iter().map(|loss| format!("LOST: {loss}")));
+    lines.extend(plan.notes.iter().map(|note| format!("NOTE: {note}")));
     lines.push(format!("Open transactions: {}", plan.transactions.len()));
     lines.extend(
         plan.transactions.iter().take(TRANSACTIONS_MAX).map(|transaction| format!("  {transaction}")),
@@ -102,6 +103,7 @@ pub fn json(plan: &Plan) -> Value {
         "users": plan.catalogue.users.len(),
         "tables": Value::from_iter(plan.tables.iter().map(table)),
         "losses": plan.losses(),
+        "notes": plan.notes,
         "transactions": Value::from_iter(plan.transactions.iter().map(transaction)),
     })
 }

@@ -133,6 +133,16 @@ impl History {
         self.decision(id).filter(|time| time.0 > 0)
     }
 
+    /// The latest commit timestamp that is known.
+    pub fn last_commit(&self) -> Timestamp {
+        self.0.keys().filter_map(|&id| self.decision(id)).max().unwrap_or_default()
+    }
+
+    /// Leaves the transactions that were committed after a time undecided, so that they are rolled back everywhere.
+    pub fn forget_commits_after(&mut self, time: Timestamp) {
+        self.0.retain(|_, evidence| evidence.ledger.as_ref().is_none_or(|version| version.decided <= time));
+    }
+
     /// The commit timestamp, or zero for a rollback.
     fn decision(&self, id: u128) -> Option<Timestamp> {
         let evidence = self.0.get(&id)?;

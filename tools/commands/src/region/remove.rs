@@ -25,6 +25,9 @@ pub struct RemoveArguments {
     /// Keep the pairing, so that the region can get new replicas when it returns.
     #[arg(long)]
     keep_pairing: bool,
+    /// Reject even the connections of that region, as after a compromise. It then never learns of its removal.
+    #[arg(long, conflicts_with_all = ["keep_pairing", "tables"])]
+    forget: bool,
     /// Also remove replicas that are still reachable.
     #[arg(long)]
     force: bool,
@@ -74,7 +77,8 @@ impl RemoveArguments {
         }
         self.wait(client, &replicas).await?;
         let unpairs = self.tables.is_empty() && !self.keep_pairing;
-        if unpairs && pairings.peer(region).is_some() {
+        if let Some(peer) = pairings.peer(region).filter(|_| unpairs) {
+            client.set_region_removed(peer, !self.forget).await?;
             client.unpair_region(region).await?;
         }
         if self.cluster.output == Output::Json {

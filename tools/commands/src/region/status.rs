@@ -93,6 +93,7 @@ pub fn summary(tables: &[GlobalTableRow], now_ms: u64) -> String {
             count => format!("{count} DIFFERENT"),
         }
     };
+    let lag = |ms: u64| if ms < 10_000 { format!("{ms} ms") } else { span(ms) };
     let mut rows = Vec::new();
     for table in tables {
         rows.extend(links(table).map(|(peer, link)| {
@@ -101,7 +102,8 @@ pub fn summary(tables: &[GlobalTableRow], now_ms: u64) -> String {
                 peer.region.clone(),
                 table.status(peer).to_owned(),
                 link_state(link).to_owned(),
-                if link.lag_ms < 10_000 { format!("{} ms", link.lag_ms) } else { span(link.lag_ms) },
+                lag(link.lag_ms),
+                link.inbound_lag_ms.map_or_else(|| "-".to_owned(), lag),
                 if link.backlog_bytes < 100_000 {
                     format!("{} B", link.backlog_bytes)
                 } else {
@@ -112,7 +114,8 @@ pub fn summary(tables: &[GlobalTableRow], now_ms: u64) -> String {
             ]
         }));
     }
-    let head = ["GLOBAL TABLE", "REGION", "STATUS", "LINK", "LAG", "BACKLOG", "CONFLICTS", "VERIFIED"];
+    let head =
+        ["GLOBAL TABLE", "REGION", "STATUS", "LINK", "LAG OUT", "LAG IN", "BACKLOG", "CONFLICTS", "VERIFIED"];
     let text = if rows.is_empty() { String::new() } else { format!("\n{}", columns(head, &rows)) };
     regions::problems(tables).iter().fold(text, |text, line| text + line + "\n")
 }

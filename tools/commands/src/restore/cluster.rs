@@ -3,7 +3,8 @@
 //! The new cluster restores tables asynchronously, so an interrupted run leaves tables that get their items but not
 //! their remaining features. The next run finds them by their source table.
 
-use super::point::{RestorePoint, check_resolved, gap_at};
+use super::cut::{Cut, live_tables, read_catalogue, tables_as_of};
+use super::point::{RestorePoint, check_resolved, complete_until, gap_at};
 use super::policies::{restore_cluster_settings, restore_table_policies};
 use super::target::{Target, TargetArguments};
 use super::users::{UserArguments, restore_user};
@@ -15,12 +16,11 @@ use crate::cluster::ClusterArguments;
 use crate::output::{Output, print, print_json, tell};
 use clap::Args;
 use evenkeel_archive::names::{Folder, parent_in};
-use evenkeel_archive::{MissingData, RebuildError, RebuildLimit, RebuildRequest, Watermarks, children, plan};
+use evenkeel_archive::{MissingData, RebuildError, RebuildLimit, RebuildRequest, children, plan};
 use evenkeel_client::{
     Client, Error, ExpiryChange, FeaturesChange, RecoveryChange, StreamChange, TableChange, index_tables,
 };
 use evenkeel_host::Objects;
-use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::catalogue::{
     PartitionRow, SettingsChange, TableFeatures, TableRow, TableStatus, is_hidden,
 };
@@ -119,6 +119,8 @@ struct Snapshot {
     point: Option<RestorePoint>,
     /// Tables that were deleted after `time`. The restore point says nothing of them.
     deleted: BTreeSet<TableId>,
+    /// The tables that were created or deleted after `time`, and what they lack.
+    notes: Vec<String>,
 }
 
 impl Snapshot {
@@ -128,28 +130,29 @@ impl Snapshot {
 }
 
 impl ClusterRestore {
-    /// Chooses the time and the catalogue. By default that is the newest one, so that no user or table definition is lost,
-    /// and no revoked access key comes back.
+    /// Chooses the time and the catalogue.
     async fn snapshot(&self, archive: &Archive) -> Result<Snapshot, RestoreError> {
         let until = as_of(archive, TableId::CATALOGUE, PartitionId::CATALOGUE, self.at).await?;
-        let catalogue = read_catalogue(archive, until).await?;
+        let mut catalogue = read_catalogue(archive, until).await?;
         let unchecked = |catalogue, cause: &str| {
             tell(format_args!(
                 "warning: {cause}, so partitions may end at different times, with parts of transactions"
             ));
-            Ok(Snapshot { catalogue, time: self.at, point: None, deleted: BTreeSet::new() })
+            Ok(Snapshot {
+                catalogue,
+                time: self.at,
+                point: None,
+                deleted: BTreeSet::new(),
+                notes: Vec::new(),
+            })
         };
         if self.salvage {
             return unchecked(catalogue, "--salvage includes the inconsistent tail of the archive");
         }
-        let unknown = |error: RebuildError| RestoreError::NoRestorePoint(error.into());
-        let Some(watermarks) = Watermarks::read(&archive.store, archive.cluster).await.map_err(unknown)?
-        else {
+        let cut = Cut::find(archive).await.map_err(RestoreError::NoRestorePoint)?;
+        let Some(Cut { catalogue: newest, point, watermarks }) = cut else {
             return unchecked(catalogue, "the archive has no watermarks");
         };
-        let newest =
-            read_catalogue(archive, RebuildLimit::End).await.map_err(RestoreError::NoRestorePoint)?;
-        let point = RestorePoint::find(archive, &newest, &watermarks).await.map_err(unknown)?;
         if self.at.is_some_and(|at| at > point.time) {
             return Err(RestoreError::TooLate(point.time));
         }
@@ -166,15 +169,29 @@ impl ClusterRestore {
                 exact_moment(point.newest),
             ));
         }
-        let mut deleted: BTreeSet<TableId> = catalogue.tables.iter().map(|table| table.id).collect();
-        for table in newest
-            .tables
-            .iter()
-            .filter(|table| table.status != TableStatus::Deleting && remnant_of(&table.name).is_none())
-        {
-            deleted.remove(&table.id);
+        let time = self.at.unwrap_or(point.time);
+        let mut notes =
+            if self.at.is_none() { tables_as_of(archive, &mut catalogue, time).await? } else { Vec::new() };
+        let exists: BTreeSet<TableId> = live_tables(&newest).map(|table| table.id).collect();
+        let (mut deleted, mut gone) = (BTreeSet::new(), BTreeSet::new());
+        for table in live_tables(&catalogue).filter(|table| !exists.contains(&table.id)) {
+            deleted.insert(table.id);
+            let name = &table.name;
+            match complete_until(archive, &watermarks, table, catalogue.partitions_of(table.id)).await? {
+                Some(until) if until < time => notes.push(format!(
+                    "deleted table {name} is archived only up to {}, and lacks any later writes, also those of transactions",
+                    exact_moment(until)
+                )),
+                None if self.at.is_none() => {
+                    notes.push(format!("deleted table {name} is not in the archive, and is left out"));
+                    gone.insert(table.id);
+                }
+                _ => {}
+            }
         }
-        Ok(Snapshot { catalogue, time: self.at.or(Some(point.time)), point: Some(point), deleted })
+        catalogue.tables.retain(|table| !gone.contains(&table.id));
+        notes.iter().for_each(|note| tell(format_args!("warning: {note}")));
+        Ok(Snapshot { catalogue, time: Some(time), point: Some(point), deleted, notes })
     }
 
     pub(super) async fn run(&self, client: &Client) -> Result<(), RestoreError> {
@@ -248,7 +265,7 @@ impl ClusterRestore {
             Output::Json => {
                 let users = users.len();
                 print_json(
-                    &json!({ "users": users, "tables": done, "failed": failed, "backups": backups, "at": at }),
+                    &json!({ "users": users, "tables": done, "failed": failed, "backups": backups, "at": at, "notes": snapshot.notes }),
                 )?;
             }
         }
@@ -330,7 +347,7 @@ impl ClusterRestore {
         snapshot: &Snapshot,
         table: &TableRow,
     ) -> Result<Vec<Part>, RestoreError> {
-        let Snapshot { catalogue, time, point, deleted } = snapshot;
+        let Snapshot { catalogue, time, point, deleted, .. } = snapshot;
         let failed = |reason: String| RestoreError::Failed { table: table.name.clone(), reason };
         if let Some(at) = time.filter(|at| {
             point.as_ref().is_some_and(|point| *at != point.time || point.unsettled.contains(&table.id))
@@ -410,7 +427,8 @@ impl ClusterRestore {
             client.create_table_with_policy(asked, settings, &duties, capacity, Vec::new(), None).await?;
         } else {
             let time = time.unwrap_or(catalogue.time);
-            if deleted.contains(&table.id) {
+            // The operator has not chosen the default time, so a note must do.
+            if self.at.is_some() && deleted.contains(&table.id) {
                 check_resolved(archive, &parts, time).await?;
             }
             target.copy_table(archive.cluster, table.id).await?;
@@ -442,47 +460,6 @@ async fn is_unfinished_copy(
     Ok(false)
 }
 
-/// Reads the catalogue. Its archive may be several splits ahead of a table's, and a row names only its direct parent. Such a
-/// table gets its partition rows from an earlier catalogue.
-async fn read_catalogue(archive: &Archive, until: RebuildLimit) -> Result<Catalogue, ArchiveError> {
-    let mut catalogue = Catalogue::read(archive, until).await?;
-    for table in catalogue.tables.iter().filter(|table| !is_hidden(&table.name)) {
-        let mut back_ns = 250 * NS_PER_MS;
-        while back_ns < catalogue.time.0
-            && has_unarchived_parent(archive, catalogue.partitions_of(table.id)).await?
-        {
-            let mut rows =
-                match Catalogue::read(archive, RebuildLimit::Time(Timestamp(catalogue.time.0 - back_ns)))
-                    .await
-                {
-                    Err(ArchiveError::Read(RebuildError::Lacking(_))) => break,
-                    earlier => earlier?.partitions,
-                };
-            rows.retain(|row| row.table == table.id);
-            if rows.is_empty() {
-                break;
-            }
-            catalogue.partitions.retain(|row| row.table != table.id);
-            catalogue.partitions.extend(rows);
-            back_ns += back_ns / 2;
-        }
-    }
-    Ok(catalogue)
-}
-
-/// Whether the archive has nothing of some partition, nor of its parent.
-async fn has_unarchived_parent(archive: &Archive, rows: Vec<&PartitionRow>) -> Result<bool, RebuildError> {
-    for row in rows {
-        if let Some(parent) = row.parent
-            && has_nothing(archive, row.table, row.id).await?
-            && has_nothing(archive, row.table, parent).await?
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
 /// Whether a partition that was read to its end has entries after the restore's time by now.
 async fn has_grown(archive: &Archive, parts: &[Part], snapshot: &Snapshot) -> Result<bool, RebuildError> {
     for Part { source, .. } in parts.iter().filter(|part| part.source.time == Source::NEWEST) {
@@ -495,7 +472,7 @@ async fn has_grown(archive: &Archive, parts: &[Part], snapshot: &Snapshot) -> Re
 }
 
 /// The point to which a lost partition is rebuilt for a time: its end, if no entry is later.
-async fn as_of(
+pub(super) async fn as_of(
     archive: &Archive,
     table: TableId,
     partition: PartitionId,
@@ -538,7 +515,7 @@ pub(super) async fn source_of(
 }
 
 /// Whether the archive has at most the partition's parent link.
-async fn has_nothing(
+pub(super) async fn has_nothing(
     archive: &Archive,
     table: TableId,
     partition: PartitionId,

@@ -161,6 +161,32 @@ impl RestorePoint {
     }
 }
 
+/// The time up to which the archive holds a deleted table completely; `None` if some of it is gone. Such tables do not move
+/// the restore point back, since short-lived ones could do so without end.
+pub async fn complete_until(
+    archive: &Archive,
+    watermarks: &Watermarks,
+    table: &TableRow,
+    rows: Vec<&PartitionRow>,
+) -> Result<Option<Timestamp>, RebuildError> {
+    let mut until = Timestamp(u64::MAX);
+    for row in rows {
+        let surveyed = unless_damaged(survey(archive, watermarks, table, row).await)?;
+        let Some((covered, _)) = surveyed.filter(|(_, vanished)| vanished.is_empty()) else {
+            return Ok(None);
+        };
+        for Coverage { folder, closed, end, .. } in covered {
+            let resolved = if closed < end {
+                unless_damaged(resolved_until(archive, folder, closed).await)?
+            } else {
+                None
+            };
+            until = until.min(resolved.flatten().unwrap_or(end).max(closed));
+        }
+    }
+    Ok(Some(until))
+}
+
 /// The coverage of a partition or of its children, and those of them that have vanished.
 async fn survey<'a>(
     archive: &Archive,

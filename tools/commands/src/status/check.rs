@@ -25,7 +25,7 @@ pub fn as_json(reasons: &[Reason]) -> Value {
 
 /// All reasons; none if the cluster is healthy.
 pub fn reasons(
-    Report { state, problems, servers, archive, global_tables, now_ms, .. }: &Report,
+    Report { state, problems, servers, archive, encryption, global_tables, now_ms, .. }: &Report,
 ) -> Vec<Reason> {
     let mut reasons = Vec::new();
     let mut add = |kind, message: &str| reasons.push(Reason { kind, message: message.trim().to_owned() });
@@ -42,9 +42,14 @@ pub fn reasons(
     }
     problems::lines(problems).iter().for_each(|line| add("problem", line));
     // The control plane reports these as text. Lines about a table give the progress or outcome of its restore.
-    state.waiting.iter().filter(|line| !line.starts_with("table ")).for_each(|line| add("capacity", line));
+    state
+        .waiting
+        .iter()
+        .filter(|line| !line.starts_with("table "))
+        .for_each(|line| add(if line.contains("has lost its quorum") { "quorum" } else { "capacity" }, line));
     faulty(state, servers).lines().for_each(|line| add("metadata", line));
     archive::faults(archive, state, *now_ms).iter().for_each(|line| add("archive", line));
+    encryption.faults().iter().for_each(|line| add("encryption", line));
     regions::problems(global_tables).iter().for_each(|line| add("region", line));
     reasons
 }

@@ -132,3 +132,32 @@ fn a_joining_replica_has_no_readable_index_and_no_restore_point() {
         assert_eq!(world.members("a"), "a1 b2");
     }
 }
+
+#[test]
+fn capacity_can_be_raised_without_the_ordering_region_and_is_shared_on_its_return() {
+    let world = World::new(&["b"]);
+    let bill = |at, billing| world.update(at, |update| update.change.billing = Some(billing));
+    let units = |at| world.table(at).unwrap().throughput.map(|units| (units.read_units, units.write_units));
+    bill("a", Billing::Provisioned(5, 5)).unwrap();
+    world.pass(2000);
+    world.cut.replace(vec!["ab"]);
+    fails(bill("b", Billing::Provisioned(50, 4)), "needs region a");
+    fails(world.update("b", |update| update.index = Some(index("one", "x"))), "needs region a");
+    bill("b", Billing::Provisioned(90, 90)).unwrap();
+    bill("b", Billing::Provisioned(50, 60)).unwrap();
+    bill("a", Billing::Provisioned(70, 5)).unwrap();
+    assert_eq!(["a", "b"].map(units), [Some((70, 5)), Some((50, 60))]);
+    world.start("b", world.snapshot("b"));
+    world.cut.take();
+    world.pass(8000);
+    assert_eq!((["a", "b"].map(units), world.row("b").raised), ([Some((70, 60)); 2], None));
+    bill("a", Billing::Provisioned(1, 1)).unwrap();
+    world.pass(3000);
+    assert_eq!(units("b"), Some((1, 1)));
+
+    world.cut.replace(vec!["ab"]);
+    bill("b", Billing::OnDemand).unwrap();
+    world.expel("b", "a");
+    world.pass(3000);
+    assert_eq!((units("b"), world.members("b").as_str()), (None, "b2"));
+}

@@ -34,8 +34,8 @@ fn only_concurrent_or_uncertain_writes_leave_a_choice() {
 }
 
 #[test]
-fn an_item_that_was_renewed_in_time_does_not_expire() {
+fn an_expiry_never_deletes_a_later_write() {
     let lease = Write { expires_ns: Some(300), ..write(0, Some(1), 100) };
     assert_eq!(winners(&[lease.clone(), write(1, Some(2), 200)], Fate::Member), [Some(2)]);
-    assert_eq!(winners(&[lease, write(1, Some(2), 400)], Fate::Member), [None, Some(2)]);
+    assert_eq!(winners(&[lease, write(1, Some(2), 400)], Fate::Member), [Some(2)]);
 }

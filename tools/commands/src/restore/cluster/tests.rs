@@ -111,7 +111,7 @@ async fn an_unarchived_copy_is_skipped_only_if_it_was_not_active_at_the_restore_
         let row = PartitionRow { id, table: table.id, generation, ..PartitionRow::catalogue(Vec::new()) };
         let catalogue = Catalogue { partitions: vec![row], ..Catalogue::default() };
         let time = Some(Timestamp(time_ms * NS_PER_MS));
-        let snapshot = Snapshot { catalogue, time, point: None, deleted: BTreeSet::new() };
+        let snapshot = Snapshot { catalogue, time, point: None, deleted: BTreeSet::new(), notes: Vec::new() };
         is_unfinished_copy(&archive, &snapshot, &table, None).await.unwrap()
     };
     assert_eq!((is_skipped(1500).await, is_skipped(2500).await), (true, false));

@@ -1,0 +1,125 @@
+//! Gives all attempts of a write one outcome, in whatever order they arrive.
+//!
+//! A first attempt that is rejected needs no record: the client either gets that response and sends nothing more, or
+//! never sees it. A retry can overtake the first attempt, so its rejection is logged before it is reported.
+
+use super::Partition;
+use super::encoding::made_of;
+use super::write::{Change, Outcome, Proposal, Sizes, WriteOptions, Written};
+use crate::error::WriteError;
+use crate::format::entry_metadata::EntryMetadata;
+use crate::mutants;
+use crate::replication::pending_slot;
+use crate::sessions::{Marker, RecordedOutcome, RequestToken, TokenMetadata, TokenStatus};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::Slot;
+use evenkeel_model::item::{HEADER_BYTES, ReturnContent, outline};
+use evenkeel_storage::Entry;
+use std::rc::Rc;
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// The outcome of another attempt of this write, if there was one. The key's latch must be held.
+    pub(super) async fn replay(
+        &self,
+        key: &Rc<[u8]>,
+        change: Change<'_>,
+        options: &WriteOptions<'_>,
+    ) -> Result<Option<Outcome>, WriteError> {
+        let token = options.token.filter(|_| !self.mutant_enabled(mutants::DUPLICATE_APPLIED_TWICE));
+        let Some(token) = token else { return Ok(None) };
+        if let Some(slot) = pending_slot(&self.group, token) {
+            self.life.chosen(Proposal { slot, term: self.life.term() }).await?;
+        }
+        let sizes = Sizes::default();
+        let outcome = match self.known(token, options.is_repeated) {
+            TokenStatus::Fresh => return Ok(None),
+            TokenStatus::Stale => return Err(WriteError::Stale),
+            TokenStatus::Forgotten => return Err(WriteError::Forgotten),
+            TokenStatus::Rejected(Some(old)) if old.len() == HEADER_BYTES => {
+                // The error of an invalid update is not stored, but it recurs unless the item has changed.
+                let newest = Box::pin(self.newest(key)).await.map_err(WriteError::from_read)?;
+                return Err(made_of(change, newest.image.as_ref()).err().unwrap_or(WriteError::Forgotten));
+            }
+            TokenStatus::Rejected(old) => Outcome::ConditionFailed { old, sizes },
+            TokenStatus::Done(RecordedOutcome { slot, old, new }) => {
+                Outcome::Written(Written { slot, old, new, sizes })
+            }
+        };
+        // Only the leader knows that there is no newer state.
+        self.readable().await.map_err(WriteError::from_read)?;
+        Ok(Some(outcome))
+    }
+
+    pub(super) fn known(&self, token: RequestToken, is_repeated: bool) -> TokenStatus {
+        match self.group.borrow().meta.sessions.known(token, is_repeated) {
+            TokenStatus::Forgotten if self.mutant_enabled(mutants::FORGOTTEN_APPLIED_AGAIN) => {
+                TokenStatus::Fresh
+            }
+            known => known,
+        }
+    }
+
+    /// Marks a retry whose write was just proposed. Sessions that acknowledge their writes need no marker.
+    #[inline]
+    pub(super) fn mark_retry(&self, options: &WriteOptions<'_>, term: u64) {
+        if options.is_repeated && options.token.is_some_and(|token| token.lowest == 0) {
+            // The write stands either way, and its outcome stops the first attempt until it is evicted.
+            self.propose_marker(Marker::Retried, options, None, term).ok();
+        }
+    }
+
+    /// Marks a retry whose condition failed on `old`. Returns the slot that the response must wait for.
+    pub(super) fn mark_failed_condition(
+        &self,
+        options: &WriteOptions<'_>,
+        old: Option<&[u8]>,
+        term: u64,
+    ) -> Result<Option<Slot>, WriteError> {
+        self.propose_marker(Marker::Rejected, options, old.filter(|_| options.return_old_on_failure), term)
+    }
+
+    /// Logs that a retry failed, if clients do not retry the error and it depends on the stored item. Returns the error to
+    /// report.
+    pub(super) async fn make_final(
+        &self,
+        error: WriteError,
+        options: &WriteOptions<'_>,
+        term: u64,
+    ) -> WriteError {
+        if !matches!(error, WriteError::Update(_) | WriteError::Item(_) | WriteError::IndexKey(_)) {
+            return error;
+        }
+        // A bare header in place of the old item distinguishes this from a failed condition.
+        match self.propose_marker(Marker::Rejected, options, Some(&outline(0)), term) {
+            Ok(Some(slot)) => self.life.chosen(Proposal { slot, term }).await.err().unwrap_or(error),
+            Ok(None) => error,
+            Err(unlogged) => unlogged,
+        }
+    }
+
+    /// Proposes a marker if this attempt is a retry, and returns its slot.
+    fn propose_marker(
+        &self,
+        marker: Marker,
+        options: &WriteOptions<'_>,
+        old: Option<&[u8]>,
+        term: u64,
+    ) -> Result<Option<Slot>, WriteError> {
+        let is_needed = options.is_repeated && !self.mutant_enabled(mutants::RETRY_NOT_MARKED);
+        let Some(token) = options.token.filter(|_| is_needed) else { return Ok(None) };
+        self.check_open()?;
+        self.check_term(term)?;
+        let token = token.marker(marker);
+        let entry = EntryMetadata::Token(TokenMetadata { token, new: ReturnContent::Nothing, old }).entry();
+        let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| Entry {
+            slot,
+            timestamp,
+            ..entry
+        });
+        let slot = proposed.map_err(|refused| self.not_written(refused))?;
+        if self.applied() < slot {
+            self.group.borrow_mut().pending_tokens.insert((token.session, token.sequence), slot);
+        }
+        Ok(Some(slot))
+    }
+}

@@ -1,0 +1,118 @@
+//! Keeps a new node with another root key out of the cluster. It could otherwise encrypt the archive with a key that no
+//! other node can unwrap.
+//!
+//! The registered nodes decide. While a cluster forms there are none, and a node must agree with any other.
+
+use crate::KeyManager;
+use crate::service::{CATALOGUE_GENERATION, Service};
+use evenkeel_control::registration::RegistrationError;
+use evenkeel_control::{REGISTER_PAUSE, REGISTER_REMINDER, REGISTER_TIMEOUT};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::{NodeRow, nodes_prefix};
+use evenkeel_model::key::successor;
+use evenkeel_model::{ItemView, NodeId, NodeStatus, PartitionId, ShardAddr, ShardId};
+use evenkeel_wire::message::{AskKeyProof, KeyProof, Page, Range, is_encrypted_store};
+use evenkeel_wire::{Kind, Refusal, RefusalCode, decode};
+use std::rc::Rc;
+
+/// Returns once the node may register. If that takes long, periodically calls `waits` with the unreachable nodes.
+pub(super) async fn check<D: Disk, R: Runtime>(
+    service: &Rc<Service<D, R>>,
+    keys: &dyn KeyManager,
+    waits: impl Fn(&[ShardAddr]),
+) -> Result<(), RegistrationError> {
+    let mut report_at_ns = service.runtime.now_ns() + REGISTER_TIMEOUT.as_nanos() as u64;
+    loop {
+        match attempt(service, keys).await {
+            Ok(verdict) => return verdict,
+            Err(silent) if service.runtime.now_ns() >= report_at_ns => {
+                report_at_ns = service.runtime.now_ns() + REGISTER_REMINDER.as_nanos() as u64;
+                waits(&silent);
+            }
+            Err(_) => {}
+        }
+        service.runtime.sleep(REGISTER_PAUSE).await;
+    }
+}
+
+/// The verdict, or else the shards that it waits for.
+async fn attempt<D: Disk, R: Runtime>(
+    service: &Rc<Service<D, R>>,
+    keys: &dyn KeyManager,
+) -> Result<Result<(), RegistrationError>, Vec<ShardAddr>> {
+    let own = service.identity.place.node;
+    let Some(rows) = registered(service).await else {
+        return Err(service
+            .catalogue()
+            .into_iter()
+            .filter(|&at| service.transport.failure(at).is_some())
+            .collect());
+    };
+    if rows.iter().any(|row| row.id == own) {
+        return Ok(Ok(()));
+    }
+    let has_key = |row: &&NodeRow| {
+        is_encrypted_store(row.store)
+            && row.life != NodeStatus::Gone
+            && service.identity.replaces != Some(row.id)
+    };
+    let others: Vec<NodeId> = match rows.is_empty() {
+        true => service.catalogue().iter().map(|at| at.node).filter(|&node| node != own).collect(),
+        false => rows.iter().filter(has_key).map(|row| row.id).collect(),
+    };
+    let (mut silent, mut differing) = (Vec::new(), None);
+    for place in others.into_iter().map(|node| ShardAddr { node, shard: ShardId(0) }) {
+        match agrees(service, keys, place).await {
+            Some(true) => return Ok(Ok(())),
+            Some(false) => differing = Some(place.node),
+            None => silent.push(place),
+        }
+    }
+    match differing {
+        Some(other) if silent.is_empty() || !rows.is_empty() => Ok(Err(RegistrationError {
+            reason: format!(
+                "wrong root key: node {own} has {}, which is not the key of node {other}; see \"Key errors\" in \
+                 docs/encryption.md",
+                keys.node_state().root_key
+            ),
+            is_removed: false,
+        })),
+        None if silent.is_empty() => Ok(Ok(())),
+        _ => Err(silent),
+    }
+}
+
+/// The catalogue's nodes, if its leader responds.
+async fn registered<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) -> Option<Vec<NodeRow>> {
+    let (lower, upper) = (nodes_prefix(), successor(&nodes_prefix()));
+    let request = Range {
+        partition: PartitionId::CATALOGUE,
+        generation: CATALOGUE_GENERATION,
+        consistent: true,
+        reverse: false,
+        items_max: u32::MAX,
+        bytes_max: u32::MAX,
+        lower: &lower,
+        upper: upper.as_deref(),
+        filter: None,
+    };
+    let response = service.ask_leader(&mut None, &request, Kind::Page).await?;
+    let rows = decode::<Page>(&response).ok()?.rows.iter();
+    rows.map(|row| NodeRow::from_attributes(&ItemView::check(&row.item).ok()?.to_attributes()).ok()).collect()
+}
+
+/// Whether this node has another node's root key. A plaintext node or an earlier release raises no objection.
+async fn agrees<D: Disk, R: Runtime>(
+    service: &Rc<Service<D, R>>,
+    keys: &dyn KeyManager,
+    place: ShardAddr,
+) -> Option<bool> {
+    let response = service.ask_shard(place, &AskKeyProof {}).await?;
+    if let Ok(refusal) = decode::<Refusal>(&response) {
+        return (u16::from(refusal.code) == RefusalCode::Unsupported as u16).then_some(true);
+    }
+    match decode::<KeyProof>(&response).ok()?.wrapped.as_ref() {
+        Some(proof) => keys.accepts(proof.to_string()).await,
+        None => Some(true),
+    }
+}

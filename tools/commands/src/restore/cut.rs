@@ -1,0 +1,131 @@
+//! The consistent cut of a lost cluster's archive: one time for all partitions, and the tables that existed then.
+//! `restore cluster` and `recover` both plan from it.
+//!
+//! Users and settings come from the newest catalogue, so that no revoked key returns. Its list of tables would not match
+//! older items: a table may have been copied and deleted since.
+
+use super::NS_PER_MS;
+use super::cluster::{as_of, has_nothing};
+use super::point::RestorePoint;
+use crate::archive::{Archive, ArchiveError, Catalogue, exact_moment};
+use evenkeel_archive::{RebuildError, RebuildLimit, Watermarks};
+use evenkeel_model::catalogue::features::index_table;
+use evenkeel_model::catalogue::{PartitionRow, TableRow, TableStatus, is_hidden, table_security_name};
+use evenkeel_model::{PartitionId, TableId, Timestamp};
+use std::collections::BTreeSet;
+
+/// The latest time that an archive holds completely.
+pub struct Cut {
+    /// The newest catalogue.
+    pub catalogue: Catalogue,
+    pub point: RestorePoint,
+    pub watermarks: Watermarks,
+}
+
+impl Cut {
+    /// Finds it, unless the archive has no watermarks.
+    pub async fn find(archive: &Archive) -> Result<Option<Cut>, ArchiveError> {
+        let Some(watermarks) = Watermarks::read(&archive.store, archive.cluster).await? else {
+            return Ok(None);
+        };
+        let catalogue = read_catalogue(archive, RebuildLimit::End).await?;
+        let point = RestorePoint::find(archive, &catalogue, &watermarks).await?;
+        Ok(Some(Cut { catalogue, point, watermarks }))
+    }
+}
+
+/// The users' tables, except those that are being deleted.
+pub(super) fn live_tables(catalogue: &Catalogue) -> impl Iterator<Item = &TableRow> {
+    catalogue.tables.iter().filter(|table| table.status != TableStatus::Deleting && !is_hidden(&table.name))
+}
+
+/// Puts the tables that were deleted after `time` back into a newer catalogue. Returns a line for each table that was
+/// created or deleted since.
+pub async fn tables_as_of(
+    archive: &Archive,
+    newer: &mut Catalogue,
+    time: Timestamp,
+) -> Result<Vec<String>, ArchiveError> {
+    match as_of(archive, TableId::CATALOGUE, PartitionId::CATALOGUE, Some(time)).await {
+        Ok(RebuildLimit::End) => Ok(Vec::new()),
+        Err(RebuildError::Lacking(_)) => Ok(vec![format!(
+            "the archive has no catalogue of {}, so any table that was deleted later is left out",
+            exact_moment(time)
+        )]),
+        until => Ok(merge(newer, &read_catalogue(archive, until?).await?)),
+    }
+}
+
+fn merge(newer: &mut Catalogue, then: &Catalogue) -> Vec<String> {
+    let active = || live_tables(then).filter(|table| table.status == TableStatus::Active);
+    let existed: BTreeSet<TableId> = active().map(|table| table.id).collect();
+    let exists: BTreeSet<TableId> = live_tables(newer).map(|table| table.id).collect();
+    let mut notes = Vec::new();
+    for TableRow { id, name, .. } in active().filter(|table| !exists.contains(&table.id)) {
+        notes.push(match live_tables(newer).any(|table| table.name == *name) {
+            true => format!("table {name} was deleted and created again after the restore point; the later one is left out"),
+            false => format!("table {name} was deleted after the restore point, and so comes back"),
+        });
+        let is_part = |table: &TableRow| table.id == *id || table.name.starts_with(&index_table(name, ""));
+        let prefix = table_security_name(*id, "");
+        take_over(&mut newer.tables, &then.tables, is_part);
+        take_over(&mut newer.partitions, &then.partitions, |row| row.table == *id);
+        take_over(&mut newer.recoveries, &then.recoveries, |row| row.table == *id);
+        take_over(&mut newer.security, &then.security, |row| row.name.starts_with(&prefix));
+    }
+    let created = live_tables(newer).filter(|table| !existed.contains(&table.id));
+    notes.extend(created.map(|table| {
+        format!("table {} was created after the restore point, and may lack all its items", table.name)
+    }));
+    notes
+}
+
+/// Replaces the matching rows by those of the older list.
+fn take_over<T: Clone>(newer: &mut Vec<T>, older: &[T], matches: impl Fn(&T) -> bool) {
+    newer.retain(|row| !matches(row));
+    newer.extend(older.iter().filter(|row| matches(row)).cloned());
+}
+
+/// Reads the catalogue. Its archive may be several splits ahead of a table's, and a row names only its direct parent. Such a
+/// table gets its partition rows from an earlier catalogue.
+pub(super) async fn read_catalogue(
+    archive: &Archive,
+    until: RebuildLimit,
+) -> Result<Catalogue, ArchiveError> {
+    let mut catalogue = Catalogue::read(archive, until).await?;
+    for table in catalogue.tables.iter().filter(|table| !is_hidden(&table.name)) {
+        let mut back_ns = 250 * NS_PER_MS;
+        while back_ns < catalogue.time.0
+            && has_unarchived_parent(archive, catalogue.partitions_of(table.id)).await?
+        {
+            let mut rows =
+                match Catalogue::read(archive, RebuildLimit::Time(Timestamp(catalogue.time.0 - back_ns)))
+                    .await
+                {
+                    Err(ArchiveError::Read(RebuildError::Lacking(_))) => break,
+                    earlier => earlier?.partitions,
+                };
+            rows.retain(|row| row.table == table.id);
+            if rows.is_empty() {
+                break;
+            }
+            catalogue.partitions.retain(|row| row.table != table.id);
+            catalogue.partitions.extend(rows);
+            back_ns += back_ns / 2;
+        }
+    }
+    Ok(catalogue)
+}
+
+/// Whether the archive has nothing of some partition, nor of its parent.
+async fn has_unarchived_parent(archive: &Archive, rows: Vec<&PartitionRow>) -> Result<bool, RebuildError> {
+    for row in rows {
+        if let Some(parent) = row.parent
+            && has_nothing(archive, row.table, row.id).await?
+            && has_nothing(archive, row.table, parent).await?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
