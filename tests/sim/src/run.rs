@@ -29,7 +29,7 @@ use crate::world::{Occurrence, World};
 use crate::{convergence, faults, healing, maps};
 use archive::Archived;
 use evenkeel_history::final_state::LostWrite;
-use evenkeel_history::{Consistency, Limits, Request, Verdict, check, final_state, reads};
+use evenkeel_history::{Consistency, Limits, Outcome, Request, Verdict, check, final_state, reads};
 use evenkeel_host::Mutant;
 use evenkeel_host::memory::Random;
 use features::BackfillCheck;
@@ -554,10 +554,12 @@ impl<C: Core> Simulation<C> {
         if let Some(back) = reads::went_back(history).into_iter().next() {
             return Err(Violation::WentBack(Box::new(back)));
         }
-        // A transaction may end behind the last read of its key. Then that read does not show the end.
+        // A transaction, or any write before a disaster, may end after the last answered read of its key.
         let strong = Request::Get { consistency: Consistency::Strong };
         let is_read = |LostWrite { write, .. }: &LostWrite| {
-            history.of_key(&write.key).any(|read| read.request == strong && write.precedes(read))
+            let mut answered =
+                history.of_key(&write.key).filter(|read| matches!(read.outcome(), Outcome::Ok { .. }));
+            answered.any(|read| read.request == strong && write.precedes(read))
         };
         let lost = final_state::lost_writes(history, &final_state::last_reads(history));
         if let Some(lost) = lost.into_iter().find(is_read) {
