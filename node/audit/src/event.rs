@@ -1,7 +1,9 @@
 //! An event, and its encoding as one line of JSON with CloudTrail's field names.
 
 use crate::Trail;
+use evenkeel_model::hex::Hex;
 use evenkeel_model::time::time_text;
+use evenkeel_model::{AttributeValue, Attributes};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::net::SocketAddr;
@@ -9,6 +11,10 @@ use std::net::SocketAddr;
 /// Longer messages and names are truncated.
 const TEXT_BYTES_MAX: usize = 768;
 const QUEUED_PARAMETER_BYTES_MAX: usize = 2048;
+/// The same with the longest item key, in hexadecimal.
+const QUEUED_KEY_BYTES_MAX: usize = 8192;
+/// Deeper parameters are recorded as text. Parsers limit the depth of a whole event.
+const PARAMETER_DEPTH_MAX: usize = 16;
 /// A longer event loses its details.
 pub(crate) const EVENT_BYTES_MAX: usize = 64 * 1024;
 
@@ -81,6 +87,11 @@ impl Identity {
         Identity { kind: "Certificate".to_owned(), ..Identity::unknown(Some(role)) }
     }
 
+    /// The user or role, unless it is only a claim.
+    pub fn verified_name(&self) -> Option<&str> {
+        self.user_name.as_deref().filter(|_| self.kind != "Unknown")
+    }
+
     /// An unauthenticated sender, with the name that it claims.
     pub fn unknown(name: Option<&str>) -> Identity {
         Identity { kind: "Unknown".to_owned(), user_name: name.map(str::to_owned), ..Identity::default() }
@@ -151,6 +162,21 @@ impl Event {
         }
     }
 
+    /// The report that `count` requests of a sender are missing from a trail, with an error code and message.
+    pub(crate) fn dropped(
+        now_ms: u64,
+        trail: Trail,
+        sender: &Identity,
+        count: u64,
+        (code, message): (&str, &str),
+    ) -> Event {
+        let sender = Identity { kind: sender.kind.clone(), ..Identity::unknown(sender.verified_name()) };
+        let mut event = Event::new(now_ms, Source::Audit, "AuditEventsDropped", sender, None);
+        event.set_error(Outcome::Failure, code, Some(message));
+        let event_category = if trail == Trail::Data { Category::Data } else { Category::Management };
+        Event { event_count: count, event_category, ..event }
+    }
+
     /// Adds a resource, unless it is listed already.
     pub fn add_resource(&mut self, kind: &str, name: impl ToString) {
         let name = name.to_string();
@@ -167,7 +193,9 @@ impl Event {
 
     /// Adds a request parameter.
     pub fn add_parameter(&mut self, name: &str, value: impl Into<Value>) {
-        self.request_parameters.insert(name.to_owned(), value.into());
+        let value = value.into();
+        let value = if is_decodable(&value, PARAMETER_DEPTH_MAX) { value } else { value.to_string().into() };
+        self.request_parameters.insert(name.to_owned(), value);
     }
 
     /// Marks the request as failed or denied. The message must not quote secrets or items.
@@ -185,7 +213,10 @@ impl Event {
     /// Limits the memory of an event that waits in a queue.
     pub(crate) fn shrink(&mut self) {
         self.truncate();
-        if serde_json::to_writer(&mut [0; QUEUED_PARAMETER_BYTES_MAX][..], &self.request_parameters).is_err()
+        let bytes_max =
+            if self.trail() == Trail::Data { QUEUED_KEY_BYTES_MAX } else { QUEUED_PARAMETER_BYTES_MAX };
+        if serde_json::to_writer(&mut [0; QUEUED_KEY_BYTES_MAX][..bytes_max], &self.request_parameters)
+            .is_err()
         {
             self.request_parameters = omitted();
         }
@@ -231,6 +262,30 @@ impl Event {
     /// Why it is not an event.
     pub fn decode(line: &str) -> Result<Event, String> {
         serde_json::from_str(line).map_err(|error| format!("malformed audit event: {error}"))
+    }
+}
+
+/// An item's key, as the parameter of a data event.
+pub fn key_parameter(key: &Attributes) -> Value {
+    let text = |value: &AttributeValue| match value {
+        AttributeValue::S(text) => Some(text.clone()),
+        AttributeValue::N(number) => Some(number.to_string()),
+        AttributeValue::B(bytes) => Some(Hex(bytes).to_string()),
+        _ => None,
+    };
+    key.iter().map(|attribute| (&attribute.name, text(&attribute.value))).collect()
+}
+
+/// Whether every release can read a value back. One event that the leader rejects would block its queue, and
+/// `serde_json::Value` reserves some member names.
+fn is_decodable(value: &Value, depth: usize) -> bool {
+    let fits = |value| depth > 0 && is_decodable(value, depth - 1);
+    match value {
+        Value::Object(members) => {
+            members.iter().all(|(name, value)| !name.starts_with("$serde_json::") && fits(value))
+        }
+        Value::Array(elements) => elements.iter().all(fits),
+        _ => true,
     }
 }
 
@@ -281,6 +336,16 @@ mod tests {
         let line = event.clone().encode();
         assert!(line.bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{line}");
         assert_eq!(Event::decode(&line), Ok(event));
+    }
+
+    #[test]
+    fn any_parameter_can_be_decoded() {
+        let deep = (0..127).fold(Value::Null, |inner, _| vec![inner].into());
+        for value in [serde_json::json!([{ "$serde_json::private::RawValue": 1 }]), deep] {
+            let mut event = Event::default();
+            event.add_parameter("any", value.clone());
+            assert_eq!(Event::decode(&event.encode()).unwrap().request_parameters["any"], value.to_string());
+        }
     }
 
     #[test]

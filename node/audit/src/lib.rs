@@ -6,10 +6,12 @@
 mod chain;
 mod event;
 mod queue;
+mod quota;
 mod rows;
 mod selection;
 
 pub use chain::{Head, Link, ObjectName, Trail, Verifier};
-pub use event::{Category, Event, Identity, Outcome, Resource, Source, escape};
+pub use event::{Category, Event, Identity, Outcome, Resource, Source, escape, key_parameter};
 pub use queue::{BATCH_BYTES_MAX, BATCH_EVENTS_MAX, Budget, Queue};
-pub use selection::{SELECTION_PREFIX, Selection};
+pub use quota::Quotas;
+pub use selection::{KEYS_SUFFIX, SELECTION_PREFIX, Selection};

@@ -1,11 +1,12 @@
 //! The bounded queue of events on their way to the catalogue's leader. Each core or worker has its own.
 //!
 //! Under load, a repeated request only raises the count of a queued event, which allocates nothing. Events are dropped
-//! only if too many different ones wait, and their number becomes an event itself.
+//! only if too many different ones wait, and their number becomes an event itself. A sender may hold as many slots as are
+//! still free, so a flood leaves room for the others.
 
 use crate::event::EVENT_BYTES_MAX;
-use crate::{Category, Event, Identity, Outcome, Source, Trail};
-use std::collections::{HashMap, VecDeque};
+use crate::{Event, Identity, Trail};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::{BuildHasher, Hash};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use tokio::sync::Notify;
 pub const BATCH_EVENTS_MAX: usize = 128;
 /// Bytes per message to the leader.
 pub const BATCH_BYTES_MAX: usize = 2 * EVENT_BYTES_MAX;
-/// Waiting events per trail. As many again may be in delivery.
+/// Waiting events of a lone sender in one trail. All senders have twice that, and as many again may be in delivery.
 const EVENTS_MAX: usize = 1024;
 /// Repeated requests are merged once this many events wait.
 const MERGE_FROM: usize = EVENTS_MAX / 2;
@@ -65,6 +66,13 @@ struct Waiting {
     events: Vec<Event>,
     /// The latest event for each hash of a key.
     latest: HashMap<u64, usize>,
+    /// By verified name; the empty one stands for all other senders.
+    senders: BTreeMap<String, Share>,
+}
+
+struct Share {
+    identity: Identity,
+    waiting: usize,
     dropped: u64,
 }
 
@@ -74,29 +82,41 @@ impl Queue {
     }
 
     /// Queues an event. Requests with the same `key` may be merged, except in the management trail.
-    pub fn record(&self, trail: Trail, key: impl Hash, event: impl FnOnce() -> Event) {
+    /// `sender` is the event's [`Identity::verified_name`].
+    pub fn record(&self, trail: Trail, sender: Option<&str>, key: impl Hash, event: impl FnOnce() -> Event) {
         let state = &mut *self.state();
-        let Waiting { events, latest, dropped } = &mut state.waiting[trail as usize];
+        let Waiting { events, latest, senders } = &mut state.waiting[trail as usize];
         let merges = trail != Trail::Management && (state.backlog_ms > 0 || events.len() >= MERGE_FROM);
         let key = latest.hasher().hash_one(key);
-        match latest.get(&key).filter(|_| merges) {
-            Some(&index) => events[index].event_count += 1,
-            None if events.len() >= EVENTS_MAX => *dropped += 1,
-            None => {
-                let mut event = event();
-                event.shrink();
-                latest.insert(key, events.len());
-                events.push(event);
-                self.filled.notify_one();
-            }
+        if let Some(&index) = latest.get(&key).filter(|_| merges) {
+            events[index].event_count += 1;
+            return;
         }
+        let (sender, free) = (sender.unwrap_or_default(), 2 * EVENTS_MAX - events.len());
+        if let Some(share) = senders.get_mut(sender).filter(|share| share.waiting >= free) {
+            share.dropped += 1;
+            return;
+        }
+        let mut event = event();
+        event.shrink();
+        let new_share = || Share { identity: event.user_identity.clone(), waiting: 0, dropped: 0 };
+        let share = senders.entry(sender.to_owned()).or_insert_with(new_share);
+        if free == 0 {
+            share.dropped += 1;
+            return;
+        }
+        share.waiting += 1;
+        latest.insert(key, events.len());
+        events.push(event);
+        self.filled.notify_one();
     }
 
     /// Queues an event that is already built.
     pub fn push(&self, mut event: Event) {
         event.shrink();
         let key = Event { event_time: String::new(), request_id: None, ..event.clone() }.encode();
-        self.record(event.trail(), key, || event);
+        let sender = event.user_identity.verified_name().map(str::to_owned);
+        self.record(event.trail(), sender.as_deref(), key, || event);
     }
 
     /// Waits until there may be something to deliver.
@@ -147,13 +167,17 @@ impl State {
     fn fill_outbox(&mut self, now_ms: u64) {
         for (trail, waiting) in Trail::ALL.into_iter().zip(std::mem::take(&mut self.waiting)) {
             self.outbox.extend(waiting.events);
-            if waiting.dropped > 0 {
-                let mut event =
-                    Event::new(now_ms, Source::Audit, "AuditEventsDropped", Identity::unknown(None), None);
+            for Share { identity, dropped, .. } in
+                waiting.senders.into_values().filter(|share| share.dropped > 0)
+            {
                 let message = format!("the queue of the {trail} trail was full");
-                event.set_error(Outcome::Failure, "QueueFull", Some(&message));
-                let event_category = if trail == Trail::Data { Category::Data } else { Category::Management };
-                self.outbox.push_back(Event { event_count: waiting.dropped, event_category, ..event });
+                self.outbox.push_back(Event::dropped(
+                    now_ms,
+                    trail,
+                    &identity,
+                    dropped,
+                    ("QueueFull", &message),
+                ));
             }
         }
     }
@@ -162,6 +186,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Source;
     use std::cell::RefCell;
     use std::task::{Context, Waker};
 
@@ -190,7 +215,7 @@ mod tests {
     fn an_outage_bounds_the_queue_and_every_drop_is_counted() {
         let queue = Queue::default();
         for _ in 0..5 {
-            (0..3000).for_each(|key| queue.record(Trail::Data, key, event));
+            (0..3000).for_each(|key| queue.record(Trail::Data, Some("ann"), key, event));
             deliver(&queue, None);
         }
         queue.push(Event { event_name: "CreateBackup".to_owned(), ..event() });
@@ -202,10 +227,23 @@ mod tests {
     }
 
     #[test]
+    fn floods_leave_room_for_other_senders() {
+        let queue = Queue::default();
+        for (user, requests) in [("eve", 5000), ("mal", 5000), ("ann", 200)] {
+            let event = || Event { user_identity: Identity::user(user), ..event() };
+            (0..requests).for_each(|key| queue.record(Trail::Rejected, Some(user), (user, key), event));
+        }
+        let events = deliver(&queue, Some(0));
+        let drops = events.iter().filter(|event| event.event_source == Source::Audit);
+        assert!(drops.map(|event| event.user_identity.verified_name()).eq([Some("eve"), Some("mal")]));
+        assert_eq!(counts(&events).1, 10_200);
+    }
+
+    #[test]
     fn repeated_requests_are_merged_in_a_long_queue_or_while_the_leader_has_a_backlog() {
         let queue = Queue::default();
         for (backlog_ms, stored) in [(1, MERGE_FROM), (0, 2), (0, MERGE_FROM)] {
-            (0..5000).for_each(|request| queue.record(Trail::Data, request % 2, event));
+            (0..5000).for_each(|request| queue.record(Trail::Data, Some("ann"), request % 2, event));
             assert_eq!(counts(&deliver(&queue, Some(backlog_ms))), (stored, 5000));
         }
         let mut budget = Budget::default();

@@ -20,6 +20,7 @@ use evenkeel_model::catalogue::{
 use evenkeel_model::limits::PAGE_BYTES_MAX;
 use evenkeel_model::{Attributes, ItemView, NodeId, PartitionId, TableId, encode_item, key};
 use evenkeel_partition::{Change, RangeRequest, ReadError, WriteOptions};
+use evenkeel_wire::message::{DELETED_USER_PREFIX, SESSION_MINUTES_MAX};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -276,14 +277,27 @@ impl Catalogue {
         self.put(term, &user_key(&row.name), &row.to_attributes()).await.map(drop)
     }
 
-    /// Atomically deletes a user and its security settings.
-    pub async fn delete_user(&self, term: Term, name: &str) -> Result<(), ControlError> {
-        let settings = self.security_rows(&user_security_name(name, "")).await?;
-        if settings.is_empty() {
+    /// Atomically deletes a user and its security settings, and ends its sessions.
+    pub async fn delete_user(&self, term: Term, name: &str, now_ms: u64) -> Result<(), ControlError> {
+        /// Twice the longest session allows for wrong clocks.
+        const MARKER_MS: u64 = 2 * SESSION_MINUTES_MAX as u64 * 60_000;
+        const SWEPT_MAX: usize = 16;
+        if !self.partition.has_version_5() {
             return self.delete(term, user_key(name)).await;
         }
-        let keys = [user_key(name)].into_iter().chain(settings.iter().map(|row| security_key(&row.name)));
-        let changes: Vec<_> = keys.map(|key| (key, None)).collect();
+        let marker = format!("{DELETED_USER_PREFIX}{name}");
+        let markers = self.security_rows(DELETED_USER_PREFIX).await?;
+        let revision =
+            markers.iter().find(|row| row.name == marker).map_or(now_ms, |row| now_ms.max(row.revision + 1));
+        let marker = SecurityRow { name: marker, revision, value: revision.to_string().into() };
+        let expired =
+            markers.iter().filter(|row| row.name != marker.name && row.revision + MARKER_MS < now_ms);
+        let settings = self.security_rows(&user_security_name(name, "")).await?;
+        let mut changes = vec![
+            (security_key(&marker.name), Some(encode_item(&marker.to_attributes()))),
+            (user_key(name), None),
+        ];
+        changes.extend(expired.take(SWEPT_MAX).chain(&settings).map(|row| (security_key(&row.name), None)));
         self.write_all(term, &changes).await
     }
 

@@ -10,8 +10,9 @@
 //! | `template` | the shared settings, as functions on the descriptor |
 //! | `reconciler`, `partitions`, `local_table`, `final_backup` | the background task, and its effects in this region |
 //! | `requests`, `ordering`, `capacity` | users' changes, and how they reach the ordering replica |
-//! | `inbound` | calls from other regions |
+//! | `inbound`, `authorization` | calls from other regions |
 
+mod authorization;
 mod capacity;
 mod final_backup;
 mod inbound;
@@ -89,6 +90,8 @@ pub(crate) struct Replicas {
     tasks: RefCell<BTreeMap<(Term, String), Rc<reconciler::Signal>>>,
     /// The number of partitions that they poll.
     partition_count: Cell<usize>,
+    /// By table, the audit event of a creation or deletion that another region was allowed to start.
+    authorized: RefCell<BTreeMap<String, evenkeel_audit::Event>>,
 }
 
 controller! {

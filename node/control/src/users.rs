@@ -43,7 +43,7 @@ impl UserController<'_> {
                 self.catalogue.put_user(turn.term, &user).await
             }
             ArchivedUserAction::Delete => match present {
-                Some(_) => self.catalogue.delete_user(turn.term, name).await,
+                Some(_) => self.catalogue.delete_user(turn.term, name, now_ms).await,
                 None => Err(ControlError::UserNotFound(name.to_owned())),
             },
         }

@@ -1,5 +1,6 @@
 //! The `Condition` element, and the request values that it tests.
 
+use crate::home::{API_ACCOUNT, ArnFilter};
 use crate::json::{Object, texts};
 use crate::pattern::Pattern;
 use evenkeel_model::Number;
@@ -41,9 +42,11 @@ pub(crate) enum Key {
     Username,
     PrincipalArn,
     Time,
+    Region,
+    Account,
 }
 
-const KEYS: [(&str, Key); 11] = [
+const KEYS: [(&str, Key); 13] = [
     ("dynamodb:LeadingKeys", Key::LeadingKeys),
     ("dynamodb:Attributes", Key::Attributes),
     ("dynamodb:Select", Key::Select),
@@ -55,6 +58,8 @@ const KEYS: [(&str, Key); 11] = [
     ("aws:PrincipalArn", Key::PrincipalArn),
     ("aws:CurrentTime", Key::Time),
     ("aws:EpochTime", Key::Time),
+    ("aws:RequestedRegion", Key::Region),
+    ("aws:PrincipalAccount", Key::Account),
 ];
 
 /// One operator applied to one key.
@@ -63,6 +68,8 @@ pub(crate) struct Condition {
     pub key: Key,
     /// The result for an absent key.
     pub if_absent: bool,
+    /// The result for a key that depends only on the cluster.
+    pub constant: Option<bool>,
     /// Whether every value of the key must pass, or just one.
     needs_all: bool,
     is_negated: bool,
@@ -166,7 +173,7 @@ fn unix_seconds(value: &str) -> Result<u64, String> {
 
 impl Condition {
     /// Parses a statement's `Condition` element.
-    pub fn parse_all(json: &str, is_deny: bool) -> Result<Vec<Condition>, String> {
+    pub fn parse_all(json: &str, arns: &mut ArnFilter<'_>) -> Result<Vec<Condition>, String> {
         let mut conditions = Vec::new();
         for (operator, keys) in Object::parse(json)?.0 {
             let keys = Object::parse(keys)?.0;
@@ -174,13 +181,18 @@ impl Condition {
                 return Err(format!("condition operator {operator:?} has no keys"));
             }
             for (key, values) in keys {
-                conditions.push(Condition::parse(&operator, &key, values, is_deny)?);
+                conditions.push(Condition::parse(&operator, &key, values, arns)?);
             }
         }
         Ok(conditions)
     }
 
-    fn parse(name: &str, key_name: &str, values: &str, is_deny: bool) -> Result<Condition, String> {
+    fn parse(
+        name: &str,
+        key_name: &str,
+        values: &str,
+        arns: &mut ArnFilter<'_>,
+    ) -> Result<Condition, String> {
         let (for_all, base) = match name.split_once(':') {
             Some(("ForAllValues", base)) => (Some(true), base),
             Some(("ForAnyValue", base)) => (Some(false), base),
@@ -197,15 +209,38 @@ impl Condition {
             return Err(format!("condition operator {name} does not apply to {key_name}"));
         }
         let values = texts(key_name, values)?;
-        let tests: Vec<Test> =
-            values.iter().map(|value| operator.compile(key, value)).collect::<Result<_, _>>()?;
-        let is_negated = base.contains("Not");
+        let (is_negated, mut tests) = (base.contains("Not"), Vec::new());
+        for value in &values {
+            let own_account = arns
+                .home
+                .and_then(|home| home.account.as_deref())
+                .filter(|_| key == Key::Account && value == API_ACCOUNT);
+            let test = operator.compile(key, own_account.unwrap_or(value))?;
+            if key != Key::PrincipalArn || arns.admits(value, &values, is_negated) {
+                tests.push(test);
+            }
+        }
         let if_absent = match operator {
             Operator::Null => tests.iter().any(|test| matches!(test, Test::Constant(false))),
             _ => if_exists || for_all.unwrap_or(is_negated),
         };
         // Without a set operator, a key with several values gets the reading that grants less.
-        Ok(Condition { key, if_absent, needs_all: for_all.unwrap_or(!is_deny), is_negated, tests })
+        let needs_all = for_all.unwrap_or(!arns.is_deny);
+        let condition = Condition { key, if_absent, constant: None, needs_all, is_negated, tests };
+        let (own, flag) = match (key, arns.home) {
+            (Key::Region, Some(home)) => (&home.region, "--region"),
+            (Key::Account, Some(home)) => (&home.account, "--account"),
+            _ => return Ok(condition),
+        };
+        if own.is_none() {
+            return Err(format!(
+                "{key_name} has no value in this cluster; set it with `evenkeel policy enforce-arns {flag}`"
+            ));
+        }
+        if values.iter().any(|value| value.contains("${")) {
+            return Err(format!("{key_name} cannot be compared with a variable"));
+        }
+        Ok(Condition { constant: Some(condition.holds_for("", own)), ..condition })
     }
 
     pub fn holds(&self, user: &str, context: &Context) -> bool {
@@ -219,6 +254,7 @@ impl Condition {
             Key::FullTableScan => self.holds_for(user, context.full_table_scan.map(|flag| flag.to_string())),
             Key::Username => self.holds_for(user, [user]),
             Key::PrincipalArn => self.holds_for(user, [format!("user/{user}")]),
+            Key::Region | Key::Account => self.constant == Some(true),
             Key::Time => self.holds_for(user, [context.now_s.to_string()]),
         }
     }

@@ -3,11 +3,12 @@
 //! An explicit Deny wins, then any Allow or the user's permissions; everything else is denied. The parser rejects whatever
 //! the evaluator does not understand, because a skipped Deny is a grant.
 //!
-//! A cluster has one set of users and tables, so the partition, region and account of every ARN are ignored.
+//! Regions and accounts are compared with the cluster's [`Home`] when a policy is compiled, so they cost a request nothing.
 
 mod action;
 mod condition;
 mod file;
+mod home;
 mod json;
 mod pattern;
 mod policies;
@@ -20,6 +21,7 @@ mod tests;
 
 pub use condition::Context;
 pub use file::document_in_file;
+pub use home::{HOME_SETTING, Home, is_account};
 pub use policies::Policies;
 pub use policy::{DOCUMENT_BYTES_MAX, Decision, Policy, PolicyError, Scope};
 pub use resource::{Resource, stream_label, stream_time};

@@ -1,6 +1,7 @@
 //! All enforced policies of a cluster.
 
 use crate::condition::Context;
+use crate::home::Home;
 use crate::policy::{Decision, Policy};
 use crate::resource::Resource;
 use crate::stored::{Holder, StoredPolicy};
@@ -11,6 +12,7 @@ use std::sync::Arc;
 /// A snapshot of the compiled policies.
 #[derive(Debug, Default)]
 pub struct Policies {
+    home: Home,
     by_row: HashMap<String, Arc<Entry>>,
     by_user: HashMap<String, Vec<Arc<Entry>>>,
     /// Those of tables and their streams.
@@ -27,10 +29,10 @@ struct Entry {
 }
 
 impl Entry {
-    fn compile(row: &SecurityRow) -> Option<Arc<Entry>> {
+    fn compile(row: &SecurityRow, home: &Home) -> Option<Arc<Entry>> {
         let (inherited, only_stream) = StoredPolicy::inherited(row).unzip();
         let stored = inherited.or_else(|| StoredPolicy::from_row(row)).filter(|stored| stored.is_enforced)?;
-        let policy = stored.compile().unwrap_or_else(|_| Policy::deny_all());
+        let policy = stored.compile(home).unwrap_or_else(|_| Policy::deny_all());
         Some(Arc::new(Entry { revision: row.revision, holder: stored.holder, policy, only_stream }))
     }
 }
@@ -38,10 +40,14 @@ impl Entry {
 impl Policies {
     /// The policies in these rows. Only those that differ from this snapshot are compiled.
     pub fn updated(&self, rows: &SecurityRows) -> Policies {
-        let mut policies = Policies::default();
+        let mut policies = Policies { home: Home::from_rows(rows), ..Policies::default() };
+        let is_same_home = policies.home == self.home;
         for row in rows.with_prefix("") {
-            let known = self.by_row.get(&row.name).filter(|known| known.revision == row.revision);
-            let Some(entry) = known.cloned().or_else(|| Entry::compile(row)) else { continue };
+            let known =
+                self.by_row.get(&row.name).filter(|known| is_same_home && known.revision == row.revision);
+            let Some(entry) = known.cloned().or_else(|| Entry::compile(row, &policies.home)) else {
+                continue;
+            };
             let (index, name) = match &entry.holder {
                 Holder::User(user, _) => (&mut policies.by_user, user),
                 Holder::Table(table) | Holder::Stream(table, _) => (&mut policies.by_table, table),

@@ -1,6 +1,7 @@
 //! A policy document.
 
 use crate::condition::{Context, Key};
+use crate::home::{Foreign, Home};
 use crate::json::{Object, list};
 use crate::resource::Resource;
 use crate::statement::Statement;
@@ -57,16 +58,24 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Compiles a document.
+    /// Compiles a document without a cluster, to validate it. Regions and accounts are ignored.
     ///
     /// # Errors
     /// The first element that is invalid or cannot be enforced.
     pub fn parse(document: &str, scope: Scope<'_>) -> Result<Policy, PolicyError> {
+        Policy::parse_at(document, scope, None)
+    }
+
+    pub(crate) fn parse_at(
+        document: &str,
+        scope: Scope<'_>,
+        home: Option<&Home>,
+    ) -> Result<Policy, PolicyError> {
         if document.len() > DOCUMENT_BYTES_MAX {
             return Err(PolicyError::TooLarge(document.len()));
         }
         let parse = |(json, number)| {
-            Statement::parse(json, scope).map_err(|reason| PolicyError::Statement(number, reason))
+            Statement::parse(json, scope, home).map_err(|reason| PolicyError::Statement(number, reason))
         };
         let statements = statements(document).map_err(PolicyError::Document)?;
         Ok(Policy { statements: statements.into_iter().zip(1..).map(parse).collect::<Result<_, _>>()? })
@@ -106,6 +115,35 @@ impl Policy {
             statement.warnings(scope).into_iter().map(move |text| format!("statement {number}: {text}"))
         };
         self.statements.iter().zip(1..).flat_map(numbered).collect()
+    }
+
+    /// Where it may grant more than in AWS, because the cluster ignores regions or accounts.
+    pub fn excess_grants(&self) -> Vec<String> {
+        self.describe_foreign(|Foreign { arn, ignored, grants }| {
+        let field = ignored.filter(|_| *grants)?;
+        let unless = if field == "account" { " unless that is this cluster's account" } else { "" };
+        Some(format!("the {field} of {arn} is ignored, so it grants more than in AWS{unless}; see `evenkeel policy enforce-arns`"))
+    })
+    }
+
+    /// The ARNs that match nothing, because they name another region or account.
+    pub fn unmatched_arns(&self) -> Vec<String> {
+        self.describe_foreign(|Foreign { arn, ignored, grants }| {
+            ignored
+                .is_none()
+                .then(|| format!("{arn} {} nothing here", if *grants { "grants" } else { "restricts" }))
+        })
+    }
+
+    fn describe_foreign(&self, describe: fn(&Foreign) -> Option<String>) -> Vec<String> {
+        let numbered = self.statements.iter().zip(1..).flat_map(|(statement, number)| {
+            statement
+                .foreign
+                .iter()
+                .filter_map(describe)
+                .map(move |text| format!("statement {number}: {text}"))
+        });
+        numbered.collect()
     }
 
     pub(crate) fn allows(&self, user: &str) -> impl Iterator<Item = &Statement> {

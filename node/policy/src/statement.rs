@@ -2,13 +2,12 @@
 
 use crate::action::{Actions, is_unrelated};
 use crate::condition::{Condition, Context, Key, principal_path};
+use crate::home::{ArnFilter, Foreign, Home, is_account};
 use crate::json::{Object, texts};
 use crate::pattern::Pattern;
 use crate::policy::{Decision, Scope};
 use crate::resource::{Resource, parse_arn};
 use evenkeel_model::catalogue::is_user_name;
-
-const ACCOUNT_DIGITS: usize = 12;
 
 #[derive(Debug, Default)]
 pub(crate) struct Statement {
@@ -18,6 +17,7 @@ pub(crate) struct Statement {
     resources: Vec<Pattern>,
     is_not_resource: bool,
     conditions: Vec<Condition>,
+    pub foreign: Vec<Foreign>,
 }
 
 /// The value of `Principal` or `NotPrincipal`.
@@ -30,7 +30,7 @@ struct Principals {
 }
 
 impl Principals {
-    fn parse(json: &str, is_negated: bool) -> Result<Principals, String> {
+    fn parse(json: &str, is_negated: bool, arns: &mut ArnFilter<'_>) -> Result<Principals, String> {
         let unsupported = |name: &str| {
             format!(
                 "unsupported principal {name:?}: use \"*\" or {{\"AWS\": \"arn:aws:iam::ACCOUNT:user/NAME\"}}"
@@ -44,14 +44,19 @@ impl Principals {
         let names = types.take("AWS");
         let names = names.filter(|_| types.0.is_empty());
         let names = names.ok_or_else(|| unsupported(types.0.keys().next().map_or(json, String::as_str)))?;
-        for name in texts("Principal", names)? {
-            let path = principal_path(&name).ok().filter(|path| *path != name).unwrap_or_default();
-            let is_account = name.len() == ACCOUNT_DIGITS && name.bytes().all(|byte| byte.is_ascii_digit());
+        let names = texts("Principal", names)?;
+        for name in &names {
+            let path = principal_path(name).ok().filter(|path| path != name).unwrap_or_default();
             match path.strip_prefix("user/") {
-                Some(user) if is_user_name(user) => principals.users.push(user.to_owned()),
+                Some(user) if is_user_name(user) => {
+                    principals.users.extend(arns.admits(name, &names, is_negated).then(|| user.to_owned()))
+                }
                 _ if name == "*" => principals.has_everyone = true,
-                _ if is_account || path == "root" => principals.has_account = true,
-                _ => return Err(unsupported(&name)),
+                // An account has an effect only as the Principal of a Deny.
+                _ if is_account(name) || path == "root" => {
+                    principals.has_account |= !arns.is_deny || is_negated || arns.admits(name, &names, false)
+                }
+                _ => return Err(unsupported(name)),
             }
         }
         Ok(principals)
@@ -59,7 +64,7 @@ impl Principals {
 }
 
 impl Statement {
-    pub fn parse(json: &str, scope: Scope<'_>) -> Result<Statement, String> {
+    pub fn parse(json: &str, scope: Scope<'_>, home: Option<&Home>) -> Result<Statement, String> {
         let mut object = Object::parse(json)?;
         object.text("Sid")?;
         let (effect, condition) = (object.text("Effect")?, object.take("Condition"));
@@ -71,12 +76,13 @@ impl Statement {
             Some("Deny") => true,
             _ => return Err("Effect must be \"Allow\" or \"Deny\"".to_owned()),
         };
+        let mut arns = ArnFilter { home, is_deny, foreign: Vec::new() };
         let principals = match (scope, principal) {
             (Scope::User, None) => Principals { has_everyone: true, ..Principals::default() },
             (Scope::User, Some(_)) => return Err("a user's policy cannot have a Principal".to_owned()),
             (_, None) => return Err("a resource policy requires a Principal".to_owned()),
             (_, Some((_, true))) if !is_deny => return Err("NotPrincipal requires Deny".to_owned()),
-            (_, Some((json, is_negated))) => Principals::parse(json, is_negated)?,
+            (_, Some((json, is_negated))) => Principals::parse(json, is_negated, &mut arns)?,
         };
         let (action, is_not_action) = action.ok_or("Action is required")?;
         let (resource, is_not_resource) = resource.ok_or("Resource is required")?;
@@ -96,20 +102,34 @@ impl Statement {
         if statement.actions.is_empty() && !is_not_action {
             return Ok(statement);
         }
-        for arn in texts("Resource", resource)? {
-            match parse_arn(&arn)? {
-                None if is_deny != is_not_resource && !arn.split(':').nth(2).is_some_and(is_unrelated) => {
-                    return Err(format!(
-                        "resource {arn:?} cannot be enforced: only dynamodb ARNs are supported"
-                    ));
-                }
-                pattern => statement.resources.extend(pattern),
+        statement.add_resources(&texts("Resource", resource)?, scope, &mut arns)?;
+        if let Some(json) = condition {
+            statement.conditions = Condition::parse_all(json, &mut arns)?;
+        }
+        Ok(Statement { foreign: arns.foreign, ..statement })
+    }
+
+    fn add_resources(
+        &mut self,
+        list: &[String],
+        scope: Scope<'_>,
+        arns: &mut ArnFilter<'_>,
+    ) -> Result<(), String> {
+        let mut admitted = Vec::new();
+        for arn in list {
+            if let Some(pattern) = parse_arn(arn)? {
+                self.resources.push(pattern);
+                admitted.push(arns.admits(arn, list, self.is_not_resource));
+            } else if self.is_deny != self.is_not_resource && !arn.split(':').nth(2).is_some_and(is_unrelated)
+            {
+                return Err(format!("resource {arn:?} cannot be enforced: only dynamodb ARNs are supported"));
             }
         }
-        if let Some(json) = condition {
-            statement.conditions = Condition::parse_all(json, is_deny)?;
-        }
-        statement.misses(scope).filter(|_| is_deny).map_or(Ok(statement), Err)
+        // Before the filter, so that a stored document stays valid in every region and account.
+        self.misses(scope).filter(|_| self.is_deny).map_or(Ok(()), Err)?;
+        let mut admitted = admitted.into_iter();
+        self.resources.retain(|_| admitted.next() == Some(true));
+        Ok(())
     }
 
     /// An explanation if a resource policy's statement cannot match its own resource.
@@ -148,8 +168,10 @@ impl Statement {
         context: Option<&Context>,
     ) -> Decision {
         let operation = context.map_or(action, |context| context.operation);
-        let holds =
-            |condition: &Condition| context.map_or(self.is_deny, |context| condition.holds(user, context));
+        let holds = |condition: &Condition| {
+            context
+                .map_or(condition.constant.unwrap_or(self.is_deny), |context| condition.holds(user, context))
+        };
         let applies = (self.actions.contains(action)
             || (self.is_deny && self.actions.operations.contains(&operation)))
             && self.names(user)
@@ -168,6 +190,12 @@ impl Statement {
 
     /// Where it probably does not do what its author intends.
     pub fn warnings(&self, scope: Scope<'_>) -> Vec<String> {
+        let unmatched = self.foreign.iter().any(|foreign| foreign.ignored.is_none());
+        if unmatched && self.resources.is_empty() && !self.is_not_resource {
+            // A user's Allow for another region is the normal way to write one policy for several.
+            let text = "it has no effect here: Resource names another region or account";
+            return Vec::from_iter((self.is_deny || scope != Scope::User).then(|| text.to_owned()));
+        }
         let mut warnings = Vec::from_iter(self.misses(scope));
         let mut warn = |applies: bool, actions: &[&str], text: &str| {
             let named: Vec<&str> =

@@ -10,6 +10,7 @@
 //!
 //! The value is a [`StoredPolicy`] in JSON.
 
+use crate::home::Home;
 use crate::policy::{Policy, PolicyError, Scope};
 use crate::resource::Resource;
 use evenkeel_model::TableId;
@@ -114,11 +115,11 @@ impl StoredPolicy {
         Some((stored, made_ms))
     }
 
-    /// Compiles the document.
+    /// Compiles the document for a cluster.
     ///
     /// # Errors
     /// Those of [`Policy::parse`].
-    pub fn compile(&self) -> Result<Policy, PolicyError> {
-        Policy::parse(&self.document, self.holder.scope())
+    pub fn compile(&self, home: &Home) -> Result<Policy, PolicyError> {
+        Policy::parse_at(&self.document, self.holder.scope(), Some(home))
     }
 }

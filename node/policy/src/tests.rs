@@ -271,3 +271,84 @@ fn documents_are_found_in_files_and_in_aws_output() {
     }
     assert!(document_in_file(br#"{"Policy": {"DefaultVersionId": "v1"}}"#).is_err());
 }
+
+#[test]
+fn regions_and_accounts_count_after_the_switch_and_are_reported_before() {
+    let before = Home { region: Some("eu".into()), ..Home::default() };
+    let after = Home { checks_region: true, account: Some("111122223333".into()), ..before.clone() };
+    let table = |place: &str| format!("arn:aws:dynamodb:{place}:table/orders");
+    let partner = "arn:aws:iam::999999999999:user/ann";
+    let condition = |operator: &str, key: &str, value: &str| json!({ operator: { key: value } });
+    // The decisions before and after the switch, and whether the policy is reported before.
+    let cases = [
+        (json!({ "Resource": table("e?:000000000000") }), [Allow; 2], false),
+        (json!({ "Resource": [table("us:*"), table("eu:*")] }), [Allow; 2], false),
+        (json!({ "Resource": table("eu:111122223333") }), [Allow; 2], true),
+        (json!({ "Resource": table("us:*") }), [Allow, Unspecified], true),
+        (json!({ "Resource": "arn:aws:dynamodb:us:*" }), [Allow, Unspecified], true),
+        (json!({ "Resource": table("*:999999999999") }), [Allow, Unspecified], true),
+        (
+            json!({ "Effect": "Deny", "Principal": "*", "Resource": table("us:*") }),
+            [Deny, Unspecified],
+            false,
+        ),
+        (
+            json!({ "Effect": "Deny", "Resource": null, "NotResource": table("us:*") }),
+            [Unspecified, Deny],
+            true,
+        ),
+        (json!({ "Principal": { "AWS": partner } }), [Allow, Unspecified], true),
+        (json!({ "Effect": "Deny", "Principal": { "AWS": "999999999999" } }), [Deny, Unspecified], false),
+        (
+            json!({ "Condition": condition("ArnLike", "aws:PrincipalArn", "arn:aws:iam::999999999999:*") }),
+            [Allow, Unspecified],
+            true,
+        ),
+        (
+            json!({ "Effect": "Deny", "Condition": condition("ArnNotLike", "aws:PrincipalArn", partner) }),
+            [Unspecified, Deny],
+            true,
+        ),
+        (json!({ "Condition": condition("StringEquals", "aws:RequestedRegion", "eu") }), [Allow; 2], false),
+        (
+            json!({ "Condition": condition("StringEquals", "aws:RequestedRegion", "us") }),
+            [Unspecified; 2],
+            false,
+        ),
+    ];
+    for (changes, decisions, is_reported) in cases {
+        let holder = match changes.get("Principal") {
+            Some(_) => Holder::Table("orders".into()),
+            None => Holder::User("ann".into(), "main".into()),
+        };
+        let (name, mut policies) = (holder.row_name(TableId(7)), Policies::default());
+        let stored = StoredPolicy { holder, is_enforced: true, document: document(changes.clone()) };
+        for (home, expected) in [&before, &after].into_iter().zip(decisions) {
+            let rows = [(name.clone(), stored.encode()), (HOME_SETTING.into(), home.encode())];
+            policies = policies.updated(
+                &rows.into_iter().map(|(name, value)| SecurityRow { name, revision: 1, value }).collect(),
+            );
+            assert_eq!(
+                policies.decide("ann", "Scan", ORDERS, Some(&Context::default())),
+                expected,
+                "{changes} {home:?}"
+            );
+            let reports = stored.compile(home).unwrap().excess_grants();
+            assert_eq!(reports.len(), usize::from(is_reported && *home == before), "{changes}");
+        }
+    }
+}
+
+#[test]
+fn keys_of_the_cluster_need_a_value_but_no_context() {
+    let keys = json!({ "aws:RequestedRegion": "eu", "aws:PrincipalAccount": "111122223333" });
+    let document = document(json!({ "Condition": { "StringEquals": keys } }));
+    Policy::parse(&document, Scope::User).unwrap();
+    let home = Home { region: Some("eu".into()), account: Some("111122223333".into()), checks_region: false };
+    let decide = |home| {
+        Policy::parse_at(&document, Scope::User, Some(&home))
+            .map(|policy| policy.decide("ann", "Scan", ORDERS, None))
+    };
+    assert_eq!(decide(home.clone()), Ok(Allow));
+    assert!(decide(Home { region: None, ..home }).unwrap_err().to_string().contains("--region"));
+}

@@ -175,6 +175,11 @@ pub const COUNTERS: &[(Metric, Read)] = &[
         "Native requests allowed only because enforcement is off.",
         |s| s.requests.unenforced.get(),
     ),
+    counter(
+        "evenkeel_audit_events_dropped_total",
+        "Audit events that were counted but not stored, on the catalogue's leader.",
+        |s| s.requests.audit_dropped.get(),
+    ),
     counter("evenkeel_wal_frames_total", "WAL frames written, one disk write each.", |s| s.engine.frames),
     counter(
         "evenkeel_wal_frames_empty_total",

@@ -11,14 +11,17 @@ use crate::access::users::table_in;
 use crate::response::{Rejection, malformed};
 use crate::service::Service;
 use crate::session::Session;
-use actions::{ItemAccess, catalogue_read, describe, is_action, item_access, unmet_condition};
+use actions::{ItemAccess, catalogue_read, describe, is_action, item_access, item_keys, unmet_condition};
 use bytes::Bytes;
-use evenkeel_audit::{Budget, Category, Event, Identity, Outcome, Queue, Source, Trail};
+use evenkeel_audit::{
+    Budget, Category, Event, Identity, Outcome, Queue, Quotas, Source, Trail, key_parameter,
+};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::split_table_security_name;
 use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::hex::Hex;
-use evenkeel_model::{ShardAddr, TableId};
+use evenkeel_model::key::decode_key;
+use evenkeel_model::{Attributes, ShardAddr, TableId};
 use evenkeel_wire::frame::open_whole;
 use evenkeel_wire::message::{ChangeSecurity, Get, OnBehalf};
 use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode, decode};
@@ -38,6 +41,7 @@ pub(crate) struct Audit {
     leader: Cell<Option<ShardAddr>>,
     /// Used on the catalogue's leader.
     budget: RefCell<Budget>,
+    quotas: RefCell<Quotas>,
 }
 
 fn identity(session: &Session) -> Identity {
@@ -210,12 +214,42 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             let sender = (session.fingerprint, session.user(), session.address().map(|address| address.ip()));
             let outcome =
                 (refusal(response).map(|(code, _)| code), response.as_ref().ok().and_then(unmet_condition));
-            self.audit.queue.record(Trail::Data, (sender, access.action, &table, outcome), || {
-                let mut event = self.event(session, frame);
-                add_table(&mut event, &table);
-                with_outcome(event, response)
-            });
+            let name = session.user().map_or_else(|| session.caller().into(), std::borrow::Cow::Borrowed);
+            let keys = self.audited_keys(&access, frame).unwrap_or_default();
+            for key in keys.iter().map(|key| Some(key_parameter(key))).chain(keys.is_empty().then_some(None))
+            {
+                self.audit.queue.record(
+                    Trail::Data,
+                    Some(&name),
+                    (sender, access.action, &table, outcome, &key),
+                    || {
+                        let mut event = self.event(session, frame);
+                        add_table(&mut event, &table);
+                        key.iter().for_each(|key| event.add_parameter("key", key.clone()));
+                        with_outcome(event, response)
+                    },
+                );
+            }
         }
+    }
+
+    /// The keys of a request's items, if its table records them.
+    fn audited_keys(&self, access: &ItemAccess, frame: &Frame) -> Option<Vec<Attributes>> {
+        let (table, snapshot) = (self.table_of(access)?, self.directory.get()?);
+        let schema =
+            &snapshot.tables.get(&table).filter(|table| snapshot.audited.has_keys(&table.name))?.schema;
+        let named = |key: &Vec<u8>| {
+            let (partition, sort) = decode_key(key)?;
+            let parts = [Some((&schema.partition, partition)), schema.sort.as_ref().zip(sort)];
+            Some(
+                parts
+                    .into_iter()
+                    .flatten()
+                    .map(|(part, value)| (part.name.as_str(), value.to_attribute()))
+                    .collect(),
+            )
+        };
+        item_keys(frame).ok()?.iter().map(named).collect()
     }
 
     /// Records a connection attempt with a revoked certificate.

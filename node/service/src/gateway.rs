@@ -10,6 +10,7 @@ mod dispatch;
 mod failover;
 mod inbound;
 mod outbound;
+mod trust;
 
 use crate::service::Service;
 use crate::transport::{Encoder, refusal_text};

@@ -166,6 +166,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Some(Kind::UpdateFullTable) => self.update_full_table(frame).await,
             Some(Kind::MakeLedger) => self.make_ledger(frame).await,
             Some(Kind::ChangeReplicas) => self.change_replicas(frame).await,
+            Some(Kind::AskPeerTrust) => self.ask_peer_trust(frame).await,
             Some(Kind::AskCatchUp) => self.catch_up(frame).await,
             Some(Kind::ExpelReplica) => self.expel_replica(frame).await,
             Some(Kind::ReplicaCall) => self.replica_call(frame).await,

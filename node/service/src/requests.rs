@@ -6,7 +6,7 @@ use evenkeel_wire::Kind;
 use std::cell::Cell;
 
 /// The request kinds counted individually. Searched linearly, so the most frequent come first.
-pub const COUNTED: [Kind; 105] = [
+pub const COUNTED: [Kind; 106] = [
     Kind::Get,
     Kind::LookUps,
     Kind::Put,
@@ -112,6 +112,7 @@ pub const COUNTED: [Kind; 105] = [
     Kind::ReadAudit,
     Kind::AskKeyProof,
     Kind::AskCatchUp,
+    Kind::AskPeerTrust,
 ];
 
 /// The request kinds with a latency histogram, the most frequent first. Control requests and long polls have none.
@@ -146,6 +147,8 @@ pub struct RequestCounts {
     pub denied: Cell<u64>,
     /// Requests that enforcement would have denied.
     pub unenforced: Cell<u64>,
+    /// Requests of the whole cluster that the audit log has only counted, while this shard led the catalogue.
+    pub audit_dropped: Cell<u64>,
 }
 
 impl Default for RequestCounts {
@@ -161,6 +164,7 @@ impl Default for RequestCounts {
             look_ups: Cell::default(),
             denied: Cell::default(),
             unenforced: Cell::default(),
+            audit_dropped: Cell::default(),
         }
     }
 }

@@ -25,6 +25,8 @@ pub struct Credentials {
     pub node: Option<u32>,
     /// Whether this node serves routers or canaries of a release that does not report.
     pub has_old_routers: bool,
+    /// Whether its release can compare the regions and accounts in policies.
+    pub compares_arns: bool,
     /// The key of its certificate.
     pub key: Option<Fingerprint>,
     /// The name of the CA that issued that certificate.

@@ -40,7 +40,8 @@ impl Fingerprint {
         of_anchors(file, |anchor| Fingerprint::of(&anchor.subject))
     }
 
-    pub(crate) fn of_authority_keys(file: &[u8]) -> Vec<Fingerprint> {
+    /// Identifies the keys of a file's CAs.
+    pub fn of_authority_keys(file: &[u8]) -> Vec<Fingerprint> {
         of_anchors(file, |anchor| Fingerprint::of(&anchor.subject_public_key_info))
     }
 }

@@ -143,7 +143,12 @@ impl Trust {
 
     /// What this process reports.
     pub fn credentials(&self) -> Credentials {
-        lock(&self.state).credentials.clone()
+        Credentials { compares_arns: true, ..lock(&self.state).credentials.clone() }
+    }
+
+    /// The keys of the CAs that this process trusts.
+    pub fn authority_keys(&self) -> Vec<Fingerprint> {
+        lock(&self.state).credentials.authority_keys.clone()
     }
 
     /// Changes what this process reports.

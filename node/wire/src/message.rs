@@ -283,6 +283,8 @@ numbered! {
         RegionRequest = 0x0232,
         /// [`PingRegion`].
         PingRegion = 0x0233,
+        /// [`AskPeerTrust`].
+        AskPeerTrust = 0x0234,
         /// [`ForwardCall`].
         ForwardCall = 0x0240,
         /// [`DeliverCall`].
@@ -420,6 +422,8 @@ numbered! {
         RegionCallPending = 0x8231,
         /// [`RegionPong`].
         RegionPong = 0x8233,
+        /// [`PeerTrust`].
+        PeerTrust = 0x8234,
         /// [`AuditAck`].
         AuditAck = 0x80E1,
         /// [`AuditPage`].
@@ -599,6 +603,6 @@ mod tests {
     fn every_kind_is_found_by_its_number() {
         let known: Vec<u16> = (0..=u16::MAX).filter(|&number| Kind::from_number(number).is_some()).collect();
         assert!(known.iter().all(|&number| Kind::from_number(number).unwrap() as u16 == number));
-        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (178, Some(Kind::Refusal)));
+        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (180, Some(Kind::Refusal)));
     }
 }

@@ -1,7 +1,7 @@
 //! Permanent access keys for users, and temporary ones for sessions.
 //!
 //! A session token contains the encrypted user, secret and expiry time. It is not stored, and any router can decrypt
-//! it. It becomes invalid when its user is deleted.
+//! it. It becomes invalid when its user is deleted, also if the name is used again.
 
 use crate::seal::{SealError, SealingKey, random};
 use base64::Engine;
@@ -76,17 +76,21 @@ pub struct Session {
     pub key: AccessKey,
     /// Expiry time, in Unix seconds.
     pub ends_s: i64,
+    /// Distinguishes its user from deleted ones of the same name, if there were any.
+    pub generation: Option<u64>,
 }
 
 impl Session {
     /// A new session.
     pub fn begin(user: &str, ends_s: i64) -> Session {
-        Session { user: user.to_owned(), key: AccessKey::of_kind(TEMPORARY_PREFIX), ends_s }
+        Session { user: user.to_owned(), key: AccessKey::of_kind(TEMPORARY_PREFIX), ends_s, generation: None }
     }
 
     /// Returns the session token.
     pub fn token(&self, key: &SealingKey) -> String {
-        let text = format!("{}\n{}\n{}\n{}", self.ends_s, self.key.id, *self.key.secret, self.user);
+        let generation = self.generation.map(|generation| format!(" {generation}")).unwrap_or_default();
+        let text =
+            format!("{}{generation}\n{}\n{}\n{}", self.ends_s, self.key.id, *self.key.secret, self.user);
         BASE64.encode(key.seal(TOKEN_OWNER, Zeroizing::new(text).as_bytes()))
     }
 
@@ -100,9 +104,12 @@ impl Session {
         let text = std::str::from_utf8(&bytes).map_err(|_| SealError::Malformed)?;
         let mut lines = text.splitn(4, '\n');
         let mut next = || lines.next().ok_or(SealError::Malformed);
-        let ends_s = next()?.parse().map_err(|_| SealError::Malformed)?;
+        let first = next()?;
+        let (ends_s, generation) =
+            first.split_once(' ').map_or((first, None), |(ends_s, rest)| (ends_s, rest.parse().ok()));
+        let ends_s = ends_s.parse().map_err(|_| SealError::Malformed)?;
         let (id, secret) = (next()?.to_owned(), Zeroizing::new(next()?.to_owned()));
-        Ok(Session { user: next()?.to_owned(), key: AccessKey { id, secret }, ends_s })
+        Ok(Session { user: next()?.to_owned(), key: AccessKey { id, secret }, ends_s, generation })
     }
 }
 

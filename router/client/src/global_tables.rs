@@ -8,6 +8,7 @@ use crate::api::table_lookup::name_of;
 use crate::client::Client;
 use crate::routing::catalogue::catalogue_table;
 use evenkeel_caller::{Consistency, Error};
+pub use evenkeel_wire::message::REPLICA_DENIED;
 use evenkeel_wire::message::{AskCatchUp, CatchUp, ChangeReplicas, ExpelReplica, GlobalTable};
 use evenkeel_wire::{DecodeError, Frame, decode};
 

@@ -63,6 +63,8 @@ pub mod health;
 pub mod index_tables;
 pub mod limits;
 mod routing;
+#[doc(hidden)]
+pub mod sessions;
 mod telemetry;
 #[cfg(feature = "testing")]
 pub mod testing;

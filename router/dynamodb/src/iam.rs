@@ -16,7 +16,6 @@ use evenkeel_expression::{Condition, Path, SetOperand, Step, Update};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::{AttributeValue, Attributes};
 use evenkeel_policy::{Context, Resource};
-use std::slice;
 
 /// A request that policies can authorize.
 pub trait IamRequest: TableAccess {
@@ -102,14 +101,38 @@ impl<'a> IamAction<'a> {
     /// # Errors
     /// The request does not fit the table, and must not run.
     pub fn resolve(&mut self, table: &TableRow) -> Result<(), ApiError> {
-        let partition = match self.part {
-            Part::Index(name) => {
-                Source::of_index(table, Index::named(table, name).ok_or_else(|| no_such_index(name))?)
-                    .partition()
-            }
-            _ => slice::from_ref(&table.schema.partition),
-        };
-        self.keys.iter().try_for_each(|keys| keys.add_to(&mut self.context, table, &partition[0].name))
+        let (name, mut leading, mut scans) = (self.partition_key(table)?, Vec::new(), false);
+        let result = self.keys.iter().try_for_each(|keys| {
+            keys.visit(table, &mut |key| match key {
+                Some(key) => leading.extend(key.get(name).and_then(key_text)),
+                None => scans = true,
+            })
+        });
+        self.context.leading_keys.extend(leading);
+        self.context.full_table_scan = scans.then_some(true).or(self.context.full_table_scan);
+        result
+    }
+
+    /// The keys of the items that it names, and the partition keys that it queries. An invalid request may have none.
+    pub fn item_keys(&self, table: &TableRow) -> Vec<Attributes> {
+        let Ok(partition) = self.partition_key(table) else { return Vec::new() };
+        let names = [Some(partition), table.schema.sort.as_ref().map(|sort| sort.name.as_str())];
+        let mut found = Vec::new();
+        for keys in &self.keys {
+            let _ = keys.visit(table, &mut |item| {
+                let Some(item) = item.filter(|item| item.get(partition).is_some()) else { return };
+                let parts =
+                    names.into_iter().flatten().filter_map(|name| Some((name, item.get(name)?.clone())));
+                found.push(parts.collect());
+            });
+        }
+        found
+    }
+
+    fn partition_key<'t>(&self, table: &'t TableRow) -> Result<&'t str, ApiError> {
+        let Part::Index(name) = self.part else { return Ok(&table.schema.partition.name) };
+        let index = Index::named(table, name).ok_or_else(|| no_such_index(name))?;
+        Ok(&Source::of_index(table, index).partition()[0].name)
     }
 
     pub(crate) fn index(self, index: Option<&'a str>) -> Self {
@@ -184,32 +207,30 @@ impl<'a> IamAction<'a> {
 }
 
 impl Keys<'_> {
-    /// Adds the values of the partition key with this name. A request without a valid one fails validation later.
-    fn add_to(self, context: &mut Context, table: &TableRow, name: &str) -> Result<(), ApiError> {
+    /// Visits each item, key or equality of a key condition; `None` stands for a scan. A request without a valid key fails
+    /// validation later.
+    fn visit(self, table: &TableRow, visit: &mut dyn FnMut(Option<&Attributes>)) -> Result<(), ApiError> {
         match self {
-            Keys::Item(item) => context.leading_keys.extend(item.get(name).and_then(key_text)),
+            Keys::Item(item) => visit(Some(item)),
             Keys::Conditions(conditions) => {
-                context.leading_keys.extend(conditions.iter().filter_map(|condition| {
-                    match &condition.comparison {
-                        KeyComparison::Equal(value) if condition.name == name => key_text(value),
-                        _ => None,
+                for KeyCondition { name, comparison, .. } in conditions {
+                    if let KeyComparison::Equal(value) = comparison {
+                        visit(Some(&Attributes::from_iter([(name.as_str(), value.clone())])));
                     }
-                }));
+                }
             }
             // Keys come from the plan, so that they are exactly those that the statement accesses.
             Keys::Statement(RequestedStatement { statement, terms }) if statement.is_select() => {
                 for read in statement.selection(table, *terms)?.reads {
                     match read {
-                        Read::Get(get) => Keys::Item(&get.key).add_to(context, table, name)?,
-                        Read::Query(query) => {
-                            Keys::Conditions(&query.conditions).add_to(context, table, name)?
-                        }
-                        Read::Scan(_) => context.full_table_scan = Some(true),
+                        Read::Get(get) => visit(Some(&get.key)),
+                        Read::Query(query) => Keys::Conditions(&query.conditions).visit(table, visit)?,
+                        Read::Scan(_) => visit(None),
                     }
                 }
             }
             Keys::Statement(RequestedStatement { statement, terms }) => {
-                Keys::Item(statement.write(table, *terms)?.attributes()).add_to(context, table, name)?;
+                visit(Some(statement.write(table, *terms)?.attributes()));
             }
         }
         Ok(())

@@ -306,7 +306,7 @@ impl Connections {
             message: format!("{operation} timed out after {ANSWERED_WITHIN:?}"),
         };
         let answer = answered.unwrap_or_else(|_| Err(no_answer()))?;
-        serde_json::from_slice(&answer).map_err(|_| refusal(200, &answer))
+        crate::json::parse(&answer).map_err(|_| refusal(200, &answer))
     }
 
     /// Closes all idle connections.

@@ -12,7 +12,7 @@ use crate::settings::LiveSettings;
 use bytes::Bytes;
 use evenkeel_authentication::access_key::open_secret;
 use evenkeel_authentication::{AuthenticationError, BodyHash, DayKeys, SealingKey, Session, SignedRequest};
-use evenkeel_client::{Client, KnownKey};
+use evenkeel_client::{Client, KnownKey, sessions};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::catalogue::SecurityRows;
 use evenkeel_policy::Policies;
@@ -69,6 +69,9 @@ struct KnownSession {
     user: Arc<str>,
     access_key_id: String,
     ends_s: i64,
+    generation: Option<u64>,
+    /// The name of the setting with its user's current generation.
+    setting: String,
 }
 
 /// Why a request is rejected.
@@ -205,9 +208,15 @@ impl Access {
         let id = signed.access_key_id();
         let owner = match signed.session_token() {
             Some(token) => {
-                let user = self.session_user(key, id, token, now_s)?;
+                let settings = client.known_security();
+                let user = self.session_user(key, id, token, now_s, &settings)?;
                 let known = client.user(&user).await.map_err(Refused::Cluster)?;
                 let rights = known.ok_or(AuthenticationError::Unrecognized)?.rights;
+                let latest = client.known_security();
+                if !Arc::ptr_eq(&settings, &latest) {
+                    // The lookup may have found a new user of that name.
+                    self.session_user(key, id, token, now_s, &latest)?;
+                }
                 Owner::Session(token, Signer { user, rights, policies: None })
             }
             None => match client.access_key(id).await {
@@ -251,20 +260,25 @@ impl Access {
         id: &str,
         token: &str,
         now_s: i64,
+        settings: &SecurityRows,
     ) -> Result<Arc<str>, AuthenticationError> {
         let mut sessions = self.sessions.borrow_mut();
         let session = match sessions.get(token) {
             Some(known) => known,
             None => {
-                let Session { user, key, ends_s } = open_session(key, token)?;
+                let Session { user, key, ends_s, generation } = open_session(key, token)?;
                 if sessions.len() >= DayKeys::MAX {
                     sessions.clear();
                 }
-                let known = KnownSession { user: user.into(), access_key_id: key.id, ends_s };
+                let setting = sessions::setting(&user);
+                let known =
+                    KnownSession { user: user.into(), access_key_id: key.id, ends_s, generation, setting };
                 sessions.entry(token.into()).or_insert(known)
             }
         };
-        if session.access_key_id != id {
+        if session.access_key_id != id
+            || session.generation < settings.get(&session.setting).map(sessions::generation)
+        {
             return Err(AuthenticationError::Unrecognized);
         }
         if session.ends_s <= now_s {
@@ -315,15 +329,19 @@ mod tests {
             Access::new(AuthenticationMode::Enforce, LiveSettings::with_throttle(false).into(), None);
         let session = Session::begin("ann", 100);
         let (id, token) = (&session.key.id, session.token(&key));
+        let settings = SecurityRows::default();
         for _ in 0..2 {
-            assert_eq!(access.session_user(&key, id, &token, 99), Ok("ann".into()));
-            assert_eq!(access.session_user(&key, id, &token, 100), Err(AuthenticationError::Expired));
+            assert_eq!(access.session_user(&key, id, &token, 99, &settings), Ok("ann".into()));
             assert_eq!(
-                access.session_user(&key, "other", &token, 99),
+                access.session_user(&key, id, &token, 100, &settings),
+                Err(AuthenticationError::Expired)
+            );
+            assert_eq!(
+                access.session_user(&key, "other", &token, 99, &settings),
                 Err(AuthenticationError::Unrecognized)
             );
             assert_eq!(
-                access.session_user(&key, id, &token[4..], 99),
+                access.session_user(&key, id, &token[4..], 99, &settings),
                 Err(AuthenticationError::Unrecognized)
             );
         }

@@ -12,8 +12,10 @@ use evenkeel_audit::{Category, Event, Identity, Outcome, Queue, Selection, Sourc
 use evenkeel_authentication::{RequestHead, SignedRequest, claimed_region};
 use evenkeel_client::{Client, audit};
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use std::cell::RefCell;
+use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -27,7 +29,7 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub struct Audit {
     pub queue: Queue,
-    selection: RefCell<Selection>,
+    selection: RefCell<Arc<Selection>>,
 }
 
 impl Audit {
@@ -37,7 +39,7 @@ impl Audit {
             let mut rows = client.watch_security();
             rows.mark_changed();
             while rows.changed().await.is_ok() {
-                self.selection.replace(Selection::new(&rows.borrow_and_update()));
+                self.selection.replace(Arc::new(Selection::new(&rows.borrow_and_update())));
             }
         };
         tokio::join!(follow, keep_delivering(&self.queue, client));
@@ -108,6 +110,10 @@ impl AuditedRequest<'_> {
     pub fn begin(&mut self, caller: &Caller<'_>, body: &[u8], client: &Client) -> Option<Client> {
         self.progress.user = caller.signer.as_ref().map(|signer| signer.user.clone());
         if class(self.operation) != Class::Manages {
+            let selection = self.audit.selection.borrow();
+            if !selection.is_empty() {
+                self.target.audited.get_or_init(|| Arc::clone(&selection));
+            }
             return None;
         }
         let (mut event, parameters) = (self.event(), parameters(body));
@@ -173,13 +179,25 @@ impl AuditedRequest<'_> {
             if selection.includes(&table.name, is_write)
                 && tables[..index].iter().all(|other| other.id != table.id)
             {
-                self.audit.queue.record(Trail::Data, (self.key(), table.id, code), || {
-                    let mut event = self.event();
-                    event.add_resource("table", &table.name);
-                    event.add_parameter("tableName", table.name.as_str());
-                    code.into_iter().for_each(|code| event.set_error(Outcome::Failure, code, None));
-                    event
-                });
+                let keys = self.target.keys.borrow();
+                // A request that is retried internally notes its keys again.
+                let keys: HashSet<&Value> =
+                    keys.iter().filter(|(id, _)| *id == table.id).map(|(_, key)| key).collect();
+                for key in keys.iter().copied().map(Some).chain(keys.is_empty().then_some(None)) {
+                    self.audit.queue.record(
+                        Trail::Data,
+                        self.progress.user.as_deref(),
+                        (self.key(), table.id, code, key),
+                        || {
+                            let mut event = self.event();
+                            event.add_resource("table", &table.name);
+                            event.add_parameter("tableName", table.name.as_str());
+                            key.into_iter().for_each(|key| event.add_parameter("key", key.clone()));
+                            code.into_iter().for_each(|code| event.set_error(Outcome::Failure, code, None));
+                            event
+                        },
+                    );
+                }
             }
         }
     }
@@ -189,6 +207,7 @@ impl AuditedRequest<'_> {
         let message = Some(error.message.as_str()).filter(|_| error.kind == ErrorKind::AccessDenied);
         self.audit.queue.record(
             Trail::Rejected,
+            self.progress.user.as_deref(),
             (self.key(), self.key_id(), error.kind.name(), message),
             || {
                 let management = self.progress.management.as_deref();
@@ -245,7 +264,11 @@ impl Drop for AuditedRequest<'_> {
 
 /// The fields of a body that is short enough to parse on the worker.
 fn parameters(body: &[u8]) -> Map<String, Value> {
-    (body.len() <= AT_ONCE_BYTES_MAX).then(|| serde_json::from_slice(body).ok()).flatten().unwrap_or_default()
+    let fields: Option<BTreeMap<String, &RawValue>> =
+        (body.len() <= AT_ONCE_BYTES_MAX).then(|| serde_json::from_slice(body).ok()).flatten();
+    // `Value` rejects some valid JSON, which must not hide the other fields.
+    let parse = |raw: &RawValue| serde_json::from_str(raw.get()).unwrap_or_else(|_| raw.get().into());
+    fields.into_iter().flatten().map(|(name, raw)| (name, parse(raw))).collect()
 }
 
 /// Adds the tables that a request names, by name or in an ARN.

@@ -39,6 +39,10 @@ pub struct RequestTarget {
     pub throttled: Cell<bool>,
     /// The denials of single statements, which do not fail their batch.
     pub denials: RefCell<Vec<ApiError>>,
+    /// The tables with data events, if there are any.
+    pub audited: OnceCell<Arc<evenkeel_audit::Selection>>,
+    /// The keys for those events, by table.
+    pub keys: RefCell<Vec<(evenkeel_model::TableId, serde_json::Value)>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

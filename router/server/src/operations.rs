@@ -190,7 +190,7 @@ fn is_by_tables(error: &ApiError) -> bool {
 async fn carry_out(call: &Call<'_>, scratch: &mut Scratch) -> Result<ApiResponse, ApiError> {
     let Scratch { parser, key, send } = scratch;
     call.authorize_account()?;
-    let is_simple = |table: &str| call.caller.policies(table).is_none();
+    let is_simple = |table: &str| call.caller.policies(table).is_none() && !call.audits_keys(table);
     match call.operation {
         _ if call.body.len() > AT_ONCE_BYTES_MAX => general(call).await,
         Operation::GetItem

@@ -2,7 +2,7 @@
 
 use crate::convert::Change;
 use crate::convert::cells::Column;
-use crate::input::{Source, Text, manifest};
+use crate::input::{Reopen, Source, Text, manifest};
 use crate::records::{Notation, Records};
 use encoding_rs::Encoding;
 use evenkeel_model::catalogue::TableRow;
@@ -34,7 +34,9 @@ pub struct Feed {
     pub encoding: Option<&'static Encoding>,
     /// The types of non-string CSV columns.
     pub columns: Vec<Column>,
-    /// The keys of the table that the records are for.
+    /// The table that the records are for.
+    pub table: String,
+    /// Its keys.
     pub schema: KeySchema,
     /// The keys of its indexes.
     pub index_keys: Vec<KeyAttribute>,
@@ -72,6 +74,7 @@ impl Feed {
             notation: None,
             encoding: None,
             columns: Vec::new(),
+            table: table.name.clone(),
             schema: table.schema.clone(),
             index_keys: local.chain(global).cloned().collect(),
         }
@@ -86,16 +89,12 @@ impl Feed {
         count: impl Fn(u64) + Clone + Send + 'static,
         sink: &mut impl Sink,
     ) -> Result<ControlFlow<()>, ReadFault> {
-        if let Some(source) = self.sources.iter().find(|source| matches!(source, Source::Exported(_, None))) {
-            sink.warning(
-                &source.name(),
-                "no manifest counts the items of this export, so it may be incomplete",
-            );
-        }
         for (index, source) in self.sources.iter().enumerate() {
             let item_count = if let Source::Exported(_, item_count) = source { *item_count } else { None };
             let text = source.open(self.encoding, count.clone());
-            if self.read_text(index, &source.name(), text, item_count, sink)?.is_break() {
+            let (again, encoding) = (source.clone(), self.encoding);
+            let reopen = source.bytes().map(|_| Box::new(move || again.open(encoding, |_| ())) as Reopen);
+            if self.read_text(index, &source.name(), text, reopen, item_count, sink)?.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }
@@ -111,6 +110,7 @@ impl Feed {
         index: usize,
         name: &str,
         text: io::Result<Text>,
+        reopen: Option<Reopen>,
         item_count: Option<u64>,
         sink: &mut impl Sink,
     ) -> Result<ControlFlow<()>, ReadFault> {
@@ -125,6 +125,7 @@ impl Feed {
             }
             Err(error) => return Err(failed(None, error)),
         };
+        records.select_table(&self.table, reopen);
         let mut found = 0;
         while let Some(record) =
             records.next_record(&self.schema).map_err(|error| failed(Some(records.line()), error))?
@@ -135,9 +136,7 @@ impl Feed {
                 return Ok(ControlFlow::Break(()));
             }
         }
-        if let Some(warning) = records.warning() {
-            sink.warning(name, warning);
-        }
+        records.warnings().iter().for_each(|warning| sink.warning(name, warning));
         manifest::check_count(found, item_count)
             .map(ControlFlow::Continue)
             .map_err(|error| failed(None, error))

@@ -4,6 +4,7 @@ mod compression;
 mod encoding;
 mod folder;
 pub mod manifest;
+pub mod selection;
 mod text;
 
 pub use encoding::by_name as encoding_by_name;
@@ -15,6 +16,9 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+
+/// Opens a source a second time.
+pub type Reopen = Box<dyn FnOnce() -> io::Result<Text>>;
 
 /// A file to import, or standard input.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,15 +33,15 @@ pub enum Source {
 
 impl Source {
     /// Resolves a command-line argument, expanding a folder to its files. Verifies an export's checksums before
-    /// anything is written.
+    /// anything is written. `warn` is told what is skipped.
     ///
     /// # Errors
     /// What is wrong with the file or folder.
-    pub fn named(argument: &str) -> Result<Vec<Source>, FolderError> {
+    pub fn named(argument: &str, warn: &mut dyn FnMut(String)) -> Result<Vec<Source>, FolderError> {
         let path = Path::new(argument);
         match argument {
             "-" => Ok(vec![Source::StandardInput]),
-            _ if path.is_dir() => folder::files(path),
+            _ if path.is_dir() => folder::files(path, warn),
             _ => {
                 // Report a bad path before anything is written. Do not open it yet: it may be a pipe.
                 path.metadata().map_err(folder::unreadable(path))?;

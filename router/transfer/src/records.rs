@@ -7,7 +7,7 @@ mod scanner;
 
 use crate::convert::cells::{self, CellType, Column};
 use crate::convert::{self, Change, Format, LineError};
-use crate::input::Text;
+use crate::input::{Reopen, Text};
 use csv::{Header, Rows};
 use evenkeel_model::limits::{ITEM_BYTES_MAX, NESTING_LEVELS_MAX};
 use evenkeel_model::{KeyAttribute, KeySchema};
@@ -81,6 +81,9 @@ pub enum Unreadable {
     /// No item nests so deep.
     #[error("lists and maps nest at most {NESTING_LEVELS_MAX} levels deep")]
     TooDeep,
+    /// A request of `batch-write-item` under another table's name.
+    #[error("this request is listed under another table; import the file into that table too")]
+    OtherTable,
     /// Not a record of Ion.
     #[error("malformed Ion: {0}")]
     Ion(&'static str),
@@ -144,6 +147,10 @@ pub enum Records {
         columns: Vec<Column>,
         /// A skipped row label was more than a row number.
         has_lost_labels: bool,
+        /// Warnings about the header.
+        warnings: Vec<String>,
+        /// Why the header cannot be used, until a row has been rejected for it.
+        header_error: Option<String>,
     },
 }
 
@@ -169,19 +176,33 @@ impl Records {
             Some(Notation::Ion) => return ion::open(text),
             None if begins_ion(&mut text)? => return ion::open(text),
             Some(Notation::Json(_)) => None,
-            Some(Notation::CsvAs(form)) => Some(known_header(&mut text, form)?),
+            Some(Notation::CsvAs(form)) => Some(known_header(&mut text, form, &names)?),
             None | Some(Notation::Csv) => find_header(&mut text, notation.is_some(), &names)?,
         };
         match header {
             Some(header) => {
                 let declared: Vec<&KeyAttribute> = keys(schema).chain(index_keys).collect();
-                let columns = columns(&header, &declared, typed).or_else(invalid)?;
-                Ok(Records::Csv { rows: Box::new(Rows::new(text, &header)), columns, has_lost_labels: false })
+                let (spelled, mut warnings) = with_key_spelling(&header, &names);
+                if header.follows_row {
+                    warnings.push("the line above the header was skipped as a title".to_owned());
+                }
+                let columns = columns(&spelled, &declared, typed).or_else(invalid)?;
+                let header_error = (!header.names.is_empty() && !header.has_keys(&names))
+                    .then(|| format!("the header {:?} lacks the key {}", header.names, names.join(" or ")));
+                let rows = Box::new(Rows::new(text, &header));
+                Ok(Records::Csv { rows, columns, has_lost_labels: false, warnings, header_error })
             }
             None => {
                 let format = if let Some(Notation::Json(format)) = notation { format } else { None };
                 Ok(Records::Json { values: Values::new(text, names[0]), format })
             }
+        }
+    }
+
+    /// Names the table whose requests are taken from a `batch-write-item` file for several.
+    pub fn select_table(&mut self, table: &str, reopen: Option<Reopen>) {
+        if let Records::Json { values, .. } = self {
+            (values.table, values.reopen) = (table.to_owned(), reopen);
         }
     }
 
@@ -196,8 +217,9 @@ impl Records {
     }
 
     /// What the user should know about the source, once all of it has been read.
-    pub fn warning(&self) -> Option<&'static str> {
-        match self {
+    pub fn warnings(&self) -> Vec<&str> {
+        let of_header = if let Records::Csv { warnings, .. } = self { warnings.as_slice() } else { &[] };
+        let of_records = match self {
             Records::Json { values, .. } if values.has_next_page => Some(
                 "this scan or query output is incomplete: its last page has a LastEvaluatedKey or NextToken; import the \
                  following pages too, or scan again without --max-items, --limit and --no-paginate",
@@ -205,8 +227,12 @@ impl Records {
             Records::Csv { has_lost_labels: true, .. } => {
                 Some("leading columns without a name were skipped as row labels; name them to import them")
             }
+            Records::Json { values, .. } if values.has_lost_members => Some(
+                "an object without the key was read as a list of its Items, and its other members were skipped",
+            ),
             _ => None,
-        }
+        };
+        of_header.iter().map(String::as_str).chain(of_records).collect()
     }
 
     /// The next record, `None` at the end.
@@ -214,8 +240,9 @@ impl Records {
         match self {
             Records::Ion(stream) => stream.next_record(schema),
             Records::BinaryIon(stream) => stream.next_record(schema),
-            Records::Csv { rows, columns, has_lost_labels } => {
-                let Some(row) = rows.next_row()? else { return Ok(None) };
+            Records::Csv { rows, columns, has_lost_labels, header_error, .. } => {
+                let header_error = header_error.take().map(|reason| Record { line: 1, change: Err(reason) });
+                let Some(row) = rows.next_row()? else { return Ok(header_error) };
                 let change = match row.cells {
                     Ok(cells) => {
                         let mut labels = cells.clone().take(cells::row_labels(columns));
@@ -264,19 +291,26 @@ fn invalid<T>(error: NotationError) -> io::Result<T> {
 }
 
 /// The header of CSV in a given dialect.
-fn known_header(text: &mut Text, form: &CsvDialect) -> io::Result<Header> {
-    let mut is_last = false;
-    loop {
-        match Header::known(text.held(), is_last, form) {
-            Some(Ok(header)) => return Ok(header),
-            Some(Err(Unreadable::NotUtf8(_))) => return invalid(NotationError::HeaderNotUtf8),
-            Some(Err(reason)) => return invalid(NotationError::Header(reason)),
-            None if is_last || text.held().len() > SEARCHED_BYTES_MAX => {
-                return invalid(NotationError::HeaderOpen);
-            }
-            None => is_last = !text.read_on()?,
+fn known_header(text: &mut Text, form: &CsvDialect, keys: &[&str]) -> io::Result<Header> {
+    let is_last = read_first_lines(text)?;
+    let found =
+        Header::find(text.held(), is_last, keys, Some(form.delimiter)).filter(|_| form.header.is_none());
+    match found.map(Ok).or_else(|| Header::known(text.held(), is_last, form)) {
+        Some(Ok(header)) => Ok(header),
+        Some(Err(Unreadable::NotUtf8(_))) => invalid(NotationError::HeaderNotUtf8),
+        Some(Err(reason)) => invalid(NotationError::Header(reason)),
+        None => invalid(NotationError::HeaderOpen),
+    }
+}
+
+/// Reads the lines that can hold a header, and returns whether the text has ended.
+fn read_first_lines(text: &mut Text) -> io::Result<bool> {
+    while text.held().len() <= SEARCHED_BYTES_MAX && !Header::is_decidable(text.held()) {
+        if !text.read_on()? {
+            return Ok(true);
         }
     }
+    Ok(false)
 }
 
 /// The header of a text that is CSV; `None` if it is JSON.
@@ -291,8 +325,13 @@ fn find_header(text: &mut Text, is_csv: bool, keys: &[&str]) -> io::Result<Optio
         if let Some(other) = of_another_kind(held) {
             return invalid(other);
         }
-        if let Some(header) = Header::find(held, is_last, keys) {
-            return Ok(Some(header));
+        if Header::find(held, is_last, keys, None).is_some() {
+            // A later line may show that this one is a title.
+            is_last = is_last || read_first_lines(text)?;
+            if let Some(header) = Header::find(text.held(), is_last, keys, None) {
+                return Ok(Some(header));
+            }
+            continue;
         }
         let mut lines = held.split(|&byte| byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
         let first = lines.next().map(String::from_utf8_lossy);
@@ -302,7 +341,7 @@ fn find_header(text: &mut Text, is_csv: bool, keys: &[&str]) -> io::Result<Optio
         }
         if is_last || held.len() > SEARCHED_BYTES_MAX {
             // The keys may be there, beside a name in another encoding.
-            if Header::find(String::from_utf8_lossy(held).as_bytes(), is_last, keys).is_some() {
+            if Header::find(String::from_utf8_lossy(held).as_bytes(), is_last, keys, None).is_some() {
                 return invalid(NotationError::HeaderNotUtf8);
             }
             let first = first.unwrap_or_default().trim().chars().take(80).collect();
@@ -326,14 +365,31 @@ fn of_another_kind(text: &[u8]) -> Option<NotationError> {
     (as_text || as_table || as_yaml).then_some(NotationError::PrintedByAws)
 }
 
-fn columns(header: &Header, keys: &[&KeyAttribute], typed: &[Column]) -> Result<Vec<Column>, NotationError> {
+/// The header's names with the keys in the table's letter case, and a warning for each that differed.
+fn with_key_spelling(header: &Header, keys: &[&str]) -> (Vec<String>, Vec<String>) {
+    let (mut names, mut warnings) = (header.names.clone(), Vec::new());
+    for key in keys {
+        if let Some((at, found)) = header.column_of(key).filter(|(_, found)| !keys.contains(found)) {
+            names[at] = names[at].replacen(found, key, 1);
+            warnings
+                .push(format!("column {found:?} was read as the key {key:?}, which differs in letter case"));
+        }
+    }
+    (names, warnings)
+}
+
+fn columns(
+    header: &[String],
+    keys: &[&KeyAttribute],
+    typed: &[Column],
+) -> Result<Vec<Column>, NotationError> {
     let key_type = |name: &str| keys.iter().find(|key| key.name == name).map(|key| key.key_type.into());
     // Only a key with a type shows that the header has types. Otherwise `Force (N)` is just a name.
-    let mut suffixed = header.names.iter().filter_map(|name| CellType::split_header(name));
+    let mut suffixed = header.iter().filter_map(|name| CellType::split_header(name));
     let has_types =
-        suffixed.any(|(name, _)| key_type(name).is_some() && !header.names.iter().any(|other| other == name));
-    let (mut columns, mut names) = (Vec::with_capacity(header.names.len()), HashSet::new());
-    for name in &header.names {
+        suffixed.any(|(name, _)| key_type(name).is_some() && !header.iter().any(|other| other == name));
+    let (mut columns, mut names) = (Vec::with_capacity(header.len()), HashSet::new());
+    for name in header {
         let split = CellType::split_header(name).filter(|_| has_types && key_type(name).is_none());
         let (name, stated) = split.map_or((name.as_str(), None), |(name, stated)| (name, Some(stated)));
         if !name.is_empty() && !names.insert(name) {

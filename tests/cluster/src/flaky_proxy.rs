@@ -11,6 +11,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Response, server};
 use hyper_util::rt::TokioIo;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use tokio::net::TcpListener;
@@ -51,19 +52,16 @@ struct State {
 impl FlakyProxy {
     /// Starts proxying to `host:port`, without faults.
     pub fn start(store: String, random: Random) -> FlakyProxy {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("there are free ports");
-        listener.set_nonblocking(true).expect("every socket can do that");
-        let address = listener.local_addr().expect("it is bound").to_string();
         let state = Arc::new(State {
             store,
             fault_profile: Mutex::new(FaultProfile::Fair),
             random: Mutex::new(random),
         });
         let serving = Arc::clone(&state);
-        thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime.expect("the system has room for it").block_on(serve(listener, serving));
-        });
+        let address = serve(Arc::new(move |request| {
+            let state = Arc::clone(&serving);
+            Box::pin(async move { state.pass_on(request).await })
+        }));
         FlakyProxy { address, state }
     }
 
@@ -78,15 +76,27 @@ impl FlakyProxy {
     }
 }
 
-async fn serve(listener: std::net::TcpListener, state: Arc<State>) {
+type Responding = Pin<Box<dyn Future<Output = Result<Response<Full<Bytes>>, NoAnswer>> + Send>>;
+type Handler = Arc<dyn Fn(Request<Incoming>) -> Responding + Send + Sync>;
+
+/// Serves HTTP on loopback in a new thread, and returns the address.
+pub(crate) fn serve(handler: Handler) -> String {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("there are free ports");
+    listener.set_nonblocking(true).expect("every socket can do that");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.expect("a runtime starts").block_on(accept(listener, handler));
+    });
+    address
+}
+
+async fn accept(listener: std::net::TcpListener, handler: Handler) {
     let listener = TcpListener::from_std(listener).expect("it does not block");
     loop {
         let (stream, _) = listener.accept().await.expect("there is room for connections");
-        let state = Arc::clone(&state);
-        let service = service_fn(move |request| {
-            let state = Arc::clone(&state);
-            async move { state.pass_on(request).await }
-        });
+        let handler = Arc::clone(&handler);
+        let service = service_fn(move |request| handler(request));
         // A call that fails ends its connection.
         tokio::spawn(server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service));
     }

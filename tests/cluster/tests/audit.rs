@@ -93,6 +93,14 @@ async fn actions_denials_and_selected_data_access_are_recorded_through_both_apis
     assert!(all.is_ascii() && !all.contains(VALUE) && !all.contains(ann.secret.as_str()), "{all}");
     assert!(events(dev, "--until 1h").is_empty());
     dev.text_of(&words("audit verify"));
+
+    dev.text_of(&words("audit enable others --keys"));
+    until!(recorded = access().await, {
+        let keyed =
+            || recorded.iter().filter(|event| event["requestParameters"]["key"] == json!({ "pk": VALUE }));
+        assert!(keyed().all(|event| event["resources"][0]["name"] == "others"));
+        ["ann", "admin"].iter().all(|user| keyed().any(|event| event["userIdentity"]["userName"] == *user))
+    });
 }
 
 #[tokio::test]

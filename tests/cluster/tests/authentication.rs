@@ -54,6 +54,13 @@ async fn enforce_mode_admits_only_known_users() {
     refused_as(&list_tables(http, &third, token, now_s()).await, "UnrecognizedClientException");
     dev.json_of(&["user", "delete", "ann"]);
     refused_as(&until(http, &temporary, token, StatusCode::BAD_REQUEST).await, "UnrecognizedClientException");
+
+    // A new user of the same name does not inherit the sessions.
+    dev.json_of(&["user", "create", "ann"]);
+    let later = dev.json_of(&["user", "session", "ann", "--minutes", "5"]);
+    until(http, &access_key(&later), later[0]["SessionToken"].as_str(), StatusCode::OK).await;
+    refused_as(&list_tables(http, &temporary, token, now_s()).await, "UnrecognizedClientException");
+    dev.json_of(&["user", "delete", "ann"]);
     dev.kill();
 
     // Users outlive a crash, and `dev` prints the same access key again.

@@ -206,7 +206,7 @@ async fn a_file_of_another_kind_is_named_and_the_others_are_read() {
 }
 
 /// Runs ImportTable on a prefix of the bucket `files`; returns the final description.
-async fn import_table(http: &mut Http, table: Value, format: &str, prefix: &str) -> Value {
+pub async fn import_table(http: &mut Http, table: Value, format: &str, prefix: &str) -> Value {
     let source = json!({ "S3Bucket": "files", "S3KeyPrefix": prefix });
     let request =
         json!({ "S3BucketSource": source, "InputFormat": format, "TableCreationParameters": table });

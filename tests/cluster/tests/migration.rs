@@ -12,17 +12,17 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 const TABLE: &str = "orders";
-const CUTOVER: &str = "--cutover --quiet-period 100ms";
+pub const CUTOVER: &str = "--cutover --quiet-period 100ms";
 
 /// A command that sees none of this machine's AWS settings.
-fn command(directory: &Path, line: &str) -> Command {
+pub fn command(directory: &Path, line: &str) -> Command {
     let mut command = binary::command(&line.split_whitespace().collect::<Vec<_>>());
     command.env_clear().env("AWS_EC2_METADATA_DISABLED", "true").current_dir(directory);
     command
 }
 
 #[track_caller]
-fn expect(mut command: Command, status: i32, parts: &[&str]) {
+pub fn expect(mut command: Command, status: i32, parts: &[&str]) {
     let output = command.output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(output.status.code() == Some(status) && parts.iter().all(|part| text.contains(part)), "{text}");
@@ -36,13 +36,13 @@ async fn delete(http: &mut Http, id: &str) {
     http.call("DeleteItem", json!({"TableName": TABLE, "Key": {"id": {"N": id}}})).await;
 }
 
-async fn items(http: &mut Http) -> Vec<Value> {
-    let (mut items, _) = http.pages("Scan", json!({"TableName": TABLE})).await;
+pub async fn items(http: &mut Http, table: &str) -> Vec<Value> {
+    let (mut items, _) = http.pages("Scan", json!({"TableName": table})).await;
     items.sort_by_key(Value::to_string);
     items
 }
 
-async fn has_ttl(http: &mut Http) -> bool {
+pub async fn has_ttl(http: &mut Http) -> bool {
     http.call("DescribeTimeToLive", json!({"TableName": TABLE})).await["TimeToLiveDescription"]["TimeToLiveStatus"]
         == "ENABLED"
 }
@@ -55,11 +55,15 @@ async fn set_stream(http: &mut Http, view: Option<&str>) {
 fn migrate(directory: &Path, from: &Dev, to: &Dev, flags: &str) -> Command {
     command(
         directory,
-        &format!("migrate --from http://{} --to http://{} {flags}", from.address(), to.address()),
+        &format!(
+            "migrate --from http://{} --to http://{} --stream-timeout 1s {flags}",
+            from.address(),
+            to.address()
+        ),
     )
 }
 
-fn start() -> Dev {
+pub fn start() -> Dev {
     Dev::temporary(&["--nodes", "1"])
 }
 
@@ -97,15 +101,15 @@ async fn a_table_moves_there_and_back_across_a_kill() {
         0,
         &["2 recently written keys: both sides are equal"],
     );
-    assert_eq!(items(&mut target).await, items(&mut source).await);
+    assert_eq!(items(&mut target, TABLE).await, items(&mut source, TABLE).await);
     assert_eq!(target.call("Scan", json!({"TableName": TABLE, "IndexName": "byState"})).await["Count"], 59);
     assert!(has_ttl(&mut target).await && !has_ttl(&mut source).await);
 
     target.put(TABLE, &item(100, "after the cut-over")).await;
-    let expected = items(&mut target).await;
+    let expected = items(&mut target, TABLE).await;
     expect(there("--overwrite --once"), 0, &["already cut over"]);
     expect(back(CUTOVER), 0, &["move back", "60 items: both sides are equal"]);
-    assert_eq!(items(&mut source).await, expected);
+    assert_eq!(items(&mut source, TABLE).await, expected);
 }
 
 #[tokio::test]
@@ -143,7 +147,7 @@ async fn differences_and_stream_gaps_are_reported_and_repaired() {
     expect(there(&format!("{CUTOVER} --close-stream")), 1, &found[..1]);
     expect(there("--once --repair"), 1, &["unfinished cut-over"]);
     expect(there(&format!("{CUTOVER} --close-stream --repair")), 0, &["repaired 1 items"]);
-    assert_eq!(items(&mut target).await, [item(1, "a"), item(2, "a")]);
+    assert_eq!(items(&mut target, TABLE).await, [item(1, "a"), item(2, "a")]);
 }
 
 /// Responds to one event with `status`, and returns the new image of its first record.

@@ -163,6 +163,25 @@ async fn a_user_policy_limits_keys_and_attributes_in_every_operation() {
     ] {
         ann.expect(expected, operation, &body).await;
     }
+    let allow = |actions: &[&str], path: &str| {
+        let actions: Vec<String> = actions.iter().map(|action| format!("dynamodb:{action}")).collect();
+        json!({ "Effect": "Allow", "Action": actions, "Resource": format!("{ORDERS}{path}") })
+    };
+    let restores = [
+        allow(&["Restore*"], ""),
+        allow(&["*Item", "Query", "Scan"], "-copy"),
+        allow(&["PutItem"], "-other"),
+    ];
+    std::fs::write(&file, document(json!(restores)).to_string()).unwrap();
+    dev.json_of(&["policy", "put", "--user", "ann", file.to_str().unwrap()]);
+    let restore = |target| json!({ "SourceTableName": "orders", "TargetTableName": target, "UseLatestRestorableTime": true });
+    ann.until(
+        "PointInTimeRecoveryUnavailableException",
+        "RestoreTableToPointInTime",
+        &restore("orders-copy"),
+    )
+    .await;
+    ann.expect(DENIED, "RestoreTableToPointInTime", &restore("orders-other")).await;
     dev.json_of(&["user", "delete", "ann"]);
     assert_eq!(dev.json_of(&["policy", "list"]), json!([]));
     dev.stop();

@@ -78,7 +78,7 @@ impl Upgraded {
         self.check().await;
     }
 
-    /// With one node exchanged, finalizing must change no WAL, and must fail if the releases' formats differ.
+    /// With one node exchanged, finalizing must change no WAL, and must fail if the releases differ.
     async fn finish_too_early(&self) {
         let nodes = self.cluster.client.node_versions().await.expect("the nodes are known");
         let versions = nodes.iter().map(|node| node.versions.as_ref().expect("it answers"));

@@ -9,7 +9,7 @@ use crate::clock::now_ms;
 use crate::cluster::{ClusterArguments, ClusterError};
 use crate::output::{Output, PrintError, columns, print, print_json, size, tell};
 use clap::{Args, Subcommand};
-use evenkeel_audit::{Event, Identity, SELECTION_PREFIX, Source, Trail};
+use evenkeel_audit::{Event, Identity, KEYS_SUFFIX, SELECTION_PREFIX, Source, Trail};
 use evenkeel_authentication::Session;
 use evenkeel_client::Client;
 use serde_json::{Map, json};
@@ -40,6 +40,9 @@ enum AuditCommand {
         /// Which requests to record.
         #[arg(long, default_value = "all", value_parser = ["all", "read", "write"])]
         events: String,
+        /// Include item keys, with one event per item.
+        #[arg(long, alias = "include-keys")]
+        keys: bool,
         #[command(flatten)]
         cluster: ClusterArguments,
     },
@@ -85,7 +88,11 @@ pub fn run(arguments: &AuditArguments) -> Result<(), AuditError> {
         AuditCommand::Status(cluster) => {
             Ok(cluster.ask(async |client| status(client, cluster.output).await)?)
         }
-        AuditCommand::Enable { table, events, cluster } => Ok(select(cluster, table, Some(events))?),
+        AuditCommand::Enable { table, events, keys, cluster } => Ok(select(
+            cluster,
+            table,
+            Some(&[events.as_str(), if *keys { KEYS_SUFFIX } else { "" }].concat()),
+        )?),
         AuditCommand::Disable { table, cluster } => Ok(select(cluster, table, None)?),
     }
 }

@@ -74,6 +74,11 @@ fn without_controls(text: &str) -> String {
     shown
 }
 
+/// Formats warnings, one per line.
+pub fn warning_lines(warnings: &[String]) -> String {
+    warnings.iter().map(|text| format!("warning: {text}\n")).collect()
+}
+
 /// Formats aligned columns; the last is not padded.
 pub fn columns<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
     let rows: Vec<&[String]> = rows.iter().map(<[String; N]>::as_slice).collect();

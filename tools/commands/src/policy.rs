@@ -1,5 +1,7 @@
 //! `evenkeel policy`: manages the IAM policies of users, tables and streams.
 
+pub mod arns;
+
 use crate::cluster::{ClusterArguments, ClusterError};
 use crate::output::{Output, PrintError, columns, print, print_json, tell};
 use clap::{Args, Subcommand};
@@ -7,7 +9,7 @@ use evenkeel_client::{Client, Error};
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::{Permissions, SecurityRow, is_hidden};
 use evenkeel_policy::{
-    Holder, Policy, PolicyError, Resource, Scope, StoredPolicy, document_in_file, is_policy_name,
+    Holder, Home, Policy, PolicyError, Resource, Scope, StoredPolicy, document_in_file, is_policy_name,
 };
 use serde_json::{Value, json};
 use std::fs::File;
@@ -41,6 +43,13 @@ enum PolicyCommand {
     Delete(Target),
     /// List all policies, with their warnings.
     List(ClusterArguments),
+    /// Compare the regions and accounts in all policies with the cluster's, as AWS does.
+    ///
+    /// Until then, an ARN of any region and account matches. Afterwards an Allow or Deny for another one has no effect
+    /// here; --dry-run lists those.
+    EnforceArns(arns::EnforceArguments),
+    /// Undo `enforce-arns`, and forget the account.
+    IgnoreArns(ClusterArguments),
     /// Check a file and print its warnings. Needs no cluster.
     Validate {
         #[command(flatten)]
@@ -105,21 +114,25 @@ pub fn run(arguments: &PolicyArguments) -> Outcome {
     match &arguments.command {
         PolicyCommand::Put { file, target } => {
             let document = file.read()?;
-            connected(&target.cluster, async |client| put(client, target, file, document).await)
+            connected(&target.cluster, async |client, home| put(client, home, target, file, document).await)
         }
-        PolicyCommand::Get(target) => connected(&target.cluster, async |client| {
+        PolicyCommand::Get(target) => connected(&target.cluster, async |client, home| {
             let (row, stored) = target.read(client).await?;
-            report(target.cluster.output, &stored, row.revision, stored.document.trim_end())
+            report(target.cluster.output, &stored, home, row.revision, stored.document.trim_end())
         }),
-        PolicyCommand::Delete(target) => connected(&target.cluster, async |client| {
+        PolicyCommand::Delete(target) => connected(&target.cluster, async |client, home| {
             let (row, stored) = target.read(client).await?;
             client.change_security(&row.name, None, None).await?;
             Ok(match target.cluster.output {
-                Output::Json => print_json(&describe(&stored, row.revision)),
+                Output::Json => print_json(&describe(&stored, home, row.revision)),
                 Output::Table => print(&format!("deleted {}\n", stored.holder)),
             }?)
         }),
-        PolicyCommand::List(cluster) => connected(cluster, async |client| list(client, cluster.output).await),
+        PolicyCommand::List(cluster) => {
+            connected(cluster, async |client, home| list(client, home, cluster.output).await)
+        }
+        PolicyCommand::EnforceArns(arguments) => Ok(arns::enforce(arguments)?),
+        PolicyCommand::IgnoreArns(cluster) => Ok(arns::ignore(cluster)?),
         PolicyCommand::Validate { file, table } => {
             let scope = table.as_deref().map_or(Scope::User, |table| Scope::Resource(Resource::Table(table)));
             let policy = Policy::parse(&file.read()?, scope).map_err(|error| file.invalid(error))?;
@@ -129,19 +142,25 @@ pub fn run(arguments: &PolicyArguments) -> Outcome {
     }
 }
 
-fn connected(cluster: &ClusterArguments, work: impl AsyncFnOnce(&Client) -> Outcome) -> Outcome {
+fn connected(cluster: &ClusterArguments, work: impl AsyncFnOnce(&Client, &Home) -> Outcome) -> Outcome {
     let mut outcome = Ok(());
     cluster.ask(async |client| {
-        outcome = work(client).await;
+        outcome = work(client, &Home::from_rows(&client.security_rows().await?)).await;
         Ok(())
     })?;
     outcome
 }
 
-async fn put(client: &Client, target: &Target, file: &FileArgument, document: String) -> Outcome {
+async fn put(
+    client: &Client,
+    home: &Home,
+    target: &Target,
+    file: &FileArgument,
+    document: String,
+) -> Outcome {
     let (holder, row_name) = target.resolve(client).await?;
     let stored = StoredPolicy { holder, is_enforced: true, document };
-    let policy = stored.compile().map_err(|error| file.invalid(error))?;
+    let policy = stored.compile(home).map_err(|error| file.invalid(error))?;
     if let Some(name) = &target.user {
         let user = client.users().await?.into_iter().find(|user| user.name == *name);
         let rights = user.ok_or_else(|| PolicyCommandError::NotFound(format!("user {name}")))?.rights;
@@ -156,10 +175,10 @@ async fn put(client: &Client, target: &Target, file: &FileArgument, document: St
     let existed = client.security_row(&row_name).await?.is_some();
     let revision = client.change_security(&row_name, Some(stored.encode()), None).await?.unwrap_or_default();
     let line = format!("{} {}", if existed { "replaced" } else { "stored" }, stored.holder);
-    report(target.cluster.output, &stored, revision, &line)
+    report(target.cluster.output, &stored, home, revision, &line)
 }
 
-async fn list(client: &Client, output: Output) -> Outcome {
+async fn list(client: &Client, home: &Home, output: Output) -> Outcome {
     let (rows, tables) = (client.security_rows().await?, client.tables().await?);
     let is_current = |stored: &StoredPolicy| match &stored.holder {
         Holder::Stream(name, made_ms) => tables.iter().any(|table| {
@@ -170,10 +189,12 @@ async fn list(client: &Client, output: Output) -> Outcome {
     let read = |row: &SecurityRow| Some((StoredPolicy::from_row(row).filter(is_current)?, row.revision));
     let policies = rows.with_prefix("").filter_map(read);
     if output == Output::Json {
-        return Ok(print_json(&policies.map(|(stored, revision)| describe(&stored, revision)).collect())?);
+        return Ok(print_json(
+            &policies.map(|(stored, revision)| describe(&stored, home, revision)).collect(),
+        )?);
     }
     let line = |(stored, revision): (StoredPolicy, u64)| {
-        warn(&stored);
+        warn(&stored, home);
         let (kind, holder, name) = parts(&stored.holder);
         let enforced = if stored.is_enforced { "yes" } else { "no" };
         [kind, holder, name.unwrap_or("-"), &revision.to_string(), enforced].map(str::to_owned)
@@ -182,15 +203,15 @@ async fn list(client: &Client, output: Output) -> Outcome {
     Ok(print(&columns(["TYPE", "ATTACHED TO", "NAME", "REVISION", "ENFORCED"], &lines))?)
 }
 
-fn report(output: Output, stored: &StoredPolicy, revision: u64, text: &str) -> Outcome {
-    warn(stored);
+fn report(output: Output, stored: &StoredPolicy, home: &Home, revision: u64, text: &str) -> Outcome {
+    warn(stored, home);
     Ok(match output {
-        Output::Json => print_json(&describe(stored, revision)),
+        Output::Json => print_json(&describe(stored, home, revision)),
         Output::Table => print(&format!("{text}\n")),
     }?)
 }
 
-fn describe(stored: &StoredPolicy, revision: u64) -> Value {
+fn describe(stored: &StoredPolicy, home: &Home, revision: u64) -> Value {
     let (kind, holder, name) = parts(&stored.holder);
     json!({
         "Type": kind,
@@ -198,7 +219,7 @@ fn describe(stored: &StoredPolicy, revision: u64) -> Value {
         "PolicyName": name,
         "RevisionId": revision.to_string(),
         "Enforced": stored.is_enforced,
-        "Warnings": warnings(stored),
+        "Warnings": warnings(stored, home),
         "Policy": stored.document,
     })
 }
@@ -211,15 +232,16 @@ fn parts(holder: &Holder) -> (&str, &str, Option<&str>) {
     }
 }
 
-fn warnings(stored: &StoredPolicy) -> Vec<String> {
-    stored
-        .compile()
-        .map_or_else(|error| vec![error.to_string()], |policy| policy.warnings(stored.holder.scope()))
+fn warnings(stored: &StoredPolicy, home: &Home) -> Vec<String> {
+    stored.compile(home).map_or_else(
+        |error| vec![error.to_string()],
+        |policy| [policy.warnings(stored.holder.scope()), policy.excess_grants()].concat(),
+    )
 }
 
-fn warn(stored: &StoredPolicy) {
+fn warn(stored: &StoredPolicy, home: &Home) {
     let effect = if stored.is_enforced { "" } else { " has no effect" };
-    warnings(stored)
+    warnings(stored, home)
         .iter()
         .for_each(|warning| tell(format_args!("warning: {}{effect}: {warning}", stored.holder)));
 }

@@ -8,9 +8,9 @@ use crate::clock::now_ms;
 use crate::cluster::{ClusterArguments, ClusterError};
 use crate::encryption::EncryptionReport;
 use crate::nodes::life;
-use crate::output::{Output, columns, print, print_json, span};
+use crate::output::{Output, columns, print, print_json, span, warning_lines};
 use crate::secrets::{CA_REPLACEMENT, CA_WARNING};
-use crate::{region, security, versions};
+use crate::{policy, region, security, versions};
 use clap::Args;
 use evenkeel_client::global_tables::GlobalTableRow;
 use evenkeel_client::health::{self, ClusterHealth, Problems};
@@ -21,6 +21,7 @@ use evenkeel_client::{
 use evenkeel_console::json_view::{self, awaited, has_single_copies, present};
 use evenkeel_console::outage::RECOVER;
 use evenkeel_console::{problems, regions};
+use evenkeel_model::catalogue::pairing::Pairings;
 use evenkeel_model::{NodeId, NodeStatus};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -65,6 +66,8 @@ pub struct Report {
     now_ms: u64,
     is_enforced: bool,
     trusts_old_ca: bool,
+    /// Policies that grant more than in AWS, and pairings with retired CAs.
+    security_warnings: Vec<String>,
 }
 
 impl Report {
@@ -80,7 +83,9 @@ impl Report {
             EncryptionReport::read(client),
             client.node_versions()
         )?;
+        let retired = region::status::retired_authorities(client, &Pairings::from_rows(&rows)).await;
         Ok(Report {
+            security_warnings: [policy::arns::excess_grants(&rows), retired].concat(),
             is_enforced,
             trusts_old_ca,
             state,
@@ -101,6 +106,7 @@ impl Report {
         shown["problems"] = problems::as_json(&self.problems);
         shown["security"] = security::as_json(self.is_enforced);
         shown["security"]["trusts_old_ca"] = self.trusts_old_ca.into();
+        shown["security"]["warnings"] = self.security_warnings.clone().into();
         shown["encryption"] = self.encryption.as_json();
         shown["global_tables"] = regions::as_json(&self.global_tables);
         shown["versions"] = self.versions.iter().map(versions::as_json).collect();
@@ -116,6 +122,7 @@ impl Report {
             + &self.encryption.summary()
             + if self.is_enforced { "" } else { security::WARNING }
             + if self.trusts_old_ca { CA_WARNING } else { "" }
+            + &warning_lines(&self.security_warnings)
             + &region::status::summary(&self.global_tables, *now_ms)
             + &versions::summary(&self.versions)
     }

@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use evenkeel_authentication::access_key::open_secret;
 use evenkeel_authentication::{AccessKey, KeyFileError, SealingKey, Session, hash_of_pass, new_pass};
 use evenkeel_client::{
-    Client, ClientConfig, ClientFile, ClientFileError, NewAccessKey, UserAction, UserSettings,
+    Client, ClientConfig, ClientFile, ClientFileError, NewAccessKey, UserAction, UserSettings, sessions,
 };
 use evenkeel_http::users::{create_with, give_key};
 use evenkeel_model::catalogue::{AccessKeyRow, Permissions, PermissionsError, UserRow};
@@ -99,7 +99,7 @@ enum UserCommand {
         /// User name.
         name: String,
         /// Validity in minutes.
-        #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=2160))]
+        #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=i64::from(sessions::SESSION_MINUTES_MAX)))]
         minutes: u32,
     },
     /// Replace the key in the key file, users.key, without downtime. Access keys stay valid; sessions end.
@@ -225,10 +225,13 @@ async fn carry_out(arguments: &UserArguments, client: &Client) -> Result<Vec<Val
         UserCommand::Show { name } => Ok(vec![permissions::effective(client, name).await?]),
         UserCommand::List => Ok(client.users().await?.iter().flat_map(listed).collect()),
         UserCommand::Session { name, minutes } => {
+            // First, so that a concurrent deletion ends the session.
+            let generation =
+                client.security_row(&sessions::setting(name)).await?.as_ref().map(sessions::generation);
             if !client.users().await?.iter().any(|user| user.name == *name) {
                 return Err(UserError::NotFound(name.clone()));
             }
-            let session = Session::begin(name, now_s() + i64::from(*minutes) * 60);
+            let session = Session { generation, ..Session::begin(name, now_s() + i64::from(*minutes) * 60) };
             let token = session.token(&key().await?);
             crate::audit::record_session(client, &session).await;
             Ok(vec![json!({

@@ -9,6 +9,7 @@ use crate::pacing::Backoff;
 use bytes::Bytes;
 use credentials::Provider;
 use evenkeel_authentication::{DayKeys, sign_with};
+use evenkeel_http::json::Json;
 use http::header::{CONTENT_TYPE, DATE, HOST};
 pub use profile::Profile;
 use reqwest::{Client, Url};
@@ -22,6 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const STREAM_OPERATIONS: [&str; 4] = ["ListStreams", "DescribeStream", "GetShardIterator", "GetRecords"];
 /// Retries of optional requests, and of those to an endpoint that has never responded.
 const RETRIES_BOUNDED: u32 = 3;
+/// Retries of a change of settings, whose limits can last for hours.
+const RETRIES_OF_SETTINGS: u32 = 7;
 /// The Date header has whole seconds and may be cached, so smaller differences are not clock skew.
 const SKEW_MS_MIN: u64 = 2_000;
 const TABLE_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -30,10 +33,9 @@ const TABLE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub struct Api {
     /// The URL, for messages.
     pub name: String,
-    url: Url,
-    streams_url: Url,
+    dynamodb: (Url, Client),
+    streams: (Url, Client),
     region: String,
-    http: Client,
     credentials: Provider,
     day_keys: RefCell<DayKeys>,
     /// The endpoint's clock minus ours; `None` before its first successful response.
@@ -41,20 +43,31 @@ pub struct Api {
 }
 
 impl Api {
-    pub fn new(url: &Url, profile: Profile, region: Option<&str>, ca: Option<&Path>) -> Result<Api> {
+    /// `streams` overrides the endpoint of DynamoDB Streams.
+    pub fn new(
+        url: &Url,
+        streams: Option<Url>,
+        profile: Profile,
+        region: Option<&str>,
+        ca: Option<&Path>,
+    ) -> Result<Api> {
         let aws = transport::aws_endpoint(url);
         let region = (region.or(aws.as_ref().map(|(region, _)| region.as_str())))
             .or(profile.setting(&["AWS_REGION", "AWS_DEFAULT_REGION"], "region"))
             .unwrap_or("us-east-1")
             .to_owned();
         let bundle = profile.setting(&["AWS_CA_BUNDLE"], "ca_bundle").map(PathBuf::from);
+        let connect = |url: &Url| {
+            transport::client(url, ca.or(bundle.as_deref()), TIMEOUT).map(|http| (url.clone(), http))
+        };
+        let (dynamodb, streams) =
+            (connect(url)?, streams.as_ref().or(aws.as_ref().map(|(_, streams)| streams)));
         Ok(Api {
             name: url.as_str().trim_end_matches('/').to_owned(),
-            url: url.clone(),
+            streams: streams.map_or_else(|| Ok(dynamodb.clone()), connect)?,
+            dynamodb,
             region,
-            http: transport::client(url, ca.or(bundle.as_deref()), TIMEOUT)?,
             credentials: Provider::new(profile, aws.is_some()),
-            streams_url: aws.map_or_else(|| url.clone(), |(_, streams)| streams),
             day_keys: RefCell::default(),
             skew_ms: Cell::new(None),
         })
@@ -67,10 +80,10 @@ impl Api {
 
     /// Sends a request. Once the endpoint has responded, transient failures are retried indefinitely.
     pub async fn call(&self, operation: &'static str, request: Value) -> Result<Value> {
-        self.call_as(operation, &request).await
+        self.call_as(operation, &request).await.map(|Json(response)| response)
     }
 
-    /// Like [`Api::call`], with a typed response.
+    /// Like [`Api::call`], with a typed response. Items in it must be [`Json`], not `Value`.
     pub async fn call_as<T: DeserializeOwned>(&self, operation: &'static str, request: &Value) -> Result<T> {
         let retries = if self.skew_ms.get().is_some() { u32::MAX } else { RETRIES_BOUNDED };
         self.retry(operation, request, retries).await
@@ -79,6 +92,11 @@ impl Api {
     /// Like [`Api::call`], for operations that the endpoint may not implement.
     pub async fn call_optional(&self, operation: &'static str, request: Value) -> Result<Value> {
         self.retry(operation, &request, RETRIES_BOUNDED).await
+    }
+
+    /// Like [`Api::call`], but gives up after a few seconds.
+    pub async fn change_setting(&self, operation: &'static str, request: Value) -> Result {
+        self.retry::<Json>(operation, &request, RETRIES_OF_SETTINGS).await.map(drop)
     }
 
     async fn retry<T: DeserializeOwned>(
@@ -136,12 +154,17 @@ impl Api {
         self.skew_ms.set(skew_ms.or(self.skew_ms.get()).or(Some(0)));
     }
 
-    async fn signed(&self, operation: &str, body: Bytes) -> Result<reqwest::RequestBuilder> {
-        let (url, service) = if STREAM_OPERATIONS.contains(&operation) {
-            (&self.streams_url, "DynamoDBStreams")
+    /// The endpoint of an operation, and the name of its service.
+    fn service(&self, operation: &str) -> (&(Url, Client), &'static str) {
+        if STREAM_OPERATIONS.contains(&operation) {
+            (&self.streams, "DynamoDBStreams")
         } else {
-            (&self.url, "DynamoDB")
-        };
+            (&self.dynamodb, "DynamoDB")
+        }
+    }
+
+    async fn signed(&self, operation: &str, body: Bytes) -> Result<reqwest::RequestBuilder> {
+        let ((url, client), service) = self.service(operation);
         let request = http::Request::post(url.path())
             .header(HOST, url.authority())
             .header(CONTENT_TYPE, "application/x-amz-json-1.0")
@@ -161,7 +184,7 @@ impl Api {
             at_s,
         )
         .map_err(|_| Error::Credentials("the key ID, token or region has invalid characters".to_owned()))?;
-        Ok(self.http.post(url.clone()).headers(parts.headers).body(body))
+        Ok(client.post(url.clone()).headers(parts.headers).body(body))
     }
 
     fn error(&self, operation: &'static str, code: &str, message: &str, transient: bool) -> Error {
@@ -170,7 +193,14 @@ impl Api {
             _ => "",
         };
         let (code, message) = (code.to_owned(), [message, hint].concat());
-        Error::Request { endpoint: self.name.clone(), operation, code, message, transient }
+        let ((url, _), _) = self.service(operation);
+        Error::Request {
+            endpoint: url.as_str().trim_end_matches('/').to_owned(),
+            operation,
+            code,
+            message,
+            transient,
+        }
     }
 
     /// The error for a malformed response.
@@ -226,7 +256,7 @@ impl Api {
     ) -> Result<Vec<Value>> {
         let mut all = Vec::new();
         loop {
-            let page: Value = self.call_as(operation, &request).await?;
+            let Json(page) = self.call_as(operation, &request).await?;
             all.extend_from_slice(elements(&page[member]));
             if page[token[0]].is_null() {
                 return Ok(all);

@@ -6,6 +6,7 @@
 //! | `forward/TABLE/NAME` | `stream` | the ARN of the stream being read |
 //! | `forward/TABLE/NAME` | `shard/LABEL/ID` | the position in a shard |
 //! | `migrate/TABLE` | `migration` | the latest migration into the table |
+//! | `cutover` | a random ID | the time of the cut-over that commits the migrations with this ID |
 
 use crate::api::{Api, text};
 use crate::error::{Error, Result};

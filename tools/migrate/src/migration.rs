@@ -7,11 +7,14 @@
 //! | copy | `job` | scans are consistent, and advance after the target's acknowledgement |
 //! | replay | `replay` | starts after the copy, with one write in flight per key |
 //! | verify | `verify` | both sides are scanned |
-//! | cut over | `cutover` | the target's TTL and stream start after the last replayed write |
+//! | drain | `drain` | no record arrives between the last comparison and the end of the replay |
+//! | cut over | `cutover` | one write commits all tables; the target's TTL and stream start after the replay |
 
 mod arguments;
 mod buckets;
+mod checksum;
 mod cutover;
+mod drain;
 mod item;
 mod job;
 mod plan;
@@ -24,6 +27,7 @@ mod state;
 mod table;
 mod verify;
 
+use crate::api::transport::is_aws;
 use crate::api::{Api, Profile, text};
 use crate::checkpoints::{Checkpoints, TABLE_DEFAULT};
 use crate::error::{Error, Result};
@@ -84,9 +88,7 @@ async fn execute<'a>(context: &'a Context<'a>, claims: &OnceCell<Vec<Claim<'a>>>
         return Ok(());
     }
     let (done, plans): (Vec<Plan>, Vec<Plan>) = plans.into_iter().partition(|plan| plan.mode == Mode::Done);
-    for plan in &done {
-        cutover::complete(context, plan).await?;
-    }
+    Box::pin(cutover::repeat(context, &done)).await?;
     let Some(first) = plans.first() else { return Ok(()) };
     context.checkpoints(&context.target, &first.name).create().await?;
     let acquired = try_join_all(plans.into_iter().map(|plan| Claim::acquire(context, plan))).await?;
@@ -117,7 +119,10 @@ async fn migrate<'a>(context: &'a Context<'a>, claims: &'a [Claim<'a>]) -> Resul
 async fn synchronize(context: &Context<'_>, jobs: &[Job<'_>]) -> Result {
     try_join_all(jobs.iter().map(Job::synchronize)).await?;
     if context.arguments.cutover.cutover {
-        return cutover::drain(context, jobs).await;
+        return Box::pin(drain::drain(context, jobs)).await;
+    }
+    if context.arguments.goal.once {
+        Box::pin(drain::settle(jobs)).await?;
     }
     context.following.set(true);
     context.progress.print(&cutover::instructions(context));
@@ -138,9 +143,16 @@ impl<'a> Context<'a> {
             to_ca,
             ..
         } = arguments;
-        let source =
-            Api::new(from, profile(from_profile.as_deref())?, from_region.as_deref(), from_ca.as_deref())?;
-        let target = Api::new(to, profile(to_profile.as_deref())?, to_region.as_deref(), to_ca.as_deref())?;
+        let source = profile(from_profile.as_deref())?;
+        let streams = match arguments.from_streams.clone() {
+            // On the way back, the configured endpoints are those of the target.
+            None if source.is_endpoint(to) || (is_aws(to) && !is_aws(from)) => None,
+            None => source.streams_endpoint(from)?,
+            explicit => explicit,
+        };
+        let source = Api::new(from, streams, source, from_region.as_deref(), from_ca.as_deref())?;
+        let target =
+            Api::new(to, None, profile(to_profile.as_deref())?, to_region.as_deref(), to_ca.as_deref())?;
         Ok(Context {
             arguments,
             source: Endpoint::new(source, arguments.concurrency.into(), arguments.rate),

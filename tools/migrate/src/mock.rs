@@ -30,7 +30,7 @@ pub fn api(mut respond: impl FnMut(&str, Value) -> Result<Value, &'static str> +
         Ok(response) => (200, response.to_string()),
         Err(code) => (400, json!({"__type": code}).to_string()),
     });
-    Api::new(&url, Profile::default(), None, None).unwrap()
+    Api::new(&url, None, Profile::default(), None, None).unwrap()
 }
 
 fn header<'a>(head: &'a str, prefix: &str) -> &'a str {

@@ -3,6 +3,7 @@
 //! A position is saved only after its records were consumed, so each record is delivered at least once and in order
 //! per item. Records that may have expired unread stop the reader with [`Error::Gap`].
 
+mod shard;
 #[cfg(test)]
 mod tests;
 
@@ -13,17 +14,18 @@ use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::cell::RefCell;
+use shard::{ShardReader, TIME_MARGIN_MS};
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, mpsc};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// How long a stream keeps records.
 pub const RETENTION_MS: u64 = 24 * 3_600_000;
 /// The API's limit for GetRecords.
 pub const PAGE_RECORDS_MAX: u16 = 1000;
-const IDLE_SAVE_INTERVAL_MS: u64 = 600_000;
+const PROBES_MAX: usize = 16;
 /// Lambda also polls four times per second.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LIST_INTERVAL_MAX: Duration = Duration::from_secs(30);
@@ -45,6 +47,8 @@ pub enum Start {
 enum Cursor {
     /// The first one from this time on, in Unix milliseconds.
     Since(u64),
+    /// The one with this sequence number.
+    At(String),
     /// The one after this sequence number.
     After(String),
     Finished,
@@ -55,7 +59,11 @@ enum Cursor {
 pub struct Position {
     cursor: Cursor,
     parent: Option<String>,
-    saved_ms: u64,
+    /// No unread record is older than this, in Unix milliseconds.
+    #[serde(rename = "saved_ms")]
+    read_ms: u64,
+    /// The creation time of the last consumed record.
+    record_ms: Option<u64>,
 }
 
 /// Positions by shard ID.
@@ -69,19 +77,15 @@ pub trait Consumer {
     async fn save(&self, shard: &str, position: Option<&Position>) -> Result;
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Page {
-    #[serde(default)]
-    records: Vec<Value>,
-    next_shard_iterator: Option<String>,
-}
-
 pub struct Reader<'a> {
     api: &'a Api,
     arn: String,
     /// One permit per page in memory.
     pages: &'a Semaphore,
+    /// The same for the search for a shard's first record, which a blocked consumer must not delay.
+    probes: Semaphore,
+    /// Until then, idle shards are polled quickly.
+    fast_until: Cell<Instant>,
     positions: RefCell<Positions>,
     /// The iterators of [`Start::Latest`].
     opened: RefCell<BTreeMap<String, String>>,
@@ -96,6 +100,8 @@ impl<'a> Reader<'a> {
             api,
             arn: arn.to_owned(),
             pages,
+            probes: Semaphore::new(PROBES_MAX),
+            fast_until: Cell::new(Instant::now()),
             positions: RefCell::new(positions),
             opened: RefCell::default(),
             progress_ms: RefCell::default(),
@@ -105,7 +111,7 @@ impl<'a> Reader<'a> {
 
     /// Fixes the initial positions, which the caller may store.
     pub async fn start(api: &'a Api, arn: &str, pages: &'a Semaphore, start: Start) -> Result<Reader<'a>> {
-        let (reader, saved_ms) = (Reader::resume(api, arn, pages, Positions::new()), api.now_ms());
+        let (reader, read_ms) = (Reader::resume(api, arn, pages, Positions::new()), api.now_ms());
         let (shards, _) = reader.list().await.map_err(|error| match error {
             // DescribeTable can be forwarded to the region of its signature.
             Error::Gap(gap) => {
@@ -124,11 +130,14 @@ impl<'a> Reader<'a> {
                     let _permit = pages.acquire().await;
                     let iterator = reader.iterator(id, json!({"ShardIteratorType": "LATEST"})).await?;
                     reader.opened.borrow_mut().extend(iterator.map(|iterator| (id.to_owned(), iterator)));
-                    Cursor::Since(saved_ms)
+                    Cursor::Since(read_ms)
                 }
             };
             let parent = shard["ParentShardId"].as_str().map(str::to_owned);
-            reader.positions.borrow_mut().insert(id.to_owned(), Position { cursor, parent, saved_ms });
+            reader
+                .positions
+                .borrow_mut()
+                .insert(id.to_owned(), Position { cursor, parent, read_ms, record_ms: None });
             Ok(())
         };
         try_join_all(shards.iter().map(&open)).await?;
@@ -144,6 +153,12 @@ impl<'a> Reader<'a> {
         self.progress_ms.borrow().values().copied().min().unwrap_or(0)
     }
 
+    /// Waits, and meanwhile lets [`Reader::run`] pass empty pages quickly.
+    pub async fn poll_fast(&self, duration: Duration) {
+        self.fast_until.set(Instant::now() + duration + POLL_INTERVAL);
+        sleep(duration).await;
+    }
+
     /// Reads until the stream is disabled and all its shards are finished.
     pub async fn run(&self, consumer: &impl Consumer, page_records: u16) -> Result {
         let (ready, mut shards) = mpsc::channel(1);
@@ -152,19 +167,21 @@ impl<'a> Reader<'a> {
         loop {
             tokio::select! {
                 result = &mut discovery => return result,
-                Some(shard) = shards.recv() => running.push(self.read_shard(shard, consumer, page_records)),
+                Some(shard) = shards.recv() => running.push(ShardReader::new(self, shard).run(consumer, page_records)),
                 Some(result) = running.next() => result?,
             }
         }
     }
 
-    /// Lists shards repeatedly, and sends each to `ready` once its parent is finished.
+    /// Lists shards repeatedly, and sends each unfinished one to `ready` once.
     async fn discover(&self, consumer: &impl Consumer, ready: mpsc::Sender<String>) -> Result {
-        let (mut started, mut interval) = (BTreeSet::new(), POLL_INTERVAL);
+        let (mut started, mut interval, mut listed_ms) = (BTreeSet::new(), POLL_INTERVAL, 0);
         loop {
             let finished = self.shards_where(|position| position.cursor == Cursor::Finished);
+            let previous_ms =
+                std::mem::replace(&mut listed_ms, self.api.now_ms().saturating_sub(TIME_MARGIN_MS));
             let (listed, disabled) = self.list().await?;
-            self.merge(&listed, consumer).await?;
+            self.merge(&listed, previous_ms, consumer).await?;
             let unfinished = self.shards_where(|position| position.cursor != Cursor::Finished);
             if disabled && unfinished.is_empty() {
                 return Ok(());
@@ -174,9 +191,7 @@ impl<'a> Reader<'a> {
                 self.progress_ms.borrow_mut().entry(id.clone()).or_insert(0);
             }
             started.retain(|id| unfinished.contains(id));
-            let blocked = self
-                .shards_where(|position| position.parent.as_ref().is_some_and(|id| unfinished.contains(id)));
-            for id in unfinished.difference(&blocked) {
+            for id in &unfinished {
                 if started.insert(id.clone()) {
                     ready.send(id.clone()).await.expect("`run` holds the receiver");
                 }
@@ -199,10 +214,10 @@ impl<'a> Reader<'a> {
             .collect()
     }
 
-    /// Adds new shards, and forgets finished ones that have expired.
-    async fn merge(&self, listed: &[Value], consumer: &impl Consumer) -> Result {
+    /// Adds the shards that are new since the listing at `previous_ms`, and forgets finished ones that have expired.
+    async fn merge(&self, listed: &[Value], previous_ms: u64, consumer: &impl Consumer) -> Result {
         let known = self.positions();
-        let latest_ms = known.values().map(|position| position.saved_ms).max().unwrap_or(self.api.now_ms());
+        let latest_ms = known.values().map(|position| position.read_ms).max().unwrap_or(self.api.now_ms());
         let mut expired =
             self.shards_where(|position| position.cursor == Cursor::Finished && self.is_stale(position));
         for shard in listed {
@@ -210,10 +225,9 @@ impl<'a> Reader<'a> {
             expired.remove(id);
             if !known.contains_key(id) {
                 // The shard may have begun while no reader was running.
-                let saved_ms =
-                    parent.and_then(|id| known.get(id)).map_or(latest_ms, |parent| parent.saved_ms);
-                let position =
-                    Position { cursor: Cursor::Since(0), parent: parent.map(str::to_owned), saved_ms };
+                let read_ms = parent.and_then(|id| known.get(id)).map_or(latest_ms, |parent| parent.read_ms);
+                let (parent, read_ms) = (parent.map(str::to_owned), read_ms.max(previous_ms));
+                let position = Position { cursor: Cursor::Since(0), parent, read_ms, record_ms: None };
                 self.save(id, &position, consumer).await?;
             }
         }
@@ -246,84 +260,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    async fn read_shard(&self, id: String, consumer: &impl Consumer, page_records: u16) -> Result {
-        let mut position = self.positions.borrow()[&id].clone();
-        let mut iterator = self.opened.borrow_mut().remove(&id);
-        // A LATEST iterator is exact, so record times are needed only without it.
-        let mut filters = false;
-        while position.cursor != Cursor::Finished {
-            let permit = self.pages.acquire().await;
-            let requested_ms = self.api.now_ms();
-            filters |= iterator.is_none();
-            let Page { mut records, next_shard_iterator } =
-                match self.page(&id, &position, iterator.take(), page_records).await {
-                    Err(error) if error.code() == "ExpiredIteratorException" => continue,
-                    Err(error) if error.code() == "TrimmedDataAccessException" => return Err(self.gap(&id)),
-                    // A shard that closed without records may disappear early.
-                    Err(error) if error.is_not_found() && matches!(position.cursor, Cursor::Since(_)) => {
-                        Page { records: Vec::new(), next_shard_iterator: None }
-                    }
-                    Err(error) if error.is_not_found() => return Err(self.gap(&id)),
-                    page => page?,
-                };
-            let (idle, progress_ms) = (records.is_empty(), records.last().map_or(requested_ms, created_ms));
-            if let (Cursor::Since(time_ms), true) = (&position.cursor, filters) {
-                let skipped =
-                    records.iter().take_while(|record| created_ms(record) / 1000 < time_ms / 1000).count();
-                records.drain(..skipped);
-            }
-            let mut cursor = position.cursor.clone();
-            if let Some(last) = records.last() {
-                cursor = Cursor::After(sequence_number(last).to_owned());
-                consumer.consume(records).await?;
-            }
-            iterator = next_shard_iterator;
-            if iterator.is_none() {
-                cursor = Cursor::Finished;
-            } else {
-                self.progress_ms.borrow_mut().insert(id.clone(), progress_ms);
-            }
-            if cursor != position.cursor || requested_ms > position.saved_ms + IDLE_SAVE_INTERVAL_MS {
-                (position.cursor, position.saved_ms) = (cursor, requested_ms);
-                self.save(&id, &position, consumer).await?;
-            }
-            drop(permit);
-            if idle && iterator.is_some() {
-                sleep(POLL_INTERVAL).await;
-            }
-        }
-        self.shard_finished.notify_one();
-        Ok(())
-    }
-
-    async fn page(
-        &self,
-        id: &str,
-        position: &Position,
-        iterator: Option<String>,
-        limit: u16,
-    ) -> Result<Page> {
-        let iterator = match (iterator, &position.cursor) {
-            (Some(iterator), _) => Some(iterator),
-            (None, Cursor::After(number)) => {
-                let request = json!({"ShardIteratorType": "AFTER_SEQUENCE_NUMBER", "SequenceNumber": number});
-                self.iterator(id, request).await?
-            }
-            // TRIM_HORIZON would skip expired records without an error.
-            _ if self.is_stale(position) => return Err(self.gap(id)),
-            _ => self.iterator(id, json!({"ShardIteratorType": "TRIM_HORIZON"})).await?,
-        };
-        let Some(iterator) = iterator else {
-            return Ok(Page { records: Vec::new(), next_shard_iterator: None });
-        };
-        let page: Page =
-            self.api.call_as("GetRecords", &json!({"ShardIterator": iterator, "Limit": limit})).await?;
-        if page.records.iter().any(|record| sequence_number(record).is_empty()) {
-            return Err(self.api.invalid("GetRecords", "a record has no sequence number"));
-        }
-        Ok(page)
-    }
-
     async fn iterator(&self, id: &str, mut request: Value) -> Result<Option<String>> {
         request["StreamArn"] = self.arn.as_str().into();
         request["ShardId"] = id.into();
@@ -337,11 +273,7 @@ impl<'a> Reader<'a> {
     }
 
     fn is_stale(&self, position: &Position) -> bool {
-        self.api.now_ms() > position.saved_ms + RETENTION_MS
-    }
-
-    fn gap(&self, id: &str) -> Error {
-        Error::Gap(format!("the position in {id} of {} has expired", self.arn))
+        self.api.now_ms() > position.read_ms + RETENTION_MS
     }
 }
 

@@ -96,7 +96,7 @@ pub async fn run(
 impl Source {
     fn connect(&self, locate: Locate) -> Result<Api> {
         let profile = Profile::load(self.profile.as_deref())?;
-        let configured = profile.setting(&["AWS_ENDPOINT_URL_DYNAMODB", "AWS_ENDPOINT_URL"], "endpoint_url");
+        let configured = profile.endpoint();
         let url = self.endpoint.as_ref().map(Url::as_str).or(configured.filter(|_| self.cluster.is_none()));
         let located = match url {
             Some(_) => None,
@@ -110,8 +110,11 @@ impl Source {
             Error::Precondition(format!("AWS_ENDPOINT_URL, endpoint_url or --cluster: {error}"))
         })?;
         let ca = ca.filter(|_| profile.setting(&["AWS_CA_BUNDLE"], "ca_bundle").is_none());
+        let streams =
+            profile.streams_endpoint(&url)?.filter(|_| self.cluster.is_none() || self.endpoint.is_some());
         Api::new(
             &url,
+            streams,
             profile,
             self.region.as_deref().or(region.as_deref()),
             self.ca.as_deref().or(ca.as_deref()),

@@ -11,7 +11,7 @@
 use super::{Catalogue, Term};
 use crate::host::Fallible;
 use crate::{Control, ControlError};
-use evenkeel_audit::{Event, Head, Trail};
+use evenkeel_audit::{Event, Head, Identity, Trail};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::global::global_tables_prefix;
 use evenkeel_model::catalogue::{RowError, origins_prefix, partitions_prefix, sequence_key, told_prefix};
@@ -108,6 +108,11 @@ impl Control {
 }
 
 impl Catalogue {
+    /// Who sent the running request, until its first change.
+    pub(crate) fn sender(&self) -> Option<Identity> {
+        self.trails.current.borrow().as_ref()?.borrow().as_ref().map(|event| event.user_identity.clone())
+    }
+
     /// The running request's event, if a write of this key is the change that it asks for. Ids and partition rows are
     /// written before a table's commit point, and that of a global table may be in another region.
     pub(super) fn event_for(&self, key: &[u8]) -> Option<(Pending, Event)> {

@@ -30,7 +30,11 @@ impl ReplicaController<'_> {
             template::validate(&descriptor, name).map(|()| descriptor)
         };
         match (&call.request, self.catalogue.global_table(name).await?) {
-            (ReplicaRequest::Check(item), _) => self.check_descriptor(&decode(item)?).await.map(|()| None),
+            (ReplicaRequest::Check(item), _) => {
+                let next = decode(item)?;
+                self.check_descriptor(&next).await?;
+                Box::pin(self.authorize(region, name, self.local_member(&next)?, item)).await.map(|()| None)
+            }
             (ReplicaRequest::Invite, _) => {
                 self.join(region, name).await?;
                 self.catalogue.global_table(name).await

@@ -4,7 +4,6 @@ use super::{ReplicaController, capacity, membership, template};
 use crate::catalogue::Term;
 use crate::tables::new_table;
 use crate::{Completion, ControlError};
-use evenkeel_audit::{Event, Identity, Source};
 use evenkeel_model::catalogue::features::{IndexStatus, Stream, StreamView};
 use evenkeel_model::catalogue::global::{
     Descriptor, GlobalTableRow, Member, MemberState, Overrides, global_table_key,
@@ -108,7 +107,7 @@ impl ReplicaController<'_> {
             let put = |table: &TableRow| (table_key(&table.name), Some(encode_item(&table.to_attributes())));
             let mut changes = vec![(global_table_key(row.name()), Some(row.encode()))];
             changes.extend(hidden.iter().chain([&table]).map(put));
-            self.audited("CreateTableReplica", row, self.catalogue.write_all(term, &changes)).await?;
+            self.audited("CreateTableReplica", row.name(), self.catalogue.write_all(term, &changes)).await?;
             Ok((table, partitions))
         };
         let (table, partitions) = tables.or_sweep(term, writes).await?;
@@ -187,24 +186,11 @@ impl ReplicaController<'_> {
             return self.store(turn.term, &old, &mut row).await;
         }
         tracing::info!(table = old.name(), "deleting a replica of a global table");
-        let table =
-            self.audited("DeleteTableReplica", &old, self.control.tables().give_up(turn.term, table)).await?;
+        let table = self
+            .audited("DeleteTableReplica", old.name(), self.control.tables().give_up(turn.term, table))
+            .await?;
         self.control.tables().finish_in_background(turn.term, table, Vec::new());
         Ok(())
-    }
-
-    /// Records a change to the table in the audit log. Its request is in the log of the region that took it.
-    pub(super) async fn audited<T>(
-        self,
-        action: &str,
-        row: &GlobalTableRow,
-        change: impl Future<Output = T>,
-    ) -> T {
-        let mut event =
-            Event::new(self.control.now_ms(), Source::Native, action, Identity::certificate("node"), None);
-        event.add_resource("table", row.name());
-        event.add_parameter("tableName", row.name());
-        self.control.audited(event, change).await.0
     }
 
     /// Deletes the row of a table that is being deleted, if it has one.

@@ -111,13 +111,25 @@ impl ReplicaController<'_> {
         let (local, table) = (self.regions()?.local_region(), &next.template.name);
         let check = async |member: &Member| {
             if local.as_ref() == Some(&member.region) {
+                // An earlier request of another region is not the cause of what follows.
+                self.state.authorized.borrow_mut().remove(table);
                 return self.check_descriptor(&next).await;
             }
-            let request = ReplicaRequest::Check(next.encode());
-            let response = self.call(&member.region, table, request, self.call_timeout(deadline)).await;
-            response.map(drop).map_err(|fault| unavailable(table, &member.region, &fault))
+            self.check_region(&member.region, table, self.encode_check(&next, false), deadline).await
         };
         all(next.members.iter().filter(|member| includes(member)).map(check)).await.into_iter().collect()
+    }
+
+    pub(super) async fn check_region(
+        self,
+        region: &str,
+        table: &str,
+        check: Vec<u8>,
+        deadline: Deadline,
+    ) -> Result<(), ControlError> {
+        let response =
+            self.call(region, table, ReplicaRequest::Check(check), self.call_timeout(deadline)).await;
+        response.map(drop).map_err(|fault| unavailable(table, region, &fault))
     }
 
     /// Applies `edit` to the latest descriptor of a global table, and has the result ordered. Returns the new row.

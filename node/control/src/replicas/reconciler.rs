@@ -113,7 +113,7 @@ impl ReplicaController<'_> {
         if table.status != TableStatus::Active || is_settled(&row) {
             return Ok(table.status != TableStatus::Creating);
         }
-        let applied = self.audited("UpdateTableReplica", &row, self.apply_settings(&row)).await;
+        let applied = self.audited("UpdateTableReplica", name, self.apply_settings(&row)).await;
         let polled_ms = self.control.now_ms();
         let totals = self.poll_partitions(&table, &row, responses).await?;
         let polled = totals.error.clone().map_or(Ok(()), Err);

@@ -89,11 +89,15 @@ impl ReplicaController<'_> {
         overrides: &Overrides,
         deadline: Deadline,
     ) -> Result<GlobalTableRow, ControlError> {
-        let edit = async |_: &GlobalTableRow, next: &mut Descriptor| {
+        let edit = async |row: &GlobalTableRow, next: &mut Descriptor| {
             template::override_settings(next, region, overrides)?;
             if *overrides == Overrides::default() {
                 let text = "There are no actions specified in the Replica Update Action of the request";
                 return Err(ControlError::Invalid(text.to_owned()));
+            }
+            if region != row.local().region && self.catalogue.sender().is_some() {
+                let check = self.encode_check(&Descriptor { has_sse: false, ..row.descriptor.clone() }, true);
+                self.check_region(region, name, check, deadline).await?;
             }
             Ok(())
         };

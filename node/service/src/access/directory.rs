@@ -8,7 +8,7 @@ use evenkeel_model::catalogue::pairing::Pairings;
 use evenkeel_model::catalogue::{
     Permissions, SecurityRow, SecurityRows, TableRow, UserRow, security_prefix, tables_prefix, users_prefix,
 };
-use evenkeel_model::{ItemView, TableId};
+use evenkeel_model::{ItemView, KeySchema, TableId};
 use evenkeel_policy::Policies;
 use rustc_hash::FxHashMap;
 use std::cell::{Ref, RefCell};
@@ -38,6 +38,7 @@ pub struct Snapshot {
 pub(crate) struct KnownTable {
     pub id: TableId,
     pub name: Arc<str>,
+    pub schema: KeySchema,
     /// Local indexes, with their ids.
     pub indexes: Vec<(u8, String)>,
     /// The label of its stream.
@@ -48,11 +49,11 @@ pub(crate) struct KnownTable {
 
 impl KnownTable {
     fn decode(row: &[u8]) -> Option<Arc<KnownTable>> {
-        let TableRow { id, name, duties, .. } =
+        let TableRow { id, name, schema, duties, .. } =
             TableRow::from_attributes(&ItemView::parse(row).ok()?.to_attributes()).ok()?;
         let indexes = duties.local.into_iter().map(|index| (index.id, index.name)).collect();
         let (stream_ms, stream_since) = duties.stream.map_or((0, 0), |stream| (stream.made_ms, stream.since));
-        Some(Arc::new(KnownTable { id, name: name.into(), indexes, stream_ms, stream_since }))
+        Some(Arc::new(KnownTable { id, name: name.into(), schema, indexes, stream_ms, stream_since }))
     }
 }
 

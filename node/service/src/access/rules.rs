@@ -47,9 +47,9 @@ pub(crate) fn rule(kind: Kind) -> Rule {
         Watch | CompareMaps | AskLed | PartitionState | DescribeCluster | DescribeHealth | AskArchive
         | AskSettings | AskHeat | AskClock | AskVersions | FindTrace | AskSlowest | ReadSamples
         | AskEncryption | AppendAudit => Rule::Monitor,
-        PingRegion => Rule::Monitor,
+        PingRegion | AskPeerTrust => Rule::Monitor,
         CallRegion | PollRegionCall => Rule::Node,
-        RegionRequest | RegionResponse | RegionCallPending | RegionPong => Rule::Never,
+        RegionRequest | RegionResponse | RegionCallPending | RegionPong | PeerTrust => Rule::Never,
         RestoreTable | CreateTableWithPolicy | WithIndexSettings => Rule::Router,
         RecordSample | OnBehalf | ForwardCall | TakeCall | FinishCall => Rule::RouterOnly,
         DeliverCall => Rule::Node,

@@ -56,6 +56,27 @@ pub(super) fn item_access(frame: &Frame) -> Option<ItemAccess> {
     }
 }
 
+/// The encoded keys that an item request names.
+pub(super) fn item_keys(frame: &Frame) -> Result<Vec<Vec<u8>>, DecodeError> {
+    let traced = decode::<wire::Traced>(frame)
+        .ok()
+        .and_then(|request| open_whole(frame.body.slice_ref(&request.frame)).ok());
+    let frame = traced.as_ref().unwrap_or(frame);
+    Ok(match Kind::from_number(frame.header.kind) {
+        Some(Kind::Get) => vec![decode::<wire::Get>(frame)?.key.to_vec()],
+        Some(Kind::Put) => vec![decode::<wire::Put>(frame)?.key.to_vec()],
+        Some(Kind::Delete) => vec![decode::<wire::Delete>(frame)?.key.to_vec()],
+        Some(Kind::Update) => vec![decode::<wire::Update>(frame)?.key.to_vec()],
+        Some(Kind::GetTogether) => {
+            decode::<wire::GetTogether>(frame)?.keys.iter().map(|key| key.to_vec()).collect()
+        }
+        Some(Kind::Prepare) => {
+            decode::<wire::Prepare>(frame)?.actions.iter().map(|action| action.key.to_vec()).collect()
+        }
+        _ => Vec::new(),
+    })
+}
+
 /// The action, if a request reads the catalogue.
 pub(super) fn catalogue_read(frame: &Frame) -> Option<&'static str> {
     let get = decode::<wire::Get>(frame).map(|get| (&get.partition, &*get.key, false));

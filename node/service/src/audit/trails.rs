@@ -18,6 +18,8 @@ use std::time::Duration;
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a response waits for its event to be stored.
 const STORE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often the leader records what its quotas have dropped.
+const DROP_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Longest interval between uploads, in which a trail must not outgrow the catalogue.
 const UPLOAD_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
@@ -39,6 +41,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     /// Delivers the remaining events before a shutdown.
     pub async fn flush_audit(self: &Rc<Self>) {
+        self.report_drops();
         self.runtime.within(FLUSH_TIMEOUT, self.deliver_audit()).await;
     }
 
@@ -73,7 +76,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(control)
     }
 
-    pub(crate) async fn append_audit(&self, session: &Session, frame: &Frame) -> Response {
+    pub(crate) async fn append_audit(self: &Rc<Self>, session: &Session, frame: &Frame) -> Response {
         let (lines, control) =
             (&decode::<AppendAudit>(frame).map_err(malformed)?.events, self.audit_control()?);
         if lines.len() > BATCH_EVENTS_MAX
@@ -98,14 +101,40 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 let Event { user_identity, address, request_id, .. } = self.event(session, frame);
                 event = Event { user_identity, address, request_id, ..event };
             }
-            events.push(event);
+            if self.admit_event(&event, line.len()) {
+                events.push(event);
+            }
             self.runtime.yield_if_due().await;
         }
+        let reports = events.iter().filter(|event| event.event_source == Source::Audit);
+        let dropped = reports.map(|event| event.event_count).fold(0, u64::saturating_add);
         control.append_audit(events).await?;
+        self.counts.audit_dropped.update(|count| count.saturating_add(dropped));
         // Large events count by their size.
         let cost = lines.len().max(frame.body.len() / 1024);
         let backlog_ms = self.audit.budget.borrow_mut().charge(self.runtime.now_ns() / 1_000_000, cost);
         Ok(reply(&frame.header, &AuditAck { backlog_ms }))
+    }
+
+    /// Applies the sender's quota, unless the archive keeps what the catalogue trims.
+    fn admit_event(self: &Rc<Self>, event: &Event, bytes: usize) -> bool {
+        let is_report_due = self.audit.quotas.borrow().has_drops();
+        let now_ms = self.runtime.now_ns() / 1_000_000;
+        let is_admitted = self.archive.store_proxy().is_some()
+            || self.audit.quotas.borrow_mut().admit(now_ms, event, bytes);
+        if !is_admitted && !is_report_due {
+            let (service, runtime) = (Rc::downgrade(self), self.runtime.clone());
+            self.runtime.spawn(async move {
+                runtime.sleep(DROP_REPORT_INTERVAL).await;
+                service.upgrade().iter().for_each(|service| service.report_drops());
+            });
+        }
+        is_admitted
+    }
+
+    fn report_drops(&self) {
+        let reports = self.audit.quotas.borrow_mut().take_drops(self.now_ms());
+        reports.into_iter().for_each(|event| self.audit.queue.push(event));
     }
 
     pub(crate) async fn read_audit(&self, frame: &Frame) -> Response {

@@ -66,7 +66,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 
     /// The current attempt outlives a caller that gives up. Otherwise short timeouts would never detect a dead gateway.
-    async fn call_within(self: &Rc<Self>, call: Call, timeout: Duration) -> CallResult {
+    pub(super) async fn call_within(self: &Rc<Self>, call: Call, timeout: Duration) -> CallResult {
         let pairings = self.pairings_for(&call.region, call.table.as_deref()).await?;
         let mut gateways: Vec<_> = pairings.gateways().iter().map(|gateway| gateway.shard).collect();
         let own = self.identity.place;

@@ -6,7 +6,7 @@ use crate::service::Service;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ClusterId;
-use evenkeel_wire::message::{Done, REGION_REMOVED, RegionError, RegionRequest};
+use evenkeel_wire::message::{AskPeerTrust, Done, REGION_REMOVED, RegionError, RegionRequest};
 use evenkeel_wire::{Frame, decode, frame};
 use std::rc::Rc;
 
@@ -48,6 +48,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         }
         let inner =
             frame::open_whole(call.request).map_err(|error| RegionError::Denied(error.to_string()))?;
+        if let Ok(theirs) = decode::<AskPeerTrust>(&inner) {
+            return Ok(reply(&inner.header, &self.compare_trust(peer, theirs)));
+        }
         // Without a table it is a ping, and reaches no handler.
         let Some(table) = call.table else { return Ok(reply(&inner.header, &Done {})) };
         let origin = Origin { region, cluster: from, table, forwarding: peer.forwarding };

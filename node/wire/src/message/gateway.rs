@@ -122,8 +122,37 @@ pub struct RegionPong {
     pub round_trip_us: u64,
 }
 
+/// Asks any shard whether the pairing with a region trusts retired CAs. The shard adds the keys, and sends it on in place
+/// of a [`PingRegion`].
+#[derive(Archive, Serialize, Clone, Debug, Default)]
+pub struct AskPeerTrust {
+    /// The region.
+    pub region: String,
+    /// The key fingerprints of the caller's CAs.
+    pub own: Vec<[u8; 32]>,
+    /// Those that it trusts for the region.
+    pub trusted: Vec<[u8; 32]>,
+}
+
+/// The response to [`AskPeerTrust`].
+#[derive(Archive, Serialize, Clone, Copy, Debug)]
+pub struct PeerTrust {
+    /// Whether the calling region trusts a CA that the other no longer has.
+    pub caller_trusts_retired: bool,
+    /// The reverse.
+    pub peer_trusts_retired: bool,
+}
+
+impl From<&ArchivedPeerTrust> for PeerTrust {
+    fn from(
+        &ArchivedPeerTrust { caller_trusts_retired, peer_trusts_retired }: &ArchivedPeerTrust,
+    ) -> PeerTrust {
+        PeerTrust { caller_trusts_retired, peer_trusts_retired }
+    }
+}
+
 crate::kinds!(
     CallRegion<'_> => CallRegion, RegionCallPending => RegionCallPending, PollRegionCall => PollRegionCall,
     RegionRequest<'_> => RegionRequest, RegionResponse<'_> => RegionResponse,
-    PingRegion => PingRegion, RegionPong => RegionPong,
+    PingRegion => PingRegion, RegionPong => RegionPong, AskPeerTrust => AskPeerTrust, PeerTrust => PeerTrust,
 );

@@ -3,6 +3,9 @@
 use evenkeel_model::catalogue::global::Overrides;
 use rkyv::{Archive, Deserialize, Serialize, rancor};
 
+/// How a rejection begins if another region has not authorized a change to its replica. It must not change.
+pub const REPLICA_DENIED: &str = "access denied in region";
+
 /// Asks the control plane to change a table's replicas. Returns [`GlobalTable`] once the change is durable; it then
 /// completes in the background.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
@@ -85,7 +88,7 @@ pub enum ReplicaRequest {
     Notify,
     /// Like `Read`, after creating the replica if the caller's current descriptor asks for it.
     Invite,
-    /// Rejects this encoded descriptor if the receiver could not play its part in it. Changes nothing.
+    /// Rejects this encoded descriptor if the receiver could not play its part in it, or does not authorize it.
     Check(Vec<u8>),
     /// Like `Read`, after storing this encoded descriptor if it is the next revision and the receiver orders changes.
     Propose(Vec<u8>),

@@ -21,3 +21,9 @@ pub struct SecurityChanged {
     /// Its current revision; 0 if it is absent.
     pub revision: u64,
 }
+
+/// With a user's name appended, the setting that holds the time of its last deletion, in decimal milliseconds. Sessions
+/// carry that value, so none outlives a deletion.
+pub const DELETED_USER_PREFIX: &str = "deleted-user/";
+/// The longest session, after which that setting is no longer needed.
+pub const SESSION_MINUTES_MAX: u32 = 2160;

@@ -7,7 +7,7 @@ use evenkeel_model::catalogue::pairing::{
     LOCAL_REGION_SETTING, LocalRegion, PEER_REGION_PREFIX, Pairings, PeerRegion, REMOVED_REGION_PREFIX,
 };
 use evenkeel_wire::decode;
-use evenkeel_wire::message::{PingRegion, RegionError, RegionPong};
+use evenkeel_wire::message::{AskPeerTrust, PeerTrust, PingRegion, RegionError, RegionPong};
 use std::time::Duration;
 
 #[doc(hidden)]
@@ -43,6 +43,11 @@ impl Client {
         self.change_security(&format!("{PEER_REGION_PREFIX}{region}"), None, None).await.map(drop)
     }
 
+    /// Whether the pairing with a region trusts retired CAs. Fails if that region is away or runs an earlier release.
+    pub async fn peer_trust(&self, region: &str) -> Result<PeerTrust, Error> {
+        self.submit(&AskPeerTrust { region: region.to_owned(), ..AskPeerTrust::default() }).await
+    }
+
     /// Measures a round trip to a region, through the gateways of both sides.
     pub async fn ping_region(&self, region: &str) -> Result<Result<Duration, RegionError>, Error> {
         self.submit(&PingRegion { region: region.to_owned() }).await
@@ -55,3 +60,4 @@ control_requests!(as RepeatableWrite: PingRegion => Result<Duration, RegionError
         None => Ok(Duration::from_micros(pong.round_trip_us.into())),
     })
 });
+control_requests!(as RepeatableWrite: AskPeerTrust => PeerTrust, |frame| decode::<PeerTrust>(frame).map(PeerTrust::from));

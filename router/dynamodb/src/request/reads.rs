@@ -52,6 +52,13 @@ pub(super) struct ReadJson {
 }
 
 impl ReadJson {
+    /// In a transaction, DynamoDB ignores the names of a read without an expression, unless their map is empty.
+    pub(super) fn in_transaction(mut self) -> ReadJson {
+        self.expression_attribute_names
+            .take_if(|names| self.projection_expression.is_none() && !names.is_empty());
+        self
+    }
+
     /// Drops everything that is not a parameter of GetItem, because the service ignores it.
     fn keep_of_get(&mut self) {
         (self.filter_expression, self.key_condition_expression) = (None, None);

@@ -179,8 +179,12 @@ impl WriteActionJson {
     fn read(self, place: usize) -> Outcome<TransactWrite> {
         let (kind, read) = match (self.condition_check, self.put, self.delete, self.update) {
             (Some(json), None, None, None) => ("conditionCheck", TransactWrite::check(json)),
-            (None, Some(json), None, None) => ("put", PutItem::of(json).map(TransactWrite::Put)),
-            (None, None, Some(json), None) => ("delete", DeleteItem::of(json).map(TransactWrite::Delete)),
+            (None, Some(json), None, None) => {
+                ("put", PutItem::of(json.in_transaction()).map(TransactWrite::Put))
+            }
+            (None, None, Some(json), None) => {
+                ("delete", DeleteItem::of(json.in_transaction()).map(TransactWrite::Delete))
+            }
             (None, None, None, Some(json)) => ("update", TransactWrite::update(json)),
             _ => {
                 return Err(ApiError::validation(
@@ -208,7 +212,7 @@ impl TransactGetItems {
         let read = |(place, action): (usize, ReadActionJson)| {
             let member = || format!("transactItems.{}.member.get", place + 1);
             let json = action.get.ok_or_else(|| missing(&member()))?;
-            GetItem::of(json).map_err(|error| in_action(error, place, "get"))
+            GetItem::of(json.in_transaction()).map_err(|error| in_action(error, place, "get"))
         };
         let gets = actions.into_iter().enumerate().map(read).collect::<Outcome<Vec<GetItem>>>()?;
         Ok(TransactGetItems { gets, capacity })

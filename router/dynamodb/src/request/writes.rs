@@ -133,6 +133,15 @@ impl WriteJson {
         )
     }
 
+    /// In a transaction, DynamoDB ignores the placeholders of an action without expressions, unless a map is empty.
+    pub(super) fn in_transaction(mut self) -> WriteJson {
+        if self.condition_expression.is_none() {
+            self.expression_attribute_names.take_if(|names| !names.is_empty());
+            self.expression_attribute_values.take_if(|values| !values.is_empty());
+        }
+        self
+    }
+
     fn placeholders(&mut self) -> Result<Placeholders, ApiError> {
         let expressions = self.condition_expression.is_some() || self.update_expression.is_some();
         let values = self.expression_attribute_values.take();

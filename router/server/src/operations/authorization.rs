@@ -2,11 +2,16 @@
 
 use super::Call;
 use crate::permissions::{Signer, lacking};
+use evenkeel_audit::key_parameter;
 use evenkeel_client::{KeyHint, now_s};
 use evenkeel_dynamodb::iam::{IamAction, IamRequest};
 use evenkeel_dynamodb::{ApiError, Operation, Rule};
 use evenkeel_policy::{Context, Decision, Holder, Policies, Resource};
 use std::collections::HashMap;
+
+/// What DynamoDB requires on the target of a restore.
+const RESTORE_TARGET_ACTIONS: [&str; 7] =
+    ["BatchWriteItem", "DeleteItem", "GetItem", "PutItem", "Query", "Scan", "UpdateItem"];
 
 impl Call<'_> {
     /// Authorizes a whole request. `checked_as` is the operation whose permission it needs.
@@ -20,7 +25,52 @@ impl Call<'_> {
             Some((signer, policies)) => {
                 Box::pin(self.authorize_actions(signer, policies, request.actions(self.operation))).await
             }
+        }?;
+        if request.tables().any(|table| self.audits_keys(table)) {
+            Box::pin(self.note_keys(request.actions(self.operation))).await?;
         }
+        Ok(())
+    }
+
+    /// Whether a table's data events include item keys.
+    pub(super) fn audits_keys(&self, table: &str) -> bool {
+        self.asked.audited.get().is_some_and(|selection| selection.has_keys(table))
+    }
+
+    async fn note_keys(&self, actions: Vec<IamAction<'_>>) -> Result<(), ApiError> {
+        let mut tables = HashMap::new();
+        for action in
+            actions.iter().filter(|action| action.needs_table(self.audits_keys(action.resource().table())))
+        {
+            let name = action.resource().table();
+            if !tables.contains_key(name) {
+                match self.open(name, || KeyHint::Nothing).await {
+                    // The operation reports a missing table in its own way.
+                    Err(error) if super::is_by_tables(&error) => continue,
+                    opened => tables.insert(name, opened?.table),
+                };
+            }
+            let table = &tables[name];
+            self.asked
+                .keys
+                .borrow_mut()
+                .extend(action.item_keys(table).iter().map(|key| (table.id, key_parameter(key))));
+        }
+        Ok(())
+    }
+
+    /// Whether policies allow a restore as DynamoDB does: by its action on the source, and item actions on the target.
+    fn is_restore_allowed(&self, user: &str, policies: &Policies, actions: &[IamAction<'_>]) -> bool {
+        let (Operation::RestoreTableFromBackup | Operation::RestoreTableToPointInTime, [source, target]) =
+            (self.operation, actions)
+        else {
+            return false;
+        };
+        let decide =
+            |name, on: &IamAction<'_>| policies.decide(user, name, on.resource(), Some(&self.context()));
+        decide(source.name, source) == Decision::Allow
+            && decide(target.name, target) != Decision::Deny
+            && RESTORE_TARGET_ACTIONS.into_iter().all(|name| decide(name, target) == Decision::Allow)
     }
 
     /// Applies a Deny to the operations that every user may otherwise call.
@@ -58,6 +108,9 @@ impl Call<'_> {
         policies: &Policies,
         actions: Vec<IamAction<'_>>,
     ) -> Result<(), ApiError> {
+        if self.is_restore_allowed(&signer.user, policies, &actions) {
+            return Ok(());
+        }
         let (mut tables, mut resolved, now_s) = (HashMap::new(), Ok(()), now_s());
         for mut action in actions {
             if let Some(iterator) = action.iterator() {

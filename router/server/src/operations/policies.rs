@@ -9,7 +9,7 @@ use evenkeel_dynamodb::request::PolicyOfTable;
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation, Rule, resource_not_found};
 use evenkeel_model::catalogue::Permission;
 use evenkeel_model::catalogue::streams::stream_security_name;
-use evenkeel_policy::{Decision, Holder, Policy, PolicyError, RETIRED_POLICY, Scope, StoredPolicy};
+use evenkeel_policy::{Decision, Holder, Home, Policy, PolicyError, RETIRED_POLICY, Scope, StoredPolicy};
 use serde_json::json;
 
 /// The actions on items that are not operations, and their permissions.
@@ -107,7 +107,7 @@ pub(super) fn validate(
     confirms_lockout: bool,
 ) -> Result<StoredPolicy, ApiError> {
     let stored = StoredPolicy { holder, is_enforced: true, document };
-    let policy = match stored.compile() {
+    let policy = match stored.compile(&Home::from_rows(&call.client.known_security())) {
         Ok(policy) => policy,
         Err(error) if call.accept_without_effect && !matches!(error, PolicyError::TooLarge(_)) => {
             tracing::warn!(reason = error.to_string(), "{} is accepted without effect", stored.holder);
@@ -116,7 +116,7 @@ pub(super) fn validate(
         Err(error) => return Err(ApiError::invalid_values(format_args!("Invalid policy document: {error}"))),
     };
     check_own_access(call, &stored.holder, &policy, confirms_lockout)?;
-    for warning in policy.warnings(stored.holder.scope()) {
+    for warning in policy.warnings(stored.holder.scope()).into_iter().chain(policy.excess_grants()) {
         tracing::warn!(warning, "{} may not do what is intended", stored.holder);
     }
     Ok(stored)

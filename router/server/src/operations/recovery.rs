@@ -2,6 +2,7 @@
 
 use super::{Call, replicas, respond};
 use crate::archive::{Archive, store_error, unavailable};
+use crate::audit::now_ms;
 use crate::response::{ApiResponse, api_error};
 use evenkeel_archive_format::gaps::{Gap, Span, lacking};
 use evenkeel_client::{Error, RecoveryChange};
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 /// Timeout of a settings change. Any remaining archiving continues afterwards.
 const CHANGED_WITHIN: Duration = Duration::from_secs(10);
+const WINDOW_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const NS_PER_MS: u64 = 1_000_000;
 
 /// DescribeContinuousBackups.
@@ -51,7 +53,14 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         }
         false => RecoveryChange::Off,
     };
-    Ok(answer(&look(call, archive, &request.table, Some(change)).await?))
+    let mut backups = look(call, archive, &request.table, Some(change)).await?;
+    // The window opens once the table is archived.
+    while backups.days.is_some() && backups.window.is_none() && call.began.elapsed() < CHANGED_WITHIN {
+        tokio::time::sleep(WINDOW_POLL_INTERVAL).await;
+        let Ok(later) = look(call, archive, &request.table, None).await else { break };
+        backups = later;
+    }
+    Ok(answer(&backups))
 }
 
 fn answer(backups: &ContinuousBackups) -> ApiResponse {
@@ -81,7 +90,12 @@ pub(super) async fn look(
             Err(_) if is_change => return Ok(backups),
             lacking => lacking.map_err(store_error)?,
         };
-        let (window, gaps) = cut_out((earliest_ms, latest_ms), lacking);
+        // Responses state the start as a whole second, so a new window must reach one.
+        let second_ms = earliest_ms.next_multiple_of(1000);
+        if latest_ms < second_ms {
+            tokio::time::sleep(Duration::from_millis(second_ms.saturating_sub(now_ms()).min(1000))).await;
+        }
+        let (window, gaps) = cut_out((earliest_ms, latest_ms.max(second_ms)), lacking);
         (backups.window, backups.gaps) = (window, gaps);
     }
     Ok(backups)

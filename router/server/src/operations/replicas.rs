@@ -4,9 +4,9 @@ use super::Call;
 use super::tables::changing;
 use crate::response::{after_commit, api_error};
 use evenkeel_client::Error;
-use evenkeel_client::global_tables::{GlobalTableRow, Overrides, ReplicaChange};
+use evenkeel_client::global_tables::{GlobalTableRow, Overrides, REPLICA_DENIED, ReplicaChange};
 use evenkeel_dynamodb::request::{IndexUpdate, ReplicaAction, ReplicaUpdate, UpdateTable};
-use evenkeel_dynamodb::{ApiError, Operation};
+use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
 
 /// The replicas of a table, if it is global.
 pub(super) async fn of_table(call: &Call<'_>, table: &str) -> Result<Option<GlobalTableRow>, ApiError> {
@@ -108,6 +108,9 @@ pub(super) async fn apply(call: &Call<'_>, request: &UpdateTable) -> Result<(), 
     for (index, change) in updates.chain(protection).enumerate() {
         let changed = call.client.change_replicas(&request.table, change).await.map_err(|error| match error {
             Error::TableInUse { .. } => api_error(error),
+            Error::Invalid { message } if message.starts_with(REPLICA_DENIED) => {
+                ApiError::new(ErrorKind::AccessDenied, message)
+            }
             Error::Internal { message } if message.contains("unknown request kind") => ApiError::validation(
                 "ReplicaUpdates requires a newer release on the nodes; upgrade them, then run `evenkeel rollout --finish`",
             ),

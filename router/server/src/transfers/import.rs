@@ -14,11 +14,9 @@ use evenkeel_host::ObjectError;
 use evenkeel_model::encode_item;
 use evenkeel_objects::Store;
 use evenkeel_transfer::convert::{Change, Format};
-use evenkeel_transfer::input::manifest::DataFile;
+use evenkeel_transfer::input::selection::File;
 use evenkeel_transfer::records::{CsvDialect, Notation};
 use evenkeel_transfer::{Feed, Origin, READER_STACK_BYTES, Sink, input};
-use files::Files;
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -68,15 +66,15 @@ impl ImportJob {
         let table = self.until_active().await?;
         let bucket = running.archive.bucket(&self.bucket);
         let bucket = bucket.map_err(|error| failure("BucketFailed", error.message))?;
-        let Files { data, faults } =
-            Files::find(&calm(bucket.clone(), running.runtime), &self.prefix).await?;
-        if reaches_archive(&running.archive, &self.bucket, data.keys().cloned().collect()).await {
+        let (data, faults) = files::find(&calm(bucket.clone(), running.runtime), &self.prefix).await?;
+        let names: Vec<String> = data.iter().map(|file| file.name.clone()).collect();
+        if reaches_archive(&running.archive, &self.bucket, names.clone()).await {
             return Err(failure("S3AccessDenied", ARCHIVE_DENIED));
         }
         if data.is_empty() && is_missing_directory(&running.archive, &self.bucket).await {
             return Err(no_such_bucket());
         }
-        let mut tally = Tally::new(running.state.borrow().table_arn.clone(), data.keys().cloned().collect());
+        let mut tally = Tally::new(running.state.borrow().table_arn.clone(), names);
         for fault in faults {
             tally.add(Event::BadFile(Origin { source: 0, line: 0 }, fault));
         }
@@ -140,13 +138,15 @@ struct Reader {
 }
 
 impl Reader {
-    fn run(mut self, feed: &Feed, files: BTreeMap<String, (u64, DataFile)>) {
-        for (index, (name, (bytes, stated))) in files.into_iter().enumerate() {
+    fn run(mut self, feed: &Feed, files: Vec<File>) {
+        for (index, File { name, bytes, stated, .. }) in files.into_iter().enumerate() {
             let object = Remote::new(self.bucket.clone(), self.runtime.clone(), name.clone(), bytes);
             let shared = self.shared.clone();
             let count = move |bytes| _ = shared.read_bytes.fetch_add(bytes, Ordering::Relaxed);
-            let text = input::open(stated.verifying(object), None, count);
-            let goes_on = match feed.read_text(index, &name, text, stated.item_count, &mut self) {
+            let text = input::open(stated.verifying(object.clone()), None, count);
+            let reopen = Box::new(|| input::open(object, None, |_| ()));
+            let goes_on = match feed.read_text(index, &name, text, Some(reopen), stated.item_count, &mut self)
+            {
                 Ok(flow) => flow.is_continue(),
                 Err(fault) if fault.source.get_ref().is_some_and(|cause| cause.is::<ObjectError>()) => {
                     self.send(Event::Stopped(failure("BucketFailed", fault)));

@@ -13,6 +13,7 @@ const CHUNK_BYTES: u64 = 8 * 1024 * 1024;
 const PAUSES_S: [u64; 5] = [1, 2, 4, 8, 15];
 
 /// An object that is being read. Not to be read on a thread of the runtime.
+#[derive(Clone)]
 pub struct Remote {
     store: Store,
     runtime: Handle,

@@ -89,12 +89,13 @@ impl Sink for Vec<Change> {
 
 /// The changes read from a folder's files.
 fn changes(folder: &Path) -> Vec<Change> {
-    let sources = Source::named(folder.to_str().unwrap()).unwrap();
+    let sources = Source::named(folder.to_str().unwrap(), &mut |warning| panic!("{warning}")).unwrap();
     let feed = Feed {
         sources,
         notation: None,
         encoding: None,
         columns: Vec::new(),
+        table: String::new(),
         schema: schema(),
         index_keys: Vec::new(),
     };

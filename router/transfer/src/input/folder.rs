@@ -1,18 +1,16 @@
-//! Expands a folder to its files or, for an S3 export, to the files in its manifest.
-//!
-//! DynamoDB writes `AWSDynamoDB/<export>/manifest-files.json` beside a full export's `data` folder; all incremental
-//! exports share `AWSDynamoDB/data`. Any of these folders can be given. A full export can also be read without its
-//! manifest.
+//! Expands a local folder to the files that [`select`] chooses.
 
 use super::Source;
-use super::manifest::{self, FILES, NAMES, STARTED, SUMMARY};
-use serde::Deserialize;
-use std::fs::File;
-use std::io::{self, BufReader};
+use super::selection::{File, Kind, Listing, Storage, select};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::task::{Context, Poll, Waker};
 
-const EXPORTS: &str = "AWSDynamoDB";
-const DATA: &str = "data";
+/// Skipped files that are named.
+const SHOWN_MAX: usize = 50;
 
 /// Why a file or folder cannot be imported.
 #[derive(Debug, thiserror::Error)]
@@ -26,43 +24,11 @@ pub enum FolderError {
         source: io::Error,
     },
     /// There is nothing to import.
-    #[error("{} holds no files; name a folder that does, or the files", .0.display())]
+    #[error("{} holds no files to import; name a folder that does, or the files", .0.display())]
     Empty(PathBuf),
-    /// The folder holds several exports.
-    #[error("{} holds several exports; name one of them, or those of one table in this order:{exports}", folder.display())]
-    Several {
-        /// The folder.
-        folder: PathBuf,
-        /// A line for each.
-        exports: String,
-    },
-    /// The export is incomplete.
-    #[error("{} lists {file}, which is missing; copy the whole export, with its data", manifest.display())]
-    Missing {
-        /// The manifest.
-        manifest: PathBuf,
-        /// The file's name.
-        file: String,
-    },
-}
-
-/// An export's summary manifest; older ones have fewer fields.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Summary {
-    table_arn: String,
-    export_time: Option<String>,
-    export_to_time: Option<String>,
-}
-
-/// Expands a folder to its files, in read order.
-pub fn files(folder: &Path) -> Result<Vec<Source>, FolderError> {
-    let mut exports = exports(folder)?;
-    match exports.len() {
-        0 => plain_files(folder),
-        1 => data_files(&exports.remove(0), folder),
-        _ => Err(several(folder, &exports)),
-    }
+    /// It holds several exports, or an incomplete one.
+    #[error("{0}")]
+    Export(String),
 }
 
 /// Adds the path to an I/O error.
@@ -70,88 +36,117 @@ pub fn unreadable(path: &Path) -> impl Fn(io::Error) -> FolderError {
     move |source| FolderError::Unreadable { path: path.to_owned(), source }
 }
 
-fn entries(folder: &Path) -> Result<Vec<PathBuf>, FolderError> {
-    let entries = std::fs::read_dir(folder).map_err(unreadable(folder))?;
-    let paths: io::Result<Vec<PathBuf>> = entries.map(|entry| Ok(entry?.path())).collect();
-    let mut paths = paths.map_err(unreadable(folder))?;
-    paths.sort();
-    Ok(paths)
-}
-
-/// The exports that a folder is, holds, or holds the data of.
-fn exports(folder: &Path) -> Result<Vec<PathBuf>, FolderError> {
-    let is_export = |path: &PathBuf| path.join(FILES).is_file();
-    let is_data = folder.canonicalize().map_err(unreadable(folder))?.ends_with(DATA);
-    let above = folder.join("..");
-    for one in [Some(folder.to_owned()), is_data.then_some(above.clone())].into_iter().flatten() {
-        if is_export(&one) {
-            return Ok(vec![one]);
+/// Expands a folder to its files, in read order. `warn` is told what is skipped.
+pub fn files(folder: &Path, warn: &mut dyn FnMut(String)) -> Result<Vec<Source>, FolderError> {
+    let canonical = folder.canonicalize().map_err(unreadable(folder))?;
+    let prefix = format!("{}/", canonical.to_string_lossy().trim_end_matches('/'));
+    let storage = FileSystem { paths: RefCell::new([(prefix.clone(), folder.to_owned())].into()) };
+    let Poll::Ready(selection) =
+        std::pin::pin!(select(&storage, &prefix)).poll(&mut Context::from_waker(Waker::noop()))
+    else {
+        unreachable!("the file system blocks instead of waiting");
+    };
+    let mut selection = selection?;
+    if let Some(fault) = selection.faults.into_iter().next() {
+        return Err(FolderError::Export(fault));
+    }
+    selection.warnings.into_iter().for_each(&mut *warn);
+    selection.files.sort_by_key(|file| file.kind);
+    let (mut sources, mut skipped) = (Vec::new(), 0);
+    for File { name, kind, stated, .. } in selection.files {
+        let path = storage.path(&name);
+        let reason = match kind {
+            Kind::Data if selection.is_export => {
+                let verify = |file| io::copy(&mut stated.verifying(file), &mut io::sink());
+                std::fs::File::open(&path).and_then(verify).map_err(unreadable(&path))?;
+                sources.push(Source::Exported(path, stated.item_count));
+                continue;
+            }
+            Kind::Data => {
+                sources.push(Source::File(path));
+                continue;
+            }
+            Kind::Other(reason) => format!("{reason}; name it to import it"),
+            Kind::Unlisted => "no manifest lists it".to_owned(),
+            Kind::Metadata => "it is not a data file".to_owned(),
+        };
+        skipped += 1;
+        if skipped <= SHOWN_MAX {
+            warn(format!("skipped {}: {reason}", path.display()));
         }
     }
-    let mut found = Vec::new();
-    for around in [Some(folder.to_owned()), Some(folder.join(EXPORTS)), is_data.then_some(above)] {
-        if let Some(around) = around.filter(|around| around.is_dir()) {
-            found.extend(entries(&around)?.into_iter().filter(is_export));
+    if skipped > SHOWN_MAX {
+        warn(format!("skipped {} more files in {}", skipped - SHOWN_MAX, folder.display()));
+    }
+    if sources.is_empty() && !selection.is_export {
+        Err(FolderError::Empty(folder.to_owned()))
+    } else {
+        Ok(sources)
+    }
+}
+
+/// Names are absolute paths.
+struct FileSystem {
+    /// The listed paths as the user wrote them, which need not be UTF-8.
+    paths: RefCell<BTreeMap<String, PathBuf>>,
+}
+
+impl FileSystem {
+    fn path(&self, name: &str) -> PathBuf {
+        self.paths.borrow().get(name).cloned().unwrap_or_else(|| name.into())
+    }
+}
+
+impl Storage for FileSystem {
+    type Error = FolderError;
+
+    async fn list(&self, prefix: &str) -> Result<Listing, FolderError> {
+        let (mut listing, mut folders, mut visited) =
+            (Listing::new(), vec![prefix.to_owned()], BTreeSet::new());
+        while let Some(folder) = folders.pop() {
+            let path = self.path(&folder);
+            // Symbolic links can form a cycle.
+            if !path
+                .metadata()
+                .is_ok_and(|found| found.is_dir() && visited.insert((found.dev(), found.ino())))
+            {
+                continue;
+            }
+            let entries = match path.read_dir() {
+                // A folder such as lost+found is an error only if it is selected.
+                Err(_) if folder != prefix => {
+                    listing.insert(folder, 1);
+                    continue;
+                }
+                entries => entries.map_err(unreadable(&path))?,
+            };
+            for entry in entries {
+                let entry = entry.map_err(unreadable(&path))?;
+                let part = entry.file_name().into_string();
+                let mut name = folder.clone()
+                    + &part.unwrap_or_else(|raw| raw.as_encoded_bytes().escape_ascii().to_string());
+                match entry.path().metadata() {
+                    Ok(found) if found.is_dir() => {
+                        name.push('/');
+                        folders.push(name.clone());
+                    }
+                    Ok(found) if !found.is_file() => continue,
+                    // The same holds for a broken link.
+                    found => _ = listing.insert(name.clone(), found.map_or(1, |found| found.len())),
+                }
+                self.paths.borrow_mut().insert(name, entry.path());
+            }
+        }
+        Ok(listing)
+    }
+
+    async fn read(&self, name: &str) -> Result<Option<Vec<u8>>, FolderError> {
+        let path = self.path(name);
+        match std::fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            content => content.map(Some).map_err(unreadable(&path)),
         }
     }
-    Ok(found)
-}
-
-fn plain_files(folder: &Path) -> Result<Vec<Source>, FolderError> {
-    let is_shown = |path: &PathBuf| {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let is_about_export = NAMES.contains(&&*name);
-        path.is_file() && !name.starts_with(['.', '_']) && !is_about_export
-    };
-    let files: Vec<PathBuf> = entries(folder)?.into_iter().filter(is_shown).collect();
-    if !files.is_empty() {
-        let is_export = [STARTED, SUMMARY].iter().any(|name| folder.join("..").join(name).exists());
-        let source = |path| if is_export { Source::Exported(path, None) } else { Source::File(path) };
-        return Ok(files.into_iter().map(source).collect());
-    }
-    let data = folder.join(DATA);
-    // Incremental exports share a folder, and only their manifests give the order of changes.
-    let is_of_many = folder.canonicalize().map_err(unreadable(folder))?.ends_with(EXPORTS);
-    if data.is_dir() && !is_of_many { plain_files(&data) } else { Err(FolderError::Empty(folder.to_owned())) }
-}
-
-/// Finds a manifest's files in the export's data folder, the shared one, or the given folder.
-fn data_files(export: &Path, folder: &Path) -> Result<Vec<Source>, FolderError> {
-    let mut contents = [const { None }; 4];
-    for (content, path) in contents.iter_mut().zip(NAMES.map(|name| export.join(name))) {
-        *content = path.exists().then(|| std::fs::read(&path)).transpose().map_err(unreadable(&path))?;
-    }
-    let places = [folder.to_owned(), export.join(DATA), export.join("..").join(DATA)];
-    let mut files = Vec::new();
-    for listed in manifest::parse(&contents).map_err(unreadable(export))? {
-        let names = listed.names();
-        let mut paths = places.iter().flat_map(|place| names.map(|name| place.join(name)));
-        let missing = || FolderError::Missing { manifest: export.join(FILES), file: names[0].to_owned() };
-        let path = paths.find(|path| path.is_file()).ok_or_else(missing)?;
-        let verify = |file| io::copy(&mut listed.verifying(file), &mut io::sink());
-        File::open(&path).and_then(verify).map_err(unreadable(&path))?;
-        files.push(Source::Exported(path, listed.item_count));
-    }
-    Ok(files)
-}
-
-fn summary(export: &Path) -> Summary {
-    // The summary is informational and optional.
-    let file = File::open(export.join(SUMMARY)).ok();
-    file.and_then(|file| serde_json::from_reader(BufReader::new(file)).ok()).unwrap_or_default()
-}
-
-fn several(folder: &Path, exports: &[PathBuf]) -> FolderError {
-    let line = |export: &PathBuf| {
-        let Summary { table_arn, export_time, export_to_time, .. } = summary(export);
-        let table = table_arn.rsplit('/').next().unwrap_or_default().to_owned();
-        let time = export_to_time.or(export_time).unwrap_or_default();
-        (time.clone(), format!("\n  {}  {table}  {time}", export.display()))
-    };
-    let mut lines: Vec<(String, String)> = exports.iter().map(line).collect();
-    lines.sort();
-    let exports = lines.into_iter().map(|(_, line)| line).collect();
-    FolderError::Several { folder: folder.to_owned(), exports }
 }
 
 #[cfg(test)]
@@ -170,7 +165,7 @@ mod tests {
     }
 
     fn names(root: &Path, folder: &str) -> Result<Vec<String>, String> {
-        let files = files(&root.join(folder)).map_err(|error| error.to_string())?;
+        let files = files(&root.join(folder), &mut drop).map_err(|error| error.to_string())?;
         let canonical = files.iter().map(|file| Path::new(&file.name()).canonicalize().unwrap());
         let root = root.canonicalize().unwrap();
         Ok(canonical.map(|file| file.strip_prefix(&root).unwrap().display().to_string()).collect())
@@ -227,7 +222,7 @@ mod tests {
         let root =
             tree(&[("b.json", ""), ("a.csv", ""), (".hidden", ""), ("_SUCCESS", ""), ("below/c.json", "")]);
         assert_eq!(names(root.path(), "").unwrap(), ["a.csv", "b.json"]);
-        let root = tree(&[("below/c.json", "")]);
+        let root = tree(&[("orders/a.json", ""), ("users/a.json", "")]);
         assert!(names(root.path(), "").unwrap_err().contains("holds no files"));
     }
 
@@ -240,7 +235,8 @@ mod tests {
             ("AWSDynamoDB/01-a/data/1.json.gz", ""),
             ("AWSDynamoDB/data/changes.json.gz", ""),
         ]);
-        assert_eq!(names(root.path(), "AWSDynamoDB/01-a").unwrap(), ["AWSDynamoDB/01-a/data/1.json.gz"]);
-        assert!(names(root.path(), "AWSDynamoDB").unwrap_err().contains("holds no files"));
+        for folder in ["AWSDynamoDB/01-a", "AWSDynamoDB"] {
+            assert_eq!(names(root.path(), folder).unwrap(), ["AWSDynamoDB/01-a/data/1.json.gz"]);
+        }
     }
 }

@@ -34,6 +34,14 @@ struct Summary {
     item_count: Option<u64>,
 }
 
+/// The table and the time that a summary states, as far as it can be read.
+pub(super) fn table_and_time(summary: &[u8]) -> (String, String) {
+    let summary: serde_json::Value = serde_json::from_slice(summary).unwrap_or_default();
+    let table = summary["tableArn"].as_str().and_then(|arn| arn.rsplit('/').next());
+    let time = summary["exportToTime"].as_str().or(summary["exportTime"].as_str());
+    (table.unwrap_or_default().to_owned(), time.unwrap_or_default().to_owned())
+}
+
 fn mismatch(what: String) -> io::Error {
     io::Error::other(format!("{what}; the export is incomplete or was changed, so copy it again"))
 }

@@ -1,81 +1,17 @@
-//! CSV rows and header detection.
-//!
-//! The header is the first row that names the table's key attributes, and determines the delimiter. Anything above it,
-//! such as a title, is skipped.
+//! CSV rows.
 
+mod header;
 mod splitter;
 
+use super::Unreadable;
 use super::json::VALUE_BYTES_MAX;
-use super::{CsvDialect, Unreadable};
-use crate::convert::cells::CellType;
 use crate::input::Text;
-use splitter::{Separator, Split, Splitter, is_line_break};
+pub use header::Header;
+use splitter::{Split, Splitter, is_line_break};
 use std::io;
 
 /// Longest row.
 const ROW_BYTES_MAX: usize = VALUE_BYTES_MAX;
-/// The common delimiters.
-const DELIMITERS: [u8; 4] = *b",;\t|";
-/// Leading lines searched for the header.
-const HEADER_LINES_MAX: usize = 20;
-
-/// The first row.
-pub struct Header {
-    /// The names of the columns; one without a name is empty.
-    pub names: Vec<String>,
-    separator: Separator,
-    /// Where it ends.
-    end: usize,
-}
-
-impl Header {
-    /// The first row of a text that names all the keys.
-    pub fn find(text: &[u8], is_last: bool, keys: &[&str]) -> Option<Header> {
-        let breaks = text.iter().enumerate().filter(|(_, byte)| **byte == b'\n').map(|(at, _)| at + 1);
-        for start in std::iter::once(0).chain(breaks).take(HEADER_LINES_MAX) {
-            for delimiter in DELIMITERS {
-                let line = text[start..].split(|&byte| byte == b'\n').next().unwrap_or_default();
-                let mut behind = line.windows(2).filter(|pair| pair[0] == delimiter).map(|pair| pair[1]);
-                let spaced = behind.next() == Some(b' ') && behind.all(|byte| byte == b' ');
-                let separator = Separator { delimiter, spaced };
-                let mut splitter = Splitter::new(separator);
-                let Split::Row(length) = splitter.split(&text[start..], is_last) else { continue };
-                let Ok(cells) = splitter.cells() else { continue };
-                let names = names(cells);
-                let is_key = |name: &str, key: &str| {
-                    name == key || CellType::split_header(name).is_some_and(|(name, _)| name == key)
-                };
-                if keys.iter().all(|key| names.iter().any(|name| is_key(name, key))) {
-                    return Some(Header { names, separator, end: start + length });
-                }
-            }
-        }
-        None
-    }
-
-    /// The header in a given dialect: the supplied names, or else the first row. `None` if that row is incomplete.
-    pub fn known(text: &[u8], is_last: bool, form: &CsvDialect) -> Option<Result<Header, Unreadable>> {
-        let separator = Separator { delimiter: form.delimiter, spaced: false };
-        if let Some(names) = &form.header {
-            return Some(Ok(Header { names: names.to_vec(), separator, end: 0 }));
-        }
-        let mut splitter = Splitter::new(separator);
-        let end = match splitter.split(text, is_last) {
-            Split::Row(end) => end,
-            Split::Bad { reason, .. } => return Some(Err(reason)),
-            Split::Partial | Split::Open(_) => return None,
-        };
-        Some(splitter.cells().map(|cells| Header { names: names(cells), separator, end }))
-    }
-}
-
-/// The names in a row, up to the last one that is not empty.
-fn names<'a>(cells: impl Iterator<Item = &'a str>) -> Vec<String> {
-    let mut names: Vec<String> = cells.map(|name| name.trim().to_owned()).collect();
-    let named = names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
-    names.truncate(named);
-    names
-}
 
 /// The rows below a header.
 pub struct Rows {

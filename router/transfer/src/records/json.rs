@@ -5,7 +5,7 @@
 
 use super::Unreadable;
 use super::scanner::{ScanResult, Scanner};
-use crate::input::Text;
+use crate::input::{Reopen, Text};
 use std::io;
 
 /// Maximum value length: a 400 KiB item in the most verbose notation, at nine bytes per byte.
@@ -34,6 +34,15 @@ enum List {
     Array,
     /// The array `Items` of an object.
     Items,
+    /// One table's requests in the input of `batch-write-item`.
+    Requests {
+        is_selected: bool,
+    },
+    /// The object around those.
+    Tables {
+        takes_any: bool,
+        has_table: bool,
+    },
 }
 
 /// Where a value ends, or why it cannot be read; `None` at the end of the text.
@@ -51,6 +60,15 @@ pub struct Values {
     line_lost: bool,
     /// The last page of scan or query output has a pagination token.
     pub has_next_page: bool,
+    /// A list of `Items` had members beside it that Scan output does not.
+    pub has_lost_members: bool,
+    /// The table whose requests are taken from a batch for several.
+    pub table: String,
+    /// Opens the text again, to count the tables of a batch that does not fit in memory.
+    pub reopen: Option<Reopen>,
+    /// That count has found only batches for one table.
+    is_single_table: bool,
+    has_several_tables: bool,
 }
 
 fn is_between_values(byte: u8) -> bool {
@@ -69,6 +87,11 @@ impl Values {
             unsure: false,
             line_lost: false,
             has_next_page: false,
+            has_lost_members: false,
+            table: String::new(),
+            reopen: None,
+            is_single_table: false,
+            has_several_tables: false,
         }
     }
 
@@ -84,6 +107,9 @@ impl Values {
         let (line, column) = (self.text.line(), self.text.column());
         let taken = self.text.take(*end.as_ref().unwrap_or(&self.text.held().len()));
         let text = match end {
+            Ok(_) if self.open.contains(&List::Requests { is_selected: false }) => {
+                Err(Unreadable::OtherTable)
+            }
             Ok(end) if end > VALUE_BYTES_MAX => Err(Unreadable::TooLong),
             Ok(_) => str::from_utf8(taken).map_err(|error| Unreadable::NotUtf8(error.valid_up_to() + 1)),
             Err(reason) => Err(reason),
@@ -109,6 +135,15 @@ impl Values {
                     self.text.take(1);
                     self.open.push(List::Array);
                 }
+                (Some(b'}'), Some(List::Tables { .. })) => {
+                    self.text.take(1);
+                    self.open.pop();
+                }
+                (Some(_), Some(&List::Tables { takes_any, has_table })) => {
+                    if !self.begin_table(takes_any, has_table)? {
+                        return self.broken(0);
+                    }
+                }
                 (Some(b']'), Some(&list)) => {
                     self.text.take(1);
                     self.open.pop();
@@ -116,6 +151,7 @@ impl Values {
                         let mut scanner = Scanner::behind_member();
                         let found = scan(&mut self.text, &mut scanner)?;
                         self.has_next_page |= scanner.has_next_page;
+                        self.has_lost_members |= scanner.has_other_members;
                         match found {
                             ScanResult::End(end) => drop(self.text.take(end)),
                             ScanResult::Broken(at) => return self.broken(at),
@@ -127,7 +163,14 @@ impl Values {
                     let mut scanner = Scanner::new(&self.key);
                     let found = scan(&mut self.text, &mut scanner)?;
                     match (scanner.items(), found) {
+                        (items, _) if scanner.tables() > items.map(|_| 1) => {
+                            let takes_any = scanner.tables() == Some(1)
+                                && (matches!(found, ScanResult::End(_)) || self.is_single_table()?);
+                            self.text.take(1);
+                            self.open.push(List::Tables { takes_any, has_table: false });
+                        }
                         (Some(items), _) => {
+                            self.has_lost_members |= scanner.has_other_members;
                             self.has_next_page = scanner.has_next_page;
                             self.text.take(items);
                             self.open.push(List::Items);
@@ -142,6 +185,35 @@ impl Values {
                 (Some(_), None) => return self.broken(0),
             }
         }
+    }
+
+    /// Whether every batch of the text is for one table, whose name then does not matter. Unknown counts as no.
+    fn is_single_table(&mut self) -> io::Result<bool> {
+        if let Some(reopen) = self.reopen.take() {
+            let mut ahead = Values::new(reopen()?, &self.key);
+            while !ahead.has_several_tables && ahead.next_value()?.is_some() {}
+            self.is_single_table = !ahead.has_several_tables;
+        }
+        Ok(self.is_single_table)
+    }
+
+    /// Reads `"NAME": [` in a batch, and returns whether it was there. Nothing is selected after a malformed one.
+    fn begin_table(&mut self, takes_any: bool, has_table: bool) -> io::Result<bool> {
+        self.has_several_tables |= has_table;
+        let mut name = None;
+        if self.text.held().starts_with(b"\"")
+            && let ScanResult::End(end) = scan(&mut self.text, &mut Scanner::new(""))?
+        {
+            name = serde_json::from_slice::<String>(self.text.take(end)).ok();
+        }
+        let is_list = self.text.pass(|byte| byte == b':' || byte.is_ascii_whitespace())? == Some(b'[');
+        self.text.take(usize::from(is_list));
+        // The name may be an ARN.
+        let is_own = name.is_some_and(|name| name.rsplit('/').next() == Some(&self.table));
+        self.open.pop();
+        self.open.push(List::Tables { takes_any: false, has_table: true });
+        self.open.push(List::Requests { is_selected: is_list && (takes_any || is_own) });
+        Ok(is_list)
     }
 
     /// Whether the rest of the line allows a value to end here.
@@ -189,6 +261,13 @@ impl Values {
         let Some(column) = self.broken.take() else { return Ok(()) };
         while let Some(first) = self.text.pass(is_between_values)? {
             if first == b'{' && self.text.column() <= column {
+                break;
+            }
+            if first == b'"'
+                && self.text.column() < column
+                && matches!(self.open.last(), Some(List::Requests { .. }))
+            {
+                self.open.pop();
                 break;
             }
             self.text.pass(|byte| byte != b'\n')?;

@@ -37,8 +37,16 @@ enum Next {
     Word,
 }
 
-/// The one member of each object in what `aws dynamodb batch-write-item` takes.
-const PUT_REQUEST: &[u8] = b"PutRequest";
+/// The members of Scan and Query output besides `Items`, including those that SDKs add.
+const PAGE_MEMBERS: [&[u8]; 7] = [
+    b"Count",
+    b"ScannedCount",
+    b"LastEvaluatedKey",
+    b"NextToken",
+    b"ConsumedCapacity",
+    b"ResponseMetadata",
+    b"$metadata",
+];
 
 /// The scan state of one value.
 pub struct Scanner<'a> {
@@ -52,16 +60,21 @@ pub struct Scanner<'a> {
     /// The last name in the outermost object is `Items`.
     names_items: bool,
     items: Option<usize>,
+    /// The outermost object has the key, in any letter case.
     keyed: bool,
+    /// It has members that Scan output does not.
+    pub has_other_members: bool,
+    /// An element of its `Items` looks like an item.
+    has_keyed_item: bool,
     /// The last name in the outermost object is that of a pagination token.
     names_token: bool,
     /// The outermost object has a pagination token that is neither null nor an empty object.
     pub has_next_page: bool,
     /// Names in the outermost object.
     names: usize,
-    /// Where the elements of the last array in the outermost object begin, and of one with requests.
-    elements: usize,
-    requests: Option<usize>,
+    /// Arrays in the outermost object, and whether one holds requests of `batch-write-item`.
+    arrays: usize,
+    has_requests: bool,
 }
 
 impl<'a> Scanner<'a> {
@@ -79,20 +92,27 @@ impl<'a> Scanner<'a> {
             names_token: false,
             has_next_page: false,
             names: 0,
-            elements: 0,
-            requests: None,
+            arrays: 0,
+            has_requests: false,
+            has_other_members: false,
+            has_keyed_item: false,
         }
     }
 
     /// Looks for the end of an object of which a member has just ended.
     pub fn behind_member() -> Scanner<'a> {
-        Scanner { next: Next::Comma, open: vec![b'{'], ..Scanner::new("") }
+        Scanner { next: Next::Comma, open: vec![b'{'], items: Some(0), ..Scanner::new("") }
     }
 
-    /// The offset of the first item, if this value is a wrapper: Scan or Query output with an `Items` array, or one
-    /// table's put requests.
+    /// The offset of the first item, if this value is a list of `Items` such as Scan output, and not itself a record.
     pub fn items(&self) -> Option<usize> {
-        self.items.or(self.requests.filter(|_| self.names == 1)).filter(|_| !self.keyed)
+        self.items.filter(|_| !self.keyed && (self.has_keyed_item || !self.has_other_members))
+    }
+
+    /// The number of tables so far, if this value is the input of `batch-write-item`.
+    pub fn tables(&self) -> Option<usize> {
+        let is_cut_in_member = self.open.len() == 1;
+        (self.has_requests && self.arrays + usize::from(is_cut_in_member) >= self.names).then_some(self.names)
     }
 
     /// Continues scanning. `text` starts at the value's first byte and has grown since the last call.
@@ -114,7 +134,7 @@ impl<'a> Scanner<'a> {
                 (Next::FirstElement | Next::Value, b'{' | b'[') if self.open.len() < DEPTH_MAX => {
                     self.at += 1;
                     if byte == b'[' && self.open.len() == 1 {
-                        self.elements = self.at;
+                        self.arrays += 1;
                         if self.names_items {
                             self.items.get_or_insert(self.at);
                         }
@@ -151,6 +171,14 @@ impl<'a> Scanner<'a> {
         ScanResult::More
     }
 
+    /// Whether the name that has just ended is the key's, in any letter case.
+    fn is_key(&self, text: &[u8]) -> bool {
+        let (name, quoted) = (&text[self.name_start..self.at], &text[self.name_start - 1..=self.at]);
+        name.eq_ignore_ascii_case(self.key.as_bytes())
+            || (name.contains(&b'\\')
+                && serde_json::from_slice::<String>(quoted).is_ok_and(|name| name == self.key))
+    }
+
     fn begin_string(&mut self, next: Next) {
         self.at += 1;
         self.name_start = self.at;
@@ -178,11 +206,15 @@ impl<'a> Scanner<'a> {
             let name = &text[self.name_start..self.at];
             if self.open.len() == 1 {
                 self.names_items = name == b"Items";
-                self.keyed |= name == self.key.as_bytes();
+                let is_of_page = PAGE_MEMBERS.contains(&name) || (self.names_items && self.items.is_none());
+                self.has_other_members |= !is_of_page;
+                self.keyed |= name == self.key.as_bytes() || (!is_of_page && self.is_key(text));
                 self.names += 1;
                 self.names_token = matches!(name, b"LastEvaluatedKey" | b"NextToken");
-            } else if self.open == b"{[{" && name == PUT_REQUEST {
-                self.requests.get_or_insert(self.elements);
+            } else if self.open == b"{[{" {
+                self.has_requests |= matches!(name, b"PutRequest" | b"DeleteRequest");
+                self.has_keyed_item |=
+                    self.names_items && (matches!(name, b"Item" | b"PutRequest") || self.is_key(text));
             }
         }
         self.has_next_page |= self.names_token && (self.next == Next::ValueText || self.open.len() > 1);
@@ -269,13 +301,26 @@ mod tests {
             (r#"{"Items":1,"Other":[1]}"#, None),
             (r#"{"a":{"Items":[1]}}"#, None),
             (r#"[{"Items":[1]}]"#, None),
-            (r#"{"Ships":[{"PutRequest":{"Item":{}}}]}"#, Some(10)),
-            (r#"{"Ships":[{"PutRequest":{}}],"Ports":[{"PutRequest":{}}]}"#, None),
-            (r#"{"pk":1,"log":[{"PutRequest":{}}]}"#, None),
-            (r#"{"log":[[{"PutRequest":{}}]]}"#, None),
+            (r#"{"id":"b","Items":[]}"#, None),
+            (r#"{"Items":[{"pk":1}],"PK":"b"}"#, None),
+            (r#"{"Items":[{"p\u006b":1}],"Table":"b"}"#, Some(10)),
         ];
         for (text, expected) in cases {
             assert_eq!(scan(text).1, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_object_with_only_arrays_of_requests_is_a_batch() {
+        for (text, expected) in [
+            (r#"{"Ships":[{"PutRequest":{"Item":{}}}]}"#, Some(1)),
+            (r#"{"Ships":[],"Ports":[{"PutRequest":{}}]}"#, Some(2)),
+            (r#"{"pk":1,"log":[{"PutRequest":{}}]}"#, None),
+            (r#"{"log":[[{"PutRequest":{}}]]}"#, None),
+        ] {
+            let mut scanner = Scanner::new("pk");
+            scanner.advance(text.as_bytes());
+            assert_eq!(scanner.tables(), expected, "{text}");
         }
     }
 

@@ -47,6 +47,9 @@ fn csv_is_read_as_people_and_spreadsheets_save_it() {
         "\"pk\",\"n\",\"v\"\n\"a\",\"1\",\"x\"\n\"b\",\"2\",\"y\"\n",
         "sep=;\npk;n;v\na;1;x\nb;2;y\n",
         "Export of today;;\n\npk;n;v\n\na;1;x\n;;\nb;2;y\n;;\n",
+        "Sorted by,pk,n\npk,n,v\na,1,x\nb,2,y\n",
+        "pk,n\n\npk,n,v\na,1,x\nb,2,y\n",
+        "PK (S),N,v\na,1,x\nb,2,y\n",
         "pk, n, v\na, 1, x\n \nb, 2, \"y\"\n",
         "\"pk\", \"n\", \"v\"\na, 1, x\nb, 2, y\n",
         ",pk,n,v\n0,a,1,x\n1,b,2,y\n",
@@ -185,7 +188,7 @@ fn requests_to_put_items_are_read_as_these_items() {
         assert_eq!(items(&text, &[]), expected, "{text}");
     }
     let of_two_tables = format!(r#"{{"Ships":[{first}],"Ports":[{second}]}}"#);
-    assert_eq!(faults(&of_two_tables).len(), 1, "none of them is taken for one of this table");
+    assert_eq!(faults(&of_two_tables).len(), 2, "none of them is taken for one of this table");
 }
 
 #[test]
@@ -248,7 +251,7 @@ fn missing_pages_and_skipped_labels_give_warnings() {
     for (text, expected) in cases {
         let mut records = Records::new(Text::in_pieces(text), None, &schema(), &[], &[]).unwrap();
         while records.next_record(&schema()).unwrap().is_some() {}
-        assert_eq!(records.warning().is_some(), expected, "{text}");
+        assert_eq!(!records.warnings().is_empty(), expected, "{text}");
     }
 }
 
@@ -260,5 +263,21 @@ fn a_record_with_too_many_values_is_rejected_unparsed() {
         let mut records = Records::new(text, None, &schema(), &[], &[]).unwrap();
         let mut next = || records.next_record(&schema()).unwrap().unwrap().change.map(drop);
         assert_eq!([next(), next()], [Err(Unreadable::TooManyValues.to_string()), Ok(())]);
+    }
+}
+
+#[test]
+fn a_malformed_request_does_not_hide_where_the_next_table_begins() {
+    let request = r#"{"PutRequest":{"Item":{"pk":{"S":"a"},"n":{"N":"1"}}}}"#;
+    for end in ["],", "\n ],"] {
+        let text = format!(
+            "{{\n \"Ships\": [\n  {request},\n  {{\"bad\" 1}}{end}\n \"Ports\": [\n  {request}\n ]\n}}"
+        );
+        for (table, expected) in [("Ships", [true, false, false]), ("Ports", [false, false, true])] {
+            let mut records = Records::new(Text::in_pieces(&text), None, &schema(), &[], &[]).unwrap();
+            records.select_table(table, None);
+            let found = std::iter::from_fn(|| records.next_record(&schema()).unwrap());
+            assert_eq!(found.map(|record| record.change.is_ok()).collect::<Vec<_>>(), expected, "{text}");
+        }
     }
 }

@@ -30,7 +30,7 @@ const BY_ROLE: [(&str, &str); 10] = [
     ("admin router all reader writer manager other", "MakeLedger"),
     (
         "admin router node metadata",
-        "PingRegion Watch CompareMaps AskLed PartitionState DescribeCluster DescribeHealth AskArchive AskSettings AskHeat \
+        "AskPeerTrust PingRegion Watch CompareMaps AskLed PartitionState DescribeCluster DescribeHealth AskArchive AskSettings AskHeat \
          AskClock AskVersions FindTrace AskSlowest ReadSamples AskEncryption AppendAudit",
     ),
     ("admin router", "RestoreTable CreateTableWithPolicy WithIndexSettings"),

@@ -232,6 +232,11 @@ mod tests {
                 "0m",
             ),
             (
+                "EvenkeelAuditEventsDropped",
+                "sum(increase(evenkeel_audit_events_dropped_total[10m])) > 0",
+                "0m",
+            ),
+            (
                 "EvenkeelArchiveGap",
                 "sum by (instance, node) (increase(evenkeel_archive_gaps_total[60m])) > 0",
                 "0m",

@@ -479,6 +479,18 @@ pub const ALARMS: &[Alarm] = &[
         page: "metrics.md#archive",
     },
     Alarm {
+        name: "EvenkeelAuditEventsDropped",
+        value: sum(&[increase("evenkeel_audit_events_dropped_total", 10)]),
+        per: None,
+        when: Threshold::Above(0.0),
+        lasts_s: 0,
+        severity: Warning,
+        shown: DisplayUnit::Number,
+        summary: "The audit log is dropping events",
+        remedy: "`evenkeel audit show --action AuditEventsDropped` names the senders that exceed their share.",
+        page: "audit.md#limits",
+    },
+    Alarm {
         name: "EvenkeelArchiveGap",
         value: sum(&[increase("evenkeel_archive_gaps_total", 60)]).by(NODE),
         per: None,

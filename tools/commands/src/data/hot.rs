@@ -169,7 +169,7 @@ fn key_as_json(key: &HotKey, schema: &KeySchema) -> Result<Value, DataError> {
     let attributes: Attributes =
         names.zip(values).map(|(of, value)| (of.name.clone(), value.to_attribute())).collect();
     let json = display::json(&encode_item(&attributes))?;
-    let item: Value = serde_json::from_str(&json).expect("it was written as JSON");
+    let item = evenkeel_http::json::parse(json).expect("it was written as JSON");
     Ok(json!({ "key": item, "is_whole": key.is_whole, "part": f64::from(key.permille) / 1000.0 }))
 }
 

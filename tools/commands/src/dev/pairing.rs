@@ -43,7 +43,7 @@ pub async fn pair_all(arguments: &RegionArguments, data: &Path) -> Result<Links,
     }
     drop(reserved);
     for Region { client, own, .. } in &regions {
-        retry(&own.name, async || client.set_local_region(own).await).await?;
+        retry(&own.name, async || crate::policy::arns::name_region(client, own).await).await?;
     }
     for Region { client, own, .. } in regions {
         for other in arguments.regions.iter().filter(|other| **other != own.name) {

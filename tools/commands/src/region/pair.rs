@@ -73,7 +73,7 @@ pub fn run(arguments: &PairArguments) -> Result<(), ClusterError> {
         let peer = peer.map(|peer| arguments.complete(peer, &exported, &pairings)).transpose()?;
         if let Some(path) = &arguments.export {
             file::write(path, &exported).map_err(invalid)?;
-            client.set_local_region(&own).await?;
+            crate::policy::arns::name_region(client, &own).await?;
         }
         let mut link_error = None;
         if let Some(peer) = &peer {

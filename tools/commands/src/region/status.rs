@@ -2,7 +2,7 @@
 
 use crate::clock::now_ms;
 use crate::cluster::{ClusterArguments, ClusterError};
-use crate::output::{Output, columns, print, print_json, size, span};
+use crate::output::{Output, columns, print, print_json, size, span, warning_lines};
 use clap::Args;
 use evenkeel_client::Client;
 use evenkeel_client::global_tables::{GlobalTableRow, Verification};
@@ -29,7 +29,7 @@ pub struct StatusArguments {
 pub fn run(arguments: &StatusArguments) -> Result<(), ClusterError> {
     arguments.cluster.ask(async |client| {
         let pairings = client.pairings().await?;
-        let peers = probe(client, &pairings).await;
+        let (peers, retired) = tokio::join!(probe(client, &pairings), retired_authorities(client, &pairings));
         let tables = super::global_tables(client, &arguments.tables).await?;
         Ok(match (arguments.cluster.output, pairings.name()) {
             (Output::Json, name) => print_json(&json!({
@@ -38,13 +38,14 @@ pub fn run(arguments: &StatusArguments) -> Result<(), ClusterError> {
                 "peers": peers.iter().map(peer_json).collect::<Value>(),
                 "global_tables": regions::as_json(&tables),
                 "problems": regions::problems(&tables),
+                "warnings": retired,
             })),
             (Output::Table, None) => print("this cluster is not paired with any region; see `evenkeel region pair --help`\n"),
             (Output::Table, Some(name)) => {
                 let rows: Vec<_> = peers.iter().map(peer_row).collect();
                 let peers = columns(["PEER", "TABLES", "FORWARDING", "ROUND TRIP"], &rows);
                 let tables = if tables.is_empty() { "\nno global tables\n".to_owned() } else { summary(&tables, now_ms()) };
-                print(&format!("region {name}\n\n{peers}{tables}"))
+                print(&format!("region {name}\n\n{peers}{tables}{}", warning_lines(&retired)))
             }
         }?)
     })
@@ -61,6 +62,31 @@ async fn probe(client: &Client, pairings: &Pairings) -> Vec<(PeerRegion, Probe)>
     let mut peers = pairings.peers.values().map(ping).collect::<JoinSet<_>>().join_all().await;
     peers.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
     peers
+}
+
+/// One line per pairing, on either side, that trusts a retired CA. Regions that do not respond are left out.
+pub async fn retired_authorities(client: &Client, pairings: &Pairings) -> Vec<String> {
+    let ask = |peer: &String| {
+        let (client, peer) = (client.within(super::PING_TIMEOUT), peer.clone());
+        async move { client.peer_trust(&peer).await.map(|trust| (peer, trust)) }
+    };
+    let (own, mut lines) = (pairings.name().unwrap_or_default(), Vec::new());
+    for (peer, trust) in
+        pairings.peers.keys().map(ask).collect::<JoinSet<_>>().join_all().await.into_iter().flatten()
+    {
+        lines.extend(trust.peer_trusts_retired.then(|| trusts_old_ca(&peer, own)));
+        lines.extend(trust.caller_trusts_retired.then(|| trusts_old_ca(own, &peer)));
+    }
+    lines.sort();
+    lines
+}
+
+/// The warning that the pairing in `holder` has a retired CA of `subject`.
+pub fn trusts_old_ca(holder: &str, subject: &str) -> String {
+    format!(
+        "region {holder} still trusts an old CA of {subject}; run `evenkeel region pair --export FILE` in \
+         {subject}, then `evenkeel region pair FILE` in {holder}"
+    )
 }
 
 fn peer_json((peer, probe): &(PeerRegion, Probe)) -> Value {

@@ -125,7 +125,7 @@ fn as_text(table: &str, comparison: &RegionComparison) -> Result<String, Command
 fn as_json(table: &str, comparison: &RegionComparison) -> Result<Value, CommandError> {
     let mut keys = Vec::new();
     for KeyDifference { key, local, remote, .. } in &comparison.keys {
-        let key: Value = serde_json::from_str(&display::json(&encode_item(key))?)?;
+        let key = evenkeel_http::json::parse(display::json(&encode_item(key))?)?;
         keys.push(json!({ "key": key, "local": local.map(date::exact), "remote": remote.map(date::exact) }));
     }
     Ok(json!({

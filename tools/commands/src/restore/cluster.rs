@@ -3,7 +3,7 @@
 //! The new cluster restores tables asynchronously, so an interrupted run leaves tables that get their items but not
 //! their remaining features. The next run finds them by their source table.
 
-use super::cut::{Cut, live_tables, read_catalogue, tables_as_of};
+use super::cut::{Cut, live_tables, read_catalogue, tables_as_of, with_newest_access};
 use super::point::{RestorePoint, check_resolved, complete_until, gap_at};
 use super::policies::{restore_cluster_settings, restore_table_policies};
 use super::target::{Target, TargetArguments};
@@ -194,9 +194,28 @@ impl ClusterRestore {
         Ok(Snapshot { catalogue, time: Some(time), point: Some(point), deleted, notes })
     }
 
+    /// With `--at`, only tables go back in time. What was retired since stays retired.
+    async fn update_access(&self, archive: &Archive, snapshot: &mut Snapshot) -> Result<(), RestoreError> {
+        if self.at.is_none() {
+            return Ok(());
+        }
+        let notes = match Catalogue::read(archive, RebuildLimit::End).await {
+            Err(error) if self.salvage => {
+                vec![format!("keys, users and certificates that were retired later come back: {error}")]
+            }
+            newest => with_newest_access(&mut snapshot.catalogue, newest?),
+        };
+        if self.table.is_none() {
+            notes.iter().for_each(|note| tell(format_args!("warning: {note}")));
+            snapshot.notes.extend(notes);
+        }
+        Ok(())
+    }
+
     pub(super) async fn run(&self, client: &Client) -> Result<(), RestoreError> {
         let archive = self.place.open_other(self.cluster.id()?).await?;
-        let snapshot = self.snapshot(&archive).await?;
+        let mut snapshot = self.snapshot(&archive).await?;
+        self.update_access(&archive, &mut snapshot).await?;
         let (catalogue, at) = (&snapshot.catalogue, snapshot.time.map(exact_moment));
         if let Some(name) = &self.table
             && !catalogue.tables.iter().any(|table| table.name == *name)

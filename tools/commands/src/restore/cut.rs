@@ -10,7 +10,9 @@ use super::point::RestorePoint;
 use crate::archive::{Archive, ArchiveError, Catalogue, exact_moment};
 use evenkeel_archive::{RebuildError, RebuildLimit, Watermarks};
 use evenkeel_model::catalogue::features::index_table;
-use evenkeel_model::catalogue::{PartitionRow, TableRow, TableStatus, is_hidden, table_security_name};
+use evenkeel_model::catalogue::{
+    PartitionRow, TableRow, TableStatus, is_hidden, split_table_security_name, table_security_name,
+};
 use evenkeel_model::{PartitionId, TableId, Timestamp};
 use std::collections::BTreeSet;
 
@@ -80,10 +82,29 @@ fn merge(newer: &mut Catalogue, then: &Catalogue) -> Vec<String> {
     notes
 }
 
-/// Replaces the matching rows by those of the older list.
-fn take_over<T: Clone>(newer: &mut Vec<T>, older: &[T], matches: impl Fn(&T) -> bool) {
-    newer.retain(|row| !matches(row));
-    newer.extend(older.iter().filter(|row| matches(row)).cloned());
+/// Gives an older catalogue the newest credentials, permissions and revocations. Returns a line for each user that is
+/// left out.
+pub(super) fn with_newest_access(then: &mut Catalogue, newest: Catalogue) -> Vec<String> {
+    let names =
+        |catalogue: &Catalogue| catalogue.users.iter().map(|user| user.name.clone()).collect::<BTreeSet<_>>();
+    let (existed, exists) = (names(then), names(&newest));
+    let tables: BTreeSet<TableId> = live_tables(&newest).map(|table| table.id).collect();
+    take_over(&mut then.security, &newest.security, |row| {
+        split_table_security_name(&row.name)
+            .is_none_or(|(table, part)| part.ends_with("policy") && tables.contains(&table))
+    });
+    then.users = newest.users.into_iter().filter(|user| existed.contains(&user.name)).collect();
+    let note = |name| {
+        let verb = if exists.contains(name) { "created" } else { "deleted" };
+        format!("user {name} was {verb} after the restore point, and is left out")
+    };
+    existed.symmetric_difference(&exists).map(note).collect()
+}
+
+/// Replaces the matching rows by those of another catalogue.
+fn take_over<T: Clone>(rows: &mut Vec<T>, others: &[T], matches: impl Fn(&T) -> bool) {
+    rows.retain(|row| !matches(row));
+    rows.extend(others.iter().filter(|row| matches(row)).cloned());
 }
 
 /// Reads the catalogue. Its archive may be several splits ahead of a table's, and a row names only its direct parent. Such a
@@ -128,4 +149,26 @@ async fn has_unarchived_parent(archive: &Archive, rows: Vec<&PartitionRow>) -> R
         }
     }
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::catalogue::{AccessKeyRow, SecurityRow, UserRow};
+
+    fn catalogue(key: &str, users: &[&str], settings: &[&str]) -> Catalogue {
+        let key = AccessKeyRow { id: key.to_owned(), sealed_secret: Vec::new(), created_ms: 0 };
+        let setting = |name: &&str| SecurityRow { name: name.to_string(), revision: 1, value: Vec::new() };
+        let users = users.iter().map(|name| UserRow::new(name, key.clone())).collect();
+        Catalogue { users, security: settings.iter().map(setting).collect(), ..Catalogue::default() }
+    }
+
+    #[test]
+    fn an_earlier_time_revives_no_credentials_but_keeps_a_deleted_tables_policy() {
+        let mut then = catalogue("old", &["ann", "bob"], &["table/7/policy", "user/ann/policy/wide"]);
+        let notes = with_newest_access(&mut then, catalogue("new", &["ann", "eve"], &["revoked/1"]));
+        let expected = catalogue("new", &["ann"], &["table/7/policy", "revoked/1"]);
+        assert_eq!((then.users, then.security), (expected.users, expected.security));
+        assert!(notes[0].contains("bob was deleted") && notes[1].contains("eve was created"), "{notes:?}");
+    }
 }

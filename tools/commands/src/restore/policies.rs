@@ -3,17 +3,20 @@
 use crate::archive::Catalogue;
 use evenkeel_audit::SELECTION_PREFIX;
 use evenkeel_client::encryption::{self, ALIAS_PREFIX};
+use evenkeel_client::sessions::DELETED_USER_PREFIX;
 use evenkeel_client::{Client, Error};
 use evenkeel_model::catalogue::streams::{split_stream_security_name, stream_security_name};
 use evenkeel_model::catalogue::{TableRow, table_security_name, user_security_name};
-use evenkeel_policy::{Holder, StoredPolicy, stream_label};
+use evenkeel_policy::{HOME_SETTING, Holder, StoredPolicy, stream_label};
 
 /// The expected revision of a row that does not exist.
 const ABSENT: Option<u64> = Some(0);
 
-/// Restores revocations, since the new cluster may have the same CA, and key aliases and audit settings.
+/// Restores revocations, since the new cluster may have the same CA, and the other settings of the whole cluster.
 pub async fn restore_cluster_settings(client: &Client, lost: &Catalogue) -> Result<(), Error> {
-    for prefix in [evenkeel_trust::REVOKED_PREFIX, ALIAS_PREFIX, SELECTION_PREFIX] {
+    for prefix in
+        [evenkeel_trust::REVOKED_PREFIX, DELETED_USER_PREFIX, HOME_SETTING, ALIAS_PREFIX, SELECTION_PREFIX]
+    {
         copy(client, lost, |name| name.starts_with(prefix)).await?;
     }
     Ok(())

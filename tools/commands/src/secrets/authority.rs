@@ -6,6 +6,7 @@
 use super::revocation::revoked;
 use super::{CA_REPLACEMENT, Delivery, SecretsError, file_error, with_client};
 use crate::output::{print, tell};
+use crate::region::status::trusts_old_ca;
 use evenkeel_client::{Client, ClientFile};
 use evenkeel_local::bundles::{Bundles, find, has_role};
 use evenkeel_machines::{Fleet, Machine};
@@ -93,12 +94,16 @@ impl Replacement<'_> {
                 report.is_server && report.authorities.contains(&old)
             })
             .await?;
+        let pairings = client.pairings().await?;
         client.change_security(CA_REPLACEMENT, None, None).await?;
         self.bundles.end_replacement()?;
         tell(format_args!(
             "the cluster no longer trusts the old CA. Applications do until they get the final {}",
             self.directory.join("ca.pem").display()
         ));
+        for peer in pairings.peers.keys() {
+            tell(format_args!("warning: {}", trusts_old_ca(peer, pairings.name().unwrap_or_default())));
+        }
         Ok(())
     }
 

@@ -89,6 +89,7 @@ mod tests {
             now_ms: 1_000_000,
             is_enforced: true,
             trusts_old_ca: false,
+            security_warnings: Vec::new(),
         };
         change(&mut report);
         reasons(&report).iter().map(|reason| reason.kind).collect::<Vec<_>>().join(" ")

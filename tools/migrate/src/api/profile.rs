@@ -1,6 +1,8 @@
 //! AWS settings from the environment and the shared config and credentials files.
 
+use super::transport::{is_aws, parse_endpoint};
 use crate::error::{Error, Result};
+use reqwest::Url;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -37,7 +39,11 @@ impl Profile {
             match std::fs::read_to_string(&path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 text => {
-                    found |= read_section(&text.map_err(Error::file(&path))?, &name, &mut profile.settings)
+                    let text = text.map_err(Error::file(&path))?;
+                    found |= read_section(&text, &name, &mut profile.settings);
+                    if let Some(services) = profile.key("services").map(|name| format!("services {name}")) {
+                        read_section(&text, &services, &mut profile.settings);
+                    }
                 }
             }
         }
@@ -62,6 +68,26 @@ impl Profile {
         self.settings.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
+    /// The configured endpoint of DynamoDB.
+    pub fn endpoint(&self) -> Option<&str> {
+        let variables = ["AWS_ENDPOINT_URL_DYNAMODB", "AWS_ENDPOINT_URL"];
+        let specific = "dynamodb.endpoint_url";
+        self.setting(&variables, if self.key(specific).is_some() { specific } else { "endpoint_url" })
+    }
+
+    /// The configured Streams endpoint. One at AWS does not apply to a `dynamodb` endpoint elsewhere, unless that is
+    /// configured too.
+    pub fn streams_endpoint(&self, dynamodb: &Url) -> Result<Option<Url>> {
+        let variable = "AWS_ENDPOINT_URL_DYNAMODB_STREAMS";
+        let url = self.setting(&[variable], "dynamodb_streams.endpoint_url").map(parse_endpoint).transpose();
+        let url = url.map_err(|error| Error::Precondition(format!("{variable}: {error}")))?;
+        Ok(url.filter(|url| !is_aws(url) || is_aws(dynamodb) || self.is_endpoint(dynamodb)))
+    }
+
+    pub fn is_endpoint(&self, url: &Url) -> bool {
+        self.endpoint().is_some_and(|text| parse_endpoint(text).as_ref() == Ok(url))
+    }
+
     /// A setting that both the environment and the profile can have.
     pub fn setting(&self, variables: &[&str], key: &str) -> Option<&str> {
         let variable = variables.iter().find_map(|name| self.variable(name));
@@ -69,21 +95,50 @@ impl Profile {
     }
 }
 
-/// Adds a profile's keys to `settings`, and returns whether the file has the profile.
+/// Adds a section's keys to `settings`, nested ones as `PARENT.KEY`, and returns whether the file has the section.
 fn read_section(text: &str, name: &str, settings: &mut Settings) -> bool {
-    let (mut found, mut inside, mut nested) = (false, false, false);
+    let (mut found, mut inside, mut parent) = (false, false, None);
     for line in text.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])) {
         if let Some((header, _)) = line.trim().strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             inside = header.trim().trim_start_matches("profile ").trim().trim_matches('"') == name;
             found |= inside;
-            nested = false;
-        } else if let Some((key, value)) = line.split_once('=')
-            && inside
-            && !(nested && line.starts_with([' ', '\t']))
-        {
-            nested = value.trim().is_empty();
-            settings.insert(key.trim().to_lowercase(), value.trim().to_owned());
+            parent = None;
+        } else if let Some((key, value)) = line.split_once('=').filter(|_| inside) {
+            let (mut key, value) = (key.trim().to_lowercase(), value.trim());
+            match &parent {
+                Some(parent) if line.starts_with([' ', '\t']) => key = format!("{parent}.{key}"),
+                _ => parent = value.is_empty().then(|| key.clone()),
+            }
+            settings.insert(key, value.to_owned());
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_streams_endpoint_comes_from_the_environment_or_the_services_section() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let config =
+            "[default]\nservices = own\n[services own]\ndynamodb_streams =\n  endpoint_url = http://file\n";
+        std::fs::write(&file, config).unwrap();
+        let private = "https://vpce-1.streams.dynamodb.eu-west-1.vpce.amazonaws.com/";
+        for (variable, dynamodb, expected) in [
+            ("", "http://db", Some("http://file/")),
+            (private, "https://dynamodb.eu-west-1.amazonaws.com", Some(private)),
+            (private, "http://db", None),
+        ] {
+            let environment = [
+                ("AWS_CONFIG_FILE", file.path().to_str().unwrap()),
+                ("AWS_ENDPOINT_URL_DYNAMODB_STREAMS", variable),
+            ];
+            let profile =
+                Profile::load_in(None, environment.map(|(name, value)| (name.into(), value.into())).into());
+            let found = profile.unwrap().streams_endpoint(&dynamodb.parse().unwrap()).unwrap();
+            assert_eq!(found.as_ref().map(Url::as_str), expected);
+        }
+    }
 }

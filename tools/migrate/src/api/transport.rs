@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+const AWS_DOMAINS: [&str; 3] = [".amazonaws.com", ".amazonaws.com.cn", ".api.aws"];
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Parses an HTTP or HTTPS URL.
@@ -23,11 +24,18 @@ pub fn parse_endpoint(text: &str) -> std::result::Result<Url, String> {
     Ok(url)
 }
 
+/// Whether this is AWS's DynamoDB or DynamoDB Streams.
+pub fn is_aws(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default();
+    aws_endpoint(url).is_some()
+        || (host.contains("dynamodb") && AWS_DOMAINS.iter().any(|domain| host.ends_with(domain)))
+}
+
 /// The region and the separate Streams endpoint of an AWS endpoint.
 pub fn aws_endpoint(url: &Url) -> Option<(String, Url)> {
     let host = url.host_str()?;
-    let domains = [".amazonaws.com", ".amazonaws.com.cn", ".api.aws"];
-    let (rest, domain) = domains.into_iter().find_map(|domain| Some((host.strip_suffix(domain)?, domain)))?;
+    let (rest, domain) =
+        AWS_DOMAINS.into_iter().find_map(|domain| Some((host.strip_suffix(domain)?, domain)))?;
     let mut labels = rest.trim_end_matches(".vpce").rsplit('.');
     let (region, service) = (labels.next()?, labels.next()?);
     let service = match service {

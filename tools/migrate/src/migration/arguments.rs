@@ -14,6 +14,9 @@ pub struct MigrateArguments {
     /// URL of the source's DynamoDB API.
     #[arg(long, value_name = "ENDPOINT", value_parser = parse_endpoint)]
     pub(super) from: Url,
+    /// URL of the source's Streams API [default: $AWS_ENDPOINT_URL_DYNAMODB_STREAMS, the profile's, or derived from --from].
+    #[arg(long, value_name = "ENDPOINT", value_parser = parse_endpoint)]
+    pub(super) from_streams: Option<Url>,
     /// URL of the target's DynamoDB API.
     #[arg(long, value_name = "ENDPOINT", value_parser = parse_endpoint)]
     pub(super) to: Url,
@@ -27,6 +30,9 @@ pub struct MigrateArguments {
     /// Correct the differences that verification finds, by writing to the target.
     #[arg(long)]
     pub(super) repair: bool,
+    /// How long verification waits for a silent stream to explain a difference.
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = evenkeel_units::duration::parse)]
+    pub(super) stream_timeout: Duration,
     /// Copy into a table that has items, and DELETE those that the source lacks.
     #[arg(long)]
     pub(super) overwrite: bool,

@@ -1,21 +1,21 @@
-//! The cut-over. All tables are drained and verified before any is handed over, since transactions may span them.
+//! Hands drained tables over. One write commits all of them, since transactions may span them.
+//!
+//! What the way back needs comes before that write. TTL and throughput follow it, and cannot fail the cut-over.
 
 use super::Context;
-use super::job::{Job, UNCERTAIN_KEYS_MAX};
+use super::job::Job;
 use super::plan::Plan;
-use super::replay::wait_until;
 use super::settings::{enable_stream, set_ttl};
-use super::state::{RECORD, Record, State};
-use super::verify::Verifier;
-use crate::api::{enabled_stream, stream_label};
+use super::state::{Prepared, RECORD, Record, State};
+use super::verify;
+use crate::api::stream_label;
 use crate::error::{Error, Result};
-use futures_util::future::{join_all, try_join_all};
-use serde_json::json;
+use crate::lease::token;
+use futures_util::future::join_all;
 use std::time::Duration;
 
-/// A policy that fences writers takes effect gradually.
-const QUIET_ATTEMPTS: usize = 3;
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long one setting may delay the exit.
+const SETTING_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) fn instructions(context: &Context<'_>) -> String {
     [
@@ -27,97 +27,21 @@ pub(super) fn instructions(context: &Context<'_>) -> String {
     .join("\n  ")
 }
 
-/// Succeeds if the source takes no writes and both sides are equal.
-pub(super) async fn drain(context: &Context<'_>, jobs: &[Job<'_>]) -> Result {
-    let options = &context.arguments.cutover;
-    let period = evenkeel_units::duration::argument(options.quiet_period);
-    let mut writes = Vec::new();
-    for attempt in 1..=QUIET_ATTEMPTS {
-        context.progress.print(&format!("waiting for {period} without writes on the source"));
-        writes = jobs.iter().map(|job| job.writes.get()).collect();
-        tokio::time::sleep(options.quiet_period).await;
-        match check_quiet(jobs, &writes).await {
-            Ok(()) => break,
-            Err(error) if attempt == QUIET_ATTEMPTS => return Err(error),
-            Err(_) => {}
-        }
-    }
-    if options.close_stream {
-        try_join_all(jobs.iter().map(close_stream)).await?;
-    }
-    for job in jobs {
-        let state = job.state.borrow().clone();
-        if options.close_stream && state.verified && state.uncertain.len() < UNCERTAIN_KEYS_MAX {
-            recheck(job, state).await?;
-        } else {
-            job.verify().await?;
-        }
-    }
-    try_join_all(jobs.iter().map(Job::check_stream)).await?;
-    check_quiet(jobs, &writes).await
-}
-
-async fn check_quiet(jobs: &[Job<'_>], writes: &[u64]) -> Result {
-    join_all(jobs.iter().map(Job::catch_up)).await;
-    let Some((job, _)) = jobs.iter().zip(writes).find(|(job, before)| job.writes.get() != **before) else {
-        return Ok(());
-    };
-    let name = &job.source.name;
-    Err(Error::Precondition(format!(
-        "not cut over: {name} is still being written on the source; stop its writers"
-    )))
-}
-
-async fn close_stream(job: &Job<'_>) -> Result {
-    let (api, name) = (&job.context.source.api, &job.source.name);
-    job.check_stream().await?;
-    // Writes since an earlier attempt may have left no records.
-    job.update(|state| (state.verified, state.closing) = (state.verified && !state.closing, true));
-    job.checkpoint().await?;
-    let State { ttl, stream, .. } = job.state.borrow().clone();
-    if let Some(attribute) = ttl {
-        set_ttl(api, name, &attribute, false).await?;
-        job.print("disabled TTL on the source");
-    }
-    if enabled_stream(&api.table(name).await?).map(stream_label) == Some(stream_label(&stream)) {
-        api.call("UpdateTable", json!({"TableName": name, "StreamSpecification": {"StreamEnabled": false}}))
-            .await?;
-        job.print("disabled the source's stream");
-    }
-    tokio::time::timeout(CLOSE_TIMEOUT, wait_until(|| job.drained.get())).await.map_err(|_| {
-        Error::Precondition(format!("not cut over: the shards of {name} have not closed; repeat the command"))
-    })?;
-    job.catch_up().await;
-    Ok(())
-}
-
-/// Compares the keys written since the verification began, and those of uncertain writes.
-async fn recheck(job: &Job<'_>, State { mut recheck, uncertain, .. }: State) -> Result {
-    let (mut verifier, mut count) = (Verifier::of(job), uncertain.len());
-    verifier.compare_keys(uncertain.into_iter().collect()).await?;
-    while recheck.start < recheck.end {
-        let (mut keys, next) = job.on_disk(job.recheck.read(recheck))?;
-        keys.sort_unstable();
-        keys.dedup();
-        count += keys.len();
-        verifier.compare_keys(keys).await?;
-        recheck.start = next;
-    }
-    verifier.conclude(&format!("{count} recently written keys"))
-}
-
-/// Hands the tables over. The replay must have stopped.
+/// The replay must have stopped.
 pub(super) async fn commit(context: &Context<'_>, jobs: &[Job<'_>]) -> Result {
-    let api = &context.target.api;
+    let (api, commit) = (&context.target.api, token());
     for job in jobs {
         let view = job.state.borrow().view.clone();
         let stream = enable_stream(api, &job.target.name, &view).await?;
-        let record =
-            Record { cut_over: Some((api.now_ms(), stream_label(&stream).to_owned())), ..job.record.clone() };
+        let prepared =
+            Prepared { commit, stream: stream_label(&stream).to_owned(), source: job.checksum.take() };
+        let record = Record { prepared: Some(prepared), ..job.record.clone() };
         job.claim.lease.valid().await;
         context.checkpoints(&context.target, &job.target.name).put(RECORD, &record).await?;
-        complete(context, &job.claim.plan).await?;
     }
+    join_all(jobs.iter().map(|job| job.claim.lease.valid())).await;
+    Record::commit(context.checkpoints(&context.target, ""), commit).await?;
+    move_settings(context, jobs.iter().map(|job| &job.claim.plan)).await;
     context.progress.print(&format!("cut over: point the applications and stream consumers at {}", api.name));
     context
         .progress
@@ -125,16 +49,76 @@ pub(super) async fn commit(context: &Context<'_>, jobs: &[Job<'_>]) -> Result {
     Ok(())
 }
 
-/// Moves TTL and deletes the local state, after the cut-over was recorded. Idempotent.
-pub(super) async fn complete(context: &Context<'_>, plan: &Plan) -> Result {
-    let (name, directory) = (&plan.name, plan.record.directory(&context.arguments.state));
-    let Some(state) = State::load(&directory)? else { return Ok(()) };
-    if let Some(attribute) = &state.ttl {
-        set_ttl(&context.target.api, name, attribute, true).await?;
-        match set_ttl(&context.source.api, name, attribute, false).await {
-            Ok(()) => context.progress.print(&format!("{name}: moved TTL from the source to the target")),
-            Err(error) => tracing::warn!("{name}: disable TTL on the source before moving back: {error}"),
+/// For tables that are cut over already: fails if their source has newer writes, and moves the remaining settings.
+pub(super) async fn repeat(context: &Context<'_>, plans: &[Plan]) -> Result {
+    let mut changed = Vec::new();
+    for plan in plans {
+        let state = State::load(&plan.record.directory(&context.arguments.state))?;
+        let is_reported = state.is_none_or(|state| state.reported);
+        let [source, _] = context.tables(&plan.settings.table);
+        match plan.record.prepared.as_ref().and_then(|prepared| prepared.source.as_ref()) {
+            Some(checksum) if checksum.matches(&source).await? => {}
+            Some(_) => changed.push(plan.name.as_str()),
+            None if is_reported => {
+                tracing::warn!("{}: cannot check whether the source has newer writes", plan.name)
+            }
+            // The applications have not been told to move, so the target has no writes of its own.
+            None => verify::compare_only(context, &[plan.name.clone()].into()).await?,
         }
     }
-    std::fs::remove_dir_all(&directory).map_err(Error::file(&directory))
+    if !changed.is_empty() {
+        return Err(Error::Verification(format!(
+            "the source of {} has changed since the cut-over, and the target lacks those writes; list the \
+             differences with --verify, or delete the target table to start again",
+            changed.join(", ")
+        )));
+    }
+    move_settings(context, plans.iter()).await;
+    Ok(())
+}
+
+/// A table's local state stays until all its settings have moved, so that the next run retries them.
+async fn move_settings(context: &Context<'_>, plans: impl Iterator<Item = &Plan>) {
+    let mut outcomes = Vec::new();
+    for plan in plans {
+        let (name, directory) = (&plan.name, plan.record.directory(&context.arguments.state));
+        let Ok(Some(state)) = State::load(&directory) else { continue };
+        let (source, target, mut is_complete) = (&context.source.api, &context.target.api, true);
+        if let Some(attribute) = &state.ttl {
+            is_complete &=
+                apply(name, "TTL is NOT enabled on the target", set_ttl(target, name, attribute, true)).await;
+            is_complete &=
+                apply(name, "TTL is still enabled on the source", set_ttl(source, name, attribute, false))
+                    .await;
+            if is_complete {
+                context.progress.print(&format!("{name}: moved TTL from the source to the target"));
+            }
+        }
+        if plan.record.created {
+            is_complete &=
+                apply(name, "the target has no throughput limit", plan.settings.apply_throughput(target))
+                    .await;
+        }
+        outcomes.push((directory, (!is_complete).then_some(state)));
+    }
+    for (directory, remaining) in outcomes {
+        let result = match remaining {
+            Some(state) => State { reported: true, ..state }.store(&directory),
+            None => std::fs::remove_dir_all(&directory),
+        };
+        if let Err(error) = result {
+            tracing::warn!("{}: {error}", directory.display());
+        }
+    }
+}
+
+/// Returns whether a change succeeded, and otherwise warns of the `consequence`.
+async fn apply(table: &str, consequence: &str, change: impl Future<Output = Result>) -> bool {
+    let reason = match tokio::time::timeout(SETTING_TIMEOUT, change).await {
+        Ok(Ok(())) => return true,
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the request timed out".to_owned(),
+    };
+    tracing::warn!("{table}: {consequence}: {reason}; repeat this command in an hour, or change it yourself");
+    false
 }

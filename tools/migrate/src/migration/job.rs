@@ -1,8 +1,9 @@
 //! One table's running migration: its phases, the copy, and its checkpoints.
 
 use super::Context;
+use super::checksum::Checksum;
 use super::setup::Claim;
-use super::spool::Spool;
+use super::spool::{Extent, Offset, Spool};
 use super::state::{Record, Segment, State};
 use super::table::{Table, Writer, put_request};
 use super::verify::Verifier;
@@ -10,7 +11,6 @@ use crate::error::{Error, Result};
 use crate::reader::Reader;
 use futures_util::future::try_join_all;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
@@ -43,13 +43,26 @@ pub(super) struct Job<'a> {
     stored: Arc<Mutex<State>>,
     /// Held by the replay or by a repair, so that a key has one write in flight.
     pub writing: Mutex<()>,
-    /// Keys under verification. The stream removes those that change.
-    pub unchanged: RefCell<BTreeSet<String>>,
+    /// How far this run has compared the keys in `recheck`.
+    rechecked: Cell<Offset>,
+    /// The source at this run's last full comparison.
+    pub checksum: Cell<Option<Checksum>>,
     pub phase: Cell<Phase>,
     /// Items of the source that the current verification has scanned.
     pub scanned: Cell<u64>,
     /// Changes read in this run, without TTL deletions.
     pub writes: Cell<u64>,
+    /// The creation time of the newest of them.
+    pub last_write_ms: Cell<u64>,
+    /// Keys that the replay and the repairs of this run have written.
+    pub replayed: Cell<u64>,
+    pub repairs: Cell<u64>,
+    /// Records created up to this time are late: they can take a verified key back in time.
+    pub late_until_ms: Cell<u64>,
+    /// Whether one has arrived since the last comparison began.
+    pub has_late_records: Cell<bool>,
+    /// The creation time of the oldest record that has arrived since the verifier reset this.
+    pub oldest_record_ms: Cell<u64>,
     /// The source's time up to which changes are applied, or 0.
     pub applied_ms: Cell<u64>,
     /// Whether the closed stream was read to its end.
@@ -80,13 +93,20 @@ impl<'a> Job<'a> {
             ),
             changes: spool("changes", state.changes.end)?,
             recheck: spool("recheck", state.recheck.end)?,
+            rechecked: Cell::new(state.recheck.start),
             state: RefCell::new(state),
             stored: Arc::default(),
             writing: Mutex::new(()),
-            unchanged: RefCell::default(),
+            checksum: Cell::new(None),
             phase: Cell::new(Phase::Copying),
             scanned: Cell::new(0),
             writes: Cell::new(0),
+            last_write_ms: Cell::new(0),
+            replayed: Cell::new(0),
+            repairs: Cell::new(0),
+            late_until_ms: Cell::new(0),
+            has_late_records: Cell::new(false),
+            oldest_record_ms: Cell::new(u64::MAX),
             applied_ms: Cell::new(0),
             drained: Cell::new(false),
         })
@@ -96,6 +116,7 @@ impl<'a> Job<'a> {
     pub async fn synchronize(&self) -> Result {
         self.copy().await?;
         self.phase.set(Phase::Replaying);
+        self.late_until_ms.set(self.context.source.api.now_ms());
         self.catch_up().await;
         // The cut-over has its own comparison.
         if !self.context.arguments.cutover.cutover {
@@ -104,7 +125,7 @@ impl<'a> Job<'a> {
         self.phase.set(Phase::Indexing);
         let (settings, api) = (&self.claim.plan.settings, &self.context.target.api);
         if self.record.created {
-            settings.apply(api).await?;
+            settings.apply_recovery(api).await;
         }
         settings.create_indexes(api).await?;
         self.phase.set(Phase::Following);
@@ -142,7 +163,10 @@ impl<'a> Job<'a> {
     pub async fn verify(&self) -> Result {
         self.phase.set(Phase::Verifying);
         let _exclusive = self.context.verification.lock().await;
+        self.has_late_records.set(false);
+        self.wait_for_replay().await;
         self.update(|state| {
+            self.rechecked.set(state.recheck.end);
             (state.verified, state.recheck.start) = (false, state.recheck.end);
             state.recheck_budget = self.item_count(state).max(RECHECK_KEYS_MIN);
         });
@@ -151,6 +175,32 @@ impl<'a> Job<'a> {
         Verifier::of(self).compare_all(&self.claim.directory).await?;
         self.update(|state| (state.verified, state.overwriting) = (state.recheck_budget > 0, false));
         self.checkpoint().await
+    }
+
+    /// Compares the keys written since the last comparison, and those of uncertain writes. Compares all items if those
+    /// keys are not known.
+    pub async fn recheck(&self) -> Result {
+        self.has_late_records.set(false);
+        self.wait_for_replay().await;
+        let State { recheck: Extent { end, .. }, uncertain, .. } = self.state.borrow().clone();
+        let mut keys = Vec::from_iter(uncertain);
+        let (mut verifier, mut count) = (Verifier::of(self), 0);
+        while self.state.borrow().verified {
+            if keys.is_empty() {
+                let start = self.rechecked.get();
+                if start >= end {
+                    return verifier.conclude(&format!("{count} recently written keys"));
+                }
+                let next;
+                (keys, next) = self.on_disk(self.recheck.read(Extent { start, end }))?;
+                self.rechecked.set(next);
+                keys.sort_unstable();
+                keys.dedup();
+            }
+            count += keys.len();
+            verifier.compare_keys(std::mem::take(&mut keys)).await?;
+        }
+        Box::pin(self.verify()).await
     }
 
     /// An estimate.

@@ -2,7 +2,7 @@
 
 use super::Context;
 use super::settings::{self, GLOBAL, LOCAL, Settings};
-use super::state::{RECORD, Record, State};
+use super::state::{Record, State};
 use super::table::Table;
 use crate::api::{elements, enabled_stream, stream_label, text};
 use crate::error::{Error, Result};
@@ -89,8 +89,8 @@ impl Plan {
     async fn new(context: &Context<'_>, name: &str) -> Result<Plan> {
         let settings = Settings::read(&context.source.api, name).await?;
         let (source, target) = (identity(&settings.table), context.target.api.describe(name).await?);
-        let previous: Option<Record> = context.checkpoints(&context.target, name).get(RECORD).await?;
-        let inbound = match context.checkpoints(&context.source, name).get::<Record>(RECORD).await {
+        let previous = Record::load(context.checkpoints(&context.target, name)).await?;
+        let inbound = match Record::load(context.checkpoints(&context.source, name)).await {
             Err(error) if error.code() == "AccessDeniedException" => None,
             record => record?.filter(|record| record.target.as_ref() == Some(&source)),
         };
@@ -187,7 +187,9 @@ impl Plan {
             let view = self.view();
             return reject(&format!("the stream is {view}; replace it with NEW_IMAGE or NEW_AND_OLD_IMAGES"));
         }
-        if self.mode != Mode::Create && settings::ttl(&context.target.api, &self.name).await?.is_some() {
+        // On the way back, the cut-over may have been unable to disable it. The replay restores a renewed item.
+        let is_exempt = self.mode == Mode::Create || self.source_was_target;
+        if !is_exempt && settings::ttl(&context.target.api, &self.name).await?.is_some() {
             return reject("TTL on the target could delete live items; disable it until the cut-over");
         }
         if context.arguments.cutover.close_stream && !elements(&self.settings.table["Replicas"]).is_empty() {
@@ -212,18 +214,14 @@ impl Plan {
         let (name, table) = (&self.name, &self.settings.table);
         let size = evenkeel_units::size::size(table["TableSizeBytes"].as_u64().unwrap_or(0));
         let copy = format!("copy about {} items ({size})", self.item_count());
-        let mut lines =
-            vec![match self.mode {
-                Mode::Create => format!("{name}: create the table and {copy}"),
-                Mode::Fill => format!("{name}: {copy} into the existing empty table"),
-                Mode::Overwrite => format!("{name}: {copy} and delete all other items of the target"),
-                Mode::Reverse => format!("{name}: move back by replaying the changes since the cut-over"),
-                Mode::Resume => return vec![format!("{name}: resume")],
-                Mode::Done => {
-                    return vec![format!("{name}: already cut over; nothing is copied or compared"),
-"later writes to the source are not migrated; to start again, delete the target table".to_owned()];
-                }
-            }];
+        let mut lines = vec![match self.mode {
+            Mode::Create => format!("{name}: create the table and {copy}"),
+            Mode::Fill => format!("{name}: {copy} into the existing empty table"),
+            Mode::Overwrite => format!("{name}: {copy} and delete all other items of the target"),
+            Mode::Reverse => format!("{name}: move back by replaying the changes since the cut-over"),
+            Mode::Resume => return vec![format!("{name}: resume")],
+            Mode::Done => return vec![format!("{name}: already cut over; nothing is copied")],
+        }];
         if enabled_stream(table).is_none() {
             lines.push(format!("enable a {} stream on the source", self.view()));
         }

@@ -18,7 +18,7 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 const STREAM_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub async fn wait_until(condition: impl Fn() -> bool) {
+async fn wait_until(condition: impl Fn() -> bool) {
     while !condition() {
         sleep(POLL_INTERVAL).await;
     }
@@ -64,10 +64,21 @@ impl Job<'_> {
         Error::Gap(format!("the stream of {} was disabled or replaced", self.source.name))
     }
 
-    /// Waits until the changes made before this call appear to be applied.
+    /// Waits until the changes made before this call appear to be applied. More may follow behind empty pages.
     pub async fn catch_up(&self) {
         let now_ms = self.context.source.api.now_ms();
         wait_until(|| self.drained.get() || self.reader.progress_ms() > now_ms).await;
+        self.wait_for_replay().await;
+    }
+
+    /// Looks for records for some time, and applies them.
+    pub async fn poll_stream(&self, duration: Duration) {
+        self.reader.poll_fast(duration).await;
+        self.catch_up().await;
+    }
+
+    /// Waits until the changes spooled so far are applied.
+    pub async fn wait_for_replay(&self) {
         let end = self.state.borrow().changes.end;
         wait_until(|| self.state.borrow().changes.start >= end).await;
     }
@@ -99,6 +110,7 @@ impl Job<'_> {
             let (keys, requests): (Vec<_>, Vec<_>) = latest.into_iter().unzip();
             self.target.write_paced(&requests, self).await?;
             self.record_for_recheck(&keys)?;
+            self.replayed.update(|count| count + keys.len() as u64);
             self.update(|state| state.changes.start = next);
             self.applied_ms.set(if next == pending.end { read_ms } else { time_ms.min(read_ms) });
         }
@@ -128,9 +140,14 @@ impl Consumer for Job<'_> {
                 }
                 image => image.to_string(),
             };
-            self.unchanged.borrow_mut().remove(&key);
-            self.writes.set(self.writes.get() + u64::from(record["userIdentity"].is_null()));
-            lines.push(format!("{}\t{key}\t{image}", created_ms(&record)));
+            let time_ms = created_ms(&record);
+            self.oldest_record_ms.update(|oldest_ms| oldest_ms.min(time_ms));
+            self.has_late_records.update(|earlier| earlier || time_ms <= self.late_until_ms.get());
+            if record["userIdentity"].is_null() {
+                self.writes.update(|count| count + 1);
+                self.last_write_ms.update(|last_ms| last_ms.max(time_ms));
+            }
+            lines.push(format!("{time_ms}\t{key}\t{image}"));
         }
         let changes = &mut self.state.borrow_mut().changes;
         changes.end = self.on_disk(self.changes.append(changes.end, &lines))?;

@@ -61,17 +61,12 @@ impl Settings {
         Ok(Settings { ttl: ttl(api, name).await?, table, tags, recovery, omissions })
     }
 
-    /// CreateTable without what would slow or reject the copy: global indexes and low throughput limits.
+    /// CreateTable without what would slow or reject the copy: global indexes and throughput limits.
     pub fn create_request(&self) -> Value {
         let (table, local) = (&self.table, elements(&self.table[LOCAL]));
         let mut request = pick(table, &["TableName", "KeySchema", "DeletionProtectionEnabled"]);
         request["AttributeDefinitions"] = definitions(table, local.iter().chain([table]));
-        match provisioned(table, table)
-            .filter(|units| units["WriteCapacityUnits"].as_u64() >= Some(WARM_WRITE_UNITS))
-        {
-            Some(units) => request[PROVISIONED] = units,
-            None => request["BillingMode"] = "PAY_PER_REQUEST".into(),
-        }
+        request["BillingMode"] = "PAY_PER_REQUEST".into();
         if !local.is_empty() {
             request[LOCAL] = local.iter().map(index_definition).collect();
         }
@@ -85,21 +80,34 @@ impl Settings {
         request
     }
 
-    /// Applies the throughput limits and point-in-time recovery. Idempotent.
-    pub async fn apply(&self, api: &Api) -> Result {
+    /// Applies the billing mode and throughput limits. Idempotent.
+    pub async fn apply_throughput(&self, api: &Api) -> Result {
         let name = text(&self.table["TableName"]);
-        let target = api.wait_for(name, |_| true).await?;
-        if let Some(units) = provisioned(&self.table, &self.table) {
-            if provisioned(&target, &target).is_none() && elements(&target[GLOBAL]).is_empty() {
-                api.call(
-                    "UpdateTable",
-                    json!({"TableName": name, "BillingMode": "PROVISIONED", PROVISIONED: units}),
-                )
-                .await?;
+        let (target, mut request) = (api.wait_for(name, |_| true).await?, json!({"TableName": name}));
+        match (provisioned(&self.table, &self.table), on_demand(&self.table)) {
+            _ if provisioned(&target, &target).or(on_demand(&target)).is_some() => return Ok(()),
+            (Some(units), _) => {
+                let update = |index: &Value| {
+                    let own =
+                        find_index(&self.table[GLOBAL], index).and_then(|own| provisioned(&self.table, own));
+                    json!({"Update": {"IndexName": index["IndexName"], PROVISIONED: own.as_ref().unwrap_or(&units)}})
+                };
+                if !elements(&target[GLOBAL]).is_empty() {
+                    request["GlobalSecondaryIndexUpdates"] =
+                        elements(&target[GLOBAL]).iter().map(update).collect();
+                }
+                request["BillingMode"] = "PROVISIONED".into();
+                request[PROVISIONED] = units;
             }
-        } else if let Some(limits) = on_demand(&self.table).filter(|_| on_demand(&target).is_none()) {
-            api.call("UpdateTable", json!({"TableName": name, ON_DEMAND: limits})).await?;
+            (None, Some(limits)) => request[ON_DEMAND] = limits,
+            (None, None) => return Ok(()),
         }
+        api.change_setting("UpdateTable", request).await
+    }
+
+    /// Enables point-in-time recovery if the source has it. Idempotent.
+    pub async fn apply_recovery(&self, api: &Api) {
+        let name = text(&self.table["TableName"]);
         if self.recovery["PointInTimeRecoveryStatus"] == "ENABLED" {
             let mut recovery = pick(&self.recovery, &["RecoveryPeriodInDays"]);
             recovery["PointInTimeRecoveryEnabled"] = true.into();
@@ -108,7 +116,6 @@ impl Settings {
                 tracing::warn!("{name}: point-in-time recovery is NOT enabled on the target: {error}");
             }
         }
-        Ok(())
     }
 
     /// Creates the missing global indexes one at a time, and waits until all are ACTIVE.
@@ -173,7 +180,8 @@ pub async fn ttl(api: &Api, name: &str) -> Result<Option<String>> {
 pub async fn set_ttl(api: &Api, name: &str, attribute: &str, enabled: bool) -> Result {
     if ttl(api, name).await?.is_some() != enabled {
         let ttl = json!({"AttributeName": attribute, "Enabled": enabled});
-        api.call("UpdateTimeToLive", json!({"TableName": name, "TimeToLiveSpecification": ttl})).await?;
+        api.change_setting("UpdateTimeToLive", json!({"TableName": name, "TimeToLiveSpecification": ttl}))
+            .await?;
     }
     Ok(())
 }
@@ -184,7 +192,7 @@ pub async fn enable_stream(api: &Api, name: &str, view: &str) -> Result<String> 
     if enabled_stream(&table).is_none() {
         let stream = json!({"StreamEnabled": true, "StreamViewType": view});
         api.wait_for(name, |_| true).await?;
-        api.call("UpdateTable", json!({"TableName": name, "StreamSpecification": stream})).await?;
+        api.change_setting("UpdateTable", json!({"TableName": name, "StreamSpecification": stream})).await?;
         table = api.wait_for(name, |table| enabled_stream(table).is_some()).await?;
     }
     Ok(text(&table["LatestStreamArn"]).to_owned())
@@ -236,11 +244,14 @@ fn on_demand(part: &Value) -> Option<Value> {
     (!limits.is_empty()).then_some(Value::Object(limits))
 }
 
+/// Provisioned capacity counts too, since the target is on demand until the cut-over.
 fn copy_warm_throughput(part: &Value, request: &mut Value) {
-    for (member, default) in
-        [("ReadUnitsPerSecond", WARM_READ_UNITS), ("WriteUnitsPerSecond", WARM_WRITE_UNITS)]
-    {
-        if let Some(units) = part["WarmThroughput"][member].as_u64().filter(|units| *units > default) {
+    for (member, capacity, default) in [
+        ("ReadUnitsPerSecond", "ReadCapacityUnits", WARM_READ_UNITS),
+        ("WriteUnitsPerSecond", "WriteCapacityUnits", WARM_WRITE_UNITS),
+    ] {
+        let units = part["WarmThroughput"][member].as_u64().max(part[PROVISIONED][capacity].as_u64());
+        if let Some(units) = units.filter(|units| *units > default) {
             request["WarmThroughput"][member] = units.into();
         }
     }

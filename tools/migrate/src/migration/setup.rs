@@ -34,7 +34,7 @@ impl<'a> Claim<'a> {
         let checkpoints = context.checkpoints(&context.target, &plan.name);
         let lease = Lease::acquire(&checkpoints, token, dead).await?;
         fs::write(&path, token.to_string()).map_err(Error::file(&path))?;
-        if checkpoints.get::<Record>(RECORD).await? != plan.previous {
+        if Record::load(checkpoints).await? != plan.previous {
             return Err(busy());
         }
         Ok(Claim { plan, directory, lease, _lock: lock })

@@ -1,10 +1,12 @@
 //! What a migration stores: its progress in a local directory, and a record in the target's checkpoint table.
 
+use super::checksum::Checksum;
 use super::spool::Extent;
+use crate::checkpoints::Checkpoints;
 use crate::error::{Error, Result};
 use crate::reader::Positions;
+use evenkeel_http::json::Json;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
@@ -13,6 +15,8 @@ use std::path::{Path, PathBuf};
 
 /// The checkpoint entry of a [`Record`].
 pub const RECORD: &str = "migration";
+/// The checkpoint job of commits.
+const COMMITS: &str = "cutover";
 const FILE: &str = "state.json";
 
 /// The latest migration into a table.
@@ -29,9 +33,37 @@ pub struct Record {
     pub created: bool,
     /// The time of the cut-over in Unix milliseconds, and the label of the target's stream since then.
     pub cut_over: Option<(u64, String)>,
+    pub prepared: Option<Prepared>,
+}
+
+/// A table's part in a cut-over, which has no effect until its commit is written.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct Prepared {
+    pub commit: u64,
+    /// The label of the target's stream.
+    pub stream: String,
+    /// Absent if the cut-over has not scanned the source.
+    pub source: Option<Checksum>,
 }
 
 impl Record {
+    /// Reads a table's record, with the outcome of a prepared cut-over.
+    pub async fn load(checkpoints: Checkpoints<'_>) -> Result<Option<Record>> {
+        let Some(mut record) = checkpoints.get::<Record>(RECORD).await? else { return Ok(None) };
+        if let Some(Prepared { commit, stream, .. }) = &record.prepared {
+            let time_ms =
+                Checkpoints { job: COMMITS.to_owned(), ..checkpoints }.get(&commit.to_string()).await?;
+            record.cut_over = time_ms.map(|time_ms| (time_ms, stream.clone()));
+        }
+        Ok(Some(record))
+    }
+
+    /// Cuts over all tables that are prepared for this commit.
+    pub async fn commit(checkpoints: Checkpoints<'_>, commit: u64) -> Result {
+        let commits = Checkpoints { job: COMMITS.to_owned(), ..checkpoints };
+        commits.put(&commit.to_string(), &commits.api.now_ms()).await
+    }
+
     pub fn directory(&self, root: &Path) -> PathBuf {
         root.join(format!("{:016x}", self.id))
     }
@@ -47,7 +79,7 @@ pub enum Version {
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub enum Segment {
     /// The scan continues after this key.
-    Pending(Option<Value>),
+    Pending(Option<Json>),
     Copied,
 }
 
@@ -75,6 +107,9 @@ pub struct State {
     pub uncertain: BTreeSet<String>,
     /// Whether the cut-over may have disabled the stream.
     pub closing: bool,
+    /// Whether the cut-over was reported as successful, with settings left to move.
+    #[serde(default)]
+    pub reported: bool,
     /// Why the migration cannot continue.
     pub gap: Option<String>,
 }

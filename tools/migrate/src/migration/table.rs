@@ -4,6 +4,7 @@ use super::item::{canonical, digest};
 use crate::api::{Api, elements, text};
 use crate::error::{Error, Result};
 use crate::pacing::{Backoff, RateLimit};
+use evenkeel_http::json::{self, Json};
 use futures_util::future::try_join_all;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -54,7 +55,7 @@ pub trait Writer {
 #[serde(rename_all = "PascalCase")]
 pub struct Page {
     pub items: Vec<Box<RawValue>>,
-    pub last_evaluated_key: Option<Value>,
+    pub last_evaluated_key: Option<Json>,
 }
 
 pub struct Table<'a> {
@@ -87,7 +88,7 @@ impl<'a> Table<'a> {
         &self,
         segment: usize,
         segments: usize,
-        after: Option<Value>,
+        after: Option<Json>,
     ) -> Result<(Page, SemaphorePermit<'a>)> {
         let Endpoint { api, pages, rate, .. } = self.endpoint;
         let permit = pages.acquire().await.expect("it is never closed");
@@ -97,7 +98,7 @@ impl<'a> Table<'a> {
             "TableName": self.name, "ConsistentRead": true, "Limit": limit,
             "Segment": segment, "TotalSegments": segments,
         });
-        if let Some(key) = after {
+        if let Some(Json(key)) = after {
             request["ExclusiveStartKey"] = key;
         }
         let page: Page = api.call_as("Scan", &request).await?;
@@ -105,12 +106,32 @@ impl<'a> Table<'a> {
         Ok((page, permit))
     }
 
+    /// Scans all items, and returns their count.
+    pub async fn visit(&self, visit: impl Fn(Value) -> Result) -> Result<usize> {
+        let Endpoint { api, segments, .. } = self.endpoint;
+        let scan_segment = async |segment: usize| -> Result<usize> {
+            let (mut after, mut count) = (None, 0);
+            loop {
+                let (page, _permit) = self.scan(segment, *segments, after).await?;
+                count += page.items.len();
+                for item in page.items {
+                    visit(json::parse(item.get()).map_err(|error| api.invalid("Scan", &error.to_string()))?)?;
+                }
+                after = page.last_evaluated_key;
+                if after.is_none() {
+                    return Ok(count);
+                }
+            }
+        };
+        Ok(try_join_all((0..*segments).map(&scan_segment)).await?.into_iter().sum())
+    }
+
     pub async fn is_empty(&self) -> Result<bool> {
         let mut request = json!({"TableName": self.name, "ConsistentRead": true, "Limit": 1});
         loop {
             let page: Page = self.endpoint.api.call_as("Scan", &request).await?;
             match page.last_evaluated_key {
-                Some(key) if page.items.is_empty() => request["ExclusiveStartKey"] = key,
+                Some(Json(key)) if page.items.is_empty() => request["ExclusiveStartKey"] = key,
                 _ => return Ok(page.items.is_empty()),
             }
         }
@@ -126,7 +147,7 @@ impl<'a> Table<'a> {
             let _permit = self.endpoint.pages.acquire().await;
             self.endpoint.rate.take(batch.len()).await;
             let mut pending: Vec<Value> =
-                batch.iter().map(|key| serde_json::from_str(key).unwrap_or_default()).collect();
+                batch.iter().map(|key| json::parse(key).unwrap_or_default()).collect();
             let (mut found, mut backoff) = (BTreeMap::new(), Backoff::default());
             loop {
                 let request =
@@ -186,8 +207,8 @@ impl<'a> Table<'a> {
         loop {
             writer.permitted().await;
             let body = format!(r#"{{"RequestItems":{{{}:{pending}}}}}"#, json!(self.name));
-            match self.endpoint.api.attempt::<Value>("BatchWriteItem", body.into()).await {
-                Ok(response) => {
+            match self.endpoint.api.attempt("BatchWriteItem", body.into()).await {
+                Ok(Json(response)) => {
                     let unprocessed = &response["UnprocessedItems"][&self.name];
                     if elements(unprocessed).is_empty() {
                         return Ok(());
@@ -219,7 +240,7 @@ impl<'a> Table<'a> {
         let key = |request: &Value| {
             self.key(request["PutRequest"].get("Item").unwrap_or(&request["DeleteRequest"]["Key"]))
         };
-        elements(&serde_json::from_str(requests).unwrap_or_default()).iter().map(key).collect()
+        elements(&json::parse(requests).unwrap_or_default()).iter().map(key).collect()
     }
 }
 

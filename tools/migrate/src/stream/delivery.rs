@@ -1,5 +1,6 @@
 //! Delivery of one batch to a handler: Lambda's event format, partial failures, retries and the dead-letter file.
 
+use crate::api::text;
 use crate::api::transport::{self, parse_url};
 use crate::error::{Error, Result};
 use crate::pacing::Backoff;
@@ -13,6 +14,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+const TIMED_OUT: &str = "Task timed out after";
 /// Lambda's limit.
 const RESPONSE_BYTES_MAX: usize = 6 << 20;
 
@@ -147,14 +149,23 @@ impl<'a> Handler<'a> {
 
 /// Interprets the body of a 2xx response. As in Lambda, a malformed failure report fails the whole batch.
 fn check_response(body: &[u8], records: &[Value]) -> std::result::Result<(), Failure> {
-    if !body.trim_ascii_start().starts_with(b"{") {
-        return Ok(());
+    // Lambda's runtime interface emulator reports timeouts and exceptions with status 200.
+    let timed_out = || Err(Failure::Batch("the function timed out".to_owned()));
+    let body = String::from_utf8_lossy(body);
+    let body = body.trim_start_matches('\u{FEFF}').trim_start();
+    if !body.starts_with('{') {
+        // A function's own result is JSON, and may quote items.
+        return if body.contains(TIMED_OUT) && !body.starts_with(['[', '"']) { timed_out() } else { Ok(()) };
     }
-    let body: Value =
-        serde_json::from_slice(body).map_err(|error| Failure::Batch(format!("invalid JSON: {error}")))?;
-    // Lambda's runtime interface emulator reports exceptions with status 200.
-    if body["errorType"].is_string() && body["errorMessage"].is_string() {
-        return Err(Failure::Batch(format!("the function raised {}", body["errorType"])));
+    let body =
+        evenkeel_http::json::parse(body).map_err(|error| Failure::Batch(format!("invalid JSON: {error}")))?;
+    if text(&body["errorMessage"]).contains(TIMED_OUT) {
+        return timed_out();
+    }
+    let has_details = body["errorMessage"].is_string() || body["stackTrace"].is_array();
+    if let Some(kind) = body["errorType"].as_str().filter(|kind| has_details || kind.starts_with("Runtime."))
+    {
+        return Err(Failure::Batch(format!("the function raised {kind:?}")));
     }
     let index = |failure: &Value| {
         records.iter().position(|record| failure["itemIdentifier"] == sequence_number(record))
@@ -212,6 +223,15 @@ mod tests {
         for body in ["", "OK", "null", "{}", r#"{"batchItemFailures":[]}"#, r#"{"batchItemFailures":null}"#] {
             assert_eq!(check(body), Ok(()), "{body}");
         }
+        for body in [
+            "Task timed out after 3.00 seconds",
+            r#"{"errorMessage":"2026-08-01T12:00:00Z 1f Task timed out after 3.00 seconds"}"#,
+            r#"{"errorType":"java.lang.NullPointerException","stackTrace":[]}"#,
+            "\u{FEFF}{\"errorType\":\"Runtime.ExitError\"}",
+        ] {
+            assert!(matches!(check(body), Err(Failure::Batch(_))), "{body}");
+        }
+        assert_eq!(check(r#"{"$serde_json::private::RawValue":{"S":"Task timed out after"}}"#), Ok(()));
         let report = |list: &str| format!(r#"{{"batchItemFailures":{list}}}"#);
         assert_eq!(
             check(&report(r#"[{"itemIdentifier":"3"},{"itemIdentifier":"1"}]"#)),

@@ -102,7 +102,7 @@ mod tests {
         assert!(has(&folder.place, "_started") && !has(&folder.place, "manifest-summary.json"));
         let place = folder.finish().unwrap();
         assert!(has(&place, "manifest-summary.json"));
-        let files = Source::named(place.to_str().unwrap()).unwrap();
+        let files = Source::named(place.to_str().unwrap(), &mut |warning| panic!("{warning}")).unwrap();
         assert_eq!(files.len(), 1);
         assert!(files[0].name().ends_with(".json.gz"), "{}", files[0].name());
     }

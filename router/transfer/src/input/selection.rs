@@ -1,0 +1,283 @@
+//! Chooses the files of an import under a folder or key prefix, and checks them against an export's manifests.
+//!
+//! DynamoDB writes `AWSDynamoDB/ID/manifest-files.json` beside a full export's `data` folder; all incremental exports
+//! share `AWSDynamoDB/data`. Any of these folders can be given. Folder names here end with a slash.
+
+use super::manifest::{self, DataFile, FILES, NAMES, STARTED, SUMMARY};
+use std::collections::{BTreeMap, BTreeSet};
+
+const EXPORTS: &str = "AWSDynamoDB";
+/// dynamodump writes this beside a table's `data` folder.
+const DUMP_SCHEMA: &str = "schema.json";
+
+/// File sizes by name.
+pub type Listing = BTreeMap<String, u64>;
+
+/// A file system or a bucket.
+pub trait Storage {
+    /// Why it cannot be read.
+    type Error;
+
+    /// All files whose names have this prefix.
+    fn list(&self, prefix: &str) -> impl Future<Output = Result<Listing, Self::Error>>;
+
+    /// The content of a small file, if it exists.
+    fn read(&self, name: &str) -> impl Future<Output = Result<Option<Vec<u8>>, Self::Error>>;
+}
+
+/// A file under the prefix, or one that a manifest there lists.
+#[derive(Debug)]
+pub struct File {
+    /// Its full name.
+    pub name: String,
+    /// Its size.
+    pub bytes: u64,
+    /// What it holds.
+    pub kind: Kind,
+    /// What a manifest states about it.
+    pub stated: DataFile,
+}
+
+/// What a file holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// Items.
+    Data,
+    /// Possibly items, but it is outside the layout for this reason.
+    Other(&'static str),
+    /// It is in an export's data folder, but not in its manifest.
+    Unlisted,
+    /// No items: a marker, checksum, schema or uncommitted output.
+    Metadata,
+}
+
+/// What lies under a prefix.
+#[derive(Debug, Default)]
+pub struct Selection {
+    /// The files, with data in read order. An export's manifests are left out.
+    pub files: Vec<File>,
+    /// Why the import cannot be complete. If it would be wrong, there are no files.
+    pub faults: Vec<String>,
+    /// What else the user should know.
+    pub warnings: Vec<String>,
+    /// Whether the prefix covers an export, which may be empty.
+    pub is_export: bool,
+}
+
+/// Lists a prefix, and reads the manifests of the export that it covers or lies in.
+///
+/// # Errors
+/// Those of the storage.
+pub async fn select<S: Storage>(storage: &S, prefix: &str) -> Result<Selection, S::Error> {
+    let (mut listing, mut selection) = (storage.list(prefix).await?, Selection::default());
+    let exports = find_exports(storage, prefix, &listing).await?;
+    let dumps: Vec<String> = listing
+        .keys()
+        .filter(|name| split(name).1 == DUMP_SCHEMA && has_data(&listing, split(name).0))
+        .map(|name| split(name).0.to_owned())
+        .collect();
+    if exports.len() + dumps.len() > 1 {
+        selection.faults.push(several(storage, prefix, exports.into_iter().chain(dumps).collect()).await?);
+        return Ok(selection);
+    }
+    if let Some(export) = exports.first() {
+        let mut manifests = [const { None }; 4];
+        for (content, name) in manifests.iter_mut().zip(NAMES) {
+            *content = storage.read(&format!("{export}{name}")).await?;
+        }
+        if manifests.iter().all(Option::is_none)
+            && storage.read(&format!("{export}{STARTED}")).await?.is_some()
+        {
+            selection.faults.push(format!(
+                "{export}: the export is unfinished: it has no {FILES}; wait for it, or copy all of it"
+            ));
+            return Ok(selection);
+        }
+        selection.add_export(storage, prefix, export, &manifests, &mut listing).await?;
+    }
+    selection.add_others(split(prefix).0, listing, !exports.is_empty(), dumps.first());
+    Ok(selection)
+}
+
+/// The folder and the last part of a name.
+fn split(name: &str) -> (&str, &str) {
+    name.split_at(name.rfind('/').map_or(0, |at| at + 1))
+}
+
+/// The parent of a folder, if the folder has this name.
+fn parent_of<'a>(folder: &'a str, name: &str) -> Option<&'a str> {
+    Some(split(folder.trim_end_matches('/'))).filter(|(_, last)| *last == name).map(|(parent, _)| parent)
+}
+
+fn parent(folder: &str) -> &str {
+    split(folder.trim_end_matches('/')).0
+}
+
+fn has_data(listing: &Listing, folder: &str) -> bool {
+    let data = format!("{folder}data/");
+    listing.range(data.clone()..).next().is_some_and(|(name, _)| name.starts_with(&data))
+}
+
+fn exports_in(listing: &Listing) -> BTreeSet<String> {
+    let folders = listing.keys().filter_map(|name| match split(name) {
+        (folder, FILES | SUMMARY | STARTED) => Some(folder),
+        (folder, _) => {
+            parent_of(folder, "data").filter(|export| parent_of(parent(export), EXPORTS).is_some())
+        }
+    });
+    folders.map(str::to_owned).collect()
+}
+
+async fn find_exports<S: Storage>(
+    storage: &S,
+    prefix: &str,
+    listing: &Listing,
+) -> Result<BTreeSet<String>, S::Error> {
+    let mut exports = exports_in(listing);
+    let Some(above) = parent_of(prefix, "data").or(parent_of(split(prefix).0, "data")) else {
+        return Ok(exports);
+    };
+    if parent_of(above, EXPORTS).is_some() {
+        let around = storage.list(above).await?;
+        exports.extend(exports_in(&around).into_iter().filter(|export| !has_data(&around, export)));
+    }
+    for name in [STARTED, SUMMARY, FILES] {
+        if !exports.contains(above) && storage.read(&format!("{above}{name}")).await?.is_some() {
+            exports.insert(above.to_owned());
+        }
+    }
+    Ok(exports)
+}
+
+/// Merging exports would bring deleted items back.
+async fn several<S: Storage>(storage: &S, prefix: &str, exports: Vec<String>) -> Result<String, S::Error> {
+    const SHOWN_MAX: usize = 100;
+    let mut lines = Vec::new();
+    for export in exports.iter().take(SHOWN_MAX) {
+        let (table, time) =
+            manifest::table_and_time(&storage.read(&format!("{export}{SUMMARY}")).await?.unwrap_or_default());
+        lines.push((time.clone(), format!("\n  {}  {table}  {time}", export.trim_end_matches('/'))));
+    }
+    lines.sort();
+    let mut lines: String = lines.into_iter().map(|(_, line)| line).collect();
+    if exports.len() > SHOWN_MAX {
+        lines += &format!("\n  and {} more", exports.len() - SHOWN_MAX);
+    }
+    Ok(format!(
+        "'{prefix}' holds several exports; name one of them, or give `evenkeel import` those of one table in this order:{lines}"
+    ))
+}
+
+impl Selection {
+    fn add(&mut self, (name, bytes): (String, u64), kind: Kind) {
+        if bytes > 0 || kind == Kind::Data {
+            self.files.push(File { name, bytes, kind, stated: DataFile::default() });
+        }
+    }
+
+    /// Moves an export's files out of the listing. The export may have been copied to another folder.
+    async fn add_export<S: Storage>(
+        &mut self,
+        storage: &S,
+        prefix: &str,
+        export: &str,
+        manifests: &[Option<Vec<u8>>; 4],
+        listing: &mut Listing,
+    ) -> Result<(), S::Error> {
+        let (data, shared) = (format!("{export}data/"), format!("{}data/", parent(export)));
+        let is_partial = [&data, &shared].iter().any(|data| prefix.starts_with(*data) && prefix != *data);
+        self.is_export = !is_partial;
+        listing.retain(|name, _| !NAMES.contains(&split(name).1));
+        let listed = manifests[0].as_ref().map(|_| manifest::parse(manifests));
+        let rest = if let Some(Ok(_)) = listed { Kind::Unlisted } else { Kind::Data };
+        match listed {
+            None if has_data(listing, export) => self.warnings.push(format!(
+                "{export}: no manifest counts the items of this export, so it may be incomplete"
+            )),
+            None => {
+                self.faults.push(format!("{export}: the export has neither {FILES} nor data; copy all of it"))
+            }
+            Some(Err(error)) => self.faults.push(format!("{export}: {error}")),
+            Some(Ok(listed)) => {
+                let needs_shared = !(listed.is_empty() || is_partial || has_data(listing, export));
+                let mut outside = if needs_shared { storage.list(&shared).await? } else { Listing::new() };
+                for stated in listed {
+                    let folders = [&data, export, &shared, split(prefix).0];
+                    let paths = folders.map(|folder| stated.names().map(|name| format!("{folder}{name}")));
+                    let mut take = |path: &String| listing.remove_entry(path).or(outside.remove_entry(path));
+                    match paths.as_flattened().iter().find_map(&mut take) {
+                        Some((name, bytes)) => self.files.push(File { name, bytes, kind: Kind::Data, stated }),
+                        None if stated.item_count == Some(0) || (is_partial && !paths[0][0].starts_with(prefix)) => {}
+                        None => self.faults.push(format!(
+                            "{export}{FILES} lists {}, which is missing; copy the whole export, with its data",
+                            stated.names()[0]
+                        )),
+                    }
+                }
+            }
+        }
+        let is_data = |name: &str| name.strip_prefix(&data).is_some_and(|name| !is_metadata(name));
+        listing.extract_if(.., |name, _| is_data(name)).for_each(|file| self.add(file, rest));
+        Ok(())
+    }
+
+    /// Adds the files below `root` that belong to no export.
+    fn add_others(&mut self, root: &str, mut listing: Listing, has_export: bool, dump: Option<&String>) {
+        let is_schema = |name: &str| dump.is_some_and(|dump| split(name) == (dump, DUMP_SCHEMA));
+        for file in listing.extract_if(.., |name, _| is_metadata(&name[root.len()..]) || is_schema(name)) {
+            self.add(file, Kind::Metadata);
+        }
+        let is_hidden = |part: &str| part.starts_with('.') || (part.starts_with('_') && !part.contains('='));
+        for file in listing.extract_if(.., |name, _| name[root.len()..].split('/').any(is_hidden)) {
+            self.add(file, Kind::Other("its path has a name that begins with _ or a dot"));
+        }
+        let top = dump.map_or_else(|| top_folder(&listing), |dump| format!("{dump}data/"));
+        let mut columns = BTreeSet::new();
+        for (name, bytes) in listing {
+            let folder = split(&name).0;
+            let is_partition = |below: &str| below.split_terminator('/').all(|part| part.contains('='));
+            let kind = if folder != root && folder.ends_with(&format!("{EXPORTS}/data/")) {
+                Kind::Unlisted
+            } else if has_export {
+                Kind::Other("it is not part of the export")
+            } else if folder.strip_prefix(&top).is_some_and(is_partition) {
+                columns.extend(
+                    folder[root.len()..]
+                        .split('/')
+                        .filter_map(|part| Some(part.split_once('=')?.0.to_owned())),
+                );
+                Kind::Data
+            } else {
+                Kind::Other("it is in another folder")
+            };
+            self.add((name, bytes), kind);
+        }
+        for column in columns {
+            self.warnings
+                .push(format!("the values in the folder names {column}=... are not added to the items"));
+        }
+    }
+}
+
+/// The deepest folder that holds all files, or its `data` folder if it has no files of its own.
+fn top_folder(listing: &Listing) -> String {
+    let Some((first, last)) = listing.keys().next().zip(listing.keys().next_back()) else {
+        return String::new();
+    };
+    let mut top = split(first).0;
+    while !last.starts_with(top) {
+        top = parent(top);
+    }
+    let has_files = listing.keys().any(|name| split(name).0 == top);
+    format!("{top}{}", if !has_files && has_data(listing, top) { "data/" } else { "" })
+}
+
+/// Whether a relative path is known to hold no items: Hadoop, Spark and file managers write these.
+fn is_metadata(path: &str) -> bool {
+    const NAMES: [&str; 6] =
+        ["_SUCCESS", "_temporary", "_spark_metadata", ".DS_Store", "__MACOSX", "Thumbs.db"];
+    const PREFIXES: [&str; 4] = ["._", "_committed_", "_started_", ".spark-staging"];
+    let is_known =
+        |part: &str| NAMES.contains(&part) || PREFIXES.iter().any(|prefix| part.starts_with(prefix));
+    path.split('/').any(is_known) || path.ends_with(".md5") || path.ends_with(".crc")
+}

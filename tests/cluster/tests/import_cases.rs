@@ -1,0 +1,79 @@
+//! One table of cases, run through both `evenkeel import` and ImportTable.
+
+use crate::import_files::{import_table, write};
+use evenkeel_cluster_tests::http::create_table;
+use evenkeel_cluster_tests::import::import;
+use evenkeel_cluster_tests::{Dev, Http, data_directory};
+use serde_json::json;
+
+const A: &str = r#"{"Item":{"p":{"S":"a"}}}"#;
+const B: &str = r#"{"Item":{"p":{"S":"b"}}}"#;
+const PAGE: &str = r#"{"Items":[{"p":{"S":"a"}}],"Count":1}"#;
+const MANIFEST: &str = r#"{"itemCount":1,"dataFileS3Key":"AWSDynamoDB/1/data/x.json"}"#;
+
+/// The files; the keys that the command and the API load; and a part of the command's warning or of both errors.
+type Case<'a> = (&'a [(&'a str, &'a str)], [&'a str; 2], Result<&'a str, &'a str>);
+
+/// In contents, `OWN` is the table's name, `PUT(x)` a request, and `LARGE` 9 MB of whitespace.
+#[rustfmt::skip]
+const CASES: &[Case<'_>] = &[
+    (&[("1/manifest-files.json", MANIFEST), ("1/data/x.json", A)], ["a"; 2], Ok("")),
+    (&[("1/manifest-files.json", MANIFEST), ("1/data/x.json", A), ("2/manifest-files.json", MANIFEST), ("2/data/x.json", B)],
+        [""; 2], Err("several exports")),
+    (&[("AWSDynamoDB/1/data/x.json", A), ("AWSDynamoDB/2/data/x.json", B)], [""; 2], Err("several exports")),
+    (&[("1/_started", ""), ("1/data/x.json", A)], [""; 2], Err("unfinished")),
+    (&[("day=1/part-0.csv", "p\na"), ("day=2/part-0.csv", "p\nb"), ("day=2/.part-0.csv.crc", "x"), ("_SUCCESS", ""),
+        ("_temporary/0/part-1.csv", "p\nc")], ["ab"; 2], Ok("day=...")),
+    (&[("t/schema.json", r#"{"Table":{}}"#), ("t/data/0001.json", PAGE)], ["a"; 2], Ok("schema.json")),
+    (&[("t/schema.json", "{}"), ("t/data/1.json", A), ("u/schema.json", "{}"), ("u/data/1.json", B)], [""; 2], Err("several")),
+    (&[("a.csv", "p\na"), ("_old.csv", "p\nb")], ["a", "ab"], Ok("_old.csv")),
+    (&[("a.csv", "p\na"), ("more/b.csv", "p\nb")], ["a", "ab"], Ok("more/b.csv")),
+    (&[("a.csv", "id,v\n")], [""; 2], Err("the key p")),
+    (&[("a.csv", "id,v\n1,x\n2,p\n3,y\n")], [""; 2], Err("key")),
+    (&[("a.csv", "P,v\na,p\np,2\n")], ["ap"; 2], Ok("letter case")),
+    (&[("a.csv", "Sorted by,p\np,v\na,1\n")], ["a"; 2], Ok("")),
+    (&[("a.json", A), ("b.json", r#"{"P":"b","Items":[]}"#)], ["a"; 2], Err("b.json:1")),
+    (&[("a.json", r#"{"OWN":[PUT(a)],"other":[PUT(b)]}"#)], ["a"; 2], Err("another table")),
+    (&[("a.json", r#"{"other":[PUT(b) LARGE],"OWN":[PUT(a)]}"#)], ["a"; 2], Err("another table")),
+    (&[("a.json", r#"{"other":[PUT(a), LARGE PUT(b)]}"#)], ["ab"; 2], Ok("")),
+];
+
+async fn keys(http: &mut Http, table: &str) -> String {
+    let (items, _) = http.pages("Scan", json!({ "TableName": table })).await;
+    let mut keys: Vec<&str> = items.iter().filter_map(|item| item["p"]["S"].as_str()).collect();
+    keys.sort_unstable();
+    keys.concat()
+}
+
+#[tokio::test]
+async fn the_command_and_the_api_choose_and_check_files_alike() {
+    let directory = data_directory();
+    let dev = Dev::start_with(directory.path(), &["--nodes", "1"]);
+    let (http, bucket) = (&mut dev.http().await, directory.path().join("buckets/files"));
+    for (number, (files, expected, outcome)) in CASES.iter().enumerate() {
+        let [by_command, by_api] = ["command", "api"].map(|way| {
+            let table = format!("{way}-{number}");
+            for (name, text) in *files {
+                let text = text
+                    .replace("OWN", &table)
+                    .replace("PUT(", r#"{"PutRequest":{"Item":{"p":{"S":""#)
+                    .replace(')', r#""}}}}"#);
+                write(&bucket.join(&table), name, text.replace("LARGE", &" ".repeat(9_000_000)).as_bytes());
+            }
+            table
+        });
+        http.create_table(&by_command, &[("p", "S")]).await;
+        let output = import(&dev, &by_command, &[&bucket.join(&by_command).to_string_lossy()], b"");
+        let (Ok(part) | Err(part)) = outcome;
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.success(), outcome.is_ok(), "{files:?}: {said}");
+        assert!(said.contains(part) && said.is_empty() == part.is_empty(), "{files:?}: {said}");
+
+        let format = if files[0].0.ends_with(".csv") { "CSV" } else { "DYNAMODB_JSON" };
+        let done =
+            import_table(http, create_table(&by_api, &[("p", "S")]), format, &format!("{by_api}/")).await;
+        assert_eq!(done["ImportStatus"] == "COMPLETED", outcome.is_ok(), "{files:?}: {done}");
+        assert!(outcome.is_ok() || done["FailureMessage"].to_string().contains(part), "{files:?}: {done}");
+        assert_eq!([keys(http, &by_command).await, keys(http, &by_api).await], *expected, "{files:?}");
+    }
+}

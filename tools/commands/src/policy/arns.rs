@@ -1,0 +1,117 @@
+//! `evenkeel policy enforce-arns`: the switch that compares the regions and accounts in policies with the cluster's.
+
+use crate::cluster::{ClusterArguments, ClusterError};
+use crate::output::{Output, print, print_json};
+use clap::Args;
+use evenkeel_client::{Client, Error};
+use evenkeel_model::catalogue::SecurityRows;
+use evenkeel_model::catalogue::pairing::{LocalRegion, Pairings, check_region_name};
+use evenkeel_policy::{HOME_SETTING, Home, Policy, StoredPolicy, is_account};
+use serde_json::json;
+
+#[derive(Args, Clone, Debug)]
+pub struct EnforceArguments {
+    /// The cluster's AWS account: 12 digits. Without one, accounts stay ignored [default: as before].
+    #[arg(long, value_name = "ID", value_parser = account)]
+    account: Option<String>,
+    /// The region of a cluster that is not paired [default: as before].
+    #[arg(long, value_name = "NAME", value_parser = |text: &str| check_region_name(text).map(|()| text.to_owned()))]
+    region: Option<String>,
+    /// Only list the ARNs that would not match.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+fn account(text: &str) -> Result<String, &'static str> {
+    is_account(text).then(|| text.to_owned()).ok_or("expected 12 digits")
+}
+
+pub(super) fn enforce(
+    EnforceArguments { account, region, dry_run, cluster }: &EnforceArguments,
+) -> Result<(), ClusterError> {
+    cluster.ask(async |client| {
+        let rows = client.security_rows().await?;
+        let invalid = |message: String| Err(Error::Invalid { message }.into());
+        if let Some((own, _)) =
+            Pairings::from_rows(&rows).name().zip(region.as_deref()).filter(|(own, given)| own != given)
+        {
+            return invalid(format!("this cluster is region {own}; leave out --region"));
+        }
+        let before = Home::from_rows(&rows);
+        let (region, account) = (region.clone().or(before.region), account.clone().or(before.account));
+        let home = Home { checks_region: region.is_some(), region, account };
+        if home == Home::default() {
+            return invalid(
+                "this cluster has no region name or account yet; add --region, --account or both".to_owned(),
+            );
+        }
+        if let Some(process) = outdated_process(client).await? {
+            return invalid(format!(
+                "{process} runs an earlier release, which ignores regions and accounts; upgrade it first"
+            ));
+        }
+        if !dry_run {
+            client.change_security(HOME_SETTING, Some(home.encode()), None).await?;
+        }
+        report(cluster.output, &home, &findings(&rows, &home, Policy::unmatched_arns), *dry_run)
+    })
+}
+
+pub(super) fn ignore(cluster: &ClusterArguments) -> Result<(), ClusterError> {
+    cluster.ask(async |client| {
+        let rows = client.security_rows().await?;
+        // The name stays for aws:RequestedRegion.
+        let home = Home { region: Home::from_rows(&rows).region, ..Home::default() };
+        client.change_security(HOME_SETTING, Some(home.encode()), None).await?;
+        report(cluster.output, &home, &findings(&rows, &home, Policy::excess_grants), false)
+    })
+}
+
+fn report(output: Output, home: &Home, findings: &[String], dry_run: bool) -> Result<(), ClusterError> {
+    let (region, account) = (home.region.as_deref().filter(|_| home.checks_region), home.account.as_deref());
+    if output == Output::Json {
+        return Ok(print_json(&json!({ "region": region, "account": account, "findings": findings }))?);
+    }
+    let [region, account] = [region, account].map(|name| name.unwrap_or("any"));
+    let verb = if dry_run { "would match" } else { "match" };
+    let lines: String = findings.iter().map(|line| format!("{line}\n")).collect();
+    Ok(print(&format!("{lines}ARNs in policies {verb} with region: {region}, account: {account}\n"))?)
+}
+
+/// Stores the cluster's region. With its first name and no policy whose meaning could change, regions are enforced.
+pub async fn name_region(client: &Client, own: &LocalRegion) -> Result<(), Error> {
+    let rows = client.security_rows().await?;
+    let home = Home::from_rows(&rows);
+    if home.region.is_none() && enforced(&rows).next().is_none() && outdated_process(client).await?.is_none()
+    {
+        let home = Home { region: Some(own.name.clone()), checks_region: true, ..home };
+        client.change_security(HOME_SETTING, Some(home.encode()), None).await?;
+    }
+    client.set_local_region(own).await
+}
+
+/// One line per policy that may grant more than it would in AWS.
+pub fn excess_grants(rows: &SecurityRows) -> Vec<String> {
+    findings(rows, &Home::from_rows(rows), |policy| policy.excess_grants().into_iter().take(1).collect())
+}
+
+fn enforced(rows: &SecurityRows) -> impl Iterator<Item = StoredPolicy> {
+    rows.with_prefix("").filter_map(StoredPolicy::from_row).filter(|stored| stored.is_enforced)
+}
+
+fn findings(rows: &SecurityRows, home: &Home, find: fn(&Policy) -> Vec<String>) -> Vec<String> {
+    let of_policy = |stored: StoredPolicy| {
+        let lines = stored
+            .compile(home)
+            .map_or_else(|error| vec![format!("it denies everything: {error}")], |policy| find(&policy));
+        lines.into_iter().map(move |line| format!("{}: {line}", stored.holder))
+    };
+    enforced(rows).flat_map(of_policy).collect()
+}
+
+async fn outdated_process(client: &Client) -> Result<Option<String>, Error> {
+    let mut reports = client.loaded_credentials().await?.into_iter();
+    Ok(reports.find(|report| report.is_server && !report.compares_arns).map(|report| report.process))
+}
