@@ -164,7 +164,11 @@ fn text(state: &ClusterState, problems: &Problems) -> String {
     lines.extend(state.endangered.iter().map(|partition| endangered(state, problems, partition)));
     lines.extend(unnamed(state));
     if state.without_quorum() > 0 {
-        lines.push(format!("some partitions have no quorum: {RECOVER}"));
+        let is_node_down =
+            state.nodes.iter().any(|node| matches!(node.life, NodeStatus::Down | NodeStatus::Gone));
+        let advice =
+            if is_node_down { RECOVER } else { "all nodes are up; see docs/drives.md#two-replicas-are-lost" };
+        lines.push(format!("some partitions have no quorum: {advice}"));
     }
     lines.extend(problems::lines(problems));
     lines.extend(state.waiting.iter().cloned());

@@ -59,10 +59,13 @@ fn table_line(table: &TablePlan) -> [String; 6] {
     let origins: BTreeSet<String> = table.sources().map(origin).collect();
     let times = || table.ranges.iter().filter_map(KeyRange::time);
     let span = times().min().zip(times().max());
+    // Only replicas have counts.
+    let is_counted = table.sources().all(|source| source.replica.is_some());
+    let estimate = |text| if is_counted { text } else { "unknown".to_owned() };
     [
         table.row.name.clone(),
-        table.counts().items.to_string(),
-        size(table.counts().bytes),
+        estimate(table.counts().items.to_string()),
+        estimate(size(table.counts().bytes)),
         format!("{} of {}", table.sources().count(), table.ranges.len()),
         Vec::from_iter(origins).join(", "),
         span.map(|(first, last)| format!("{} to {}", exact_moment(first), exact_moment(last)))

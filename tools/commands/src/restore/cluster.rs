@@ -163,7 +163,7 @@ impl ClusterRestore {
         }
         if self.at.is_none() && point.newest > point.time {
             tell(format_args!(
-                "table {} is complete only up to {}; newer writes, up to {}, need --salvage",
+                "table {} is complete up to {}; the logs continue to {}, and any writes in between need --salvage",
                 point.limited_by,
                 exact_moment(point.time),
                 exact_moment(point.newest),
