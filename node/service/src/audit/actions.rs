@@ -26,13 +26,14 @@ pub(crate) struct ItemAccess {
     pub generation: Generation,
 }
 
+/// The request inside a traced one.
+fn traced_request(frame: &Frame) -> Option<Frame> {
+    open_whole(frame.body.slice_ref(&decode::<wire::Traced>(frame).ok()?.frame)).ok()
+}
+
 pub(super) fn item_access(frame: &Frame) -> Option<ItemAccess> {
-    let mut frame = frame;
-    let traced;
-    if let Ok(request) = decode::<wire::Traced>(frame) {
-        traced = open_whole(frame.body.slice_ref(&request.frame)).ok()?;
-        frame = &traced;
-    }
+    let traced = traced_request(frame);
+    let frame = traced.as_ref().unwrap_or(frame);
     macro_rules! access {
         ($message:ident $(.$field:ident)?, $is_write:expr, $action:expr) => {{
             let request = decode::<wire::$message>(frame).ok()?;
@@ -58,9 +59,7 @@ pub(super) fn item_access(frame: &Frame) -> Option<ItemAccess> {
 
 /// The encoded keys that an item request names.
 pub(super) fn item_keys(frame: &Frame) -> Result<Vec<Vec<u8>>, DecodeError> {
-    let traced = decode::<wire::Traced>(frame)
-        .ok()
-        .and_then(|request| open_whole(frame.body.slice_ref(&request.frame)).ok());
+    let traced = traced_request(frame);
     let frame = traced.as_ref().unwrap_or(frame);
     Ok(match Kind::from_number(frame.header.kind) {
         Some(Kind::Get) => vec![decode::<wire::Get>(frame)?.key.to_vec()],
