@@ -66,7 +66,7 @@ pub fn files(folder: &Path, warn: &mut dyn FnMut(String)) -> Result<Vec<Source>,
                 sources.push(Source::File(path));
                 continue;
             }
-            Kind::Other(reason) => format!("{reason}; name it to import it"),
+            Kind::Other(reason) => format!("{reason}; to import it, pass it as an argument"),
             Kind::Unlisted => "no manifest lists it".to_owned(),
             Kind::Metadata => "it is not a data file".to_owned(),
         };
@@ -213,7 +213,10 @@ mod tests {
             let error = names(root.path(), folder).unwrap_err();
             let lines: Vec<&str> = error.lines().collect();
             assert!(lines[0].contains("holds several exports"), "{error}");
-            assert!(lines[1].ends_with("/b  Ships  2026-01-01") && lines[2].contains("/a  Ships"), "{error}");
+            assert!(
+                lines[1].ends_with("/b  Ships  2026-01-01  incremental") && lines[2].contains("/a  Ships"),
+                "{error}"
+            );
         }
     }
 

@@ -34,12 +34,13 @@ struct Summary {
     item_count: Option<u64>,
 }
 
-/// The table and the time that a summary states, as far as it can be read.
-pub(super) fn table_and_time(summary: &[u8]) -> (String, String) {
+/// The time and the table that a summary states, as far as it can be read, and whether its export is incremental.
+pub(super) fn describe(summary: &[u8]) -> (String, String, bool) {
     let summary: serde_json::Value = serde_json::from_slice(summary).unwrap_or_default();
     let table = summary["tableArn"].as_str().and_then(|arn| arn.rsplit('/').next());
-    let time = summary["exportToTime"].as_str().or(summary["exportTime"].as_str());
-    (table.unwrap_or_default().to_owned(), time.unwrap_or_default().to_owned())
+    let period_end = summary["exportToTime"].as_str();
+    let time = period_end.or(summary["exportTime"].as_str());
+    (time.unwrap_or_default().to_owned(), table.unwrap_or_default().to_owned(), period_end.is_some())
 }
 
 fn mismatch(what: String) -> io::Error {

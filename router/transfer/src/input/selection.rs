@@ -154,9 +154,10 @@ async fn several<S: Storage>(storage: &S, prefix: &str, exports: Vec<String>) ->
     const SHOWN_MAX: usize = 100;
     let mut lines = Vec::new();
     for export in exports.iter().take(SHOWN_MAX) {
-        let (table, time) =
-            manifest::table_and_time(&storage.read(&format!("{export}{SUMMARY}")).await?.unwrap_or_default());
-        lines.push((time.clone(), format!("\n  {}  {table}  {time}", export.trim_end_matches('/'))));
+        let (time, table, is_incremental) =
+            manifest::describe(&storage.read(&format!("{export}{SUMMARY}")).await?.unwrap_or_default());
+        let kind = if is_incremental { "  incremental" } else { "" };
+        lines.push((time.clone(), format!("\n  {}  {table}  {time}{kind}", export.trim_end_matches('/'))));
     }
     lines.sort();
     let mut lines: String = lines.into_iter().map(|(_, line)| line).collect();
@@ -164,7 +165,8 @@ async fn several<S: Storage>(storage: &S, prefix: &str, exports: Vec<String>) ->
         lines += &format!("\n  and {} more", exports.len() - SHOWN_MAX);
     }
     Ok(format!(
-        "'{prefix}' holds several exports; name one of them, or give `evenkeel import` those of one table in this order:{lines}"
+        "'{prefix}' holds several exports; choose one full export. `evenkeel import` can then apply that table's later \
+         incremental exports, in this order:{lines}"
     ))
 }
 
