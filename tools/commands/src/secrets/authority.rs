@@ -57,6 +57,7 @@ pub(super) fn run(
 
 impl Replacement<'_> {
     async fn begin(mut self) -> Result<(), SecretsError> {
+        let pairings = self.client.pairings().await?;
         self.bundles.begin_replacement()?;
         self.client.change_security(CA_REPLACEMENT, Some(Vec::new()), None).await?;
         self.reissue(false).await?;
@@ -66,6 +67,11 @@ impl Replacement<'_> {
              repeat this command with --finish",
             self.directory.join("ca.pem").display()
         ));
+        for peer in pairings.peers.keys() {
+            tell(format_args!(
+                "region {peer} needs the new CA too: run `evenkeel region pair --export FILE` here, and import the file there"
+            ));
+        }
         Ok(())
     }
 
