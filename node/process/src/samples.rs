@@ -29,15 +29,27 @@ pub struct Sample<T> {
     pub sequence: u64,
     /// The length of the interval.
     pub span_ms: u64,
+    /// How long after the interval it was sent, if the first attempt failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delay_ms: Option<u64>,
     /// The figures.
     pub figures: T,
 }
 
 impl<T: Serialize> Sample<T> {
-    /// A sample as JSON.
+    /// The sample of an interval that has just ended.
+    pub fn new(source: &Source, sequence: u64, span: Duration, figures: T) -> Sample<T> {
+        Sample { source: source.clone(), sequence, span_ms: span.as_millis() as u64, delay_ms: None, figures }
+    }
+
+    /// A new sample as JSON.
     pub fn encode(source: &Source, sequence: u64, span: Duration, figures: T) -> String {
-        let sample = Sample { source: source.clone(), sequence, span_ms: span.as_millis() as u64, figures };
-        serde_json::to_string(&sample).expect("all map keys are strings or numbers")
+        Sample::new(source, sequence, span, figures).to_json()
+    }
+
+    /// The sample as JSON.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("all map keys are strings or numbers")
     }
 }
 

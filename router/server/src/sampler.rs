@@ -16,6 +16,8 @@ use tokio::time::{MissedTickBehavior, interval_at};
 
 /// Workers flush on whole seconds since they started. Sampling in between gives each interval equally many flushes.
 const PHASE: Duration = Duration::from_millis(500);
+/// Undelivered summaries that are kept: the console's 15 minutes, in about 1 MiB at most.
+const BACKLOG_SAMPLES_MAX: usize = 450;
 
 /// Reads and writes by table; `None` if the table is unknown.
 type Outcomes = Vec<(Option<String>, [Tally; 2])>;
@@ -92,10 +94,37 @@ impl Activity {
     }
 }
 
+/// Summaries that no node has stored, by the end of their interval. Details expire too soon to be kept.
+#[derive(Default)]
+struct Backlog(RefCell<BTreeMap<Instant, Sample<Summary>>>);
+
+impl Backlog {
+    /// Sends a sample and then the backlog, one at a time, until an attempt fails.
+    async fn deliver(
+        &self,
+        mut ended: Instant,
+        mut summary: Sample<Summary>,
+        mut detail: String,
+        send: impl AsyncFn(String, String) -> bool,
+    ) {
+        while send(summary.to_json(), std::mem::take(&mut detail)).await {
+            let Some(next) = self.0.borrow_mut().pop_last() else { return };
+            (ended, summary) = next;
+            summary.delay_ms = Some(ended.elapsed().as_millis() as u64);
+        }
+        let mut kept = self.0.borrow_mut();
+        kept.insert(ended, summary);
+        if kept.len() > BACKLOG_SAMPLES_MAX {
+            kept.pop_first();
+        }
+    }
+}
+
 /// Sends a sample after each interval, also an idle one. One worker runs this.
 pub async fn run(front: Rc<Frontend>, name: String, activity: Arc<Mutex<Activity>>) {
     let source = Source::Router(name, RandomState::new().hash_one(()));
-    let (writer, mut sampled_at) = (SampleWriter::default(), Instant::now() + PHASE);
+    let (writer, backlog) = (Rc::<SampleWriter>::default(), Rc::<Backlog>::default());
+    let mut sampled_at = Instant::now() + PHASE;
     let mut ticks = interval_at((sampled_at + INTERVAL).into(), INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     for sequence in 0.. {
@@ -105,10 +134,38 @@ pub async fn run(front: Rc<Frontend>, name: String, activity: Arc<Mutex<Activity
         let counted = std::mem::take(&mut *activity.lock().unwrap_or_else(PoisonError::into_inner));
         let (summary, mut detail) = counted.into_figures(span);
         detail.jobs = front.archive.as_ref().map(Archive::running_jobs).unwrap_or_default();
-        writer.send(
-            &front.client,
-            Sample::encode(&source, sequence, span, summary),
-            Sample::encode(&source, sequence, span, detail),
-        );
+        let summary = Sample::new(&source, sequence, span, summary);
+        let detail = Sample::encode(&source, sequence, span, detail);
+        let (front, writer, backlog) = (front.clone(), writer.clone(), backlog.clone());
+        // An attempt that times out must not delay the next sample.
+        tokio::task::spawn_local(async move {
+            let send = async |summary, detail| writer.send(&front.client, summary, detail).await;
+            backlog.deliver(sampled_at, summary, detail, send).await;
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_newest_undelivered_samples_are_sent_later_with_their_delay() {
+        let (backlog, stored, began) = (Backlog::default(), RefCell::new(Vec::new()), Instant::now());
+        // The path returns for ten samples, fails again, and then stays.
+        for (sequence, stored_max) in (0..500).map(|sequence| (sequence, 0)).chain([(500, 10), (501, 1000)]) {
+            let send = async |summary: String, _| {
+                let sample: Sample<Summary> = serde_json::from_str(&summary).unwrap();
+                assert_eq!(sample.delay_ms.is_some(), sample.sequence != sequence);
+                let is_reachable = stored.borrow().len() < stored_max;
+                stored.borrow_mut().extend(is_reachable.then_some(sample.sequence));
+                is_reachable
+            };
+            let sample =
+                Sample::new(&Source::Router("a".to_owned(), 1), sequence, INTERVAL, Summary::default());
+            backlog.deliver(began + Duration::from_nanos(sequence), sample, String::new(), send).await;
+        }
+        stored.borrow_mut().sort_unstable();
+        assert_eq!(stored.take(), Vec::from_iter(50..=501));
     }
 }

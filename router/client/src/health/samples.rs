@@ -24,19 +24,25 @@ pub struct SampleWriter {
 }
 
 impl SampleWriter {
-    /// Sends a sample in the background, without retries.
-    pub fn send(&self, client: &Client, summary: String, detail: String) {
+    /// Sends a sample once. Returns true as soon as a node has stored it, and false if none has.
+    pub async fn send(&self, client: &Client, summary: String, detail: String) -> bool {
         let (links, sample) = (&client.inner().links, Arc::new(RecordSample { summary, detail }));
         let nodes = recipients(links.dialer().nodes(), &lock(&self.failures));
+        let (stored, mut first_stored) = tokio::sync::mpsc::channel(COPIES);
         for target in nodes.iter().filter_map(|node| Target::of(node, ShardId(0))) {
             let (link, sample, failures) = (links.link(&target), sample.clone(), self.failures.clone());
+            let stored = stored.clone();
             links.spawn(async move {
-                match ask_once(&link, &*sample, Kind::Done).await {
-                    Ok(_) => lock(&failures).remove(&target.place.node),
-                    Err(_) => lock(&failures).insert(target.place.node, Instant::now()),
-                };
+                if ask_once(&link, &*sample, Kind::Done).await.is_ok() {
+                    lock(&failures).remove(&target.place.node);
+                    let _ = stored.try_send(());
+                } else {
+                    lock(&failures).insert(target.place.node, Instant::now());
+                }
             });
         }
+        drop(stored);
+        first_stored.recv().await.is_some()
     }
 }
 

@@ -83,8 +83,11 @@ fn insert<T: DeserializeOwned>(
     let bounded = |ms: u64| i64::from(u32::try_from(ms).unwrap_or(u32::MAX));
     for StoredSample { age_ms, json } in stored {
         // A later release may have other kinds of sources.
-        let Ok(Sample { source, sequence, span_ms, figures }) = serde_json::from_str(json) else { continue };
-        let (track, until_ms) = (tracks.entry(source).or_default(), now_ms - bounded(*age_ms));
+        let Ok(Sample { source, sequence, span_ms, delay_ms, figures }) = serde_json::from_str(json) else {
+            continue;
+        };
+        let age_ms = age_ms.saturating_add(delay_ms.unwrap_or(0));
+        let (track, until_ms) = (tracks.entry(source).or_default(), now_ms - bounded(age_ms));
         // A node that was paused stores its copy late.
         if track.get(&sequence).is_none_or(|known| until_ms < known.until_ms) {
             track.insert(sequence, Timed { from_ms: until_ms - bounded(span_ms).max(1), until_ms, figures });

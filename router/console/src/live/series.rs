@@ -231,4 +231,15 @@ mod tests {
         history.expire(3_600_000);
         assert!(history.summaries.is_empty());
     }
+
+    #[test]
+    fn errors_that_are_delivered_late_appear_when_they_happened() {
+        let summary = Summary { requests: Rates { failed: 7.0, ..Rates::default() }, ..Summary::default() };
+        let sample = Sample::new(&Source::Router("a".to_owned(), 1), 0, INTERVAL, summary);
+        let json = Sample { delay_ms: Some(30_000), ..sample }.to_json();
+        let mut history = History::default();
+        history.add(&[StoredSample { age_ms: 10_000, json }], &[], 0);
+        let failed = &overview(&history, 1, 0)["series"]["failed"];
+        assert!(failed[8] == 7.0 && failed[23].is_null(), "{failed}");
+    }
 }
