@@ -3,6 +3,7 @@
 //! Every experiment starts its own node processes and reads their metrics. docs/scale.md has the methods.
 
 mod cluster;
+mod failures;
 pub mod large;
 mod network;
 mod replication;

@@ -33,6 +33,11 @@ const ITEM_BYTES: u32 = 1024;
 const PARTITIONS: u32 = 12;
 /// A rebuild slower than this counts as stuck.
 const REBUILD_BYTES_PER_SECOND_MIN: u64 = 2_000_000;
+/// The length of each step of the capacity measurement.
+const CAPACITY_STEP: Duration = Duration::from_secs(30);
+const QUICK_CAPACITY_STEP: Duration = Duration::from_secs(1);
+/// Puts per second at which no writer waits for its turn.
+const SATURATING_RATE: u32 = 1_000_000;
 
 /// Arguments of `evenkeel bench large`.
 #[derive(Args, Clone, Debug)]
@@ -48,6 +53,9 @@ pub struct LargeArguments {
     /// Puts per second during the restarts and the replacement.
     #[arg(long, value_name = "RATE", default_value_t = 500, value_parser = value_parser!(u32).range(10..=1_000_000))]
     rate: u32,
+    /// Measure the capacity first, write at a third of it, and fail if any attempt fails.
+    #[arg(long, conflicts_with = "rate")]
+    third_of_capacity: bool,
     /// How long each node stays down in the rolling restart.
     #[arg(long, value_name = "SECONDS", default_value_t = 20, value_parser = value_parser!(u64).range(..=3600))]
     down_seconds: u64,
@@ -63,6 +71,8 @@ struct Plan {
     shape: Shape,
     memory_bytes: u64,
     rate: u32,
+    /// Set if the rate follows from the measured capacity instead.
+    capacity_step: Option<Duration>,
     downtime: Duration,
 }
 
@@ -108,7 +118,9 @@ impl Plan {
         let memory_mib =
             memory_mib.unwrap_or((shape.bytes() as u64 / DATA_TO_MEMORY / MIB).max(MEMORY_MIB_MIN));
         let downtime = Duration::from_secs(down_seconds);
-        Ok(Plan { shape, memory_bytes: memory_mib * MIB, rate: arguments.rate, downtime })
+        let step = if arguments.quick { QUICK_CAPACITY_STEP } else { CAPACITY_STEP };
+        let capacity_step = arguments.third_of_capacity.then_some(step);
+        Ok(Plan { shape, memory_bytes: memory_mib * MIB, rate: arguments.rate, capacity_step, downtime })
     }
 
     /// The node sizes its memtables and cache from the budget, and scrubs as usual.
@@ -143,10 +155,17 @@ impl Plan {
         progress(cluster, &format!("loading {} items", self.shape.items));
         let table = Table::load(client, TABLE, self.shape).await?;
         cluster.wait_until_healthy(client).await?;
+        let (load_time, mut capacity) = (began.elapsed(), None);
+        if let Some(step) = self.capacity_step {
+            progress(cluster, "measuring the capacity");
+            capacity = Some(self.capacity(&table, step).await?);
+            cluster.wait_until_healthy(client).await?;
+        }
+        let rate = capacity.map_or(self.rate, |capacity| (capacity / 3).max(1));
         // The load runs at saturation, where rejections are expected.
-        table.failures.set(0);
+        table.failures.take();
         let (loaded, writes) = (Instant::now(), Writes::default());
-        let writers = try_join_all((0..IN_FLIGHT).map(|writer| self.write(&table, writer, &writes)));
+        let writers = try_join_all((0..IN_FLIGHT).map(|writer| self.write(&table, writer, rate, &writes)));
         let operate = async {
             let durations = self.restart_and_replace(cluster, client).await;
             writes.is_over.set(true);
@@ -155,7 +174,9 @@ impl Plan {
         let (_, durations) = tokio::try_join!(writers, operate)?;
         let (puts, seconds) = (writes.acknowledged.get() as f64, loaded.elapsed().as_secs_f64());
         // The final read runs at saturation too.
-        let failures = table.failures.get();
+        let failures = table.failures.take();
+        failures.lines().for_each(|line| eprintln!("{line}"));
+        let failed = count("requests that failed and were repeated", failures.total());
         progress(cluster, "reading all items and comparing the replicas");
         table.check_all().await?;
         // A periodic comparison may have found and repaired a difference already.
@@ -166,21 +187,40 @@ impl Plan {
             count("data per node, GB", self.shape.bytes() / GB),
             count("ratio of data to the memory budget", self.shape.bytes() / self.memory_bytes as f64),
             count("page file per byte of data", cluster.page_file_bytes(1)? / self.shape.bytes()),
-            count("load, s", (loaded - began).as_secs_f64()),
+            count("load, s", load_time.as_secs_f64()),
         ];
         counts.extend(durations);
         counts.extend([
             count("puts acknowledged meanwhile", puts).at_least(1),
             count("puts per second", puts / seconds),
             count("longest get and put, ms", writes.longest.get().as_secs_f64() * 1000.0),
-            count("requests that failed and were repeated", failures),
+            if capacity.is_some() { failed.at_most(0) } else { failed },
             count("acknowledged writes lost", table.mismatches.get()).at_most(0),
             count("replicas that differ", differing).at_most(0),
             count("peak resident memory of a node, MiB", mib(cluster.resident_bytes_max()))
                 .at_least(1)
                 .at_most(mib(self.memory_bytes)),
         ]);
+        counts.extend(failures.counts());
+        counts.extend(capacity.map(|capacity| count("capacity, puts per second", capacity)));
         Ok(counts)
+    }
+
+    /// Puts per second in a closed loop. Takes three steps: the memtables fill, puts are counted, and flushes catch up.
+    async fn capacity(&self, table: &Table, step: Duration) -> Result<u32, BenchError> {
+        let writes = Writes::default();
+        let writers =
+            try_join_all((0..IN_FLIGHT).map(|writer| self.write(table, writer, SATURATING_RATE, &writes)));
+        let measure = async {
+            sleep(step).await;
+            writes.acknowledged.set(0);
+            sleep(step).await;
+            writes.is_over.set(true);
+            Ok(writes.acknowledged.get() / step.as_secs())
+        };
+        let (_, per_second) = tokio::try_join!(writers, measure)?;
+        sleep(step).await;
+        Ok(per_second as u32)
     }
 
     async fn restart_and_replace(&self, cluster: &mut Cluster, client: &Client) -> Counts {
@@ -204,11 +244,11 @@ impl Plan {
     }
 
     /// Overwrites random items of one residue class. Reads each first, or the overwrite would hide a lost write.
-    async fn write(&self, table: &Table, writer: u32, writes: &Writes) -> Result<(), BenchError> {
-        let gap = Duration::from_secs(1) / self.rate;
+    async fn write(&self, table: &Table, writer: u32, rate: u32, writes: &Writes) -> Result<(), BenchError> {
+        let gap = Duration::from_secs(1) / rate;
         let mut ticks = interval_at((Instant::now() + gap * writer).into(), gap * IN_FLIGHT);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let mut random = Random(writer.into());
+        let mut random = Random(u64::from(rate) << 32 | u64::from(writer));
         while !writes.is_over.get() {
             ticks.tick().await;
             let number = random.below((self.shape.items / IN_FLIGHT).into()) as u32 * IN_FLIGHT + writer;

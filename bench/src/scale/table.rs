@@ -1,11 +1,12 @@
 //! A table of numbered items, with the last acknowledged version of each.
 
+use super::failures::Failures;
 use crate::error::{BenchError, InPhase};
 use crate::items::{self, Template, Versions};
 use crate::tables;
 use evenkeel_client::{Client, Consistency, CreateTable, TableRow, Throughput};
 use futures_util::future::try_join_all;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -37,7 +38,7 @@ pub struct Table {
     /// All item numbers. Writing or reading them in this order touches each leaf once.
     pub key_order: Vec<u32>,
     /// Requests that failed despite the client's retries, and were sent again.
-    pub failures: Cell<u32>,
+    pub failures: RefCell<Failures>,
     /// Reads that did not return the last acknowledged version.
     pub mismatches: Cell<u32>,
 }
@@ -73,7 +74,7 @@ impl Table {
             template: items::encoded_item_of(item_bytes as usize),
             versions: Versions::of(items),
             key_order: sort.await.phase("load")?,
-            failures: Cell::new(0),
+            failures: RefCell::default(),
             mismatches: Cell::new(0),
         })
     }
@@ -134,7 +135,9 @@ impl Table {
         let began = Instant::now();
         loop {
             match request().await {
-                Err(_) if began.elapsed() < RETRY_TIMEOUT => self.failures.update(|count| count + 1),
+                Err(error) if began.elapsed() < RETRY_TIMEOUT => {
+                    self.failures.borrow_mut().add(phase, &error)
+                }
                 result => return result.phase(phase),
             }
             sleep(RETRY_INTERVAL).await;
@@ -160,7 +163,6 @@ pub async fn for_each(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::cell::RefCell;
 
     #[tokio::test]
     async fn workers_visit_every_number_once() {
