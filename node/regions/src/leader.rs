@@ -33,7 +33,7 @@ impl<R> Core<R> {
         let mut regions = self.regions.borrow_mut();
         regions.retain(|_, limits| limits.strong_count() > 0);
         regions.get(region).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let limits = Rc::new(RegionLimits::new());
+            let limits = Rc::new(RegionLimits::new(self.environment.sender_bytes()));
             regions.insert(region.to_owned(), Rc::downgrade(&limits));
             limits
         })

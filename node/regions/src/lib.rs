@@ -30,7 +30,7 @@ mod verifier;
 
 pub use handlers::RequestError;
 pub use leader::{Leader, Replicator};
-pub use remote::{CallError, Environment, Reply};
+pub use remote::{CallError, Environment, Reply, SENDER_BYTES_MAX};
 
 use evenkeel_host::histogram::Histogram;
 use std::cell::Cell;

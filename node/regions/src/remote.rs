@@ -15,6 +15,8 @@ const RESYNC_BYTES: usize = 4 << 20;
 const PROBE_BYTES: usize = 1 << 20;
 /// Pages that are being compared.
 const VERIFY_BYTES: usize = 4 << 20;
+/// All of these at their full size. With less memory they shrink in proportion.
+pub const SENDER_BYTES_MAX: usize = FEED_BYTES + RESYNC_BYTES + PROBE_BYTES + VERIFY_BYTES;
 
 /// The future of another region's response.
 pub type Reply<'a> = Pin<Box<dyn Future<Output = Result<Frame, CallError>> + 'a>>;
@@ -26,6 +28,11 @@ pub trait Environment {
 
     /// The current settings.
     fn settings(&self) -> Settings;
+
+    /// The core's memory for batches to one region.
+    fn sender_bytes(&self) -> usize {
+        SENDER_BYTES_MAX
+    }
 }
 
 /// Why a call to another region failed. It may have had its effect.
@@ -51,12 +58,13 @@ pub(crate) struct RegionLimits {
 }
 
 impl RegionLimits {
-    pub fn new() -> RegionLimits {
+    pub fn new(sender_bytes: usize) -> RegionLimits {
+        let share = |full_bytes| Budget::new(full_bytes * sender_bytes / SENDER_BYTES_MAX);
         RegionLimits {
-            feed: Budget::new(FEED_BYTES),
-            resync: Budget::new(RESYNC_BYTES),
-            probes: Budget::new(PROBE_BYTES),
-            verify: Budget::new(VERIFY_BYTES),
+            feed: share(FEED_BYTES),
+            resync: share(RESYNC_BYTES),
+            probes: share(PROBE_BYTES),
+            verify: share(VERIFY_BYTES),
             resync_rate: Pacer::new(),
             verify_rate: Pacer::new(),
         }

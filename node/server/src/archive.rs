@@ -4,7 +4,7 @@
 //! proxy to it.
 
 use crate::config::{ArchiveMode, ArchiveSection, NodeConfig};
-use evenkeel_archive::limits::{FRESH_BYTES_MAX, KEPT_BYTES_MAX};
+use evenkeel_archive::limits::FRESH_BYTES_MAX;
 use evenkeel_archive::{StoreLimits, StoreProxy, names, store_proxy};
 use evenkeel_archive_encryption::{ArchiveKeys, EncryptedStore, Keyring, ScratchStore};
 use evenkeel_driver::write_file;
@@ -80,7 +80,7 @@ impl ArchiveThread {
             cluster,
             store_proxy: store_proxy.clone(),
             every,
-            kept_bytes: KEPT_BYTES_MAX,
+            kept_bytes: config.buffers().archive_bytes,
             fresh_bytes: FRESH_BYTES_MAX,
             attachment: attachment.clone(),
         };

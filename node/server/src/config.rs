@@ -23,6 +23,7 @@ use evenkeel_storage::limits::SEGMENT_BYTES_MIN;
 use evenkeel_wire::message::NodeAddress;
 pub use regions::RegionsSection;
 use serde::{Deserialize, Serialize};
+pub use sizing::LocalMemory;
 pub(crate) use sizing::client_connections_for;
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;

@@ -85,9 +85,9 @@ const NODE: &[Key] = &[
         "memory_bytes",
         ValueKind::Number,
         "\"auto\"",
-        "Memory of the node, or \"auto\" for that of the machine or cgroup. Memtables and page caches get 72 \
-         % of it. If omitted, it is \"auto\" unless the node's `shards` is set; then each shard takes at most \
-         2 GiB.",
+        "Memory of the node, or \"auto\" for that of the machine or cgroup. Memtables and page caches get up \
+         to 72 % of it. If omitted, it is \"auto\" unless the node's `shards` is set; then each shard takes \
+         at most 2 GiB.",
     ),
     Key::optional(
         "client_connections_max",

@@ -156,6 +156,7 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
         config.archive.as_ref().map(|section| ArchiveThread::start(&config, section)).transpose()?;
     let (mut node, names) =
         (NodeState::new(random(), config.own().shards, &settings(&config)), Arc::<DnsCache>::default());
+    node.settings.size_region_buffers(config.buffers().regions);
     node.trust = trust;
     node.commit = config.commit;
     let config = Arc::new(config);

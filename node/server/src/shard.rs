@@ -138,7 +138,7 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     let settings = plan.node.settings.clone();
     let defaults = CoreConfig::new(place, links.clone());
     let config = CoreConfig {
-        transfers_max: plan.config.transfers_max().unwrap_or(defaults.transfers_max),
+        transfers_max: plan.config.buffers().transfers_max.unwrap_or(defaults.transfers_max),
         snapshot_bytes_per_second: Rc::new(move || settings.snapshot_bytes_per_second()),
         verifier: archive.verifier(),
         epoch: plan.storage().epoch,

@@ -12,6 +12,8 @@ mod inbound;
 mod outbound;
 mod trust;
 
+pub use budget::RegionBuffers;
+
 use crate::service::Service;
 use crate::transport::{Encoder, refusal_text};
 use budget::Budget;

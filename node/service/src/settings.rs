@@ -1,8 +1,9 @@
 //! A node's reloadable settings, as its shards read them.
 
 use crate::RegionSettings;
+use crate::gateway::RegionBuffers;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 /// The values of the reloadable configuration keys.
@@ -46,6 +47,7 @@ pub struct LiveSettings {
     partition_bytes_max: AtomicU64,
     reference_bytes_per_second: AtomicU64,
     regions: RwLock<RegionSettings>,
+    region_buffers: OnceLock<RegionBuffers>,
     throttles: AtomicBool,
     partition_units: AtomicU32,
     metadata: Mutex<Arc<[String]>>,
@@ -117,6 +119,15 @@ impl LiveSettings {
     /// The limits of replication between regions.
     pub fn regions(&self) -> RegionSettings {
         *self.regions.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sizes the buffers for other regions, before the shards start.
+    pub fn size_region_buffers(&self, buffers: RegionBuffers) {
+        self.region_buffers.set(buffers).expect("buffers are sized once");
+    }
+
+    pub(crate) fn region_buffers(&self) -> RegionBuffers {
+        self.region_buffers.get().copied().unwrap_or(RegionBuffers::MAX)
     }
 
     /// Whether requests over a limit are throttled.

@@ -1,7 +1,11 @@
 //! Derives omitted sizes from the machine that the node runs on: shards, memory budgets and the connection limit.
+//!
+//! Only this module divides memory, for `evenkeel node` and `evenkeel dev` alike.
 
 use super::{ConfigError, NodeConfig, NodeEntry, TABLE_BYTES_MIN};
+use evenkeel_archive::limits::KEPT_BYTES_MAX;
 use evenkeel_driver::{Topology, memory_share_bytes};
+use evenkeel_node_service::gateway::RegionBuffers;
 use evenkeel_process::aliases::is_set;
 use evenkeel_process::at;
 use evenkeel_process::config::{fault, number_or_auto};
@@ -15,10 +19,22 @@ const MEMORY_AUTO: u64 = u64::MAX;
 const MEMORY_BYTES_UNKNOWN: u64 = 8 << 30;
 /// The part of memory for memtables and page caches. The rest is for connections, buffers and a router.
 const STORAGE_PERCENT: u64 = 72;
-/// The least rest for a shard's buffers, and for the process's code. It matters below 320 MiB per shard.
+/// A shard's WAL frames, flush buffers, link queues, snapshot windows and allocator slack. Their limits follow from the
+/// largest message and are not reached together, so this is an allowance and not their sum.
 const SHARD_OVERHEAD_BYTES: u64 = 64 << 20;
+/// A shard's requests that wait for admission.
+const ADMISSION_QUEUE_BYTES: u64 = 8 << 20;
+/// Code, stacks and monitoring samples.
 const PROCESS_OVERHEAD_BYTES: u64 = 24 << 20;
-/// Memtables get 1/N of that part. The cache gets more, because its inner pages grow with the data.
+/// These buffers get 1/N of a shard's memory, up to their full size.
+const REGION_SENDER_DIVISOR: u64 = 32;
+const GATEWAY_DIVISOR: u64 = 16;
+const ARCHIVE_DIVISOR: u64 = 32;
+/// With less, the archiver would upload many small objects.
+const ARCHIVE_BYTES_MIN: usize = 4 << 20;
+/// The router of a local cluster gets 1/N of all memory.
+const LOCAL_ROUTER_DIVISOR: u64 = 16;
+/// Memtables get 1/N of the part for storage. The cache gets more, because its inner pages grow with the data.
 const MEMTABLE_DIVISOR: u64 = 4;
 /// Client connections may use 1/N of memory.
 const CONNECTION_DIVISOR: u64 = 8;
@@ -39,6 +55,77 @@ pub(super) struct Resources {
     machine_bytes: u64,
     /// The shard count of a formatted node.
     stored_shards: Option<u16>,
+}
+
+/// The limits of a shard's buffers that scale with its memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Buffers {
+    pub regions: RegionBuffers,
+    /// WAL records that await upload.
+    pub archive_bytes: usize,
+    /// The limit on concurrent incoming snapshots, if memory is too small for the default.
+    pub transfers_max: Option<usize>,
+}
+
+impl Buffers {
+    fn of(shard_bytes: u64) -> Buffers {
+        let part = |divisor: u64, min: usize, max: usize| {
+            (shard_bytes / divisor).clamp(min as u64, max as u64) as usize
+        };
+        let (min, max) = (RegionBuffers::MIN, RegionBuffers::MAX);
+        Buffers {
+            regions: RegionBuffers {
+                sender_bytes: part(REGION_SENDER_DIVISOR, min.sender_bytes, max.sender_bytes),
+                gateway_bytes: part(GATEWAY_DIVISOR, min.gateway_bytes, max.gateway_bytes),
+            },
+            archive_bytes: part(ARCHIVE_DIVISOR, ARCHIVE_BYTES_MIN, KEPT_BYTES_MAX),
+            transfers_max: (shard_bytes < SMALL_SHARD_BYTES).then_some(SMALL_SHARD_TRANSFERS_MAX),
+        }
+    }
+
+    /// Their memory while one region's backlog drains. The archiver keeps as much again for reuse.
+    fn bytes(self) -> u64 {
+        (self.regions.sender_bytes + self.regions.gateway_bytes + 2 * self.archive_bytes) as u64
+    }
+}
+
+/// What the buffers leave for the memtables and page cache of one of a node's shards.
+fn storage_bytes(shard_bytes: u64, shards: u64) -> u64 {
+    let fixed = SHARD_OVERHEAD_BYTES + ADMISSION_QUEUE_BYTES + PROCESS_OVERHEAD_BYTES / shards;
+    let rest = shard_bytes.saturating_sub(fixed + Buffers::of(shard_bytes).bytes());
+    rest.min(shard_bytes / 100 * STORAGE_PERCENT)
+}
+
+/// One budget, divided among the nodes and the router of a local cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct LocalMemory {
+    /// The router's `http.answer_bytes_max`.
+    pub router_bytes: u64,
+    /// Each node's `node.memory_bytes`.
+    pub node_bytes: u64,
+    /// Each shard's memtables.
+    pub memtable_bytes: u64,
+    /// Each shard's page cache.
+    pub cache_bytes: u64,
+    /// The least budget that holds the smallest memtables and caches.
+    pub total_bytes_min: u64,
+}
+
+impl LocalMemory {
+    /// Divides `total_bytes` for `nodes` nodes of `shards` shards each.
+    pub fn divide(total_bytes: u64, nodes: u64, shards: u64) -> LocalMemory {
+        let router_bytes = total_bytes / LOCAL_ROUTER_DIVISOR;
+        let shard_bytes = ((total_bytes - router_bytes) / (nodes * shards)).max(SHARD_BYTES_MIN);
+        // A local cluster has few inner pages to cache, and is loaded in bursts.
+        let half = (storage_bytes(shard_bytes, shards) / 2).max(TABLE_BYTES_MIN);
+        LocalMemory {
+            router_bytes,
+            node_bytes: shard_bytes * shards,
+            memtable_bytes: half,
+            cache_bytes: half,
+            total_bytes_min: nodes * shards * 2 * TABLE_BYTES_MIN,
+        }
+    }
 }
 
 /// Reads `node.memory_bytes`.
@@ -73,10 +160,9 @@ impl NodeConfig {
         if share.cpu_count() < self.own().shards.into() { machine } else { share }
     }
 
-    /// The limit on a shard's concurrent incoming snapshots, if its memory is too small for the default.
-    pub(crate) fn transfers_max(&self) -> Option<usize> {
-        let shard_bytes = self.node.memory_bytes? / u64::from(self.own().shards);
-        (shard_bytes < SMALL_SHARD_BYTES).then_some(SMALL_SHARD_TRANSFERS_MAX)
+    /// The limits of each shard's buffers. Without `node.memory_bytes` they have their full size.
+    pub(crate) fn buffers(&self) -> Buffers {
+        Buffers::of(self.node.memory_bytes.unwrap_or(u64::MAX) / u64::from(self.own().shards))
     }
 
     pub(super) fn resources(&self) -> Resources {
@@ -115,8 +201,7 @@ impl NodeConfig {
             storage.page_cache_bytes = cache.unwrap_or(storage.page_cache_bytes.min(most));
             return Ok(());
         }
-        let overhead = SHARD_OVERHEAD_BYTES + PROCESS_OVERHEAD_BYTES / shards;
-        let budget = (shard_bytes / 100 * STORAGE_PERCENT).min(shard_bytes.saturating_sub(overhead));
+        let budget = storage_bytes(shard_bytes, shards);
         let rest = |used: u64| budget.saturating_sub(used).max(TABLE_BYTES_MIN);
         // The fixed default is also the maximum: a larger memtable would outgrow the WAL and lengthen recovery.
         let wanted = cache.map_or(budget / MEMTABLE_DIVISOR, rest);
@@ -172,8 +257,8 @@ mod tests {
             ("", "", 256_u64 << 30),
             (AUTO, "shards = 2", 256 << 30),
             ("storage.memtable_bytes_max = 16777216", "", 256 << 30),
-            ("node.memory_bytes = 335544320", "shards = 1", 320 << 20),
-            ("node.memory_bytes = 1073741824\nstorage.page_cache_bytes = 1048576", "", 1 << 30),
+            ("node.memory_bytes = 805306368", "shards = 1", 768 << 20),
+            ("node.memory_bytes = 1073741824\nstorage.page_cache_bytes = 1048576", "shards = 1", 1 << 30),
         ] {
             let used = fitted(settings, entry, machine(64, 256)).unwrap().needs().memory_bytes;
             assert!((70..=72).contains(&(used * 100 / bytes)), "{settings}: {used}");
@@ -183,8 +268,34 @@ mod tests {
     #[test]
     fn a_small_node_keeps_memory_for_buffers_and_code() {
         let config = fitted("node.memory_bytes = 134217728", "", machine(2, 8)).unwrap();
-        assert_eq!((config.needs().memory_bytes, config.transfers_max()), (40 << 20, Some(4)));
-        assert_eq!(fitted(AUTO, "", machine(2, 8)).unwrap().transfers_max(), None);
+        assert_eq!((config.needs().memory_bytes, config.buffers().transfers_max), (32 << 20, Some(4)));
+        assert_eq!(fitted(AUTO, "", machine(2, 8)).unwrap().buffers().transfers_max, None);
+    }
+
+    #[test]
+    fn storage_and_buffers_fit_in_the_budget() {
+        let fixed = SHARD_OVERHEAD_BYTES + ADMISSION_QUEUE_BYTES + PROCESS_OVERHEAD_BYTES;
+        for bytes in [160_u64, 256, 512, 1024, 8192].map(|mib| mib << 20) {
+            let config =
+                fitted(&format!("node.memory_bytes = {bytes}"), "shards = 1", machine(2, 8)).unwrap();
+            assert!(config.needs().memory_bytes + config.buffers().bytes() + fixed <= bytes, "{bytes}");
+        }
+        let full =
+            Buffers { regions: RegionBuffers::MAX, archive_bytes: KEPT_BYTES_MAX, transfers_max: None };
+        assert_eq!(
+            [Buffers::of(1 << 30), fitted("", "shards = 8", machine(8, 1)).unwrap().buffers()],
+            [full; 2]
+        );
+    }
+
+    #[test]
+    fn a_local_node_gets_as_much_storage_as_a_server_with_its_memory() {
+        for mib in [192, 768, 1536, 16_384] {
+            let local = LocalMemory::divide(mib << 20, 3, 2);
+            let setting = format!("node.memory_bytes = {}", local.node_bytes);
+            let server = fitted(&setting, "shards = 2", machine(2, 8)).unwrap().storage;
+            assert_eq!((server.table_bytes_max + server.page_cache_bytes) / 2, local.memtable_bytes, "{mib}");
+        }
     }
 
     #[test]

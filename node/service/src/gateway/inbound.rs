@@ -31,7 +31,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let call = Call::read(&request.call, &envelope);
         drop(envelope);
         check_size(&call.request)?;
-        let _reservation = self.gateway.inbound.reserve(&region, &call)?;
+        let _reservation =
+            self.gateway.inbound.reserve(&region, &call, self.node.settings.region_buffers())?;
         let pairings = self.pairings_for(&region, call.table.as_deref()).await;
         let is_removed =
             self.pairings().is_some_and(|known| known.removed.iter().any(|former| former.cluster == from));

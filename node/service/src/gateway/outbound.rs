@@ -86,7 +86,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         call: Call,
         addresses: Vec<String>,
     ) -> Result<PendingResult, RegionError> {
-        let reservation = self.gateway.outbound.reserve(&call.region, &call)?;
+        let reservation =
+            self.gateway.outbound.reserve(&call.region, &call, self.node.settings.region_buffers())?;
         let (service, (sender, result)) = (Rc::clone(self), oneshot::channel());
         self.spawn_gateway_task(async move {
             let (service, call) = (&service, &call);

@@ -52,6 +52,10 @@ impl<D: Disk, R: Runtime> Environment for RegionClient<D, R> {
     fn settings(&self) -> Settings {
         self.1.regions()
     }
+
+    fn sender_bytes(&self) -> usize {
+        self.1.region_buffers().sender_bytes
+    }
 }
 
 fn refusal(response: &Frame) -> Option<(RefusalCode, &str)> {
