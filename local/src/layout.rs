@@ -11,8 +11,8 @@ use evenkeel_driver::{Requirements, make_directory, write_file};
 use evenkeel_keys::EncryptionSection;
 use evenkeel_node::NodeConfig;
 use evenkeel_node::config::{
-    AdmissionSection, ArchiveMode, ArchiveSection, ClusterSection, LogFormat, NodeEntry, NodeSection,
-    StorageSection, TlsSection, replace_after_default,
+    AdmissionSection, ArchiveMode, ArchiveSection, ClusterSection, LocalMemory, LogFormat, NodeEntry,
+    NodeSection, StorageSection, TlsSection, replace_after_default,
 };
 use evenkeel_process::documented;
 use evenkeel_process::keys::Section;
@@ -42,14 +42,6 @@ pub const PORTS: std::ops::Range<u16> = 10_000..30_000;
 pub const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// Segments small enough that a fresh cluster is ready within a second.
 const WAL_SEGMENT_BYTES: u64 = 8 << 20;
-/// Minimum memory per shard.
-const SHARD_MEMORY_BYTES_MIN: u64 = 32 << 20;
-/// Reserved per shard for its buffers and the log entries that it retains for followers.
-const SHARD_OVERHEAD_BYTES: u64 = 64 << 20;
-/// A further 1/N of memory is reserved for routers, connections and code.
-const OVERHEAD_DIVISOR: u64 = 8;
-/// 1/N of all memory buffers responses that clients have not read yet: half of that reserve.
-const ANSWERS_PART: usize = 16;
 /// WAL space per shard.
 const WAL_BYTES_MAX: u64 = 512 << 20;
 /// Replicas of partition 0, given enough zones.
@@ -92,6 +84,13 @@ impl StoredSettings {
 }
 
 impl LocalConfig {
+    /// The shares of `memory_mib`.
+    pub(crate) fn memory(&self) -> LocalMemory {
+        let nodes = self.nodes.unwrap_or(NODES_DEFAULT);
+        let shards = self.cores_per_node.unwrap_or(CORES_PER_NODE_DEFAULT);
+        LocalMemory::divide(u64::from(self.memory_mib) << 20, nodes.into(), shards.into())
+    }
+
     /// The cluster's resource requirements, unless its directory was created with non-default counts.
     pub fn needs(&self) -> Requirements {
         let nodes = self.nodes.unwrap_or(NODES_DEFAULT);
@@ -352,22 +351,17 @@ fn directory_url(path: &Path) -> String {
 }
 
 /// The budgets of each shard.
-pub fn storage_section(memory_mib: u32, made: &StoredSettings) -> Result<StorageSection, LocalError> {
-    let shards = u64::from(made.nodes) * u64::from(made.cores_per_node);
-    let of_shard = (u64::from(memory_mib) << 20) / shards;
-    if of_shard < SHARD_MEMORY_BYTES_MIN {
-        return Err(LocalError::Memory {
-            mib: memory_mib,
-            least_mib: (shards * SHARD_MEMORY_BYTES_MIN) >> 20,
-        });
+pub fn storage_section(config: &LocalConfig) -> Result<StorageSection, LocalError> {
+    let memory = config.memory();
+    let (mib, least_mib) = (config.memory_mib, memory.total_bytes_min >> 20);
+    if u64::from(mib) < least_mib {
+        return Err(LocalError::Memory { mib, least_mib });
     }
-    let overhead = (SHARD_OVERHEAD_BYTES + of_shard / OVERHEAD_DIVISOR).min(of_shard / 2);
-    let half = (of_shard - overhead).max(SHARD_MEMORY_BYTES_MIN) / 2;
     Ok(StorageSection {
         wal_segment_bytes: WAL_SEGMENT_BYTES,
         wal_bytes_max: WAL_BYTES_MAX,
-        table_bytes_max: half,
-        page_cache_bytes: half,
+        table_bytes_max: memory.memtable_bytes,
+        page_cache_bytes: memory.cache_bytes,
         ..StorageSection::default()
     })
 }
@@ -427,7 +421,7 @@ fn router_config(config: &LocalConfig, made: &StoredSettings, entries: &[NodeEnt
             connections_max: router::connections_default(),
             idle_timeout_seconds: None,
             shutdown_delay_seconds: None,
-            answer_bytes_max: ((config.memory_mib as usize) << 20) / ANSWERS_PART,
+            answer_bytes_max: config.memory().router_bytes as usize,
             accept_without_effect: config.accept_without_effect,
             trace_every: 0,
             tls: None,
@@ -520,21 +514,14 @@ mod tests {
 
     #[test]
     fn memtables_and_caches_leave_memory_for_overhead() {
-        let made = StoredSettings {
-            cluster: String::new(),
-            nodes: 3,
-            zones: None,
-            cores_per_node: 1,
-            formed: false,
-            encryption: None,
-        };
-        let storage_mib = |mib| {
-            let storage = storage_section(mib, &made).ok()?;
+        let storage_mib = |memory_mib| {
+            let storage =
+                storage_section(&LocalConfig { memory_mib, ..LocalConfig::measured(PathBuf::new()) }).ok()?;
             Some((3 * (storage.table_bytes_max + storage.page_cache_bytes)) >> 20)
         };
         assert_eq!(
             [95, 96, 384, 768, 1536].map(storage_mib),
-            [None, Some(96), Some(192), Some(480), Some(1152)]
+            [None, Some(96), Some(96), Some(319), Some(927)]
         );
     }
 

@@ -119,6 +119,8 @@ pub struct LocalConfig {
     pub legacy_metrics: bool,
     /// The commit of the running binary, if known.
     pub commit: Option<&'static str>,
+    /// Called once native clients are served. The routers open their ports when it returns.
+    pub before_routers: Arc<dyn Fn() -> Result<(), LocalError> + Send + Sync>,
     /// Set to cancel startup.
     pub given_up: Arc<AtomicBool>,
 }
@@ -165,6 +167,7 @@ impl LocalConfig {
             legacy_metrics: true,
             metrics: Arc::new(String::new),
             commit: None,
+            before_routers: Arc::new(|| Ok(())),
             given_up: Arc::default(),
         }
     }
@@ -349,7 +352,8 @@ impl LocalCluster {
         if !key_file.exists() {
             SealingKey::create(&key_file)?;
         }
-        let storage = layout::storage_section(config.memory_mib, &made)?;
+        (config.nodes, config.cores_per_node) = (Some(made.nodes), Some(made.cores_per_node));
+        let storage = layout::storage_section(&config)?;
         config.io_backend = fallback::choose_backend(config.io_backend, &config.data);
         let needs = config.needs();
         let memory = |bytes| diagnostics::memory(bytes, needs.memory_bytes, needs.memory_settings);
@@ -408,6 +412,13 @@ impl LocalCluster {
         }
     }
 
+    /// Begins a graceful restart of the first router, if it is a process.
+    pub fn restart_router(&self) {
+        if let Components::Processes { others, .. } = &self.parts {
+            processes::restart(others, &routers::name(1));
+        }
+    }
+
     /// How many nodes run.
     pub fn node_count(&self) -> usize {
         self.node_count
@@ -448,22 +459,28 @@ fn start_processes(
     let entries = former.map_or_else(|| layout::choose_entries(&made, config.metadata_servers), Ok)?;
     layout::write_nodes(config, &made, &entries, storage)?;
     let mut programs = programs(config, made.nodes);
-    let others = programs.split_off(entries.len());
+    let mut servers = programs.split_off(entries.len());
+    let router_programs = servers.split_off(config.metadata_servers.into());
     let waiting = StartupNotice::until("the nodes have replayed their WALs");
     let goes_on = |missing: &[usize]| made.formed && have_catalogue(&entries, missing);
     let nodes = processes::start(programs, goes_on, &config.given_up)?;
     drop(waiting);
+    let mut others = Vec::new();
     let starting = layout::formed(config, &mut made, &entries, storage).and_then(|()| {
         // A restarted router must keep its address.
         let addresses = routers::addresses(config)?;
         layout::write_clients(config, &made, &entries, &addresses)?;
         metadata::write(config, &made, &entries)?;
         await_catalogue(config, &entries, std::future::pending())?;
-        Ok((addresses, processes::start(others, |_| false, &config.given_up)?))
+        others = processes::start(servers, |_| false, &config.given_up)?;
+        (config.before_routers)()?;
+        others.extend(processes::start(router_programs, |_| false, &config.given_up)?);
+        Ok(addresses)
     });
     match starting {
-        Ok((addresses, others)) => Ok((addresses, Components::Processes { nodes, others })),
+        Ok(addresses) => Ok((addresses, Components::Processes { nodes, others })),
         Err(error) => {
+            processes::stop(others);
             processes::stop(nodes);
             Err(error)
         }

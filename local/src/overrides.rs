@@ -10,7 +10,9 @@ impl LocalConfig {
     /// The environment variables for a process that runs this subcommand.
     pub(crate) fn environment(&self, command: &str) -> Vec<(OsString, OsString)> {
         let is_auto = self.io_backend == IoBackend::Auto;
+        let node_bytes = self.memory().node_bytes.to_string();
         let settings = [
+            ("node", true, "node.memory_bytes", node_bytes.as_str()),
             ("node", is_auto, "node.io_backend", "auto"),
             ("node", self.sparse_files, "storage.sparse_files", "true"),
             ("metadata", is_auto, "metadata.io_backend", "auto"),

@@ -103,6 +103,8 @@ pub struct SupervisedProcess {
 struct Input {
     held: Option<ChildStdin>,
     stopping: bool,
+    /// Whether the next exit was requested by [`restart`].
+    restarting: bool,
 }
 
 /// Starts processes and waits until all are ready. If some exit first, `goes_on` gets their indexes and decides whether
@@ -162,6 +164,15 @@ pub fn keep_away(watched: &[SupervisedProcess], pid_file: &Path) {
     }
 }
 
+/// Stops the process with this name gracefully. Its supervisor starts it again at once.
+pub fn restart(watched: &[SupervisedProcess], name: &str) {
+    for process in watched.iter().filter(|process| process.name == name) {
+        let mut input = lock(&process.input);
+        input.restarting = true;
+        input.held = None;
+    }
+}
+
 /// Stops processes gracefully and concurrently.
 pub fn stop(watched: Vec<SupervisedProcess>) {
     for process in &watched {
@@ -210,6 +221,9 @@ fn run_until_stopped(
         let ended = run_once(program, input, &mut ready);
         if lock(input).stopping {
             return;
+        }
+        if std::mem::take(&mut lock(input).restarting) && ended.as_ref().is_ok_and(ExitStatus::success) {
+            continue;
         }
         let is_removed = ended.as_ref().is_ok_and(|status| status.code() == Some(i32::from(REMOVED_STATUS)));
         let reason = match ended {

@@ -74,6 +74,7 @@ impl Threads {
         let files = layout::write_clients(config, &made, entries, &addresses)?;
         await_catalogue(config, entries, any_ended(&mut self.nodes))?;
         self.metadata = metadata::start(config, &metadata::write(config, &made, entries)?)?;
+        (config.before_routers)()?;
         self.routers = routers::start(config, &files)?;
         Ok(())
     }

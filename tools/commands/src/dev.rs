@@ -216,6 +216,7 @@ impl DevArguments {
             routers: 1,
             metrics,
             legacy_metrics: !self.no_legacy_metrics,
+            before_routers: Arc::new(|| Ok(())),
             given_up: Arc::default(),
         })
     }
@@ -254,6 +255,10 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
             config.data = directory.data();
         }
         let (data, region) = (config.data.clone(), config.region.clone());
+        if is_supervised {
+            let (is_paired, given_up) = (signals.has_input.clone(), config.given_up.clone());
+            config.before_routers = Arc::new(move || regions::await_pairing(&is_paired, &given_up));
+        }
         let given_up = config.given_up.clone();
         let mut cluster = match signals.while_starting(given_up, || LocalCluster::start(config)).await? {
             (Ok(cluster), false) => cluster,

@@ -11,6 +11,8 @@ pub struct StopSignals {
     terminate: Signal,
     /// Never fires for an unsupervised process.
     input: Option<tokio::sync::oneshot::Receiver<()>>,
+    /// Set once the supervisor has written to stdin.
+    pub has_input: Arc<AtomicBool>,
 }
 
 impl StopSignals {
@@ -20,6 +22,7 @@ impl StopSignals {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
             input: None,
+            has_input: Arc::default(),
         })
     }
 
@@ -28,10 +31,13 @@ impl StopSignals {
     pub fn and_end_of_input(mut self, attached: bool) -> StopSignals {
         if attached {
             let (end, ended) = tokio::sync::oneshot::channel();
+            let has_input = self.has_input.clone();
             // Reading blocks for as long as the process runs, so the thread is never waited for.
             std::thread::spawn(move || {
                 let mut rest = [0; 64];
-                while matches!(io::stdin().read(&mut rest), Ok(bytes) if bytes > 0) {}
+                while matches!(io::stdin().read(&mut rest), Ok(bytes) if bytes > 0) {
+                    has_input.store(true, Ordering::Relaxed);
+                }
                 let _ = end.send(());
             });
             self.input = Some(ended);

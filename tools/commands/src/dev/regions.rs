@@ -17,8 +17,9 @@ use evenkeel_model::catalogue::pairing::check_region_name;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt, BufReader, Lines};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::task::JoinSet;
 
@@ -27,6 +28,9 @@ const REGIONS_MAX: usize = 8;
 /// A handshake between gateways must fit in their connect timeout.
 const DELAY_MAX: Duration = Duration::from_millis(500);
 const LOSS_PERCENT_MAX: f64 = 20.0;
+const PAIRING_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// A region's first line of output: its nodes run, and its router waits for a line from the supervisor.
+const UNPAIRED: &str = "unpaired";
 /// A region's last line of output, which the supervisor does not print.
 pub const END_OF_OUTPUT: &str = "--";
 
@@ -110,6 +114,18 @@ impl RegionArguments {
 /// A region's port. 0 stands for any free one.
 pub fn nth_port(first: u16, index: u16) -> u16 {
     if first == 0 { 0 } else { first + index }
+}
+
+/// Blocks a region's startup until the supervisor has paired it, so that its port opens only when global tables work.
+pub fn await_pairing(is_paired: &AtomicBool, given_up: &AtomicBool) -> Result<(), LocalError> {
+    announce(UNPAIRED);
+    while !is_paired.load(Ordering::Relaxed) {
+        if given_up.load(Ordering::Relaxed) {
+            return Err(LocalError::GivenUp);
+        }
+        std::thread::sleep(PAIRING_POLL_INTERVAL);
+    }
+    Ok(())
 }
 
 /// The processes of the regions.
@@ -199,11 +215,11 @@ fn lock(data: &Path, regions: &[String]) -> Result<File, DevError> {
 /// Starts and pairs the regions, and fails once none is left.
 async fn serve(arguments: &RegionArguments, data: &Path, processes: &mut Processes) -> Result<(), DevError> {
     let names = &arguments.regions;
-    let outputs: Vec<_> = names.iter().map(|name| processes.spawn(data, name)).collect::<Result<_, _>>()?;
-    let mut started = Vec::new();
-    for (name, output) in names.iter().zip(outputs) {
-        let failed = || DevError::Regions(format!("region {name} did not start; the reason is above"));
-        started.push(read_announcement(output).await.ok_or_else(failed)?);
+    let mut outputs: Vec<_> =
+        names.iter().map(|name| processes.spawn(data, name)).collect::<Result<_, _>>()?;
+    let failed = |name| DevError::Regions(format!("region {name} did not start; the reason is above"));
+    for (name, output) in names.iter().zip(&mut outputs) {
+        output.next_line().await?.filter(|line| line == UNPAIRED).ok_or_else(|| failed(name))?;
     }
     if let Err(error) = link::serve(data, pairing::pair_all(arguments, data).await?) {
         tell(format_args!(
@@ -213,6 +229,12 @@ async fn serve(arguments: &RegionArguments, data: &Path, processes: &mut Process
     }
     let first = ClientFile::read(&std::path::absolute(data)?.join(&names[0]).join("client.toml"))?;
     fs::write(data.join("client.toml"), toml::to_string(&first).map_err(std::io::Error::other)?)?;
+    // The first region's port opens last, so a client that waits for it can call every region.
+    let mut started = Vec::new();
+    for ((name, output), input) in names.iter().zip(outputs).zip(&mut processes.inputs).rev() {
+        input.write_all(b"paired\n").await.map_err(|_| failed(name))?;
+        started.insert(0, read_announcement(output).await.ok_or_else(|| failed(name))?);
+    }
     announce(format_args!("ready: {}", started[0].0));
     for (name, (endpoint, _)) in names.iter().zip(&started) {
         announce(format_args!("region:      {name} {endpoint}"));
