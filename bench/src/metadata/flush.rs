@@ -49,6 +49,8 @@ pub struct Observations {
     pub from_seconds: f64,
     /// Lookups per request, both counted server-side.
     pub lookups_per_request: f64,
+    /// How far requests in flight may have moved that ratio.
+    pub lookups_margin: f64,
     /// Request latencies.
     #[serde(flatten)]
     pub figures: Figures,
@@ -109,7 +111,7 @@ fn measure_with(cluster: &LocalCluster, data: &Path, is_quick: bool) -> Result<S
     block_on(async {
         let per_second = gets.saturate().await? * SHARE_OF_PEAK;
         println!("{per_second:.0} requests per second from now on");
-        router.restart(&gets).await?;
+        router.restart(cluster, &gets).await?;
         let began = Instant::now();
         let counting = Background::start("bench-counts", move |stop| counts::poll(&stop, &config, began))?;
         let phases = change_cache(&router, began, lasts);
@@ -140,10 +142,10 @@ struct Router {
 
 impl Router {
     /// Restarts the router and waits until it responds.
-    async fn restart(&self, gets: &Gets) -> Result<(), BenchError> {
+    async fn restart(&self, cluster: &LocalCluster, gets: &Gets) -> Result<(), BenchError> {
         let pid = || fs::read_to_string(&self.pid_file).unwrap_or_default();
         let former = pid();
-        send("TERM", &self.pid_file)?;
+        cluster.restart_router();
         gets.forget_connections();
         let is_back = async || ![former.as_str(), ""].contains(&pid().as_str()) && gets.get(0).await.is_ok();
         let late = || format!("the router did not restart within {BACK_WITHIN:?}");
@@ -175,11 +177,13 @@ fn with_cache_size(text: &str, size: &str) -> Option<(String, String)> {
 fn shown(recording: &Recording, counts: &[Count], lasts: Duration, per_second: f64) -> ScenarioResult {
     let seen = |(phase, number): (&'static str, u32)| {
         let period: Range<Duration> = lasts * number..lasts * (number + 1);
+        let figures = recording.figures(Kind::Get, period.clone());
         Observations {
             phase,
             from_seconds: period.start.as_secs_f64(),
             lookups_per_request: counts::ratio(counts, &period).unwrap_or(f64::NAN),
-            figures: recording.figures(Kind::Get, period),
+            lookups_margin: counts::margin(lasts, figures.longest_ms),
+            figures,
         }
     };
     let second = |(at, figures): (Duration, Figures)| Second { at_seconds: at.as_secs_f64(), figures };

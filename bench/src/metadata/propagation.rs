@@ -149,6 +149,8 @@ impl WatchedCluster {
             .ok_or_else(|| late("a new table takes no writes", LED_WITHIN))?;
         let partition = self.owner(LED_TABLE, &key).await?;
         let former = leader(&partition).ok_or_else(|| late("a partition has no leader", LED_WITHIN))?;
+        // After a restart it could lead again before all servers have shown another leader.
+        cluster.keep_away(former.0);
         // The node transfers leadership immediately and redirects its clients.
         send("TERM", &cluster.pid_file(former.0))?;
         until(LED_WITHIN, &is_written).await.ok_or_else(|| late("no other node takes writes", LED_WITHIN))?;
