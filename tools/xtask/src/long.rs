@@ -60,6 +60,8 @@ enum Part {
     Powercut,
     /// Nodes killed, stopped, cut off, damaged, lost, drained and added, each in a network namespace of its own
     Chaos,
+    /// Errors, latency and memory with a slow node, a broken path, a noisy neighbour and overload; needs root
+    Predictable,
     /// Global tables: 2,000 simulator seeds, then an outage of one of three regions in network namespaces
     Regions,
     /// Real clients of the HTTP API, installed into a temporary directory
@@ -167,6 +169,7 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
             let search = arguments.configure(Call::new(line).with("EVENKEEL_LONG", 1));
             vec![search, Call::new("bash node/paxos/spec/check.sh")]
         }
+        Part::Predictable => on_program(Call::new("bash tests/cluster/predictable/run.sh")),
         Part::Clients => on_program(Call::new("bash tests/cluster/clients/run.sh")),
         Part::Proxies => on_program(Call::new("bash tests/cluster/proxies/run.sh")),
         Part::Opentofu => on_program(Call::new("bash tests/cluster/opentofu/run.sh")),
@@ -212,7 +215,7 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
 impl Part {
     /// The profile of the tested binary. Only a part that publishes timings waits for LTO.
     fn profile(self) -> &'static str {
-        if matches!(self, Part::Archive | Part::Migrate) { "dist" } else { "quick" }
+        if matches!(self, Part::Archive | Part::Migrate | Part::Predictable) { "dist" } else { "quick" }
     }
 }
 
@@ -342,6 +345,7 @@ mod tests {
                 "limits",
                 "powercut",
                 "chaos",
+                "predictable",
                 "regions",
                 "clients",
                 "proxies",

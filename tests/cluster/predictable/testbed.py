@@ -1,0 +1,143 @@
+"""Machines as network namespaces on a bridge, their processes, and network, DNS and disk faults."""
+
+import os
+import subprocess
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+
+# Proxies and AWS credentials stay out; `EVENKEEL_LOG` and configuration overrides pass through.
+ENVIRONMENT = {name: value for name, value in os.environ.items() if name.startswith(("PATH", "EVENKEEL_", "RUST_"))}
+SUBNET = "198.18.0"  # Reserved for benchmarks by RFC 2544.
+TIMEOUT_SECONDS = 60
+
+
+class StepError(Exception):
+    """A step failed, so the case cannot continue."""
+
+
+def run(*command: str | Path) -> str:
+    done = subprocess.run(
+        command, capture_output=True, text=True, env=ENVIRONMENT, timeout=TIMEOUT_SECONDS, check=False
+    )
+    if done.returncode:
+        raise StepError(f"`{' '.join(map(str, command))}` exited with {done.returncode}: {done.stderr.strip()}")
+    return done.stdout
+
+
+def ip(line: str) -> None:
+    run("ip", *line.split())
+
+
+def last_line(log: Path) -> str:
+    return log.read_text().strip().rpartition("\n")[2]
+
+
+def wait_until(what: str, holds: Callable[[], object], seconds: float = TIMEOUT_SECONDS, pause: float = 0.5) -> None:
+    deadline = time.monotonic() + seconds
+    while not holds():
+        if time.monotonic() > deadline:
+            raise StepError(f"timed out waiting for {what}")
+        time.sleep(pause)
+
+
+def isolate() -> None:
+    """Prepares the namespaces that `run.sh` has created."""
+    if os.getpid() != 1 or run("ip", "-o", "link", "show", "up"):
+        raise SystemExit("NOT RUN: start this test with run.sh, which isolates it")
+    run("mount", "-t", "tmpfs", "tmpfs", "/run")
+    ip("link set lo up")
+    # No name server listens there, so a name that is not in the hosts file fails as in a DNS outage.
+    for name, text in {"resolv.conf": "nameserver 127.0.0.1\n", "hosts": ""}.items():
+        Path("/run", name).write_text(text)
+        if Path("/etc", name).exists():
+            run("mount", "--bind", f"/run/{name}", f"/etc/{name}")
+
+
+class Testbed:
+    """The machines of one case. Closing `stack` removes them."""
+
+    def __init__(self, stack: ExitStack, data: Path, logs: Path) -> None:
+        self.stack, self.data, self.logs = stack, data, logs
+        self.addresses: dict[str, str] = {}
+        self.stale_resolvers: set[str] = set()
+        self.unused_addresses = (f"{SUBNET}.{number}" for number in range(1, 200))
+        # A fixed MAC address, because a bridge otherwise changes it as ports are added.
+        ip("link add hub address 02:00:00:00:00:02 type bridge")
+        stack.callback(ip, "link delete hub")
+        ip(f"address add {SUBNET}.200/24 dev hub")
+        ip("link set hub up")
+        run("nft", "add table bridge faults; add chain bridge faults drops { type filter hook forward priority 0; }")
+        stack.callback(run, "nft", "delete table bridge faults")
+
+    def add(self, host: str) -> None:
+        ip(f"netns add {host}")
+        self.stack.callback(ip, f"netns delete {host}")
+        ip(f"link add {host} type veth peer name eth0 netns {host}")
+        self.stack.callback(ip, f"link delete {host}")
+        ip(f"link set {host} master hub up")
+        ip(f"-n {host} link set lo up")
+        ip(f"-n {host} link set eth0 up")
+        self.assign_address(host)
+
+    def assign_address(self, host: str) -> None:
+        """Moves a machine to a new address, and publishes it to all resolvers that are not stale."""
+        self.addresses[host] = next(self.unused_addresses)
+        ip(f"-n {host} address flush dev eth0")
+        ip(f"-n {host} address add {self.addresses[host]}/24 dev eth0")
+        records = "".join(f"{address} {name}\n" for name, address in self.addresses.items())
+        for file in ["hosts", *(f"hosts-{name}" for name in self.addresses.keys() - self.stale_resolvers)]:
+            Path("/run", file).write_text(records)
+
+    def fail_dns(self, host: str) -> None:
+        self.stale_resolvers.add(host)
+        Path(f"/run/hosts-{host}").write_text("")
+
+    def drop(self, senders: list[str], receivers: list[str], percent: int) -> None:
+        """Silently drops packets in one direction. Commands and load that run on no machine are not affected."""
+        sources, targets = (", ".join(f'"{host}"' for host in side) for side in (senders, receivers))
+        packets = f"iifname {{ {sources} }} oifname {{ {targets} }} ether type ip"
+        run("nft", f"add rule bridge faults drops {packets} numgen random mod 100 <= {percent - 1} drop")
+
+    def cut(self, hosts: list[str], peers: list[str]) -> None:
+        self.drop(hosts, peers, 100)
+        self.drop(peers, hosts, 100)
+
+    def heal(self) -> None:
+        run("nft", "flush chain bridge faults drops")
+
+    def spawn(self, log: Path, command: list[str], host: str | None) -> subprocess.Popen[bytes]:
+        if host:
+            script = f'mount --bind /run/hosts-{host} /etc/hosts && exec "$@"'
+            command = ["ip", "netns", "exec", host, "sh", "-c", script, host, *command]
+        with log.open("a") as output:
+            child = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=ENVIRONMENT, cwd=self.data
+            )
+        self.stack.callback(child.wait)
+        self.stack.callback(child.kill)
+        return child
+
+    def mount_drive(self, directory: Path) -> None:
+        """Mounts a new loop device, which the kernel releases when it is unmounted."""
+        image = directory.with_suffix(".img")
+        run("truncate", "--size", "32G", image)
+        run("mkfs.ext4", "-q", "-E", "lazy_journal_init=1", image)
+        run("mount", "-o", "loop,noinit_itable", image, directory)
+        self.stack.callback(run, "umount", "--lazy", directory)
+
+    def limit_reads(self, child: subprocess.Popen[bytes], drive: Path, per_second: int) -> None:
+        """Throttles a process's reads from a drive of `mount_drive` for the rest of the case."""
+        device = f"{os.major(drive.stat().st_dev)}:{os.minor(drive.stat().st_dev)}"
+        root, file, key, unlimited = Path("/sys/fs/cgroup/blkio"), "blkio.throttle.read_iops_device", "", "0"
+        if not root.exists():
+            root, file, key, unlimited = root.parent, "io.max", "riops=", "max"
+        group = root / self.data.name
+        group.mkdir()
+        self.stack.callback(group.rmdir)
+        self.stack.callback(child.wait)
+        self.stack.callback(child.kill)
+        (group / file).write_text(f"{device} {key}{per_second}")
+        self.stack.callback((group / file).write_text, f"{device} {key}{unlimited}")
+        (group / "cgroup.procs").write_text(str(child.pid))
